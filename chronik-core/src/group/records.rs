@@ -123,10 +123,12 @@ impl Change {
                 group: Field::take(&mut key)?,
                 stored: value.map(StoredGroup::decode).transpose()?.map(Box::new),
             }),
-            kind => {
-                let group = Field::take(&mut key)?;
-                Ok(Change::Consumer { group, change: consumer::Change::decode(kind, &mut key, value)? })
-            }
+            kind if consumer::KINDS.contains(&kind) => Ok(Change::Consumer {
+                group: Field::take(&mut key)?,
+                change: consumer::Change::decode(kind, &mut key, value)?,
+            }),
+            // The keys of later releases need not begin with a group.
+            other => Err(NotARecord::Version(other)),
         }
     }
 }

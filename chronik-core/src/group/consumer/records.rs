@@ -229,6 +229,7 @@ const TARGET_EPOCH: i16 = 6;
 const TARGET: i16 = 7;
 const CURRENT: i16 = 8;
 const REGEX: i16 = 16;
+pub const KINDS: [i16; 6] = [EPOCH, MEMBER, TARGET_EPOCH, TARGET, CURRENT, REGEX];
 
 fn encoded<T: Field>(value: &Option<T>) -> Option<Bytes> {
     value.as_ref().map(|value| record_fields::value(VERSION, VERSION, value))

@@ -128,6 +128,73 @@ impl Drop for Runtimes {
     }
 }
 
+/// Three nodes with a runtime each, and a client for each.
+struct SeparateNodes {
+    clients: BTreeMap<i32, Client>,
+    running: Vec<Running>,
+    runtimes: Runtimes,
+    _home: TempDir,
+}
+
+impl SeparateNodes {
+    async fn start(configure: impl Fn(&mut Config)) -> Self {
+        let runtime = || tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtimes = Runtimes((0..3).map(|_| runtime().expect("a runtime")).collect());
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let mut configs = configs(3, &home);
+        configs.iter_mut().for_each(configure);
+        let starting =
+            configs.iter().zip(&runtimes.0).map(|(config, runtime)| runtime.spawn(try_run(config.clone(), true)));
+        let (mut clients, mut running) = (BTreeMap::new(), Vec::new());
+        for (id, node) in (1..).zip(starting.collect::<Vec<_>>()) {
+            let node = node.await.expect("it does not panic").expect("it starts");
+            clients.insert(id, Client::to(&node).await);
+            running.push(node);
+        }
+        Self { clients, running, runtimes, _home: home }
+    }
+}
+
+/// The records of a failed join stay in the log. A coordinator that continued without them would write records that contradict
+/// them, and its successor would load both.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_coordinator_has_the_state_of_its_log_after_a_write_failed_for_lack_of_replicas() {
+    let nodes = SeparateNodes::start(|config| config.topics.min_insync_replicas = 3).await;
+    let id = coordinator(&mut Client::to(&nodes.running[0]).await, "g").await;
+    let mut client = Client::to(&nodes.running[id - 1]).await;
+    let join = |member: &str| consumer_group_heartbeat::ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: member.into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["t".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let members = async |client: &mut Client| -> Vec<String> {
+        let group_ids = vec!["g".into()];
+        let request = consumer_group_describe::ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
+        client.ask(request).await.groups.remove(0).members.iter().map(|member| member.member_id.to_string()).collect()
+    };
+    let end = Instant::now() + TIMEOUT;
+    while client.ask(join("first")).await.error_code != 0 {
+        assert!(Instant::now() < end, "the first member cannot join");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+
+    let controller = client.ask(metadata::MetadataRequest::default()).await.controller_id;
+    let follower = (1..=3).find(|other| *other != id && *other as i32 != controller).expect("a third node");
+    let held = hold(&nodes.runtimes.0[follower - 1]).await;
+    assert_eq!(ErrorCode(client.ask(join("second")).await.error_code), ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    assert_eq!(members(&mut client).await, ["first"], "the coordinator answers with what is committed");
+    drop(held);
+    let end = Instant::now() + TIMEOUT;
+    while members(&mut client).await != ["first", "second"] {
+        assert!(Instant::now() < end, "the coordinator lacks a member that its log has");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert_eq!(client.ask(join("third")).await.error_code, 0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_coordinator_is_returned_only_once_it_serves() {
     // On a busy machine, another node may become the controller while the others are blocked. Then the test starts
@@ -147,24 +214,13 @@ async fn find_now(client: &mut Client, groups: &[String]) -> Option<Vec<find_coo
 
 /// Returns `None` if the controller has changed.
 async fn names_coordinators_once_they_serve() -> Option<()> {
-    let runtime = || tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let runtimes = Runtimes((0..3).map(|_| runtime().expect("a runtime")).collect());
-    let home = tempfile::tempdir().expect("a temporary directory");
-    let mut configs = configs(3, &home);
-    for config in &mut configs {
+    let mut nodes = SeparateNodes::start(|config| {
         // Blocked brokers must not be fenced.
         config.cluster.session_timeout_ms = Millis::minutes(5);
         config.raft.election_timeout_ms = Millis::seconds(3);
-    }
-    let starting =
-        configs.iter().zip(&runtimes.0).map(|(config, runtime)| runtime.spawn(try_run(config.clone(), true)));
-    let mut clients = BTreeMap::new();
-    let mut running = Vec::new();
-    for (id, node) in (1..).zip(starting.collect::<Vec<_>>()) {
-        let node = node.await.expect("it does not panic").expect("it starts");
-        clients.insert(id, Client::to(&node).await);
-        running.push(node);
-    }
+    })
+    .await;
+    let SeparateNodes { clients, running, runtimes, .. } = &mut nodes;
     let controller_of =
         async |client: &mut Client| client.ask(metadata::MetadataRequest::default()).await.controller_id;
     let controller = controller_of(clients.get_mut(&1).expect("node 1")).await;

@@ -81,14 +81,14 @@ impl Simulation {
         for _ in 0..ATTEMPTS {
             self.sim.sleep(SIMULATION, Duration::from_millis(10)).await;
             let coordinators = self.running().into_iter().filter_map(|node| node.broker()?.groups.find(GROUP).ok());
-            let Some(shard) = coordinators.into_iter().next() else { continue };
+            let Some(shard) = coordinators.into_iter().find(|shard| shard.is_loaded()) else { continue };
             let (partition, live) = (shard.partition().clone(), shard.read(stored));
-            let standing = partition.status();
-            if standing.high_watermark != standing.log_end {
+            let status = partition.status();
+            if status.high_watermark != status.log_end {
                 continue;
             }
-            let rebuilt = rebuild(&**partition.log(), standing.log_start, standing.log_end).await;
-            let Some(rebuilt) = rebuilt.filter(|_| partition.status().log_start == standing.log_start) else {
+            let rebuilt = rebuild(&**partition.log(), status.log_start, status.log_end).await;
+            let Some(rebuilt) = rebuilt.filter(|_| partition.status().log_start == status.log_start) else {
                 continue;
             };
             self.rules.borrow_mut().count("group rebuilt at the end");

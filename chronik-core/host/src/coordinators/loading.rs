@@ -4,6 +4,7 @@ use crate::partitions::Partition;
 use crate::runtime::yield_now;
 use chronik_core::batch::{Batch, EndMarker, NotABatch, Records, batches};
 use chronik_core::coordinator::{NotARecord, StateMachine};
+use chronik_core::driver::ReplicaStatus;
 use chronik_core::wal::{ReadRange, WalError};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -31,18 +32,7 @@ pub async fn load<M: StateMachine>(
     with: impl Fn(&mut dyn FnMut(&mut M)),
 ) -> Result<(), LoadError> {
     // After a crash the end of the log must be synced before it can be read.
-    let wake = Arc::new(Notify::new());
-    let status = loop {
-        partition.wake_on_change(&wake);
-        let status = partition.status();
-        if status.high_watermark == status.log_end {
-            break status;
-        }
-        if partition.has_failed() {
-            return Err(LoadError::Failed);
-        }
-        wake.notified().await;
-    };
+    let status = all_committed(partition).await?;
     let mut from = status.log_start;
     while from < status.log_end {
         let range = ReadRange { from, upto: status.log_end, max_bytes: READ_BYTES, min_one: true };
@@ -61,6 +51,22 @@ pub async fn load<M: StateMachine>(
         yield_now().await;
     }
     Ok(())
+}
+
+/// Waits until the partition's whole log is committed, and returns its status then.
+pub async fn all_committed(partition: &Arc<Partition>) -> Result<ReplicaStatus, LoadError> {
+    let wake = Arc::new(Notify::new());
+    loop {
+        partition.wake_on_change(&wake);
+        let status = partition.status();
+        if status.high_watermark == status.log_end {
+            return Ok(status);
+        }
+        if partition.has_failed() {
+            return Err(LoadError::Failed);
+        }
+        wake.notified().await;
+    }
 }
 
 fn replay<M: StateMachine>(machine: &mut M, batch: &Batch, partition: &Partition) -> Result<(), LoadError> {

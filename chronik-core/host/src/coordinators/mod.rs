@@ -12,7 +12,7 @@ pub mod shard;
 
 use crate::metadata::MetadataLog;
 use crate::partitions::PartitionTable;
-use crate::runtime::TaskHandle;
+use crate::runtime::{TaskHandle, lock};
 use bytes::Bytes;
 use chronik_core::coordinator::{StateMachine, coordinator_partition};
 use chronik_core::ids::{LeaderEpoch, NodeId, TopicId};
@@ -33,6 +33,9 @@ pub trait Kind: Send + Sync + 'static {
     const TOPIC: &'static str;
     /// What log messages call the managed objects.
     const WHAT: &'static str;
+    /// Whether a record is valid only together with others. Then a coordinator is loaded again after an append with an unknown
+    /// result: see [`shard`]. Otherwise the next record with the same key replaces it completely.
+    const HAS_DEPENDENT_RECORDS: bool;
 
     /// A state machine without any records.
     fn machine(&self) -> Self::Machine;
@@ -69,7 +72,8 @@ struct RunningShard<K: Kind> {
     topic: TopicId,
     /// The leader epoch of the partition. Other brokers may have been coordinators between two epochs.
     epoch: LeaderEpoch,
-    shard: Arc<Shard<K>>,
+    /// The task replaces it when it is outdated.
+    shard: Arc<Mutex<Arc<Shard<K>>>>,
     task: TaskHandle,
 }
 
@@ -98,7 +102,7 @@ impl<K: Kind> Coordinators<K> {
 
     fn shard_tasks(&self) -> MutexGuard<'_, ShardTasks> {
         // Its parts are changed one after the other, and each is valid by itself.
-        self.shard_tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.shard_tasks)
     }
 
     /// Starts a coordinator for each partition of the topic that this broker leads, and stops those of other partitions.
@@ -125,14 +129,18 @@ impl<K: Kind> Coordinators<K> {
             }
             let (Some(partition), Some(epoch)) = (partition, epoch) else { continue };
             shards.entry(index).or_insert_with(|| {
-                let shard = Shard::new(partition, epoch, self.kind.clone());
-                let running = shard.clone().run();
+                let shard = Arc::new(Mutex::new(Shard::new(partition, epoch, self.kind.clone())));
+                let current = shard.clone();
                 let (end, has_ended) = oneshot::channel::<()>();
                 ended.push(has_ended);
                 let task = self.partitions.runtime().spawn_abortable(async move {
                     // Dropped with the task, also if that is aborted.
                     let _end = end;
-                    running.await;
+                    loop {
+                        let running = lock(&current).clone();
+                        let successor = running.run().await;
+                        *lock(&current) = successor;
+                    }
                 });
                 RunningShard { topic: topic.id, epoch, shard, task }
             });
@@ -151,7 +159,7 @@ impl<K: Kind> Coordinators<K> {
         let shards = self.shards.read().unwrap_or_else(PoisonError::into_inner);
         let running = shards.get(&index).filter(|running| running.topic == topic.id);
         match running {
-            Some(running) => Ok(running.shard.clone()),
+            Some(running) => Ok(lock(&running.shard).clone()),
             None if topic.partition(index).is_some_and(|facts| facts.leader != Some(self.node)) => {
                 Err(ErrorCode::NOT_COORDINATOR)
             }
@@ -161,7 +169,7 @@ impl<K: Kind> Coordinators<K> {
 
     pub fn shards(&self) -> Vec<Arc<Shard<K>>> {
         let shards = self.shards.read().unwrap_or_else(PoisonError::into_inner);
-        shards.values().map(|running| running.shard.clone()).collect()
+        shards.values().map(|running| lock(&running.shard).clone()).collect()
     }
 
     /// Stops the coordinators of a deleted topic.

@@ -7,6 +7,11 @@
 //! **Refused records.** If the partition refuses records because the disk is full or there are too few in-sync
 //! replicas, the error is sent after [`REFUSED_PAUSE`], since many clients retry without a pause.
 //!
+//! **Appends with an unknown result.** An append fails if too few replicas stay in sync, and the coordinator undoes its changes.
+//! But the records stay in the log, and are committed when the replicas return. Later records that are based on the undone
+//! state would contradict them. So a shard with dependent records appends nothing more, and is replaced by a newly loaded one when
+//! the whole log is committed. Until then it answers requests that change nothing.
+//!
 //! **Why a lock.** Most commands are heartbeats and commits, which take about a microsecond. Passing each to a task
 //! would cost the connection two context switches. Nothing is awaited under the lock. It may be taken before a
 //! partition's lock, but not after.
@@ -15,6 +20,7 @@ use super::Kind;
 use super::loading::{self, LoadError};
 use crate::partitions::Partition;
 use crate::partitions::partition::{AckReceiver, AppendOptions};
+use crate::runtime::lock;
 use chronik_core::batch::{Builder, CheckedBatch, RecordOut};
 use chronik_core::coordinator::{Effect, RawRecord, StateMachine, WriteTransaction};
 use chronik_core::driver::AppendError;
@@ -27,7 +33,7 @@ use chronik_core::wal::WalError;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
@@ -64,6 +70,8 @@ struct State<M> {
     refused_until: Monotonic,
     /// The offset up to which the log is to be trimmed.
     trim: Option<Offset>,
+    /// The log may have records that the coordinator has undone. All further writes are refused.
+    is_outdated: bool,
 }
 
 /// A pending append: its ticket in the coordinator, its offset, and the receiver of its result.
@@ -109,6 +117,7 @@ impl<K: Kind> Shard<K> {
                 refused: Vec::new(),
                 refused_until: Monotonic::default(),
                 trim: None,
+                is_outdated: false,
             }),
             changed: Notify::new(),
             kind,
@@ -130,7 +139,7 @@ impl<K: Kind> Shard<K> {
     }
 
     fn lock(&self) -> MutexGuard<'_, State<K::Machine>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Reads the state under the lock: keep it short.
@@ -224,7 +233,9 @@ impl<K: Kind> Shard<K> {
     /// Appends records to the log, unless earlier ones were refused.
     fn append(&self, state: &mut State<K::Machine>, ticket: u64, what: Append, now: Now) {
         let is_refusing = !state.refused.is_empty();
-        if !is_refusing {
+        if !is_refusing && state.is_outdated {
+            state.refused_until = now.monotonic + REFUSED_PAUSE;
+        } else if !is_refusing {
             let appended = match what {
                 Append::Batch(batch, verified) => {
                     let options = AppendOptions { verified, epoch: Some(self.epoch), ..Acks::All.into() };
@@ -273,8 +284,9 @@ impl<K: Kind> Shard<K> {
         }
     }
 
-    /// Loads the records, then handles commits and deadlines, forever.
-    pub async fn run(self: Arc<Self>) {
+    /// Loads the records, then handles commits and deadlines. Returns a new shard when this one is outdated and its log can be
+    /// loaded again.
+    pub async fn run(self: Arc<Self>) -> Arc<Self> {
         self.load().await;
         self.with(|coordinator, now| {
             self.kind.loaded(coordinator, now);
@@ -282,15 +294,21 @@ impl<K: Kind> Shard<K> {
         });
         let mut storing: Option<Appended> = None;
         let mut trimming: Option<Pin<Box<dyn Future<Output = bool> + Send + '_>>> = None;
+        let mut can_load = std::pin::pin!(async {
+            if loading::all_committed(&self.partition).await.is_err() {
+                // The log is opened again in another leader epoch, which has another shard.
+                std::future::pending::<()>().await;
+            }
+        });
         loop {
-            let (deadline, refused_until) = {
+            let (deadline, refused_until, is_outdated) = {
                 let mut state = self.lock();
                 storing = storing.or_else(|| state.awaiting.pop_front());
                 if trimming.is_none() {
                     trimming = state.trim.take().map(|upto| Box::pin(self.trim(upto)) as _);
                 }
                 let reports_refused = storing.is_none() && !state.refused.is_empty();
-                (state.coordinator.deadline(), reports_refused.then_some(state.refused_until))
+                (state.coordinator.deadline(), reports_refused.then_some(state.refused_until), state.is_outdated)
             };
             let stored = async {
                 match storing.as_mut().map(|appended| appended.ack.as_mut()) {
@@ -316,6 +334,7 @@ impl<K: Kind> Shard<K> {
                 biased;
                 stored = stored => Event::Stored(stored),
                 trimmed = trimmed => Event::Trimmed(trimmed),
+                () = &mut can_load, if is_outdated => return Self::new(self.partition.clone(), self.epoch, self.kind.clone()),
                 () = self.changed.notified() => Event::Look,
                 () = time(refused_until) => Event::Refused,
                 () = time(deadline) => Event::Look,
@@ -323,9 +342,12 @@ impl<K: Kind> Shard<K> {
             match event {
                 Event::Stored(stored) => {
                     if let Some(Appended { ticket, at, .. }) = storing.take() {
-                        self.with(|coordinator, now| match stored {
-                            true => coordinator.committed(ticket, at, now),
-                            false => coordinator.failed(ticket, now),
+                        self.with_state(|state, now| {
+                            state.is_outdated |= !stored && K::HAS_DEPENDENT_RECORDS;
+                            match stored && !state.is_outdated {
+                                true => state.coordinator.committed(ticket, at, now),
+                                false => state.coordinator.failed(ticket, now),
+                            }
                         });
                     }
                 }

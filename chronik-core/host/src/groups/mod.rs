@@ -46,6 +46,7 @@ impl Kind for ConsumerGroups {
 
     const TOPIC: &'static str = CONSUMER_OFFSETS;
     const WHAT: &'static str = "consumer groups";
+    const HAS_DEPENDENT_RECORDS: bool = true;
 
     fn machine(&self) -> Self::Machine {
         Coordinator::new(self.settings.clone())

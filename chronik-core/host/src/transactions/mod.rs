@@ -60,6 +60,7 @@ impl Kind for TransactionKind {
 
     const TOPIC: &'static str = TRANSACTION_STATE;
     const WHAT: &'static str = "transactions";
+    const HAS_DEPENDENT_RECORDS: bool = false;
 
     fn machine(&self) -> Self::Machine {
         Coordinator::new(self.settings)

@@ -45,8 +45,9 @@ impl<K> Coordinator<K> {
         let group = edit.consumers();
         let (epoch, target) = (group.epoch().epoch, group.target_epoch());
         let interval = i64::from(self.times(edit.id).assignment_interval_ms);
-        let is_recent = target.calculated != 0 && now.wall.0 < target.calculated.saturating_add(interval);
-        if target.epoch >= epoch || is_recent && interval > 0 {
+        // A time in the future is from a clock that was set back since, or from another broker's clock.
+        let is_recent = target.calculated != 0 && (0..interval).contains(&now.wall.0.saturating_sub(target.calculated));
+        if target.epoch >= epoch || is_recent {
             return;
         }
         // Most members have the same subscription.

@@ -140,6 +140,15 @@ fn assignments_are_calculated_once_in_an_interval() {
 }
 
 #[test]
+fn a_clock_that_was_set_back_does_not_delay_assignments() {
+    let (mut world, _) = stable(&["a"], &[("t", 2)]);
+    let mut now = world.sim.now();
+    now.wall.0 -= 3_600_000;
+    world.sim.coordinator.consumer_heartbeat(now, &world.image, Client::new("b", &["t"]).request(), 0);
+    assert_eq!(world.state(), "Reconciling");
+}
+
+#[test]
 fn commits_with_an_older_epoch_are_valid_for_partitions_of_that_epoch() {
     let (mut world, mut clients) = stable(&["a"], &[("t", 2)]);
     let old = clients[0].epoch;

@@ -36,6 +36,7 @@ use chronik_host::audit::{AuditEvent, Kind, Outcome};
 use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::context::{ConnectionContext, ListenerContext, RequestContext};
 use chronik_host::metrics::Metrics;
+use chronik_host::runtime::lock;
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::fetch::FetchRequest;
 use cluster_snapshot::{ClusterSnapshot, Lag};
@@ -51,7 +52,7 @@ use request::{Answer, ResponseCache, parameters, refused};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// The path of the data. It is an internal API: it may change with each version.
@@ -167,7 +168,7 @@ impl Page {
             let (sample, _) = self.samples(broker).await;
             let known = |lag: &Lag<'_>| lag.committed().filter(|_| lag.unknown == 0);
             let lags = sample.cluster.lags().map(|lag| (lag.group.name.as_str(), known(&lag)));
-            self.history.lock().unwrap_or_else(PoisonError::into_inner).add(broker.runtime.wall().0, lags);
+            lock(&self.history).add(broker.runtime.wall().0, lags);
         }
     }
 
@@ -255,7 +256,7 @@ impl Page {
             Ok(Ok(sample)) => Some(sample),
             _ => self.lock_samples().now.clone(),
         };
-        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let history = lock(&self.history);
         let image = broker.metadata.image();
         let found = match &sample {
             Some(sample) => self.problems(broker, &image, &sample.cluster, &history),
@@ -268,7 +269,7 @@ impl Page {
     }
 
     fn lock_samples(&self) -> MutexGuard<'_, Samples> {
-        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.samples)
     }
 
     /// Returns the newest sample, and an earlier one for rates if there is one.
@@ -302,7 +303,7 @@ impl Page {
             Some(quorum) => quorum.controller,
             None => Some(broker.node),
         };
-        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let history = lock(&self.history);
         let local = LocalData {
             node: broker.node,
             controller,
@@ -328,7 +329,7 @@ impl Page {
     async fn group(&self, broker: &Arc<Broker>, name: &str) -> Answer {
         let (now, _) = self.samples(broker).await;
         let found = {
-            let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+            let history = lock(&self.history);
             overview::group(&now.cluster, &history, name)
         };
         let Some((coordinator, mut group)) = found else {

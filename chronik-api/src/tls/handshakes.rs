@@ -4,9 +4,10 @@
 //! finishes within a few round trips. So if there are too many, the oldest one is given up, and new clients are served.
 
 use super::refused::Refused;
+use chronik_host::runtime::lock;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -46,7 +47,7 @@ impl Handshakes {
     }
 
     fn lock(&self) -> MutexGuard<'_, Unfinished> {
-        self.unfinished.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.unfinished)
     }
 
     /// Runs a handshake, until `within` has passed or too many newer ones have begun.

@@ -154,7 +154,7 @@ mod tests {
     use crate::metadata::controller::{AlterPartitionError, AlteredPartition, Lost, WantedInSync, supported_features};
     use crate::metadata::image::Listener;
     use crate::metadata::obstacles::{BrokerObstacles, Obstacle, Obstacles};
-    use crate::metadata::raft::{VoterDelay, VoterRefusal};
+    use crate::metadata::raft::{VoterChangeError, VoterDelay};
     use std::sync::Arc;
 
     const LOG: LogId = LogId { topic: TopicId([7; 16]), partition: 3 };
@@ -258,9 +258,9 @@ mod tests {
             VoterStep::NotYet(VoterDelay::Absent),
             VoterStep::NotYet(VoterDelay::Behind),
             VoterStep::NotYet(VoterDelay::Busy),
-            VoterStep::Refused(VoterRefusal::OtherDirectory),
-            VoterStep::Refused(VoterRefusal::LastVoter),
-            VoterStep::Refused(VoterRefusal::NoMajority),
+            VoterStep::Refused(VoterChangeError::OtherDirectory),
+            VoterStep::Refused(VoterChangeError::LastVoter),
+            VoterStep::Refused(VoterChangeError::NoMajority),
         ];
         let others = others.into_iter().chain(steps.map(Answer::Voter));
         refusals.into_iter().map(Answer::Refused).chain(others).collect()

@@ -72,7 +72,7 @@ pub struct JoinContext<'a> {
 
 /// Why a node may not join, or not yet. The node retries.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum JoinRefusal {
+pub enum JoinError {
     #[error(
         "node {node} is already running at {address} with another data directory: give this node a node.id of its own, or stop \
          the other one"
@@ -98,7 +98,7 @@ pub enum JoinNext {
     Change(Change),
     /// Find out which node answers at this member's address, and decide again.
     LookFor(Member),
-    Refuse(JoinRefusal),
+    Refuse(JoinError),
 }
 
 /// Decides the request of a node to join.
@@ -121,9 +121,9 @@ pub fn join(asked: &Joining, known: &JoinContext<'_>) -> JoinNext {
     let address = at_work.address().to_owned();
     match known.answers {
         None => return JoinNext::LookFor((*at_work).clone()),
-        Some(Answers::Former) => return JoinNext::Refuse(JoinRefusal::Running { node, address }),
+        Some(Answers::Former) => return JoinNext::Refuse(JoinError::Running { node, address }),
         Some(Answers::Nobody) if progress.is_some_and(|progress| progress.is_active) => {
-            return JoinNext::Refuse(JoinRefusal::Running { node, address });
+            return JoinNext::Refuse(JoinError::Running { node, address });
         }
         Some(Answers::Newcomer | Answers::Nobody) => {}
     }
@@ -131,12 +131,12 @@ pub fn join(asked: &Joining, known: &JoinContext<'_>) -> JoinNext {
         return JoinNext::Change(change);
     }
     if known.only_copies > 0 {
-        return JoinNext::Refuse(JoinRefusal::OnlyCopy { node, partitions: known.only_copies });
+        return JoinNext::Refuse(JoinError::OnlyCopy { node, partitions: known.only_copies });
     }
     let heard = progress.and_then(|progress| progress.heard_at).unwrap_or_default().max(known.leads_since);
     let silent = known.now.0.saturating_sub(heard.0);
     if known.answers == Some(Answers::Nobody) && silent < known.replace_after {
-        return JoinNext::Refuse(JoinRefusal::MayComeBack { node, address, after: known.replace_after });
+        return JoinNext::Refuse(JoinError::MayComeBack { node, address, after: known.replace_after });
     }
     JoinNext::Change(change)
 }
@@ -232,7 +232,7 @@ mod tests {
     fn active_directories_are_not_replaced() {
         let now = group(&[1, 2, 3], &[]);
         let (all, address) = (progress(&now, &[], 0), "host-2:1".to_owned());
-        let running = JoinNext::Refuse(JoinRefusal::Running { node: NodeId(2), address });
+        let running = JoinNext::Refuse(JoinError::Running { node: NodeId(2), address });
         for replaces in [false, true] {
             let asked = asks(2, 9, replaces);
             let look = JoinContext { answers: None, ..circumstances(&now, &all, Answers::Nobody) };
@@ -264,7 +264,7 @@ mod tests {
     fn a_directory_that_may_return_is_kept_for_a_time() {
         let now = group(&[1, 2, 3], &[]);
         let address = "host-2:1".to_owned();
-        let waits = JoinNext::Refuse(JoinRefusal::MayComeBack { node: NodeId(2), address, after: AFTER });
+        let waits = JoinNext::Refuse(JoinError::MayComeBack { node: NodeId(2), address, after: AFTER });
         let lately = progress(&now, &[2], 900);
         assert_eq!(join(&asks(2, 9, false), &circumstances(&now, &lately, Answers::Nobody)), waits);
         assert_eq!(join(&asks(2, 9, true), &circumstances(&now, &lately, Answers::Nobody)), learns(2, 9));
@@ -283,7 +283,7 @@ mod tests {
         let silent = progress(&now, &[2], 10);
         for answers in [Answers::Newcomer, Answers::Nobody] {
             let known = JoinContext { only_copies: 3, ..circumstances(&now, &silent, answers) };
-            let refused = JoinNext::Refuse(JoinRefusal::OnlyCopy { node: NodeId(2), partitions: 3 });
+            let refused = JoinNext::Refuse(JoinError::OnlyCopy { node: NodeId(2), partitions: 3 });
             assert_eq!(join(&asks(2, 9, false), &known), refused);
             assert_eq!(join(&asks(2, 9, true), &known), learns(2, 9));
         }

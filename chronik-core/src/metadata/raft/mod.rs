@@ -54,13 +54,13 @@ pub use bootstrap::{
 pub use check::{Dropped, INDEX_MAX, TERM_MAX};
 pub use configuration::{BadChange, CHANGES_MAX, Change, Configuration};
 pub use entries::{Content, Entry, Mark};
-pub use joining::{Answers, JoinContext, JoinNext, JoinRefusal, Joining, join, superfluous};
+pub use joining::{Answers, JoinContext, JoinError, JoinNext, Joining, join, superfluous};
 pub use members::{ADDRESS_BYTES_MAX, MEMBERS_MAX, Member, Members, RaftId};
 pub use node::{MetadataRaft, OpenError, Progress};
 pub use places::{Places, Told};
 pub use snapshot::Snapshot;
 pub use store::Recovered;
-pub use voters::{CAUGHT_UP_ENTRIES, VoterChange, VoterDelay, VoterNext, VoterRefusal, VoterStep};
+pub use voters::{CAUGHT_UP_ENTRIES, VoterChange, VoterChangeError, VoterDelay, VoterNext, VoterStep};
 
 use crate::ids::NodeId;
 use bytes::Bytes;

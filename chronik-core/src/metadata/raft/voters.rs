@@ -37,7 +37,7 @@ pub enum VoterStep {
     UnderWay,
     /// The change cannot be started now, but possibly later.
     NotYet(VoterDelay),
-    Refused(VoterRefusal),
+    Refused(VoterChangeError),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,7 +51,7 @@ pub enum VoterDelay {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum VoterRefusal {
+pub enum VoterChangeError {
     #[error("the node already has a vote, with another directory")]
     OtherDirectory,
     #[error("it is the last voter")]
@@ -96,7 +96,7 @@ fn next(membership: &Membership, progress: &[Progress], own: RaftId, committed: 
     let mut voters = configuration.voters.clone();
     let change = if wish.votes {
         if members.ids_of(wish.node).any(|id| configuration.is_voter(id)) {
-            return say(VoterStep::Refused(VoterRefusal::OtherDirectory));
+            return say(VoterStep::Refused(VoterChangeError::OtherDirectory));
         }
         let near = |progress: &Progress| progress.matched.saturating_add(CAUGHT_UP_ENTRIES) >= committed;
         if !of(&id).is_some_and(|progress| progress.is_active && near(progress)) {
@@ -107,7 +107,7 @@ fn next(membership: &Membership, progress: &[Progress], own: RaftId, committed: 
     } else {
         voters.remove(&id);
         if voters.is_empty() {
-            return say(VoterStep::Refused(VoterRefusal::LastVoter));
+            return say(VoterStep::Refused(VoterChangeError::LastVoter));
         }
         match members.ids_of(wish.node).any(|other| other != id && configuration.contains(other)) {
             true => Change { remove: vec![id], ..Change::default() },
@@ -116,7 +116,7 @@ fn next(membership: &Membership, progress: &[Progress], own: RaftId, committed: 
     };
     let at_work: Vec<&Progress> = voters.iter().filter_map(of).filter(|progress| progress.is_active).collect();
     if at_work.len() <= voters.len() / 2 {
-        return say(VoterStep::Refused(VoterRefusal::NoMajority));
+        return say(VoterStep::Refused(VoterChangeError::NoMajority));
     }
     if id == own && !wish.votes {
         let best = at_work.into_iter().max_by_key(|progress| (progress.matched, progress.id));
@@ -172,7 +172,7 @@ mod tests {
         next(membership, &progress(membership, silent, behind), id(1), COMMITTED, &wish)
     }
 
-    fn refused(why: VoterRefusal) -> VoterNext {
+    fn refused(why: VoterChangeError) -> VoterNext {
         VoterNext::Say(VoterStep::Refused(why))
     }
 
@@ -221,16 +221,16 @@ mod tests {
         now.members.insert(member(3, 7));
         let change = Change { remove: vec![id(3)], ..Change::default() };
         assert_eq!(asked(&now, &[3], &[], wish(3, 3, false)), VoterNext::Change(change));
-        assert_eq!(asked(&now, &[], &[], wish(3, 7, true)), refused(VoterRefusal::OtherDirectory));
+        assert_eq!(asked(&now, &[], &[], wish(3, 7, true)), refused(VoterChangeError::OtherDirectory));
     }
 
     #[test]
     fn a_majority_of_the_voters_must_remain_active() {
-        assert_eq!(asked(&group(&[1], &[2]), &[], &[], wish(1, 1, false)), refused(VoterRefusal::LastVoter));
+        assert_eq!(asked(&group(&[1], &[2]), &[], &[], wish(1, 1, false)), refused(VoterChangeError::LastVoter));
         let now = group(&[1, 2, 3], &[4]);
         assert_eq!(
             asked(&now, &[3], &[], wish(2, 2, false)),
-            refused(VoterRefusal::NoMajority),
+            refused(VoterChangeError::NoMajority),
             "one of two is no majority"
         );
         let even = group(&[1, 2], &[3]);
@@ -254,7 +254,7 @@ mod tests {
             VoterNext::HandOver(NodeId(2)),
             "the voter with the most entries"
         );
-        assert_eq!(asked(&now, &[2], &[], wish(1, 1, false)), refused(VoterRefusal::NoMajority));
+        assert_eq!(asked(&now, &[2], &[], wish(1, 1, false)), refused(VoterChangeError::NoMajority));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::metadata::controller::{
 };
 use crate::metadata::image::Listener;
 use crate::metadata::obstacles::{BrokerObstacles, Obstacle, Obstacles};
-use crate::metadata::raft::{VoterChange, VoterDelay, VoterRefusal, VoterStep};
+use crate::metadata::raft::{VoterChange, VoterChangeError, VoterDelay, VoterStep};
 use crate::metadata::records::{FeatureRangeRecord, ListenerRecord, LogRecord};
 use crate::metadata::snapshot::{feature_records, listener_records, log_record};
 use bytes::Bytes;
@@ -610,9 +610,9 @@ impl From<VoterStep> for VoterCode {
             VoterStep::NotYet(VoterDelay::Absent) => VoterCode::Absent,
             VoterStep::NotYet(VoterDelay::Behind) => VoterCode::Behind,
             VoterStep::NotYet(VoterDelay::Busy) => VoterCode::Busy,
-            VoterStep::Refused(VoterRefusal::OtherDirectory) => VoterCode::OtherDirectory,
-            VoterStep::Refused(VoterRefusal::LastVoter) => VoterCode::LastVoter,
-            VoterStep::Refused(VoterRefusal::NoMajority) => VoterCode::NoMajority,
+            VoterStep::Refused(VoterChangeError::OtherDirectory) => VoterCode::OtherDirectory,
+            VoterStep::Refused(VoterChangeError::LastVoter) => VoterCode::LastVoter,
+            VoterStep::Refused(VoterChangeError::NoMajority) => VoterCode::NoMajority,
         }
     }
 }
@@ -625,9 +625,9 @@ impl From<VoterCode> for VoterStep {
             VoterCode::Absent => VoterStep::NotYet(VoterDelay::Absent),
             VoterCode::Behind => VoterStep::NotYet(VoterDelay::Behind),
             VoterCode::Busy => VoterStep::NotYet(VoterDelay::Busy),
-            VoterCode::OtherDirectory => VoterStep::Refused(VoterRefusal::OtherDirectory),
-            VoterCode::LastVoter => VoterStep::Refused(VoterRefusal::LastVoter),
-            VoterCode::NoMajority => VoterStep::Refused(VoterRefusal::NoMajority),
+            VoterCode::OtherDirectory => VoterStep::Refused(VoterChangeError::OtherDirectory),
+            VoterCode::LastVoter => VoterStep::Refused(VoterChangeError::LastVoter),
+            VoterCode::NoMajority => VoterStep::Refused(VoterChangeError::NoMajority),
         }
     }
 }

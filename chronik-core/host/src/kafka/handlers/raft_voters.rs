@@ -12,7 +12,7 @@ use crate::kafka::broker::ClusterHandles;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::runtime::Runtime;
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::raft::{VoterChange, VoterDelay, VoterRefusal, VoterStep};
+use chronik_core::metadata::raft::{VoterChange, VoterChangeError, VoterDelay, VoterStep};
 use chronik_core::metadata::requests::{Answer, Request};
 use chronik_core::security::{Operation, Resource};
 use chronik_link::Endpoint;
@@ -49,7 +49,7 @@ enum VoterError {
     #[error("node {0} with that directory has no vote")]
     VotesNot(NodeId),
     #[error(transparent)]
-    Refused(#[from] VoterRefusal),
+    Refused(#[from] VoterChangeError),
     #[error("not in time: {0}")]
     Waits(VoterDelay),
     #[error("the change has begun, but was not finished in time")]
@@ -65,13 +65,13 @@ impl KafkaError for VoterError {
             VoterError::OtherCluster(_) => ErrorCode::INCONSISTENT_CLUSTER_ID,
             // Like Kafka with a static quorum.
             VoterError::Alone => ErrorCode::UNSUPPORTED_VERSION,
-            VoterError::Votes(_) | VoterError::Refused(VoterRefusal::OtherDirectory) => ErrorCode::DUPLICATE_VOTER,
+            VoterError::Votes(_) | VoterError::Refused(VoterChangeError::OtherDirectory) => ErrorCode::DUPLICATE_VOTER,
             VoterError::VotesNot(_) => ErrorCode::VOTER_NOT_FOUND,
-            VoterError::NoListener | VoterError::OtherAddress { .. } | VoterError::Refused(VoterRefusal::LastVoter) => {
-                ErrorCode::INVALID_REQUEST
-            }
+            VoterError::NoListener
+            | VoterError::OtherAddress { .. }
+            | VoterError::Refused(VoterChangeError::LastVoter) => ErrorCode::INVALID_REQUEST,
             // Clients retry these errors.
-            VoterError::Refused(VoterRefusal::NoMajority)
+            VoterError::Refused(VoterChangeError::NoMajority)
             | VoterError::Waits(_)
             | VoterError::Begun
             | VoterError::NoAnswer => ErrorCode::REQUEST_TIMED_OUT,
@@ -170,7 +170,7 @@ async fn change_voter(
             Ok(Answer::Voter(VoterStep::NotYet(_))) if has_started => VoterError::Begun,
             Ok(Answer::Voter(VoterStep::NotYet(why))) => VoterError::Waits(why),
             // A voter may be unreachable only for a moment.
-            Ok(Answer::Voter(VoterStep::Refused(why @ VoterRefusal::NoMajority))) => why.into(),
+            Ok(Answer::Voter(VoterStep::Refused(why @ VoterChangeError::NoMajority))) => why.into(),
             Ok(Answer::Voter(VoterStep::Refused(why))) => return Err(why.into()),
             Ok(_) | Err(_) => return Err(if has_started { VoterError::Begun } else { VoterError::NoAnswer }),
         };

@@ -62,6 +62,7 @@ async fn a_member_joins_gets_all_partitions_commits_and_leaves() {
     assert_eq!((&*described.group_state, described.group_epoch, &*described.assignor_name), ("Stable", 1, "uniform"));
     let member = &described.members[0];
     assert_eq!((&*member.member_id, member.member_type, &member.assignment), ("m", 1, &member.target_assignment));
+    assert_eq!(member.subscribed_topic_regex.as_deref(), Some(""), "as in Kafka");
     assert_eq!(&*member.assignment.topic_partitions[0].topic_name, TOPIC);
     assert_eq!(&*test.describe().await.group_state, "Dead", "for tools that know only classic groups");
     let types_filter: Vec<Str> = vec!["Consumer".into()];

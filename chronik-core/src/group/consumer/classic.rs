@@ -227,5 +227,5 @@ fn waits_for_others(group: &ConsumerGroup, id: &str) -> bool {
     let current = group.current(id);
     let target = group.targets().get(id).into_iter().flat_map(|target| &target.partitions);
     let mut partitions = target.flat_map(|(topic, all)| all.iter().map(|partition| (*topic, *partition)));
-    partitions.any(|(topic, partition)| group.is_taken(topic, partition, &current))
+    partitions.any(|(topic, partition)| group.is_taken(topic, partition, current))
 }

@@ -122,8 +122,8 @@ impl<K> Coordinator<K> {
             }
             self.convert_to_consumers(now, edit)?;
         }
-        let chosen = member_id("", beat.fresh);
-        let id = if beat.member_id.is_empty() { &chosen } else { &beat.member_id };
+        let chosen = beat.member_id.is_empty().then(|| member_id("", beat.fresh));
+        let id = chosen.as_ref().unwrap_or(&beat.member_id);
         let group = edit.consumers();
         if group.members().len() >= self.settings.consumer.members_max && !group.members().contains_key(id) {
             return Err(GroupError::GroupFull);
@@ -133,7 +133,6 @@ impl<K> Coordinator<K> {
         }
         let before = edit.consumers().members().get(id).cloned();
         let metadata = updated(before.clone().unwrap_or_default(), beat);
-        let current = edit.consumers().current(id);
         self.change_subscription(edit, id, before, metadata);
         let is_changed = self.adopt(now, edit, id, beat.owned.as_ref());
         let times = self.times(edit.id);
@@ -143,7 +142,7 @@ impl<K> Coordinator<K> {
         let is_full = beat.rebalance_timeout_ms.is_some()
             && (beat.topics.is_some() || beat.regex.is_some())
             && beat.owned.is_some();
-        let is_sent = beat.epoch == 0 || is_full || is_changed && next.assigned != current.assigned;
+        let is_sent = beat.epoch == 0 || is_full || is_changed;
         Ok(Answer {
             member_id: id.clone(),
             epoch: next.epoch,
@@ -165,17 +164,21 @@ impl<K> Coordinator<K> {
         let regex_changed = old_regex != metadata.regex;
         // The topics of a new regular expression are not known yet. The epoch increases when they are.
         let is_known = metadata.regex.as_ref().is_none_or(|regex| edit.consumers().resolved(regex).is_some());
+        // The search for the group's assignor visits all members.
+        let prefers_another = before.as_ref().is_some_and(|before| before.assignor != metadata.assignor);
+        let old_assignor = prefers_another.then(|| self.assignor(edit.consumers()));
         if before.as_ref() != Some(&metadata) {
             edit.set(Change::Member(id.to_owned(), Some(metadata)));
         }
         forget_unused_regex(edit, old_regex);
-        self.update_epoch(edit, names_changed || regex_changed && is_known);
+        let assignor_changed = old_assignor.is_some_and(|old| old != self.assignor(edit.consumers()));
+        self.update_epoch(edit, names_changed || regex_changed && is_known || assignor_changed);
         if names_changed || regex_changed {
             edit.consumers_mut().session(id).must_compare = true;
         }
     }
 
-    /// Moves a member towards its target assignment. Returns whether its partitions or epoch have changed.
+    /// Moves a member towards its target assignment. Returns whether its assigned partitions have changed.
     pub(super) fn adopt(&mut self, now: Now, edit: &mut Edit<'_, K>, id: &str, owned: Option<&Partitions>) -> bool {
         self.update_target(now, edit);
         let group = edit.consumers();
@@ -187,7 +190,8 @@ impl<K> Coordinator<K> {
         }
         let (topics, none) = (topic_ids(&self.image, group, member), Partitions::new());
         let target = group.targets().get(id).map_or(&none, |target| &target.partitions);
-        let next = reconciliation::next(group, &current, &Goal { epoch, target, topics: &topics, owned });
+        let next = reconciliation::next(group, current, &Goal { epoch, target, topics: &topics, owned });
+        let (is_changed, has_other_partitions) = (next != *current, next.assigned != current.assigned);
         let deadline = after(now, member.rebalance_timeout_ms);
         let is_classic = member.classic.is_some();
         let session = edit.consumers_mut().session(id);
@@ -197,11 +201,10 @@ impl<K> Coordinator<K> {
             session.must_act_by =
                 (next.progress == Progress::Revoking).then(|| session.must_act_by.unwrap_or(deadline));
         }
-        let is_changed = next != current;
         if is_changed {
             edit.set(Change::Current(id.to_owned(), Some(next)));
         }
-        is_changed
+        has_other_partitions
     }
 
     pub(super) fn renew_session(&mut self, now: Now, edit: &mut Edit<'_, K>, id: &str, timeout_ms: i32) {
@@ -262,7 +265,7 @@ fn admit(group: &ConsumerGroup, id: &str, beat: &Heartbeat) -> Result<Option<Str
         _ if beat.epoch == 0 => Ok(None),
         Some(None) => Err(GroupError::UnknownMember),
         _ if !group.members().contains_key(id) => Err(GroupError::UnknownMember),
-        _ => check_epoch(&group.current(id), beat).map(|()| None),
+        _ => check_epoch(group.current(id), beat).map(|()| None),
     }
 }
 
@@ -282,7 +285,7 @@ pub(super) fn replace_member<K>(edit: &mut Edit<'_, K>, replaced: &str, id: &str
     let group = edit.consumers();
     let metadata = group.members().get(replaced).cloned();
     let target = group.targets().get(replaced).cloned();
-    let current = Current { epoch: 0, previous_epoch: 0, ..group.current(replaced) };
+    let current = Current { epoch: 0, previous_epoch: 0, ..group.current(replaced).clone() };
     super::removal::remove_records(edit, replaced);
     edit.set(Change::Member(id.to_owned(), metadata));
     if target.is_some() {

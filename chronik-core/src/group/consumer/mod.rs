@@ -10,8 +10,8 @@
 //! - [`state`], [`records`]: the state of a group, and its records.
 //!
 //! **Three epochs.** The group epoch increases when a member joins, leaves or changes its subscription, and when a subscribed topic
-//! changes. The target assignment has the epoch for which it was calculated. Each member has the epoch of the target that it has
-//! adopted. A group is stable when all are equal.
+//! or the preferred assignor changes. The target assignment has the epoch for which it was calculated. Each member has the epoch of
+//! the target that it has adopted. A group is stable when all are equal.
 
 pub mod assignor;
 pub mod classic;

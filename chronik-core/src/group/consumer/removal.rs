@@ -2,7 +2,7 @@
 
 use super::edit::Edit;
 use super::heartbeat::{Answer, Heartbeat, LEAVE_FOR_A_WHILE, forget_unused_regex};
-use super::records::{Assigned, Change, Current, GroupEpoch, TargetEpoch};
+use super::records::{Change, Current, GroupEpoch, TargetEpoch};
 use crate::group::coordinator::{Coordinator, GroupError};
 use crate::group::state::Group;
 use crate::group::writes::OnCommit;
@@ -32,7 +32,7 @@ impl<K> Coordinator<K> {
         }
         if beat.epoch == LEAVE_FOR_A_WHILE {
             // The member keeps its partitions until its session ends. Its successor has them from its first epoch on.
-            let mut assigned: Assigned = group.current(id).assigned;
+            let mut assigned = group.current(id).assigned.clone();
             assigned.values_mut().flat_map(|partitions| partitions.values_mut()).for_each(|epoch| *epoch = 0);
             let current = Current { epoch: LEAVE_FOR_A_WHILE, assigned, ..Current::default() };
             edit.set(Change::Current(id.clone(), Some(current)));
@@ -69,12 +69,9 @@ impl<K> Coordinator<K> {
 
     /// Removes the members whose time has expired.
     pub(in crate::group) fn expire_consumers(&mut self, now: Now, id: &str, group: &mut Group<K>) {
-        let sessions = &group.consumers.sessions;
-        let expired = sessions.iter().filter(|(_, session)| session.first_deadline() <= now.monotonic);
-        let expired: Vec<String> = expired.map(|(member, _)| member.clone()).collect();
-        group.consumers.sessions.retain(|member, _| !expired.contains(member));
-        let expired: Vec<String> =
-            expired.into_iter().filter(|member| group.consumers.members().contains_key(member)).collect();
+        let expired = group.consumers.sessions.extract_if(.., |_, session| session.first_deadline() <= now.monotonic);
+        let mut expired: Vec<String> = expired.map(|(member, _)| member).collect();
+        expired.retain(|member| group.consumers.members().contains_key(member));
         let mut edit = Edit::new(id, group);
         self.remove_consumers(now, &mut edit, &expired);
         self.write_edit(edit, OnCommit::Nothing);

@@ -86,8 +86,11 @@ impl ConsumerGroup {
                 let before = replace(&mut self.members, &id, value);
                 if let Some(before) = &before {
                     self.count_subscription(before, false);
-                    self.instances
-                        .retain(|instance, member| *member != id || before.instance_id.as_ref() != Some(instance));
+                    // In a compacted log, the successor of a static member may come before the member's deletion.
+                    let own = before.instance_id.as_ref().filter(|instance| self.instances.get(*instance) == Some(&id));
+                    if let Some(instance) = own {
+                        self.instances.remove(instance);
+                    }
                 }
                 if let Some(after) = self.members.get(&id).cloned() {
                     self.count_subscription(&after, true);
@@ -167,8 +170,15 @@ impl ConsumerGroup {
     }
 
     /// The epochs and partitions of a member. Those of a new member are empty.
-    pub fn current(&self, member: &str) -> Current {
-        self.current.get(member).cloned().unwrap_or_default()
+    pub fn current(&self, member: &str) -> &Current {
+        static NEW: Current = Current {
+            epoch: 0,
+            previous_epoch: 0,
+            progress: Progress::Stable,
+            assigned: Assigned::new(),
+            revoking: Assigned::new(),
+        };
+        self.current.get(member).unwrap_or(&NEW)
     }
 
     /// The member id of a static member.

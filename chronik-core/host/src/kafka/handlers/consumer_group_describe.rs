@@ -92,7 +92,7 @@ fn described(group: &ConsumerGroup, image: &Image) -> DescribedGroup {
             client_id: member.client_id.as_str().into(),
             client_host: member.client_host.as_str().into(),
             subscribed_topic_names: member.topics.iter().map(|topic| topic.as_str().into()).collect(),
-            subscribed_topic_regex: text(&member.regex),
+            subscribed_topic_regex: Some(text(&member.regex).unwrap_or_default()),
             assignment: assignment(has),
             target_assignment: assignment(target),
             member_type: i8::from(member.classic.is_none()),

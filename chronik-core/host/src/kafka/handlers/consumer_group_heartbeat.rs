@@ -72,16 +72,16 @@ impl Handler for ConsumerGroupHeartbeatRequest {
 /// Refuses what is invalid by itself.
 fn check(request: &ConsumerGroupHeartbeatRequest, call: &Call) -> Result<(), Response> {
     let invalid = |message: &'static str| Err(refused(ErrorCode::INVALID_REQUEST, message));
-    let is_empty = |text: &Option<Str>| text.as_ref().is_some_and(|text| text.is_empty());
+    let is_blank = |text: &Str| text.trim().is_empty();
     let epoch = request.member_epoch;
     let needs_id = call.version() >= MEMBER_ID_SINCE || epoch > 0 || epoch == LEAVE;
-    if needs_id && request.member_id.is_empty() {
+    if needs_id && is_blank(&request.member_id) {
         return invalid("MemberId can't be empty.");
     }
-    if request.group_id.is_empty() {
+    if is_blank(&request.group_id) {
         return invalid("GroupId can't be empty.");
     }
-    if is_empty(&request.instance_id) || is_empty(&request.rack_id) {
+    if request.instance_id.iter().chain(&request.rack_id).any(is_blank) {
         return invalid("InstanceId and RackId can't be empty.");
     }
     if epoch == 0 {
@@ -128,7 +128,8 @@ fn heartbeat(request: ConsumerGroupHeartbeatRequest, call: &Call) -> Heartbeat {
     Heartbeat {
         group: request.group_id.to_string(),
         member_id: request.member_id.to_string(),
-        fresh: u128::from_be_bytes(call.broker.runtime.identity()),
+        // Random bits cost a system call.
+        fresh: if request.member_id.is_empty() { u128::from_be_bytes(call.broker.runtime.identity()) } else { 0 },
         epoch: request.member_epoch,
         instance_id: text(request.instance_id),
         rack_id: text(request.rack_id),

@@ -123,6 +123,21 @@ fn new_partitions_topics_and_regular_expressions_lead_to_new_assignments() {
 }
 
 #[test]
+fn another_preferred_assignor_leads_to_a_new_assignment() {
+    let (mut world, mut clients) = stable(&["a", "b"], &[("t", 3), ("u", 3)]);
+    assert_eq!(clients.iter().map(Client::len).collect::<Vec<_>>(), [3, 3]);
+    let mut prefer = |client: &mut Client, assignor: &str| {
+        let answer = world.beat(Heartbeat { assignor: Some(assignor.into()), ..client.request() });
+        client.receive(answer);
+        world.state()
+    };
+    assert_eq!(prefer(&mut clients[0], "uniform"), "Stable", "the group has this assignor already");
+    assert_eq!(prefer(&mut clients[0], "range"), "Reconciling");
+    world.settle(&mut clients);
+    assert_eq!(clients.iter().map(Client::len).collect::<Vec<_>>(), [4, 2]);
+}
+
+#[test]
 fn assignments_are_calculated_once_in_an_interval() {
     let mut world = World::new(&[("t", 8)]);
     let mut clients: Vec<Client> = ["a", "b", "c", "d"].map(|id| Client::new(id, &["t"])).into();

@@ -78,6 +78,48 @@ async fn a_member_joins_gets_all_partitions_commits_and_leaves() {
 }
 
 #[tokio::test]
+async fn the_limit_of_groups_holds_for_the_whole_broker() {
+    let mut test = GroupTest::new(|config| {
+        at_once(config);
+        config.groups.max_groups = 2;
+    })
+    .await;
+    let join_of = |group: &str| ConsumerGroupHeartbeatRequest { group_id: group.into(), ..join("m", &[TOPIC]) };
+    // These groups are in different partitions, whose coordinators may still be loading.
+    let mut codes = Vec::new();
+    for group in ["a", "b", "c", "a"] {
+        codes.push(loop {
+            match ErrorCode(test.client.ask(join_of(group)).await.error_code) {
+                ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => tokio::time::sleep(Duration::from_millis(10)).await,
+                code => break code,
+            }
+        });
+    }
+    assert_eq!(codes, [ErrorCode::NONE, ErrorCode::NONE, ErrorCode::COORDINATOR_NOT_AVAILABLE, ErrorCode::NONE]);
+    assert_eq!(test.commit("", -1, 7).await, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    test.broker.stop().await;
+}
+
+#[tokio::test]
+async fn blank_ids_are_refused() {
+    let mut test = GroupTest::new(at_once).await;
+    let (valid, blank) = (|| join("m", &[TOPIC]), || Str::from(" "));
+    for request in [
+        ConsumerGroupHeartbeatRequest { group_id: blank(), ..valid() },
+        ConsumerGroupHeartbeatRequest { member_id: blank(), ..valid() },
+        ConsumerGroupHeartbeatRequest { instance_id: Some(blank()), ..valid() },
+        ConsumerGroupHeartbeatRequest { rack_id: Some(blank()), ..valid() },
+    ] {
+        assert_eq!(
+            ErrorCode(test.client.ask(request.clone()).await.error_code),
+            ErrorCode::INVALID_REQUEST,
+            "{request:?}"
+        );
+    }
+    test.broker.stop().await;
+}
+
+#[tokio::test]
 async fn topics_that_match_a_regular_expression_are_found() {
     let mut test = GroupTest::new(at_once).await;
     let by_regex = |text: &str| ConsumerGroupHeartbeatRequest {

@@ -245,7 +245,7 @@ section! {
         max_session_timeout_ms: Millis = Millis::minutes(30), 1..=I32_MAX;
         /// Members of a group. Kafka's default: no limit.
         max_size: i32 = i32::MAX, 1..=I32_MAX;
-        /// The maximum number of groups with members or committed offsets. Each uses memory until its offsets expire.
+        /// The maximum number of groups with members or committed offsets on one broker. Each uses memory until its offsets expire.
         max_groups: u32 = 100_000, 1..=I32_MAX;
         /// How long the offsets of a group without members are kept. Kafka's default.
         offsets_retention_minutes: Minutes = Minutes(10_080), 1..=I32_MAX;

@@ -154,11 +154,11 @@ fn serve<D: Dispatch>(
         drop(place);
         match &ended {
             Ended::ByClient | Ended::ShuttingDown => {}
-            Ended::Idle => metrics.connections_idle.one(),
+            Ended::Idle(_) => metrics.connections_idle.one(),
             _ => metrics.connections_broken.one(),
         }
         match ended {
-            Ended::ByClient | Ended::Idle | Ended::ShuttingDown => {
+            Ended::ByClient | Ended::Idle(_) | Ended::ShuttingDown => {
                 tracing::debug!(%peer, reason = %ended, "connection ended")
             }
             Ended::Io(cause) => tracing::debug!(%peer, %cause, "connection broke"),

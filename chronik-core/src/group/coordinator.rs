@@ -173,7 +173,7 @@ impl<K> Coordinator<K> {
         self.groups.get(id).map(|group| &**group)
     }
 
-    pub fn groups(&self) -> impl Iterator<Item = (&str, &Group<K>)> {
+    pub fn groups(&self) -> impl ExactSizeIterator<Item = (&str, &Group<K>)> {
         self.groups.iter().map(|(id, group)| (id.as_str(), &**group))
     }
 

@@ -122,8 +122,7 @@ impl Groups {
             session_timeout_ms_max: groups.max_session_timeout_ms.as_i32(),
             initial_rebalance_delay: groups.initial_rebalance_delay_ms.duration(),
             group_members_max: usize::try_from(groups.max_size).unwrap_or(usize::MAX),
-            // Groups are distributed by a hash. Each coordinator has the full limit, so that none refuses groups while
-            // others have capacity.
+            // Handlers check the sum over all coordinators.
             groups_max: groups.max_groups as usize,
             offset_metadata_bytes_max: groups.offset_metadata_bytes.as_usize(),
             offsets_retention_ms: i64::try_from(groups.offsets_retention_minutes.duration().as_millis())

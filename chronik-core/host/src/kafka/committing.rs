@@ -2,6 +2,7 @@
 
 use super::fetch_sessions::TopicRef;
 use super::handler::Call;
+use super::limits::with_warning;
 use super::resolve;
 use chronik_core::group::offsets::OffsetToCommit;
 use chronik_core::metadata::{Image, Topic};
@@ -68,10 +69,10 @@ impl CheckedOffsets {
     }
 
     /// The coordinator has returned these results for the offsets.
-    pub fn set_codes(&mut self, of_offsets: &[ErrorCode]) {
+    pub fn set_codes(&mut self, call: &Call, of_offsets: &[ErrorCode]) {
         for (at, place, which) in &self.places {
             if let Some(code) = of_offsets.get(*which) {
-                self.codes[*at][*place] = *code;
+                self.codes[*at][*place] = with_warning(&call.broker.config, *code);
             }
         }
     }

@@ -58,10 +58,10 @@ pub struct Limits {
 pub enum Ended {
     #[error("the client closed the connection")]
     ByClient,
-    #[error("nothing came within limits.connection_idle_ms")]
-    Idle,
-    #[error("a request did not arrive completely within limits.partial_request_ms")]
-    Stalled,
+    #[error("nothing came within limits.connection_idle_ms ({})", .0.as_millis())]
+    Idle(Duration),
+    #[error("a request did not arrive completely within limits.partial_request_ms ({})", .0.as_millis())]
+    Stalled(Duration),
     /// The second number is the limit.
     #[error(
         "a request claims {0} bytes, and at most {1} are allowed (limits.request_bytes, or less before authentication)"
@@ -182,9 +182,9 @@ async fn run(
         let deadline = match (reader.is_inside_frame(), requests.is_empty()) {
             (true, _) => {
                 let at_rate = Duration::from_secs(reader.frame_bytes() / limits.receive_bytes_per_second.max(1));
-                Some((frame_began + limits.frame_within + at_rate, Ended::Stalled))
+                Some((frame_began + limits.frame_within + at_rate, Ended::Stalled(limits.frame_within)))
             }
-            (false, true) => Some((last_byte + limits.idle, Ended::Idle)),
+            (false, true) => Some((last_byte + limits.idle, Ended::Idle(limits.idle))),
             (false, false) => None,
         };
         let waits_since = (wait_for == WaitFor::Memory || !pause.is_zero()).then(Instant::now);

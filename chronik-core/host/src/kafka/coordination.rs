@@ -29,3 +29,19 @@ pub fn coordinator_of_members(call: &Call, group: &str, operation: Operation) ->
     authorize(call, group, operation)?;
     if group.is_empty() { Err(ErrorCode::INVALID_GROUP_ID) } else { loaded(call, group) }
 }
+
+/// The coordinator, for a request that may create the group. Refuses a new group if this broker coordinates as many as it may.
+/// Requests at the same time can exceed the limit by their number. The client retries, since groups expire.
+pub fn with_room(call: &Call, shard: Arc<GroupShard>, group: &str) -> Result<Arc<GroupShard>, ErrorCode> {
+    let groups_max = call.broker.config.groups.max_groups as usize;
+    let count = |shard: &Arc<GroupShard>| shard.read(|coordinator| coordinator.groups().len());
+    let exists = shard.read(|coordinator| coordinator.group(group).is_some());
+    if exists || call.broker.groups.shards().iter().map(count).sum::<usize>() < groups_max {
+        return Ok(shard);
+    }
+    tracing::warn!(
+        "a new group must wait: this broker coordinates as many groups as groups.max_groups allows ({groups_max}). Raise it, or \
+         delete groups"
+    );
+    Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+}

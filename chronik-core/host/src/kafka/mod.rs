@@ -5,12 +5,11 @@
 //! - [`dispatch`] decodes a request and finds its handler. [`answer`]: the results of requests.
 //! - [`forwarded`]: serves requests that other brokers have forwarded.
 //! - [`handler`]: the trait for handlers; [`handlers`]: one file per API.
-//! - [`refusal`]: error codes for errors of the core. [`nodes`], [`authorized`]: parts of several responses.
-//! - [`context`]: the context of a request. [`identity`]: its client. [`authorizer`], [`rights`]: what clients may do.
+//! - [`limits`]: names the limits behind errors. [`nodes`], [`authorized`]: parts of several responses.
+//! - [`context`]: the context of a request. [`authorizer`], [`rights`]: what clients may do.
 //!   [`last_topic`]: remembers decisions. [`quotas`]: slows down clients that exceed their quotas.
 //! - [`resolve`]: looks up topics and partitions. [`fetch_sessions`], [`recode`]: parts of Fetch and Produce. [`coordination`],
 //!   [`committing`]: parts of the group APIs. [`transactional`]: parts of the APIs of transactions.
-//! - [`memory_budget`]: bounds the memory of requests and responses.
 
 pub mod answer;
 pub mod audited;
@@ -29,6 +28,7 @@ pub mod forwarded;
 pub mod handler;
 pub mod handlers;
 mod last_topic;
+pub mod limits;
 pub mod loggers;
 pub mod nodes;
 mod pipe;

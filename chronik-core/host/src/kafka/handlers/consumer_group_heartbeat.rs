@@ -3,8 +3,9 @@
 
 use crate::error_codes::KafkaError;
 use crate::groups::regex;
-use crate::kafka::coordination::{authorize, loaded};
+use crate::kafka::coordination::{authorize, loaded, with_room};
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::limits::with_warning;
 use crate::kafka::resolve;
 use chronik_core::group::Reply as GroupReply;
 use chronik_core::group::consumer::assignor::Assignor;
@@ -39,11 +40,11 @@ impl Handler for ConsumerGroupHeartbeatRequest {
         if let Err(refused) = check(&self, &call) {
             return Reply::Now(refused);
         }
-        let shard = match loaded(&call, &self.group_id) {
+        let shard = match loaded(&call, &self.group_id).and_then(|shard| with_room(&call, shard, &self.group_id)) {
             Ok(shard) => shard,
             Err(code) => return Reply::Now(Response { error_code: code.0, ..Default::default() }),
         };
-        let group = self.group_id.to_string();
+        let (group, broker) = (self.group_id.to_string(), call.broker.clone());
         let mut searches = Vec::new();
         let beat = heartbeat(self, &call);
         let answer = shard.request(|coordinator, now, key| {
@@ -62,7 +63,9 @@ impl Handler for ConsumerGroupHeartbeatRequest {
         Reply::later(async move {
             match answer.await {
                 Ok(GroupReply::Heartbeat(Ok(answer))) => response(*answer),
-                Ok(GroupReply::Heartbeat(Err(error))) => refused(error.code(), error.to_string()),
+                Ok(GroupReply::Heartbeat(Err(error))) => {
+                    refused(with_warning(&broker.config, error.code()), error.to_string())
+                }
                 Ok(_) | Err(_) => Response { error_code: ErrorCode::COORDINATOR_NOT_AVAILABLE.0, ..Default::default() },
             }
         })

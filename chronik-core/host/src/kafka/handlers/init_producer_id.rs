@@ -6,6 +6,7 @@
 pub use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::limits::with_warning;
 use crate::kafka::transactional::{check_id, fenced_code, fresh_producer_id, identity};
 use crate::transactions::ask;
 use chronik_core::security::{Operation, Resource, ResourceKind};
@@ -63,7 +64,9 @@ async fn initialise(call: &Call, id: &Str, request: &InitProducerIdRequest) -> R
     let is_needed = |current: Option<&Transaction>| current.is_none_or(Transaction::is_exhausted);
     let fresh = fresh_producer_id(call, &shard, id, is_needed).await?;
     let timeout_ms = request.transaction_timeout_ms;
-    ask(shard, |coordinator, now, key| coordinator.initialise(now, id, timeout_ms, expected, fresh, key)).await
+    let answer =
+        ask(shard, |coordinator, now, key| coordinator.initialise(now, id, timeout_ms, expected, fresh, key)).await;
+    answer.map_err(|code| with_warning(&call.broker.config, code))
 }
 
 fn refused(code: ErrorCode) -> InitProducerIdResponse {

@@ -1,8 +1,9 @@
 //! JoinGroup (11): joins a classic group or its next generation. The response is sent when the rebalance is complete.
 
 use crate::error_codes::KafkaError;
-use crate::kafka::coordination::coordinator_of_members;
+use crate::kafka::coordination::{coordinator_of_members, with_room};
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::limits::with_warning;
 use chronik_core::group::Reply as GroupReply;
 use chronik_core::group::joining::Join;
 use chronik_core::group::members::Protocol;
@@ -29,13 +30,16 @@ impl Handler for JoinGroupRequest {
             protocol_name: (version < NULL_PROTOCOL_SINCE).then(Default::default),
             ..Default::default()
         };
-        let shard = match coordinator_of_members(&call, &self.group_id, Operation::Read) {
+        let shard = match coordinator_of_members(&call, &self.group_id, Operation::Read)
+            .and_then(|shard| with_room(&call, shard, &self.group_id))
+        {
             Ok(shard) => shard,
             Err(code) => return Reply::Now(refused(code, self.member_id)),
         };
         let member_id = self.member_id.clone();
         let join = join_of(self, &call);
         let answer = shard.request(|coordinator, now, key| coordinator.join(now, join, key));
+        let broker = call.broker.clone();
         Reply::later(async move {
             let joined = match answer.await {
                 Ok(GroupReply::Joined(joined)) => joined,
@@ -50,7 +54,7 @@ impl Handler for JoinGroupRequest {
                 metadata: member.metadata,
             };
             JoinGroupResponse {
-                error_code: joined.error.map_or(ErrorCode::NONE, |error| error.code()).0,
+                error_code: joined.error.map_or(ErrorCode::NONE, |error| with_warning(&broker.config, error.code())).0,
                 generation_id: joined.generation,
                 protocol_type: joined.protocol_type.map(Into::into),
                 protocol_name,

@@ -4,7 +4,7 @@
 use crate::error_codes::KafkaError;
 use crate::groups::stored;
 use crate::kafka::committing::{CheckedOffsets, SentOffset};
-use crate::kafka::coordination::coordinator;
+use crate::kafka::coordination::{coordinator, with_room};
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::resolve;
@@ -25,7 +25,9 @@ const MEMBER_EPOCHS_SINCE: i16 = 9;
 
 impl Handler for OffsetCommitRequest {
     fn handle(self, call: Call) -> Reply<OffsetCommitResponse> {
-        let shard = match coordinator(&call, &self.group_id, Operation::Read) {
+        let shard = match coordinator(&call, &self.group_id, Operation::Read)
+            .and_then(|shard| with_room(&call, shard, &self.group_id))
+        {
             Ok(shard) => shard,
             Err(code) => return Reply::Now(respond(self, |_, _| code)),
         };
@@ -63,7 +65,7 @@ impl Handler for OffsetCommitRequest {
             Err(whole) => Reply::Now(respond(self, |at, place| checked.code(at, place, whole))),
             Ok(each) => {
                 let each: Vec<_> = each.into_iter().map(|error| error.map_or(ErrorCode::NONE, code)).collect();
-                checked.set_codes(&each);
+                checked.set_codes(&call, &each);
                 Reply::later(async move {
                     let whole = stored(answer).await;
                     respond(self, |at, place| checked.code(at, place, whole))

@@ -9,7 +9,7 @@ pub use chronik_proto_kafka::api::txn_offset_commit::TxnOffsetCommitRequest;
 use crate::error_codes::KafkaError;
 use crate::groups::stored;
 use crate::kafka::committing::{CheckedOffsets, SentOffset};
-use crate::kafka::coordination::{coordinator_of_members, loaded};
+use crate::kafka::coordination::{coordinator_of_members, loaded, with_room};
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::resolve;
@@ -119,7 +119,7 @@ async fn commit(
     };
     let mut outcome = Ok(Vec::new());
     // Found only now, since a coordinator that is held cannot stop.
-    let shard = loaded(call, &request.group_id)?;
+    let shard = with_room(call, loaded(call, &request.group_id)?, &request.group_id)?;
     let answer = shard.request(|coordinator, now, key| {
         outcome = coordinator.commit(now, commit, key).map_err(|(error, _)| code(error));
     });
@@ -127,7 +127,7 @@ async fn commit(
     // The records are appended, so the producer's next request can continue.
     drop(turn);
     let each: Vec<_> = outcome?.into_iter().map(|error| error.map_or(ErrorCode::NONE, code)).collect();
-    checked.set_codes(&each);
+    checked.set_codes(call, &each);
     match stored(answer).await {
         ErrorCode::NONE => Ok(()),
         code => Err(code),

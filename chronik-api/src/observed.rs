@@ -92,7 +92,8 @@ impl Observed {
         else {
             return Vec::new();
         };
-        let mut all: Vec<String> = cluster.obstacles.subscribe().borrow().values().cloned().collect();
+        let with_remedy = |(obstacle, text): (&_, _)| format!("{text}. {}", chronik_core::problems::remedy(*obstacle));
+        let mut all: Vec<String> = cluster.obstacles.subscribe().borrow().iter().map(with_remedy).collect();
         let obstacles = cluster.controller_client.obstacles();
         let cut = obstacles.cut_links.iter().filter(|(one, other)| [*one, *other].contains(&node));
         all.extend(cut.map(|(one, other)| {

@@ -248,6 +248,8 @@ pub struct Facts<'a> {
     pub quorum: Option<Quorum>,
     pub nodes: BTreeMap<NodeId, NodeFacts>,
     pub unconnected: Vec<Unconnected>,
+    /// The value of `replication.transport`.
+    pub replication_transport: &'static str,
     /// Why brokers should not lead.
     pub obstacles: Arc<Obstacles>,
     pub groups: Vec<GroupFacts>,
@@ -347,22 +349,31 @@ fn brokers(facts: &Facts<'_>, down: &BTreeSet<NodeId>, found: &mut Vec<Problem>)
     }
 }
 
+/// What an operator can do about an obstacle.
+pub fn remedy(obstacle: Obstacle) -> &'static str {
+    match obstacle {
+        Obstacle::NoRoom => MAKE_ROOM,
+        Obstacle::Certificate => {
+            "Install a certificate for the advertised host, or correct kafka.advertise. A new certificate is used without a restart."
+        }
+    }
+}
+
 /// Reports why brokers should not lead, although they run.
 fn obstacles(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     const EFFECT: &str = "In-sync replicas on other nodes lead its partitions.";
     for (node, obstacles) in &facts.obstacles.brokers {
         for (obstacle, text) in obstacles {
-            let (kind, todo) = match obstacle {
-                Obstacle::NoRoom => (Kind::DiskFull, MAKE_ROOM),
-                Obstacle::Certificate => (
-                    Kind::CertificateForOtherHost,
-                    "Install a certificate for the advertised host, or correct kafka.advertise. A new certificate is used without \
-                     a restart.",
-                ),
+            let kind = match obstacle {
+                Obstacle::NoRoom => Kind::DiskFull,
+                Obstacle::Certificate => Kind::CertificateForOtherHost,
             };
+            let todo = remedy(*obstacle);
             found.push(Problem::new(kind, true, format!("Node {node}: {text}. {EFFECT}"), todo));
         }
     }
+    let transport = facts.replication_transport;
+    let protocol = if transport == "quic" { "UDP" } else { "TCP" };
     // One message for each node that explains the most of the remaining links.
     let mut links = facts.obstacles.cut_links.clone();
     while let Some(node) = most_cut(&links) {
@@ -371,8 +382,10 @@ fn obstacles(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         let of_node: BTreeSet<(NodeId, NodeId)> = of_node;
         let peers = of_node.into_iter().map(|(one, other)| if one == node { other } else { one }).collect();
         let what = format!("Node {node} has no replication connection to {}, although all run.", nodes(&peers));
-        let todo = "A firewall is a likely cause: open the port of replication.listen, for UDP if replication.transport is quic, \
-                    else for TCP. In-sync replicas that the others can reach take over until then.";
+        let todo = format!(
+            "A firewall is a likely cause: replication.transport is {transport}, so open the port of replication.listen for \
+             {protocol}. In-sync replicas that the others can reach take over until then."
+        );
         found.push(Problem::new(Kind::ReplicationCut, true, what, todo).with_command(&*facts.status_command));
     }
 }
@@ -386,7 +399,7 @@ fn most_cut(links: &BTreeSet<(NodeId, NodeId)>) -> Option<NodeId> {
     counts.into_iter().max_by_key(|(node, count)| (*count, std::cmp::Reverse(*node))).map(|(node, _)| node)
 }
 
-const MAKE_ROOM: &str = "Make room: lower retention.ms or retention.bytes of large topics, or delete topics.";
+const MAKE_ROOM: &str = "Make room: lower retention.bytes of large topics, run `chronik topic delete-records`, delete topics, or enlarge the disk.";
 
 fn devices(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     for (id, node) in &facts.nodes {

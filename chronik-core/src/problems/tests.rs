@@ -60,6 +60,7 @@ fn healthy(image: &Image) -> Facts<'_> {
         quorum: quorum(&[1, 2, 3]),
         nodes: (1..=3).map(node).collect(),
         unconnected: Vec::new(),
+        replication_transport: "quic",
         obstacles: Arc::default(),
         groups: Vec::new(),
         compactions: Vec::new(),
@@ -188,6 +189,7 @@ fn the_node_behind_cut_links_is_named_once() {
         let obstacles = Arc::new(Obstacles { cut_links, ..Obstacles::default() });
         let found = find(&Facts { obstacles, ..healthy(&image) });
         assert!(found.iter().all(|it| it.kind == Kind::ReplicationCut && it.todo.contains("firewall")), "{found:?}");
+        assert!(found[0].todo.contains("is quic, so open the port of replication.listen for UDP"), "{found:?}");
         found.into_iter().map(|it| it.what).collect::<Vec<_>>()
     };
     assert_eq!(cut(&[(1, 3), (2, 3)]), ["Node 3 has no replication connection to nodes 1 and 2, although all run."]);

@@ -296,6 +296,10 @@ fn a_cluster_node_continues_while_another_process_fills_its_disk() {
             text.contains(&format!("the disk with {} is full", data.display()))
         });
     }
+    let ready = cluster.http(2, "/readyz").unwrap_or_default();
+    assert!(ready.contains(&format!("{} is full", data.display())) && ready.contains("Make room"), "{ready}");
+    let alerts = chronik_e2e::alerts::pending(&cluster.http(2, "/metrics").unwrap_or_default());
+    assert!(alerts.iter().any(|alert| alert.contains("ChronikDiskFull")), "{alerts:?}");
     // More metadata than fits without the reserve.
     let admin: AdminClient<DefaultClientContext> = workload::client(&cluster).create().expect("a client");
     for round in 0..20 {

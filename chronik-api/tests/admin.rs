@@ -267,6 +267,10 @@ async fn broker_configurations_are_altered_by_both_apis_and_unknown_ones_refused
     // kafka-reassign-partitions.sh sets this one. It has no effect, and its documentation says so.
     let without_effect = "replica.alter.log.dirs.io.max.bytes.per.second";
     assert_eq!(alter(&mut client, BROKER, "1", (without_effect, 0, Some("5"))).await, ok);
+    let configs = describe(&mut client, BROKER, "1").await.expect("described");
+    let said =
+        configs.iter().find(|config| config.name == without_effect).and_then(|config| config.documentation.as_deref());
+    assert!(said.is_some_and(|said| said.contains("Has no effect")), "{said:?}");
     for (config, code, words) in [
         ((RATE, 0, Some("-1")), ErrorCode::INVALID_REQUEST, "at least 0"),
         ((RATE, 0, Some("fast")), ErrorCode::INVALID_REQUEST, "LONG"),

@@ -371,6 +371,8 @@ fn rules_restrict_what_clients_may_do_until_they_are_removed() {
     assert!(added.contains("topic     ord   prefixed  User:alice  allow       describe"), "{added}");
     let (code, message) = fails(dir.path(), &describe);
     assert!(code == Some(1) && message.contains("TOPIC_AUTHORIZATION_FAILED"), "{message}");
+    let message = String::from_utf8(run(dir.path(), &[&["topic", "list"], &there[..]].concat()).stderr).expect("text");
+    assert!(message.contains("There are no topics that this user may see."), "{message}");
     let listed: serde_json::Value = serde_json::from_str(&acl(&["list", "--topic", "orders", "--json"])).expect("JSON");
     let operations: Vec<_> = listed.as_array().expect("a list").iter().map(|acl| acl["operation"].as_str()).collect();
     assert_eq!(operations, [Some("describe"), Some("read")]);

@@ -181,3 +181,14 @@ fn pages(folder: &Path) -> Vec<PathBuf> {
     }
     found
 }
+
+#[test]
+fn the_manual_names_only_loggers_that_exist() {
+    let text = fs::read_to_string(root().join("chronik-api/docs/operations.md")).expect("the page is there");
+    let commands = text.lines().filter(|line| line.contains("broker-loggers"));
+    let named: Vec<&str> = commands.filter_map(|line| line.split_once("--add-config ")?.1.split('=').next()).collect();
+    assert!(
+        !named.is_empty() && named.iter().all(|name| chronik_host::log_levels::LOGGERS.contains(name)),
+        "{named:?}"
+    );
+}

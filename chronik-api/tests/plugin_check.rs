@@ -108,7 +108,8 @@ fn a_project_begun_in_rust_builds_and_passes_all_rules() {
     let (code, reported) = check(&place.path().join("mine/mine.so"), "{}", &[]);
     assert_eq!(with_verdict(&reported, "broken"), []);
     assert_eq!((code, &reported["engine"]["name"]), (Some(0), &Value::from("mine")));
-    assert!(with_verdict(&reported, "kept").len() > 50, "{reported:#}");
+    let kept = with_verdict(&reported, "kept");
+    assert!(kept.len() > 50 && kept.iter().any(|(rule, _)| rule == "g01_replace"), "it can compact: {reported:#}");
 }
 
 /// The library of a Rust example, which Cargo builds next to the tests.

@@ -303,6 +303,7 @@ async fn the_limit_of_transactional_ids_holds_for_the_whole_broker() {
     let broker = start(|config| {
         at_once(config);
         config.transactions.max_ids = 3;
+        (config.admin.enabled, config.admin.listen.port) = (true, 0);
     })
     .await;
     let mut producer = Producer::new(&broker, Protocol::V2).await;
@@ -311,6 +312,7 @@ async fn the_limit_of_transactional_ids_holds_for_the_whole_broker() {
     }
     let refused = initialise(&mut producer.client, "c").await;
     assert_eq!(ErrorCode(refused.error_code), ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    assert!(broker.metrics().await.contains("chronik_transactional_ids_refused_total 1\n"));
     producer.become_producer(ID).await;
     broker.stop().await;
 }

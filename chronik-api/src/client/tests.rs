@@ -197,3 +197,9 @@ fn an_idle_connection_that_was_closed_is_reopened_once() {
     assert!(client.metadata(None, false).is_ok(), "the third request is the retry of the second");
     assert!(matches!(client.metadata(None, false), Err(ClientError::Closed { .. })));
 }
+
+#[test]
+fn the_hint_for_too_many_replicas_holds_for_any_number_of_nodes() {
+    let hint = explain(ErrorCode::INVALID_REPLICATION_FACTOR, None);
+    assert_eq!(hint.trim(), "Ask for at most one replica per node, or leave it to the broker.");
+}

@@ -55,7 +55,13 @@ async fn a_right_password_gets_through_while_other_clients_are_wrong() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn passwords_that_cannot_be_checked_in_time_get_no_answer() {
-    let broker = start_with_alice(|config| config.limits.authentication_ms = Millis(500)).await;
+    let home = tempfile::tempdir().expect("a directory");
+    let log = home.path().join("audit.log");
+    let broker = start_with_alice(|config| {
+        config.limits.authentication_ms = Millis(500);
+        config.audit.file = Some(log.clone());
+    })
+    .await;
     let address = broker.addresses[1];
     let mut guessing = JoinSet::new();
     for _ in 0..200 {
@@ -64,6 +70,8 @@ async fn passwords_that_cannot_be_checked_in_time_get_no_answer() {
     let answers = guessing.join_all().await;
     assert!(answers.iter().any(Option::is_none), "after an answer, clients do not try again");
     broker.stop().await;
+    let audited = std::fs::read_to_string(&log).expect("the audit log");
+    assert!(audited.contains("the password was not checked in time"), "{audited}");
 }
 
 /// Changes a password like `chronik user rotate`.

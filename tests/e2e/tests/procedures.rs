@@ -100,6 +100,25 @@ fn a_node_is_added_gets_a_vote_and_is_taken_out_again() {
 
 #[test]
 #[ignore = "run by tests/run"]
+fn a_removed_node_raises_no_alert_although_the_configurations_name_it() {
+    let mut cluster = Cluster::start(3, &[]);
+    let bootstrap = cluster.bootstrap_of(1);
+    let (ok, said) = cluster.run(&["cluster", "remove-voter", "3", "--bootstrap", &bootstrap]);
+    assert!(ok, "{said}");
+    cluster.terminate(3);
+    let down = |cluster: &Cluster, id| {
+        let metrics = cluster.http(id, "/metrics").unwrap_or_default();
+        let lines = metrics.lines().filter(|line| line.starts_with("chronik_sessions_down"));
+        lines.map(|line| !line.ends_with(" 0")).collect::<Vec<_>>()
+    };
+    cluster.wait("the node is missed", |cluster| down(cluster, 1).contains(&true));
+    let (ok, said) = cluster.run(&["cluster", "unregister", "3", "--bootstrap", &bootstrap]);
+    assert!(ok, "{said}");
+    cluster.wait("the node counts no more", |cluster| [1, 2].iter().all(|id| down(cluster, *id) == [false, false]));
+}
+
+#[test]
+#[ignore = "run by tests/run"]
 fn security_is_switched_on_while_clients_write() {
     let Some(client) = client::client("franz-go") else { return };
     let mut cluster = Cluster::start(3, &["cluster.tls.cert=", "cluster.tls.key=", "cluster.tls.ca="]);

@@ -25,6 +25,22 @@ impl Cluster {
 }
 
 #[test]
+fn a_broker_with_a_wrong_certificate_leads_only_if_no_other_fits() {
+    let mut cluster = Cluster::of(&[1, 2]);
+    let log = cluster.one(&[1, 2], &[]);
+    let mut leader_with = |wrong: &[i32]| {
+        let obstacle = |id: &i32| (NodeId(*id), [(Obstacle::Certificate, "for another host".to_owned())].into());
+        cluster.image.set_obstacles(Arc::new(Obstacles {
+            brokers: wrong.iter().map(obstacle).collect(),
+            ..Obstacles::default()
+        }));
+        cluster.carry_out(hand_over_leaders(&cluster.image, 100));
+        cluster.leader(log)
+    };
+    assert_eq!([leader_with(&[1, 2]), leader_with(&[1])], [1, 2]);
+}
+
+#[test]
 fn a_broker_without_room_hands_over_to_in_sync_replicas_and_leads_again_later() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     let log = cluster.one(&[1, 2, 3], MIN_2);

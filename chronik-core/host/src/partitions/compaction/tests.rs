@@ -120,6 +120,21 @@ impl Log {
 }
 
 #[tokio::test]
+async fn only_logs_over_their_limit_are_compacted_while_replicas_catch_up() {
+    let log = Log::open().await;
+    log.put("abbc").await;
+    log.put("d").await;
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    let choose =
+        async |max_lag_ms| log.compactions.choose(&log.table, |_| Some(Rules { max_lag_ms, ..RULES }), true).await;
+    assert!(choose(i64::MAX).await.is_none());
+    let later = log.clock.now().monotonic + Duration::from_secs(60);
+    let due_for = log.compactions.sample(LogId::default(), later).and_then(|sample| sample.due_for);
+    assert!(due_for >= Some(Duration::from_secs(59)), "the wait is reported: {due_for:?}");
+    assert!(choose(1).await.is_some());
+}
+
+#[tokio::test]
 async fn records_are_compacted_that_take_the_place_of_truncated_compacted_ones() {
     let log = Log::open().await;
     log.put("abbc").await;

@@ -58,8 +58,9 @@ impl Rule for AcknowledgedBatches {
                     // Keep what was checked and has not been lost. The next batches may start with any sequence number.
                     *reconciled = history.reconciled;
                     *upto = history.end.min(*upto);
-                    let left =
-                        history.batches.range(history.start.min(*upto)..*upto).filter(|batch| is_numbered(batch));
+                    // Before its log's start, this leader may have had other batches than the previous one.
+                    let start = history.start.max(status.log_start).min(*upto);
+                    let left = history.batches.range(start..*upto).filter(|batch| is_numbered(batch));
                     *last = left.map(|batch| ((batch.producer, batch.producer_epoch), batch.last_sequence)).collect();
                 }
                 if history.end <= *upto {

@@ -6,6 +6,8 @@ use crate::clients::PATIENCE;
 use crate::facts::Fact;
 use crate::node::SESSION_MS;
 use crate::rt::SIMULATION;
+use chronik_core::group::consumer::records::Target;
+use chronik_core::group::consumer::state::ConsumerGroup;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_host::kafka::broker::Broker;
 use chronik_proto_kafka::api::consumer_group_heartbeat::{
@@ -36,7 +38,7 @@ pub struct Membership {
     assigned: BTreeSet<LogId>,
     /// What the coordinator has confirmed. `None` after an error: then the next heartbeat has all fields.
     sent: Option<Sent>,
-    standing: Standing,
+    status: Status,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -46,7 +48,7 @@ struct Sent {
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Standing {
+enum Status {
     #[default]
     Member,
     /// The member must give its partitions up and join again.
@@ -66,6 +68,35 @@ fn logs(assignment: Assignment) -> BTreeSet<LogId> {
         topic.partitions.into_iter().map(move |partition| LogId { topic: id, partition })
     };
     assignment.topic_partitions.into_iter().flat_map(of).collect()
+}
+
+/// A topic that a member of a group of the new protocol is not subscribed to, or a partition without a member, as text.
+pub fn assignment_lacks(group: &ConsumerGroup, wanted: &[(String, LogId)]) -> Option<String> {
+    group.members().first_key_value()?;
+    wanted.iter().find_map(|(name, log)| {
+        let has = |target: &Target| target.partitions.get(&log.topic).is_some_and(|all| all.contains(&log.partition));
+        match group.members().iter().find(|(_, member)| !group.topics_of(member).any(|topic| topic == name)) {
+            Some((id, _)) => Some(format!("{id} is not subscribed to {name}")),
+            None if group.targets().values().any(has) => None,
+            None => Some(format!("{name}-{} is assigned to no member", log.partition)),
+        }
+    })
+}
+
+/// Why this broker must refuse a heartbeat, if it must.
+fn must_refuse(broker: &Broker, request: &ConsumerGroupHeartbeatRequest) -> Option<&'static str> {
+    if broker.metadata.image().group_version() == 0 {
+        return Some("group.version is 0");
+    }
+    if request.member_epoch == 0 && request.rebalance_timeout_ms == -1 {
+        return Some("it joins without a time-out");
+    }
+    broker.groups.find(GROUP).ok()?.read(|coordinator| {
+        let group = &coordinator.group(GROUP)?.consumers;
+        let holder = group.instance(request.instance_id.as_deref()?)?;
+        let is_held = **holder != *request.member_id && group.current(holder).epoch != LEAVE_FOR_A_WHILE;
+        is_held.then_some("another member has its instance id")
+    })
 }
 
 impl Member {
@@ -98,14 +129,14 @@ impl Member {
             if self.must_beat() {
                 self.beat().await;
             }
-            match self.standing() {
-                Standing::Member => {}
-                Standing::Fenced => {
+            match self.status() {
+                Status::Member => {}
+                Status::Fenced => {
                     simulation.rules.borrow_mut().count("member fenced");
                     self.forget();
                     continue;
                 }
-                Standing::Refused => return,
+                Status::Refused => return,
             }
             self.adopt().await;
             if self.find_positions().await {
@@ -119,8 +150,8 @@ impl Member {
         }
     }
 
-    fn standing(&self) -> Standing {
-        self.membership.as_ref().map(|membership| membership.standing).unwrap_or_default()
+    fn status(&self) -> Status {
+        self.membership.as_ref().map(|membership| membership.status).unwrap_or_default()
     }
 
     /// Gives all partitions up. The next heartbeat joins.
@@ -129,7 +160,7 @@ impl Member {
         self.epoch = 0;
         if let Some(membership) = &mut self.membership {
             (membership.assigned, membership.sent) = (BTreeSet::new(), None);
-            membership.standing = Standing::Member;
+            membership.status = Status::Member;
         }
     }
 
@@ -153,24 +184,26 @@ impl Member {
         let has_new_topics = before.as_ref().is_none_or(|before| before.topics != now.topics);
         let has_new_partitions = before.as_ref().is_none_or(|before| before.owned != now.owned);
         let names = now.topics.iter().map(|name| Str::from(name.as_str())).collect();
+        // A faulty client.
+        let omits_timeout = self.epoch == 0 && self.simulation.sim.roll(|rng| rng.once_in(30));
         let request = ConsumerGroupHeartbeatRequest {
             group_id: Str::from(GROUP),
             member_id: Str::from(self.id.as_str()),
             member_epoch: self.epoch,
             instance_id: membership.instance.as_deref().map(Str::from),
-            rebalance_timeout_ms: if is_full { REBALANCE_MS } else { -1 },
+            rebalance_timeout_ms: if is_full && !omits_timeout { REBALANCE_MS } else { -1 },
             subscribed_topic_names: (has_new_topics && !membership.uses_regex).then_some(names),
             subscribed_topic_regex: (is_full && membership.uses_regex).then(|| Str::from(REGEX)),
             topic_partitions: (is_full || has_new_partitions).then(|| partitions(&now.owned)),
             ..Default::default()
         };
-        let (facts, member) = (self.simulation.facts.clone(), self.id.clone());
+        let (facts, member, sent) = (self.simulation.facts.clone(), self.id.clone(), request.clone());
         let look = move |broker: &Broker| -> Box<dyn FnOnce(ConsumerGroupHeartbeatResponse)> {
-            let (members, is_enabled) = (members_on(broker, &member), broker.metadata.image().group_version() > 0);
+            let (members, why) = (members_on(broker, &member), must_refuse(broker, &sent));
             Box::new(move |response| {
-                if !is_enabled && response.error_code == 0 {
-                    let what = "ConsumerGroupHeartbeat: a broker accepts members before group.version allows them";
-                    facts.push(Fact::WrongAnswer { what: what.into() });
+                if let Some(why) = why.filter(|_| response.error_code == 0) {
+                    let what = format!("ConsumerGroupHeartbeat: {member} is accepted although {why}");
+                    facts.push(Fact::WrongAnswer { what });
                 }
                 if response.assignment.is_some() {
                     members().into_iter().for_each(|members| facts.push(members));
@@ -191,12 +224,12 @@ impl Member {
                     membership.assigned = logs(assignment);
                 }
             }
-            ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::FENCED_MEMBER_EPOCH => membership.standing = Standing::Fenced,
+            ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::FENCED_MEMBER_EPOCH => membership.status = Status::Fenced,
             ErrorCode::GROUP_ID_NOT_FOUND
             | ErrorCode::UNRELEASED_INSTANCE_ID
             | ErrorCode::FENCED_INSTANCE_ID
             | ErrorCode::UNSUPPORTED_VERSION
-            | ErrorCode::INVALID_REQUEST => membership.standing = Standing::Refused,
+            | ErrorCode::INVALID_REQUEST => membership.status = Status::Refused,
             _ => {}
         }
         Some(code)
@@ -215,7 +248,7 @@ impl Member {
             self.commit_before_revocation(&news).await;
             let is_revoked = |(log, _): &&(LogId, Position)| revoked.contains(log);
             self.commit_late(news.iter().filter(is_revoked).copied().collect());
-            if self.standing() != Standing::Member {
+            if self.status() != Status::Member {
                 return;
             }
         }
@@ -256,7 +289,7 @@ impl Member {
     /// coordinator removes the member.
     async fn hang(&mut self) {
         self.simulation.rules.borrow_mut().count("member hangs in a revocation");
-        while self.standing() == Standing::Member {
+        while self.status() == Status::Member {
             self.simulation.sim.sleep(SIMULATION, super::HEARTBEAT_EVERY).await;
             self.beat().await;
         }

@@ -15,7 +15,7 @@ use crate::node::SESSION_MS;
 use crate::rt::SIMULATION;
 use crate::scenario::Protocols;
 use crate::simulation::Simulation;
-use chronik_core::group::coordinator_partition;
+use chronik_core::group::{Coordinator, coordinator_partition};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_host::kafka::broker::Broker;
@@ -27,7 +27,7 @@ use chronik_proto_kafka::api::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
 };
 use chronik_proto_kafka::{ErrorCode, Request, Str, Uuid};
-use consumer_protocol::Membership;
+use consumer_protocol::{Membership, assignment_lacks};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -126,9 +126,14 @@ impl Simulation {
             .map(|partition| partition.leader_epoch)
     }
 
-    /// The partitions that the group has not read completely, as text.
+    /// What the group has not read completely, or what its assignment lacks, as text.
     pub fn group_lacks(&self) -> Option<String> {
         let wanted = self.to_be_read();
+        let mut coordinators = self.running().into_iter().filter_map(|node| node.broker()?.groups.find(GROUP).ok());
+        let lacks = |coordinator: &Coordinator<_>| assignment_lacks(&coordinator.group(GROUP)?.consumers, &wanted);
+        if let Some(lacking) = coordinators.find_map(|shard| shard.read(lacks)) {
+            return Some(lacking);
+        }
         let rules = self.rules.borrow();
         wanted.into_iter().find_map(|(name, log)| {
             let end = rules.cluster.histories.get(&log).map_or(Offset::ZERO, |history| history.end);

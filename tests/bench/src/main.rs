@@ -21,6 +21,7 @@ mod compare;
 mod comparison;
 mod concurrent;
 mod consume;
+mod groups;
 mod latency;
 mod load;
 mod machine;
@@ -77,6 +78,8 @@ enum Command {
     Compaction(Box<compaction::CompactionArgs>),
     /// Measure how fast brokers complete transactions, and how much transactions slow down a producer.
     Transactions(Box<transactions::TransactionsArgs>),
+    /// Measure how fast large consumer groups of the new protocol become stable, and what idle members cost.
+    Groups(Box<groups::GroupsArgs>),
     /// Measure the limits of brokers with prepared requests, beside a server that only copies.
     Broker(Box<requests::RequestsArgs>),
     /// The server that only copies, for `broker`.
@@ -283,6 +286,7 @@ fn main() -> ExitCode {
         Command::Compare(args) => compare::run(&args),
         Command::Compaction(args) => compaction::run(&args),
         Command::Transactions(args) => transactions::run(&args),
+        Command::Groups(args) => groups::run(&args),
         Command::Broker(args) => requests::run(&args),
         // The error was already reported to the main process.
         Command::CopyingServer => return requests::copy::run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),

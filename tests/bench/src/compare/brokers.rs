@@ -71,6 +71,11 @@ impl BrokersArgs {
         running.map(|against| Peer::new(&against.name, &against.bootstrap, about(&against.name), tls)).collect()
     }
 
+    /// With further settings of the started broker. Those of the command line override them.
+    pub fn with_defaults(&self, settings: impl IntoIterator<Item = String>) -> Self {
+        Self { broker_set: settings.into_iter().chain(self.broker_set.iter().cloned()).collect(), ..self.clone() }
+    }
+
     /// Checks the running brokers and starts this program's own. With `tls`, their listeners are encrypted.
     pub fn start(&self, tls: Option<&Tls>) -> Result<Brokers, BenchError> {
         let mut peers = self.running(tls)?;

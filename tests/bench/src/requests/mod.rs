@@ -5,11 +5,13 @@
 //!
 //! - [`work`]: the cases. [`batches`]: the record batches in the requests.
 //! - [`exchange`]: requests and responses, with [`tls`] if wanted. [`topics`]: creates topics.
+//!   [`coordinator`]: finds coordinators.
 //! - [`connection`]: one connection. [`load`]: many of them, for one turn.
 //! - [`copy`]: a server that only copies, as the upper limit.
 
 pub mod batches;
 pub mod connection;
+pub mod coordinator;
 pub mod copy;
 pub mod exchange;
 mod load;

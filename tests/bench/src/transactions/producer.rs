@@ -2,53 +2,23 @@
 //! transaction, and each transaction ends with a new producer epoch.
 
 use crate::requests::connection::ACKS_ALL;
+use crate::requests::coordinator::{self, until_served};
 use crate::requests::exchange::{Exchange, RESPONSE_WITHIN, frame, invalid};
 use crate::requests::topics::{Topic, check};
 use bytes::Bytes;
 use chronik_core::batch::{Batch, sequence_after};
 use chronik_core::ids::ProducerId;
+use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::end_txn::EndTxnRequest;
-use chronik_proto_kafka::api::find_coordinator::FindCoordinatorRequest;
 use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use chronik_proto_kafka::{ErrorCode, Str};
 use std::io;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
 /// The first versions with the protocol of KIP-890.
 const PRODUCE_VERSION: i16 = 12;
 const END_VERSION: i16 = 5;
 const INITIALISE_VERSION: i16 = 4;
-const FIND_VERSION: i16 = 2;
-/// The type of a transactional id.
-const TRANSACTION: i8 = 1;
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
-
-/// The pause before a request is repeated. The Java client has the same for transactions.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// Brokers create the topic of the coordinators at the first use.
-const SERVED_WITHIN: Duration = Duration::from_secs(30);
-
-/// Repeats a request while the broker answers with an error after which clients retry.
-fn until_served(mut ask: impl FnMut() -> io::Result<i16>) -> io::Result<()> {
-    let began = Instant::now();
-    loop {
-        let code = ask()?;
-        let is_transient = matches!(
-            ErrorCode(code),
-            ErrorCode::CONCURRENT_TRANSACTIONS
-                | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
-                | ErrorCode::COORDINATOR_NOT_AVAILABLE
-                | ErrorCode::NOT_COORDINATOR
-                | ErrorCode::NOT_ENOUGH_REPLICAS
-        );
-        if !is_transient || began.elapsed() > SERVED_WITHIN {
-            return check(code);
-        }
-        sleep(RETRY_PAUSE);
-    }
-}
 
 /// A producer that writes to one partition, in transactions if it has a transactional id.
 pub struct Producer<'a> {
@@ -71,14 +41,7 @@ impl<'a> Producer<'a> {
         let mut leader = Exchange::open(address, None)?;
         let mut coordinator = None;
         if let Some(id) = id {
-            let request = FindCoordinatorRequest { key: id.into(), key_type: TRANSACTION, ..Default::default() };
-            let mut found = String::new();
-            until_served(|| {
-                leader.ask(FIND_VERSION, &request, |response| {
-                    found = format!("{}:{}", response.host, response.port);
-                    Ok(response.error_code)
-                })
-            })?;
+            let found = coordinator::find(&mut leader, id, coordinator::TRANSACTION)?;
             if found != *address {
                 coordinator = Some(Exchange::open(&found, None)?);
             }

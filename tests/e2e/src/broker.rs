@@ -30,6 +30,16 @@ pub struct Broker {
     home: TempDir,
 }
 
+/// Settings for tests of groups. By default a new classic group waits 3 s for more members, and the times of the new protocol,
+/// which the broker determines, are much longer than these tests.
+pub const SHORT_GROUP_TIMES: [&str; 5] = [
+    "groups.initial_rebalance_delay_ms=0",
+    "groups.consumer.min_heartbeat_interval_ms=300",
+    "groups.consumer.heartbeat_interval_ms=300",
+    "groups.consumer.min_session_timeout_ms=6000",
+    "groups.consumer.session_timeout_ms=6000",
+];
+
 /// A free port for a broker or for a relay in front of it.
 pub fn free_port() -> u16 {
     chronik_ports::free_port().expect("some port of 127.0.0.1 is free")

@@ -3,9 +3,11 @@
 //! `tests/run` prepares the programs under `.cache`. Those that it cannot prepare on this machine are listed in
 //! `CHRONIK_E2E_WITHOUT`, after a message. If any other program is missing, the test that needs it fails.
 
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, kill_process, pidfd_getfd, pidfd_open};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
@@ -183,14 +185,7 @@ impl Client {
 
     /// Starts a command that runs until [`Running::leave`].
     pub fn start(&self, command: &str, bootstrap: &str, options: &[(&str, &str)]) -> Running {
-        let name = format!("{} {command}", self.name);
-        let mut program = self.command(command, bootstrap, options);
-        program.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = program.spawn().unwrap_or_else(|error| panic!("{name}: {error}"));
-        let output = Arc::new(ProgramOutput::default());
-        let (out, err) = (process.stdout.take().expect("piped above"), process.stderr.take().expect("piped above"));
-        let readers = vec![output.clone().follow(out, true), output.clone().follow(err, false)];
-        Running { input: process.stdin.take(), name, process, output, readers }
+        Running::start(format!("{} {command}", self.name), self.command(command, bootstrap, options), |event| event)
     }
 }
 
@@ -208,13 +203,18 @@ struct Lines {
 }
 
 impl ProgramOutput {
-    fn follow(self: Arc<Self>, stream: impl Read + Send + 'static, is_output: bool) -> JoinHandle<()> {
+    fn follow(
+        self: Arc<Self>,
+        stream: impl Read + Send + 'static,
+        is_output: bool,
+        mut translate: impl FnMut(Value) -> Value + Send + 'static,
+    ) -> JoinHandle<()> {
         std::thread::spawn(move || {
             for line in BufReader::new(stream).split(b'\n').map_while(Result::ok) {
                 let line = String::from_utf8_lossy(&line).into_owned();
                 let mut state = self.state.lock().expect("the mutex is not poisoned");
                 match serde_json::from_str(&line) {
-                    Ok(event) if is_output => state.events.push(event),
+                    Ok(event) if is_output => state.events.push(translate(event)),
                     _ => state.other_output.push_str(&(line + "\n")),
                 }
                 self.more.notify_all();
@@ -237,6 +237,32 @@ pub struct Running {
 }
 
 impl Running {
+    /// Starts a program that prints JSON objects. `translate` makes events of them.
+    pub fn start(name: String, mut program: Command, translate: impl FnMut(Value) -> Value + Send + 'static) -> Self {
+        program.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut process = program.spawn().unwrap_or_else(|error| panic!("{name}: {error}"));
+        let output = Arc::new(ProgramOutput::default());
+        let (out, err) = (process.stdout.take().expect("piped above"), process.stderr.take().expect("piped above"));
+        let readers = vec![output.clone().follow(out, true, translate), output.clone().follow(err, false, |line| line)];
+        Running { input: process.stdin.take(), name, process, output, readers }
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process), signal).expect("the program runs");
+    }
+
+    /// Closes all TCP connections of the program, as a firewall or a proxy may do.
+    pub fn close_connections(&self) {
+        let process = pidfd_open(Pid::from_child(&self.process), PidfdFlags::empty()).expect("the program runs");
+        let descriptors = std::fs::read_dir(format!("/proc/{}/fd", self.process.id())).expect("the program runs");
+        let numbers = descriptors.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+        let copies = numbers.filter_map(|number| pidfd_getfd(&process, number, PidfdGetfdFlags::empty()).ok());
+        // Other descriptors have no IP address at their other end.
+        let connections = copies.map(TcpStream::from).filter(|socket| socket.peer_addr().is_ok());
+        let closed = connections.filter(|socket| socket.shutdown(Shutdown::Both).is_ok()).count();
+        assert!(closed > 0, "{}: no connection was closed", self.name);
+    }
+
     /// Waits until `look` finds something in the program's output so far, and returns it.
     pub fn wait_for<T>(&self, what: &str, mut look: impl FnMut(&[Value]) -> Option<T>) -> T {
         let end = Instant::now() + TIMEOUT;
@@ -258,7 +284,12 @@ impl Running {
     }
 
     pub fn events(&self) -> Vec<Value> {
-        self.output.state.lock().expect("the mutex is not poisoned").events.clone()
+        self.read_events(<[Value]>::to_vec)
+    }
+
+    /// Passes the events so far to `read`, without a copy.
+    pub fn read_events<T>(&self, read: impl FnOnce(&[Value]) -> T) -> T {
+        read(&self.output.state.lock().expect("the mutex is not poisoned").events)
     }
 
     /// Waits until the member's newest assignment has this many partitions, and returns them.
@@ -271,7 +302,7 @@ impl Running {
 
     /// The member's current partitions.
     pub fn partitions(&self) -> BTreeSet<(String, i64)> {
-        assignment(&self.events()).unwrap_or_default()
+        self.read_events(assignment).unwrap_or_default()
     }
 
     /// Makes a group member leave, and waits until it has left.

@@ -2,6 +2,7 @@
 //!
 //! - [`writer`]: librdkafka in this process. Each acknowledgement is recorded.
 //! - [`client_writers`]: client programs in other languages.
+//! - [`readers`]: a consumer group that reads the values.
 //! - [`replicas`]: compares the data of all nodes at the end.
 //!
 //! Each writer has a name. It writes numbered values `name:number` to the partitions in turn, with acks=all and
@@ -11,6 +12,7 @@
 //! log twice. The values of each key are in the order in which they were written.
 
 pub mod client_writers;
+pub mod readers;
 pub mod replicas;
 pub mod writer;
 

@@ -1,7 +1,7 @@
 //! Consumer groups of real clients in one language and in several, with the classic protocol and with the new one. Members
 //! join and leave, topics change, and committed offsets are kept.
 
-use chronik_e2e::broker::Broker;
+use chronik_e2e::broker::{Broker, SHORT_GROUP_TIMES};
 use chronik_e2e::client::{Client, Running, TIMEOUT, client};
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
@@ -15,18 +15,8 @@ const PARTITIONS: usize = 4;
 const RECORDS: usize = 400;
 
 fn broker() -> Broker {
-    // By default a new group waits 3 s for more members. These tests start many groups, so the delay is set to 0.
     let partitions = format!("topics.default_partitions={PARTITIONS}");
-    // The broker determines the times of groups with the new protocol. Their defaults are much longer than these tests.
-    Broker::with(&[
-        &partitions,
-        "groups.initial_rebalance_delay_ms=0",
-        "groups.consumer.min_heartbeat_interval_ms=300",
-        "groups.consumer.heartbeat_interval_ms=300",
-        "groups.consumer.min_session_timeout_ms=6000",
-        "groups.consumer.session_timeout_ms=6000",
-        "groups.consumer.assignment_interval_ms=0",
-    ])
+    Broker::with(&[&SHORT_GROUP_TIMES[..], &[&partitions, "groups.consumer.assignment_interval_ms=0"]].concat())
 }
 
 fn fill(broker: &Broker) {
@@ -341,6 +331,8 @@ macro_rules! topics_change {
 
 topics_change! {
     members_of_librdkafka_follow_their_topics: "librdkafka", "work-a,work-b";
+    members_of_confluent_kafka_follow_their_topics: "confluent-kafka", "work-a,work-b";
+    members_of_franz_go_follow_their_topics: "franz-go", "work-a,work-b";
     members_of_java_follow_a_regular_expression: "java", "^work-.*";
     members_of_librdkafka_follow_a_regular_expression: "librdkafka", "^work-.*";
 }

@@ -289,6 +289,34 @@ fn groups_are_reset_and_deleted() {
 
 #[test]
 #[ignore = "run by tests/run"]
+fn groups_of_the_new_protocol_are_listed_described_reset_and_deleted() {
+    let Some(java) = client::client("java") else { return };
+    let broker = Broker::start();
+    assert!(tool(&broker, PRODUCER, &["--topic", "t"], "1\n2\n3\n4\n").ok);
+    let member = java.start("group", &broker.bootstrap(), &[("group", "g"), ("topics", "t"), ("protocol", "consumer")]);
+    member.wait_for("the last record", |events| events.iter().any(|event| event["value"] == "4").then_some(()));
+    let row = |words: &[&str]| {
+        let shown = output_of(&broker, GROUPS, words);
+        let row = shown.lines().find(|line| line.starts_with("g ")).unwrap_or_else(|| panic!("{words:?}: {shown}"));
+        row.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(row(&["--list", "--type", "consumer", "--state"]), "g Consumer Stable");
+    contains(&row(&["--describe", "--group", "g"]), &["g t 0 4 4 0 "]);
+    contains(&row(&["--describe", "--group", "g", "--members", "--verbose"]), &[" t:0 "]);
+    let delete = ["--delete", "--group", "g"];
+    let refused = tool(&broker, GROUPS, &delete, "");
+    contains(&(refused.stdout + &refused.stderr), &["GroupNotEmptyException"]);
+    member.leave();
+    let reset = ["--reset-offsets", "--group", "g", "--topic", "t", "--to-offset", "2", "--execute"];
+    assert_eq!(row(&reset), "g t 0 2");
+    let read = ["--topic", "t", "--max-messages", "2", "--group", "g", "--command-property", "group.protocol=consumer"];
+    assert_eq!(output_of(&broker, CONSUMER, &read).trim(), "3\n4");
+    contains(&output_of(&broker, GROUPS, &delete), &["was successful"]);
+    assert!(!output_of(&broker, GROUPS, &["--list"]).lines().any(|line| line == "g"));
+}
+
+#[test]
+#[ignore = "run by tests/run"]
 fn the_broker_is_described() {
     if is_missing("java") {
         return;

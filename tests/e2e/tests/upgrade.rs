@@ -1,82 +1,66 @@
 //! A cluster of an earlier release is upgraded one node at a time while clients write and read, and one node is downgraded on
-//! the way. Then the new metadata format is enabled, and security is switched on. `tests/e2e/upgrade` builds the earlier
-//! release and runs this test.
+//! the way. Then the new metadata format and the new protocol of groups are enabled, and security is switched on.
+//! `tests/e2e/upgrade` builds the earlier release and runs this test.
 
 use chronik_e2e::broker::{binary, free_port};
-use chronik_e2e::client::{self, Running, TIMEOUT};
+use chronik_e2e::client;
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::securing::{self, restart_all};
 use chronik_e2e::workload::client_writers::{self, ClientWriter};
+use chronik_e2e::workload::readers::{Protocol, Readers};
 use chronik_e2e::workload::replicas::replicas_are_the_same;
 use chronik_e2e::workload::writer::Writer;
-use chronik_e2e::workload::{TOPIC, check, create_topic};
-use std::collections::BTreeSet;
+use chronik_e2e::workload::{PARTITIONS, TOPIC, check, create_topic};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The pause of the writer in this process after each round over its keys.
 const WRITER_PAUSE: Duration = Duration::from_millis(20);
 const TOKENS: &str = "org.apache.kafka.tools.DelegationTokenCommand";
+const CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 const FEATURES: &str = "org.apache.kafka.tools.FeatureCommand";
 
-/// Writers in three languages, and a consumer group.
+/// Writers in three languages, and consumer groups.
 struct Clients {
     writer: Writer,
     others: Vec<ClientWriter>,
-    reader: Running,
-    /// What the group has read: a partition, an offset and a value in each line.
-    read: PathBuf,
+    /// A group with one member that has the classic protocol all the time.
+    classic: Readers,
+    /// A group that gets members of the new protocol as soon as the cluster serves it.
+    migrating: Readers,
 }
 
 impl Clients {
     fn start(cluster: &Cluster) -> Self {
         create_topic(cluster);
         let writer = Writer::start_with_pause(cluster, WRITER_PAUSE);
-        let (others, read) = (client_writers::start(cluster), cluster.home().join("read"));
-        let java = client::client("java").expect("this test needs the Java client");
-        let options = [("group", "readers"), ("topics", TOPIC), ("out", &*read.display().to_string())];
-        let reader = java.start("group", &cluster.bootstrap(), &options);
-        reader.wait_for_partitions(12);
-        let clients = Self { writer, others, reader, read };
+        let others = client_writers::start(cluster);
+        let [classic, migrating] = [("readers", "java"), ("migrants", "librdkafka")].map(|(group, client)| {
+            let mut readers = Readers::new(cluster, group);
+            readers.join(client, Protocol::Classic("range"));
+            readers
+        });
+        let clients = Self { writer, others, classic, migrating };
         clients.go_on("before the upgrade");
         clients
     }
 
-    /// Waits until the writer has new acknowledgements from all partitions, and the group new records.
+    /// Waits until the writer has new acknowledgements from all partitions, and the groups new records.
     fn go_on(&self, what: &str) {
         self.writer.goes_on(what);
-        let length = || std::fs::metadata(&self.read).map_or(0, |file| file.len());
-        let (before, began) = (length(), Instant::now());
-        while length() == before {
-            assert!(began.elapsed() < TIMEOUT, "{what}: the group reads nothing");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        self.classic.go_on(what, PARTITIONS as usize);
+        self.migrating.go_on(what, PARTITIONS as usize);
     }
 
-    /// Ends all clients. None of them may have had an error that its retries did not cover, and the group must have read
-    /// everything.
+    /// Ends all clients. The writers and the classic group may have had no error that their retries did not cover, and the
+    /// groups must have read everything.
     fn finish(self, cluster: &Cluster) {
         let mut written = vec![self.writer.finish()];
         written.extend(self.others.into_iter().map(ClientWriter::finish));
         check(cluster, &written);
-        let value = |name: &str, number: &u64| format!("{name}:{number}");
-        let mut missing: BTreeSet<String> =
-            written.iter().flat_map(|of| of.acknowledged.keys().map(|number| value(of.name, number))).collect();
-        let began = Instant::now();
-        while !missing.is_empty() {
-            assert!(
-                began.elapsed() < TIMEOUT,
-                "the group has not read {:?}",
-                missing.iter().take(5).collect::<Vec<_>>()
-            );
-            std::thread::sleep(Duration::from_millis(200));
-            for line in std::fs::read_to_string(&self.read).expect("text").lines() {
-                missing.remove(line.rsplit('\t').next().unwrap_or_default());
-            }
-        }
-        let events = self.reader.leave();
-        let warnings: Vec<_> = events.iter().filter(|event| event["event"] == "warning").collect();
+        let warnings = self.classic.finish(&written);
         assert!(warnings.is_empty(), "{warnings:?}");
+        self.migrating.finish(&written);
     }
 }
 
@@ -200,13 +184,25 @@ fn raise_the_level(cluster: &Cluster, administrator: &Administrator) {
     assert!(created.iter().all(|(ok, _)| *ok), "{created:?}");
 }
 
+/// Consumers of the new protocol are refused until `group.version` is finalized, which needs the new metadata format.
+fn enable_new_groups(cluster: &Cluster) {
+    let bootstrap = cluster.bootstrap();
+    let consume = ["--topic", TOPIC, "--max-messages", "1", "--command-property", "group.protocol=consumer"];
+    let (_, said) = kafka_tool(CONSUMER, &bootstrap, &consume);
+    assert!(said.contains("UnsupportedVersionException"), "{said}");
+    for feature in ["metadata.version=34", "group.version=1"] {
+        let (ok, said) = kafka_tool(FEATURES, &bootstrap, &["upgrade", "--feature", feature]);
+        assert!(ok, "{feature}: {said}");
+    }
+}
+
 #[test]
 #[ignore = "run by tests/e2e/upgrade"]
 fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
     let earlier = std::env::var_os("CHRONIK_EARLIER_BIN").expect("tests/e2e/upgrade sets CHRONIK_EARLIER_BIN");
     let (earlier, present) = (PathBuf::from(earlier), binary());
     let mut cluster = Cluster::start_release(3, &earlier);
-    let clients = Clients::start(&cluster);
+    let mut clients = Clients::start(&cluster);
     replace(&mut cluster, &clients, 1, &present);
     replace(&mut cluster, &clients, 2, &present);
     let (_, status) = cluster.run(&["cluster", "status", "--admin", &cluster.admin(1)]);
@@ -219,12 +215,17 @@ fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
     assert!(!status.contains("Older releases"), "{status}");
 
     eprintln!("the new metadata format is enabled");
-    let administrator = Administrator::prepare(&mut cluster);
-    raise_the_level(&cluster, &administrator);
-    clients.go_on("with the new metadata format");
+    // A cluster of a release that has users has the format for them already.
+    if !client::run(&[&earlier.display().to_string(), "help", "user"].map(String::from), b"").ok {
+        let administrator = Administrator::prepare(&mut cluster);
+        raise_the_level(&cluster, &administrator);
+        Administrator::reset(&mut cluster);
+    }
+    enable_new_groups(&cluster);
+    clients.migrating.join("java", Protocol::Consumer);
+    clients.go_on("with the new metadata format and both protocols");
 
     eprintln!("node 2 cannot return to the earlier release");
-    Administrator::reset(&mut cluster);
     cluster.terminate(2);
     cluster.install(2, &earlier);
     cluster.restart(2);
@@ -238,6 +239,10 @@ fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
     cluster.install(2, &present);
     cluster.restart(2);
     cluster.wait("the node is back and in sync", Cluster::is_whole);
+    // The coordinators of both groups change.
+    for id in [1, 3] {
+        replace(&mut cluster, &clients, id, &present);
+    }
     clients.finish(&cluster);
 
     eprintln!("security is switched on");

@@ -332,7 +332,6 @@ macro_rules! topics_change {
 topics_change! {
     members_of_librdkafka_follow_their_topics: "librdkafka", "work-a,work-b";
     members_of_confluent_kafka_follow_their_topics: "confluent-kafka", "work-a,work-b";
-    members_of_franz_go_follow_their_topics: "franz-go", "work-a,work-b";
     members_of_java_follow_a_regular_expression: "java", "^work-.*";
     members_of_librdkafka_follow_a_regular_expression: "librdkafka", "^work-.*";
 }

@@ -6,6 +6,8 @@ use chronik_e2e::client::{Client, Running, TIMEOUT, client};
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::topic_partition_list::TopicPartitionList;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -15,8 +17,12 @@ const PARTITIONS: usize = 4;
 const RECORDS: usize = 400;
 
 fn broker() -> Broker {
+    broker_with(&[])
+}
+
+fn broker_with(more: &[&str]) -> Broker {
     let partitions = format!("topics.default_partitions={PARTITIONS}");
-    Broker::with(&[&SHORT_GROUP_TIMES[..], &[&partitions, "groups.consumer.assignment_interval_ms=0"]].concat())
+    Broker::with(&[&SHORT_GROUP_TIMES[..], &[&partitions, "groups.consumer.assignment_interval_ms=0"], more].concat())
 }
 
 fn fill(broker: &Broker) {
@@ -62,6 +68,25 @@ fn wait_for_records(member: &Running, count: usize) {
     member.wait_for(&format!("{count} records"), |events| (records(events).len() >= count).then_some(()));
 }
 
+/// Waits until the group "g" has committed all records of a topic. Until then, a partition that moves is read again.
+fn wait_until_committed(broker: &Broker, topic: &str) {
+    let mut config = ClientConfig::new();
+    let consumer: BaseConsumer =
+        config.set("bootstrap.servers", broker.bootstrap()).set("group.id", "g").create().expect("a client");
+    let end = Instant::now() + TIMEOUT;
+    loop {
+        let mut partitions = TopicPartitionList::new();
+        partitions.add_partition_range(topic, 0, PARTITIONS as i32 - 1);
+        let committed = consumer.committed_offsets(partitions, TIMEOUT).expect("an answer");
+        let offsets: Vec<i64> = committed.elements().iter().filter_map(|one| one.offset().to_raw()).collect();
+        if offsets.iter().map(|offset| offset.max(&0)).sum::<i64>() == RECORDS as i64 {
+            return;
+        }
+        assert!(Instant::now() < end, "{topic} is committed up to {offsets:?}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
 /// Waits until these members together have all partitions. Each must have at least `least`, and no partition may have
 /// two members.
 fn wait_until_distributed(members: &[&Running], least: usize) {
@@ -87,6 +112,7 @@ fn members_join_and_leave(name: &'static str, strategy: &str) {
     let first = join(&client, &broker, "g", strategy, &[]);
     first.wait_for_partitions(PARTITIONS);
     wait_for_records(&first, RECORDS);
+    wait_until_committed(&broker, TOPIC);
     let second = join(&client, &broker, "g", strategy, &[]);
     wait_until_distributed(&[&first, &second], 2);
     let read = first.leave();
@@ -254,14 +280,15 @@ fn a_static_member_of_librdkafka_returns_with_the_new_protocol() {
 
 #[test]
 #[ignore = "run by tests/run"]
-fn a_static_member_of_franz_go_returns_with_the_new_protocol() {
-    static_member_of_the_new_protocol("franz-go");
+fn a_static_member_of_java_returns_with_the_new_protocol() {
+    static_member_of_the_new_protocol("java");
 }
 
-/// The members follow their topics: one gets more partitions, one is deleted and created again, and one is new.
-fn topics_change(name: &'static str, topics: &str) {
+/// The members follow their topics: one gets more partitions, one is new, and with `recreates` one is deleted and created
+/// again. Records are written only while no partition moves.
+fn topics_change(name: &'static str, topics: &str, recreates: bool) {
     let Some(client) = client(name) else { return };
-    let broker = broker();
+    let broker = broker_with(&["topics.auto_create=false"]);
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", broker.bootstrap());
     let admin: AdminClient<DefaultClientContext> = config.create().expect("a client");
@@ -272,14 +299,16 @@ fn topics_change(name: &'static str, topics: &str) {
         assert!(created.iter().all(Result::is_ok), "{created:?}");
     };
     create("work-a");
-    fill_topic(&broker, "work-a");
     let members: Vec<_> = (0..2).map(|_| join_topics(&client, &broker, "g", topics, "broker:uniform", &[])).collect();
     let wait_for = |what: &str, wanted: &[(&str, usize)]| {
         let end = Instant::now() + TIMEOUT;
         loop {
-            let held: Vec<_> = members.iter().flat_map(Running::partitions).collect();
+            let shares: Vec<_> = members.iter().map(Running::partitions).collect();
+            let held: Vec<_> = shares.iter().flatten().collect();
             let count = |topic: &str| held.iter().filter(|(of, _)| of == topic).count();
             if held.len() == wanted.iter().map(|(_, count)| count).sum::<usize>()
+                && shares[0].len() == shares[1].len()
+                && shares[0].is_disjoint(&shares[1])
                 && wanted.iter().all(|(topic, wanted)| count(topic) == *wanted)
             {
                 return;
@@ -289,51 +318,56 @@ fn topics_change(name: &'static str, topics: &str) {
         }
     };
     let read = || -> usize { members.iter().map(|member| records(&member.events()).len()).sum() };
-    let wait_for_records = |what: &str, count: usize| {
+    let fill_and_wait = |topic: &str, what: &str, count: usize| {
+        fill_topic(&broker, topic);
         let end = Instant::now() + TIMEOUT;
         while read() < count {
             assert!(Instant::now() < end, "{name}: {what}: {} of {count} records", read());
             std::thread::sleep(Duration::from_millis(20));
         }
+        wait_until_committed(&broker, topic);
+        assert_eq!(read(), count, "{name}: {what}: every record once");
     };
     wait_for("the partitions are distributed", &[("work-a", 4)]);
-    wait_for_records("the first topic is read", RECORDS);
+    fill_and_wait("work-a", "the first topic is read", RECORDS);
     let more = NewPartitions::new("work-a", 6);
     let added = futures::executor::block_on(admin.create_partitions([&more], &options)).expect("an answer");
     assert!(added.iter().all(Result::is_ok), "{added:?}");
     wait_for("the topic has more partitions", &[("work-a", 6)]);
     create("work-b");
-    fill_topic(&broker, "work-b");
     wait_for("there is another topic", &[("work-a", 6), ("work-b", 4)]);
-    wait_for_records("the new topic is read", 2 * RECORDS);
-    let deleted = futures::executor::block_on(admin.delete_topics(&["work-a"], &options)).expect("an answer");
-    assert!(deleted.iter().all(Result::is_ok), "{deleted:?}");
-    wait_for("a topic is deleted", &[("work-b", 4)]);
-    create("work-a");
-    fill_topic(&broker, "work-a");
-    wait_for("the topic exists again", &[("work-a", 4), ("work-b", 4)]);
-    wait_for_records("the topic is read from its beginning", 3 * RECORDS);
-    assert_eq!(read(), 3 * RECORDS, "{name}: every record once");
+    fill_and_wait("work-b", "the new topic is read", 2 * RECORDS);
+    if recreates {
+        let deleted = futures::executor::block_on(admin.delete_topics(&["work-a"], &options)).expect("an answer");
+        assert!(deleted.iter().all(Result::is_ok), "{deleted:?}");
+        wait_for("a topic is deleted", &[("work-b", 4)]);
+        create("work-a");
+        wait_for("the topic exists again", &[("work-a", 4), ("work-b", 4)]);
+        fill_and_wait("work-a", "the topic is read from its beginning", 3 * RECORDS);
+    }
     members.into_iter().for_each(|member| drop(member.leave()));
 }
 
 macro_rules! topics_change {
-    ($($test:ident: $name:literal, $topics:literal;)*) => {
+    ($($test:ident: $name:literal, $topics:literal, $recreates:literal;)*) => {
         $(
             #[test]
             #[ignore = "run by tests/run"]
             fn $test() {
-                topics_change($name, $topics);
+                topics_change($name, $topics, $recreates);
             }
         )*
     };
 }
 
 topics_change! {
-    members_of_librdkafka_follow_their_topics: "librdkafka", "work-a,work-b";
-    members_of_confluent_kafka_follow_their_topics: "confluent-kafka", "work-a,work-b";
-    members_of_java_follow_a_regular_expression: "java", "^work-.*";
-    members_of_librdkafka_follow_a_regular_expression: "librdkafka", "^work-.*";
+    members_of_librdkafka_follow_their_topics: "librdkafka", "work-a,work-b", true;
+    members_of_confluent_kafka_follow_their_topics: "confluent-kafka", "work-a,work-b", true;
+    members_of_java_follow_their_topics: "java", "work-a,work-b", true;
+    members_of_librdkafka_follow_a_regular_expression: "librdkafka", "^work-.*", true;
+    // These clients do not recover from the deletion of a topic: see compatibility.md.
+    members_of_java_follow_a_regular_expression: "java", "^work-.*", false;
+    members_of_franz_go_follow_a_regular_expression: "franz-go", "^work-.*", false;
 }
 
 #[test]

@@ -152,8 +152,12 @@ public final class JavaClient {
             } else {
                 consumer.subscribe(options.topics(), listener);
             }
+            // Without new records nothing is committed: the client repeats a commit for a deleted topic, and it would apply to
+            // the next topic with that name.
+            boolean hasNews = false;
             while (!leave.call()) {
                 for (ConsumerRecord<byte[], byte[]> r : consumer.poll(Duration.ofMillis(200))) {
+                    hasNews = true;
                     if (file == null) {
                         Options.emit(r);
                     } else {
@@ -166,7 +170,10 @@ public final class JavaClient {
                     file.flush();
                 }
                 try {
-                    consumer.commitSync(Duration.ofSeconds(10));
+                    if (hasNews) {
+                        consumer.commitSync(Duration.ofSeconds(10));
+                        hasNews = false;
+                    }
                 } catch (KafkaException e) {
                     Options.emit("event", "warning", "text", e.toString());
                 }

@@ -216,7 +216,7 @@ fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
 
     eprintln!("the new metadata format is enabled");
     // A cluster of a release that has users has the format for them already.
-    if !client::run(&[&earlier.display().to_string(), "help", "user"].map(String::from), b"").ok {
+    if !client::run(&[&earlier.display().to_string(), "user", "--help"].map(String::from), b"").ok {
         let administrator = Administrator::prepare(&mut cluster);
         raise_the_level(&cluster, &administrator);
         Administrator::reset(&mut cluster);

@@ -97,6 +97,10 @@ async fn the_limit_of_groups_holds_for_the_whole_broker() {
     }
     assert_eq!(codes, [ErrorCode::NONE, ErrorCode::NONE, ErrorCode::COORDINATOR_NOT_AVAILABLE, ErrorCode::NONE]);
     assert_eq!(test.commit("", -1, 7).await, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    // Requests that create no group get the same answer as below the limit.
+    assert_eq!(test.commit("m", 1, 7).await, ErrorCode::GROUP_ID_NOT_FOUND);
+    let of_member = ConsumerGroupHeartbeatRequest { member_epoch: 1, ..join_of("c") };
+    assert_eq!(ErrorCode(test.client.ask(of_member).await.error_code), ErrorCode::GROUP_ID_NOT_FOUND);
     test.broker.stop().await;
 }
 

@@ -30,9 +30,17 @@ pub fn coordinator_of_members(call: &Call, group: &str, operation: Operation) ->
     if group.is_empty() { Err(ErrorCode::INVALID_GROUP_ID) } else { loaded(call, group) }
 }
 
-/// The coordinator, for a request that may create the group. Refuses a new group if this broker coordinates as many as it may.
-/// Requests at the same time can exceed the limit by their number. The client retries, since groups expire.
-pub fn with_room(call: &Call, shard: Arc<GroupShard>, group: &str) -> Result<Arc<GroupShard>, ErrorCode> {
+/// Refuses a request that would create the group, if this broker coordinates as many groups as it may. Requests at the same time
+/// can exceed the limit by their number. The client retries, since groups expire.
+pub fn with_room(
+    call: &Call,
+    shard: Arc<GroupShard>,
+    group: &str,
+    may_create: bool,
+) -> Result<Arc<GroupShard>, ErrorCode> {
+    if !may_create {
+        return Ok(shard);
+    }
     let groups_max = call.broker.config.groups.max_groups as usize;
     let count = |shard: &Arc<GroupShard>| shard.read(|coordinator| coordinator.groups().len());
     let exists = shard.read(|coordinator| coordinator.group(group).is_some());

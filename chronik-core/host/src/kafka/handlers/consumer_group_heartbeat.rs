@@ -40,7 +40,9 @@ impl Handler for ConsumerGroupHeartbeatRequest {
         if let Err(refused) = check(&self, &call) {
             return Reply::Now(refused);
         }
-        let shard = match loaded(&call, &self.group_id).and_then(|shard| with_room(&call, shard, &self.group_id)) {
+        let joins = self.member_epoch == 0;
+        let shard = match loaded(&call, &self.group_id).and_then(|shard| with_room(&call, shard, &self.group_id, joins))
+        {
             Ok(shard) => shard,
             Err(code) => return Reply::Now(Response { error_code: code.0, ..Default::default() }),
         };

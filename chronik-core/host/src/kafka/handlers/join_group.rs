@@ -31,7 +31,7 @@ impl Handler for JoinGroupRequest {
             ..Default::default()
         };
         let shard = match coordinator_of_members(&call, &self.group_id, Operation::Read)
-            .and_then(|shard| with_room(&call, shard, &self.group_id))
+            .and_then(|shard| with_room(&call, shard, &self.group_id, self.member_id.is_empty()))
         {
             Ok(shard) => shard,
             Err(code) => return Reply::Now(refused(code, self.member_id)),

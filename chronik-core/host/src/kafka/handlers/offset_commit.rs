@@ -26,7 +26,7 @@ const MEMBER_EPOCHS_SINCE: i16 = 9;
 impl Handler for OffsetCommitRequest {
     fn handle(self, call: Call) -> Reply<OffsetCommitResponse> {
         let shard = match coordinator(&call, &self.group_id, Operation::Read)
-            .and_then(|shard| with_room(&call, shard, &self.group_id))
+            .and_then(|shard| with_room(&call, shard, &self.group_id, self.generation_id_or_member_epoch < 0))
         {
             Ok(shard) => shard,
             Err(code) => return Reply::Now(respond(self, |_, _| code)),

@@ -119,7 +119,7 @@ async fn commit(
     };
     let mut outcome = Ok(Vec::new());
     // Found only now, since a coordinator that is held cannot stop.
-    let shard = with_room(call, loaded(call, &request.group_id)?, &request.group_id)?;
+    let shard = with_room(call, loaded(call, &request.group_id)?, &request.group_id, commit.generation < 0)?;
     let answer = shard.request(|coordinator, now, key| {
         outcome = coordinator.commit(now, commit, key).map_err(|(error, _)| code(error));
     });

@@ -12,8 +12,8 @@ use crate::simulation::Simulation;
 use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{
-    self, AlterOp, AlterResource, Decision, ElectionKind, FeatureUpdate, NewTopic, Reassignment, ResourceAlteration,
-    SuperUsers, TopicRef, UpdateKind,
+    self, AlterOp, AlterResource, Decision, ElectionKind, FeatureUpdate, MorePartitions, NewTopic, Reassignment,
+    ResourceAlteration, SuperUsers, TopicRef, UpdateKind,
 };
 use chronik_core::metadata::features::GROUP_VERSION;
 use chronik_core::metadata::names::CONSUMER_OFFSETS;
@@ -389,6 +389,7 @@ impl Simulation {
                 2..=3 => self.configure_any(names),
                 4..=6 => self.reassign_any(names),
                 7 => self.cancel_any(names),
+                8 if self.scenario.members > 0 => self.grow_any(names),
                 _ => self.elect_any(names),
             }
         }
@@ -573,6 +574,18 @@ impl Simulation {
                 let _exists_already = simulation.create(number);
             });
         }
+    }
+
+    /// Adds a partition, which the group must assign. No producer writes to it.
+    fn grow_any(&self, names: u64) {
+        let (Some(node), topic) = (self.controller(), self.any_topic(names)) else { return };
+        self.sim.log(|| format!("add a partition to {topic}"));
+        self.rules.borrow_mut().count("partition requested");
+        let grow = move |image: &Image| {
+            let count = image.topic(&topic).map_or(0, |it| i32::try_from(it.partitions.len()).unwrap_or(0)) + 1;
+            controller::create_partitions(image, &[MorePartitions { topic, count, assignments: None }])
+        };
+        self.decide(&node, grow, |_| {});
     }
 
     fn configure_any(&self, names: u64) {

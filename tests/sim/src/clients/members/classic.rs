@@ -176,6 +176,8 @@ impl Member {
             metadata.put_i16(i16::try_from(topic.len()).unwrap_or(0));
             metadata.put_slice(topic.as_bytes());
         }
+        // No user data. Without this field, the coordinator could not convert the group.
+        metadata.put_i32(-1);
         let request = JoinGroupRequest {
             group_id: Str::from(GROUP),
             session_timeout_ms: SESSION_MS,

@@ -3,7 +3,7 @@
 
 use super::{GROUP, Member, Position, REBALANCE_MS, by_topic, members_on};
 use crate::clients::PATIENCE;
-use crate::facts::Fact;
+use crate::facts::{Fact, FactQueue};
 use crate::node::SESSION_MS;
 use crate::rt::SIMULATION;
 use chronik_core::group::consumer::records::Target;
@@ -93,10 +93,28 @@ fn must_refuse(broker: &Broker, request: &ConsumerGroupHeartbeatRequest) -> Opti
     }
     broker.groups.find(GROUP).ok()?.read(|coordinator| {
         let group = &coordinator.group(GROUP)?.consumers;
+        // Only the list of its partitions can show that a member has merely missed a response.
+        let is_known = group.members().contains_key(&*request.member_id) && request.topic_partitions.is_none();
+        if is_known && request.member_epoch > 0 && request.member_epoch != group.current(&request.member_id).epoch {
+            return Some("it has another epoch");
+        }
         let holder = group.instance(request.instance_id.as_deref()?)?;
         let is_held = **holder != *request.member_id && group.current(holder).epoch != LEAVE_FOR_A_WHILE;
         is_held.then_some("another member has its instance id")
     })
+}
+
+/// Reports a heartbeat that is accepted although there is a reason to refuse it.
+fn check_refusal(
+    facts: &FactQueue,
+    request: &ConsumerGroupHeartbeatRequest,
+    why: Option<&str>,
+    response: &ConsumerGroupHeartbeatResponse,
+) {
+    if let Some(why) = why.filter(|_| response.error_code == 0) {
+        let what = format!("ConsumerGroupHeartbeat: {} is accepted although {why}", request.member_id);
+        facts.push(Fact::WrongAnswer { what });
+    }
 }
 
 impl Member {
@@ -125,6 +143,9 @@ impl Member {
                     self.commit_news(&self.news()).await;
                 }
                 _ => {}
+            }
+            if self.epoch > 1 && sim.roll(|rng| rng.once_in(40)) {
+                self.beat_with_earlier_epoch().await;
             }
             if self.must_beat() {
                 self.beat().await;
@@ -201,10 +222,7 @@ impl Member {
         let look = move |broker: &Broker| -> Box<dyn FnOnce(ConsumerGroupHeartbeatResponse)> {
             let (members, why) = (members_on(broker, &member), must_refuse(broker, &sent));
             Box::new(move |response| {
-                if let Some(why) = why.filter(|_| response.error_code == 0) {
-                    let what = format!("ConsumerGroupHeartbeat: {member} is accepted although {why}");
-                    facts.push(Fact::WrongAnswer { what });
-                }
+                check_refusal(&facts, &sent, why, &response);
                 if response.assignment.is_some() {
                     members().into_iter().for_each(|members| facts.push(members));
                 } else if is_full && response.error_code == 0 {
@@ -235,6 +253,22 @@ impl Member {
         Some(code)
     }
 
+    /// A heartbeat that a slow connection delivers late. The member does not see its response.
+    async fn beat_with_earlier_epoch(&mut self) {
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: Str::from(GROUP),
+            member_id: Str::from(self.id.as_str()),
+            member_epoch: self.epoch - 1,
+            ..Default::default()
+        };
+        let (facts, sent) = (self.simulation.facts.clone(), request.clone());
+        let look = move |broker: &Broker| -> Box<dyn FnOnce(ConsumerGroupHeartbeatResponse)> {
+            let why = must_refuse(broker, &sent);
+            Box::new(move |response| check_refusal(&facts, &sent, why, &response))
+        };
+        self.ask(CONSUMER_GROUP_HEARTBEAT, &request, PATIENCE, look).await;
+    }
+
     /// Gives partitions up that are not assigned any more, and then adopts new ones. The next heartbeat reports it.
     async fn adopt(&mut self) {
         let Some(membership) = &self.membership else { return };
@@ -246,8 +280,7 @@ impl Member {
             }
             let news = self.news();
             self.commit_before_revocation(&news).await;
-            let is_revoked = |(log, _): &&(LogId, Position)| revoked.contains(log);
-            self.commit_late(news.iter().filter(is_revoked).copied().collect());
+            self.commit_late(self.positions().filter(|(log, _)| revoked.contains(log)).collect());
             if self.status() != Status::Member {
                 return;
             }

@@ -328,11 +328,13 @@ impl Member {
         code
     }
 
+    fn positions(&self) -> impl Iterator<Item = (LogId, Position)> {
+        self.consumers.iter().map(|(log, consumer)| (*log, (consumer.position, consumer.last_epoch())))
+    }
+
     /// The positions that are not committed yet.
     fn news(&self) -> Vec<(LogId, Position)> {
-        let position = |consumer: &Consumer| (consumer.position, consumer.last_epoch());
-        let all = self.consumers.iter().map(|(log, consumer)| (*log, position(consumer)));
-        all.filter(|(log, (offset, _))| self.committed.get(log) != Some(offset)).collect()
+        self.positions().filter(|(log, (offset, _))| self.committed.get(log) != Some(offset)).collect()
     }
 
     async fn commit_news(&mut self, news: &[(LogId, Position)]) -> Option<ErrorCode> {

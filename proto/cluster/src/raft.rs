@@ -1,9 +1,13 @@
 //! The encoding of Raft messages. Decoded entries share the received frame's bytes, and messages that no node sends are
 //! refused.
+//!
+//! **Two sources of the message types.** This workspace replaces `raft-proto` and `protobuf` with `[patch.crates-io]`. A project that
+//! depends on chronik gets the originals. So this module uses only what both have, and checks the numbers of types in the
+//! frame itself: the original reads an unknown number as the first value.
 
-use bytes::Bytes;
-use prost::Message as _;
-use prost::encoding::{DecodeContext, decode_key, skip_field};
+use bytes::{Buf, Bytes};
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use protobuf::Message as _;
 use raft::eraftpb::{EntryType, Message, MessageType};
 
 /// Maximum number of entries in one message. A node puts at most 1 MiB of entries into a message, and an encoded entry
@@ -33,59 +37,89 @@ impl std::fmt::Display for NotAMessage {
 
 impl std::error::Error for NotAMessage {}
 
+impl From<prost::DecodeError> for NotAMessage {
+    fn from(why: prost::DecodeError) -> Self {
+        Self::Malformed(why.to_string())
+    }
+}
+
 /// Encodes a message. **Copies** the entries' data.
 pub fn encode(message: &Message) -> Bytes {
-    message.encode_to_vec().into()
+    message.write_to_bytes().expect("Raft's messages have no required fields").into()
 }
 
 /// Decodes a message from a peer. The entries share the frame's bytes.
 pub fn decode(bytes: Bytes) -> Result<Message, NotAMessage> {
-    let malformed = |why: prost::DecodeError| NotAMessage::Malformed(why.to_string());
-    let entries = count_entries(bytes.clone()).map_err(malformed)?;
+    check(&bytes)?;
+    Message::parse_from_carllerche_bytes(&bytes).map_err(|why| NotAMessage::Malformed(why.to_string()))
+}
+
+/// The types of messages that nodes send to each other. The other types are internal to a node.
+const SENT: [MessageType; 13] = {
+    use MessageType::*;
+    [
+        MsgAppend,
+        MsgAppendResponse,
+        MsgRequestVote,
+        MsgRequestVoteResponse,
+        MsgSnapshot,
+        MsgHeartbeat,
+        MsgHeartbeatResponse,
+        MsgTransferLeader,
+        MsgTimeoutNow,
+        MsgReadIndex,
+        MsgReadIndexResp,
+        MsgRequestPreVote,
+        MsgRequestPreVoteResponse,
+    ]
+};
+
+/// Checks the number of entries and all types, without allocating memory.
+fn check(message: &[u8]) -> Result<(), NotAMessage> {
+    const ENTRIES: u32 = 7;
+    let (mut entries, mut unknown) = (0, None);
+    let kind = kind_of(message, |tag, entry| {
+        if tag == ENTRIES {
+            entries += 1;
+            let kind = kind_of(entry, |_, _| Ok(()))?;
+            if !(EntryType::EntryNormal as i32..=EntryType::EntryConfChangeV2 as i32).contains(&kind) {
+                unknown.get_or_insert(kind);
+            }
+        }
+        Ok(())
+    })?;
     if entries > ENTRIES_MAX {
         return Err(NotAMessage::Entries(entries));
     }
-    let message = Message::decode(bytes).map_err(malformed)?;
-    if !MessageType::try_from(message.msg_type).is_ok_and(is_sent) {
-        return Err(NotAMessage::Kind(message.msg_type));
+    if !SENT.iter().any(|sent| *sent as i32 == kind) {
+        return Err(NotAMessage::Kind(kind));
     }
-    match message.entries.iter().find(|entry| EntryType::try_from(entry.entry_type).is_err()) {
-        Some(entry) => Err(NotAMessage::Kind(entry.entry_type)),
-        None => Ok(message),
-    }
+    unknown.map_or(Ok(()), |kind| Err(NotAMessage::Kind(kind)))
 }
 
-/// Whether nodes send messages of this type to each other. The other types are internal to a node.
-fn is_sent(kind: MessageType) -> bool {
-    use MessageType::*;
-    match kind {
-        MsgAppend
-        | MsgAppendResponse
-        | MsgRequestVote
-        | MsgRequestVoteResponse
-        | MsgSnapshot
-        | MsgHeartbeat
-        | MsgHeartbeatResponse
-        | MsgTransferLeader
-        | MsgTimeoutNow
-        | MsgReadIndex
-        | MsgReadIndexResp
-        | MsgRequestPreVote
-        | MsgRequestPreVoteResponse => true,
-        MsgHup | MsgBeat | MsgPropose | MsgUnreachable | MsgSnapStatus | MsgCheckQuorum => false,
+/// The type of a message or an entry. Calls `inner` with the tag and the content of each field that has a length.
+fn kind_of(
+    mut fields: &[u8],
+    mut inner: impl FnMut(u32, &[u8]) -> Result<(), NotAMessage>,
+) -> Result<i32, NotAMessage> {
+    const KIND: u32 = 1;
+    let mut kind = 0;
+    while fields.has_remaining() {
+        let (tag, wire_type) = decode_key(&mut fields)?;
+        let mut value = fields;
+        skip_field(wire_type, tag, &mut fields, DecodeContext::default())?;
+        value = &value[..value.len() - fields.len()];
+        match wire_type {
+            // Protocol Buffers cut a larger number in the same way.
+            WireType::Varint if tag == KIND => kind = decode_varint(&mut value)? as i32,
+            WireType::LengthDelimited => {
+                decode_varint(&mut value)?;
+                inner(tag, value)?;
+            }
+            _ => {}
+        }
     }
-}
-
-/// Counts a message's entries without allocating memory for them.
-fn count_entries(mut bytes: Bytes) -> Result<usize, prost::DecodeError> {
-    const ENTRIES: u32 = 7;
-    let mut count = 0;
-    while !bytes.is_empty() {
-        let (tag, kind) = decode_key(&mut bytes)?;
-        count += usize::from(tag == ENTRIES);
-        skip_field(kind, tag, &mut bytes, DecodeContext::default())?;
-    }
-    Ok(count)
+    Ok(kind)
 }
 
 #[cfg(test)]
@@ -147,7 +181,7 @@ mod tests {
         }
         let mut odd = full();
         odd.entries[1].entry_type = 77;
-        assert_eq!(decode(odd.encode_to_vec().into()), Err(NotAMessage::Kind(77)));
+        assert_eq!(decode(encode(&odd)), Err(NotAMessage::Kind(77)));
         let bytes = encode(&full());
         assert!(matches!(decode(bytes.slice(..bytes.len() - 1)), Err(NotAMessage::Malformed(_))));
     }

@@ -1,45 +1,32 @@
 //! The engine: the set of logs and the memory limit that they share.
 
-use crate::log::{LogData, MemoryLog};
+use crate::budget::Budget;
+use crate::log::{LogData, MemoryLog, lock};
 use async_trait::async_trait;
 use chronik_core::ids::LogId;
 use chronik_core::wal::{Capabilities, EngineError, OpenMode, OpenOptions, Survives, Usage, Wal, WalEngine};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-/// Largest single run, unless the limit of the engine is lower. Kafka stores the length of a batch in an `i32`.
-const RUN_BYTES_MAX: u64 = 1 << 30;
-
-/// Bytes that the engine's logs hold, and their limit.
-#[derive(Debug)]
-pub struct Budget {
-    held: AtomicU64,
-    bytes_max: u64,
-}
-
-impl Budget {
-    /// Reserves `bytes`. Returns `false` if this would exceed the limit.
-    pub fn take(&self, bytes: u64) -> bool {
-        let more = |held: u64| held.checked_add(bytes).filter(|&sum| sum <= self.bytes_max);
-        self.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
-    }
-
-    pub fn give_back(&self, bytes: u64) {
-        self.held.fetch_sub(bytes, Ordering::Relaxed);
-    }
-
-    pub fn run_bytes_max(&self) -> usize {
-        usize::try_from(self.bytes_max.min(RUN_BYTES_MAX)).unwrap_or(usize::MAX)
-    }
-}
 
 #[derive(Debug)]
 struct Stored {
     data: Arc<Mutex<LogData>>,
     /// The latest handle of the log. The contract allows one open handle at a time.
     open: Arc<MemoryLog>,
+}
+
+impl Stored {
+    fn new(data: LogData, budget: &Arc<Budget>) -> Self {
+        let data = Arc::new(Mutex::new(data));
+        Self { open: Arc::new(MemoryLog::over(data.clone(), budget.clone())), data }
+    }
+
+    fn delete(self) {
+        self.open.shut();
+        // An overlapping append is either removed here or finds the log closed, because both happen under this lock.
+        lock(&self.data).clear();
+    }
 }
 
 #[derive(Debug, Default)]
@@ -58,7 +45,27 @@ pub struct MemoryEngine {
 impl MemoryEngine {
     /// Creates an engine whose logs together hold at most `bytes_max` bytes, overhead included.
     pub fn new(bytes_max: u64) -> Self {
-        Self { budget: Arc::new(Budget { held: AtomicU64::new(0), bytes_max }), logs: Mutex::default() }
+        Self { budget: Arc::new(Budget::new(bytes_max)), logs: Mutex::default() }
+    }
+
+    /// A second engine with all logs as they are at one moment. Later changes of one engine do not affect the other. Both have
+    /// one limit together, and the runs that they share count once. The time depends on the number of segments, not on their size.
+    pub fn copy(&self) -> Self {
+        let logs = self.logs();
+        // Nothing else holds the locks of two logs, so their order does not matter.
+        let locked: Vec<_> = logs.stored.iter().map(|(id, stored)| (*id, lock(&stored.data))).collect();
+        let stored = locked.iter().map(|(id, data)| {
+            let stored = Stored::new(LogData::clone(data), &self.budget);
+            // The next `open` applies its options.
+            stored.open.shut();
+            (*id, stored)
+        });
+        Self { budget: self.budget.clone(), logs: Mutex::new(Logs { closed: false, stored: stored.collect() }) }
+    }
+
+    /// Deletes all logs, also after [`WalEngine::close`]. Their bytes are free at once, even if handles remain.
+    pub fn clear(&self) {
+        std::mem::take(&mut self.logs().stored).into_values().for_each(Stored::delete);
     }
 
     fn logs(&self) -> MutexGuard<'_, Logs> {
@@ -88,14 +95,10 @@ impl WalEngine for MemoryEngine {
             Entry::Vacant(_) if options.mode == OpenMode::Existing => return Err(EngineError::NotFound(id)),
             Entry::Occupied(_) if options.mode == OpenMode::CreateNew => return Err(EngineError::AlreadyExists(id)),
             Entry::Occupied(there) => there.into_mut(),
-            Entry::Vacant(free) => {
-                let data = Arc::new(Mutex::new(LogData::new(options.segment_bytes)));
-                let open = Arc::new(MemoryLog::over(data.clone(), self.budget.clone()));
-                free.insert(Stored { data, open })
-            }
+            Entry::Vacant(free) => free.insert(Stored::new(LogData::new(options.segment_bytes), &self.budget)),
         };
         if stored.open.is_closed() {
-            stored.data.lock().unwrap_or_else(PoisonError::into_inner).set_segment_bytes(options.segment_bytes);
+            lock(&stored.data).set_segment_bytes(options.segment_bytes);
             stored.open = Arc::new(MemoryLog::over(stored.data.clone(), self.budget.clone()));
         }
         Ok(stored.open.clone())
@@ -106,16 +109,12 @@ impl WalEngine for MemoryEngine {
     }
 
     async fn delete(&self, id: LogId) -> Result<(), EngineError> {
-        let stored = self.usable()?.stored.remove(&id).ok_or(EngineError::NotFound(id))?;
-        stored.open.shut();
-        // An overlapping append was either counted here or found the log closed, because both happen under this lock.
-        let bytes = stored.data.lock().unwrap_or_else(PoisonError::into_inner).bytes();
-        self.budget.give_back(bytes);
+        self.usable()?.stored.remove(&id).ok_or(EngineError::NotFound(id))?.delete();
         Ok(())
     }
 
     fn usage(&self) -> Usage {
-        let held = self.budget.held.load(Ordering::Relaxed);
+        let held = self.budget.held();
         Usage {
             logs: self.logs().stored.len() as u64,
             bytes: held,

@@ -7,10 +7,14 @@
 //! lock of its log. The bytes that an engine counts never exceed its `bytes_max`: an append that would exceed it is
 //! refused with [`chronik_core::wal::Refused::Full`]. Runs share the caller's bytes: a small slice of a large buffer
 //! keeps the whole buffer in memory.
+//!
+//! **Copies.** [`MemoryEngine::copy`] returns a second engine with the same logs. Both share the runs and the limit.
 
 #![forbid(unsafe_code)]
 
+mod budget;
 mod engine;
+mod list;
 mod log;
 mod runs;
 

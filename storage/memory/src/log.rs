@@ -1,7 +1,8 @@
 //! One log: checks the order of appends and completes every call at once.
 
-use crate::engine::Budget;
-use crate::runs::{Replaced, Runs, occupies};
+use crate::budget::{Budget, occupies};
+use crate::list::RunList;
+use crate::runs::{Replaced, Runs};
 use bytes::Bytes;
 use chronik_core::ids::Offset;
 use chronik_core::pending::{Done, Started};
@@ -16,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Data of a log that remains when its handle is closed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct LogData {
     runs: Runs,
     meta: BTreeMap<String, Bytes>,
@@ -27,13 +28,19 @@ impl LogData {
         Self { runs: Runs::new(segment_bytes), meta: BTreeMap::new() }
     }
 
-    pub fn bytes(&self) -> u64 {
-        self.runs.state().bytes
+    /// Removes all runs. The offsets stay.
+    pub fn clear(&mut self) {
+        self.runs.reset(self.runs.state().end);
     }
 
     pub fn set_segment_bytes(&mut self, segment_bytes: u64) {
         self.runs.set_segment_bytes(segment_bytes);
     }
+}
+
+pub fn lock(data: &Mutex<LogData>) -> MutexGuard<'_, LogData> {
+    // Every change leaves the runs valid after each step, so a panic cannot leave invalid data.
+    data.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A handle of a log. Its clones are closed together.
@@ -58,8 +65,7 @@ impl MemoryLog {
     }
 
     fn data(&self) -> MutexGuard<'_, LogData> {
-        // Every change below leaves the runs valid after each step, so a panic cannot leave invalid data.
-        self.data.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.data)
     }
 
     /// Runs one call under the lock. Returns an error if the log is closed.
@@ -67,13 +73,11 @@ impl MemoryLog {
         Started::Now(if self.is_closed() { Err(WalError::Closed) } else { act(&mut self.data()) })
     }
 
-    /// Like [`Self::now`], for a change of the runs. The change may free bytes, and its offset may be out of range.
+    /// Like [`Self::now`], for a call whose offset may be out of range.
     fn change<T, E>(&self, act: impl FnOnce(&mut Runs) -> Result<T, E>) -> Started<Result<T, WalError>> {
         self.now(|data| {
             let before = data.runs.state();
-            let outcome = act(&mut data.runs);
-            self.budget.give_back(before.bytes - data.runs.state().bytes);
-            outcome.map_err(|_| WalError::OutOfRange { start: before.start, end: before.end })
+            act(&mut data.runs).map_err(|_| WalError::OutOfRange { start: before.start, end: before.end })
         })
     }
 }
@@ -102,7 +106,7 @@ impl Wal for MemoryLog {
             Refused::Full
         } else {
             let written_end = run.next_offset;
-            data.runs.append(run);
+            data.runs.append(run, &self.budget);
             return Ok(Started::Now(Ok(Appended { written_end })));
         };
         Err(Box::new(Rejected { why, run }))
@@ -205,7 +209,7 @@ impl Segmented for MemoryLog {
         let LogState { start, end, .. } = data.runs.state();
         let replaced = data.runs.sealed(range).map_err(|_| WalError::OutOfRange { start, end })?;
         drop(data);
-        Ok(Box::new(NewSegment { log: self.clone(), replaced, runs: Vec::new(), bytes: 0 }))
+        Ok(Box::new(NewSegment { log: self.clone(), replaced, runs: RunList::default() }))
     }
 }
 
@@ -213,9 +217,7 @@ impl Segmented for MemoryLog {
 struct NewSegment {
     log: MemoryLog,
     replaced: Replaced,
-    runs: Vec<Run>,
-    /// Taken from the budget.
-    bytes: u64,
+    runs: RunList,
 }
 
 impl NewSegment {
@@ -235,8 +237,7 @@ impl Replacement for NewSegment {
         if !self.log.budget.take(occupies(&run)) {
             return Err(WalError::Full);
         }
-        self.bytes += occupies(&run);
-        self.runs.push(run);
+        self.runs.push(run, &self.log.budget);
         Ok(())
     }
 
@@ -251,16 +252,6 @@ impl Replacement for NewSegment {
             return Err(WalError::Closed);
         }
         let replaced = data.runs.replace(&self.replaced, runs);
-        drop(data);
-        // Either the old runs or the new ones are gone. The latter are given back when this is dropped.
-        let removed = replaced.map_err(|_| WalError::Io(Cause::new("the segments were truncated meanwhile")))?;
-        self.bytes = removed;
-        Ok(())
-    }
-}
-
-impl Drop for NewSegment {
-    fn drop(&mut self) {
-        self.log.budget.give_back(self.bytes);
+        replaced.map_err(|_| WalError::Io(Cause::new("the segments were truncated meanwhile")))
     }
 }

@@ -4,27 +4,21 @@
 //! Segments exist only so that retention deletes data in the same steps as in an engine that stores files. The last
 //! segment is the one that receives appends; it may be empty.
 
+use crate::budget::{Budget, occupies};
+use crate::list::RunList;
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{Chunk, LogState, ReadRange, Run, SegmentInfo};
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 
-/// Bytes counted for a run in addition to its payload: its entry in this module and its list of slices.
-const RUN_OVERHEAD_BYTES: u64 = 128;
-
-/// Bytes that a run counts for.
-pub fn occupies(run: &Run) -> u64 {
-    run.bytes.len() as u64 + RUN_OVERHEAD_BYTES
-}
-
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Segment {
     /// Unique in this log. Changes when runs of the segment are removed.
     number: u64,
     base: Offset,
-    runs: Vec<Run>,
-    bytes: u64,
+    runs: RunList,
 }
 
 impl Segment {
@@ -33,7 +27,8 @@ impl Segment {
     }
 }
 
-#[derive(Debug)]
+/// A clone shares the runs.
+#[derive(Clone, Debug)]
 pub struct Runs {
     start: Offset,
     end: Offset,
@@ -84,9 +79,7 @@ impl Runs {
     fn past(&self, offset: Offset) -> impl Iterator<Item = &Run> {
         let below = |segment: &Segment| segment.runs.last().is_some_and(|run| run.next_offset <= offset);
         let first = self.segments.partition_point(below);
-        self.segments
-            .range(first..)
-            .flat_map(move |segment| &segment.runs[segment.runs.partition_point(|run| run.next_offset <= offset)..])
+        self.segments.range(first..).flat_map(move |segment| segment.runs.past(offset))
     }
 
     pub fn state(&self) -> LogState {
@@ -107,7 +100,7 @@ impl Runs {
             let empty = self.new_segment(self.end);
             self.segments.push_back(empty);
         }
-        self.bytes = self.segments.iter().flat_map(|segment| &segment.runs).map(occupies).sum();
+        self.bytes = self.segments.iter().map(|segment| segment.runs.bytes()).sum();
         self.max_timestamp = self.past(self.start).map(|run| run.max_timestamp).max().unwrap_or(Timestamp::NONE);
         self.last_epoch = self.past(self.start).last().map_or(self.epoch_before_start, |run| run.epoch);
     }
@@ -117,11 +110,11 @@ impl Runs {
         &mut self.segments[last]
     }
 
-    /// The caller has checked that the run is in order.
-    pub fn append(&mut self, run: Run) {
+    /// The caller has checked that the run is in order, and has taken its bytes from `budget`.
+    pub fn append(&mut self, run: Run, budget: &Arc<Budget>) {
         let (bytes, segment_bytes) = (occupies(&run), self.segment_bytes);
         let last = self.last();
-        if !last.runs.is_empty() && last.bytes + bytes > segment_bytes {
+        if !last.runs.is_empty() && last.runs.bytes() + bytes > segment_bytes {
             self.roll();
         }
         self.end = run.next_offset;
@@ -132,8 +125,7 @@ impl Runs {
         if last.runs.is_empty() {
             last.base = run.base;
         }
-        last.bytes += bytes;
-        last.runs.push(run);
+        last.runs.push(run, budget);
     }
 
     pub fn read(&self, range: ReadRange) -> Result<Chunk, OutOfRange> {
@@ -162,13 +154,10 @@ impl Runs {
             return Err(OutOfRange);
         }
         for segment in &mut self.segments {
-            let count = segment.runs.len();
-            segment.runs.retain(|run| run.next_offset <= from);
-            if segment.runs.len() < count {
+            if segment.runs.truncate(from) {
                 self.next_number += 1;
                 segment.number = self.next_number;
             }
-            segment.bytes = segment.runs.iter().map(occupies).sum();
         }
         while self.segments.back().is_some_and(|last| last.runs.is_empty()) {
             self.segments.pop_back();
@@ -184,7 +173,7 @@ impl Runs {
             return Err(OutOfRange);
         }
         if upto > self.start {
-            let runs = self.segments.iter().flat_map(|segment| &segment.runs);
+            let runs = self.segments.iter().flat_map(|segment| segment.runs.iter());
             let before = runs.take_while(|run| run.base < upto).last();
             self.epoch_before_start = before.map_or(self.epoch_before_start, |run| run.epoch);
             self.start = upto;
@@ -211,7 +200,7 @@ impl Runs {
         let info = |(place, segment): (usize, &Segment)| SegmentInfo {
             base: segment.base,
             end: segment.runs.last().map_or(segment.base, |run| run.next_offset),
-            bytes: segment.bytes,
+            bytes: segment.runs.bytes(),
             max_timestamp: segment.runs.iter().map(|run| run.max_timestamp).max().unwrap_or(Timestamp::NONE),
             sealed: place < last,
         };
@@ -240,8 +229,8 @@ impl Runs {
         if end == Some(range.end) { Ok(Replaced { numbers, range, last_epoch }) } else { Err(OutOfRange) }
     }
 
-    /// Puts these runs in the place of the segments, if they are still there. Returns the number of bytes removed.
-    pub fn replace(&mut self, replaced: &Replaced, runs: Vec<Run>) -> Result<u64, OutOfRange> {
+    /// Puts these runs in the place of the segments, if they are still there.
+    pub fn replace(&mut self, replaced: &Replaced, runs: RunList) -> Result<(), OutOfRange> {
         let numbers = &replaced.numbers;
         let place = self.segments.iter().position(|segment| Some(&segment.number) == numbers.first());
         let place = place.ok_or(OutOfRange)?;
@@ -249,13 +238,11 @@ impl Runs {
         if !there.eq(numbers) {
             return Err(OutOfRange);
         }
-        let old = self.segments.drain(place..place + numbers.len());
-        let removed = old.map(|segment| segment.bytes).sum();
-        let bytes = runs.iter().map(occupies).sum();
-        let segment = Segment { runs, bytes, ..self.new_segment(replaced.range.start) };
+        self.segments.drain(place..place + numbers.len());
+        let segment = Segment { runs, ..self.new_segment(replaced.range.start) };
         self.segments.insert(place, segment);
         self.count();
-        Ok(removed)
+        Ok(())
     }
 
     pub fn set_segment_bytes(&mut self, segment_bytes: u64) {

@@ -10,6 +10,7 @@
 //! - [`client`]: a small Kafka client, for the tools and the page.
 //! - [`readiness`]: whether the broker serves clients. [`service_manager`]: reports it to systemd or another service manager.
 //! - [`jwks`]: reads the public keys of OAuth providers.
+//! - [`faults`]: faults on demand and copies, for tests in any language. [`testing`]: a broker inside a Rust test.
 //! - [`log_limit`]: limits the rate of repeated log lines.
 
 pub mod admin;
@@ -19,6 +20,8 @@ pub mod certificates;
 pub mod cli;
 mod client;
 pub mod cluster;
+pub mod faults;
+mod http;
 mod jwks;
 pub mod kafka;
 pub mod log_limit;
@@ -28,6 +31,7 @@ pub mod page;
 pub mod readiness;
 pub mod server;
 pub mod service_manager;
+pub mod testing;
 pub mod tls;
 
 pub use chronik_config::{self as config, memory_limit};

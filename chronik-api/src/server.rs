@@ -3,7 +3,7 @@
 //! 1. [`bind`]: the listeners and the admin endpoint. Binding first lets the start fail immediately if a port is in use.
 //! 2. [`open`]: storage, metadata, the node's part in its cluster, partitions and coordinators. The metadata is read and this
 //!    process registered before any replica gets a role.
-//! 3. [`serve`]: clients, last of all.
+//! 3. [`serve`]: the [`topics`] of the configuration, and then clients.
 //!
 //! At shutdown, other brokers of a cluster take over the leadership first. Then the broker stops reading requests, answers the
 //! pending ones, and syncs and closes everything.
@@ -13,6 +13,7 @@ mod clients;
 mod monitoring;
 mod open;
 mod serve;
+mod topics;
 pub mod trial;
 
 use crate::admin::access::TokenError;
@@ -23,6 +24,7 @@ use crate::cluster::directory::DirectoryError;
 use crate::cluster::{self, StartOptions};
 use crate::config::reach::Advertised;
 use crate::config::{Config, Listener};
+use crate::faults::{self, Control};
 use chronik_host::cluster::heartbeat::RegistrationError;
 use chronik_host::metadata;
 use chronik_host::metadata::super_users::NoSuperUser;
@@ -64,6 +66,10 @@ pub enum ServeError {
     Token(#[from] TokenError),
     #[error(transparent)]
     NoSuperUser(#[from] NoSuperUser),
+    #[error(transparent)]
+    Faults(#[from] faults::guard::GuardError),
+    #[error("topic {name} of topics.create cannot be created: {why}")]
+    Topic { name: String, why: String },
     #[error("a thread cannot be started")]
     Thread(#[source] std::io::Error),
     #[error("the logs were not closed cleanly")]
@@ -80,6 +86,18 @@ pub struct Up {
     pub page_key: Option<String>,
     /// The storage engines.
     pub engines: Arc<Engines>,
+    /// The faults and the copies of a broker for tests.
+    pub control: Option<Arc<Control>>,
+}
+
+/// Starts the threads that serve requests.
+pub fn threads(config: &Config) -> std::io::Result<tokio::runtime::Runtime> {
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    runtime.enable_all().thread_name("chronik");
+    if let threads @ 1.. = config.node.worker_threads {
+        runtime.worker_threads(usize::try_from(threads).unwrap_or(1));
+    }
+    runtime.build()
 }
 
 /// Runs a broker until `shutdown`. `announce` is called once, when clients are served.
@@ -90,7 +108,10 @@ pub async fn run(
     announce: impl FnOnce(&Config, &Up),
 ) -> Result<(), ServeError> {
     let mut shutdown = pin!(shutdown);
-    let mut bound = bind::bind(&config, options.manager.clone()).await?;
+    if options.faults.is_some() {
+        faults::guard::check(&config)?;
+    }
+    let mut bound = bind::bind(&config, &options).await?;
     let Some(mut opened) = open::open(&config, options, &bound, shutdown.as_mut()).await? else { return Ok(()) };
     let mut serving = serve::serve(&config, &mut bound, &opened, shutdown.as_mut(), announce).await;
     let failure = serving.until_stopped(&mut opened, shutdown).await;

@@ -180,6 +180,15 @@ fn exact(name: &str) -> Option<Equivalent> {
     })
 }
 
+/// chronik's key for a Kafka key, and the unit that Kafka's number needs there. The values may differ in other ways.
+pub(super) fn key_and_unit(name: &str) -> Option<(&'static str, &'static str)> {
+    match exact(name)? {
+        Key(key) => Some((key, "")),
+        InUnit(key, unit) => Some((key, unit)),
+        _ => None,
+    }
+}
+
 /// Looks up a prefix.
 fn family(name: &str) -> Option<Equivalent> {
     const FAMILIES: &[(&str, Equivalent)] = &[

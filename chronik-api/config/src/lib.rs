@@ -14,6 +14,7 @@ mod delegation_tokens;
 pub mod expressions;
 mod file;
 mod kafka_names;
+pub mod kafka_variables;
 mod later;
 mod memory;
 pub mod memory_limit;
@@ -29,6 +30,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod topics_at_start;
 pub mod units;
 mod validate;
 
@@ -47,6 +49,7 @@ pub use setting::Secret;
 pub use sources::{ENVIRONMENT_PREFIX, Sources};
 pub use storage::*;
 pub use tls::*;
+pub use topics_at_start::{TopicAtStart, TopicsAtStart};
 pub use units::{ByteSize, Millis, Minutes, NotAQuantity};
 
 use crate::memory_limit::Memory;
@@ -59,6 +62,8 @@ pub struct Loaded {
     pub config: Config,
     /// The memory to which it was adapted.
     pub memory: Option<Memory>,
+    /// Lines for the log, about variables of Kafka's images.
+    pub notes: Vec<String>,
     origins: BTreeMap<String, String>,
 }
 
@@ -93,7 +98,7 @@ pub fn load_text(name: &str, text: &str, sources: &Sources) -> Result<Loaded, Co
 }
 
 fn read(layers: sources::Layers, memory: Option<Memory>) -> Result<Loaded, ConfigError> {
-    let sources::Layers { figment, lines, mut problems, incomplete } = layers;
+    let sources::Layers { figment, lines, mut problems, incomplete, notes } = layers;
     let mut report = problem::Report::new(&figment, &lines);
     let mut config = Config::default();
     let values = figment::Provider::data(&figment)
@@ -127,7 +132,7 @@ fn read(layers: sources::Layers, memory: Option<Memory>) -> Result<Loaded, Confi
     if let Some(memory) = memory {
         memory::adapt(&mut config, memory, &mut origins);
     }
-    if problems.is_empty() { Ok(Loaded { config, memory, origins }) } else { Err(ConfigError { problems }) }
+    if problems.is_empty() { Ok(Loaded { config, memory, notes, origins }) } else { Err(ConfigError { problems }) }
 }
 
 /// Whether the key belongs to the table or list `outer`.

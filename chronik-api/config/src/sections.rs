@@ -10,6 +10,7 @@ use super::sasl::Sasl;
 use super::setting::{choice, section};
 use super::storage::Storage;
 use super::tls::ServerTls;
+use super::topics_at_start::TopicsAtStart;
 use super::units::{ByteSize, Millis, Minutes};
 use std::path::PathBuf;
 
@@ -196,6 +197,9 @@ section! {
     pub struct Topics {
         /// Whether a topic that a client asks for is created if it does not exist.
         auto_create: bool = true;
+        /// Topics that each start creates if they do not exist, before it serves clients:
+        /// `NAME[:PARTITIONS[:REPLICAS]][:POLICY]`, with a value of `cleanup.policy`. Existing topics stay as they are.
+        create: TopicsAtStart = TopicsAtStart::default();
         /// Partitions of a topic if its creator does not specify them.
         default_partitions: i32 = 1, 1..=100_000;
         /// Replicas of a topic if its creator does not specify them.

@@ -1,9 +1,11 @@
-//! The sources of settings, in the order in which they override each other: the file, the environment, `--set`.
+//! The sources of settings, in the order in which they override each other: the file, the variables of Kafka's images, the
+//! environment, `--set`.
 //!
 //! Each file, variable and argument is a separate layer in the figment, so that the origin of each value is known.
 
 use super::file::{self, Lines};
 use super::kafka_names;
+use super::kafka_variables::{self, Container};
 use super::problem::{Problem, all_keys};
 use crate::memory_limit::{self, Memory};
 use figment::value::{Dict, Map, Value};
@@ -28,6 +30,8 @@ pub(super) struct Layers {
     pub problems: Vec<Problem>,
     /// Some keys of the file are missing because their lines are not valid TOML.
     pub incomplete: bool,
+    /// See [`crate::Loaded::notes`].
+    pub notes: Vec<String>,
 }
 
 /// The sources of a configuration.
@@ -41,6 +45,8 @@ pub struct Sources {
     pub sets: Vec<String>,
     /// What some defaults follow from; `None` leaves them as they are.
     pub memory: Option<Memory>,
+    /// The variables of Kafka's images; `None` if they are not read.
+    pub container: Option<Container>,
 }
 
 impl Sources {
@@ -49,7 +55,7 @@ impl Sources {
         let text = |os: std::ffi::OsString| os.to_string_lossy().into_owned();
         let ours = |(name, value)| (text(name), text(value));
         let environment = std::env::vars_os().map(ours).filter(|(name, _)| name.starts_with(ENVIRONMENT_PREFIX));
-        Self { file, environment: environment.collect(), sets, memory: memory_limit::of_process() }
+        Self { file, environment: environment.collect(), sets, memory: memory_limit::of_process(), container: None }
     }
 
     /// Merges all sources, and reports those that cannot be read.
@@ -66,7 +72,7 @@ impl Sources {
 
     /// Like [`Sources::layers`], with the name and text of a file that was already read.
     pub(super) fn layers_over(&self, file: Option<(String, Result<String, Problem>)>) -> Layers {
-        let Layers { mut figment, mut lines, mut problems, mut incomplete } = Layers::default();
+        let Layers { mut figment, mut lines, mut problems, mut incomplete, mut notes } = Layers::default();
         if let Some((name, text)) = file {
             match text {
                 Ok(text) => {
@@ -78,6 +84,17 @@ impl Sources {
                 Err(problem) => problems.push(problem),
             }
             incomplete = !problems.is_empty();
+        }
+        if let Some(container) = &self.container {
+            let translated = kafka_variables::translate(container);
+            for setting in translated.settings {
+                match Layer::single(setting.origin, setting.key, &setting.value) {
+                    Ok(layer) => figment = figment.merge(layer),
+                    Err(problem) => problems.push(problem),
+                }
+            }
+            problems.extend(translated.problems);
+            notes = translated.notes;
         }
         for (name, value) in &self.environment {
             let Some(rest) = name.strip_prefix(ENVIRONMENT_PREFIX) else { continue };
@@ -112,7 +129,7 @@ impl Sources {
                 _ => problems.push(unreadable(format!("--set {set}"), "must be written key=value".into())),
             }
         }
-        Layers { figment, lines, problems, incomplete }
+        Layers { figment, lines, problems, incomplete, notes }
     }
 }
 

@@ -23,7 +23,7 @@ fn read(file: Option<&File>, environment: &[(&str, &str)], sets: &[&str]) -> Res
         file: file.map(|file| file.0.path().to_owned()),
         environment: environment.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
         sets: sets.iter().map(|set| set.to_string()).collect(),
-        memory: None,
+        ..Sources::default()
     })
 }
 

@@ -153,6 +153,13 @@ impl Config {
                 "Write 1, or name the cluster's nodes in cluster.voters.",
             ));
         }
+        for topic in topics.create.0.iter().filter(|topic| topic.replicas > Some(1) && !self.is_cluster()) {
+            found.push(Conflict::new(
+                &["topics.create"],
+                format!("has \"{topic}\", but there is one node to hold replicas"),
+                "Leave out the number of replicas, or name the cluster's nodes in cluster.voters.",
+            ));
+        }
         if topics.min_insync_replicas > topics.default_replication_factor {
             found.push(Conflict::new(
                 &["topics.min_insync_replicas", "topics.default_replication_factor"],

@@ -9,6 +9,7 @@ pub mod access;
 mod respond;
 
 use crate::config::ClientAuth;
+use crate::http::{self, FINISH_WITHIN};
 use crate::metrics::exposition::Exposition;
 use crate::page::Page;
 use crate::readiness::Readiness;
@@ -18,31 +19,15 @@ use crate::tls::refused::Refused;
 use access::Access;
 use chronik_host::identity::Identity;
 use chronik_link::tls::TlsError;
-use hyper::rt::{Read, Write};
-use hyper_util::rt::{TokioIo, TokioTimer};
-use std::convert::Infallible;
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
-
-/// The timeout for a request's head, also for the next request on a persistent connection: longer than the usual scrape
-/// interval.
-const HEAD_WITHIN: Duration = Duration::from_secs(75);
-
-/// The maximum size of a request's head: several times what browsers send.
-const HEAD_BYTES_MAX: usize = 16 * 1024;
-
-/// The maximum number of header lines.
-const HEADERS_MAX: usize = 64;
-
-/// The maximum lifetime of a connection, so that slow readers cannot occupy connections forever.
-const CONNECTION_LIFE: Duration = Duration::from_secs(600);
 
 /// The timeout for a TLS handshake.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
@@ -51,9 +36,6 @@ const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
 const USE_HTTPS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: 43\r\nconnection: close\r\n\r\n\
                            This endpoint uses TLS: write https://...\r\n";
-
-/// The timeout for responses in progress when the broker stops.
-const FINISH_WITHIN: Duration = Duration::from_secs(1);
 
 /// The data of the endpoints.
 pub struct AdminState {
@@ -201,7 +183,7 @@ fn own_address(stream: &TcpStream) -> Option<IpAddr> {
 
 async fn serve_plain(stream: TcpStream, peer: SocketAddr, state: Arc<AdminState>, stopped: watch::Receiver<()>) {
     let client = Client { peer, own: own_address(&stream), certified: Identity::anonymous() };
-    serve_connection(TokioIo::new(stream), client, state, stopped).await;
+    serve_connection(stream, client, state, stopped).await;
 }
 
 async fn serve_tls(
@@ -232,7 +214,7 @@ async fn serve_tls(
         _ = stopped.changed() => return,
     };
     match accepted.unwrap_or(Err(Refused::TimedOut(HANDSHAKE_WITHIN))) {
-        Ok((stream, client)) => serve_connection(TokioIo::new(stream), client, state, stopped).await,
+        Ok((stream, client)) => serve_connection(stream, client, state, stopped).await,
         Err(why) if why.needs_correction() && !matches!(why, Refused::PlainText) => {
             tracing::warn!(client = %peer.ip(), "a client of the admin endpoint was refused: {why}");
         }
@@ -241,35 +223,16 @@ async fn serve_tls(
 }
 
 async fn serve_connection(
-    stream: impl Read + Write + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
     client: Client,
     state: Arc<AdminState>,
     mut stopped: watch::Receiver<()>,
 ) {
-    let service = hyper::service::service_fn(move |request| {
+    let respond = move |request| {
         let (state, client) = (state.clone(), client.clone());
-        async move { Ok::<_, Infallible>(respond::respond(&state, &request, &client).await) }
-    });
-    let mut http = hyper::server::conn::http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(HEAD_WITHIN)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .max_headers(HEADERS_MAX);
-    let mut connection = pin!(http.serve_connection(stream, service));
-    let over = async {
-        let life = tokio::time::sleep(CONNECTION_LIFE);
-        tokio::select! { () = life => {}, _ = stopped.changed() => {} }
+        async move { respond::respond(&state, request, &client).await }
     };
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
-        () = over => {
-            connection.as_mut().graceful_shutdown();
-            tokio::time::timeout(FINISH_WITHIN, connection).await.unwrap_or(Ok(()))
-        }
-    };
-    if let Err(why) = ended {
-        tracing::debug!(%why, "an admin connection broke");
-    }
+    http::serve(stream, respond, async move { drop(stopped.changed().await) }).await;
 }
 
 #[cfg(test)]

@@ -1,16 +1,17 @@
 //! Responses of the admin endpoints.
 
 use super::{AdminState, Client, MethodAndPath};
+use crate::http::{JSON, response as answer};
 use crate::metrics::formats::Format;
 use crate::page::guard::Visitor;
 use bytes::Bytes;
 use chronik_host::identity::Identity;
 use http_body_util::Full;
-use hyper::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
+use hyper::body::Incoming;
+use hyper::header::{ACCEPT, ALLOW, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Method, Request, Response, StatusCode};
 
 const TEXT: &str = "text/plain; charset=utf-8";
-const JSON: &str = "application/json";
 
 const INDEX: &str = "\
 chronik's admin endpoint:
@@ -27,7 +28,7 @@ It is in the file that admin.token_file names on the broker's machine.
 ";
 
 /// The client by which a request is admitted, or `None` if it is refused.
-async fn admitted<B>(state: &AdminState, request: &Request<B>, client: &Client) -> Option<Identity> {
+async fn admitted(state: &AdminState, request: &Request<Incoming>, client: &Client) -> Option<Identity> {
     if !state.access.is_restricted() {
         return Some(client.certified.clone());
     }
@@ -38,20 +39,24 @@ async fn admitted<B>(state: &AdminState, request: &Request<B>, client: &Client) 
     tokio::task::spawn_blocking(admit).await.ok().flatten()
 }
 
-/// Request bodies are not read, since no endpoint needs one.
-pub(super) async fn respond<B>(state: &AdminState, request: &Request<B>, client: &Client) -> Response<Full<Bytes>> {
-    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+pub(super) async fn respond(state: &AdminState, request: Request<Incoming>, client: &Client) -> Response<Full<Bytes>> {
+    let changes =
+        state.page.as_ref().filter(|page| request.method() == Method::POST && page.takes_changes(request.uri()));
+    if changes.is_none() && !matches!(*request.method(), Method::GET | Method::HEAD) {
         let mut refused = answer(StatusCode::METHOD_NOT_ALLOWED, TEXT, "GET and HEAD only\n".into());
         refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return refused;
     }
-    let Some(identity) = admitted(state, request, client).await else {
+    let Some(identity) = admitted(state, &request, client).await else {
         let mut refused = answer(StatusCode::UNAUTHORIZED, TEXT, NO_ACCESS.into());
         // Browsers ask for a password only if the scheme is Basic.
         refused.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"chronik\""));
         return refused;
     };
     let visitor = Visitor { peer: client.peer, own: client.own, identity };
+    if let Some(page) = changes {
+        return page.change(request, &visitor).await;
+    }
     if let Some(page) = &state.page
         && let Some(response) = page.respond(request.uri(), request.headers(), &visitor).await
     {
@@ -96,12 +101,4 @@ pub(super) async fn respond<B>(state: &AdminState, request: &Request<B>, client:
         },
         _ => answer(StatusCode::NOT_FOUND, TEXT, format!("there is no such page\n\n{INDEX}")),
     }
-}
-
-fn answer(status: StatusCode, kind: &'static str, body: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(body)));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    response
 }

@@ -1,6 +1,7 @@
 //! Tests of the admin endpoint over a socket, with a mock broker.
 
 use super::*;
+use crate::http::{HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::metrics::exposition::Names;
 use chronik_host::audit::NoAudit;
 use chronik_host::metrics::{

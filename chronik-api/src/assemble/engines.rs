@@ -22,8 +22,12 @@ pub async fn start(config: &Config) -> Result<Engines, StorageError> {
 
 /// Like [`start`], for this purpose.
 pub async fn start_for(config: &Config, purpose: Purpose) -> Result<Engines, StorageError> {
+    start_with(config, purpose, Arc::new(MemoryEngine::new(config.storage.memory.bytes.as_u64()))).await
+}
+
+/// Like [`start_for`], with this engine as "memory".
+pub async fn start_with(config: &Config, purpose: Purpose, memory: Arc<MemoryEngine>) -> Result<Engines, StorageError> {
     let storage = &config.storage;
-    let memory: Arc<dyn WalEngine> = Arc::new(MemoryEngine::new(storage.memory.bytes.as_u64()));
     if storage.engine == Engine::Memory && !config.is_cluster() {
         let engines = Engines::only(Engine::Memory.word(), memory);
         return check_defaults(&engines, config).map(|()| engines);

@@ -3,7 +3,7 @@
 use super::ConfigArgs;
 use super::broker_user::become_owner;
 use super::output::{Failure, print_json};
-use crate::config::{self, ConfigError, Entry, Problem, Sources};
+use crate::config::{self, ConfigError, Entry, Problem};
 use crate::server::trial::{self, Finding};
 use clap::Subcommand;
 use std::io::{self, Write};
@@ -86,7 +86,7 @@ fn check(source: ConfigArgs, json: bool, out: &mut dyn Write) -> Result<(), Fail
 }
 
 fn find_problems(source: ConfigArgs) -> Result<Checked, Failure> {
-    let sources = Sources::of_process(source.config, source.set);
+    let sources = source.sources();
     let loaded = match config::load(&sources) {
         Ok(loaded) => loaded,
         Err(ConfigError { problems }) => return Ok(Checked { problems, ..Checked::default() }),

@@ -1,6 +1,7 @@
 //! The message of a broker when it is ready: its addresses, its storage, and example commands.
 
 use crate::config::{ClientAuth, Config, Durability, Engine, Listener, SaslMechanism};
+use crate::faults::guard;
 use crate::server::Up;
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -9,6 +10,17 @@ use std::io::Write as _;
 pub fn announce(config: &Config, up: &Up) {
     let mut out = std::io::stdout().lock();
     let _ = out.write_all(greeting(config, up).as_bytes()).and_then(|()| out.flush());
+}
+
+/// Like [`announce`], in a container that takes the place of Kafka. The last line has what the modules of Testcontainers and
+/// Quarkus wait for.
+pub fn announce_as_kafka(config: &Config, up: &Up) {
+    announce(config, up);
+    let line = format!(
+        "[KafkaServer id={}] started; Kafka Server started; Kafka broker started; Transitioning from RECOVERY to RUNNING\n",
+        config.node.id
+    );
+    let _ = std::io::stdout().write_all(line.as_bytes());
 }
 
 fn greeting(config: &Config, up: &Up) -> String {
@@ -69,6 +81,10 @@ fn greeting(config: &Config, up: &Up) -> String {
             }
         }
         None => line("admin", "off".to_owned()),
+    }
+    let with_http = up.listeners.iter().find(|(listener, ..)| up.control.is_some() && guard::serves_http(listener));
+    if let Some((_, _, advertised)) = with_http {
+        line("faults", format!("http://{advertised}/faults"));
     }
     // The first column is wider if a listener has a long name.
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + 2;
@@ -131,6 +147,7 @@ mod tests {
             admin: Some(([127, 0, 0, 1], 9644).into()),
             page_key: None,
             engines,
+            control: None,
         }
     }
 

@@ -3,15 +3,13 @@
 mod reset;
 
 use super::client::groups::{Group, describe as describe_group};
-use super::client::{Client, ClientError, LATEST, To, Topic, check};
+use super::client::offsets::committed;
+use super::client::{Client, ClientError, LATEST, Topic, check};
 use super::output::{Failure, Table, or_dash, print_json};
 use super::{ClientArgs, acl};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
 use chronik_proto_kafka::api::list_groups::{ListGroupsRequest, ListedGroup};
-use chronik_proto_kafka::api::offset_fetch::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
-};
 use clap::Subcommand;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -257,46 +255,6 @@ fn ends_of(client: &mut Client, topic: &str) -> Result<Option<BTreeMap<i32, i64>
     };
     let ends = client.offsets_or_errors(&topic, LATEST).into_iter();
     Ok(Some(ends.filter_map(|(partition, end)| Some((partition, end.ok()?))).collect()))
-}
-
-/// The committed offsets of a group, in one topic or in all.
-pub(super) fn committed(
-    client: &mut Client,
-    group: &str,
-    topic: Option<&Topic>,
-) -> Result<BTreeMap<(String, i32), i64>, ClientError> {
-    /// The last version with topic names instead of ids.
-    const BY_NAME: i16 = 9;
-    let partitions = |topic: &Topic| -> Vec<i32> { topic.leaders.keys().copied().collect() };
-    // Versions before 8 contain one group, later ones several.
-    let of_group = topic.map(|topic| {
-        let (name, partition_indexes) = (topic.name.as_str().into(), partitions(topic));
-        vec![OffsetFetchRequestTopics { name, partition_indexes, ..Default::default() }]
-    });
-    let topics = topic.map(|topic| {
-        vec![OffsetFetchRequestTopic { name: topic.name.as_str().into(), partition_indexes: partitions(topic) }]
-    });
-    let wanted = OffsetFetchRequestGroup { group_id: group.into(), topics: of_group, ..Default::default() };
-    let request = OffsetFetchRequest { group_id: group.into(), topics, groups: vec![wanted], require_stable: false };
-    client.retry(|client| {
-        let to: To = client.coordinator(group)?;
-        let answer = client.ask_waiting(to, &request, BY_NAME, std::time::Duration::ZERO)?;
-        let doing = || format!("asking for the offsets of group {group}");
-        check(answer.error_code, None, doing)?;
-        let mut offsets = BTreeMap::new();
-        for group in &answer.groups {
-            check(group.error_code, None, doing)?;
-            for topic in &group.topics {
-                let of_topic = topic.partitions.iter().filter(|at| at.committed_offset >= 0);
-                offsets.extend(of_topic.map(|at| ((topic.name.to_string(), at.partition_index), at.committed_offset)));
-            }
-        }
-        for topic in &answer.topics {
-            let of_topic = topic.partitions.iter().filter(|at| at.committed_offset >= 0);
-            offsets.extend(of_topic.map(|at| ((topic.name.to_string(), at.partition_index), at.committed_offset)));
-        }
-        Ok(offsets)
-    })
 }
 
 #[cfg(test)]

@@ -40,12 +40,15 @@ mod transaction;
 mod user;
 
 use crate::client;
+use crate::config::Sources;
+use crate::config::kafka_variables::Container;
 use chronik_core::text::{BadEscape, Escapes, unescape};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use output::Failure;
 use std::ffi::OsString;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -124,6 +127,9 @@ struct ConfigArgs {
     /// Override one key, like --set kafka.listen=0.0.0.0:9092; repeatable
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
+    /// Also read the KAFKA_… variables of Kafka's container images, as the image `dev` does
+    #[arg(long)]
+    kafka_variables: bool,
 }
 
 /// The options of `chronik serve`.
@@ -143,6 +149,25 @@ struct ServeArgs {
     /// the only copy are lost
     #[arg(long)]
     replace: bool,
+    /// For tests: let everyone who can connect provoke errors, delays and outages, and start copies of the broker, over HTTP
+    /// on the Kafka port. Includes --development
+    #[arg(long)]
+    faults: bool,
+    /// The ports for copies, like 19100-19199; by default free ones
+    #[arg(long, value_name = "FIRST-LAST", requires = "faults", value_parser = port_range)]
+    copy_ports: Option<RangeInclusive<u16>>,
+    /// Let the page in the browser create and delete topics, write records and reset groups, if the broker listens on loopback
+    /// only and has no TLS, logins or rights
+    #[arg(long)]
+    development: bool,
+}
+
+fn port_range(text: &str) -> Result<RangeInclusive<u16>, String> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    match (first.trim().parse(), last.trim().parse()) {
+        (Ok(first @ 1..), Ok(last)) if first <= last => Ok(first..=last),
+        _ => Err("write two ports from 1 to 65535, the lower one first, like 19100-19199".into()),
+    }
 }
 
 /// Reads an option in which escapes like \t stand for characters that are hard to type.
@@ -178,9 +203,13 @@ impl ClientArgs {
 }
 
 impl ConfigArgs {
+    fn sources(self) -> Sources {
+        let container = self.kafka_variables.then(Container::of_process);
+        Sources { container, ..Sources::of_process(self.config, self.set) }
+    }
+
     fn load(self) -> Result<crate::config::Loaded, Failure> {
-        let sources = crate::config::Sources::of_process(self.config, self.set);
-        crate::config::load(&sources).map_err(|error| Failure::usage(error.to_string()))
+        crate::config::load(&self.sources()).map_err(|error| Failure::usage(error.to_string()))
     }
 }
 
@@ -192,6 +221,11 @@ impl Cli {
         let matches = grammar.try_get_matches_from_mut(words)?;
         let mut cli = Self::from_arg_matches(&matches).map_err(|wrong| wrong.format(&mut grammar))?;
         let Some(command) = &mut cli.command else { return Ok(cli) };
+        let only_behind = ["kafka_variables", "faults", "copy_ports", "development"];
+        if let Some(option) = only_behind.into_iter().find(|option| is_typed(&matches, option)) {
+            let wrong = format!("write --{} behind the command", option.replace('_', "-"));
+            return Err(grammar.error(ErrorKind::ArgumentConflict, wrong));
+        }
         let given = LeadingOptions::before(&matches, &cli.serve);
         given.pass_to(command, &matches).map_err(|wrong| grammar.error(ErrorKind::ArgumentConflict, wrong))?;
         Ok(cli)

@@ -2,7 +2,7 @@
 
 use super::ConfigArgs;
 use crate::cluster::StartOptions;
-use crate::config::{self, Config, Loaded, Sources};
+use crate::config::{self, Config, Loaded};
 use chronik_host::log_levels;
 use std::collections::BTreeMap;
 
@@ -29,8 +29,7 @@ impl Reload {
     /// Reads the same sources as at the start, and the certificates between nodes. Blocks for as long as that takes.
     pub fn run(&mut self) {
         self.options.manager.reloading();
-        let ConfigArgs { config, set } = self.source.clone();
-        match config::load(&Sources::of_process(config, set)) {
+        match config::load(&self.source.clone().sources()) {
             Ok(loaded) => self.apply(&loaded),
             Err(why) => tracing::error!("SIGHUP: nothing was changed: {why}"),
         }

@@ -28,12 +28,9 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
     if let Some(warning) = loaded.memory.and_then(|memory| config::memory_warning(&config, memory)) {
         tracing::warn!("{warning}");
     }
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    runtime.enable_all().thread_name("chronik");
-    if let threads @ 1.. = config.node.worker_threads {
-        runtime.worker_threads(usize::try_from(threads).unwrap_or(1));
-    }
-    let runtime = runtime.build().map_err(|why| Failure::failed(format!("cannot start threads: {why}")))?;
+    loaded.notes.iter().for_each(|note| tracing::info!("{note}"));
+    let runtime =
+        crate::server::threads(&config).map_err(|why| Failure::failed(format!("cannot start threads: {why}")))?;
     let served = runtime.block_on(async {
         tokio::spawn(limit.clone().run());
         let cannot_listen = |why| Failure::failed(format!("cannot listen for signals: {why}"));
@@ -42,16 +39,19 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
             bootstrap: args.bootstrap,
             first_user,
             replace: args.replace,
+            faults: args.faults.then(|| crate::faults::Options { copy_ports: args.copy_ports, shared: None }),
+            development: args.development,
             manager: ServiceManager::of_process(),
             ..StartOptions::default()
         };
+        let announce = if args.config.kafka_variables { greeting::announce_as_kafka } else { greeting::announce };
         let reload = Reload::new(args.config, &loaded, options.clone());
         let (stop, stopped) = oneshot::channel();
         // In a separate task, since signals must also be handled during a long start.
         tokio::spawn(handle_signals(asked, hang_ups, reload, options.manager.clone(), stop));
         // The task sends before it ends, so there is no error.
         let stopped = async { drop(stopped.await) };
-        crate::server::run(config, options, stopped, greeting::announce).await.map_err(|why| describe(&why))
+        crate::server::run(config, options, stopped, announce).await.map_err(|why| describe(&why))
     });
     limit.report();
     // Do not wait for remaining background work.

@@ -25,6 +25,7 @@ pub(super) struct Connection {
     pub address: String,
     stream: Stream,
     tls: Option<Tls>,
+    client_id: &'static str,
     versions: BTreeMap<i16, (i16, i16)>,
     correlation_id: i32,
 }
@@ -85,6 +86,7 @@ impl Connection {
             address: address.to_owned(),
             stream,
             tls: security.tls.clone(),
+            client_id: security.client_id.unwrap_or(CLIENT_ID),
             versions: BTreeMap::from([(ApiVersionsRequest::KEY, (0, 3))]),
             correlation_id: 0,
         };
@@ -161,7 +163,7 @@ impl Connection {
 
     pub fn send<R: Request>(&mut self, request: &R, version: i16) -> Result<i32, ClientError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let frame = encode_request(request, version, self.correlation_id, Some(CLIENT_ID));
+        let frame = encode_request(request, version, self.correlation_id, Some(self.client_id));
         for part in frame {
             self.stream.write_all(&part).map_err(|why| self.broken::<R>(why))?;
         }

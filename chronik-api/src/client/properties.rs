@@ -38,6 +38,7 @@ fn security(properties: &Properties) -> Result<Security, BadSecurity> {
         }
     };
     Ok(Security {
+        client_id: None,
         tls: if has_tls { Some(tls(properties)?.build()?) } else { None },
         login: if has_login { Some(login(properties)?) } else { None },
     })

@@ -17,6 +17,8 @@ use std::sync::Arc;
 pub(crate) struct Security {
     pub tls: Option<Tls>,
     pub login: Option<Login>,
+    /// `None` is that of the commands.
+    pub client_id: Option<&'static str>,
 }
 
 /// A text that is never printed.

@@ -66,6 +66,10 @@ pub struct StartOptions {
     pub first_user: Option<FirstUser>,
     /// `--replace`: the node's previous data directory is lost for good.
     pub replace: bool,
+    /// `--faults`: the broker is for tests.
+    pub faults: Option<crate::faults::Options>,
+    /// `--development`: the page may change topics and groups.
+    pub development: bool,
     pub manager: ServiceManager,
     /// Set at the start to the certificates, so that a reload of the configuration can read them again.
     pub certificates: Arc<OnceLock<Certificates>>,

@@ -14,6 +14,7 @@ use chronik_host::runtime::memory_budget::MemoryBudget;
 use chronik_host::sasl::user_connections::TooManyOfUser;
 use std::future::Future;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -43,7 +44,12 @@ pub struct Listener {
     /// `None` for plain text.
     pub tls: Option<Acceptor>,
     pub admission: Arc<ListenerAdmission>,
+    /// Only on a broker for tests.
+    pub http: Option<Http>,
 }
+
+/// Serves a connection that speaks HTTP, until it ends or the receiver turns true.
+pub type Http = Arc<dyn Fn(TcpStream, watch::Receiver<bool>) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
 /// Accepts connections until shutdown. `dispatcher` creates the dispatcher of a connection, unless its user has too many.
 pub async fn run<D: Dispatch>(
@@ -51,7 +57,7 @@ pub async fn run<D: Dispatch>(
     shared: Shared,
     dispatcher: impl Fn(SocketAddr, Arc<Identity>) -> Result<D, TooManyOfUser> + Clone + Send + 'static,
 ) {
-    let Listener { name, socket, tls, admission } = listener;
+    let Listener { name, socket, tls, admission, http } = listener;
     let name: Arc<str> = name.into();
     let mut shutdown = shared.shutdown.clone();
     let held = Arc::new(Semaphore::new(HELD_MAX));
@@ -73,7 +79,7 @@ pub async fn run<D: Dispatch>(
                             () = tokio::time::sleep(wait) => {}
                         }
                     }
-                    let client = Client { peer, listener: name.clone(), place };
+                    let client = Client { peer, listener: name.clone(), place, http: http.clone() };
                     tokio::spawn(serve(stream, client, tls.clone(), dispatcher.clone(), shared.clone()));
                 }
                 Err(reason) => {
@@ -114,6 +120,7 @@ struct Client {
     peer: SocketAddr,
     listener: Arc<str>,
     place: Place,
+    http: Option<Http>,
 }
 
 fn serve<D: Dispatch>(
@@ -123,11 +130,18 @@ fn serve<D: Dispatch>(
     dispatcher: impl FnOnce(SocketAddr, Arc<Identity>) -> Result<D, TooManyOfUser> + Send,
     shared: Shared,
 ) -> impl Future<Output = ()> + Send {
-    let Client { peer, listener, place } = client;
+    let Client { peer, listener, place, http } = client;
     async move {
         if let Err(failure) = socket.set_nodelay(true) {
             tracing::debug!(%peer, error = &failure as &dyn std::error::Error, "the connection broke at once");
             return;
+        }
+        if let Some(http) = http {
+            match Box::pin(speaks_http(&socket, &shared)).await {
+                Some(true) => return http(socket, shared.shutdown).await,
+                Some(false) => {}
+                None => return,
+            }
         }
         shared.metrics.connections.add(1);
         let secured = match tls {
@@ -171,6 +185,17 @@ fn serve<D: Dispatch>(
             refused => tracing::info!(%peer, reason = %refused, "closed a connection"),
         }
     }
+}
+
+/// Waits for the first byte. A request of HTTP begins with a capital letter; a Kafka request would have more than a gigabyte then.
+/// `None` if the connection has ended or stays idle.
+async fn speaks_http(socket: &TcpStream, shared: &Shared) -> Option<bool> {
+    let (mut first, mut shutdown) = ([0], shared.shutdown.clone());
+    let peeked = tokio::select! {
+        peeked = tokio::time::timeout(shared.limits.idle, socket.peek(&mut first)) => peeked,
+        () = stopped(&mut shutdown) => return None,
+    };
+    matches!(peeked, Ok(Ok(1))).then_some(first[0].is_ascii_uppercase())
 }
 
 /// Completes the handshake of a client. Returns `None` if it failed, after reporting the reason.

@@ -64,10 +64,10 @@ impl Default for Brokers {
 }
 
 impl Brokers {
-    /// `listener` is the one that the page would use. `needs_rights`: its clients are authorized.
-    pub fn new(listener: Option<&Listener>, needs_rights: bool, observed: &Arc<Observed>) -> Self {
+    /// `listener` is the one that the page would use. With `avoids_listeners` it does not, whatever the listener demands.
+    pub fn new(listener: Option<&Listener>, avoids_listeners: bool, observed: &Arc<Observed>) -> Self {
         let is_protected =
-            needs_rights || listener.is_some_and(|listener| listener.tls.is_on() || listener.sasl.is_on());
+            avoids_listeners || listener.is_some_and(|listener| listener.tls.is_on() || listener.sasl.is_on());
         Self { between_nodes: is_protected.then(|| observed.clone()), ..Self::default() }
     }
 

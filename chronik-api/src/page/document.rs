@@ -8,10 +8,11 @@ use hyper::{Response, StatusCode};
 const HTML: &str = include_str!("web/page.html");
 const STYLE: &str = include_str!("web/page.css");
 /// They are concatenated to one script, in this order.
-const SCRIPTS: [&str; 6] = [
+const SCRIPTS: [&str; 7] = [
     include_str!("web/text.js"),
     include_str!("web/elements.js"),
     include_str!("web/overview.js"),
+    include_str!("web/changes.js"),
     include_str!("web/topics.js"),
     include_str!("web/groups.js"),
     include_str!("web/main.js"),

@@ -8,6 +8,7 @@
 
 use super::key::{HEADER, PageKey};
 use crate::config::{AdminRecords, ClientAuth, Config};
+use crate::http::is_own_host;
 use chronik_host::identity::{AuthenticationMethod, Identity};
 use hyper::header::{HOST, HeaderMap, ORIGIN};
 use std::collections::BTreeSet;
@@ -29,9 +30,11 @@ pub struct Visitor {
 }
 
 impl Visitor {
-    fn is_on_same_machine(&self) -> bool {
+    fn is_on_same_machine(&self, headers: &HeaderMap) -> bool {
+        let mut names = headers.keys().map(|name| name.as_str());
+        let is_proxied = names.any(|name| PROXY_HEADERS.contains(&name) || name.starts_with("x-forwarded-"));
         let client = self.peer.ip().to_canonical();
-        client.is_loopback() || Some(client) == self.own.map(|address| address.to_canonical())
+        !is_proxied && (client.is_loopback() || Some(client) == self.own.map(|address| address.to_canonical()))
     }
 }
 
@@ -89,7 +92,7 @@ impl Guard {
         let (Some(host), None) = (hosts.next(), hosts.next()) else {
             return Err("The request must have one Host header.".into());
         };
-        if !self.is_own_host(host) {
+        if !is_own_host(host, &self.names) {
             return Err(format!(
                 "\"{}\" is not known to be this broker. Open the page by the broker's IP address, by localhost, by the machine's \
                  host name, or by a name in admin.listen or kafka.advertise.",
@@ -101,17 +104,6 @@ impl Guard {
             return Err("This data is not given to other web sites. Open the page at this address itself.".into());
         }
         Ok(())
-    }
-
-    /// Whether the value of a Host header names this machine. IP addresses are always accepted, since DNS rebinding
-    /// needs a name.
-    fn is_own_host(&self, host: &str) -> bool {
-        let name = match host.strip_prefix('[') {
-            Some(v6) => return v6.split_once(']').is_some_and(|(address, _)| address.parse::<IpAddr>().is_ok()),
-            None => host.rsplit_once(':').map_or(host, |(name, _)| name),
-        };
-        let name = name.strip_suffix('.').unwrap_or(name).to_lowercase();
-        name.parse::<IpAddr>().is_ok() || self.names.contains(&name)
     }
 
     /// Checks that the client may see the records of a topic. The error is a message for users.
@@ -145,15 +137,26 @@ impl Guard {
         if self.records == AdminRecords::All {
             return Ok(());
         }
-        let is_proxied = headers.keys().map(|name| name.as_str());
-        let is_proxied =
-            is_proxied.into_iter().any(|name| PROXY_HEADERS.contains(&name) || name.starts_with("x-forwarded-"));
-        if is_proxied || !visitor.is_on_same_machine() {
+        if !visitor.is_on_same_machine(headers) {
             return Err("Records are shown on the broker's own machine only. Open the page there, for example through \
                         `ssh -L 9644:127.0.0.1:9644 HOST`, or set admin.records = \"all\" if everyone who may use this page may read \
                         all records."
                 .into());
         }
+        self.check_key(headers, "see records")
+    }
+
+    /// Checks that the client may change topics and groups. The error is a message for users.
+    pub fn check_changes(&self, headers: &HeaderMap, visitor: &Visitor) -> Result<(), String> {
+        self.check(headers)?;
+        if !visitor.is_on_same_machine(headers) {
+            return Err("Changes are possible on the broker's own machine only, and not through a proxy.".into());
+        }
+        if self.records == AdminRecords::Local { self.check_key(headers, "change anything") } else { Ok(()) }
+    }
+
+    /// A client that has proved nothing else needs the key.
+    fn check_key(&self, headers: &HeaderMap, purpose: &str) -> Result<(), String> {
         let key = self.key.get();
         let has_key = || headers.get(HEADER).is_some_and(|sent| key.is_some_and(|key| key.matches(sent.as_bytes())));
         if self.is_restricted || has_key() {
@@ -163,7 +166,7 @@ impl Guard {
             Some(file) => format!(" The key behind `#key=` is also in {} on the broker's machine.", file.display()),
             None => String::new(),
         };
-        Err(format!("To see records, open this page by the link that the broker printed when it started.{again}"))
+        Err(format!("To {purpose}, open this page by the link that the broker printed when it started.{again}"))
     }
 }
 

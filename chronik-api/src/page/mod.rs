@@ -4,7 +4,7 @@
 //! - [`problems`]: what problems are found from, for the page and for `/cluster`. [`overview`]: the JSON data of all views except the records.
 //! - [`history`]: the lag of groups since this process started. [`acks`]: the time that acknowledgements spend in each
 //!   stage.
-//! - [`records`]: the newest records of a topic.
+//! - [`records`]: the newest records of a topic. [`changes`]: what the page can change on a broker for development.
 //! - [`guard`]: access control. [`key`]: the key for records. [`request`]: queries, responses and their cache.
 //! - [`document`]: the HTML document. Its HTML, CSS and JavaScript are in `web`.
 //!
@@ -13,6 +13,7 @@
 
 mod acks;
 mod brokers;
+mod changes;
 mod cluster_snapshot;
 mod document;
 pub mod guard;
@@ -24,6 +25,7 @@ mod records;
 mod request;
 
 use crate::client::{self, To, groups};
+use crate::cluster::StartOptions;
 use crate::config::{Config, Engine, Listener};
 use crate::observed::Observed;
 use crate::readiness::Readiness;
@@ -92,6 +94,7 @@ pub struct Page {
     readiness: Readiness,
     metrics: Arc<Metrics>,
     guard: Guard,
+    allows_changes: bool,
     /// The admin endpoint, as the authorizer and the audit log see it.
     endpoint: Arc<ListenerContext>,
     /// The name of the first Kafka listener, and its address for connections from this machine.
@@ -111,6 +114,7 @@ impl Page {
     /// `kafka` and `admin` are the bound addresses of the first Kafka listener and of the admin endpoint.
     pub fn new(
         config: &Config,
+        options: &StartOptions,
         observed: Arc<Observed>,
         readiness: Readiness,
         metrics: Arc<Metrics>,
@@ -118,14 +122,17 @@ impl Page {
         admin: SocketAddr,
     ) -> Arc<Self> {
         let listener = config.listeners().into_iter().next();
+        // The requests of the page must not use up the faults of a test.
+        let avoids_listeners = config.authorization.enabled || options.faults.is_some();
         let [brokers, readers] =
-            [(); 2].map(|()| Arc::new(Brokers::new(listener.as_ref(), config.authorization.enabled, &observed)));
+            [(); 2].map(|()| Arc::new(Brokers::new(listener.as_ref(), avoids_listeners, &observed)));
         let name = listener.map(|listener| listener.name).unwrap_or_default();
         Arc::new(Self {
             observed,
             readiness,
             metrics,
             guard: Guard::new(config),
+            allows_changes: changes::are_allowed(config, options),
             endpoint: Arc::new(ListenerContext {
                 config: Listener { name: "admin".into(), ..Listener::default() },
                 advertised_host: admin.ip().to_string(),
@@ -308,6 +315,7 @@ impl Page {
             node: broker.node,
             controller,
             is_ready: self.readiness.get().is_ok(),
+            allows_changes: self.allows_changes,
             now_ms: broker.runtime.wall().0,
             problems: self.problems(broker, &now.cluster.image, &now.cluster, &history),
             history: &history,

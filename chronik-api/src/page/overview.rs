@@ -92,6 +92,7 @@ pub(super) struct LocalData<'a> {
     /// `None` without a controller. The metadata about fenced brokers and in-sync replicas may then be out of date.
     pub controller: Option<NodeId>,
     pub is_ready: bool,
+    pub allows_changes: bool,
     pub now_ms: i64,
     pub problems: Vec<Problem>,
     pub history: &'a History,
@@ -123,6 +124,7 @@ pub(super) fn state(snapshots: &Snapshots<'_>, local: &LocalData<'_>) -> Value {
     json!({
         "now": local.now_ms,
         "node": local.node.0,
+        "changes": local.allows_changes,
         "version": env!("CARGO_PKG_VERSION"),
         "cluster_id": image.cluster_id(),
         "problems": problems::to_json(&local.problems),

@@ -54,6 +54,10 @@ impl ResponseCache {
         Self { max_age, entries: Mutex::default() }
     }
 
+    pub fn clear(&self) {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
     /// Returns the response for `key`. If there is none, `prepare` creates it.
     pub async fn get(&self, key: &str, prepare: impl Future<Output = Answer>) -> Answer {
         let answer = {

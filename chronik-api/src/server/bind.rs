@@ -4,11 +4,14 @@ use super::ServeError;
 use super::clients::{self, BoundListener};
 use super::monitoring::Monitoring;
 use crate::audit::Audit;
+use crate::cluster::StartOptions;
 use crate::config::Config;
+use crate::faults;
 use crate::service_manager::ServiceManager;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::Runtime;
 use chronik_host::runtime::clock::Clock;
+use chronik_storage_memory::MemoryEngine;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -16,6 +19,10 @@ use tokio::sync::watch;
 pub struct Bound {
     pub clock: Clock,
     pub runtime: Runtime,
+    /// The engine "memory".
+    pub memory: Arc<MemoryEngine>,
+    /// Set for a broker for tests.
+    pub faults: Option<faults::Options>,
     /// Empty once the broker accepts connections.
     pub listeners: Vec<BoundListener>,
     pub metrics: Arc<Metrics>,
@@ -27,17 +34,23 @@ pub struct Bound {
 }
 
 /// Binds the listeners. Their connections wait. The admin endpoint already answers.
-pub async fn bind(config: &Config, manager: ServiceManager) -> Result<Bound, ServeError> {
-    let clock = Clock::start();
-    let runtime = Runtime::tokio(clock).map_err(ServeError::Thread)?;
+pub async fn bind(config: &Config, options: &StartOptions) -> Result<Bound, ServeError> {
+    let (manager, faults) = (options.manager.clone(), options.faults.clone());
+    let (clock, runtime, memory) = match faults.as_ref().and_then(|faults| faults.shared.clone()) {
+        Some(shared) => (shared.clock, shared.runtime, shared.engine),
+        None => {
+            let (clock, memory) = (Clock::start(), MemoryEngine::new(config.storage.memory.bytes.as_u64()));
+            (clock, Runtime::tokio(clock).map_err(ServeError::Thread)?, Arc::new(memory))
+        }
+    };
     let (stop, stopping) = watch::channel(false);
     let listeners = clients::bind(config).await?;
     let metrics = Arc::new(Metrics::default());
     let audit = Audit::open(&config.audit, config.node.id, clock, metrics.clone())?;
     let parts = (metrics.clone(), audit.log.clone());
-    let monitoring = Monitoring::start(config, clock, &listeners, parts, stopping).await?;
+    let monitoring = Monitoring::start(config, options, clock, &listeners, parts, stopping).await?;
     tokio::spawn(manager.clone().follow(monitoring.readiness.clone()));
-    Ok(Bound { clock, runtime, listeners, metrics, audit, monitoring, manager, stop })
+    Ok(Bound { clock, runtime, memory, faults, listeners, metrics, audit, monitoring, manager, stop })
 }
 
 impl Bound {

@@ -3,6 +3,8 @@
 use super::ServeError;
 use crate::config::reach::{self, Advertised};
 use crate::config::{Config, Listener};
+use crate::faults::dispatch::WithFaults;
+use crate::faults::{Control, guard, routes};
 use crate::kafka::admission::{self, ListenerAdmission};
 use crate::kafka::listener::{self, Shared};
 use crate::tls::Acceptor;
@@ -108,12 +110,15 @@ pub fn accept(
     contexts: &BTreeMap<String, Arc<ListenerContext>>,
     shared: &Shared,
     broker: &Arc<Broker>,
+    control: Option<&Arc<Control>>,
 ) -> Vec<JoinHandle<()>> {
     let connections = Arc::new(AtomicU64::new(0));
     let elements_max = elements_max(&broker.config);
     let handshakes = Arc::new(Handshakes::new(UNFINISHED_MAX));
     let accept = |listener: BoundListener| {
         let context = contexts[&listener.config.name].clone();
+        let with_http = control.filter(|_| guard::serves_http(&listener.config));
+        let http = with_http.map(|control| routes::of_listener(control.clone(), context.clone()));
         let (broker, connections) = (broker.clone(), connections.clone());
         let dispatcher = move |peer: SocketAddr, identity: Arc<Identity>| {
             let number = connections.fetch_add(1, Ordering::Relaxed);
@@ -134,8 +139,13 @@ pub fn accept(
             per_second: listener.config.connections_per_second as usize,
         };
         let admission = ListenerAdmission::new(shared.admission.clone(), limits);
-        let listener = listener::Listener { name: listener.config.name, socket: listener.socket, tls, admission };
-        tokio::spawn(listener::run(listener, shared.clone(), dispatcher))
+        let listener = listener::Listener { name: listener.config.name, socket: listener.socket, tls, admission, http };
+        let Some(control) = control.cloned() else {
+            return tokio::spawn(listener::run(listener, shared.clone(), dispatcher));
+        };
+        let with_faults =
+            move |peer, identity| Ok(WithFaults { inner: dispatcher(peer, identity)?, control: control.clone() });
+        tokio::spawn(listener::run(listener, shared.clone(), with_faults))
     };
     listeners.into_iter().map(accept).collect()
 }

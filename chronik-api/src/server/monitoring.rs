@@ -5,6 +5,7 @@ use super::ServeError;
 use super::clients::BoundListener;
 use crate::admin::access::Access;
 use crate::admin::{self, Admin, AdminState};
+use crate::cluster::StartOptions;
 use crate::cluster::quorum_monitor::QuorumMonitor;
 use crate::config::Config;
 use crate::metrics::exposition::{Exposition, Names};
@@ -39,6 +40,7 @@ pub struct Monitoring {
 impl Monitoring {
     pub async fn start(
         config: &Config,
+        options: &StartOptions,
         clock: Clock,
         listeners: &[BoundListener],
         (metrics, audit): (Arc<Metrics>, Arc<dyn AuditLog>),
@@ -67,7 +69,7 @@ impl Monitoring {
             move || observed.obstacles()
         });
         let page = listeners.first().zip(address).map(|(listener, admin)| {
-            Page::new(config, observed.clone(), readiness.clone(), metrics.clone(), listener.address, admin)
+            Page::new(config, options, observed.clone(), readiness.clone(), metrics.clone(), listener.address, admin)
         });
         let task = admin.map(|admin| {
             let names = Names { api: api_name, error: |code| ErrorCode(code).to_string() };

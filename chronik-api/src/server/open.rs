@@ -58,7 +58,7 @@ pub async fn open(
     bound: &Bound,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Opened>, ServeError> {
-    let (engines, defaults) = open_engines(config).await?;
+    let (engines, defaults) = open_engines(config, bound).await?;
     let node_certificates = NodeCertificates::of(config)?;
     watch_certificates(&node_certificates, &options, bound);
     let registered: Vec<_> = bound.listeners.iter().map(BoundListener::registered).collect();
@@ -131,8 +131,8 @@ pub async fn open(
 }
 
 /// Starts the storage engines, and checks that the data directory fits the configuration.
-async fn open_engines(config: &Config) -> Result<(Arc<Engines>, ClusterDefaults), ServeError> {
-    let engines = Arc::new(engines::start(config).await?);
+async fn open_engines(config: &Config, bound: &Bound) -> Result<(Arc<Engines>, ClusterDefaults), ServeError> {
+    let engines = Arc::new(engines::start_with(config, Purpose::Serve, bound.memory.clone()).await?);
     let defaults = metadata::settings::cluster_defaults(config, &engines);
     if let Err(why) = directory::check(config, &engines, &defaults, Purpose::Serve).await {
         // Close the engines, so that the directory is free when the operator corrects the configuration and restarts.

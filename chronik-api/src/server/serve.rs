@@ -2,9 +2,11 @@
 
 use super::bind::Bound;
 use super::open::Opened;
-use super::{ServeError, Up, clients};
+use super::{ServeError, Up, clients, topics};
 use crate::cluster::node_requests::NodeRequests;
-use crate::config::{Config, reach};
+use crate::config::{Config, Engine, reach};
+use crate::faults::copies::{self, Copies};
+use crate::faults::{self, Control};
 use crate::jwks;
 use crate::kafka::admission::Admission;
 use crate::kafka::listener::Shared;
@@ -29,6 +31,8 @@ pub struct Serving {
     readiness: Readiness,
     /// `shutdown` came before clients could be served.
     stops_early: bool,
+    /// Why clients are not served.
+    failure: Option<ServeError>,
     /// Read the keys of OAuth providers. Dropping them stops the tasks.
     _providers: JoinSet<()>,
 }
@@ -57,7 +61,7 @@ pub async fn serve(
     let others = broker.cluster.as_ref().map(|cluster| cluster.controller_client.clone());
     let node_requests = Arc::new(NodeRequests { serve: serve.clone(), others });
     bound.audit.begin(&node_requests);
-    monitoring.observed.set_node_requests(node_requests);
+    monitoring.observed.set_node_requests(node_requests.clone());
     if let Some(membership) = membership {
         membership.cluster.serve_forwarded(serve);
         // A client that connects earlier would get metadata without this broker, perhaps without any broker, and may
@@ -69,6 +73,21 @@ pub async fn serve(
             _ = images.wait_for(|image| image.is_active(broker.node)) => {}
         }
     }
+    let mut failure = None;
+    if !stops_early {
+        tokio::select! {
+            biased;
+            created = topics::create(broker, &readiness) => failure = created.err(),
+            () = &mut shutdown => stops_early = true,
+        }
+    }
+    let admission = opened.admission.clone();
+    let mut serving =
+        Serving { accepting: Vec::new(), admission, readiness, stops_early, failure, _providers: providers };
+    if serving.stops_early || serving.failure.is_some() {
+        return serving;
+    }
+    let control = bound.faults.as_ref().map(|faults| Control::new(node_requests, copies(bound, faults, broker)));
     let shared = Shared {
         limits: clients::limits(config),
         memory: MemoryBudget::new(config.limits.memory_bytes.as_usize() / 2),
@@ -83,19 +102,42 @@ pub async fn serve(
         admin: monitoring.address,
         page_key: monitoring.open_page_key(config),
         engines: broker.partitions.engines().clone(),
+        control,
     };
     if let Some(cluster) = &broker.cluster {
         tokio::spawn(clients::watch_hosts(clients::tls_hosts(&listeners), cluster.obstacles.clone()));
     }
-    let accepting = clients::accept(listeners, &contexts, &shared, broker);
-    readiness.set_ready();
+    serving.accepting = clients::accept(listeners, &contexts, &shared, broker, up.control.as_ref());
+    serving.readiness.set_ready();
     bound.manager.ready();
     if membership.is_some() {
-        tokio::spawn(notice_removal(broker.clone(), readiness.clone()));
+        tokio::spawn(notice_removal(broker.clone(), serving.readiness.clone()));
     }
     announce(config, &up);
-    tokio::spawn(warn_about_addresses(up));
-    Serving { accepting, admission: opened.admission.clone(), readiness, stops_early, _providers: providers }
+    match &bound.faults {
+        None => drop(tokio::spawn(warn_about_addresses(up))),
+        // Tests advertise ports that only their own machine reaches, so warnings about the addresses would be wrong.
+        Some(faults::Options { shared: None, .. }) => tracing::warn!(
+            "this broker is for tests (--faults): everyone who can connect to it can make it refuse, delay and lose requests"
+        ),
+        Some(_) => {}
+    }
+    serving
+}
+
+/// The copies of a broker for tests, or why it has none.
+fn copies(bound: &Bound, faults: &faults::Options, broker: &Arc<Broker>) -> Result<Arc<Copies>, &'static str> {
+    if faults.shared.is_some() {
+        return Err("this broker is a copy. Send the request to the original");
+    }
+    if broker.cluster.is_some() || broker.config.storage.engine != Engine::Memory {
+        return Err(
+            "copies need a single broker with its data in memory. Start it with --set storage.engine=memory, or the \
+                    container without a volume",
+        );
+    }
+    let shared = copies::Shared { engine: bound.memory.clone(), runtime: bound.runtime.clone(), clock: bound.clock };
+    Ok(Copies::new(broker.clone(), shared, faults.copy_ports.clone(), bound.stop.subscribe()))
 }
 
 impl Serving {
@@ -106,9 +148,10 @@ impl Serving {
         shutdown: Pin<&mut impl Future<Output = ()>>,
     ) -> Option<ServeError> {
         let metadata = opened.running.broker.metadata.clone();
+        let never_served = self.stops_early || self.failure.is_some();
         let failure = tokio::select! {
-            () = std::future::ready(()), if self.stops_early => None,
-            () = shutdown, if !self.stops_early => None,
+            () = std::future::ready(()), if never_served => self.failure.take(),
+            () = shutdown, if !never_served => None,
             why = metadata.failed() => Some(ServeError::MetadataFailed(why)),
             why = opened.running.replaced() => Some(ServeError::Life(why)),
         };

@@ -186,7 +186,7 @@ fn in_group(
     let mut read_as_member = || -> Result<(), Failure> {
         'joined: while !over(&out) {
             let assigned = member.join(&mut client)?;
-            let committed = super::group::committed(&mut client, group, Some(topic))?;
+            let committed = crate::client::offsets::committed(&mut client, group, Some(topic))?;
             let committed = |partition| committed.get(&(topic.name.clone(), partition)).copied();
             reader.assign(assigned.into_iter().map(|partition| (partition, committed(partition))));
             while !over(&out) && !reader.is_done() {

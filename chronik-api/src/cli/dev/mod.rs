@@ -42,6 +42,9 @@ pub(super) struct DevArgs {
     /// applications, and prints how to connect
     #[arg(long)]
     secure: bool,
+    /// Let tests provoke errors, delays and outages over HTTP on the Kafka port of each node
+    #[arg(long, conflicts_with = "secure")]
+    faults: bool,
     /// Data directory, which is kept. Without it, a temporary directory is used and deleted at the end
     #[arg(long, value_name = "DIRECTORY")]
     dir: Option<PathBuf>,
@@ -60,7 +63,7 @@ pub(super) fn run(args: DevArgs) -> Result<(), Failure> {
     let (mut asked, mut hang_ups) = runtime
         .block_on(async { Ok((Asked::listen()?, HangUps::listen()?)) })
         .map_err(|why: io::Error| Failure::failed(format!("cannot listen for signals: {why}")))?;
-    let count = args.nodes;
+    let (count, has_faults) = (args.nodes, args.faults);
     let plan = Plan::new(args)?;
     let mut nodes = Nodes::start(plan)?;
     let mut messages = nodes.wait_until_ready(READY_TIMEOUT)?;
@@ -68,6 +71,10 @@ pub(super) fn run(args: DevArgs) -> Result<(), Failure> {
     writeln!(out, "{count} nodes are up; their files are in {}\n", nodes.dir().display())?;
     writeln!(out, "  bootstrap   {}", nodes.bootstrap())?;
     writeln!(out, "  transport   {}", nodes.transport())?;
+    if has_faults {
+        let routes: Vec<_> = nodes.bootstrap().split(',').map(|node| format!("http://{node}/faults")).collect();
+        writeln!(out, "  faults      {}", routes.join("  "))?;
+    }
     writeln!(out, "  browser     {}", nodes.page())?;
     let mut with_token = String::new();
     if let Some(token) = nodes.access().map(Access::token_file) {
@@ -124,8 +131,8 @@ fn connect(address: &str, security: &Security) -> Result<Client, ClientError> {
 }
 
 /// The command line that starts a node.
-fn command(config: &std::path::Path) -> String {
-    format!("chronik serve --config {}", config.display())
+fn command(purpose: &str, config: &std::path::Path) -> String {
+    format!("chronik serve {purpose} --config {}", config.display())
 }
 
 /// Parses [`command`] as arguments of `serve`.
@@ -144,7 +151,7 @@ mod tests {
 
     #[test]
     fn the_printed_command_is_valid() {
-        let args = parsed(&command("/tmp/x/node-1.toml".as_ref()));
+        let args = parsed(&command("--faults", "/tmp/x/node-1.toml".as_ref()));
         assert_eq!(args.config.config.as_deref(), Some("/tmp/x/node-1.toml".as_ref()));
     }
 }

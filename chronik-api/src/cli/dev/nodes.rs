@@ -44,20 +44,26 @@ pub(super) struct Plan {
     tls: bool,
     /// Clients need TLS and a login, and authorization is on.
     secure: bool,
+    faults: bool,
     ports: Vec<Ports>,
     set: Vec<String>,
 }
 
 impl Plan {
     pub fn new(args: DevArgs) -> Result<Self, Failure> {
-        let DevArgs { nodes: count, transport, tls, secure, dir, port: first_port, set } = args;
+        let DevArgs { nodes: count, transport, tls, secure, faults, dir, port: first_port, set } = args;
         // Authorization needs certificates between nodes.
         let tls = tls || secure || transport == "quic";
         let is_temporary = dir.is_none();
         let dir = dir.unwrap_or_else(|| std::env::temp_dir().join(format!("chronik-dev-{}", std::process::id())));
         let first_port = if first_port == 0 { free_ports(count)? } else { first_port };
         let ports = (0..u16::from(count)).map(|node| ports(first_port, node)).collect::<Result<_, _>>()?;
-        Ok(Self { dir, is_temporary, transport, tls, secure, ports, set })
+        Ok(Self { dir, is_temporary, transport, tls, secure, faults, ports, set })
+    }
+
+    /// The option of `chronik serve` that says what the nodes are for.
+    fn purpose(&self) -> &'static str {
+        if self.faults { "--faults" } else { "--development" }
     }
 
     fn address(port: u16) -> String {
@@ -178,7 +184,7 @@ impl Nodes {
             let log = File::create(&log).map_err(|why| failed("write a log", why))?;
             let errors = log.try_clone().map_err(|why| failed("write a log", why))?;
             let mut start = Command::new(&executable);
-            start.args(["serve", "--bootstrap", "--config"]).arg(&config);
+            start.args(["serve", nodes.plan.purpose(), "--bootstrap", "--config"]).arg(&config);
             if let Some(access) = &nodes.access {
                 start.arg("--first-user").arg(access.first_user());
             }
@@ -262,7 +268,7 @@ impl Nodes {
         let plan = &self.plan;
         self.running.retain_mut(|(node, child)| match child.try_wait() {
             Ok(Some(status)) => {
-                let again = command(&plan.config_file(*node));
+                let again = command(plan.purpose(), &plan.config_file(*node));
                 lines.push(format!("node {node} has ended ({}); to start it again: {again}", words(status)));
                 false
             }

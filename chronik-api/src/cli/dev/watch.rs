@@ -38,6 +38,7 @@ pub(super) struct Watch {
 
 impl Watch {
     pub fn new(bootstrap: String, security: Security) -> Self {
+        let security = Security { client_id: Some(crate::faults::OBSERVER), ..security };
         Self { bootstrap, security, client: None, last: Snapshot::default() }
     }
 

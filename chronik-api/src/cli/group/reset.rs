@@ -1,19 +1,16 @@
 //! `chronik group reset-offsets`: changes where a group continues to read.
 
-use super::{committed, described};
+use super::described;
 use crate::cli::ClientArgs;
 use crate::cli::offsets::Place;
 use crate::cli::output::{Failure, Table, print_json};
-use crate::client::{Client, ClientError, EARLIEST, LATEST, Topic, check};
+use crate::client::offsets::{commit, committed};
+use crate::client::{Client, EARLIEST, LATEST, Topic};
 use chronik_proto_kafka::ErrorCode;
-use chronik_proto_kafka::api::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use clap::Args;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
-use std::time::Duration;
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct ResetArgs {
@@ -84,7 +81,7 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     refuse_members(&mut client, &args.name)?;
     let resets = plan(&mut client, args, place)?;
     if !args.dry_run {
-        commit(&mut client, &args.name, &resets)?;
+        commit(&mut client, &args.name, resets.iter().map(|at| (at.topic.as_str(), at.partition, at.to)))?;
     }
     let mut out = io::stdout().lock();
     if args.client.json {
@@ -162,44 +159,4 @@ fn plan(client: &mut Client, args: &ResetArgs, place: Option<Place>) -> Result<V
         return Err(Failure::failed(format!("group {} has no committed offsets in these partitions", args.name)));
     }
     Ok(resets)
-}
-
-fn commit(client: &mut Client, group: &str, resets: &[Reset]) -> Result<(), ClientError> {
-    /// The last version with topic names instead of ids.
-    const BY_NAME: i16 = 9;
-    let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
-    for Reset { topic, partition, to, .. } in resets {
-        let partition = OffsetCommitRequestPartition {
-            partition_index: *partition,
-            committed_offset: *to,
-            committed_leader_epoch: -1,
-            committed_metadata: Some("".into()),
-        };
-        topics.entry(topic).or_default().push(partition);
-    }
-    let topic = |(name, partitions): (&str, _)| OffsetCommitRequestTopic {
-        name: name.into(),
-        partitions,
-        ..Default::default()
-    };
-    // Without a member, the coordinator accepts offsets only while the group is empty.
-    let request = OffsetCommitRequest {
-        group_id: group.into(),
-        generation_id_or_member_epoch: -1,
-        topics: topics.into_iter().map(topic).collect(),
-        ..Default::default()
-    };
-    client.retry(|client| {
-        let to = client.coordinator(group)?;
-        let answer = client.ask_waiting(to, &request, BY_NAME, Duration::ZERO)?;
-        for topic in &answer.topics {
-            for at in &topic.partitions {
-                let joined = (ErrorCode(at.error_code) == ErrorCode::UNKNOWN_MEMBER_ID)
-                    .then(|| "a consumer has joined the group; stop it first".into());
-                let doing = || format!("setting the offset of {} partition {}", topic.name, at.partition_index);
-                check(at.error_code, joined.as_ref(), doing)?;
-            }
-        }
-        Ok(())
-    })
 }

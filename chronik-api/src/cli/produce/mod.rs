@@ -9,19 +9,17 @@
 //! **The command ends at the first line that cannot be written,** with its number. All lines before it have been written.
 //!
 //! - [`sender`]: sends batches, and finds the record because of which a broker refuses one.
-//! - [`partitioner`]: the partitions of keys.
 
-mod partitioner;
 mod sender;
 
 use super::client::{To, Topic};
 use super::configs::{self, Owner};
 use super::output::{Failure, print_json};
 use super::{ClientArgs, unescaped};
+use crate::client::partitioner::partition_of_key;
 use chronik_core::batch::{Compression, HEADER_BYTES};
 use chronik_core::text::is_utf16;
 use clap::Args;
-use partitioner::partition_of_key;
 use sender::{Acks, Line, LineBatch, Sender};
 use serde_json::json;
 use std::collections::BTreeMap;

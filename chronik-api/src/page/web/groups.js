@@ -68,6 +68,7 @@ function group(state, detail) {
       { name: 'Lag', number: true, value: at => at.lag, cell: at => number(at.lag) },
       { name: 'Read by', cell: at => (owner(at) ? untrusted(owner(at).client) : '–') },
     ], detail.partitions, { key: at => `${at.topic}-${at.partition}`, none: 'The group has committed nothing.' }),
+    resetGroup(state, detail),
     el('h2', null, 'Members'),
     detail.members_why
       ? el('p', { class: 'problem warn' }, `The members are not known: ${detail.members_why}`)

@@ -46,10 +46,12 @@ let lastResponseAt = null
 let isUnreachable = false
 let lastRefresh = 0
 
-async function ask(what) {
+// With `sent`, the request changes something.
+async function ask(what, sent) {
   try {
-    const headers = key && what.startsWith('records') ? { 'x-chronik-key': key } : {}
-    const answer = await fetch(`page/${what}`, { headers, signal: AbortSignal.timeout(TIMEOUT_MS) })
+    const headers = key && (sent || what.startsWith('records')) ? { 'x-chronik-key': key } : {}
+    const post = sent && { method: 'POST', headers: { ...headers, 'content-type': 'application/json' }, body: JSON.stringify(sent) }
+    const answer = await fetch(`page/${what}`, { headers, ...post, signal: AbortSignal.timeout(TIMEOUT_MS) })
     const body = await answer.json()
     return answer.ok ? { data: body } : { error: body.error }
   } catch {
@@ -153,6 +155,7 @@ addEventListener('hashchange', async () => {
   takeKey()
   if (!isView()) return
   current = place()
+  if (changed?.at !== location.hash) changed = null
   detail = null
   detailError = null
   redraw()

@@ -36,6 +36,7 @@ function topics(state) {
       el('label', null, 'Filter by name', el('input', { type: 'search', value: filter, oninput: filterTopics, autocomplete: 'off' }))),
     left > 0 && el('p', null, withCode(`${several(left, 'topic')} are not listed. Type a whole name and press Enter to open one; \`chronik topic list\` shows all names.`)),
     topicsTable('Sizes are those of one replica; writes are records per second', found),
+    createTopic(state),
   ]
 }
 
@@ -158,6 +159,7 @@ function topic(state, detail) {
       ['Partitions', number(summary.partitions)], ['Replicas', number(summary.replicas)], ['Records', number(summary.records)],
       ['Size', bytes(summary.bytes)], ['Writes', perSecond(summary.records_per_second)],
     ]),
+    changeTopic(state, detail),
     records(detail),
     el('h2', null, 'Partitions'),
     table('Offsets, and the nodes that have the replicas', [

@@ -1,7 +1,7 @@
 //! Selects partitions for keys as Kafka's producers do.
 
 /// The partition that Kafka's producers select for this key.
-pub(super) fn partition_of_key(key: &[u8], partitions: i32) -> i32 {
+pub(crate) fn partition_of_key(key: &[u8], partitions: i32) -> i32 {
     (murmur2(key) & 0x7fff_ffff) as i32 % partitions
 }
 

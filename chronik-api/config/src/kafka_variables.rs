@@ -1,0 +1,300 @@
+//! Translates the environment variables of Kafka's container images (Apache, Confluent, Bitnami, wurstmeister) to settings.
+//!
+//! `KAFKA_NUM_PARTITIONS` and Bitnami's `KAFKA_CFG_NUM_PARTITIONS` both stand for Kafka's `num.partitions`. [`VARIABLES`] says what
+//! happens to each name.
+//!
+//! **Invariant:** each variable has its effect, is refused, or is named in a note for the log.
+
+mod container;
+mod listeners;
+#[cfg(test)]
+mod tests;
+
+pub use container::Container;
+
+use super::kafka_names;
+use super::problem::Problem;
+use super::sources::unreadable;
+use super::topics_at_start::{TopicAtStart, cleanup_policy};
+use super::{ByteSize, Config};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// What happens to a variable.
+#[derive(Clone, Copy)]
+enum Treatment {
+    /// The key of [`kafka_names`] gets the value.
+    Same,
+    /// This function reads the variable, and perhaps others.
+    By(fn(&mut Translation<'_>, &Variable)),
+    /// [`listeners`] reads it.
+    Listeners,
+    /// It is read together with other variables or with the volumes.
+    WithOthers,
+    /// The start is refused, for this reason.
+    Refused(&'static str),
+}
+
+use Treatment::{By, Listeners, Refused, Same, WithOthers};
+
+const ONE_BROKER: &str = "this image runs one broker. Keep one service, or run a cluster with `chronik dev --nodes 3`";
+const NO_SECURITY: &str = "this image has no TLS, logins or rights. `chronik dev --secure` runs a cluster with them";
+
+/// All variables that have an effect, by Kafka's name. Of two names for one key, the later one counts. A name that ends with a dot
+/// stands for those that begin with it and have a key in [`kafka_names`].
+const VARIABLES: &[(&str, Treatment)] = &[
+    ("listeners", Listeners),
+    ("advertised.listeners", Listeners),
+    ("advertised.host.name", Listeners),
+    ("advertised.port", Listeners),
+    ("port", Listeners),
+    ("listener.security.protocol.map", Listeners),
+    ("controller.listener.names", Listeners),
+    ("broker.id", By(node_id)),
+    ("node.id", By(node_id)),
+    ("broker.rack", Same),
+    ("log.dir", WithOthers),
+    ("log.dirs", WithOthers),
+    ("create.topics", By(topics)),
+    ("create.topics.separator", WithOthers),
+    ("auto.create.topics.enable", Same),
+    ("num.partitions", Same),
+    ("log.cleanup.policy", By(policy)),
+    ("compression.type", Same),
+    ("log.message.timestamp.", Same),
+    ("log.retention.hours", Same),
+    ("log.retention.minutes", Same),
+    ("log.retention.ms", Same),
+    ("log.retention.bytes", Same),
+    ("log.retention.check.interval.ms", Same),
+    ("log.roll.hours", Same),
+    ("log.roll.ms", Same),
+    ("log.segment.bytes", Same),
+    ("message.max.bytes", Same),
+    ("socket.request.max.bytes", Same),
+    ("fetch.max.bytes", Same),
+    ("connections.max.idle.ms", Same),
+    ("group.", Same),
+    ("offset.metadata.max.bytes", Same),
+    ("offsets.retention.", Same),
+    ("offsets.topic.num.partitions", Same),
+    ("producer.id.expiration.ms", Same),
+    ("transaction.max.timeout.ms", Same),
+    ("transaction.state.log.num.partitions", Same),
+    ("transactional.id.expiration.ms", Same),
+    ("process.roles", By(roles)),
+    ("controller.quorum.voters", By(voters)),
+    ("controller.quorum.bootstrap.servers", By(voters)),
+    ("zookeeper.connect", By(zookeeper)),
+    ("authorizer.class.name", Refused(NO_SECURITY)),
+];
+
+/// Where the images keep their data if no variable says it.
+const DATA_DIRECTORIES: [&str; 6] = [
+    "/var/lib/kafka/data",
+    "/bitnami/kafka/data",
+    "/kafka",
+    "/tmp/kraft-combined-logs",
+    "/tmp/kafka-logs",
+    "/var/lib/chronik",
+];
+
+/// A variable that is set.
+#[derive(Clone, Debug)]
+struct Variable {
+    /// As it is written in the environment.
+    name: String,
+    value: String,
+}
+
+impl Variable {
+    fn origin(&self) -> String {
+        format!("environment variable {}", self.name)
+    }
+
+    /// The items of a list. Some programs end it with a comma.
+    fn items(&self) -> impl Iterator<Item = &str> {
+        self.value.split(',').map(str::trim).filter(|item| !item.is_empty())
+    }
+}
+
+/// A key with its value, as after `--set`.
+pub(super) struct Setting {
+    pub origin: String,
+    pub key: &'static str,
+    pub value: String,
+}
+
+/// The result of [`translate`].
+#[derive(Default)]
+pub(super) struct Translated {
+    /// Later ones override earlier ones.
+    pub settings: Vec<Setting>,
+    pub problems: Vec<Problem>,
+    pub notes: Vec<String>,
+}
+
+struct Translation<'a> {
+    container: &'a Container,
+    /// By Kafka's name.
+    variables: BTreeMap<String, Variable>,
+    /// The names of the variables without an effect.
+    ignored: Vec<String>,
+    result: Translated,
+}
+
+impl Translation<'_> {
+    fn get(&self, name: &str) -> Option<Variable> {
+        self.variables.get(name).cloned()
+    }
+
+    fn set(&mut self, origin: String, key: &'static str, value: impl ToString) {
+        self.result.settings.push(Setting { origin, key, value: value.to_string() });
+    }
+
+    fn refuse(&mut self, variable: &Variable, why: impl std::fmt::Display) {
+        self.result.problems.push(unreadable(variable.origin(), format!("is {:?}, but {why}", variable.value)));
+    }
+
+    fn ignore(&mut self, variable: &Variable) {
+        self.ignored.push(variable.name.clone());
+    }
+
+    /// The size that a variable has given to this key.
+    fn size(&self, key: &str) -> Option<ByteSize> {
+        ByteSize::parse(&self.result.settings.iter().rfind(|setting| setting.key == key)?.value).ok()
+    }
+}
+
+/// Translates the variables of a container.
+pub(super) fn translate(container: &Container) -> Translated {
+    let mut translation =
+        Translation { container, variables: BTreeMap::new(), ignored: Vec::new(), result: Translated::default() };
+    // In Bitnami's image, `KAFKA_CFG_` overrides the shorter form.
+    let mut all: Vec<_> = container.variables.iter().filter(|(_, value)| !value.trim().is_empty()).collect();
+    all.sort_by_key(|(name, _)| name.starts_with("KAFKA_CFG_"));
+    for (name, value) in all {
+        let variable = Variable { name: name.clone(), value: value.trim().to_owned() };
+        let unused = match name.strip_prefix("KAFKA_CFG_").or_else(|| name.strip_prefix("KAFKA_")) {
+            Some(rest) => translation.variables.insert(rest.to_ascii_lowercase().replace('_', "."), variable),
+            None => Some(variable),
+        };
+        translation.ignored.extend(unused.map(|variable| variable.name));
+    }
+    let mut left = translation.variables.clone();
+    for (listed, treatment) in VARIABLES {
+        let is_listed = |name: &String| match listed.ends_with('.') {
+            true => name.starts_with(listed) && kafka_names::key_and_unit(name).is_some(),
+            false => name == listed,
+        };
+        for (name, variable) in left.extract_if(.., |name, _| is_listed(name)) {
+            match treatment {
+                Same => same(&mut translation, &name, &variable),
+                By(read) => read(&mut translation, &variable),
+                Refused(why) => translation.refuse(&variable, why),
+                Listeners | WithOthers => {}
+            }
+        }
+    }
+    left.values().for_each(|variable| translation.ignore(variable));
+    listeners::translate(&mut translation);
+    data_directory(&mut translation);
+    fit_sizes(&mut translation);
+    let Translation { mut ignored, mut result, .. } = translation;
+    if !ignored.is_empty() {
+        ignored.sort();
+        result.notes.push(format!("these variables have no effect on this broker: {}", ignored.join(", ")));
+    }
+    result
+}
+
+fn same(translation: &mut Translation<'_>, name: &str, variable: &Variable) {
+    let Some((key, unit)) = kafka_names::key_and_unit(name) else { return translation.ignore(variable) };
+    // −1 means no limit, in each unit.
+    let unit = if variable.value == "-1" { "" } else { unit };
+    translation.set(variable.origin(), key, format!("{}{unit}", variable.value));
+}
+
+fn node_id(translation: &mut Translation<'_>, variable: &Variable) {
+    match variable.value.as_str() {
+        // ZooKeeper would choose it.
+        "-1" => translation.ignore(variable),
+        id => translation.set(variable.origin(), "node.id", id),
+    }
+}
+
+fn policy(translation: &mut Translation<'_>, variable: &Variable) {
+    let value = cleanup_policy(&variable.value).map_or(variable.value.as_str(), |policy| policy.word());
+    translation.set(variable.origin(), "topics.cleanup_policy", value);
+}
+
+/// Each topic gets one replica, since there is one broker.
+fn topics(translation: &mut Translation<'_>, variable: &Variable) {
+    let separator = translation.get("create.topics.separator").map(|separator| separator.value);
+    // A compose file writes a line break as `$$'\n'`.
+    let separator = separator.map_or(",".into(), |text| if text.contains("\\n") { "\n".into() } else { text });
+    let mut lines = String::new();
+    for item in variable.value.split(&separator).flat_map(str::lines).filter(|item| !item.trim().is_empty()) {
+        // `topics.create` reports what is invalid.
+        let topic = item.parse().map(|topic| TopicAtStart { replicas: None, ..topic }.to_string());
+        lines += &(topic.unwrap_or_else(|_| item.to_owned()) + "\n");
+    }
+    translation.set(variable.origin(), "topics.create", lines);
+}
+
+fn roles(translation: &mut Translation<'_>, variable: &Variable) {
+    match variable.items().any(|role| role == "broker") {
+        true => translation.ignore(variable),
+        false => translation.refuse(variable, "this broker needs no separate controller. Remove this service"),
+    }
+}
+
+fn voters(translation: &mut Translation<'_>, variable: &Variable) {
+    match variable.items().count() {
+        ..=1 => translation.ignore(variable),
+        _ => translation.refuse(variable, ONE_BROKER),
+    }
+}
+
+/// With ZooKeeper, only the number of replicas shows that there are several brokers. They would not know of each other here.
+fn zookeeper(translation: &mut Translation<'_>, variable: &Variable) {
+    translation.ignore(variable);
+    let replicas = translation.get("offsets.topic.replication.factor");
+    if let Some(replicas) = replicas.filter(|replicas| replicas.value.parse().is_ok_and(|count: i32| count > 1)) {
+        translation.refuse(&replicas, ONE_BROKER);
+    }
+}
+
+/// Keeps the data in files if a volume is mounted for them.
+fn data_directory(translation: &mut Translation<'_>) {
+    let container = translation.container;
+    let named = translation.get("log.dirs").or_else(|| translation.get("log.dir"));
+    let candidates = named.iter().flat_map(Variable::items).chain(DATA_DIRECTORIES);
+    let Some(directory) = candidates.map(Path::new).find(|directory| container.is_mounted(directory)) else {
+        return named.iter().for_each(|variable| translation.ignore(variable));
+    };
+    let origin = format!("the volume for {}", directory.display());
+    translation.set(origin.clone(), "storage.engine", "segment");
+    // The volume may have files of Kafka, which stay as they are.
+    translation.set(origin, "node.data_dir", directory.join("chronik").display());
+    if directory.join("meta.properties").exists() {
+        let directory = directory.display();
+        translation.result.notes.push(format!("the topics that Kafka has stored in {directory} are not served"));
+    }
+}
+
+/// Kafka starts with sizes that contradict each other, and the smallest one applies. chronik would refuse them.
+fn fit_sizes(translation: &mut Translation<'_>) {
+    let Config { limits, topics, .. } = Config::default();
+    let request = translation.size("limits.request_bytes").unwrap_or(limits.request_bytes);
+    let fits = request.min(translation.size("topics.segment_bytes").unwrap_or(topics.segment_bytes));
+    let origin = || "the sizes in the variables of Kafka".to_owned();
+    if translation.size("topics.max_message_bytes").unwrap_or(topics.max_message_bytes) > fits {
+        translation.set(origin(), "topics.max_message_bytes", fits.0);
+        translation.result.notes.push(format!("the largest batch has {fits}, the size of a request or a segment"));
+    }
+    let largest = request.max(translation.size("limits.fetch_bytes").unwrap_or(limits.fetch_bytes));
+    if largest > limits.memory_bytes {
+        translation.set(origin(), "limits.memory_bytes", largest.0);
+    }
+}

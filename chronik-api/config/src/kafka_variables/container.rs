@@ -1,0 +1,40 @@
+//! What the translation needs to know of the container.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Variables of the images without the prefix `KAFKA_`. They are named in the log, since they have no effect.
+const OTHER_VARIABLES: [&str; 5] = ["CLUSTER_ID", "HOSTNAME_COMMAND", "PORT_COMMAND", "BROKER_ID_COMMAND", "JMX_PORT"];
+
+/// A container that was configured for an image of Kafka.
+#[derive(Clone, Debug, Default)]
+pub struct Container {
+    /// Its environment variables for Kafka, with their values.
+    pub variables: Vec<(String, String)>,
+    pub host_name: String,
+    /// The mount points of its file systems.
+    pub mounts: Vec<PathBuf>,
+}
+
+impl Container {
+    /// The container of this process.
+    pub fn of_process() -> Self {
+        let text = |os: std::ffi::OsString| os.to_string_lossy().into_owned();
+        let all = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+        let variables = all.filter(|(name, _)| name.starts_with("KAFKA_") || OTHER_VARIABLES.contains(&name.as_str()));
+        let read = |path| fs::read_to_string(path).unwrap_or_default();
+        // The fifth field is the mount point, with spaces in octal.
+        let mount = |line: &str| Some(line.split(' ').nth(4)?.replace("\\040", " ").into());
+        Self {
+            variables: variables.collect(),
+            host_name: read("/proc/sys/kernel/hostname").trim().to_owned(),
+            mounts: read("/proc/self/mountinfo").lines().filter_map(mount).collect(),
+        }
+    }
+
+    /// Whether a directory is in a volume. `/tmp` is none: a container with a read-only root gets a new one at each start.
+    pub(super) fn is_mounted(&self, directory: &Path) -> bool {
+        let mut volumes = self.mounts.iter().filter(|mount| !["/", "/tmp"].map(Path::new).contains(&mount.as_path()));
+        volumes.any(|volume| directory.starts_with(volume))
+    }
+}

@@ -1,0 +1,116 @@
+//! The faults that change the state of the broker: expired members and leader changes.
+
+use super::apis;
+use crate::cluster::node_requests::NodeRequests;
+use chronik_core::group::membership::Leaver;
+use chronik_core::group::state::Group;
+use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
+use chronik_core::metadata::controller;
+use chronik_host::groups::GroupShard;
+use chronik_host::kafka::broker::Broker;
+use chronik_proto_kafka::api::alter_partition_reassignments::*;
+use chronik_proto_kafka::api::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use chronik_proto_kafka::{Request, RequestHeader};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// For each step of a leader change. Longer than the election of a controller.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The group with this member: the named one, or any that this broker coordinates.
+pub fn group_of(broker: &Broker, named: Option<&str>, member: &str) -> Option<String> {
+    let has = |group: &Group<_>| group.members.contains(member) || group.consumers.members().contains_key(member);
+    match named {
+        Some(id) => broker.groups.find(id).ok()?.read(|all| all.group(id).is_some_and(has)).then(|| id.to_owned()),
+        None => broker.groups.shards().iter().find_map(|shard| {
+            shard.read(|all| all.groups().find(|(_, group)| has(group)).map(|(id, _)| id.to_owned()))
+        }),
+    }
+}
+
+/// Removes members from their group, without telling them.
+pub fn expire(broker: &Broker, group: &str, members: Vec<String>) {
+    let leavers: Vec<_> = members.into_iter().map(|member_id| Leaver { member_id, instance_id: None }).collect();
+    if let Ok(shard) = broker.groups.find(group) {
+        // The only error is that a member has left already.
+        shard.if_loaded(|coordinator, now| coordinator.leave(now, group, &leavers));
+    }
+}
+
+/// Removes the members of all groups of a loaded coordinator.
+pub fn expire_all(broker: &Broker, shard: &GroupShard) {
+    let groups: Vec<(String, Vec<String>)> = shard.read(|coordinator| {
+        let groups = coordinator.groups().map(|(id, group)| {
+            let classic = group.members.iter().map(|(member, _)| member.to_owned());
+            (id.to_owned(), classic.chain(group.consumers.members().keys().cloned()).collect())
+        });
+        groups.collect()
+    });
+    for (group, members) in groups.into_iter().filter(|(_, members)| !members.is_empty()) {
+        expire(broker, &group, members);
+    }
+}
+
+/// A single broker begins a new leader epoch for these partitions. In a cluster, the next in-sync replica becomes the leader.
+pub async fn change_leaders(requests: Arc<NodeRequests>, partitions: Vec<(String, i32)>) {
+    let broker = &requests.serve.broker;
+    for (name, partition) in partitions {
+        let image = broker.metadata.image();
+        let Some((topic, state)) = image.topic(&name).and_then(|it| Some((it.id, it.partition(partition)?))) else {
+            continue;
+        };
+        let (log, epoch, node) = (LogId { topic, partition }, state.leader_epoch, broker.node);
+        let changed = if broker.cluster.is_none() {
+            let decide = move |image: &_| controller::start_leader_epochs(image, node, &[(log, epoch)]);
+            broker.metadata.propose_infallible::<_, Infallible>(decide).await.map_err(|why| why.to_string())
+        } else if state.leader == Some(node) {
+            let mut replicas = state.replicas.to_vec();
+            // The order of the others stays, so that repeated changes reach each of them.
+            replicas.sort_by_key(|replica| (*replica == node, !state.isr.contains(replica)));
+            match replicas.first().is_some_and(|next| *next != node && state.isr.contains(next)) {
+                true => hand_over(&requests, &name, log, epoch, &replicas).await,
+                false => Err("no other replica is in sync".into()),
+            }
+        } else {
+            Ok(())
+        };
+        if let Err(why) = changed {
+            tracing::warn!(topic = name, partition, "a rule of /faults cannot change the leader: {why}");
+        }
+    }
+}
+
+/// Gives the replicas this order, and elects the first one.
+async fn hand_over(
+    requests: &NodeRequests,
+    topic: &str,
+    log: LogId,
+    epoch: LeaderEpoch,
+    replicas: &[NodeId],
+) -> Result<(), String> {
+    let replicas = Some(replicas.iter().map(|node| node.0).collect());
+    let partitions = vec![ReassignablePartition { partition_index: log.partition, replicas }];
+    let topics = vec![ReassignableTopic { name: topic.into(), partitions }];
+    to_controller(requests, &AlterPartitionReassignmentsRequest { topics, ..Default::default() }).await?;
+    let topic_partitions = Some(vec![TopicPartitions { topic: topic.into(), partitions: vec![log.partition] }]);
+    to_controller(requests, &ElectLeadersRequest { topic_partitions, ..Default::default() }).await?;
+    let mut images = requests.serve.broker.metadata.subscribe();
+    let elected =
+        images.wait_for(|it| it.partition(log.topic, log.partition).is_none_or(|now| now.leader_epoch > epoch));
+    tokio::time::timeout(CHANGE_TIMEOUT, elected)
+        .await
+        .map(drop)
+        .map_err(|_| "the controller has elected no other".into())
+}
+
+/// The caller sees the result in the metadata.
+async fn to_controller<R: Request>(requests: &NodeRequests, request: &R) -> Result<(), String> {
+    let controller = requests.others.as_ref().and_then(|others| others.controller()).ok_or("there is no controller")?;
+    let header = RequestHeader { api_key: R::KEY, api_version: *R::VERSIONS.end(), ..RequestHeader::default() };
+    requests
+        .ask(controller, apis::frame(&header, request), CHANGE_TIMEOUT)
+        .await
+        .map(drop)
+        .map_err(|why| why.to_string())
+}

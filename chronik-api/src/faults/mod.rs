@@ -1,0 +1,110 @@
+//! A broker for tests (`chronik serve --faults`): faults on demand and copies, controlled over HTTP on the Kafka port.
+//!
+//! - [`rule`]: what a test asks for, and which request a rule hits. [`apis`]: what requests concern, and their error responses.
+//! - [`dispatch`]: applies the rules to the requests of a connection. [`effects`]: leader changes and expired members.
+//! - [`copies`]: further brokers in this process, with the same topics and records.
+//! - [`routes`]: the HTTP interface. [`guard`]: where the option is refused.
+//!
+//! **Invariant:** a broker without the option creates nothing of this module. Its listeners are compiled with another dispatcher.
+
+mod apis;
+pub mod copies;
+pub mod dispatch;
+mod effects;
+pub mod guard;
+pub mod routes;
+pub mod rule;
+
+use crate::cluster::node_requests::NodeRequests;
+use chronik_host::kafka::broker::Broker;
+use chronik_host::kafka::context::ListenerContext;
+use chronik_host::runtime::lock;
+use copies::{Copies, Shared};
+use rule::{Effect, Member, Rules, Wanted};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::time::Instant;
+
+/// The client id with which `chronik dev` watches its nodes. No rule hits its requests, since they would use up the faults of tests.
+pub const OBSERVER: &str = "chronik-dev";
+
+/// The options of a broker for tests.
+#[derive(Clone, Default)]
+pub struct Options {
+    /// `--copy-ports`. Without it, copies take free ports.
+    pub copy_ports: Option<RangeInclusive<u16>>,
+    /// Set if this broker is a copy.
+    pub shared: Option<Shared>,
+}
+
+/// Why a request of a test was refused. Each text says what to do.
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0}")]
+    NotFound(String),
+    /// The request is valid, but this broker cannot carry it out, or not now.
+    #[error("{0}")]
+    Impossible(String),
+}
+
+/// The faults and the copies of one broker.
+pub struct Control {
+    requests: Arc<NodeRequests>,
+    rules: Mutex<Rules>,
+    /// The names that a request may have in its Host header, besides IP addresses.
+    hosts: BTreeSet<String>,
+    /// The error says why this broker has none.
+    copies: Result<Arc<Copies>, &'static str>,
+}
+
+impl Control {
+    pub fn new(requests: Arc<NodeRequests>, copies: Result<Arc<Copies>, &'static str>) -> Arc<Self> {
+        let advertised = requests.serve.listeners.values().map(|listener| listener.advertised_host.to_lowercase());
+        let hosts = advertised.chain(["localhost".to_owned()]).collect();
+        Arc::new(Self { requests, rules: Mutex::default(), hosts, copies })
+    }
+
+    fn broker(&self) -> &Arc<Broker> {
+        &self.requests.serve.broker
+    }
+
+    pub fn rules(&self) -> MutexGuard<'_, Rules> {
+        lock(&self.rules)
+    }
+
+    pub fn copies(&self) -> Result<&Arc<Copies>, Refusal> {
+        self.copies.as_ref().map_err(|why| Refusal::Impossible((*why).into()))
+    }
+
+    /// A listener without TLS and SASL.
+    pub fn plain_listener(&self) -> Result<Arc<ListenerContext>, Refusal> {
+        let plain = self.requests.serve.listeners.values().find(|listener| guard::serves_http(&listener.config));
+        plain.cloned().ok_or_else(|| Refusal::Impossible(guard::GuardError::NoPlainListener.to_string()))
+    }
+
+    /// Adds the rule in this JSON text, and returns it as it is listed.
+    pub fn add_rule(&self, text: &[u8]) -> Result<Value, Refusal> {
+        let wanted: Wanted = serde_json::from_slice(text).map_err(|why| Refusal::Invalid(format!("no rule: {why}")))?;
+        let mut rule = wanted.checked().map_err(Refusal::Invalid)?;
+        let mut rules = self.rules();
+        rules.check_room().map_err(Refusal::Impossible)?;
+        if let Effect::Expire(Member::Named(member)) = &rule.effect {
+            let group = effects::group_of(self.broker(), rule.wanted.group.as_deref(), member).ok_or_else(|| {
+                Refusal::NotFound(format!(
+                    "no group that this broker coordinates has the member {member:?}. `chronik group describe` shows the \
+                     members; \"expire_member\": true takes the next one that sends a request"
+                ))
+            })?;
+            // A member that hangs sends no request.
+            if !rule.waits_for_a_request() {
+                effects::expire(self.broker(), &group, vec![member.clone()]);
+                rule.hits = 1;
+            }
+        }
+        Ok(rules.add(rule, Instant::now()))
+    }
+}

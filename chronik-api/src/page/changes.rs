@@ -1,0 +1,201 @@
+//! What the page can change on a broker for development: topics, records and the offsets of groups.
+//!
+//! The page does it as a Kafka client of this broker, so all checks and limits for clients apply.
+
+use super::guard::Visitor;
+use super::request::{Answer, refused};
+use super::{DATA, Page};
+use crate::client::partitioner::partition_of_key;
+use crate::client::{Client, ClientError, EARLIEST, LATEST, To, check, offsets};
+use crate::cluster::StartOptions;
+use crate::config::{Config, Listener};
+use crate::http::{self, BodyError};
+use bytes::Bytes;
+use chronik_core::batch::{Builder, RecordOut};
+use chronik_host::runtime::clock::Clock;
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use chronik_proto_kafka::api::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::{Request, Response, StatusCode, Uri};
+use serde::Deserialize;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// For each request to a broker. Below the time-out of the browser's request.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT_MS: i32 = TIMEOUT.as_millis() as i32;
+
+/// Whether the page may change anything: the broker was started for development, and every process of this machine, and no
+/// other, can do the same as a Kafka client.
+pub(super) fn are_allowed(config: &Config, options: &StartOptions) -> bool {
+    let is_open = |it: &Listener| it.listen.is_loopback() && !it.tls.is_on() && !it.sasl.is_on();
+    (options.development || options.faults.is_some())
+        && config.admin.listen.is_loopback()
+        && config.listeners().iter().all(is_open)
+        && !config.authorization.enabled
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(tag = "change", rename_all = "snake_case", deny_unknown_fields)]
+enum Change {
+    CreateTopic {
+        topic: String,
+        partitions: i32,
+        compact: bool,
+    },
+    DeleteTopic {
+        topic: String,
+    },
+    /// Without a partition, the key chooses it.
+    WriteRecord {
+        topic: String,
+        partition: Option<i32>,
+        key: Option<String>,
+        value: String,
+    },
+    ResetGroup {
+        group: String,
+        to: Position,
+    },
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Position {
+    Start,
+    End,
+}
+
+impl Page {
+    /// Whether a POST request is one for [`Page::change`].
+    pub fn takes_changes(&self, uri: &Uri) -> bool {
+        self.allows_changes && uri.path().strip_prefix(DATA) == Some("change")
+    }
+
+    /// Carries out a change.
+    pub async fn change(&self, request: Request<Incoming>, visitor: &Visitor) -> Response<Full<Bytes>> {
+        self.try_change(request, visitor).await.unwrap_or_else(|refused| refused).into_response()
+    }
+
+    async fn try_change(&self, request: Request<Incoming>, visitor: &Visitor) -> Result<Answer, Answer> {
+        let (head, body) = request.into_parts();
+        self.guard.check_changes(&head.headers, visitor).map_err(|why| refused(StatusCode::FORBIDDEN, why))?;
+        let body = http::json_body(&head.headers, body).await.map_err(|BodyError(status, why)| refused(status, why))?;
+        let change: Change = serde_json::from_slice(&body)
+            .map_err(|why| refused(StatusCode::BAD_REQUEST, format!("This is no change: {why}")))?;
+        let address = self.listener.1.to_string();
+        // There are at most as many as connections to the admin endpoint.
+        let applied = tokio::task::spawn_blocking(move || change.apply(&mut Client::connect(&address, TIMEOUT)?)).await;
+        let applied = applied.map_err(|why| why.to_string()).and_then(|done| done.map_err(|why| why.to_string()));
+        // The next update of the page shall show the change.
+        self.cache.clear();
+        self.lock_samples().now = None;
+        applied.map(|done| Answer::json(&json!({ "done": done }))).map_err(|why| refused(StatusCode::CONFLICT, why))
+    }
+}
+
+impl Change {
+    /// Returns a sentence for the user.
+    fn apply(self, client: &mut Client) -> Result<String, ClientError> {
+        match self {
+            Self::CreateTopic { topic, partitions, compact } => create_topic(client, &topic, partitions, compact),
+            Self::DeleteTopic { topic } => delete_topic(client, &topic),
+            Self::WriteRecord { topic, partition, key, value } => {
+                write(client, &topic, partition, key.as_deref(), &value)
+            }
+            Self::ResetGroup { group, to } => reset(client, &group, to),
+        }
+    }
+}
+
+fn create_topic(client: &mut Client, name: &str, num_partitions: i32, compact: bool) -> Result<String, ClientError> {
+    let policy = CreatableTopicConfig { name: "cleanup.policy".into(), value: Some("compact".into()) };
+    let configs = compact.then_some(policy).into_iter().collect();
+    let topic =
+        CreatableTopic { name: name.into(), num_partitions, replication_factor: -1, configs, ..Default::default() };
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, validate_only: false };
+    for created in client.ask(To::Any, &request)?.topics {
+        check(created.error_code, created.error_message.as_ref(), || format!("Topic {name} was not created"))?;
+    }
+    Ok(format!("Topic {name} was created."))
+}
+
+fn delete_topic(client: &mut Client, name: &str) -> Result<String, ClientError> {
+    let topics = vec![DeleteTopicState { name: Some(name.into()), ..Default::default() }];
+    let request = DeleteTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
+    for deleted in client.ask(To::Any, &request)?.responses {
+        check(deleted.error_code, deleted.error_message.as_ref(), || format!("Topic {name} was not deleted"))?;
+    }
+    Ok(format!("Topic {name} was deleted."))
+}
+
+fn write(
+    client: &mut Client,
+    name: &str,
+    partition: Option<i32>,
+    key: Option<&str>,
+    value: &str,
+) -> Result<String, ClientError> {
+    let topic = client.topic(name, false)?;
+    let of_key =
+        key.map(|key| partition_of_key(key.as_bytes(), i32::try_from(topic.leaders.len()).unwrap_or(1).max(1)));
+    let index = partition.or(of_key).unwrap_or(0);
+    let mut builder = Builder::new(Clock::start().wall());
+    builder.push(&RecordOut { key: key.map(str::as_bytes), value: Some(value.as_bytes()), ..RecordOut::default() });
+    let partition_data =
+        vec![PartitionProduceData { index, records: Some(builder.build().to_payload().to_bytes().into()) }];
+    let topic_data = vec![TopicProduceData { name: name.into(), topic_id: topic.id, partition_data }];
+    let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms: TIMEOUT_MS, topic_data };
+    let answer = client.ask(topic.leaders.get(&index).map_or(To::Any, |leader| To::Node(*leader)), &request)?;
+    let written = answer.responses.into_iter().flat_map(|topic| topic.partition_responses).next().unwrap_or_default();
+    check(written.error_code, written.error_message.as_ref(), || "The record was not written".into())?;
+    Ok(format!("The record has offset {} in partition {index}.", written.base_offset))
+}
+
+fn reset(client: &mut Client, group: &str, to: Position) -> Result<String, ClientError> {
+    let topics: BTreeSet<String> =
+        offsets::committed(client, group, None)?.into_keys().map(|(topic, _)| topic).collect();
+    if topics.is_empty() {
+        let (doing, message) = (format!("Group {group} was not reset"), Some("it has no committed offsets".into()));
+        return Err(ClientError::Refused { doing, code: ErrorCode::GROUP_ID_NOT_FOUND, message });
+    }
+    let (timestamp, place) = match to {
+        Position::Start => (EARLIEST, "start"),
+        Position::End => (LATEST, "end"),
+    };
+    let mut wanted = Vec::new();
+    for name in &topics {
+        let topic = client.topic(name, false)?;
+        wanted.extend(
+            client.offsets(&topic, timestamp)?.into_iter().map(|(index, offset)| (name.as_str(), index, offset)),
+        );
+    }
+    offsets::commit(client, group, wanted.into_iter())?;
+    Ok(format!("The group continues at the {place} of its topics."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_open_broker_on_loopback_allows_changes() {
+        let options = StartOptions { development: true, ..StartOptions::default() };
+        assert!(are_allowed(&Config::default(), &options));
+        let others: [fn(&mut Config); 4] = [
+            |config| config.admin.listen.host = "0.0.0.0".into(),
+            |config| config.kafka.listen.host = "0.0.0.0".into(),
+            |config| config.kafka.tls.cert = Some("node.pem".into()),
+            |config| config.authorization.enabled = true,
+        ];
+        for (number, change) in others.into_iter().enumerate() {
+            let mut config = Config::default();
+            change(&mut config);
+            assert!(!are_allowed(&config, &options), "change {number}");
+        }
+    }
+}

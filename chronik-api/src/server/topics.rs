@@ -1,0 +1,52 @@
+//! Creates the topics of `topics.create`.
+
+use super::ServeError;
+use crate::config::TopicAtStart;
+use crate::readiness::Readiness;
+use chronik_core::metadata::controller::{self, NewTopic};
+use chronik_host::kafka::broker::Broker;
+use chronik_proto_kafka::ErrorCode;
+use std::time::Duration;
+
+/// The longest pause between two attempts. A change of the metadata, such as a broker that joins, ends it.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+fn new_topic(topic: &TopicAtStart) -> NewTopic {
+    let policy = topic.cleanup_policy.map(|policy| ("cleanup.policy".to_owned(), Some(policy.to_string())));
+    NewTopic {
+        partitions: topic.partitions.unwrap_or(-1),
+        replication_factor: topic.replicas.unwrap_or(-1),
+        configs: policy.into_iter().collect(),
+        ..NewTopic::with_defaults(&topic.name)
+    }
+}
+
+/// Returns when all topics exist. In a cluster, it waits for a controller and for enough brokers.
+pub async fn create(broker: &Broker, readiness: &Readiness) -> Result<(), ServeError> {
+    let mut images = broker.metadata.subscribe();
+    loop {
+        let image = broker.metadata.image();
+        let missing = broker.config.topics.create.0.iter().filter(|topic| image.topic(&topic.name).is_none());
+        let missing: Vec<NewTopic> = missing.map(new_topic).collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        for (name, code) in broker.creation.create(missing.clone()).await {
+            // The code alone does not say which limit is exceeded. This decision is not applied.
+            let tried = controller::create_topics(&broker.metadata.image(), &missing, || broker.runtime.topic_id());
+            let reason = tried.reply.into_iter().find(|(tried, _)| *tried == name).and_then(|(_, it)| it.err());
+            let why = reason.map_or(code.to_string(), |why| why.to_string());
+            if broker.cluster.is_none() || !code.is_retriable() && code != ErrorCode::INVALID_REPLICATION_FACTOR {
+                return Err(ServeError::Topic { name, why });
+            }
+            let waits = format!("waiting until topic {name} of topics.create can be created: {why}");
+            if readiness.get() != Err(waits.clone()) {
+                tracing::warn!("clients are not served yet: {waits}");
+            }
+            readiness.set_not_ready(&waits);
+        }
+        let newer = images.wait_for(|now| now.position() != image.position());
+        // Both a change and the end of the pause lead to the next attempt.
+        let _ = tokio::time::timeout(RETRY_PAUSE, newer).await.map(drop);
+    }
+}

@@ -23,6 +23,7 @@ fn loaded(text: &str) -> Config {
 fn configurations_are_valid_with_and_without_their_examples() {
     let data = Path::new("/var/lib/chronik");
     assert_eq!(loaded(&packaging("image/chronik.toml")).node.data_dir, data);
+    assert_eq!(loaded(&packaging("image/dev/chronik.toml")).storage.engine, config::Engine::Memory);
     let shipped = packaging("chronik.toml");
     let config = loaded(&shipped);
     assert!(config.node.data_dir == data && !config.is_cluster());

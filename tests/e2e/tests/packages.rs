@@ -225,7 +225,10 @@ fn the_image_runs_as_its_user_on_a_read_only_root() {
     let context = packages("0.0.1").join("image");
     let recipe = fs::read_to_string(context.join("Containerfile")).expect("a Containerfile");
     let said = |key: &str| {
-        let line = recipe.lines().find_map(|line| line.strip_prefix(key));
+        // The stages of the default image are the first and the last one.
+        let stages: Vec<&str> = recipe.split("\nFROM ").collect();
+        let mut lines = stages[1].lines().chain(stages[stages.len() - 1].lines());
+        let line = lines.find_map(|line| line.strip_prefix(key));
         line.unwrap_or_else(|| panic!("no {key} in the Containerfile")).trim().to_owned()
     };
     // The steps `COPY . /package` and `RUN` of the Containerfile.

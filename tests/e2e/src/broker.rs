@@ -4,6 +4,7 @@
 //! failed, the broker's log is printed.
 
 use rustix::process::{Pid, Signal, kill_process};
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -24,8 +25,8 @@ pub struct Broker {
     port: u16,
     admin_port: u16,
     settings: Vec<String>,
-    /// See `chronik serve --first-user`.
-    first_user: Option<PathBuf>,
+    /// Further options of `chronik serve`.
+    options: Vec<OsString>,
     data: PathBuf,
     home: TempDir,
 }
@@ -68,22 +69,27 @@ impl Broker {
 
     /// Starts a broker whose first user is in this verifier file.
     pub fn with_first_user(settings: &[&str], verifier: &Path) -> Self {
-        Self::launch(settings, None, Some(verifier))
+        Self::launch(settings, None, vec!["--first-user".into(), verifier.into()])
+    }
+
+    /// Starts a broker for tests, with its data in memory.
+    pub fn with_faults(settings: &[&str]) -> Self {
+        Self::launch(&[settings, &["storage.engine=memory"]].concat(), None, vec!["--faults".into()])
     }
 
     /// Starts a broker with this data directory, for example on another file system.
     pub fn in_directory(settings: &[&str], data: Option<&Path>) -> Self {
-        Self::launch(settings, data, None)
+        Self::launch(settings, data, Vec::new())
     }
 
-    fn launch(settings: &[&str], data: Option<&Path>, first_user: Option<&Path>) -> Self {
+    fn launch(settings: &[&str], data: Option<&Path>, options: Vec<OsString>) -> Self {
         let home = tempfile::Builder::new().prefix("chronik-e2e-").tempdir().expect("a temporary directory");
         let mut broker = Self {
             process: None,
             port: free_port(),
             admin_port: free_port(),
             settings: settings.iter().map(ToString::to_string).collect(),
-            first_user: first_user.map(Path::to_path_buf),
+            options,
             data: data.map_or_else(|| home.path().join("data"), Path::to_path_buf),
             home,
         };
@@ -127,9 +133,7 @@ impl Broker {
         for setting in &self.settings {
             command.arg("--set").arg(setting);
         }
-        if let Some(verifier) = &self.first_user {
-            command.arg("--first-user").arg(verifier);
-        }
+        command.args(&self.options);
         command.stdin(Stdio::null()).stdout(log.try_clone().expect("a second handle")).stderr(log);
         self.process = Some(command.spawn().expect("the broker starts"));
         let end = Instant::now() + READY_LIMIT;

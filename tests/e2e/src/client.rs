@@ -129,6 +129,20 @@ pub fn run(words: &[String], input: &[u8]) -> Output {
     finish(&words.join(" "), command, input)
 }
 
+/// Runs a command of `chronik` as a client of this broker. Returns its output, and panics if it fails.
+pub fn chronik(bootstrap: &str, words: &[&str], input: &str) -> String {
+    let mut command = Command::new(crate::broker::binary());
+    command.args(words).args(["--bootstrap", bootstrap]);
+    let output = finish(&words.join(" "), command, input.as_bytes());
+    assert!(output.ok, "chronik {words:?} at {bootstrap}: {}", output.stderr);
+    output.stdout
+}
+
+/// All values of a topic, a line each.
+pub fn values(bootstrap: &str, topic: &str) -> String {
+    chronik(bootstrap, &["consume", topic, "--from-beginning", "--exit-at-end"], "")
+}
+
 fn finish(what: &str, mut command: Command, input: &[u8]) -> Output {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap_or_else(|error| panic!("{what}: {error}"));

@@ -7,6 +7,7 @@
 //! - [`corpus`]: a large text for the main job.
 //! - [`alerts`]: the alert rules of the manual.
 //! - [`debian`]: a Debian system in a directory, for tests of packages.
+//! - [`dev`]: a cluster of `chronik dev`. [`http`]: requests for faults and copies.
 //! - [`disk`]: a disk for a node, on which a power cut can be simulated.
 //! - [`relay`]: relays between the nodes, which can cut, slow down and corrupt the traffic.
 //! - [`securing`]: the page of the manual that switches security on.
@@ -23,7 +24,9 @@ pub mod cluster;
 pub mod connect;
 pub mod corpus;
 pub mod debian;
+pub mod dev;
 pub mod disk;
+pub mod http;
 pub mod relay;
 pub mod securing;
 pub mod words;

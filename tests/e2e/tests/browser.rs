@@ -52,9 +52,8 @@ fn write(bootstrap: &str, topic: &str, key: &str, values: &[&[u8]]) {
     producer.flush(TIMEOUT).expect("all is acknowledged");
 }
 
-/// A broker with markup in names and records, and with a group that has a lag.
-fn broker_with_markup() -> Broker {
-    let broker = Broker::start();
+/// Gives a broker markup in names and records, and a group that has a lag.
+fn with_markup(broker: Broker) -> Broker {
     write(&broker.bootstrap(), "orders", HOSTILE, &[b"\x00\x01\xff", b"{\"id\":1}", b""]);
     let reader: BaseConsumer =
         config(&broker.bootstrap()).set("group.id", HOSTILE).set("client.id", HOSTILE).create().expect("a consumer");
@@ -70,7 +69,7 @@ fn names_and_records_are_shown_as_text_on_every_screen() {
     if is_missing("browser") {
         return;
     }
-    let broker = broker_with_markup();
+    let broker = with_markup(Broker::start());
     run_scenario("records", || broker.log(), &broker.bootstrap());
 }
 
@@ -80,8 +79,18 @@ fn the_page_can_be_used_with_the_keyboard() {
     if is_missing("browser") {
         return;
     }
-    let broker = broker_with_markup();
+    let broker = with_markup(Broker::start());
     run_scenario("keyboard", || broker.log(), &broker.bootstrap());
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn the_page_of_a_broker_for_development_changes_topics_and_groups() {
+    if is_missing("browser") {
+        return;
+    }
+    let broker = with_markup(Broker::with_faults(&[]));
+    run_scenario("changes", || broker.log(), &broker.bootstrap());
 }
 
 #[test]

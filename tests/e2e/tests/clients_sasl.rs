@@ -6,13 +6,11 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use chronik_authority::Authority;
 use chronik_e2e::broker::{Broker, binary};
 use chronik_e2e::client::{self, Client, Output, is_missing};
+use chronik_e2e::dev::Dev;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
@@ -183,29 +181,14 @@ fn every_client_logs_in_with_each_mechanism_over_tls() {
     assert!(!refused.ok && refused.stderr.contains("Topic authorization failed"), "{}", refused.stderr);
 }
 
-/// `chronik dev`, which stops its nodes when it is asked to stop.
-struct Dev(Child);
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        let _ = kill_process(Pid::from_child(&self.0), Signal::TERM);
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 #[ignore = "run by tests/run"]
 fn the_commands_that_dev_prints_connect_kcat_java_and_python() {
     if ["kcat", "java", "confluent-kafka"].into_iter().any(is_missing) {
         return;
     }
-    let home = tempfile::tempdir().expect("a directory");
-    let mut dev = Command::new(binary());
-    dev.args(["dev", "--secure", "--port", "0", "--dir"]).arg(home.path().join("dev"));
-    let mut dev = Dev(dev.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("it starts"));
-    let mut lines = BufReader::new(dev.0.stdout.take().expect("piped")).lines().map_while(Result::ok);
-    let printed: Vec<String> = lines.by_ref().take_while(|line| !line.starts_with("Ctrl-C")).collect();
-    std::thread::spawn(move || lines.for_each(drop));
+    let dev = Dev::start(&["--secure"]);
+    let printed = &dev.printed;
 
     // A label and a command, or only another command.
     let (mut shell, mut python, mut label) = (String::new(), String::new(), "");

@@ -60,6 +60,7 @@ const SCENARIOS = {
       await see(page, HOSTILE)
       await page.locator('.records summary', { hasText: 'onerror' }).first().click()
       await page.getByText('Headers', { exact: true }).waitFor()
+      assert.equal(await page.getByRole('button', { name: 'Delete the topic' }).count(), 0, 'the page is read-only')
       await checkPage(page, `${name}: topic`)
       await picture(page, `${name}-topic`)
       // New records appear without a reload, and an open record stays open.
@@ -132,6 +133,42 @@ const SCENARIOS = {
     assert.match(await focused(), /onerror/, 'the focus is lost')
     await checkPage(page, 'keyboard')
     await page.context().close()
+  },
+
+  // A broker for development. Its group has read one of the records of `orders`.
+  async changes(browser) {
+    for (const [name, options] of Object.entries({ desktop: DESKTOP, phone: PHONE })) {
+      const page = await open(browser, options)
+      const press = button => page.getByRole('button', { name: button }).click()
+      await page.goto(url)
+      await page.getByRole('link', { name: 'Topics' }).click()
+      await page.getByLabel('Name', { exact: true }).fill(name)
+      await page.getByRole('spinbutton', { name: 'Partitions' }).fill('2')
+      await press('Create the topic')
+      await see(page, `Topic ${name} was created.`)
+      await picture(page, `${name}-topics`)
+      await page.getByRole('link', { name, exact: true }).click()
+      await page.getByLabel('Value', { exact: true }).fill(HOSTILE)
+      await page.getByLabel('To partition').selectOption('1')
+      await press('Write the record')
+      await see(page, 'offset 0 in partition 1')
+      await page.locator('.records', { hasText: HOSTILE }).waitFor()
+      await checkPage(page, `${name}: topic`)
+      await picture(page, `${name}-topic`)
+      page.once('dialog', dialog => dialog.accept())
+      await press('Delete the topic')
+      await see(page, `Topic ${name} was deleted.`)
+      await page.getByRole('link', { name, exact: true }).waitFor({ state: 'detached' })
+      await page.getByRole('link', { name: 'Groups' }).click()
+      await page.getByRole('link', { name: HOSTILE }).click()
+      for (const [to, lag] of [['end', 0], ['start', 3]]) {
+        await page.getByLabel('Continue at').selectOption(to)
+        await press('Reset the offsets')
+        await page.locator('.facts', { hasText: `Lag${lag}` }).waitFor()
+      }
+      await checkPage(page, `${name}: group`)
+      await page.context().close()
+    }
   },
 
   // A cluster of three nodes. Node 3 was killed.

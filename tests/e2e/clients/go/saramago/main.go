@@ -58,6 +58,8 @@ func config(o common.Options) *sarama.Config {
 	c.Producer.Return.Successes = true
 	// The default is acks=1: the broker may acknowledge a record before consumers can read it.
 	c.Producer.RequiredAcks = sarama.WaitForAll
+	// The default of three attempts lasts for 300 ms, which is less than an outage in the tests.
+	c.Producer.Retry.Max = 100
 	c.Consumer.Offsets.Initial = sarama.OffsetOldest
 	c.Consumer.MaxWaitTime = 200 * time.Millisecond
 	return c

@@ -97,12 +97,15 @@ pub fn java_with(client: &str, class: &str) -> Vec<String> {
     let path = cache().join(client);
     let jars = std::fs::read_to_string(path.join("classpath.txt"))
         .unwrap_or_else(|_| panic!("{client} is not prepared: ./tests/run and ./tests/e2e/applications do that"));
-    let class_path = format!("{}:{}", path.join("classes").display(), jars.trim());
+    // The archive of classes is valid only if the class path begins with the jars.
+    let class_path = format!("{}:{}", jars.trim(), path.join("classes").display());
     // These programs run briefly. They start fastest with the C1 compiler and the serial collector.
     let options = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m"];
     let log_level = std::env::var("CHRONIK_E2E_JAVA_LOG").unwrap_or_else(|_| "error".into());
     let mut words = vec!["java".to_string()];
     words.extend(options.map(String::from));
+    let archive = Some(path.join("classes.jsa")).filter(|archive| archive.exists());
+    words.extend(archive.map(|archive| format!("-XX:SharedArchiveFile={}", archive.display())));
     words.push(format!("-Dorg.slf4j.simpleLogger.defaultLogLevel={log_level}"));
     words.extend(["-cp".into(), class_path, class.into()]);
     words

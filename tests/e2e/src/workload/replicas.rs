@@ -4,6 +4,7 @@ use super::PARTITIONS;
 use crate::broker::binary;
 use crate::cluster::Cluster;
 use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 use std::process::Command;
 
 /// Stops all nodes in order and compares the replicas of each partition.
@@ -32,20 +33,34 @@ pub fn replicas_are_the_same(cluster: &mut Cluster) {
         // left out.
         first.retain(|log, _| other.contains_key(log));
         for (log, batches) in &first {
-            let differs = batches.iter().zip(&other[log]).find(|(one, other)| one != other);
+            let (mut batches, mut others) = (&batches[..], &other[log][..]);
+            if is_of_coordinators(log, &first) {
+                // Coordinators trim their logs after a snapshot. A replica may still have older batches in its first segment.
+                let start = [batches, others].iter().filter_map(|all| Some(all.first()?.0)).max().unwrap_or(0);
+                for all in [&mut batches, &mut others] {
+                    *all = &all[all.partition_point(|(offset, _)| *offset < start)..];
+                }
+            }
+            let differs = batches.iter().zip(others).find(|(one, other)| one != other);
             assert!(differs.is_none(), "log {log:?} of nodes 1 and {id}: {differs:?}");
-            assert_eq!(batches.len(), other[log].len(), "log {log:?} of nodes 1 and {id}");
+            assert_eq!(batches.len(), others.len(), "log {log:?} of nodes 1 and {id}");
         }
     }
     let filled = first.values().filter(|batches| !batches.is_empty()).count();
     assert!(filled >= PARTITIONS as usize, "{filled} logs");
 }
 
-/// A batch from the output of the command, without its position in the file: replicas start new segments at different
-/// offsets.
-fn batch(line: &str) -> Option<String> {
+/// Directories are named `TOPIC ID-PARTITION`. Only the topics of the coordinators have a partition 49.
+fn is_of_coordinators<T>(log: &OsStr, all: &BTreeMap<OsString, T>) -> bool {
+    let topic = log.to_str().and_then(|name| name.split('-').next()).unwrap_or_default();
+    all.contains_key(OsStr::new(&format!("{topic}-49")))
+}
+
+/// A batch from the output of the command, with its offset, and without its position in the file: replicas start new segments at
+/// different offsets.
+fn batch(line: &str) -> Option<(i64, String)> {
     let mut shown: serde_json::Value = serde_json::from_str(line).expect("JSON");
     let fields = shown.as_object_mut()?;
     fields.remove("position")?;
-    Some(shown.to_string())
+    Some((shown["base_offset"].as_i64()?, shown.to_string()))
 }

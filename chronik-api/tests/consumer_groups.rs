@@ -4,12 +4,13 @@ mod broker;
 mod group_test;
 
 use broker::Client;
+use chronik_api::config::Millis;
 use chronik_proto_kafka::api::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{ErrorCode, Str};
-use group_test::{GROUP, GroupTest, TOPIC, at_once, commit_of};
+use group_test::{GROUP, GroupTest, TOPIC, at_once, commit_of, sync, wants};
 use std::time::Duration;
 
 fn join(member: &str, topics: &[&str]) -> ConsumerGroupHeartbeatRequest {
@@ -101,6 +102,27 @@ async fn the_limit_of_groups_holds_for_the_whole_broker() {
     assert_eq!(test.commit("m", 1, 7).await, ErrorCode::GROUP_ID_NOT_FOUND);
     let of_member = ConsumerGroupHeartbeatRequest { member_epoch: 1, ..join_of("c") };
     assert_eq!(ErrorCode(test.client.ask(of_member).await.error_code), ErrorCode::GROUP_ID_NOT_FOUND);
+    test.broker.stop().await;
+}
+
+#[tokio::test]
+async fn a_classic_member_gets_a_new_topic_without_heartbeats_of_other_members() {
+    let mut test = GroupTest::new(|config| {
+        at_once(config);
+        config.groups.consumer.assignment_interval_ms = Millis::seconds(0);
+    })
+    .await;
+    assert_eq!(test.client.ask(join("m", &[TOPIC])).await.error_code, 0);
+    let mut classic = group_test::join_as("classic");
+    // Version 0 has no list of owned partitions.
+    classic.protocols[0].metadata = [&[0, 0], &wants("later")[2..]].concat().into();
+    let joined = test.client.ask(classic).await;
+    let (id, generation) = (&*joined.member_id, joined.generation_id);
+    assert_eq!(test.client.ask(sync(id, generation, &[])).await.error_code, 0);
+    assert_eq!(test.heartbeat(id, generation, None).await, ErrorCode::NONE);
+
+    test.client.create_topic("later", 1, &[]).await;
+    assert_eq!(test.heartbeat(id, generation, None).await, ErrorCode::REBALANCE_IN_PROGRESS);
     test.broker.stop().await;
 }
 

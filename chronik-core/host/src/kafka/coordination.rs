@@ -27,7 +27,13 @@ pub fn loaded(call: &Call, group: &str) -> Result<Arc<GroupShard>, ErrorCode> {
 /// old consumers readable), and can be described and deleted, but it cannot have members.
 pub fn coordinator_of_members(call: &Call, group: &str, operation: Operation) -> Result<Arc<GroupShard>, ErrorCode> {
     authorize(call, group, operation)?;
-    if group.is_empty() { Err(ErrorCode::INVALID_GROUP_ID) } else { loaded(call, group) }
+    if group.is_empty() {
+        return Err(ErrorCode::INVALID_GROUP_ID);
+    }
+    let (shard, image) = (loaded(call, group)?, call.broker.metadata.image());
+    // In a group of the new protocol, the coordinator assigns the partitions of classic members, too.
+    shard.with(|coordinator, _| coordinator.set_image(&image));
+    Ok(shard)
 }
 
 /// Refuses a request that would create the group, if this broker coordinates as many groups as it may. Requests at the same time

@@ -9,14 +9,16 @@ use crate::scenario::Protocols;
 use crate::simulation::Simulation;
 use bytes::{Buf, BufMut, Bytes};
 use chronik_core::group::subscription;
-use chronik_core::ids::LogId;
+use chronik_core::ids::{LogId, TopicId};
 use chronik_host::kafka::broker::Broker;
 use chronik_proto_kafka::api::heartbeat::HeartbeatRequest;
 use chronik_proto_kafka::api::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
 use chronik_proto_kafka::api::leave_group::{LeaveGroupRequest, MemberIdentity};
 use chronik_proto_kafka::api::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse};
 use chronik_proto_kafka::{ErrorCode, Str};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Duration;
 
 const PROTOCOL: &str = "even";
@@ -75,6 +77,14 @@ fn share_out(members: &[String], all: &Share) -> BTreeMap<String, Bytes> {
         }
     }
     shares.into_iter().map(|(member, share)| (member.clone(), encode(&share))).collect()
+}
+
+/// The topics that a member has partitions of, if the group is of the new protocol.
+fn assigned_topics(broker: &Broker, member: &str) -> Option<BTreeSet<TopicId>> {
+    broker.groups.find(GROUP).ok()?.read(|coordinator| {
+        let group = coordinator.group(GROUP).filter(|group| group.has_consumers())?;
+        Some(group.consumers.current(member).assigned.keys().copied().collect())
+    })
 }
 
 impl Simulation {
@@ -205,7 +215,10 @@ impl Member {
             ..Default::default()
         };
         let (simulation, member, generation) = (self.simulation.clone(), self.id.clone(), self.epoch);
+        let meant = Rc::new(Cell::new(None));
+        let seen = meant.clone();
         let look = move |broker: &Broker| -> Box<dyn FnOnce(SyncGroupResponse)> {
+            seen.set(assigned_topics(broker, &member));
             let members = members_on(broker, &member);
             Box::new(move |response| {
                 if let Some(share) = decode(response.assignment).filter(|_| response.error_code == 0) {
@@ -219,10 +232,17 @@ impl Member {
             })
         };
         let response = self.ask(SYNC_GROUP, &request, JOINS_WITHIN, look).await?;
-        match self.noted(response.error_code) {
-            ErrorCode::NONE => decode(response.assignment).map(|share| Ok(self.simulation.logs_of(share))),
-            code => Some(Err(code)),
+        let code = self.noted(response.error_code);
+        if code != ErrorCode::NONE {
+            return Some(Err(code));
         }
+        let mut logs = self.simulation.logs_of(decode(response.assignment)?);
+        // The assignment has only names. If a topic was just created again, a real client reads partitions of another member until
+        // its next heartbeat. No coordinator can prevent that.
+        if let Some(topics) = meant.take() {
+            logs.retain(|log| topics.contains(&log.topic));
+        }
+        Some(Ok(logs))
     }
 
     pub(super) async fn beat_as_classic(&mut self) -> Option<ErrorCode> {

@@ -38,6 +38,8 @@ pub struct Membership {
     assigned: BTreeSet<LogId>,
     /// What the coordinator has confirmed. `None` after an error: then the next heartbeat has all fields.
     sent: Option<Sent>,
+    /// The positions in the partitions that were revoked last, and the member's epoch at that time.
+    revoked: Option<(i32, Vec<(LogId, Position)>)>,
     status: Status,
 }
 
@@ -159,6 +161,7 @@ impl Member {
                 }
                 Status::Refused => return,
             }
+            self.commit_late();
             self.adopt().await;
             if self.find_positions().await {
                 self.read().await;
@@ -280,7 +283,8 @@ impl Member {
             }
             let news = self.news();
             self.commit_before_revocation(&news).await;
-            self.commit_late(self.positions().filter(|(log, _)| revoked.contains(log)).collect());
+            let positions = self.positions().filter(|(log, _)| revoked.contains(log)).collect();
+            self.membership.get_or_insert_default().revoked = Some((self.epoch, positions));
             if self.status() != Status::Member {
                 return;
             }
@@ -303,14 +307,17 @@ impl Member {
         }
     }
 
-    /// Sometimes a slow connection delivers another copy of a commit.
-    fn commit_late(&self, news: Vec<(LogId, Position)>) {
+    /// Sometimes a slow connection delivers a commit for revoked partitions after the member's epoch has increased. It cannot be
+    /// refused earlier: with its current epoch, a member may commit for any partition.
+    fn commit_late(&mut self) {
+        let revoked = self.membership.as_mut().and_then(|own| own.revoked.take_if(|(epoch, _)| *epoch < self.epoch));
+        let Some((epoch, news)) = revoked else { return };
         let sim = &self.simulation.sim;
         if news.is_empty() || sim.roll(|rng| !rng.once_in(2)) {
             return;
         }
         let pause = sim.roll(|rng| rng.span(Duration::ZERO, LATE_MOST));
-        let mut copy = Member { id: self.id.clone(), epoch: self.epoch, ..Member::new(self.simulation.clone()) };
+        let mut copy = Member { id: self.id.clone(), epoch, ..Member::new(self.simulation.clone()) };
         let simulation = self.simulation.clone();
         sim.spawn(SIMULATION, async move {
             simulation.sim.sleep(SIMULATION, pause).await;

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod administration;
 pub mod check;
 pub mod cli;
 pub mod clients;

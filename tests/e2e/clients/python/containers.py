@@ -1,7 +1,11 @@
 """Starts the image with Testcontainers, writes a record and reads it. Output: see ../containers/src/chronik/e2e/containers/Start.java."""
 
+import os
 import sys
 import time
+
+# The library looks at the log only once a second by default.
+os.environ["TC_POOLING_INTERVAL"] = "0.05"
 
 from confluent_kafka import Consumer, Producer
 from testcontainers.community.kafka import KafkaContainer

@@ -17,7 +17,9 @@ const HEADER: &str = include_str!("../../../../plugins/abi/include/chronik_plugi
 const PLAIN_C: &str = include_str!("../../../../plugins/examples/plain-c/plain.c");
 /// The name in `plain.c`, which is replaced.
 const PLAIN_C_NAME: &str = "{(const uint8_t *)\"plain-c\", 7}";
+const MEMORY_BUDGET: &str = include_str!("../../../../storage/memory/src/budget.rs");
 const MEMORY_ENGINE: &str = include_str!("../../../../storage/memory/src/engine.rs");
+const MEMORY_LIST: &str = include_str!("../../../../storage/memory/src/list.rs");
 const MEMORY_LOG: &str = include_str!("../../../../storage/memory/src/log.rs");
 const MEMORY_RUNS: &str = include_str!("../../../../storage/memory/src/runs.rs");
 
@@ -123,7 +125,7 @@ fn in_rust(name: &str, sdk: Option<&Path>) -> Result<Vec<(String, String)>, Fail
     );
     let lib = format!(
         "//! A storage engine that keeps logs in memory, as a plug-in for chronik.\n\n\
-         mod engine;\nmod log;\nmod runs;\n\n\
+         mod budget;\nmod engine;\nmod list;\nmod log;\nmod runs;\n\n\
          use chronik_plugin_sdk::{{Author, export_engine}};\nuse engine::MemoryEngine;\nuse std::path::Path;\n\n\
          /// All logs together may hold so much.\nconst BYTES_MAX: u64 = 1 << 30;\n\n\
          struct Engine;\n\n\
@@ -152,6 +154,8 @@ fn in_rust(name: &str, sdk: Option<&Path>) -> Result<Vec<(String, String)>, Fail
         ("src/engine.rs".to_owned(), of_sdk(MEMORY_ENGINE)),
         ("src/log.rs".to_owned(), of_sdk(MEMORY_LOG)),
         ("src/runs.rs".to_owned(), of_sdk(MEMORY_RUNS)),
+        ("src/budget.rs".to_owned(), of_sdk(MEMORY_BUDGET)),
+        ("src/list.rs".to_owned(), of_sdk(MEMORY_LIST)),
     ])
 }
 

@@ -17,11 +17,14 @@ const HEADER: &str = include_str!("../../../../plugins/abi/include/chronik_plugi
 const PLAIN_C: &str = include_str!("../../../../plugins/examples/plain-c/plain.c");
 /// The name in `plain.c`, which is replaced.
 const PLAIN_C_NAME: &str = "{(const uint8_t *)\"plain-c\", 7}";
-const MEMORY_BUDGET: &str = include_str!("../../../../storage/memory/src/budget.rs");
-const MEMORY_ENGINE: &str = include_str!("../../../../storage/memory/src/engine.rs");
-const MEMORY_LIST: &str = include_str!("../../../../storage/memory/src/list.rs");
-const MEMORY_LOG: &str = include_str!("../../../../storage/memory/src/log.rs");
-const MEMORY_RUNS: &str = include_str!("../../../../storage/memory/src/runs.rs");
+/// The modules of the memory engine, each with its source.
+const MEMORY_MODULES: [(&str, &str); 5] = [
+    ("budget", include_str!("../../../../storage/memory/src/budget.rs")),
+    ("engine", include_str!("../../../../storage/memory/src/engine.rs")),
+    ("list", include_str!("../../../../storage/memory/src/list.rs")),
+    ("log", include_str!("../../../../storage/memory/src/log.rs")),
+    ("runs", include_str!("../../../../storage/memory/src/runs.rs")),
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Language {
@@ -123,9 +126,10 @@ fn in_rust(name: &str, sdk: Option<&Path>) -> Result<Vec<(String, String)>, Fail
          \tcp target/release/libengine.so $@\n\
          \t@# A broker loads nothing that others may change.\n\tchmod go-w $@ .\n"
     );
+    let modules = MEMORY_MODULES.map(|(module, _)| format!("mod {module};\n")).concat();
     let lib = format!(
         "//! A storage engine that keeps logs in memory, as a plug-in for chronik.\n\n\
-         mod budget;\nmod engine;\nmod list;\nmod log;\nmod runs;\n\n\
+         {modules}\n\
          use chronik_plugin_sdk::{{Author, export_engine}};\nuse engine::MemoryEngine;\nuse std::path::Path;\n\n\
          /// All logs together may hold so much.\nconst BYTES_MAX: u64 = 1 << 30;\n\n\
          struct Engine;\n\n\
@@ -145,18 +149,15 @@ fn in_rust(name: &str, sdk: Option<&Path>) -> Result<Vec<(String, String)>, Fail
     };
     let about =
         "In Rust, in memory: begin with `src/lib.rs`; the contract is what `wal::Wal` and `wal::WalEngine` say.";
-    Ok(vec![
+    let mut files = vec![
         ("Cargo.toml".to_owned(), manifest),
         ("Makefile".to_owned(), makefile),
         ("README.md".to_owned(), readme(name, about)),
         (".gitignore".to_owned(), "*.so\n/target\n".to_owned()),
         ("src/lib.rs".to_owned(), lib),
-        ("src/engine.rs".to_owned(), of_sdk(MEMORY_ENGINE)),
-        ("src/log.rs".to_owned(), of_sdk(MEMORY_LOG)),
-        ("src/runs.rs".to_owned(), of_sdk(MEMORY_RUNS)),
-        ("src/budget.rs".to_owned(), of_sdk(MEMORY_BUDGET)),
-        ("src/list.rs".to_owned(), of_sdk(MEMORY_LIST)),
-    ])
+    ];
+    files.extend(MEMORY_MODULES.map(|(module, source)| (format!("src/{module}.rs"), of_sdk(source))));
+    Ok(files)
 }
 
 #[cfg(test)]

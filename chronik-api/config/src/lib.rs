@@ -34,7 +34,7 @@ mod topics_at_start;
 pub mod units;
 mod validate;
 
-pub use address::{AdvertisedAddress, ListenAddress, NotAnAddress};
+pub use address::{AdvertisedAddress, ListenAddress, NotAnAddress, is_loopback};
 pub use audit::*;
 pub use authorization::*;
 pub use cluster::*;

@@ -108,6 +108,13 @@ section! {
     }
 }
 
+impl Listener {
+    /// Whether it has neither TLS nor SASL.
+    pub fn is_plain(&self) -> bool {
+        !self.tls.is_on() && !self.sasl.is_on()
+    }
+}
+
 choice! {
     /// Who can see records on the web page of the admin endpoint.
     pub enum AdminRecords {

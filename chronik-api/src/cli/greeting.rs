@@ -1,7 +1,6 @@
 //! The message of a broker when it is ready: its addresses, its storage, and example commands.
 
 use crate::config::{ClientAuth, Config, Durability, Engine, Listener, SaslMechanism};
-use crate::faults::guard;
 use crate::server::Up;
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -82,7 +81,7 @@ fn greeting(config: &Config, up: &Up) -> String {
         }
         None => line("admin", "off".to_owned()),
     }
-    let with_http = up.listeners.iter().find(|(listener, ..)| up.control.is_some() && guard::serves_http(listener));
+    let with_http = up.listeners.iter().find(|(listener, ..)| up.control.is_some() && listener.is_plain());
     if let Some((_, _, advertised)) = with_http {
         line("faults", format!("http://{advertised}/faults"));
     }

@@ -6,6 +6,7 @@
 use super::{Control, Options, Refusal, effects};
 use crate::cluster::StartOptions;
 use crate::config::{AdvertisedAddress, Config, Kafka, ListenAddress, Millis};
+use crate::kafka::listener::stopped;
 use crate::server::{self, ServeError};
 use chronik_core::causes::with_causes;
 use chronik_host::kafka::broker::Broker;
@@ -161,7 +162,7 @@ impl Copies {
                 let shutdown = async {
                     tokio::select! {
                         () = stop.notified() => {}
-                        _ = stopping.wait_for(|stopping| *stopping) => {}
+                        () = stopped(&mut stopping) => {}
                         () = without_clients(&broker, idle) => {}
                     }
                 };

@@ -1,6 +1,6 @@
 //! Refuses `--faults` where the broker may be one that matters. Everyone who can connect to it can make it lose requests.
 
-use crate::config::{Config, Engine, ListenAddress, Listener};
+use crate::config::{Config, Engine, Listener, is_loopback};
 use std::path::PathBuf;
 use std::{fs, io};
 
@@ -30,23 +30,17 @@ pub enum GuardError {
     Marker { path: PathBuf, source: io::Error },
 }
 
-/// Whether a listener answers HTTP requests.
-pub fn serves_http(listener: &Listener) -> bool {
-    !listener.tls.is_on() && !listener.sasl.is_on()
-}
-
 /// Checks the configuration and the data directory, and marks a new directory.
 pub fn check(config: &Config) -> Result<(), GuardError> {
     if config.authorization.enabled {
         return Err(GuardError::Authorization);
     }
     let listeners = config.listeners();
-    if !listeners.iter().any(serves_http) {
+    if !listeners.iter().any(Listener::is_plain) {
         return Err(GuardError::NoPlainListener);
     }
     if config.is_cluster() {
-        let voter = |host: &String| ListenAddress { host: host.clone(), port: 0 }.is_loopback();
-        if let Some(voter) = config.cluster.voters.0.iter().find(|it| !voter(&it.address.host)) {
+        if let Some(voter) = config.cluster.voters.0.iter().find(|it| !is_loopback(&it.address.host)) {
             return Err(GuardError::BeyondLoopback { key: "cluster.voters", address: voter.to_string() });
         }
         if let Some(listener) = listeners.iter().find(|listener| !listener.listen.is_loopback()) {

@@ -82,7 +82,7 @@ impl Control {
 
     /// A listener without TLS and SASL.
     pub fn plain_listener(&self) -> Result<Arc<ListenerContext>, Refusal> {
-        let plain = self.requests.serve.listeners.values().find(|listener| guard::serves_http(&listener.config));
+        let plain = self.requests.serve.listeners.values().find(|listener| listener.config.is_plain());
         plain.cloned().ok_or_else(|| Refusal::Impossible(guard::GuardError::NoPlainListener.to_string()))
     }
 

@@ -7,7 +7,7 @@
 use super::copies::Wanted;
 use super::{Control, Refusal};
 use crate::http::{self, BodyError};
-use crate::kafka::listener::Http;
+use crate::kafka::listener::{Http, stopped};
 use bytes::Bytes;
 use chronik_host::kafka::context::ListenerContext;
 use http_body_util::Full;
@@ -26,8 +26,7 @@ pub fn of_listener(control: Arc<Control>, listener: Arc<ListenerContext>) -> Htt
     Arc::new(move |socket, mut stopping| {
         let (control, listener) = (control.clone(), listener.clone());
         let respond = move |request| respond(control.clone(), listener.clone(), request);
-        let stopped = async move { drop(stopping.wait_for(|stopping| *stopping).await) };
-        Box::pin(http::serve(socket, respond, stopped))
+        Box::pin(http::serve(socket, respond, async move { stopped(&mut stopping).await }))
     })
 }
 

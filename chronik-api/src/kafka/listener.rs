@@ -110,7 +110,7 @@ pub async fn run<D: Dispatch>(
     }
 }
 
-async fn stopped(shutdown: &mut watch::Receiver<bool>) {
+pub(crate) async fn stopped(shutdown: &mut watch::Receiver<bool>) {
     // An error means that the broker has been dropped.
     let _ = shutdown.wait_for(|stopping| *stopping).await;
 }

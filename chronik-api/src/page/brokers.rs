@@ -66,8 +66,7 @@ impl Default for Brokers {
 impl Brokers {
     /// `listener` is the one that the page would use. With `avoids_listeners` it does not, whatever the listener demands.
     pub fn new(listener: Option<&Listener>, avoids_listeners: bool, observed: &Arc<Observed>) -> Self {
-        let is_protected =
-            avoids_listeners || listener.is_some_and(|listener| listener.tls.is_on() || listener.sasl.is_on());
+        let is_protected = avoids_listeners || listener.is_some_and(|listener| !listener.is_plain());
         Self { between_nodes: is_protected.then(|| observed.clone()), ..Self::default() }
     }
 

@@ -32,7 +32,7 @@ const TIMEOUT_MS: i32 = TIMEOUT.as_millis() as i32;
 /// Whether the page may change anything: the broker was started for development, and every process of this machine, and no
 /// other, can do the same as a Kafka client.
 pub(super) fn are_allowed(config: &Config, options: &StartOptions) -> bool {
-    let is_open = |it: &Listener| it.listen.is_loopback() && !it.tls.is_on() && !it.sasl.is_on();
+    let is_open = |it: &Listener| it.listen.is_loopback() && it.is_plain();
     (options.development || options.faults.is_some())
         && config.admin.listen.is_loopback()
         && config.listeners().iter().all(is_open)

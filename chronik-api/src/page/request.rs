@@ -2,12 +2,13 @@
 
 use super::document;
 use bytes::Bytes;
+use chronik_host::runtime::lock;
 use http_body_util::Full;
 use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
 
@@ -55,13 +56,13 @@ impl ResponseCache {
     }
 
     pub fn clear(&self) {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        lock(&self.entries).clear();
     }
 
     /// Returns the response for `key`. If there is none, `prepare` creates it.
     pub async fn get(&self, key: &str, prepare: impl Future<Output = Answer>) -> Answer {
         let answer = {
-            let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut entries = lock(&self.entries);
             // Responses in preparation stay, however old they are.
             entries.retain(|entry| entry.since.elapsed() < self.max_age || !entry.answer.initialized());
             match entries.iter().find(|entry| entry.key == key) {

@@ -4,7 +4,7 @@ use super::ServeError;
 use crate::config::reach::{self, Advertised};
 use crate::config::{Config, Listener};
 use crate::faults::dispatch::WithFaults;
-use crate::faults::{Control, guard, routes};
+use crate::faults::{Control, routes};
 use crate::kafka::admission::{self, ListenerAdmission};
 use crate::kafka::listener::{self, Shared};
 use crate::tls::Acceptor;
@@ -117,7 +117,7 @@ pub fn accept(
     let handshakes = Arc::new(Handshakes::new(UNFINISHED_MAX));
     let accept = |listener: BoundListener| {
         let context = contexts[&listener.config.name].clone();
-        let with_http = control.filter(|_| guard::serves_http(&listener.config));
+        let with_http = control.filter(|_| listener.config.is_plain());
         let http = with_http.map(|control| routes::of_listener(control.clone(), context.clone()));
         let (broker, connections) = (broker.clone(), connections.clone());
         let dispatcher = move |peer: SocketAddr, identity: Arc<Identity>| {

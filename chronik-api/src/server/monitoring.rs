@@ -8,6 +8,7 @@ use crate::admin::{self, Admin, AdminState};
 use crate::cluster::StartOptions;
 use crate::cluster::quorum_monitor::QuorumMonitor;
 use crate::config::Config;
+use crate::kafka::listener::stopped;
 use crate::metrics::exposition::{Exposition, Names};
 use crate::observed::Observed;
 use crate::page::Page;
@@ -44,7 +45,7 @@ impl Monitoring {
         clock: Clock,
         listeners: &[BoundListener],
         (metrics, audit): (Arc<Metrics>, Arc<dyn AuditLog>),
-        stopping: watch::Receiver<bool>,
+        mut stopping: watch::Receiver<bool>,
     ) -> Result<Self, ServeError> {
         let access = Access::new(&config.admin, audit)?;
         let section = "admin.tls".to_owned();
@@ -78,7 +79,9 @@ impl Monitoring {
                 let observed = observed.clone();
                 move || observed.status()
             });
-            tokio::spawn(admin.serve(Arc::new(state.with_page(page.clone())), stopped(stopping)))
+            tokio::spawn(
+                admin.serve(Arc::new(state.with_page(page.clone())), async move { stopped(&mut stopping).await }),
+            )
         });
         Ok(Self { observed, readiness, credentials, quorum_monitor, address, page, task })
     }
@@ -94,10 +97,6 @@ impl Monitoring {
             let _ = task.await;
         }
     }
-}
-
-async fn stopped(mut stopping: watch::Receiver<bool>) {
-    let _ = stopping.wait_for(|stopping| *stopping).await;
 }
 
 fn api_name(key: i16) -> String {

@@ -118,8 +118,13 @@ pub trait StateMachine: Send + 'static {
     /// The records with this ticket were committed, at this offset and the following ones.
     fn committed(&mut self, ticket: u64, at: Offset, now: Now);
 
-    /// The records with this ticket may not have been stored.
+    /// The records with this ticket were not stored.
     fn failed(&mut self, ticket: u64, now: Now);
+
+    /// The records with this ticket are in the log, but are not committed. They may be committed later.
+    fn unconfirmed(&mut self, ticket: u64, now: Now) {
+        self.failed(ticket, now);
+    }
 
     /// The partition has refused the write with this ticket because of its transaction. Nothing was stored, and later
     /// writes are not concerned.

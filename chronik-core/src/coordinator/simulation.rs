@@ -116,6 +116,16 @@ impl<M: StateMachine<Key: Ord>> Simulation<M> {
         }
     }
 
+    /// The pending writes get no confirmation. They stay in the log, and a successor reads them.
+    pub fn leave_writes_unconfirmed(&mut self) {
+        self.collect();
+        while let Some((ticket, _, end)) = self.log.appended.pop_front() {
+            self.log.committed = end;
+            self.coordinator.unconfirmed(ticket, self.now());
+            self.collect();
+        }
+    }
+
     /// Advances the clock. The coordinator is only called at its deadlines.
     pub fn pass(&mut self, ms: u64) {
         let until = self.now_ms + ms;

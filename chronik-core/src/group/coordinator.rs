@@ -16,7 +16,7 @@ use crate::coordinator::snapshot;
 use crate::coordinator::timers::Timers;
 use crate::metadata::{ClusterDefaults, Image};
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -149,6 +149,9 @@ pub struct Coordinator<K> {
     pub(super) pending: PendingOffsets,
     /// Answers that wait until the writes up to this ticket are completed.
     pub(super) waiting: BTreeMap<u64, Vec<(K, Reply)>>,
+    /// Groups whose members and assignments may differ from the log, since a write was undone that may still be committed.
+    /// Nobody gets an assignment from them: a partition that a member has revoked may belong to another one in the log.
+    pub(super) in_doubt: BTreeSet<String>,
     /// The latest known metadata.
     pub(super) image: Arc<Image>,
     pub(super) effects: VecDeque<Effect<K>>,
@@ -162,6 +165,7 @@ impl<K> Coordinator<K> {
             journal: Journal::new(settings.snapshot),
             pending: PendingOffsets::default(),
             waiting: BTreeMap::new(),
+            in_doubt: BTreeSet::new(),
             image: Arc::new(Image::empty(ClusterDefaults::default())),
             effects: VecDeque::new(),
             timers: Timers::default(),

@@ -71,6 +71,8 @@ impl<K> Coordinator<K> {
             Some(GroupError::InvalidGroupId)
         } else if !sessions.contains(&join.session_timeout_ms) {
             Some(GroupError::InvalidSessionTimeout)
+        } else if self.in_doubt.contains(&join.group) {
+            Some(GroupError::NotAvailable)
         } else if self.groups.contains_key(&join.group) {
             None
         } else if !join.member_id.is_empty() {

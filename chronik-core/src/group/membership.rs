@@ -34,6 +34,9 @@ impl<K> Coordinator<K> {
     /// Handles a SyncGroup request: a member requests its assignment, or the leader sends all assignments.
     pub fn sync(&mut self, now: Now, sync: Sync, key: K) {
         let id = sync.group.clone();
+        if self.in_doubt.contains(&id) {
+            return self.reply(key, Reply::Synced(Err(GroupError::NotAvailable)));
+        }
         if !self.groups.contains_key(&id) {
             let error = if id.is_empty() { GroupError::InvalidGroupId } else { GroupError::UnknownMember };
             return self.reply(key, Reply::Synced(Err(error)));

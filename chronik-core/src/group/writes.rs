@@ -185,6 +185,11 @@ impl<K: Send + 'static> StateMachine for Coordinator<K> {
         self.not_stored(ticket, GroupError::NotAvailable, now);
     }
 
+    fn unconfirmed(&mut self, ticket: u64, now: Now) {
+        let undone = self.not_stored(ticket, GroupError::NotAvailable, now);
+        self.in_doubt.extend(undone);
+    }
+
     fn refused(&mut self, ticket: u64, why: producers::Refused, now: Now) {
         let error = match why {
             producers::Refused::StaleEpoch { .. } | producers::Refused::OutOfOrder { .. } => GroupError::StaleProducer,
@@ -224,9 +229,10 @@ impl<K> Coordinator<K> {
         self.effects.extend(self.journal.write_in_parts(group, changes, on_commit, apply));
     }
 
-    pub(super) fn not_stored(&mut self, ticket: u64, error: GroupError, now: Now) {
-        let failed = self.journal.fail(ticket, |change| apply(&mut self.groups, change));
-        let Some(Completed { owner, changed, follow_up }) = failed else { return };
+    /// Undoes a write. Returns its group if it had records of the new protocol.
+    pub(super) fn not_stored(&mut self, ticket: u64, error: GroupError, now: Now) -> Option<String> {
+        let Completed { owner, changed, follow_up } =
+            self.journal.fail(ticket, |change| apply(&mut self.groups, change))?;
         let is_transactional = matches!(follow_up, OnCommit::AwaitTransaction { .. } | OnCommit::EndTransaction { .. });
         if !is_transactional {
             for (_, reply) in self.waiting.range_mut(ticket..).flat_map(|(_, waiting)| waiting) {
@@ -234,9 +240,9 @@ impl<K> Coordinator<K> {
                 *reply = awaited.not_stored(error);
             }
         }
-        if let Some(id) = &owner
-            && changed.iter().any(|(key, _)| matches!(key.entry, Entry::Consumer(_)))
-        {
+        let of_consumers =
+            owner.clone().filter(|_| changed.iter().any(|(key, _)| matches!(key.entry, Entry::Consumer(_))));
+        if let Some(id) = &of_consumers {
             self.with_group(id, |this, id, group| this.undo_conversion(now, id, group));
         }
         match follow_up {
@@ -254,6 +260,7 @@ impl<K> Coordinator<K> {
             OnCommit::Snapshot => self.journal.snapshot_failed(),
         }
         self.write_completed(owner);
+        of_consumers
     }
 
     fn write_completed(&mut self, group: Option<String>) {

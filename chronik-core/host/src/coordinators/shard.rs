@@ -10,7 +10,8 @@
 //! **Appends with an unknown result.** An append fails if too few replicas stay in sync, and the coordinator undoes its changes.
 //! But the records stay in the log, and are committed when the replicas return. Later records that are based on the undone
 //! state would contradict them. So a shard with dependent records appends nothing more, and is replaced by a newly loaded one when
-//! the whole log is committed. Until then it answers requests that change nothing.
+//! the whole log is committed. Until then it answers requests that change nothing, but gives no assignments in the
+//! groups whose changes it has undone.
 //!
 //! **Why a lock.** Most commands are heartbeats and commits, which take about a microsecond. Passing each to a task
 //! would cost the connection two context switches. Nothing is awaited under the lock. It may be taken before a
@@ -346,7 +347,7 @@ impl<K: Kind> Shard<K> {
                             state.is_outdated |= !stored && K::HAS_DEPENDENT_RECORDS;
                             match stored && !state.is_outdated {
                                 true => state.coordinator.committed(ticket, at, now),
-                                false => state.coordinator.failed(ticket, now),
+                                false => state.coordinator.unconfirmed(ticket, now),
                             }
                         });
                     }

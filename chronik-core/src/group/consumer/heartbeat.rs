@@ -83,6 +83,7 @@ impl<K> Coordinator<K> {
         self.set_image(image);
         let id = beat.group.clone();
         let refused = match self.groups.get(&id) {
+            _ if self.in_doubt.contains(&id) => Some(GroupError::NotAvailable),
             Some(_) => None,
             None if beat.epoch != 0 => Some(GroupError::NotFound),
             None if self.groups.len() >= self.settings.groups_max => Some(GroupError::NotAvailable),

@@ -228,3 +228,21 @@ fn a_failed_write_restores_the_committed_state() {
     world.settle(&mut clients);
     assert_eq!(owned(&clients).len(), 4);
 }
+
+#[test]
+fn a_write_that_may_still_be_committed_stops_assignments() {
+    let (mut world, mut clients) = stable(&["a"], &[("t", 4)]);
+    world.sim.pass(1_000);
+    // In the log, "a" has left. In the coordinator, it has all partitions again.
+    let leave = Heartbeat { epoch: LEAVE, ..clients[0].request() };
+    world.sim.coordinator.consumer_heartbeat(world.sim.now(), &world.image, leave, 1_000);
+    world.sim.leave_writes_unconfirmed();
+    clients[0].forget();
+    assert_eq!(world.beat(clients[0].request()), Err(GroupError::NotAvailable));
+    let elsewhere = Heartbeat { group: "other".into(), ..clients[0].request() };
+    assert!(world.beat(elsewhere).is_ok(), "other groups are not concerned");
+
+    world.restart();
+    world.settle(&mut clients);
+    assert_eq!(owned(&clients).len(), 4);
+}

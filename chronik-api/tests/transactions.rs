@@ -310,9 +310,11 @@ async fn the_limit_of_transactional_ids_holds_for_the_whole_broker() {
     for id in ["a", "b", "a"] {
         producer.become_producer(id).await;
     }
+    broker::warnings();
     let refused = initialise(&mut producer.client, "c").await;
     assert_eq!(ErrorCode(refused.error_code), ErrorCode::COORDINATOR_NOT_AVAILABLE);
     assert!(broker.metrics().await.contains("chronik_transactional_ids_refused_total 1\n"));
+    assert!(broker::warnings().contains("as many ids as transactions.max_ids allows"));
     producer.become_producer(ID).await;
     broker.stop().await;
 }

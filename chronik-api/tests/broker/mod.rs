@@ -13,7 +13,10 @@ use chronik_core::ids::ProducerId;
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{Request, Uuid, decode_response, encode_request};
+use std::fs::File;
 use std::net::SocketAddr;
+use std::os::unix::fs::FileExt;
+use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -272,4 +275,17 @@ pub fn idempotent(producer: i64, epoch: i16, sequence: i32, values: &[&str]) -> 
 pub fn sealed(mut batch: Batch) -> Bytes {
     batch.header.crc = batch.header.checksum(&batch.records);
     batch.to_payload().to_bytes()
+}
+
+/// The warnings and errors of all brokers in this process, from the first call on.
+pub fn warnings() -> String {
+    static LOG: LazyLock<File> = LazyLock::new(|| {
+        let log = tempfile::tempfile().expect("a file");
+        let writer = log.try_clone().expect("a descriptor");
+        tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(writer).init();
+        log
+    });
+    let mut text = vec![0; LOG.metadata().expect("the log").len() as usize];
+    LOG.read_exact_at(&mut text, 0).expect("the log");
+    String::from_utf8_lossy(&text).into_owned()
 }

@@ -18,6 +18,7 @@ async fn plain(address: std::net::SocketAddr, user: &str, password: &str) -> Opt
 async fn a_right_password_gets_through_while_other_clients_are_wrong() {
     let broker = start_with_alice(|config| (config.admin.enabled, config.admin.listen.port) = (true, 0)).await;
     set_password(&broker, "bob", "secret").await;
+    broker::warnings();
     let address = broker.addresses[1];
     let checked = Arc::new(AtomicUsize::new(0));
     let began = Instant::now();
@@ -42,6 +43,7 @@ async fn a_right_password_gets_through_while_other_clients_are_wrong() {
     }
     let status = broker.get("/cluster").await;
     assert!(status.contains("Logins of user alice from 127.0.0.1 wait"), "the status names the cause: {status}");
+    assert!(broker::warnings().contains("logins of this user wait: many passwords from this address were wrong"));
     assert_eq!(plain(address, "bob", "secret").await.map(|answer| answer.error_code), Some(0), "others do not wait");
     for mechanism in ALL {
         let answer = Client::sasl(&broker).await.authenticate(mechanism, "alice", "secret").await;

@@ -275,10 +275,15 @@ impl<K> Coordinator<K> {
         }
     }
 
+    /// Whether the group has changes that are neither committed nor undone.
+    pub fn has_pending_writes(&self, group: &str) -> bool {
+        self.journal.is_busy(group)
+    }
+
     /// Answers `key` when all current writes are completed, so that a later read includes those of the group. Returns
     /// `key` if the group has none.
     pub fn await_pending_writes(&mut self, group: &str, key: K) -> Option<K> {
-        if !self.journal.is_busy(group) {
+        if !self.has_pending_writes(group) {
             return Some(key);
         }
         self.reply_after_pending_writes(group, key, Reply::Stored(Ok(())));
@@ -287,7 +292,7 @@ impl<K> Coordinator<K> {
 
     /// Sends an answer when the group's current writes are completed. If one of them fails, the answer is an error.
     pub(super) fn reply_after_pending_writes(&mut self, group: &str, key: K, reply: Reply) {
-        if self.journal.is_busy(group) {
+        if self.has_pending_writes(group) {
             self.waiting.entry(self.journal.last_ticket()).or_default().push((key, reply));
         } else {
             self.reply(key, reply);
@@ -360,8 +365,7 @@ impl<K> Coordinator<K> {
         let ids: Vec<String> = self.groups.keys().cloned().collect();
         for id in ids {
             self.with_group(&id, |this, id, group| {
-                group.restore(now.monotonic);
-                this.arm_for(id, group);
+                this.restore_generation(now, id, group);
                 this.start_sessions(now, id, group);
             });
             let gone = |(topic, partition, committed): (&str, i32, &CommittedOffset)| {

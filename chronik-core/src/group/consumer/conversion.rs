@@ -4,7 +4,7 @@
 //! Classic members see their epoch as the generation.
 
 use super::edit::Edit;
-use super::heartbeat::without_generation;
+use super::heartbeat::{without_epochs, without_generation};
 use super::protocol::{Subscription, decode_assignment, encode_assignment};
 use super::records::{Assigned, Change, ClassicMember, ClassicProtocol, Current, GroupEpoch, Metadata};
 use super::records::{Target, TargetEpoch};
@@ -101,7 +101,7 @@ impl<K> Coordinator<K> {
     }
 
     /// Makes a group with only classic members a classic group.
-    pub(super) fn convert_to_classic(&mut self, now: Now, edit: &mut Edit<'_, K>, must_rebalance: bool) {
+    pub(super) fn convert_to_classic(&mut self, now: Now, edit: &mut Edit<'_, K>, mut must_rebalance: bool) {
         let group = edit.consumers();
         let protocols = group.members().values().filter_map(|member| member.classic.as_ref());
         let supports = |member: &ClassicMember, name: &str| member.protocols.iter().any(|other| other.name == name);
@@ -113,7 +113,13 @@ impl<K> Coordinator<K> {
             let Some(classic) = &member.classic else { continue };
             let chosen = classic.protocols.iter().find(|one| Some(&one.name) == protocol.as_ref());
             let subscription = chosen.or(classic.protocols.first()).map(|one| one.metadata.clone()).unwrap_or_default();
-            let target = group.targets().get(id).map(|target| target.partitions.clone()).unwrap_or_default();
+            // Not its target: the group may be converted again before the member has given anything up.
+            let current = group.current(id);
+            let mut held = without_epochs(&current.assigned);
+            for (topic, revoking) in without_epochs(&current.revoking) {
+                held.entry(topic).or_default().extend(revoking);
+            }
+            must_rebalance |= group.targets().get(id).map_or(!held.is_empty(), |target| target.partitions != held);
             members.push(StoredMember {
                 member_id: id.clone(),
                 instance_id: member.instance_id.clone(),
@@ -121,7 +127,7 @@ impl<K> Coordinator<K> {
                 client_host: member.client_host.clone(),
                 rebalance_timeout_ms: member.rebalance_timeout_ms,
                 session_timeout_ms: classic.session_timeout_ms,
-                assignment: encode_assignment(&target, &subscription, &self.image),
+                assignment: encode_assignment(&held, &subscription, &self.image),
                 subscription,
             });
         }
@@ -202,8 +208,17 @@ impl<K> Coordinator<K> {
         } else if group.state == State::Empty && group.stored.as_ref().is_some_and(|stored| !stored.members.is_empty())
         {
             group.consumers.sessions.clear();
-            group.restore(now.monotonic);
-            self.arm_for(id, group);
+            self.restore_generation(now, id, group);
+        }
+    }
+
+    /// Continues a classic group from its stored generation. Only a conversion stores one without a leader. Its members lack the
+    /// partitions of the member that has left, and the log does not show whether they have begun to rebalance.
+    pub(in crate::group) fn restore_generation(&mut self, now: Now, id: &str, group: &mut Group<K>) {
+        group.restore(now.monotonic);
+        self.arm_for(id, group);
+        if group.state == State::Stable && group.leader.is_none() {
+            self.rebalance(now, id, group);
         }
     }
 }

@@ -134,6 +134,34 @@ fn a_classic_group_becomes_one_of_the_new_protocol_and_back() {
 }
 
 #[test]
+fn the_rebalance_after_a_conversion_survives_a_new_coordinator() {
+    let mut world = World::new(&[("t", 4)]);
+    let (mut classic, mut clients) = (vec![Classic::default()], vec![Client::new("new", &["t"])]);
+    settle(&mut world, &mut classic, &mut []);
+    settle(&mut world, &mut classic, &mut clients);
+    clients[0].leave(&mut world);
+    world.restart();
+    settle(&mut world, &mut classic, &mut []);
+    assert_eq!((classic[0].len(), world.state()), (4, "Stable"));
+}
+
+#[test]
+fn a_member_keeps_its_partitions_through_conversions_that_it_has_not_noticed() {
+    let mut world = World::new(&[("t", 4)]);
+    let mut classic = vec![Classic::default()];
+    settle(&mut world, &mut classic, &mut []);
+    let [mut first, mut second] = ["first", "second"].map(|id| Client::new(id, &["t"]));
+    first.turn(&mut world);
+    first.leave(&mut world);
+    world.sim.pass(2_000);
+    second.turn(&mut world);
+    assert_eq!((classic[0].len(), second.len()), (4, 0));
+    let mut clients = [second];
+    settle(&mut world, &mut classic, &mut clients);
+    assert_eq!((classic[0].len(), clients[0].len()), (2, 2));
+}
+
+#[test]
 fn a_conversion_that_cannot_be_stored_is_undone() {
     let mut world = World::new(&[("t", 4)]);
     let mut classic = vec![Classic::default()];

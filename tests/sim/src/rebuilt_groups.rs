@@ -84,7 +84,8 @@ impl Simulation {
             let Some(shard) = coordinators.into_iter().find(|shard| shard.is_loaded()) else { continue };
             let (partition, live) = (shard.partition().clone(), shard.read(stored));
             let status = partition.status();
-            if status.high_watermark != status.log_end {
+            // A refused write is not in the log, but is undone only after a pause.
+            if status.high_watermark != status.log_end || shard.read(|it| it.has_pending_writes(GROUP)) {
                 continue;
             }
             let rebuilt = rebuild(&**partition.log(), status.log_start, status.log_end).await;

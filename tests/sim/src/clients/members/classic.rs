@@ -156,10 +156,11 @@ impl Member {
                 _ => {}
             }
             self.beaten = sim.elapsed();
-            self.read().await;
+            let may_stay = self.read().await;
             let news = self.news();
             let answer = if news.is_empty() { self.beat().await } else { self.commit_news(&news).await };
             match answer {
+                Some(ErrorCode::NONE) if !may_stay => return true,
                 // As a client that finds a different number of partitions.
                 Some(ErrorCode::NONE | ErrorCode::UNKNOWN_TOPIC_ID) if simulation.to_be_read() != *known_topics => {
                     return true;

@@ -304,15 +304,20 @@ impl Member {
         true
     }
 
-    /// Reads everything that is available, within limits.
-    async fn read(&mut self) {
-        let mut consumers = std::mem::take(&mut self.consumers);
-        for consumer in consumers.values_mut() {
-            for _ in 0..READS {
+    /// Reads everything that is available, within limits. Returns false if a classic member must join again.
+    async fn read(&mut self) -> bool {
+        let (mut consumers, mut may_stay) = (std::mem::take(&mut self.consumers), true);
+        'all: for consumer in consumers.values_mut() {
+            // At the end, a long backlog must be read in time, although partitions without records delay each round.
+            for _ in 0..if self.simulation.is_ending() { 10 * READS } else { READS } {
                 let has_moved = consumer.read().await;
                 if self.simulation.sim.elapsed().saturating_sub(self.beaten) > HEARTBEAT_EVERY {
-                    // The caller reacts to errors.
-                    self.beat().await;
+                    // A member may be too slow for a rebalance, except at the end: otherwise members with much to read would
+                    // remove each other for ever.
+                    if self.beat().await == Some(ErrorCode::REBALANCE_IN_PROGRESS) && self.simulation.is_ending() {
+                        may_stay = false;
+                        break 'all;
+                    }
                 }
                 if !has_moved {
                     break;
@@ -320,6 +325,7 @@ impl Member {
             }
         }
         self.consumers = consumers;
+        may_stay
     }
 
     async fn beat(&mut self) -> Option<ErrorCode> {

@@ -347,6 +347,7 @@ mod tests {
         assert_eq!(hits(json!({"lose": "request"})), "x.........");
         assert_eq!(hits(json!({"delay_ms": 1, "skip": 2, "times": 3})), "..xxx.....");
         assert_eq!(hits(json!({"delay_ms": 1, "topic": "a", "after_records": 25, "skip": 1})), "....x.....");
+        assert_eq!(hits(json!({"delay_ms": 1, "topic": "a", "after_records": 20})), "..x.......");
         assert_eq!(hits(json!({"delay_ms": 1, "skip": 1, "for_ms": 4000})), ".xxxx.....");
         assert_eq!(hits(json!({"delay_ms": 1, "for_ms": 4000, "times": 2})), "xx........");
     }

@@ -60,7 +60,7 @@ async fn brokers_that_may_matter_are_refused() {
         change(&mut config);
         refusal(config)
     };
-    assert!(changed(|it| it.authorization.enabled = true).await.contains("authorization.enabled"));
+    assert!(changed(|it| it.authorization.enabled = true).await.contains("--faults cannot be used with authorization"));
     assert!(
         changed(|it| it.kafka.sasl.mechanisms.0 = vec![SaslMechanism::Plain]).await.contains("without TLS and SASL")
     );

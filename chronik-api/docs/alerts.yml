@@ -97,6 +97,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no {{ $labels.plane }} connection to {{ $value }} nodes"
           action: "`chronik cluster status` shows the reason under TROUBLE"
+      - alert: ChronikLinkOnOtherTransport
+        expr: chronik_links_on_other_transport > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} {{ $labels.plane }} links of {{ $labels.instance }} cannot use the transport that they should"
+          action: "`chronik cluster transport` shows the reason, and `chronik cluster check-links` tests all transports"
       - alert: ChronikReplicasBehind
         expr: chronik_under_replicated_partitions > 0
         for: 15m

@@ -4,12 +4,12 @@ pub mod descriptors;
 pub mod engines;
 pub mod plugin;
 
-use crate::cluster::certificates::NodeCertificates;
-use crate::config::{ByteSize, Config, Congestion, Grpc, Quic, Raft, Replication, SyncFilesystem as Wanted};
-use crate::config::{Tcp, Transport};
+use crate::config::Transport;
+use crate::config::{ByteSize, Config, Congestion, Raft, Replication, SyncFilesystem as Wanted};
 use chronik_core::wal::EngineError;
 use chronik_link::Link;
-use chronik_link::tls::TlsError;
+use chronik_link::handshake::Plane;
+use chronik_link::tls::{Tls, TlsError};
 use chronik_link_grpc::GrpcLink;
 use chronik_link_quic::QuicLink;
 use chronik_link_tcp::TcpLink;
@@ -54,29 +54,26 @@ pub enum LinkSetupError {
     Tls(#[from] TlsError),
     #[error(transparent)]
     Quic(#[from] chronik_link_quic::SetupError),
+    #[error(
+        "{key} names a congestion control that the kernel does not offer to this process: load its module and add it to \
+         net.ipv4.tcp_allowed_congestion_control, or remove the key"
+    )]
+    Congestion { key: String, source: std::io::Error },
 }
 
-/// The transport of the Raft plane.
-pub fn raft_link(config: &Config, certificates: &NodeCertificates) -> Result<Arc<dyn Link>, LinkSetupError> {
-    let Raft { transport, tcp, grpc, quic, .. } = &config.raft;
-    link(certificates, *transport, tcp, grpc, quic)
+/// The transport of a plane in the configuration file.
+pub fn configured_transport(config: &Config, plane: Plane) -> Transport {
+    match plane {
+        Plane::Raft => config.raft.transport,
+        Plane::Replication => config.replication.transport,
+    }
 }
 
-/// The transport of the replication plane.
-pub fn replication_link(config: &Config, certificates: &NodeCertificates) -> Result<Arc<dyn Link>, LinkSetupError> {
-    let Replication { transport, tcp, grpc, quic, .. } = &config.replication;
-    link(certificates, *transport, tcp, grpc, quic)
-}
-
-/// A TCP transport through which nodes can report to each other that their `raft.transport` differs. `None` if the Raft
-/// plane uses TCP itself.
-pub fn explaining_link(
-    config: &Config,
-    certificates: &NodeCertificates,
-) -> Result<Option<Arc<dyn Link>>, LinkSetupError> {
-    let Raft { transport, tcp, grpc, quic, .. } = &config.raft;
-    let is_other = *transport != Transport::Tcp;
-    is_other.then(|| link(certificates, Transport::Tcp, tcp, grpc, quic)).transpose()
+/// All transports that a plane can use, in the order in which they are tried. QUIC needs certificates.
+pub fn links(config: &Config, plane: Plane, tls: Option<&Tls>) -> Result<Vec<Arc<dyn Link>>, LinkSetupError> {
+    let has_quic = tls.is_some() || configured_transport(config, plane) == Transport::Quic;
+    let all = [Transport::Tcp, Transport::Grpc].into_iter().chain(has_quic.then_some(Transport::Quic));
+    all.map(|transport| link(config, plane, transport, tls.cloned())).collect()
 }
 
 /// The name of a transport, equal in the configuration and in the transport itself.
@@ -88,20 +85,38 @@ pub fn transport_name(transport: Transport) -> &'static str {
     }
 }
 
+fn congestion(configured: Congestion) -> chronik_link::Congestion {
+    match configured {
+        Congestion::Cubic => chronik_link::Congestion::Cubic,
+        Congestion::NewReno => chronik_link::Congestion::NewReno,
+        Congestion::Bbr => chronik_link::Congestion::Bbr,
+    }
+}
+
 fn link(
-    certificates: &NodeCertificates,
+    config: &Config,
+    plane: Plane,
     transport: Transport,
-    tcp: &Tcp,
-    grpc: &Grpc,
-    quic: &Quic,
+    tls: Option<Tls>,
 ) -> Result<Arc<dyn Link>, LinkSetupError> {
-    let tls = certificates.tls()?;
+    let (tcp, grpc, quic) = match (plane, &config.raft, &config.replication) {
+        (Plane::Raft, Raft { tcp, grpc, quic, .. }, _)
+        | (Plane::Replication, _, Replication { tcp, grpc, quic, .. }) => (tcp, grpc, quic),
+    };
+    let of_kernel = |configured: Option<Congestion>| {
+        let (wanted, key) =
+            (configured.map(congestion), format!("{}.{}.congestion", plane.name(), transport_name(transport)));
+        chronik_link::tcp::check_congestion(wanted)
+            .map(|()| wanted)
+            .map_err(|source| LinkSetupError::Congestion { key, source })
+    };
     let bytes = |size: ByteSize| u32::try_from(size.0).unwrap_or(u32::MAX);
     Ok(match transport {
         Transport::Tcp => {
             let options = chronik_link_tcp::Options {
                 send_buffer_bytes: bytes(tcp.send_buffer_bytes),
                 receive_buffer_bytes: bytes(tcp.receive_buffer_bytes),
+                congestion: of_kernel(tcp.congestion)?,
             };
             Arc::new(TcpLink::new(tls, options))
         }
@@ -110,6 +125,7 @@ fn link(
                 stream_window_bytes: bytes(grpc.stream_window_bytes),
                 connection_window_bytes: bytes(grpc.connection_window_bytes),
                 frame_bytes: bytes(grpc.frame_bytes),
+                congestion: of_kernel(grpc.congestion)?,
             };
             Arc::new(GrpcLink::new(tls, options))
         }
@@ -117,11 +133,7 @@ fn link(
             let options = chronik_link_quic::Options {
                 mtu_bytes: u16::try_from(quic.mtu_bytes).unwrap_or(chronik_link_quic::MTU_BYTES_MIN),
                 segmentation_offload: quic.segmentation_offload,
-                congestion: match quic.congestion {
-                    Congestion::Cubic => chronik_link_quic::Congestion::Cubic,
-                    Congestion::NewReno => chronik_link_quic::Congestion::NewReno,
-                    Congestion::Bbr => chronik_link_quic::Congestion::Bbr,
-                },
+                congestion: congestion(quic.congestion),
                 stream_window_bytes: bytes(quic.stream_window_bytes),
                 connection_window_bytes: bytes(quic.connection_window_bytes),
                 initial_rtt_ms: u32::try_from(quic.initial_rtt_ms.0).unwrap_or(1),

@@ -77,7 +77,7 @@ section! {
         listen: ListenAddress = ListenAddress { host: "127.0.0.1".into(), port: 9093 };
         /// The address that other nodes connect to, if it differs from the one listened on.
         advertise: Option<AdvertisedAddress> = None;
-        /// The transport for metadata traffic: "tcp", "grpc" or "quic". The same on every node.
+        /// The transport for metadata traffic: "tcp", "grpc" or "quic". `chronik cluster transport` takes precedence.
         transport: Transport = Transport::Tcp;
         /// Options of the transport "tcp".
         tcp: Tcp = Tcp::default();
@@ -99,7 +99,7 @@ section! {
         listen: ListenAddress = ListenAddress { host: "127.0.0.1".into(), port: 9094 };
         /// The address that other nodes connect to, if it differs from the one listened on.
         advertise: Option<AdvertisedAddress> = None;
-        /// The transport for records: "tcp", "grpc" or "quic". The same on every node.
+        /// The transport for records: "tcp", "grpc" or "quic". `chronik cluster transport` takes precedence.
         transport: Transport = Transport::Tcp;
         /// Streams to each other node. Partitions are spread over them; one stream can use one core.
         lanes: u32 = 2, 1..=64;
@@ -121,6 +121,8 @@ section! {
         send_buffer_bytes: ByteSize = ByteSize(0), 0..=ByteSize::GIB;
         /// The receive buffer of each connection; 0 lets the operating system adapt it.
         receive_buffer_bytes: ByteSize = ByteSize(0), 0..=ByteSize::GIB;
+        /// The congestion control: "cubic", "new-reno" or "bbr". By default that of the operating system.
+        congestion: Option<Congestion> = None;
     }
 }
 
@@ -187,11 +189,13 @@ section! {
         connection_window_bytes: ByteSize = ByteSize::mib(32), ByteSize::KIB * 64..=ByteSize::GIB;
         /// The largest HTTP/2 frame. Fewer, larger frames cost less.
         frame_bytes: ByteSize = ByteSize::mib(1), ByteSize::KIB * 16..=(ByteSize::MIB * 16) - 1;
+        /// The congestion control: "cubic", "new-reno" or "bbr". By default that of the operating system.
+        congestion: Option<Congestion> = None;
     }
 }
 
 choice! {
-    /// The congestion control of QUIC.
+    /// An algorithm for congestion control.
     pub enum Congestion {
         Cubic = "cubic",
         NewReno = "new-reno",
@@ -209,8 +213,8 @@ section! {
         /// Lets the operating system split large buffers into datagrams. Without it, each datagram costs a system
         /// call.
         segmentation_offload: bool = true;
-        /// The congestion control: "cubic", "new-reno" or "bbr".
-        congestion: Congestion = Congestion::Cubic;
+        /// The congestion control: "cubic", "new-reno" or "bbr". Only "bbr" keeps its throughput on a path with delay and loss.
+        congestion: Congestion = Congestion::Bbr;
         /// Bytes that may be in flight on one lane.
         stream_window_bytes: ByteSize = ByteSize::mib(16), ByteSize::KIB * 64..=ByteSize::GIB;
         /// Bytes that may be in flight on all lanes of a connection.

@@ -11,6 +11,7 @@ mod respond;
 use crate::config::ClientAuth;
 use crate::http::{self, FINISH_WITHIN};
 use crate::metrics::exposition::Exposition;
+use crate::observed::Observed;
 use crate::page::Page;
 use crate::readiness::Readiness;
 use crate::tls::credentials::ServerCredentials;
@@ -46,6 +47,8 @@ pub struct AdminState {
     scrape: tokio::sync::Mutex<()>,
     /// The status of the cluster.
     cluster: ClusterStatus,
+    /// For `/cluster/links`.
+    observed: Option<Arc<Observed>>,
     /// The web page.
     page: Option<Arc<Page>>,
 }
@@ -60,6 +63,7 @@ impl AdminState {
             access: Arc::new(access),
             scrape: tokio::sync::Mutex::new(()),
             cluster: Box::new(|| serde_json::Value::Null),
+            observed: None,
             page: None,
         }
     }
@@ -72,6 +76,11 @@ impl AdminState {
     /// Sets the content of `/cluster`.
     pub fn with_cluster(self, status: impl Fn() -> serde_json::Value + Send + Sync + 'static) -> Self {
         Self { cluster: Box::new(status), ..self }
+    }
+
+    /// Lets `/cluster/links` test the links of this broker.
+    pub fn with_links(self, observed: Arc<Observed>) -> Self {
+        Self { observed: Some(observed), ..self }
     }
 
     fn cluster(&self) -> Option<serde_json::Value> {

@@ -20,6 +20,7 @@ chronik's admin endpoint:
   /readyz    200 once clients are served, else 503 and the reason
   /metrics   for Prometheus
   /cluster   problems, nodes, Raft, partitions that are not fully in sync, as JSON
+  /cluster/links   tests all transports between all nodes
 ";
 
 const NO_ACCESS: &str = "\
@@ -63,7 +64,7 @@ pub(super) async fn respond(state: &AdminState, request: Request<Incoming>, clie
         return response;
     }
     // Probes and scrapers may know this machine by any name. `/cluster` shows as much as the page.
-    if request.uri().path() == "/cluster"
+    if request.uri().path().starts_with("/cluster")
         && let Some(Err(why)) = state.page.as_ref().map(|page| page.check_origin(request.headers()))
     {
         return answer(StatusCode::FORBIDDEN, TEXT, format!("{why}\n"));
@@ -88,6 +89,14 @@ pub(super) async fn respond(state: &AdminState, request: Request<Incoming>, clie
                 Err(_) => answer(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "the metrics cannot be shown\n".into()),
             }
         }
+        "/cluster/links" => match state.observed.as_ref().and_then(|observed| observed.links()) {
+            Some(links) => answer(StatusCode::OK, JSON, format!("{:#}\n", links.check().await)),
+            None => answer(
+                StatusCode::SERVICE_UNAVAILABLE,
+                TEXT,
+                "this broker is alone, or has not joined its cluster yet\n".into(),
+            ),
+        },
         "/cluster" => match state.cluster() {
             Some(mut status) => {
                 if let Some(page) = &state.page {

@@ -74,7 +74,7 @@ pub(super) fn set(
 
 /// Sets configurations, and returns those without a value to their defaults. With `validate_only`, the controller only
 /// checks whether it would accept this.
-fn alter(
+pub(super) fn alter(
     client: &mut Client,
     to: To,
     owner: Owner<'_>,

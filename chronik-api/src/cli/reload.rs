@@ -3,11 +3,14 @@
 use super::ConfigArgs;
 use crate::cluster::StartOptions;
 use crate::config::{self, Config, Loaded};
+use chronik_core::causes::with_causes;
 use chronik_host::log_levels;
 use std::collections::BTreeMap;
 
 /// The key that is applied.
 const LOG_LEVEL: &str = "log.level";
+/// The keys that are applied if the node has started without them.
+const NODE_TLS: &str = "cluster.tls.";
 
 /// What the broker runs with, and where that came from.
 pub(super) struct Reload {
@@ -39,6 +42,21 @@ impl Reload {
         self.options.manager.reloaded();
     }
 
+    /// Returns whether the node has certificates from now on.
+    fn adopt_certificates(&self, config: &Config) -> bool {
+        // Set after the start has read the certificates of its own configuration.
+        if !config.is_cluster() || self.options.certificates.get().is_none() {
+            return false;
+        }
+        let adopted = self.options.node_certificates.adopt(config);
+        match &adopted {
+            Ok(true) => tracing::info!("SIGHUP: each link changes to TLS when the other node has certificates, too"),
+            Ok(false) => {}
+            Err(why) => tracing::error!("SIGHUP: cluster.tls cannot be used: {}", with_causes(why)),
+        }
+        adopted.unwrap_or(false)
+    }
+
     fn apply(&mut self, loaded: &Loaded) {
         let Config { log, .. } = &loaded.config;
         let mut wanted = values(loaded);
@@ -53,6 +71,10 @@ impl Reload {
             }
         }
         wanted.remove(LOG_LEVEL);
+        if self.adopt_certificates(&loaded.config) {
+            let of_tls = wanted.iter().filter(|(key, _)| key.starts_with(NODE_TLS));
+            self.running.extend(of_tls.map(|(key, value)| (key.clone(), value.clone())));
+        }
         let others = changed(&self.running, &wanted);
         match others.is_empty() {
             true => tracing::info!("SIGHUP: the configuration was read again"),

@@ -1,4 +1,5 @@
-//! The certificates for the connections between nodes. [`crate::certificates`] reloads them.
+//! The certificates for the connections between nodes. [`crate::certificates`] reloads them. A node that has started without
+//! any can get them while it runs.
 
 use crate::certificates::{InUse, Renewable};
 use crate::config::Config;
@@ -6,57 +7,79 @@ use chronik_core::ids::NodeId;
 use chronik_link::tls::{Credentials, Tls, TlsError};
 use std::path::PathBuf;
 use std::sync::Arc;
+use tokio::sync::SetOnce;
 
 /// The certificates for new connections; none without `cluster.tls`. Clones share them.
 #[derive(Clone, Default)]
-pub struct NodeCertificates(Option<Arc<Inner>>);
+pub struct NodeCertificates(Arc<SetOnce<Loaded>>);
 
-struct Inner {
+struct Loaded {
     credentials: Credentials,
-    /// See [`Tls::optional`].
+    /// `cluster.tls.optional`.
     optional: bool,
+    /// The node has started without them, so other nodes may have none yet.
+    is_late: bool,
     files: [PathBuf; 3],
 }
 
 impl NodeCertificates {
     pub fn of(config: &Config) -> Result<Self, TlsError> {
-        let Some((cert, key, ca)) = config.cluster.tls.files() else { return Ok(Self::default()) };
+        let certificates = Self::default();
+        certificates.load(config).map(|()| certificates)
+    }
+
+    /// Reads those of the configuration at the start.
+    pub fn load(&self, config: &Config) -> Result<(), TlsError> {
+        self.read(config, false).map(drop)
+    }
+
+    /// Reads those of a changed configuration, if the node has none. Returns whether it has them from now on.
+    pub fn adopt(&self, config: &Config) -> Result<bool, TlsError> {
+        self.read(config, true)
+    }
+
+    fn read(&self, config: &Config, is_late: bool) -> Result<bool, TlsError> {
+        let Some((cert, key, ca)) = config.cluster.tls.files().filter(|_| !self.0.initialized()) else {
+            return Ok(false);
+        };
         let credentials = Credentials::load(NodeId(config.node.id), cert, key, ca)?;
-        Ok(Self(Some(Arc::new(Inner {
-            credentials,
-            optional: config.cluster.tls.optional,
-            files: [cert, key, ca].map(PathBuf::from),
-        }))))
+        let (optional, files) = (config.cluster.tls.optional, [cert, key, ca].map(PathBuf::from));
+        Ok(self.0.set(Loaded { credentials, optional, is_late, files }).is_ok())
+    }
+
+    /// Waits until the node has certificates. Returns whether nodes without TLS are to be refused once all links use it.
+    pub async fn adopted(&self) -> bool {
+        !self.0.wait().await.optional
     }
 
     /// The TLS configuration for connections; `None` without certificates.
     pub fn tls(&self) -> Result<Option<Tls>, TlsError> {
-        let tls = |inner: &Arc<Inner>| Ok(Tls { optional: inner.optional, ..inner.credentials.tls()? });
-        self.0.as_ref().map(tls).transpose()
+        let tls = |it: &Loaded| Ok(Tls { optional: it.optional || it.is_late, ..it.credentials.tls()? });
+        self.0.get().map(tls).transpose()
     }
 
     /// Whether the authorities of this node have signed its own certificate. True without certificates.
     pub fn trust_themselves(&self) -> bool {
-        self.0.as_ref().is_none_or(|inner| inner.credentials.trusts_itself())
+        self.0.get().is_none_or(|loaded| loaded.credentials.trusts_itself())
     }
 
     /// The certificates to be watched.
-    pub fn renewable(&self) -> Option<Arc<dyn Renewable>> {
-        self.0.clone().map(|inner| inner as _)
+    pub fn renewable(&self) -> Arc<dyn Renewable> {
+        Arc::new(self.clone())
     }
 }
 
-impl Renewable for Inner {
+impl Renewable for NodeCertificates {
     fn connections(&self) -> &str {
         "between nodes"
     }
 
     fn files(&self) -> Vec<PathBuf> {
-        self.files.to_vec()
+        self.0.get().map(|loaded| loaded.files.to_vec()).unwrap_or_default()
     }
 
     fn read_again(&self) -> Result<bool, TlsError> {
-        self.credentials.read_again()
+        self.0.get().map_or(Ok(false), |loaded| loaded.credentials.read_again())
     }
 
     fn in_use(&self) -> Vec<InUse> {
@@ -67,7 +90,8 @@ impl Renewable for Inner {
             validity,
             consequence: "other nodes refuse new connections",
         };
-        ["cert", "ca"].into_iter().zip(self.credentials.validity()).map(in_use).collect()
+        let validities = self.0.get().into_iter().flat_map(|loaded| loaded.credentials.validity());
+        ["cert", "ca"].into_iter().zip(validities).map(in_use).collect()
     }
 }
 
@@ -101,12 +125,12 @@ mod tests {
         config.cluster.tls.key = Some(home.join("key"));
         config.cluster.tls.ca = Some(home.join("ca"));
         let certificates = NodeCertificates::of(&config).expect("they can be read");
-        let watched = Certificates::new(certificates.renewable().into_iter().collect());
+        let watched = Certificates::new(vec![certificates.renewable()]);
         (certificates, watched)
     }
 
     fn dates(certificates: &NodeCertificates) -> [String; 2] {
-        certificates.0.as_ref().expect("there are some").credentials.validity().map(|validity| validity.date)
+        certificates.0.get().expect("there are some").credentials.validity().map(|validity| validity.date)
     }
 
     #[test]

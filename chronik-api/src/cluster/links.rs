@@ -1,15 +1,21 @@
-//! The connections of a node in a cluster, for monitoring and shutdown.
+//! The connections of a node in a cluster, for monitoring and shutdown, and the rules for their transports.
 
 use super::quorum_monitor::QuorumMonitor;
 use super::replication::Replication;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::obstacles::Obstacle;
-use chronik_core::problems::{Quorum, Unconnected};
+use chronik_core::metadata::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT};
+use chronik_core::problems::{OtherTransport, Quorum, Unconnected};
+use chronik_host::cluster::node::QuorumStatus;
 use chronik_host::kafka::broker::Broker;
-use chronik_host::metrics::ClusterSample;
+use chronik_host::metadata::MetadataLog;
+use chronik_host::metrics::{ClusterSample, LinkSample};
+use chronik_host::runtime::watch;
+use chronik_link::hub::{Hub, LinkState, Preferences};
 use chronik_link::raft::RaftLanes;
 use chronik_link::session::PeerStatus;
+use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// The names of the planes, in metrics and messages.
@@ -24,7 +30,135 @@ pub struct ClusterLinks {
     pub quorum_monitor: Arc<QuorumMonitor>,
 }
 
+/// The rules of a plane in the metadata.
+struct Rules {
+    name: &'static str,
+    metadata: MetadataLog,
+    status: watch::Receiver<QuorumStatus>,
+}
+
+impl Preferences for Rules {
+    fn transport(&self, one: NodeId, other: NodeId) -> Option<&'static str> {
+        self.metadata.image().transport_between(self.name, one, other)
+    }
+
+    fn controller(&self) -> Option<NodeId> {
+        self.status.borrow().role.leader
+    }
+
+    fn is_member(&self, node: NodeId) -> bool {
+        self.metadata.image().broker(node).is_some()
+    }
+}
+
 impl ClusterLinks {
+    /// The name of each plane, that of its rules, and its sessions.
+    fn planes(&self) -> [(&'static str, &'static str, &Arc<Hub>); 2] {
+        [(RAFT, RAFT_TRANSPORT, self.raft.hub()), (REPLICATION, REPLICATION_TRANSPORT, self.replication.hub())]
+    }
+
+    /// Lets the links change their transports. The metadata must be up to date.
+    pub fn follow_rules(&self, metadata: &MetadataLog, status: &watch::Receiver<QuorumStatus>) {
+        for (_, name, hub) in self.planes() {
+            hub.set_preferences(Arc::new(Rules { name, metadata: metadata.clone(), status: status.clone() }));
+        }
+    }
+
+    /// The links between all nodes that this one is connected to, with their planes.
+    fn links(&self, image: &Image) -> impl Iterator<Item = (&'static str, LinkState)> {
+        let of_plane = |(plane, rules, hub): (&'static str, &'static str, &Arc<Hub>)| {
+            let up_to_date =
+                |link: LinkState| match image.transport_between(rules, NodeId(link.lower), NodeId(link.higher)) {
+                    // The node that has reported it may not know the rules yet.
+                    Some(wanted) if wanted != link.wanted => {
+                        LinkState { wanted: wanted.into(), why: String::new(), ..link }
+                    }
+                    _ => link,
+                };
+            hub.links().into_iter().map(|link| (plane, up_to_date(link))).collect::<Vec<_>>()
+        };
+        self.planes().map(of_plane).into_iter().flatten()
+    }
+
+    /// The links as JSON, for `/cluster` and the page.
+    pub fn listed(&self, image: &Image) -> Value {
+        let one = |(plane, link): (&str, LinkState)| {
+            json!({
+                "plane": plane,
+                "nodes": [link.lower, link.higher],
+                "transport": link.transport,
+                "encrypted": link.is_encrypted,
+                "wanted": link.wanted,
+                "why": Some(link.why).filter(|why| !why.is_empty()),
+                "changing": link.is_changing,
+            })
+        };
+        self.links(image).map(one).collect()
+    }
+
+    /// The rules of each plane, as JSON.
+    pub fn rules(&self, image: &Image) -> Value {
+        self.planes().into_iter().map(|(plane, name, _)| (plane, image.transport_rules(name))).collect()
+    }
+
+    pub fn other_transports(&self, image: &Image) -> Vec<OtherTransport> {
+        let one = |(plane, link): (&'static str, LinkState)| OtherTransport {
+            plane,
+            nodes: (NodeId(link.lower), NodeId(link.higher)),
+            wanted: if link.wanted == link.transport { format!("{} with TLS", link.wanted) } else { link.wanted },
+            transport: link.transport,
+            why: link.why,
+        };
+        self.links(image).filter(|(_, link)| !link.why.is_empty()).map(one).collect()
+    }
+
+    /// Tests all transports between all nodes. Takes some seconds if one is blocked.
+    pub async fn check(&self) -> Value {
+        let [raft, replication] = self.planes().map(async |(plane, _, hub)| {
+            let (probes, silent) = hub.check_links().await;
+            let probes = probes.into_iter().map(|probe| {
+                let works = probe.failure.is_empty();
+                json!({
+                    "from": probe.from,
+                    "to": probe.to,
+                    "transport": probe.transport,
+                    "round_trip_us": works.then_some(probe.round_trip_us),
+                    "mtu_bytes": Some(probe.mtu_bytes).filter(|bytes| *bytes > 0),
+                    "failure": (!works).then_some(probe.failure),
+                })
+            });
+            let silent: Vec<i32> = silent.iter().map(|node| node.0).collect();
+            json!({ "plane": plane, "probes": probes.collect::<Vec<_>>(), "not_checked_from": silent })
+        });
+        let (raft, replication) = tokio::join!(raft, replication);
+        json!([raft, replication])
+    }
+
+    /// This node's sessions.
+    fn link_samples(&self, image: &Image) -> Vec<LinkSample> {
+        let others = self.other_transports(image);
+        let own = self.raft.identity().node;
+        let peers =
+            self.planes().into_iter().flat_map(|(plane, _, hub)| hub.status().into_iter().map(move |it| (plane, it)));
+        let sample = |(plane, peer): (&'static str, PeerStatus)| LinkSample {
+            plane,
+            peer: peer.node.to_string(),
+            transport: peer.transport,
+            is_encrypted: peer.is_encrypted,
+            is_held_back: others
+                .iter()
+                .any(|it| it.plane == plane && it.nodes == (own.min(peer.node), own.max(peer.node))),
+        };
+        peers.filter(|(_, peer)| peer.is_up).map(sample).collect()
+    }
+
+    /// The transport of all replication links of this node, also of those that are down.
+    fn replication_transport(&self, broker: &Broker) -> &'static str {
+        let transports = self.replication.status().into_iter().map(|peer| peer.transport);
+        let common = transports.reduce(|one, other| if one == other { one } else { "mixed" });
+        common.unwrap_or(crate::assemble::transport_name(broker.config.replication.transport))
+    }
+
     /// The state of the cluster for metrics.
     pub fn sample(&self, broker: &Broker) -> ClusterSample {
         let image = broker.metadata.image();
@@ -43,6 +177,8 @@ impl ClusterLinks {
             partitions_without_leader: partitions.filter(|partition| is_known && partition.leader.is_none()).count(),
             obstacles: own_obstacles(broker, &image),
             sessions_down: vec![down(RAFT), down(REPLICATION)],
+            links: self.link_samples(&image),
+            replication_transport: self.replication_transport(broker),
         }
     }
 

@@ -6,6 +6,7 @@
 //! - [`reserve`]: disk space that is reserved for the metadata log.
 //! - [`directory`]: checks whether a data directory was used by a single broker or in a cluster.
 //! - [`replication`]: sessions with other brokers. [`links`]: all connections to other nodes.
+//! - `listeners`: the ports of a plane, for all transports.
 //! - [`node_requests`]: Kafka requests of the node itself.
 //! - [`quorum_monitor`]: whether there is a controller, and why not; [`certificates`]: the certificates between nodes.
 //! - [`status`]: the response of `/cluster`.
@@ -13,6 +14,7 @@
 pub mod certificates;
 pub mod directory;
 pub mod links;
+mod listeners;
 pub mod node_requests;
 pub mod quorum_monitor;
 pub mod replication;
@@ -21,7 +23,7 @@ pub mod status;
 
 use crate::assemble::{self, Purpose};
 use crate::certificates::Certificates;
-use crate::config::{Config, ListenAddress, Transport};
+use crate::config::{Config, ListenAddress};
 use crate::service_manager::ServiceManager;
 use certificates::NodeCertificates;
 use chronik_core::causes::with_causes;
@@ -44,6 +46,7 @@ use chronik_link::LinkError;
 use chronik_link::handshake::{Identity, Plane};
 use chronik_link::raft::RaftLanes;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions, StartError};
+use listeners::Configured;
 use quorum_monitor::QuorumMonitor;
 use reserve::ReservedFile;
 use std::net::SocketAddr;
@@ -73,6 +76,8 @@ pub struct StartOptions {
     pub manager: ServiceManager,
     /// Set at the start to the certificates, so that a reload of the configuration can read them again.
     pub certificates: Arc<OnceLock<Certificates>>,
+    /// Those between nodes, which a reload of the configuration may add.
+    pub node_certificates: NodeCertificates,
 }
 
 /// Why a node cannot start in its cluster.
@@ -178,7 +183,6 @@ pub async fn start(
     defaults: ClusterDefaults,
     context: ProcessContext,
     options: StartOptions,
-    certificates: NodeCertificates,
     quorum_monitor: Arc<QuorumMonitor>,
 ) -> Result<Cluster, ClusterError> {
     let ProcessContext { clock, serving, metrics } = context;
@@ -190,7 +194,6 @@ pub async fn start(
         defaults,
         clock,
         options,
-        certificates,
         quorum_monitor,
         metrics,
         channels,
@@ -249,7 +252,6 @@ struct Setup {
     defaults: ClusterDefaults,
     clock: Clock,
     options: StartOptions,
-    certificates: NodeCertificates,
     quorum_monitor: Arc<QuorumMonitor>,
     metrics: Arc<Metrics>,
     channels: NodeChannels,
@@ -258,17 +260,12 @@ struct Setup {
 }
 
 async fn set_up(setup: Setup) -> Result<(Node, StartedParts), ClusterError> {
-    let Setup { config, defaults, clock, options, certificates, quorum_monitor, metrics, channels, status, serving } =
-        setup;
+    let Setup { config, defaults, clock, options, quorum_monitor, metrics, channels, status, serving } = setup;
     // The Raft thread has a runtime of its own, and passes all writes to other threads.
     let runtime = Runtime::tokio_without_writes(clock);
     let node = NodeId(config.node.id);
-    let (link, listen) = (assemble::raft_link(&config, &certificates)?, resolve(&config.raft.listen).await?);
-    let incoming = link.listen(listen).await.map_err(|source| ClusterError::Listen {
-        plane: "raft",
-        address: listen.to_string(),
-        source,
-    })?;
+    let (Configured { link, incoming }, listeners) =
+        listeners::bind(&config, Plane::Raft, &options.node_certificates).await?;
     let engine = Arc::new(metadata_engine(&config.node.data_dir.join(METADATA_DIRECTORY), Purpose::Serve)?);
     let (disk, start) =
         Disk::open(runtime.clone(), engine, Arc::new(ReservedFile::new(&config.node.data_dir)), node).await?;
@@ -277,18 +274,11 @@ async fn set_up(setup: Setup) -> Result<(Node, StartedParts), ClusterError> {
     let address = own_address(&config);
     let own = Member::new(node, start.directory_id, address.clone()).ok_or(ClusterError::Address(address))?;
     let cluster_id = start.cluster_id.clone();
-    let identity = Identity::new(node, start.directory_id, Plane::Raft, link.name(), cluster_id, None)
-        .beside(assemble::transport_name(config.replication.transport))
-        .at(own.address().to_owned());
+    let identity = Identity::new(node, start.directory_id, Plane::Raft, cluster_id, None).at(own.address().to_owned());
     let (directory_id, clean) = (start.directory_id, start.clean);
     let (sender, events) = mpsc::channel(EVENTS_MAX);
     let transport = RaftLanes::start(link, incoming, identity, chronik_link::raft::settings(), sender);
-    if let Some(other) = assemble::explaining_link(&config, &certificates)? {
-        // With QUIC the Raft plane uses UDP, so the TCP port is normally free. If it is not, peers with another
-        // transport get a less specific error.
-        let incoming = if config.raft.transport == Transport::Quic { other.listen(listen).await.ok() } else { None };
-        transport.set_fallback_transport(other, incoming);
-    }
+    listeners.serve(transport.hub());
     quorum_monitor.set_sources(transport.clone(), status);
     let opening = Opening {
         runtime,

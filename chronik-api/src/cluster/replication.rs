@@ -1,8 +1,8 @@
 //! Replication sessions with other brokers.
 
 use super::certificates::NodeCertificates;
-use super::{ClusterError, advertised_text, resolve};
-use crate::assemble;
+use super::listeners::{self, Configured, Listeners};
+use super::{ClusterError, advertised_text};
 use crate::config::Config;
 use async_trait::async_trait;
 use chronik_core::ids::{LogId, NodeId, Offset};
@@ -10,10 +10,11 @@ use chronik_core::metadata::{Change, Delta, Image};
 use chronik_core::replication::{Event, Message, ReplicationChannel};
 use chronik_host::metadata::{MetadataListener, MetadataLog};
 use chronik_host::partitions::PartitionTable;
+use chronik_link::Endpoint;
 use chronik_link::handshake::{Identity, Plane};
+use chronik_link::hub::Hub;
 use chronik_link::replication::{Events, ReplicationLanes};
 use chronik_link::session::PeerStatus;
-use chronik_link::{Endpoint, Incoming, Link};
 use std::sync::{Arc, OnceLock};
 
 /// The channel that partitions are created with. Its lanes are set by [`Replication::start`], before the first session
@@ -31,25 +32,22 @@ impl ReplicationChannel for Channel {
 
 /// The listener of the replication plane, bound but not serving yet.
 pub struct Bound {
-    link: Arc<dyn Link>,
-    incoming: Box<dyn Incoming>,
+    configured: Configured,
+    listeners: Listeners,
     /// The address for other brokers.
     pub advertised: String,
 }
 
 /// Binds the listener of the replication plane.
 pub async fn bind(config: &Config, certificates: &NodeCertificates) -> Result<Bound, ClusterError> {
-    let (link, at) = (assemble::replication_link(config, certificates)?, resolve(&config.replication.listen).await?);
-    let address = at.to_string();
-    let failed = |source| ClusterError::Listen { plane: "replication", address: address.clone(), source };
-    let incoming = link.listen(at).await.map_err(failed)?;
-    let bound = incoming.local_address().map_err(failed)?;
+    let (configured, listeners) = listeners::bind(config, Plane::Replication, certificates).await?;
+    let bound = listeners.address;
     let advertised = match &config.replication.advertise {
         Some(advertised) => advertised_text(advertised, bound.port()),
         None => crate::config::ListenAddress { host: config.replication.listen.host.clone(), port: bound.port() }
             .to_string(),
     };
-    Ok(Bound { link, incoming, advertised })
+    Ok(Bound { configured, listeners, advertised })
 }
 
 /// The running replication plane.
@@ -72,15 +70,15 @@ impl Replication {
     ) -> Arc<Self> {
         let node = NodeId(config.node.id);
         let image = metadata.image();
-        let Bound { link, incoming, .. } = bound;
+        let Bound { configured: Configured { link, incoming }, listeners, .. } = bound;
         let cluster_id = image.cluster_id().to_owned();
-        let own = Identity::new(node, directory_id, Plane::Replication, link.name(), cluster_id, Some(broker_epoch))
-            .beside(assemble::transport_name(config.raft.transport));
+        let own = Identity::new(node, directory_id, Plane::Replication, cluster_id, Some(broker_epoch));
         let settings = chronik_link::replication::settings(config.replication.lanes);
         let events = Arc::new(Host { metadata: metadata.clone(), partitions });
         let lanes = ReplicationLanes::new(link, own, settings, events);
         // Set before the listener accepts sessions: peers may already be waiting to connect.
         let _ = channel.0.set(lanes.clone());
+        listeners.serve(lanes.hub());
         lanes.listen(incoming);
         Arc::new(Self { node, lanes })
     }
@@ -91,6 +89,10 @@ impl Replication {
         let endpoint = |address: &str, node| Endpoint::parse(node, address);
         let endpoints = others.filter_map(|broker| endpoint(broker.replication_address.as_deref()?, broker.id));
         self.lanes.set_peers(endpoints.collect());
+    }
+
+    pub fn hub(&self) -> &Arc<Hub> {
+        self.lanes.hub()
     }
 
     pub fn status(&self) -> Vec<PeerStatus> {

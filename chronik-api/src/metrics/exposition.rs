@@ -201,7 +201,8 @@ impl Scrape {
     fn ack_stages(&self, out: &mut Families<'_>) -> fmt::Result {
         let help = "Where the time of acknowledged records went, of a sample; stages of one path follow each other";
         out.family_in("chronik_ack_stage", help, Unit::Seconds, MetricType::Histogram, |mut m| {
-            self.metrics.ack_stages.each(|(labels, times)| {
+            let transport = self.snapshot.cluster.as_ref().map(|cluster| cluster.replication_transport);
+            self.metrics.ack_stages.each(transport, |(labels, times)| {
                 encode_histogram(m.encode_family(&labels)?, times.sum_seconds(), &times.buckets())
             })
         })
@@ -364,6 +365,17 @@ impl Scrape {
         out.gauges("chronik_leadership_obstacle", help, obstacles)?;
         let down = cluster.sessions_down.iter().map(|(plane, count)| ([("plane", *plane)], *count as i64));
         out.gauges("chronik_sessions_down", "Nodes that this one has no connection to", down)?;
+        let links = cluster.links.iter().map(|link| {
+            let tls = if link.is_encrypted { "true" } else { "false" };
+            ([("plane", link.plane), ("peer", link.peer.as_str()), ("transport", link.transport), ("tls", tls)], 1)
+        });
+        out.gauges("chronik_link", "1 for each connection to another node, with its transport", links)?;
+        let held_back = cluster.sessions_down.iter().map(|(plane, _)| {
+            let links = cluster.links.iter().filter(|link| link.plane == *plane && link.is_held_back);
+            ([("plane", *plane)], links.count() as i64)
+        });
+        let help = "Connections of this node that cannot use the transport or the TLS that they should";
+        out.gauges("chronik_links_on_other_transport", help, held_back)?;
         let (joined, left) = (self.metrics.in_sync_joined.get(), self.metrics.in_sync_left.get());
         let changes = [([("change", "joined")], joined), ([("change", "left")], left)];
         let help = "Replicas that joined or left in-sync sets, as decided by this node";

@@ -24,7 +24,7 @@ pub(super) struct Stages(Vec<Stage>);
 impl Stages {
     pub fn now(counted: &AckStages) -> Self {
         let mut all: Vec<Stage> = Vec::new();
-        let Ok(()) = counted.each(|(labels, times)| {
+        let Ok(()) = counted.each(None, |(labels, times)| {
             let label = |wanted: &str| {
                 let found = labels.iter().find(|(name, _)| *name == wanted);
                 found.map(|(_, value)| (*value).to_owned()).unwrap_or_default()

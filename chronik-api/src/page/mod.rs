@@ -318,6 +318,7 @@ impl Page {
             allows_changes: self.allows_changes,
             now_ms: broker.runtime.wall().0,
             problems: self.problems(broker, &now.cluster.image, &now.cluster, &history),
+            links: self.observed.links().map(|links| links.listed(&now.cluster.image)),
             history: &history,
             stages: &now.stages,
             stages_before: before.as_ref().map(|before| &before.stages),

@@ -58,6 +58,7 @@ impl Page {
             image,
             not_ready: self.readiness.get().err(),
             unconnected: links.map_or_else(Vec::new, |(links, quorum)| links.unconnected(image, quorum)),
+            other_transports: self.observed.links().map_or_else(Vec::new, |links| links.other_transports(image)),
             replication_transport: crate::assemble::transport_name(broker.config.replication.transport),
             obstacles: broker.cluster.as_ref().map(|cluster| cluster.controller_client.obstacles()).unwrap_or_default(),
             quorum,

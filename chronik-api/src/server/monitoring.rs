@@ -75,10 +75,11 @@ impl Monitoring {
         let task = admin.map(|admin| {
             let names = Names { api: api_name, error: |code| ErrorCode(code).to_string() };
             let exposition = Exposition::new(metrics.clone(), observed.clone(), names);
-            let state = AdminState::new(readiness.clone(), exposition, access).with_cluster({
-                let observed = observed.clone();
-                move || observed.status()
-            });
+            let state =
+                AdminState::new(readiness.clone(), exposition, access).with_links(observed.clone()).with_cluster({
+                    let observed = observed.clone();
+                    move || observed.status()
+                });
             tokio::spawn(
                 admin.serve(Arc::new(state.with_page(page.clone())), async move { stopped(&mut stopping).await }),
             )

@@ -3,10 +3,9 @@
 use super::ServeError;
 use super::bind::Bound;
 use super::clients::{self, BoundListener};
+use crate::assemble::Purpose;
 use crate::assemble::engines::{self, Engines};
-use crate::assemble::{self, Purpose};
 use crate::certificates::Certificates;
-use crate::cluster::certificates::NodeCertificates;
 use crate::cluster::links::ClusterLinks;
 use crate::cluster::quorum_monitor::QuorumMonitor;
 use crate::cluster::replication::{self, Replication};
@@ -59,11 +58,11 @@ pub async fn open(
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Opened>, ServeError> {
     let (engines, defaults) = open_engines(config, bound).await?;
-    let node_certificates = NodeCertificates::of(config)?;
-    watch_certificates(&node_certificates, &options, bound);
+    options.node_certificates.load(config)?;
+    watch_certificates(config, &options, bound);
     let registered: Vec<_> = bound.listeners.iter().map(BoundListener::registered).collect();
     let (joined, metadata) = if let Some(quorum_monitor) = &bound.monitoring.quorum_monitor {
-        let joining = join(config, options, defaults, bound, node_certificates, quorum_monitor);
+        let joining = join(config, options, defaults, bound, quorum_monitor);
         let joined = tokio::select! {
             () = &mut shutdown => return Ok(None),
             joined = joining => joined?,
@@ -77,7 +76,6 @@ pub async fn open(
     let (mut cluster, mut channel): (_, Arc<dyn ReplicationChannel>) = (None, Arc::new(NoPeers));
     let lanes = Arc::new(replication::Channel::default());
     if let Some(joined) = &joined {
-        bound.metrics.ack_stages.set_transport(assemble::transport_name(config.replication.transport));
         channel = lanes.clone();
         cluster = Some(ClusterParts {
             handles: ClusterHandles {
@@ -125,6 +123,7 @@ pub async fn open(
         let replication = Replication::start(replication, config, id, broker_epoch, &metadata, partitions, &lanes);
         metadata.listen(replication.clone()).await.ok_or(StartError::MetadataStopped)?;
         let links = ClusterLinks { raft: cluster.transport.clone(), replication, quorum_monitor };
+        links.follow_rules(&metadata, &cluster.status);
         membership = Some(Membership { cluster, links, watching });
     }
     Ok(Some(Opened { running: begun.finish().await, admission, membership }))
@@ -143,10 +142,12 @@ async fn open_engines(config: &Config, bound: &Bound) -> Result<(Arc<Engines>, C
 }
 
 /// Reads all certificates again when they change.
-fn watch_certificates(node_certificates: &NodeCertificates, options: &StartOptions, bound: &Bound) {
+fn watch_certificates(config: &Config, options: &StartOptions, bound: &Bound) {
     let of_listeners = bound.listeners.iter().map(|listener| &listener.credentials);
     let for_clients = of_listeners.chain([&bound.monitoring.credentials]).flatten().map(ServerCredentials::renewable);
-    let certificates = Certificates::new(node_certificates.renewable().into_iter().chain(for_clients).collect());
+    let for_nodes =
+        (config.is_cluster() || config.cluster.tls.files().is_some()).then(|| options.node_certificates.renewable());
+    let certificates = Certificates::new(for_nodes.into_iter().chain(for_clients).collect());
     let _ = options.certificates.set(certificates.clone());
     bound.monitoring.observed.set_certificates(certificates.clone());
     tokio::spawn(certificates.watch(bound.clock));
@@ -158,13 +159,12 @@ async fn join(
     options: StartOptions,
     defaults: ClusterDefaults,
     bound: &Bound,
-    certificates: NodeCertificates,
     quorum_monitor: &Arc<QuorumMonitor>,
 ) -> Result<Joined, ServeError> {
-    let replication = replication::bind(config, &certificates).await?;
+    let replication = replication::bind(config, &options.node_certificates).await?;
     let watching = tokio::spawn(quorum_monitor.clone().watch());
     let context = ProcessContext { clock: bound.clock, serving: bound.runtime.clone(), metrics: bound.metrics.clone() };
-    let cluster = cluster::start(config, defaults, context, options, certificates, quorum_monitor.clone()).await?;
+    let cluster = cluster::start(config, defaults, context, options, quorum_monitor.clone()).await?;
     Ok(Joined { cluster, replication, quorum_monitor: quorum_monitor.clone(), watching })
 }
 

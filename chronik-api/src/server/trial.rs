@@ -23,6 +23,7 @@ use chronik_host::metadata::super_users::{self, NoSuperUser};
 use chronik_host::metadata::{self, MetadataLog, OpenError};
 use chronik_host::runtime::Runtime;
 use chronik_host::runtime::clock::Clock;
+use chronik_link::handshake::Plane;
 use std::error::Error;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -133,7 +134,7 @@ impl Trial {
             Ok(certificates) => certificates,
             Err(why) => return self.unusable("cluster.tls", &why),
         };
-        self.certificates.extend(certificates.renewable());
+        self.certificates.push(certificates.renewable());
         if !certificates.trust_themselves() {
             let what =
                 "is not signed by an authority in cluster.tls.ca: other nodes with the same file refuse this one";
@@ -142,18 +143,11 @@ impl Trial {
         if !config.is_cluster() {
             return;
         }
-        for (plane, link, listen, transport) in [
-            ("raft", assemble::raft_link(config, &certificates), &config.raft.listen, config.raft.transport),
-            (
-                "replication",
-                assemble::replication_link(config, &certificates),
-                &config.replication.listen,
-                config.replication.transport,
-            ),
-        ] {
-            match link {
-                Ok(_) => self.address(&format!("{plane}.listen"), listen, transport).await,
-                Err(why) => self.unusable(&format!("{plane}.transport"), &why),
+        for (plane, listen) in [(Plane::Raft, &config.raft.listen), (Plane::Replication, &config.replication.listen)] {
+            let (name, transport) = (plane.name(), assemble::configured_transport(config, plane));
+            match certificates.tls().map_err(Into::into).and_then(|tls| assemble::links(config, plane, tls.as_ref())) {
+                Ok(_) => self.address(&format!("{name}.listen"), listen, transport).await,
+                Err(why) => self.unusable(&format!("{name}.transport"), &why),
             }
         }
     }

@@ -13,6 +13,7 @@
 //! default.
 
 use super::topic_config::{InvalidConfig, Kind, Valid, Value, parse};
+use super::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT};
 use crate::security::SUPER_USERS;
 
 /// One configuration.
@@ -33,7 +34,7 @@ impl DynamicBrokerConfigDef {
 
     /// Whether all brokers must have the same value.
     pub fn is_cluster_wide(&self) -> bool {
-        self.name == SUPER_USERS
+        [SUPER_USERS, RAFT_TRANSPORT, REPLICATION_TRANSPORT].contains(&self.name)
     }
 }
 
@@ -62,6 +63,22 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
         Valid::AtLeast(1),
         "Has no effect: the broker has no such threads. node.worker_threads sets how many serve requests.",
     ),
+    DynamicBrokerConfigDef {
+        name: RAFT_TRANSPORT,
+        kind: Kind::String,
+        default: "",
+        valid: Valid::TransportRules,
+        documentation: "The transport for metadata between nodes, instead of raft.transport, such as quic or \
+                        tcp,between-racks=quic. `chronik cluster transport` sets it. For all brokers only.",
+    },
+    DynamicBrokerConfigDef {
+        name: REPLICATION_TRANSPORT,
+        kind: Kind::String,
+        default: "",
+        valid: Valid::TransportRules,
+        documentation: "The transport for records between nodes, instead of replication.transport, such as quic or \
+                        tcp,between-racks=quic. `chronik cluster transport` sets it. For all brokers only.",
+    },
     DynamicBrokerConfigDef {
         name: "follower.replication.throttled.rate",
         kind: Kind::Long,

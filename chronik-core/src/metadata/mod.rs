@@ -29,6 +29,7 @@ pub mod records;
 pub mod requests;
 pub mod snapshot;
 pub mod topic_config;
+pub mod transport_rules;
 
 #[cfg(test)]
 mod cluster_tests;

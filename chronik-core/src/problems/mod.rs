@@ -8,7 +8,10 @@
 mod partitions;
 #[cfg(test)]
 mod tests;
+mod transports;
 mod words;
+
+pub use transports::OtherTransport;
 
 use crate::ids::NodeId;
 use crate::metadata::Image;
@@ -48,6 +51,7 @@ pub enum Kind {
     NodeDown,
     NodeSilent,
     NotConnected,
+    OtherTransport,
     ReplicationCut,
     LogsFailed,
     DiskFull,
@@ -65,7 +69,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::NoController,
         Self::NotReady,
         Self::NoLeader,
@@ -74,6 +78,7 @@ impl Kind {
         Self::NodeDown,
         Self::NodeSilent,
         Self::NotConnected,
+        Self::OtherTransport,
         Self::ReplicationCut,
         Self::LogsFailed,
         Self::DiskFull,
@@ -101,6 +106,7 @@ impl Kind {
             Self::NodeDown => ("node_down", Some("ChronikBrokerFenced")),
             Self::NodeSilent => ("node_silent", None),
             Self::NotConnected => ("not_connected", Some("ChronikNodesNotConnected")),
+            Self::OtherTransport => ("other_transport", Some("ChronikLinkOnOtherTransport")),
             Self::ReplicationCut => ("replication_cut", Some("ChronikReplicationCut")),
             Self::LogsFailed => ("logs_failed", Some("ChronikLogsFailed")),
             Self::DiskFull => ("disk_full", Some("ChronikDiskFull")),
@@ -248,6 +254,7 @@ pub struct Facts<'a> {
     pub quorum: Option<Quorum>,
     pub nodes: BTreeMap<NodeId, NodeFacts>,
     pub unconnected: Vec<Unconnected>,
+    pub other_transports: Vec<OtherTransport>,
     /// The value of `replication.transport`.
     pub replication_transport: &'static str,
     /// Why brokers should not lead.
@@ -302,6 +309,7 @@ pub fn find(facts: &Facts<'_>) -> Vec<Problem> {
         brokers(facts, &down, &mut found);
         obstacles(facts, &mut found);
     }
+    transports::find(facts, &mut found);
     devices(facts, &mut found);
     quorum(facts, &mut found);
     groups(facts, &mut found);

@@ -60,6 +60,7 @@ fn healthy(image: &Image) -> Facts<'_> {
         quorum: quorum(&[1, 2, 3]),
         nodes: (1..=3).map(node).collect(),
         unconnected: Vec::new(),
+        other_transports: Vec::new(),
         replication_transport: "quic",
         obstacles: Arc::default(),
         groups: Vec::new(),

@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | [`HELLO`], [`WELCOME`] | both | [`crate::greeting`] |
 //! | [`PING`], [`PONG`] | both | empty; a pong has the number of its ping |
+//! | [`ANNOUNCEMENT`], [`CHECK`], [`CHECKED`] | both | [`crate::transports`] |
 //! | [`RAFT`] | Raft | [`crate::raft`] |
 //! | [`ASK`], [`ANSWER`] | Raft | a byte for the kind of the request ([`ASK_IDENTITY`], [`ASK_CONTROLLER`], [`ASK_TO_JOIN`]), and the request or its answer in Protocol Buffers |
 //! | [`ATTACH`], [`ATTACHED`], [`RECORDS`], [`PROGRESS`] | replication | topic id (16 bytes), partition (4), fixed fields in network byte order, and for records the batches as they are stored |
@@ -18,6 +19,11 @@ pub const WELCOME: u8 = 2;
 /// Checks whether the peer still answers.
 pub const PING: u8 = 3;
 pub const PONG: u8 = 4;
+/// The transports that a node accepts, and the state of its links.
+pub const ANNOUNCEMENT: u8 = 5;
+/// Asks a node to test all transports to all of its peers, without a body, and the results with the same number.
+pub const CHECK: u8 = 6;
+pub const CHECKED: u8 = 7;
 
 /// A Raft message.
 pub const RAFT: u8 = 16;

@@ -8,13 +8,16 @@ pub const PROTOCOL_VERSION: u32 = 1;
 /// The number of additions to this version of the protocol. An addition is a new kind of frame, or a new field in a frame
 /// that does not belong to the handshake. Nodes refuse frames and fields that they do not know, so an addition is only sent to
 /// nodes whose revision includes it. The first release sends no revision, which is read as zero.
-pub const PROTOCOL_REVISION: u32 = 3;
+pub const PROTOCOL_REVISION: u32 = 4;
 
 /// The first revision in which forwarded requests say who the client is.
 pub const CLIENTS_SINCE: u32 = 2;
 
 /// The first revision in which heartbeats and their answers say why brokers should not lead.
 pub const OBSTACLES_SINCE: u32 = 3;
+
+/// The first revision in which nodes accept several transports, answer probes, and send the frames of [`crate::transports`].
+pub const TRANSPORTS_SINCE: u32 = 4;
 
 /// The first frame of a lane, sent by the node that dialled.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -35,7 +38,7 @@ pub struct Hello {
     /// `raft` or `replication`.
     #[prost(string, tag = "6")]
     pub plane: String,
-    /// The transport that is configured for the plane.
+    /// The transport of this lane. Nodes before [`TRANSPORTS_SINCE`] refuse any other than their configured one.
     #[prost(string, tag = "7")]
     pub transport: String,
     /// Identifies the session; the same on all of its lanes.
@@ -50,7 +53,7 @@ pub struct Hello {
     /// The node that the sender wants to reach.
     #[prost(int32, tag = "11")]
     pub to: i32,
-    /// The transport of the sender's other plane; empty if not given.
+    /// The transport of the sender's other plane. Only nodes before [`TRANSPORTS_SINCE`] send and read it.
     #[prost(string, tag = "12")]
     pub other_transport: String,
     /// The sender's address on this plane, as `host:port`; empty if not given.
@@ -65,6 +68,9 @@ pub struct Hello {
     /// The sender's [`PROTOCOL_REVISION`].
     #[prost(uint32, tag = "16")]
     pub protocol_revision: u32,
+    /// The lane only tests the transport and belongs to no session. The receiver sends each ping back with its body.
+    #[prost(bool, tag = "17")]
+    pub is_probe: bool,
 }
 
 /// The reply to [`Hello`].

@@ -85,7 +85,7 @@ impl Stages {
     }
 }
 
-fn parsed(text: &str) -> Stages {
+pub fn parsed(text: &str) -> Stages {
     let mut stages = Stages::default();
     for line in text.lines() {
         let Some((kind, rest)) = line.strip_prefix(FAMILY).and_then(|rest| rest.split_once('{')) else { continue };

@@ -1,6 +1,6 @@
 //! Starts a broker for a run, observes it through /proc, and stops it.
 
-use crate::machine::Usage;
+use crate::machine::{Usage, about};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -40,12 +40,13 @@ fn path(named: Option<&Path>) -> Result<PathBuf, BrokerError> {
     }
 }
 
-/// The broker's program and its version.
+/// The broker's program, and its version with a checksum.
 pub fn binary(named: Option<&Path>) -> Result<(PathBuf, String), BrokerError> {
     let path = path(named)?;
     let said = Command::new(&path).arg("--version").output();
     let said = said.map_err(|source| BrokerError::Start { path: path.clone(), source })?;
-    Ok((path, String::from_utf8_lossy(&said.stdout).trim().to_owned()))
+    let version = format!("{}{}", String::from_utf8_lossy(&said.stdout).trim(), about::checksum(&path));
+    Ok((path, version))
 }
 
 /// Creates a data directory that is deleted when the value is dropped.
@@ -54,66 +55,72 @@ pub fn directory(parent: Option<&Path>) -> Result<tempfile::TempDir, BrokerError
         Some(parent) => tempfile::tempdir_in(parent),
         None => tempfile::tempdir(),
     };
-    made.map_err(io("make a data directory"))
+    let made = made.map_err(io("make a data directory"))?;
+    let mut directories = locked(&DIRECTORIES);
+    directories.retain(|directory| directory.exists());
+    directories.push(made.path().to_owned());
+    Ok(made)
 }
 
-/// A running broker's process and its data directory.
+/// A running broker's process.
 #[derive(Clone)]
-struct Process {
-    child: Arc<Mutex<Child>>,
-    data: PathBuf,
-}
+pub struct Process(Arc<Mutex<Child>>);
 
-/// The brokers of this program, for [`end_all`].
+/// The brokers and the directories of this program, for [`end_all`].
 static RUNNING: Mutex<Vec<Process>> = Mutex::new(Vec::new());
+static DIRECTORIES: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
-fn locked<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn locked<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
     // Single changes leave the data valid, so a poisoned lock is usable.
     what.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Process {
-    fn spawn(command: &mut Command, data: &Path) -> std::io::Result<Self> {
+    pub fn spawn(command: &mut Command) -> std::io::Result<Self> {
         // Holding the lock ensures that `end_all` sees every process.
         let mut running = locked(&RUNNING);
-        let child = Arc::new(Mutex::new(command.spawn()?));
-        let process = Self { child, data: data.to_owned() };
+        running.retain(|process| !process.has_ended());
+        let process = Self(Arc::new(Mutex::new(command.spawn()?)));
         running.push(process.clone());
         Ok(process)
     }
 
-    fn pid(&self) -> u32 {
-        locked(&self.child).id()
+    pub fn pid(&self) -> u32 {
+        locked(&self.0).id()
+    }
+
+    pub fn has_ended(&self) -> bool {
+        !matches!(locked(&self.0).try_wait(), Ok(None))
     }
 
     /// The process may have ended already.
-    fn kill(&self) {
-        let mut child = locked(&self.child);
+    pub fn kill(&self) {
+        let mut child = locked(&self.0);
         let _ = child.kill();
         let _ = child.wait();
     }
 
     /// Stops the process regularly.
-    fn stop(&self) {
-        let mut child = locked(&self.child);
+    pub fn stop(&self) {
+        let mut child = locked(&self.0);
         if let Ok(None) = child.try_wait() {
             let _ = kill_process(Pid::from_child(&child), Signal::TERM);
         }
-        let _ = child.wait();
         drop(child);
-        locked(&RUNNING).retain(|running| !Arc::ptr_eq(&running.child, &self.child));
+        // Without the lock, so that `end_all` need not wait.
+        while !self.has_ended() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 }
 
-/// Stops every broker that this program has started and deletes its data. Called right before the program exits.
+/// Kills every broker that this program has started and deletes its data. Called right before the program exits.
 pub fn end_all() {
-    let running = locked(&RUNNING);
-    for process in &*running {
-        process.kill();
-        let _ = std::fs::remove_dir_all(&process.data);
-    }
-    // Keep the lock, so that no further broker starts.
-    std::mem::forget(running);
+    let (running, directories) = (locked(&RUNNING), locked(&DIRECTORIES));
+    running.iter().for_each(Process::kill);
+    directories.iter().for_each(|directory| drop(std::fs::remove_dir_all(directory)));
+    // Keep the locks, so that no further broker starts.
+    std::mem::forget((running, directories));
 }
 
 /// A local broker on free ports, with a data directory that is deleted with it.
@@ -197,8 +204,8 @@ fn spawn(binary: &Path, data: &Path, settings: &[String]) -> Result<Spawned, Bro
     }
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
     let process =
-        Process::spawn(&mut command, data).map_err(|source| BrokerError::Start { path: binary.to_owned(), source })?;
-    let stdout = locked(&process.child).stdout.take().expect("it is a pipe");
+        Process::spawn(&mut command).map_err(|source| BrokerError::Start { path: binary.to_owned(), source })?;
+    let stdout = locked(&process.0).stdout.take().expect("it is a pipe");
     let mut lines = BufReader::new(stdout).lines();
     let (mut kafka, mut admin, mut said) = (None, None, String::new());
     while kafka.is_none() || admin.is_none() {

@@ -23,6 +23,7 @@ mod concurrent;
 mod consume;
 mod groups;
 mod latency;
+mod live;
 mod load;
 mod machine;
 mod memory;
@@ -70,6 +71,8 @@ enum Command {
     Start(Common),
     /// Compare the transports between nodes: links, and clusters of three.
     Transports(Box<transports::TransportsArgs>),
+    /// Compare two transports in a running cluster, under its own traffic.
+    Live(Box<live::LiveArgs>),
     /// Compare storage engines: appends, syncs and reads.
     Storage(Box<storage::StorageArgs>),
     /// Compare chronik with other Kafka-compatible brokers.
@@ -230,8 +233,10 @@ enum BenchError {
     NoObject,
     #[error("cannot listen for signals: {0}")]
     Signals(std::io::Error),
-    #[error("stopped, as asked; the files of --json and --html contain the complete rounds")]
-    Stopped,
+    #[error("stopped, as asked; {0}")]
+    Stopped(String),
+    #[error("{0}")]
+    Live(String),
     #[error("the broker's process has ended")]
     BrokerGone,
 }
@@ -282,6 +287,7 @@ fn main() -> ExitCode {
         Command::Concurrent(common) => common.measured_by(concurrent::run),
         Command::Start(common) => common.measured_by(start::run),
         Command::Transports(args) => transports::run(&args),
+        Command::Live(args) => live::run(&args),
         Command::Storage(args) => storage::run(&args),
         Command::Compare(args) => compare::run(&args),
         Command::Compaction(args) => compaction::run(&args),

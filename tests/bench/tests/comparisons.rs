@@ -41,11 +41,27 @@ fn every_transport_is_measured_and_reported() {
     assert!(names(&report["conditions"]).contains("encrypted"));
     let cases = report["cases"].as_array().expect("a list");
     assert!(cases.len() >= 3);
+    let congestion =
+        report["conditions"].as_array().expect("a list").iter().find(|fact| fact["name"] == "congestion control");
+    assert!(congestion.is_some_and(|fact| fact["value"].as_str().is_some_and(|it| it.ends_with("for all transports"))));
+    assert_eq!(report["decision"]["columns"][0]["title"], "throughput");
+    let (outages, cases): (Vec<_>, Vec<_>) = cases.iter().partition(|case| case["name"] == "link: outage");
+    assert_eq!(outages.is_empty(), report["notes"].to_string().contains("Outages and firewalls were not tried"));
+    for candidate in outages.iter().flat_map(|case| case["candidates"].as_array().expect("a list")) {
+        assert!(candidate["figures"][0]["median"].as_f64() > Some(0.0), "{candidate}");
+    }
     for case in cases {
         for candidate in case["candidates"].as_array().expect("a list") {
+            let all = candidate["figures"].as_array().expect("a list");
+            let wire = all.iter().find(|figure| figure["name"] == "bytes on the wire, per byte of payload");
+            assert!(wire.is_none_or(|wire| wire["median"].as_f64() > Some(1.0)), "{wire:?}");
             let figures = names(&candidate["figures"]);
             let shows = |name: &str| figures.contains(name);
-            assert!(shows("throughput") || shows("answered"), "{}: {figures:?}", case["name"]);
+            assert!(
+                shows("throughput") || shows("answered") || candidate["missing_because"].is_string(),
+                "{}: {figures:?}",
+                case["name"]
+            );
             // On a busy machine the generator may lag. Then there are no latencies.
             let lagged = candidate["invalid_rounds"].as_u64() > Some(0);
             assert_eq!(shows("answered"), shows("round trip p99") || lagged, "{}: {figures:?}", case["name"]);
@@ -96,6 +112,7 @@ fn invalid_arguments_are_refused_before_the_measurement() {
         assert!(said(&output).contains(why), "{arguments:?}: {}", said(&output));
     };
     refused(&["transports", "--layers", "udp"], "one of tcp, tcp+tls");
+    refused(&["live", "quic"], "--admin");
     refused(&["transports", "--windows", "65536", "--frame-bytes", "1MiB"], "give fewer --windows");
     refused(&["transports", "--broker-binary", "/nowhere/chronik"], "--broker-binary");
     refused(

@@ -5,10 +5,12 @@
 //! - `strangers`: connections that must not get a lane.
 //! - `renewal`: certificates that are replaced while connections are open.
 //! - `sessions`: the beginning and end of sessions. The other end is a test peer that only performs the handshake.
+//! - `changes`: links that change their transport.
 //! - `members`: data directories and addresses on the Raft plane.
 //! - `raft`, `replication`: the messages of the two planes.
 
 pub mod authority;
+mod changes;
 mod frames;
 mod members;
 mod raft;
@@ -93,7 +95,7 @@ async fn all(setup: &Setup) {
     sessions::begin_after_the_previous_end_was_reported(setup).await;
     sessions::end_after_silence(setup).await;
     sessions::are_refused_with_a_reason(setup).await;
-    sessions::report_differences_on_the_other_plane(setup).await;
+    changes::of_the_transport_take_turns_and_need_a_probe(setup).await;
     members::have_one_data_directory(setup).await;
     members::are_found_at_any_address(setup).await;
     raft::messages_arrive_and_peers_reconnect(setup).await;
@@ -171,6 +173,6 @@ fn frame(number: u64, parts: &[usize]) -> Frame {
     frame
 }
 
-fn identity(node: i32, plane: Plane, transport: &'static str, cluster: &str) -> Identity {
-    Identity::new(NodeId(node), [node as u8; 16], plane, transport, cluster.into(), Some(Offset(100 + i64::from(node))))
+fn identity(node: i32, plane: Plane, cluster: &str) -> Identity {
+    Identity::new(NodeId(node), [node as u8; 16], plane, cluster.into(), Some(Offset(100 + i64::from(node))))
 }

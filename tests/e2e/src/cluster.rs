@@ -170,6 +170,12 @@ impl Cluster {
         id
     }
 
+    /// Kills the node that was added last, which has never joined.
+    pub fn remove_last(&mut self) {
+        self.kill(self.nodes.len());
+        self.nodes.pop();
+    }
+
     /// Gives the node's planes new ports from its next start. Only its own configuration is changed.
     pub fn relocate(&mut self, id: usize) {
         self.nodes[id - 1].planes = new_planes();
@@ -359,6 +365,11 @@ impl Cluster {
         self.signal(id, Signal::CONT);
     }
 
+    /// Sends SIGHUP: the node reads its configuration again.
+    pub fn reload(&self, id: usize) {
+        self.signal(id, Signal::HUP);
+    }
+
     fn signal(&self, id: usize, signal: Signal) {
         let process = self.nodes[id - 1].process.as_ref().expect("a running node");
         kill_process(Pid::from_child(process), signal).expect("a node can be signalled");
@@ -398,6 +409,13 @@ impl Cluster {
     pub fn status(&self, id: usize) -> Option<Value> {
         let answer = self.http(id, "/cluster")?;
         serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+    }
+
+    /// The transports of a plane's links, in the order of their nodes, as one node sees them.
+    pub fn transports(&self, id: usize, plane: &str) -> Vec<String> {
+        let links = self.status(id).and_then(|status| status["links"].as_array().cloned()).unwrap_or_default();
+        let of_plane = links.iter().filter(|link| link["plane"] == plane);
+        of_plane.filter_map(|link| Some(link["transport"].as_str()?.to_owned())).collect()
     }
 
     /// True if every node reports that all nodes are ready and not fenced, that every replica is in sync, and that

@@ -122,22 +122,14 @@ fn a_node_reports_a_lost_majority_and_recovers() {
 
 #[test]
 #[ignore = "run by tests/run"]
-fn nodes_with_different_transports_report_both() {
-    let mut cluster = Cluster::start(3, &[]);
+fn nodes_with_different_transports_use_that_of_the_lower_id() {
+    let mut cluster = Cluster::start(3, &["raft.transport=tcp"]);
     for transport in ["grpc", "quic"] {
-        cluster.terminate(3);
-        cluster.set(3, &format!("raft.transport={transport}"));
-        cluster.start_node(3, &[]);
-        // Either node may reject the connection.
-        let both = [
-            format!("raft.transport is {transport:?} on node 3, and \"tcp\" on node 1"),
-            format!("raft.transport is \"tcp\" on node 1, and {transport:?} on node 3"),
-        ];
-        for id in [1, 3] {
-            cluster.wait(&format!("the log of node {id} names both transports"), |cluster| {
-                let log = cluster.log(id);
-                both.iter().any(|words| log.contains(words))
-            });
-        }
+        cluster.terminate(2);
+        cluster.set(2, &format!("raft.transport={transport}"));
+        cluster.start_node(2, &[]);
+        cluster.wait("node 2 is back", Cluster::is_whole);
+        cluster
+            .wait("each link has its transport", |cluster| cluster.transports(3, "raft") == ["tcp", "tcp", transport]);
     }
 }

@@ -41,13 +41,8 @@ fn tls(directory: &Path, node: i32) -> Tls {
 }
 
 fn identity(plane: Plane, node: i32, cluster_id: &str) -> Identity {
-    let transport = match transport().as_str() {
-        "tcp" => "tcp",
-        "grpc" => "grpc",
-        _ => "quic",
-    };
     // A node refuses a handshake with an older registration than the one that it knows. This one is newer than any.
-    Identity::new(NodeId(node), [9; 16], plane, transport, cluster_id.to_owned(), Some(Offset(i64::MAX)))
+    Identity::new(NodeId(node), [9; 16], plane, cluster_id.to_owned(), Some(Offset(i64::MAX)))
 }
 
 async fn within_limit<T>(what: &str, future: impl Future<Output = T>) -> T {
@@ -85,7 +80,7 @@ async fn expect_closed(what: &str, lane: Result<Lane, LinkError>, frame: Frame) 
 /// The reason with which a handshake is refused.
 async fn refusal(link: &dyn Link, at: &Endpoint, own: &Identity, class: LaneClass) -> String {
     let mut lane = within_limit("dialling", link.dial(at, class)).await.expect("its certificate is good");
-    let place = Place { session: 1, lane: 0, lanes: 1 };
+    let place = Place { session: 1, lane: 0, lanes: 1, is_probe: false };
     match within_limit("greeting", greet(&mut lane, own, at, place)).await {
         Err(HandshakeError::RefusedBy { words, .. }) => words,
         other => panic!("the handshake was not refused: {other:?}"),
@@ -173,7 +168,13 @@ async fn connect_foreign_clients(cluster_id: &str, certs: &Path, others: &Path, 
     assert!(words.contains("belongs to cluster \"another\""), "{words}");
     let words = refusal(&*stolen, at, &identity(plane, 3, cluster_id), class).await;
     assert!(words.contains("its certificate is node 2's"), "{words}");
-    let words = refusal(&*stolen, at, &identity(plane.other(), 2, cluster_id), class).await;
+    let words = refusal(
+        &*stolen,
+        at,
+        &identity(if plane == Plane::Raft { Plane::Replication } else { Plane::Raft }, 2, cluster_id),
+        class,
+    )
+    .await;
     assert!(words.contains("addresses are mixed up"), "{words}");
 }
 

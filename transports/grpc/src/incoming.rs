@@ -1,14 +1,11 @@
-//! Accepts lanes. TLS handshakes run in parallel and each connection has its own task, so slow or invalid peers do not
-//! delay others.
+//! Serves accepted connections. Each has its own task, so slow or invalid peers do not delay others.
 
 use crate::connection::{Connection, Remote};
 use crate::lane::{self, Outgoing};
 use crate::message::Parts;
 use crate::{CONTENT_TYPE, Options, PATH, SEND_BYTES_MAX};
-use async_trait::async_trait;
-use chronik_core::causes::with_causes;
-use chronik_link::tls::{self, Certified};
-use chronik_link::{Incoming, Lane, LinkError, tcp};
+use chronik_link::port::{Protocol, Stream};
+use chronik_link::{Lane, tcp};
 use http::{HeaderMap, HeaderValue, header};
 use http_body_util::{Either, Empty};
 use hyper::body::Incoming as Body;
@@ -18,130 +15,35 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::convert::Infallible;
 use std::future::ready;
 use std::net::SocketAddr;
-use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, JoinSet};
-use tokio_rustls::TlsAcceptor;
 use tonic::Status;
 
-/// Maximum number of concurrent TLS handshakes. Further connections wait to be accepted.
-const HANDSHAKES_MAX: usize = 64;
-/// Time limit for a TLS handshake.
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(3);
 /// Maximum number of calls on one connection. Each lane has its own connection.
 const CALLS_MAX: u32 = 4;
-/// Maximum number of lanes that wait to be accepted.
-const LANES_WAITING: usize = 64;
 
-pub struct GrpcIncoming {
-    address: SocketAddr,
-    lanes: mpsc::Receiver<Lane>,
-    accepting: JoinHandle<()>,
-}
+impl Protocol for Options {
+    fn is_http2(&self) -> bool {
+        true
+    }
 
-impl GrpcIncoming {
-    /// Starts serving. Must be called inside a Tokio runtime.
-    /// `tls_is_optional`: see [`tls::Tls::optional`].
-    pub fn start(
-        listener: TcpListener,
-        tls: Option<TlsAcceptor>,
-        tls_is_optional: bool,
-        options: Options,
-    ) -> std::io::Result<Self> {
-        let address = listener.local_addr()?;
-        let (sender, lanes) = mpsc::channel(LANES_WAITING);
+    fn serve(&self, stream: Stream, remote: SocketAddr, lanes: &mpsc::Sender<Lane>) -> std::io::Result<()> {
+        tcp::set_congestion(stream.socket(), self.congestion)?;
+        let connection = match stream {
+            Stream::Plain(stream) => Connection::plain(stream, remote),
+            Stream::Secure(stream, certified) => Connection::secure(*stream, remote, certified),
+        };
         let mut http = http2::Builder::new(TokioExecutor::new());
-        http.initial_stream_window_size(options.stream_window_bytes)
-            .initial_connection_window_size(options.connection_window_bytes)
-            .max_frame_size(options.frame_bytes)
+        http.initial_stream_window_size(self.stream_window_bytes)
+            .initial_connection_window_size(self.connection_window_bytes)
+            .max_frame_size(self.frame_bytes)
             .max_send_buf_size(SEND_BYTES_MAX)
             .max_concurrent_streams(CALLS_MAX);
-        let accepting = tokio::spawn(accept(listener, tls, tls_is_optional, Service { http, lanes: sender }));
-        Ok(Self { address, lanes, accepting })
-    }
-}
-
-impl Drop for GrpcIncoming {
-    fn drop(&mut self) {
-        self.accepting.abort();
-    }
-}
-
-#[async_trait]
-impl Incoming for GrpcIncoming {
-    fn local_address(&self) -> Result<SocketAddr, LinkError> {
-        Ok(self.address)
-    }
-
-    async fn accept(&mut self) -> Result<Lane, LinkError> {
-        self.lanes.recv().await.ok_or(LinkError::Ended)
-    }
-}
-
-/// Accepts connections and starts a task for each.
-async fn accept(listener: TcpListener, tls: Option<TlsAcceptor>, tls_is_optional: bool, service: Service) {
-    let mut handshakes: JoinSet<Option<Connection>> = JoinSet::new();
-    loop {
-        let made = tokio::select! {
-            Some(shaken) = handshakes.join_next() => shaken.ok().flatten(),
-            accepted = listener.accept(), if handshakes.len() < HANDSHAKES_MAX => match accepted {
-                Ok((stream, remote)) => {
-                    handshakes.spawn(shake_hands(tls.clone(), tls_is_optional, stream, remote));
-                    None
-                }
-                Err(why) => {
-                    // The usual cause is a temporary lack of file descriptors.
-                    tracing::warn!(%why, "a connection could not be accepted");
-                    tokio::time::sleep(ACCEPT_AGAIN).await;
-                    None
-                }
-            },
-        };
-        if let Some(connection) = made {
-            tokio::spawn(service.clone().serve(connection.close_when_unused()));
-        }
-    }
-}
-
-/// Pause after a failed accept.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
-
-async fn shake_hands(
-    tls: Option<TlsAcceptor>,
-    is_optional: bool,
-    stream: TcpStream,
-    remote: SocketAddr,
-) -> Option<Connection> {
-    tcp::prepare(&stream).ok()?;
-    let uses_tls = tokio::time::timeout(HANDSHAKE_WITHIN, tls::is_begun(&stream)).await.ok()?.ok()?;
-    let tls = match tls {
-        None if uses_tls => {
-            tracing::warn!(%remote, "a connection between nodes is refused: {}", LinkError::TlsOnPlaintext);
-            return None;
-        }
-        Some(tls) if uses_tls || !is_optional => tls,
-        _ => return Some(Connection::plain(stream, remote)),
-    };
-    let stream = match tokio::time::timeout(HANDSHAKE_WITHIN, tls.accept(stream)).await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(why)) => {
-            tracing::warn!(%remote, "a connection between nodes is refused: {}", with_causes(&tls::failure(why)));
-            return None;
-        }
-        Err(_) => return None,
-    };
-    match Certified::of_peer(stream.get_ref().1.peer_certificates()) {
-        Ok(certified) => Some(Connection::secure(stream, remote, certified)),
-        Err(why) => {
-            tracing::warn!(%remote, error = &why as &dyn std::error::Error, "a peer's certificate is refused");
-            None
-        }
+        tokio::spawn(Service { http, lanes: lanes.clone() }.serve(connection.close_when_unused()));
+        Ok(())
     }
 }
 
 /// The only gRPC service.
-#[derive(Clone)]
 struct Service {
     http: http2::Builder<TokioExecutor>,
     lanes: mpsc::Sender<Lane>,
@@ -182,17 +84,28 @@ impl Service {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use chronik_link::Frame;
     use chronik_link::pieces::slices_of;
+    use chronik_link::port::Port;
+    use chronik_link::{Frame, Incoming, LinkError};
     use h2::client::SendRequest;
     use std::collections::VecDeque;
-    use tokio::io::AsyncReadExt;
+    use std::sync::Arc;
+    use std::time::Duration;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+    use tokio::task::JoinHandle;
+
+    fn listen() -> (Port, SocketAddr) {
+        let port = Port::listen(([127, 0, 0, 1], 0).into(), vec![Arc::new(Options::default())], Arc::default());
+        let port = port.expect("it listens");
+        let address = port.local_address().expect("it is bound");
+        (port, address)
+    }
 
     /// A listener, and an HTTP/2 client connected to it.
-    async fn h2_client() -> (GrpcIncoming, SendRequest<Bytes>, JoinHandle<()>) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("it listens");
-        let incoming = GrpcIncoming::start(listener, None, false, Options::default()).expect("it is served");
-        let stream = TcpStream::connect(incoming.address).await.expect("it is reached");
+    async fn h2_client() -> (Port, SendRequest<Bytes>, JoinHandle<()>) {
+        let (incoming, address) = listen();
+        let stream = TcpStream::connect(address).await.expect("it is reached");
         let (client, connection) = h2::client::handshake(stream).await.expect("it speaks HTTP/2");
         let connection = tokio::spawn(async move { drop(connection.await) });
         (incoming, client, connection)
@@ -238,9 +151,9 @@ mod tests {
     /// Tokio's clock advances when all tasks are idle.
     #[tokio::test(start_paused = true)]
     async fn idle_connections_are_closed() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("it listens");
-        let incoming = GrpcIncoming::start(listener, None, false, Options::default()).expect("it is served");
-        let mut stream = TcpStream::connect(incoming.address).await.expect("it is reached");
+        let (_incoming, address) = listen();
+        let mut stream = TcpStream::connect(address).await.expect("it is reached");
+        stream.write_all(b"P").await.expect("it is sent");
         let mut read = Vec::new();
         for _ in 0..100 {
             let closed = tokio::time::timeout(Duration::from_secs(10), stream.read_to_end(&mut read)).await;

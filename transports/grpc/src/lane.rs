@@ -82,7 +82,7 @@ pub fn lane(
     let in_use = in_use.map(Arc::new);
     let receiver = Receiver { pieces: Pieces::new(Messages::new(incoming)), _in_use: in_use.clone() };
     let sender = Sender { sending: Some(sending), _in_use: in_use };
-    Lane { remote, certified, sender: Box::new(sender), receiver: Box::new(receiver) }
+    Lane { transport: crate::NAME, remote, certified, sender: Box::new(sender), receiver: Box::new(receiver) }
 }
 
 struct Sender {

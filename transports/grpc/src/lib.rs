@@ -17,26 +17,25 @@ mod lane;
 mod message;
 
 use async_trait::async_trait;
+use chronik_link::port::{self, HTTP2_ALPN, Port, Protocol};
 use chronik_link::tls::{self, Certified, Credentials, Tls};
-use chronik_link::{Endpoint, Incoming, Lane, LaneClass, Link, LinkError, tcp};
+use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError, tcp};
 use connection::Connection;
 use http::header;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use incoming::GrpcIncoming;
 use message::broken;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 
+const NAME: &str = "grpc";
 /// The path of the only gRPC method.
 pub(crate) const PATH: &str = "/chronik.link.Link/Open";
 pub(crate) const CONTENT_TYPE: &str = "application/grpc";
-/// The ALPN protocol for TLS (RFC 7301).
-const ALPN: &[u8] = b"h2";
 
 /// Bytes that a connection buffers of a lane. With less, the task that produces messages and the one that writes to the
 /// socket often wait for each other.
@@ -63,53 +62,51 @@ pub struct Options {
     /// other lane, and a body that arrives in one frame is not copied. The default of 1 MiB is the size up to which
     /// waiting appends are combined. HTTP/2 allocates this much for a frame that a peer announces.
     pub frame_bytes: u32,
+    /// `None`: that of the operating system.
+    pub congestion: Option<Congestion>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { stream_window_bytes: 16 << 20, connection_window_bytes: 32 << 20, frame_bytes: 1 << 20 }
+        Self {
+            stream_window_bytes: 16 << 20,
+            connection_window_bytes: 32 << 20,
+            frame_bytes: 1 << 20,
+            congestion: None,
+        }
     }
 }
 
 /// The gRPC transport.
 pub struct GrpcLink {
     client: Option<Arc<ClientConfig>>,
-    acceptor: Option<TlsAcceptor>,
-    credentials: Option<Credentials>,
-    /// See [`Tls::optional`].
-    tls_is_optional: bool,
+    tls: Option<Tls>,
     options: Options,
 }
 
 impl GrpcLink {
     pub fn new(tls: Option<Tls>, options: Options) -> Self {
-        let credentials = tls.as_ref().map(|tls| tls.credentials.clone());
-        let tls_is_optional = tls.as_ref().is_some_and(|tls| tls.optional);
         let client = tls.as_ref().map(|tls| {
             let mut config = (*tls.client).clone();
-            config.alpn_protocols = vec![ALPN.to_vec()];
+            config.alpn_protocols = vec![HTTP2_ALPN.to_vec()];
             Arc::new(config)
-        });
-        let acceptor = tls.map(|tls| {
-            let mut config = (*tls.server).clone();
-            config.alpn_protocols = vec![ALPN.to_vec()];
-            TlsAcceptor::from(Arc::new(config))
         });
         let options = Options {
             stream_window_bytes: options.stream_window_bytes.min(WINDOW_BYTES_MAX),
             connection_window_bytes: options.connection_window_bytes.min(WINDOW_BYTES_MAX),
             // The HTTP/2 library panics on values outside these limits.
             frame_bytes: options.frame_bytes.clamp(*FRAME_BYTES.start(), *FRAME_BYTES.end()),
+            ..options
         };
-        Self { client, acceptor, credentials, tls_is_optional, options }
+        Self { client, tls, options }
     }
 
     async fn connect(&self, to: &Endpoint) -> Result<Connection, LinkError> {
-        let (stream, remote) = connect(to).await?;
+        let (stream, remote) = connect(to, self.options.congestion).await?;
         let Some(tls) = &self.client else { return Ok(Connection::plain(stream, remote)) };
         match encrypt(tls, stream, remote, to).await {
-            Err(why) if tls::may_lack_tls(self.tls_is_optional, &why) => {
-                let (stream, remote) = connect(to).await?;
+            Err(why) if tls::may_lack_tls(self.tls.as_ref().is_some_and(|tls| tls.optional), &why) => {
+                let (stream, remote) = connect(to, self.options.congestion).await?;
                 Ok(Connection::plain(stream, remote))
             }
             encrypted => encrypted,
@@ -117,9 +114,10 @@ impl GrpcLink {
     }
 }
 
-async fn connect(to: &Endpoint) -> Result<(TcpStream, SocketAddr), LinkError> {
+async fn connect(to: &Endpoint, congestion: Option<Congestion>) -> Result<(TcpStream, SocketAddr), LinkError> {
     let stream = TcpStream::connect((to.host.as_str(), to.port)).await.map_err(LinkError::Unreachable)?;
     tcp::prepare(&stream).map_err(LinkError::Broken)?;
+    tcp::set_congestion(&stream, congestion).map_err(LinkError::Broken)?;
     let remote = stream.peer_addr().map_err(LinkError::Broken)?;
     Ok((stream, remote))
 }
@@ -140,24 +138,11 @@ async fn encrypt(
 #[async_trait]
 impl Link for GrpcLink {
     fn name(&self) -> &'static str {
-        "grpc"
+        NAME
     }
 
     async fn listen(&self, at: SocketAddr) -> Result<Box<dyn Incoming>, LinkError> {
-        /// Maximum number of connections that wait to be accepted: a few lanes from each of several hundred nodes.
-        const BACKLOG: u32 = 1_024;
-        let bind = || -> std::io::Result<TcpListener> {
-            let socket = if at.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-            // Allows binding the port right after its last owner was killed.
-            socket.set_reuseaddr(true)?;
-            socket.bind(at)?;
-            socket.listen(BACKLOG)
-        };
-        let listener = bind().map_err(LinkError::Unreachable)?;
-        Ok(Box::new(
-            GrpcIncoming::start(listener, self.acceptor.clone(), self.tls_is_optional, self.options)
-                .map_err(LinkError::Broken)?,
-        ))
+        Ok(Box::new(Port::listen(at, vec![Arc::new(self.options)], port::fixed(self.tls.clone()))?))
     }
 
     async fn dial(&self, to: &Endpoint, _: LaneClass) -> Result<Lane, LinkError> {
@@ -190,6 +175,10 @@ impl Link for GrpcLink {
     }
 
     fn credentials(&self) -> Option<&Credentials> {
-        self.credentials.as_ref()
+        self.tls.as_ref().map(|tls| &tls.credentials)
+    }
+
+    fn over_tcp(&self) -> Option<Arc<dyn Protocol>> {
+        Some(Arc::new(self.options))
     }
 }

@@ -6,6 +6,7 @@
 //! cluster or to none yet. The size of the messages is limited here, and the duration by the caller.
 
 use crate::link::{Endpoint, Frame, Lane, LaneClass, LinkError};
+use crate::lock;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::raft::{Places, Told};
 pub use chronik_proto_cluster::frames::{HELLO, PING, PONG, WELCOME};
@@ -13,7 +14,7 @@ pub use chronik_proto_cluster::greeting::PROTOCOL_REVISION;
 use chronik_proto_cluster::greeting::{Hello, PROTOCOL_VERSION, Welcome};
 use prost::Message;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The number of the first frame, to detect connections that are not from a node.
 const MAGIC: u64 = u64::from_be_bytes(*b"CHRONIK\x01");
@@ -37,13 +38,6 @@ impl Plane {
         }
     }
 
-    pub fn other(self) -> Self {
-        match self {
-            Plane::Raft => Plane::Replication,
-            Plane::Replication => Plane::Raft,
-        }
-    }
-
     /// The purpose of a lane, by its number.
     pub fn class(self, lane: u32) -> LaneClass {
         match (self, lane) {
@@ -61,9 +55,6 @@ pub struct Identity {
     pub node: NodeId,
     pub directory_id: [u8; 16],
     pub plane: Plane,
-    pub transport: &'static str,
-    /// The transport of the node's other plane; empty if not given.
-    pub other_transport: &'static str,
     /// The node's address on this plane; empty if not given.
     pub address: String,
     known: Arc<Mutex<Known>>,
@@ -94,7 +85,6 @@ impl Identity {
         node: NodeId,
         directory_id: [u8; 16],
         plane: Plane,
-        transport: &'static str,
         cluster_id: String,
         broker_epoch: Option<Offset>,
     ) -> Self {
@@ -107,15 +97,7 @@ impl Identity {
             removed: false,
             strangers: BTreeMap::new(),
         };
-        let (other_transport, address) = ("", String::new());
-        Self { node, directory_id, plane, transport, other_transport, address, known: Arc::new(Mutex::new(known)) }
-    }
-
-    /// Also sends the transport of the node's other plane. If nodes cannot connect there because their transports
-    /// differ, they find the reason here.
-    pub fn beside(mut self, other_transport: &'static str) -> Self {
-        self.other_transport = other_transport;
-        self
+        Self { node, directory_id, plane, address: String::new(), known: Arc::new(Mutex::new(known)) }
     }
 
     /// Also sends the node's address on this plane.
@@ -124,12 +106,8 @@ impl Identity {
         self
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn known(&self) -> Known {
-        self.lock().clone()
+        lock(&self.known).clone()
     }
 
     pub fn cluster_id(&self) -> String {
@@ -138,40 +116,40 @@ impl Identity {
 
     /// Sets the cluster id. Existing sessions continue.
     pub fn set_cluster_id(&self, cluster_id: &str) {
-        self.lock().cluster_id = cluster_id.to_owned();
+        lock(&self.known).cluster_id = cluster_id.to_owned();
     }
 
     /// Updates the known data directories of the quorum's members, which are sent to the nodes concerned.
     pub fn set_places(&self, places: Places) {
-        let mut known = self.lock();
+        let mut known = lock(&self.known);
         known.removed &= !places.has(self.node, &self.directory_id);
         known.places = places;
     }
 
     /// Whether a node is a member of the quorum, with any data directory.
     pub fn has_place(&self, node: NodeId) -> bool {
-        self.lock().places.has_node(node)
+        lock(&self.known).places.has_node(node)
     }
 
     /// Whether a node with this data directory is a member of the quorum, as far as this node knows.
     pub fn takes_part(&self, node: NodeId, directory: &[u8; 16]) -> bool {
-        self.lock().places.has(node, directory)
+        lock(&self.known).places.has(node, directory)
     }
 
     /// The directory that has replaced this node's, as reported by another member.
     pub fn replaced(&self) -> Option<Replaced> {
-        self.lock().replaced.clone()
+        lock(&self.known).replaced.clone()
     }
 
     /// Nodes of other clusters that have connected, with their cluster ids.
     pub fn strangers(&self) -> BTreeMap<NodeId, String> {
-        self.lock().strangers.clone()
+        lock(&self.known).strangers.clone()
     }
 
     /// Whether the peer belongs to the same cluster, or one of the two belongs to none yet. Records nodes of other
     /// clusters.
     fn shares_cluster(&self, peer: &Peer) -> bool {
-        let mut known = self.lock();
+        let mut known = lock(&self.known);
         let shares = known.cluster_id.is_empty() || peer.cluster_id.is_empty() || known.cluster_id == peer.cluster_id;
         if shares {
             known.strangers.remove(&peer.node);
@@ -183,11 +161,11 @@ impl Identity {
 
     /// Whether another member has reported that this node was removed from the quorum.
     pub fn is_removed(&self) -> bool {
-        self.lock().removed
+        lock(&self.known).removed
     }
 
     fn learn_from(&self, by: NodeId, told: &Told) {
-        let mut known = self.lock();
+        let mut known = lock(&self.known);
         known.removed |= known.places.is_removed(told);
         if let Some(directory_id) = known.places.replaced_by(self.node, &self.directory_id, told) {
             known.replaced = Some(Replaced { directory_id, reported_by: by });
@@ -204,8 +182,6 @@ pub struct Peer {
     pub broker_epoch: Offset,
     /// Empty if the node does not belong to a cluster yet.
     pub cluster_id: String,
-    /// The transport of the node's other plane; empty if not given.
-    pub other_transport: String,
     /// The address that the node announces; empty if not given.
     pub address: String,
     /// The additions to the protocol that the node knows: see [`PROTOCOL_REVISION`].
@@ -218,6 +194,8 @@ pub struct Place {
     pub session: u64,
     pub lane: u32,
     pub lanes: u32,
+    /// The lane only tests the transport. No session begins.
+    pub is_probe: bool,
 }
 
 /// Why a handshake has failed.
@@ -252,16 +230,17 @@ async fn exchange(lane: &mut Lane, own: &Identity, to: NodeId, place: Place) -> 
         directory_id: own.directory_id.to_vec(),
         broker_epoch: broker_epoch.0,
         plane: own.plane.name().into(),
-        transport: own.transport.into(),
+        transport: lane.transport.into(),
         session: place.session,
         lane: place.lane,
         lanes: place.lanes,
         to: to.0,
-        other_transport: own.other_transport.into(),
+        other_transport: String::new(),
         address: own.address.clone(),
         your_directories: directories.iter().map(|directory| directory.to_vec()).collect(),
         as_of,
         protocol_revision: PROTOCOL_REVISION,
+        is_probe: place.is_probe,
     };
     send(lane, HELLO, hello.encode_to_vec()).await?;
     receive(lane, WELCOME).await
@@ -291,19 +270,17 @@ pub async fn greet(lane: &mut Lane, own: &Identity, to: &Endpoint, place: Place)
         node_id,
         directory_id,
         broker_epoch,
-        transport,
-        other_transport,
         address,
         your_directories,
         as_of,
         protocol_revision,
+        ..
     } = exchange(lane, own, to.node, place).await?;
     let (cluster_id, told) = (own.cluster_id(), told(your_directories, as_of));
-    let peer = peer(node_id, directory_id, broker_epoch, theirs, other_transport, address)
-        .map(|peer| Peer { protocol_revision, ..peer });
-    let check = Check { transport: &transport, certified: node_of(lane) };
+    let peer =
+        peer(node_id, directory_id, broker_epoch, theirs, address).map(|peer| Peer { protocol_revision, ..peer });
     let is_known = same_version(protocol_version, NodeId(node_id), own)
-        .and_then(|()| check.of(own, &cluster_id, peer.as_ref().map_err(ToString::to_string)?));
+        .and_then(|()| check_peer(node_of(lane), own, &cluster_id, peer.as_ref().map_err(ToString::to_string)?));
     if is_known.is_ok() {
         // Also after a refusal: the reason may be that this node was replaced.
         own.learn_from(NodeId(node_id), &told);
@@ -338,8 +315,8 @@ pub async fn answer(
         node_id: own.node.0,
         directory_id: own.directory_id.to_vec(),
         broker_epoch: broker_epoch.0,
-        transport: own.transport.into(),
-        other_transport: own.other_transport.into(),
+        transport: lane.transport.into(),
+        other_transport: String::new(),
         address: own.address.clone(),
         your_directories: directories.iter().map(|directory| directory.to_vec()).collect(),
         as_of,
@@ -369,8 +346,8 @@ fn check_hello(
 ) -> Result<(Peer, Place), String> {
     // Checked first, because fields may have another meaning in another version.
     same_version(hello.protocol_version, NodeId(hello.node_id), own)?;
-    let Hello { directory_id, cluster_id: theirs, other_transport: other, address, .. } = hello.clone();
-    let peer = peer(hello.node_id, directory_id, hello.broker_epoch, theirs, other, address);
+    let Hello { directory_id, cluster_id: theirs, address, .. } = hello.clone();
+    let peer = peer(hello.node_id, directory_id, hello.broker_epoch, theirs, address);
     let peer = Peer { protocol_revision: hello.protocol_revision, ..peer.map_err(|why| why.to_string())? };
     if hello.plane != own.plane.name() {
         let (theirs, ours) = (&hello.plane, own.plane.name());
@@ -378,7 +355,7 @@ fn check_hello(
             "this is the address of {ours}, and not of {theirs:?}: the configured addresses are mixed up"
         ));
     }
-    Check { transport: &hello.transport, certified }.of(own, cluster_id, &peer)?;
+    check_peer(certified, own, cluster_id, &peer)?;
     own.learn_from(peer.node, &told(hello.your_directories.clone(), hello.as_of));
     if NodeId(hello.to) != own.node {
         return Err(format!(
@@ -389,7 +366,7 @@ fn check_hello(
     if hello.lanes == 0 || hello.lanes > LANES_MAX || hello.lane >= hello.lanes {
         return Err(format!("there is no lane {} of {}", hello.lane, hello.lanes));
     }
-    let place = Place { session: hello.session, lane: hello.lane, lanes: hello.lanes };
+    let place = Place { session: hello.session, lane: hello.lane, lanes: hello.lanes, is_probe: hello.is_probe };
     admits(&peer, place)?;
     Ok((peer, place))
 }
@@ -403,41 +380,23 @@ fn same_version(theirs: u32, node: NodeId, own: &Identity) -> Result<(), String>
 }
 
 /// The checks that both sides make.
-struct Check<'a> {
-    transport: &'a str,
-    certified: Option<NodeId>,
-}
-
-impl Check<'_> {
-    fn of(&self, own: &Identity, cluster_id: &str, peer: &Peer) -> Result<(), String> {
-        if self.transport != own.transport {
-            let plane = own.plane.name();
-            let (theirs, ours) = (self.transport, own.transport);
-            return Err(format!(
-                "{plane}.transport is {theirs:?} on node {}, and {ours:?} on node {}",
-                peer.node, own.node
-            ));
-        }
-        if let Some(certified) = self.certified
-            && certified != peer.node
-        {
-            return Err(format!("it says it is node {}, and its certificate is node {certified}'s", peer.node));
-        }
-        if peer.node == own.node {
-            return Err(format!(
-                "it says it is node {}, which is this one: two nodes have the same node.id",
-                peer.node
-            ));
-        }
-        if !own.shares_cluster(peer) {
-            let (theirs, ours) = (&peer.cluster_id, cluster_id);
-            return Err(format!(
-                "the data directory of node {} belongs to cluster {theirs:?}, and that of node {} to cluster {ours:?}",
-                peer.node, own.node
-            ));
-        }
-        Ok(())
+fn check_peer(certified: Option<NodeId>, own: &Identity, cluster_id: &str, peer: &Peer) -> Result<(), String> {
+    if let Some(certified) = certified
+        && certified != peer.node
+    {
+        return Err(format!("it says it is node {}, and its certificate is node {certified}'s", peer.node));
     }
+    if peer.node == own.node {
+        return Err(format!("it says it is node {}, which is this one: two nodes have the same node.id", peer.node));
+    }
+    if !own.shares_cluster(peer) {
+        let (theirs, ours) = (&peer.cluster_id, cluster_id);
+        return Err(format!(
+            "the data directory of node {} belongs to cluster {theirs:?}, and that of node {} to cluster {ours:?}",
+            peer.node, own.node
+        ));
+    }
+    Ok(())
 }
 
 fn peer(
@@ -445,19 +404,10 @@ fn peer(
     directory_id: Vec<u8>,
     broker_epoch: i64,
     cluster_id: String,
-    other_transport: String,
     address: String,
 ) -> Result<Peer, HandshakeError> {
     let (directory_id, broker_epoch) = (directory(directory_id)?, Offset(broker_epoch));
-    Ok(Peer {
-        node: NodeId(node),
-        directory_id,
-        broker_epoch,
-        cluster_id,
-        other_transport,
-        address,
-        protocol_revision: 0,
-    })
+    Ok(Peer { node: NodeId(node), directory_id, broker_epoch, cluster_id, address, protocol_revision: 0 })
 }
 
 fn directory(id: Vec<u8>) -> Result<[u8; 16], HandshakeError> {
@@ -488,7 +438,7 @@ mod tests {
     use super::*;
 
     fn own() -> Identity {
-        Identity::new(NodeId(1), [1; 16], Plane::Raft, "tcp", "mine".into(), Some(Offset(5)))
+        Identity::new(NodeId(1), [1; 16], Plane::Raft, "mine".into(), Some(Offset(5)))
     }
 
     fn hello() -> Hello {
@@ -509,6 +459,7 @@ mod tests {
             your_directories: Vec::new(),
             as_of: 0,
             protocol_revision: 4,
+            is_probe: false,
         }
     }
 
@@ -523,11 +474,10 @@ mod tests {
             directory_id: [2; 16],
             broker_epoch: Offset(7),
             cluster_id: "mine".into(),
-            other_transport: "quic".into(),
             address: "host-2:9093".into(),
             protocol_revision: 4,
         };
-        let place = Place { session: 3, lane: 1, lanes: 3 };
+        let place = Place { session: 3, lane: 1, lanes: 3, is_probe: false };
         assert_eq!(checked(&hello(), Some(NodeId(2))), Ok((peer.clone(), place)));
         let joining = Hello { cluster_id: String::new(), ..hello() };
         let peer = Peer { cluster_id: String::new(), ..peer };
@@ -550,8 +500,6 @@ mod tests {
         let plane = Hello { plane: "re\nplication".into(), ..hello() };
         let why = "this is the address of raft, and not of \"re\\nplication\": the configured addresses are mixed up";
         refused(plane, None, why);
-        let transport = Hello { transport: "quic".into(), ..hello() };
-        refused(transport, None, "raft.transport is \"quic\" on node 2, and \"tcp\" on node 1");
         let cluster = Hello { cluster_id: "its".into(), ..hello() };
         refused(
             cluster,

@@ -2,6 +2,8 @@
 //!
 //! - [`dialling`]: establishes and maintains a session with each peer.
 //! - [`accepting`]: accepts peers that dial.
+//! - [`changing`]: changes the transport of a link, or switches TLS on.
+//! - [`probing`]: tests a transport without a session.
 //!
 //! **Which node dials.** The node with the lower id. The other one also dials if it has waited for some time, because the
 //! first may not know it yet, for example when it joins. If there are two sessions between the same nodes, the later one is
@@ -16,17 +18,25 @@
 //! with the present certificates.
 
 mod accepting;
+mod changing;
 mod dialling;
+mod probing;
 
-use crate::handshake::{Identity, Peer, Plane};
-use crate::link::{Endpoint, Incoming, Lane, Link};
+pub use changing::Preferences;
+pub use chronik_proto_cluster::transports::{LinkState, Probed};
+
+use crate::handshake::{HandshakeError, Identity, Peer, Plane};
+use crate::link::{Endpoint, Frame, Incoming, Lane, Link};
+use crate::lock;
 use crate::session::{self, Owner, PeerStatus, Session, Settings};
 use crate::tls::Credentials;
 use accepting::IncompleteSession;
 use chronik_core::ids::NodeId;
+use chronik_proto_cluster::frames::{ANNOUNCEMENT, CHECK};
+use prost::Message;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Instant;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -45,12 +55,35 @@ struct Dialled {
     trouble: Option<String>,
     /// When and why this node refused the peer when it dialled.
     refusal: Option<(Instant, String)>,
+    /// The transport that is dialled: the one that has worked last.
+    transport: &'static str,
+    /// The last change of the link's transport, if it has failed.
+    failed_change: Option<changing::Failure>,
+    /// When this node has last changed the link's transport.
+    changed_at: Option<Instant>,
+}
+
+/// The transports of a plane on this node.
+#[derive(Clone)]
+pub struct Transports {
+    /// Those that it can dial, in the order in which they are tried.
+    pub links: Vec<Arc<dyn Link>>,
+    /// The names of those that it listens for.
+    pub accepted: Vec<&'static str>,
+    /// Lanes without TLS are refused as soon as all peers have sessions with TLS.
+    pub ends_plaintext: bool,
 }
 
 /// The sessions of one plane.
 pub struct Hub {
     me: Weak<Hub>,
-    link: Arc<dyn Link>,
+    /// The transport of the configuration file.
+    configured: &'static str,
+    transports: Mutex<Transports>,
+    preferences: OnceLock<Arc<dyn Preferences>>,
+    /// Set when [`Transports::ends_plaintext`] has taken effect.
+    refuses_plaintext: AtomicBool,
+    checks: probing::Checks,
     own: Identity,
     settings: Settings,
     owner: Arc<dyn Owner>,
@@ -61,15 +94,9 @@ pub struct Hub {
     establishing: tokio::sync::Mutex<()>,
     /// Notified when a session begins or ends.
     changed: Notify,
-    listening: Mutex<Vec<AbortHandle>>,
-    /// The transport set by [`Hub::set_fallback_transport`].
-    fallback: OnceLock<Arc<dyn Link>>,
+    tasks: Mutex<Vec<AbortHandle>>,
     stopped: AtomicBool,
     runtime: Handle,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Hub {
@@ -78,9 +105,15 @@ impl Hub {
     /// plane.
     pub fn new(link: Arc<dyn Link>, own: Identity, settings: Settings, owner: Arc<dyn Owner>) -> Arc<Self> {
         let credentials = link.credentials().cloned();
+        let configured = link.name();
+        let transports = Transports { links: vec![link], accepted: vec![configured], ends_plaintext: false };
         let hub = Arc::new_cyclic(|me| Self {
             me: me.clone(),
-            link,
+            configured,
+            transports: Mutex::new(transports),
+            preferences: OnceLock::new(),
+            refuses_plaintext: AtomicBool::new(false),
+            checks: probing::Checks::default(),
             own,
             settings,
             owner,
@@ -88,28 +121,59 @@ impl Hub {
             incomplete: Mutex::default(),
             establishing: tokio::sync::Mutex::default(),
             changed: Notify::new(),
-            listening: Mutex::default(),
-            fallback: OnceLock::new(),
+            tasks: Mutex::default(),
             stopped: AtomicBool::new(false),
             runtime: Handle::current(),
         });
         if let Some(credentials) = credentials {
-            let checking = hub.runtime.spawn(check_again(hub.me.clone(), credentials));
-            lock(&hub.listening).push(checking.abort_handle());
+            hub.spawn(check_again(hub.me.clone(), credentials));
         }
+        hub.spawn(changing::announce(hub.me.clone()));
         hub
     }
 
-    /// Starts to accept peers.
-    pub fn listen(&self, incoming: Box<dyn Incoming>) {
-        let listening = self.runtime.spawn(accepting::listen(self.me.clone(), incoming));
-        lock(&self.listening).push(listening.abort_handle());
+    /// Runs a task in the plane's runtime until the hub stops.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let mut tasks = lock(&self.tasks);
+        if !self.stopped.load(Ordering::Acquire) {
+            tasks.push(self.runtime.spawn(task).abort_handle());
+        }
     }
 
-    /// Sets a second transport that all nodes support regardless of their configuration. If a peer cannot be reached,
-    /// it is asked for the reason over this transport. It is never used for sessions.
-    pub fn set_fallback_transport(&self, link: Arc<dyn Link>) {
-        let _ = self.fallback.set(link);
+    /// Starts to accept peers. A plane may have several listeners.
+    pub fn listen(&self, incoming: Box<dyn Incoming>) {
+        self.spawn(accepting::listen(self.me.clone(), incoming));
+    }
+
+    /// Replaces the transports, which must include the configured one. Sessions continue.
+    pub fn set_transports(&self, transports: Transports) {
+        let had_credentials = self.credentials().is_some();
+        *lock(&self.transports) = transports;
+        if let Some(credentials) = self.credentials().filter(|_| !had_credentials) {
+            self.spawn(check_again(self.me.clone(), credentials));
+        }
+    }
+
+    /// From now on, links change to the transports that they should use. Before, a link keeps the one that works.
+    pub fn set_preferences(&self, preferences: Arc<dyn Preferences>) {
+        let _ = self.preferences.set(preferences);
+    }
+
+    fn link(&self, name: &str) -> Option<Arc<dyn Link>> {
+        lock(&self.transports).links.iter().find(|link| link.name() == name).cloned()
+    }
+
+    fn credentials(&self) -> Option<Credentials> {
+        lock(&self.transports).links.iter().find_map(|link| link.credentials().cloned())
+    }
+
+    /// Checks a new lane before anything is read from it.
+    fn check_encryption(&self, lane: &Lane) -> Result<(), HandshakeError> {
+        if lane.certified.is_none() && self.refuses_plaintext.load(Ordering::Acquire) {
+            let why = "the other node uses no TLS, and this cluster has changed to it: give that node certificates in cluster.tls";
+            return Err(HandshakeError::Refused(why.into()));
+        }
+        Ok(())
     }
 
     pub fn identity(&self) -> &Identity {
@@ -133,10 +197,19 @@ impl Hub {
             let dialled = match before.remove(&node) {
                 Some(same) if same.endpoints == endpoints => same,
                 other => {
-                    other.inspect(|moved| moved.task.abort());
+                    let moved = other.inspect(|moved| moved.task.abort()).map(|moved| moved.transport);
+                    let live = peers.live.get(&node).map(|session| session.transport);
                     let task =
                         self.runtime.spawn(dialling::maintain_session(Arc::downgrade(&me), node, endpoints.clone()));
-                    Dialled { endpoints, task: task.abort_handle(), trouble: None, refusal: None }
+                    Dialled {
+                        endpoints,
+                        task: task.abort_handle(),
+                        trouble: None,
+                        refusal: None,
+                        transport: live.or(moved).unwrap_or(self.configured),
+                        failed_change: None,
+                        changed_at: None,
+                    }
                 }
             };
             peers.dialled.insert(node, dialled);
@@ -169,7 +242,6 @@ impl Hub {
 
     pub fn status(&self) -> Vec<PeerStatus> {
         let peers = lock(&self.peers);
-        let transport = self.link.name();
         let known = peers.dialled.iter().map(|(node, dialled)| {
             let live = peers.live.get(node);
             PeerStatus {
@@ -183,11 +255,9 @@ impl Hub {
                     }),
                 is_up: live.is_some(),
                 round_trip: live.and_then(|session| session.round_trip()),
-                transport,
-                trouble: match live {
-                    Some(session) => self.transport_mismatch(&session.peer),
-                    None => dialled.trouble.clone(),
-                },
+                transport: live.map_or(dialled.transport, |session| session.transport),
+                is_encrypted: live.is_some_and(|session| session.is_encrypted()),
+                trouble: dialled.trouble.clone().filter(|_| live.is_none()),
                 protocol_revision: live.map(|session| session.peer.protocol_revision),
             }
         });
@@ -197,27 +267,18 @@ impl Hub {
             address: session.remote.to_string(),
             is_up: true,
             round_trip: session.round_trip(),
-            transport,
-            trouble: self.transport_mismatch(&session.peer),
+            transport: session.transport,
+            is_encrypted: session.is_encrypted(),
+            trouble: None,
             protocol_revision: Some(session.peer.protocol_revision),
         });
         known.chain(others).collect()
     }
 
-    /// The reason why there will be no session on the other plane: nodes with different transports cannot exchange it
-    /// there.
-    fn transport_mismatch(&self, peer: &Peer) -> Option<String> {
-        let (theirs, ours) = (peer.other_transport.as_str(), self.own.other_transport);
-        let plane = self.own.plane.other().name();
-        (!theirs.is_empty() && !ours.is_empty() && theirs != ours).then(|| {
-            format!("{plane}.transport is {theirs:?} on node {}, and {ours:?} on node {}", peer.node, self.own.node)
-        })
-    }
-
     /// Ends all sessions and stops the hub permanently.
     pub fn stop(&self) {
         self.stopped.store(true, Ordering::Release);
-        lock(&self.listening).drain(..).for_each(|listening| listening.abort());
+        lock(&self.tasks).drain(..).for_each(|task| task.abort());
         let mut peers = lock(&self.peers);
         std::mem::take(&mut peers.dialled).values().for_each(|dialled| dialled.task.abort());
         peers.live.values().for_each(|session| session.end());
@@ -262,9 +323,7 @@ impl Hub {
             earlier.end();
             earlier.is_over().await;
         }
-        let remote = lanes.first()?.remote;
-        let certified = lanes.iter().filter_map(|lane| lane.certified.clone()).collect();
-        let session = Arc::new(Session::new(number, peer, remote, certified, &self.settings));
+        let session = Arc::new(Session::new(number, peer, &lanes, &self.settings)?);
         {
             let mut peers = lock(&self.peers);
             if self.stopped.load(Ordering::Acquire) {
@@ -272,11 +331,8 @@ impl Hub {
             }
             peers.live.insert(session.peer.node, session.clone());
             if let Some(dialled) = peers.dialled.get_mut(&session.peer.node) {
-                (dialled.trouble, dialled.refusal) = (None, None);
+                (dialled.trouble, dialled.refusal, dialled.transport) = (None, None, session.transport);
             }
-        }
-        if let Some(words) = self.transport_mismatch(&session.peer) {
-            tracing::error!(node = session.peer.node.0, "{words}: configure both the same");
         }
         self.owner.up(&session);
         self.changed.notify_waiters();
@@ -288,7 +344,7 @@ impl Hub {
 
     /// Ends a session if its certificates are not trusted any more.
     fn end_untrusted(&self, session: &Session) {
-        let Some(credentials) = self.link.credentials() else { return };
+        let Some(credentials) = self.credentials() else { return };
         if !session.certified.iter().all(|certified| credentials.trusts(certified)) {
             tracing::info!(
                 plane = self.own.plane.name(),
@@ -300,9 +356,19 @@ impl Hub {
         }
     }
 
+    fn about_transports(self: &Arc<Self>, session: &Arc<Session>, frame: Frame) {
+        match frame.kind {
+            ANNOUNCEMENT => *lock(&session.announced) = Message::decode(frame.into_body()).ok(),
+            CHECK => self.answer_check(session, frame.number),
+            _ => self.checks.answered(frame),
+        }
+    }
+
     /// Runs a session until it ends.
     async fn serve(self: Arc<Self>, session: Arc<Session>, lanes: Vec<Lane>) {
-        let why = session::carry(&session, lanes, &self.owner, &self.settings).await;
+        let hub = self.clone();
+        let about_transports = Arc::new(move |session: &Arc<Session>, frame| hub.about_transports(session, frame));
+        let why = session::carry(&session, lanes, &self.owner, about_transports, &self.settings).await;
         tracing::info!(
             plane = self.own.plane.name(),
             node = session.peer.node.0,

@@ -12,9 +12,10 @@
 //! the lane, the fewer frames, and no record is delayed to wait for others.
 
 use crate::link::{Frame, LaneSender, LinkError};
+use crate::lock;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hash;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use tokio::sync::Notify;
 
 /// Maximum number of frames passed to the transport in one call.
@@ -99,17 +100,13 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
         Self { queue: Mutex::new(queue), changed: Notify::new(), bound, frame_bytes_max }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Queue<S>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a frame. A refused frame changes nothing. Once the queue is closed, frames are dropped.
     pub fn push(&self, frame: Frame, order: Order<S>) -> Result<(), SendError> {
         let bytes = frame.body_bytes();
         if bytes > self.frame_bytes_max {
             return Err(SendError::TooLarge { bytes, max: self.frame_bytes_max });
         }
-        let mut queue = self.lock();
+        let mut queue = lock(&self.queue);
         if queue.closed {
             return Ok(());
         }
@@ -166,7 +163,7 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
 
     /// Closes the queue and drops the waiting frames.
     pub fn close(&self) {
-        let mut queue = self.lock();
+        let mut queue = lock(&self.queue);
         queue.closed = true;
         queue.waiting.clear();
         queue.latest.clear();
@@ -178,7 +175,7 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
 
     /// Takes some of the waiting frames. Returns false once closed.
     fn take(&self, into: &mut VecDeque<Frame>) -> bool {
-        let mut queue = self.lock();
+        let mut queue = lock(&self.queue);
         while into.len() < GATHER_FRAMES
             && let Some((number, Waiting { frame, bytes, order })) = queue.waiting.pop_first()
         {
@@ -318,7 +315,7 @@ mod tests {
             ["4acd", "9bf", "5asks", "6e", "8news"],
             "records must not overtake other frames of their stream"
         );
-        assert_eq!(outbox.lock().bytes, 0);
+        assert_eq!(lock(&outbox.queue).bytes, 0);
         outbox.push(of(["1", "a"]), Joined('x', 1)).expect("there is room");
         outbox.push(of(["2", "news"]), Latest('x', 1)).expect("there is room");
         outbox.push(of(["3", "asks"]), Each('x')).expect("there is room");
@@ -326,7 +323,7 @@ mod tests {
         frames.clear();
         outbox.take(&mut frames);
         assert_eq!(texts(&frames), ["1a", "3asks", "4b"], "records must replace the update");
-        assert_eq!(outbox.lock().bytes, 0);
+        assert_eq!(lock(&outbox.queue).bytes, 0);
     }
 
     #[test]

@@ -2,11 +2,12 @@
 //!
 //! - [`link`]: the trait that transports implement: lanes that carry frames. `tcp`, `grpc` and `quic` are separate crates.
 //! - [`pieces`]: frames over transports that deliver bytes in parts of arbitrary length.
-//! - [`tcp`]: socket options of TCP connections.
+//! - [`tcp`]: socket options of TCP connections. [`port`]: a TCP port that several transports share.
+//! - [`route`]: the MTU of the path to a peer.
 //! - [`tls`]: certificates, and the node that a certificate belongs to.
 //! - [`handshake`]: identifies the nodes and checks that they may connect.
 //! - [`session`]: all lanes between two nodes, with time-outs and round-trip times.
-//! - [`hub`]: the sessions of a plane: dials peers and accepts them.
+//! - [`hub`]: the sessions of a plane: dials peers, accepts them, and changes the transports of links.
 //! - [`raft`], [`replication`]: the Raft messages and the replication messages, over sessions.
 //!
 //! Everything else is shared, so a comparison of transports measures only their differences.
@@ -18,10 +19,19 @@ pub mod hub;
 pub mod lane;
 pub mod link;
 pub mod pieces;
+pub mod port;
 pub mod raft;
 pub mod replication;
+pub mod route;
 pub mod session;
 pub mod tcp;
 pub mod tls;
 
-pub use link::{Endpoint, Frame, Head, Incoming, Lane, LaneClass, LaneReceiver, LaneSender, Link, LinkError};
+pub use link::{
+    Congestion, Endpoint, Frame, Head, Incoming, Lane, LaneClass, LaneReceiver, LaneSender, Link, LinkError,
+};
+
+/// Each change under these locks is complete before anything can panic.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

@@ -7,6 +7,7 @@
 //! limit is refused before memory is allocated for it. If a receiver does not read, the sender waits, and neither side buffers
 //! without limit. Invalid data sent to the port ends only the lane that it was sent on.
 
+use crate::port::Protocol;
 use crate::tls::{Certified, Credentials, TLS_HANDSHAKE};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// Maximum length of a body before the handshake is complete, which is enough for its names and numbers.
 pub const GREETING_BYTES_MAX: usize = 4 * 1024;
@@ -112,6 +114,14 @@ pub enum LaneClass {
     Replication(u8),
 }
 
+/// An algorithm for congestion control.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Congestion {
+    Cubic,
+    NewReno,
+    Bbr,
+}
+
 /// A node and its address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
@@ -166,6 +176,8 @@ pub enum LinkError {
 
 /// A stream of frames from and to a peer.
 pub struct Lane {
+    /// The [`Link::name`] of its transport.
+    pub transport: &'static str,
     pub remote: SocketAddr,
     /// The peer's certificate; `None` without TLS.
     pub certified: Option<Certified>,
@@ -208,6 +220,11 @@ pub trait Link: Send + Sync + 'static {
 
     /// What its connections are encrypted with; `None` without TLS.
     fn credentials(&self) -> Option<&Credentials>;
+
+    /// How a transport over TCP serves connections, so that it can share a port with others.
+    fn over_tcp(&self) -> Option<Arc<dyn Protocol>> {
+        None
+    }
 }
 
 /// A listener for lanes.

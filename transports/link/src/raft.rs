@@ -53,6 +53,10 @@ impl RaftLanes {
         Arc::new(Self { hub })
     }
 
+    pub fn hub(&self) -> &Arc<Hub> {
+        &self.hub
+    }
+
     pub fn identity(&self) -> &Identity {
         self.hub.identity()
     }
@@ -87,13 +91,6 @@ impl RaftLanes {
     /// Returns the node id and data directory of the node at an address, or `None` if there is none.
     pub async fn identify_node(&self, peer: &RaftPeer) -> Option<(NodeId, [u8; 16])> {
         self.hub.identify_node(&Endpoint::parse(peer.node, &peer.address)?).await
-    }
-
-    /// See [`Hub::set_fallback_transport`]. `incoming` accepts connections over that transport if the plane's own listener does
-    /// not.
-    pub fn set_fallback_transport(&self, link: Arc<dyn Link>, incoming: Option<Box<dyn Incoming>>) {
-        self.hub.set_fallback_transport(link);
-        incoming.into_iter().for_each(|incoming| self.hub.listen(incoming));
     }
 
     pub fn stop(&self) {
@@ -149,7 +146,13 @@ impl Owner for Inbox {
     }
 
     fn up(&self, session: &Arc<Session>) {
-        tracing::info!(plane = "raft", node = session.peer.node.0, "connected to node {}", session.peer.node);
+        tracing::info!(
+            plane = "raft",
+            node = session.peer.node.0,
+            transport = session.transport,
+            "connected to node {}",
+            session.peer.node
+        );
     }
 
     fn frame(&self, session: &Arc<Session>, _: usize, frame: Frame) {

@@ -53,7 +53,11 @@ impl ReplicationLanes {
         Arc::new(Self { hub: Hub::new(link, own, settings, Arc::new(Inbox(events))) })
     }
 
-    /// Starts to accept peers. Called once.
+    pub fn hub(&self) -> &Arc<Hub> {
+        &self.hub
+    }
+
+    /// Starts to accept peers.
     pub fn listen(&self, incoming: Box<dyn Incoming>) {
         self.hub.listen(incoming);
     }
@@ -103,7 +107,7 @@ impl Owner for Inbox {
 
     fn up(&self, session: &Arc<Session>) {
         let node = session.peer.node;
-        tracing::info!(plane = "replication", node = node.0, "connected to node {node}");
+        tracing::info!(plane = "replication", node = node.0, transport = session.transport, "connected to node {node}");
         self.0.take(Event::Up { peer: node, broker_epoch: session.peer.broker_epoch });
     }
 

@@ -12,9 +12,12 @@ use crate::link::{Frame, Lane, LaneReceiver, LinkError};
 use crate::tls::Certified;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, NodeId};
+use chronik_proto_cluster::frames::{ANNOUNCEMENT, CHECK, CHECKED};
+use chronik_proto_cluster::greeting::TRANSPORTS_SINCE;
+use chronik_proto_cluster::transports::Announcement;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -70,6 +73,9 @@ pub struct Session {
     pub number: u64,
     pub peer: Peer,
     pub remote: SocketAddr,
+    pub transport: &'static str,
+    /// The peer's latest announcement.
+    pub(crate) announced: Mutex<Option<Announcement>>,
     /// What the other end of each lane has shown; none without TLS.
     pub(crate) certified: Vec<Certified>,
     lanes: Vec<Outbox<LogId>>,
@@ -83,18 +89,16 @@ pub struct Session {
 }
 
 impl Session {
-    pub(crate) fn new(
-        number: u64,
-        peer: Peer,
-        remote: SocketAddr,
-        certified: Vec<Certified>,
-        settings: &Settings,
-    ) -> Self {
-        Self {
+    /// `None` without lanes.
+    pub(crate) fn new(number: u64, peer: Peer, lanes: &[Lane], settings: &Settings) -> Option<Self> {
+        let &Lane { remote, transport, .. } = lanes.first()?;
+        Some(Self {
             number,
             peer,
             remote,
-            certified,
+            transport,
+            announced: Mutex::default(),
+            certified: lanes.iter().filter_map(|lane| lane.certified.clone()).collect(),
             lanes: (0..settings.lanes).map(|_| Outbox::new(settings.bound, settings.frame_bytes_max)).collect(),
             ended: AtomicBool::new(false),
             end: Notify::new(),
@@ -103,7 +107,17 @@ impl Session {
             heard_ms: AtomicU64::new(0),
             round_trip_us: AtomicU64::new(0),
             began: Instant::now(),
-        }
+        })
+    }
+
+    /// Whether all lanes use TLS.
+    pub fn is_encrypted(&self) -> bool {
+        self.certified.len() == self.lanes.len()
+    }
+
+    /// Whether the peer can change the transport.
+    pub(crate) fn knows_transports(&self) -> bool {
+        self.peer.protocol_revision >= TRANSPORTS_SINCE
     }
 
     /// Queues a frame on a lane.
@@ -156,24 +170,30 @@ pub struct PeerStatus {
     pub address: String,
     pub is_up: bool,
     pub round_trip: Option<Duration>,
+    /// That of the session, or the one that is dialled.
     pub transport: &'static str,
-    /// Why there is no session. If there is one: why the other plane will have none.
+    pub is_encrypted: bool,
+    /// Why there is no session.
     pub trouble: Option<String>,
     /// The additions to the protocol that the peer knows. `None` if there is no session.
     pub protocol_revision: Option<u32>,
 }
+
+/// Takes the frames about transports, which are not for the [`Owner`]. Must not block.
+pub(crate) type AboutTransports = Arc<dyn Fn(&Arc<Session>, Frame) + Send + Sync>;
 
 /// Transfers frames until the session ends, and returns the reason. No frames are delivered afterwards.
 pub(crate) async fn carry(
     session: &Arc<Session>,
     lanes: Vec<Lane>,
     owner: &Arc<dyn Owner>,
+    about_transports: AboutTransports,
     settings: &Settings,
 ) -> String {
     let mut tasks = JoinSet::new();
     for (number, Lane { mut sender, receiver, .. }) in lanes.into_iter().enumerate() {
         let (of, owner) = (session.clone(), owner.clone());
-        tasks.spawn(receive_all(of, owner, number, receiver, settings.frame_bytes_max));
+        tasks.spawn(receive_all(of, owner, about_transports.clone(), number, receiver, settings.frame_bytes_max));
         let of = session.clone();
         tasks.spawn(async move {
             let sent = match of.lanes.get(number) {
@@ -226,6 +246,7 @@ async fn watch(session: &Session, settings: &Settings) -> String {
 async fn receive_all(
     session: Arc<Session>,
     owner: Arc<dyn Owner>,
+    about_transports: AboutTransports,
     lane: usize,
     mut receiver: Box<dyn LaneReceiver>,
     frame_bytes_max: usize,
@@ -242,6 +263,7 @@ async fn receive_all(
                 let us = session.elapsed_us().saturating_sub(frame.number).max(1);
                 session.round_trip_us.store(us, Ordering::Relaxed);
             }
+            ANNOUNCEMENT | CHECK | CHECKED => about_transports(&session, frame),
             _ => owner.frame(&session, lane, frame),
         }
     }

@@ -1,6 +1,7 @@
 //! Socket options of all TCP connections between nodes.
 
-use rustix::net::sockopt;
+use crate::link::Congestion;
+use rustix::net::{AddressFamily, SocketType, sockopt};
 use std::io;
 use std::os::fd::AsFd;
 use std::time::Duration;
@@ -24,6 +25,22 @@ pub fn prepare(connection: &impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
+/// Sets the congestion control of what this end sends. `None` leaves that of the operating system.
+pub fn set_congestion(connection: &impl AsFd, congestion: Option<Congestion>) -> io::Result<()> {
+    let name = match congestion {
+        None => return Ok(()),
+        Some(Congestion::Cubic) => "cubic",
+        Some(Congestion::NewReno) => "reno",
+        Some(Congestion::Bbr) => "bbr",
+    };
+    Ok(sockopt::set_tcp_congestion(connection, name)?)
+}
+
+/// Checks that the operating system has this congestion control, and lets this process use it.
+pub fn check_congestion(congestion: Option<Congestion>) -> io::Result<()> {
+    set_congestion(&rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None)?, congestion)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -38,6 +55,9 @@ mod tests {
         let silence = sockopt::tcp_keepidle(&connection)?
             + sockopt::tcp_keepintvl(&connection)? * sockopt::tcp_keepcnt(&connection)?;
         assert_eq!(silence, Duration::from_secs(25));
+        // Every kernel has it, and everyone may use it.
+        set_congestion(&connection, Some(Congestion::NewReno))?;
+        assert_eq!(sockopt::tcp_congestion(&connection)?, "reno");
         Ok(())
     }
 }

@@ -17,7 +17,6 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio::net::TcpStream;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 /// The prefix of the URI that identifies a node, before its id.
@@ -93,12 +92,6 @@ pub fn may_lack_tls(tls_is_optional: bool, why: &LinkError) -> bool {
 
 /// The type of the first TLS record (RFC 8446, section 5.1). The major version 3 follows it.
 pub(crate) const TLS_HANDSHAKE: u8 = 22;
-
-/// Whether the peer that has opened this connection begins a TLS handshake. Neither frames nor HTTP/2 begin in the same way.
-pub async fn is_begun(stream: &TcpStream) -> std::io::Result<bool> {
-    let mut first = [0];
-    Ok(stream.peek(&mut first).await? == 1 && first[0] == TLS_HANDSHAKE)
-}
 
 /// Converts an error of a TLS connection. Only errors about certificates are reported as such.
 pub fn failure(why: std::io::Error) -> LinkError {

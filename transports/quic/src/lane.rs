@@ -29,7 +29,13 @@ pub fn lane(held: Arc<Held>, send: SendStream, receive: RecvStream) -> Result<La
     let remote = held.0.remote_address();
     let receiver = Receiver(Pieces::new(Datagrams { stream: receive, _held: held.clone() }));
     let sender = Sender { stream: send, _held: held };
-    Ok(Lane { remote, certified: Some(certified), sender: Box::new(sender), receiver: Box::new(receiver) })
+    Ok(Lane {
+        transport: crate::NAME,
+        remote,
+        certified: Some(certified),
+        sender: Box::new(sender),
+        receiver: Box::new(receiver),
+    })
 }
 
 struct Sender {

@@ -21,7 +21,7 @@ mod socket;
 
 use async_trait::async_trait;
 use chronik_link::tls::{self, Certified, Credentials, Tls};
-use chronik_link::{Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
+use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
 use incoming::QuicIncoming;
 use quinn::Connection;
 use rustls::pki_types::CertificateDer;
@@ -29,14 +29,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-/// The congestion control algorithm.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Congestion {
-    #[default]
-    Cubic,
-    NewReno,
-    Bbr,
-}
+const NAME: &str = "quic";
 
 /// The options of the transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +56,7 @@ impl Default for Options {
         Self {
             mtu_bytes: 6_000,
             segmentation_offload: true,
-            congestion: Congestion::Cubic,
+            congestion: Congestion::Bbr,
             stream_window_bytes: 16 << 20,
             connection_window_bytes: 64 << 20,
             initial_rtt_ms: 2,
@@ -180,7 +173,7 @@ impl QuicLink {
 #[async_trait]
 impl Link for QuicLink {
     fn name(&self) -> &'static str {
-        "quic"
+        NAME
     }
 
     async fn listen(&self, at: SocketAddr) -> Result<Box<dyn Incoming>, LinkError> {

@@ -4,7 +4,7 @@
 //! refuse a whole buffer with such datagrams, and the socket then permanently disables segmentation offload.
 
 use crate::MTU_BYTES_MIN;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 
 /// Size of the IP and UDP headers in bytes.
 const HEADERS_V4: u32 = 20 + 8;
@@ -18,18 +18,8 @@ pub fn first_datagram(largest: u16, supported: Option<u16>) -> u16 {
 /// The largest datagram that the system would send to this peer without fragmentation, in bytes. `None` if it is
 /// unknown.
 pub fn datagram_bytes_towards(peer: SocketAddr) -> Option<u16> {
-    let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-    let any: SocketAddr = match peer {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let socket = UdpSocket::bind(any).ok()?;
-    // Connecting a datagram socket sends nothing, but makes the system choose a route.
-    socket.connect(peer).ok()?;
-    let payload = match peer {
-        SocketAddr::V4(_) => rustix::net::sockopt::ip_mtu(&socket).ok()?.saturating_sub(HEADERS_V4),
-        SocketAddr::V6(_) => rustix::net::sockopt::ipv6_mtu(&socket).ok()?.saturating_sub(HEADERS_V6),
-    };
+    let headers = if peer.ip().to_canonical().is_ipv4() { HEADERS_V4 } else { HEADERS_V6 };
+    let payload = chronik_link::route::mtu_bytes(peer)?.saturating_sub(headers);
     Some(u16::try_from(payload).unwrap_or(u16::MAX))
 }
 

@@ -1,6 +1,7 @@
 //! quinn's configuration and the UDP socket.
 
-use crate::{Congestion, MTU_BYTES_MIN, Options, SetupError, mtu};
+use crate::{MTU_BYTES_MIN, Options, SetupError, mtu};
+use chronik_link::Congestion;
 use chronik_link::tls::Tls;
 use quinn::congestion::{BbrConfig, CubicConfig, NewRenoConfig};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};

@@ -46,7 +46,7 @@ where
     W: AsyncWrite + Unpin + Send + 'static,
 {
     let receiver = Receiver { read, buffer: BytesMut::new(), after_large: false, frame_bytes_max: GREETING_BYTES_MAX };
-    Lane { remote, certified, sender: Box::new(Sender { write }), receiver: Box::new(receiver) }
+    Lane { transport: crate::NAME, remote, certified, sender: Box::new(Sender { write }), receiver: Box::new(receiver) }
 }
 
 struct Sender<W> {

@@ -6,23 +6,28 @@
 
 #![forbid(unsafe_code)]
 
-mod incoming;
 mod lane;
 
 use async_trait::async_trait;
+use chronik_link::port::{self, Port, Protocol, Stream};
 use chronik_link::tls::{self, Certified, Credentials, Tls};
-use chronik_link::{Endpoint, Incoming, Lane, LaneClass, Link, LinkError, tcp};
-use incoming::TcpIncoming;
+use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError, tcp};
 use rustls::pki_types::ServerName;
 use std::net::SocketAddr;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use std::sync::Arc;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::mpsc;
 use tokio_rustls::TlsConnector;
 
-/// Buffer sizes of each socket in the operating system; 0 means automatic.
+const NAME: &str = "tcp";
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Options {
+    /// Buffer sizes of each socket in the operating system; 0 means automatic.
     pub send_buffer_bytes: u32,
     pub receive_buffer_bytes: u32,
+    /// `None`: that of the operating system.
+    pub congestion: Option<Congestion>,
 }
 
 /// The TCP transport.
@@ -35,38 +40,41 @@ impl TcpLink {
     pub fn new(tls: Option<Tls>, options: Options) -> Self {
         Self { tls, options }
     }
+}
+
+impl Protocol for Options {
+    fn is_http2(&self) -> bool {
+        false
+    }
 
     fn prepare(&self, socket: &TcpSocket) -> std::io::Result<()> {
-        if self.options.send_buffer_bytes > 0 {
-            socket.set_send_buffer_size(self.options.send_buffer_bytes)?;
+        if self.send_buffer_bytes > 0 {
+            socket.set_send_buffer_size(self.send_buffer_bytes)?;
         }
-        if self.options.receive_buffer_bytes > 0 {
-            socket.set_recv_buffer_size(self.options.receive_buffer_bytes)?;
+        if self.receive_buffer_bytes > 0 {
+            socket.set_recv_buffer_size(self.receive_buffer_bytes)?;
         }
         Ok(())
+    }
+
+    fn serve(&self, stream: Stream, remote: SocketAddr, lanes: &mpsc::Sender<Lane>) -> std::io::Result<()> {
+        tcp::set_congestion(stream.socket(), self.congestion)?;
+        let lane = match stream {
+            Stream::Plain(stream) => lane::plain(stream, remote),
+            Stream::Secure(stream, certified) => lane::secure(*stream, remote, certified),
+        };
+        lanes.try_send(lane).map_err(|_| std::io::Error::other("too many connections wait to be accepted"))
     }
 }
 
 #[async_trait]
 impl Link for TcpLink {
     fn name(&self) -> &'static str {
-        "tcp"
+        NAME
     }
 
     async fn listen(&self, at: SocketAddr) -> Result<Box<dyn Incoming>, LinkError> {
-        /// Maximum number of connections that wait to be accepted: a few lanes from each of several hundred nodes.
-        const BACKLOG: u32 = 1_024;
-        let bind = || -> std::io::Result<TcpListener> {
-            let socket = if at.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-            // Allows binding the port right after its last owner was killed.
-            socket.set_reuseaddr(true)?;
-            // Accepted connections inherit the listener's options.
-            self.prepare(&socket)?;
-            socket.bind(at)?;
-            socket.listen(BACKLOG)
-        };
-        let listener = bind().map_err(LinkError::Unreachable)?;
-        Ok(Box::new(TcpIncoming::new(listener, self.tls.as_ref())))
+        Ok(Box::new(Port::listen(at, vec![Arc::new(self.options)], port::fixed(self.tls.clone()))?))
     }
 
     async fn dial(&self, to: &Endpoint, _: LaneClass) -> Result<Lane, LinkError> {
@@ -84,6 +92,10 @@ impl Link for TcpLink {
     fn credentials(&self) -> Option<&Credentials> {
         self.tls.as_ref().map(|tls| &tls.credentials)
     }
+
+    fn over_tcp(&self) -> Option<Arc<dyn Protocol>> {
+        Some(Arc::new(self.options))
+    }
 }
 
 async fn encrypt(tls: &Tls, stream: TcpStream, remote: SocketAddr, to: &Endpoint) -> Result<Lane, LinkError> {
@@ -100,6 +112,7 @@ impl TcpLink {
     async fn connect(&self, to: &Endpoint) -> Result<(TcpStream, SocketAddr), LinkError> {
         let stream = self.connect_to_any(to).await.map_err(LinkError::Unreachable)?;
         tcp::prepare(&stream).map_err(LinkError::Broken)?;
+        tcp::set_congestion(&stream, self.options.congestion).map_err(LinkError::Broken)?;
         let remote = stream.peer_addr().map_err(LinkError::Broken)?;
         Ok((stream, remote))
     }
@@ -108,7 +121,7 @@ impl TcpLink {
         let mut failed = None;
         for address in tokio::net::lookup_host((to.host.as_str(), to.port)).await? {
             let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-            self.prepare(&socket)?;
+            self.options.prepare(&socket)?;
             match socket.connect(address).await {
                 Ok(stream) => return Ok(stream),
                 Err(why) => failed = Some(why),

@@ -1,7 +1,10 @@
-//! `chronik cluster certs|status|add-voter|remove-voter|unregister`.
+//! `chronik cluster certs|status|transport|check-links|add-voter|remove-voter|unregister`.
 
+mod admin;
 pub(super) mod certs;
+mod check_links;
 mod status;
+mod transport;
 mod voters;
 
 use super::output::Failure;
@@ -12,7 +15,14 @@ pub(super) enum ClusterCommand {
     /// Create a certificate authority and certificates for the connections between nodes, and renew them
     Certs(certs::CertsArgs),
     /// Show nodes, voters, partitions that are not fully in sync, and problems, as one node sees them
-    Status(status::StatusArgs),
+    Status(admin::AdminArgs),
+    /// Show which transport each link between nodes uses, or change it while the cluster runs
+    ///
+    /// The links change one after the other. One that cannot change stays as it is. The change survives restarts, and takes
+    /// precedence over raft.transport and replication.transport in the configuration files.
+    Transport(Box<transport::TransportArgs>),
+    /// Test all transports between all nodes, with round trips and MTU
+    CheckLinks(admin::AdminArgs),
     /// Give a node a vote on the metadata
     AddVoter(voters::VoterArgs),
     /// Take a node's vote on the metadata away; the node stays in the cluster
@@ -25,6 +35,8 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Certs(args) => certs::run(&args),
         ClusterCommand::Status(args) => status::run(&args),
+        ClusterCommand::Transport(args) => transport::run(&args),
+        ClusterCommand::CheckLinks(args) => check_links::run(&args),
         ClusterCommand::AddVoter(args) => voters::add(&args),
         ClusterCommand::RemoveVoter(args) => voters::remove(&args),
         ClusterCommand::Unregister(args) => voters::unregister(&args),

@@ -1,94 +1,21 @@
 //! `chronik cluster status`: the cluster's status as one node sees it, from its admin port.
 
+use super::admin::AdminArgs;
 use crate::cli::output::{Failure, Table, print_json, printable};
-use crate::client::security;
-use crate::tls::client;
-use chronik_core::causes::with_causes;
-use clap::Args;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
-use std::path::PathBuf;
-use std::time::Duration;
+use std::io::{self, Write};
 
-/// The maximum size of the response: enough for about ten thousand partitions that are not in sync.
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
 /// The maximum number of partitions in the table. The JSON output contains all.
 const SHOWN_MAX: usize = 50;
 
-#[derive(Args, Debug)]
-pub(in crate::cli) struct StatusArgs {
-    /// A node's admin address; with https:// in front if admin.tls is set there
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9644", env = "CHRONIK_ADMIN")]
-    admin: String,
-    /// A file with the token of the admin endpoint (admin.token_file)
-    #[arg(long, value_name = "FILE", env = "CHRONIK_ADMIN_TOKEN_FILE")]
-    token_file: Option<PathBuf>,
-    /// The certificate authority of the admin endpoint (PEM)
-    #[arg(long, value_name = "FILE", env = "CHRONIK_ADMIN_CA")]
-    ca: Option<PathBuf>,
-    /// Seconds to wait for the node
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=600))]
-    timeout: u16,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-}
-
-/// A connection, with or without TLS.
-trait Stream: Read + Write {}
-
-impl<S: Read + Write> Stream for S {}
-
-pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
-    let status = fetch(args).map_err(|why| {
-        let hint = "Say where a node's admin port is with --admin HOST:PORT (admin.listen in its configuration).";
-        Failure::failed(format!("cannot ask {}: {why}\n  {hint}", args.admin))
-    })?;
+pub(super) fn run(args: &AdminArgs) -> Result<(), Failure> {
+    let status = args.endpoint().get("/cluster")?;
     let mut out = io::stdout().lock();
     if args.json {
         return Ok(print_json(&mut out, &status)?);
     }
     Ok(show(&status, &mut out)?)
-}
-
-fn fetch(args: &StatusArgs) -> Result<Value, String> {
-    let words = |why: io::Error| why.to_string();
-    let timeout = Duration::from_secs(args.timeout.into());
-    let (scheme, host_and_port) = args.admin.split_once("://").unwrap_or(("http", &args.admin));
-    let host_and_port = host_and_port.trim_end_matches('/');
-    let address = host_and_port.to_socket_addrs().map_err(words)?.next().ok_or("it has no address")?;
-    let socket = TcpStream::connect_timeout(&address, timeout).map_err(words)?;
-    socket.set_read_timeout(Some(timeout)).map_err(words)?;
-    let mut stream: Box<dyn Stream> = match (scheme, &args.ca) {
-        ("https", Some(ca)) => {
-            let config = client::config(Some(ca), None).map_err(|why| with_causes(&why))?;
-            Box::new(client::connect(socket, host_and_port, config).map_err(words)?)
-        }
-        ("https", None) => return Err("name the authority of its certificate with --ca FILE".into()),
-        ("http", _) => Box::new(socket),
-        _ => return Err(format!("{scheme}:// is neither http:// nor https://")),
-    };
-    let mut request = format!("GET /cluster HTTP/1.1\r\nhost: {host_and_port}\r\nconnection: close\r\n");
-    if let Some(file) = &args.token_file {
-        // The node's own file may have several tokens, one per line.
-        let tokens = security::token(file).map_err(|why| why.to_string())?;
-        let token = tokens.reveal().lines().next().unwrap_or_default().trim();
-        request.push_str(&format!("authorization: Bearer {token}\r\n"));
-    }
-    stream.write_all(format!("{request}\r\n").as_bytes()).map_err(words)?;
-    let mut answer = String::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).map_err(words)?;
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or("what answers there does not speak HTTP")?;
-    let status = head.lines().next().unwrap_or_default();
-    if status.contains(" 401 ") {
-        return Err("it needs a token: name the file with --token-file (admin.token_file on the node)".into());
-    }
-    if !status.contains(" 200 ") {
-        return Err(format!("{status}: {}", body.trim()));
-    }
-    serde_json::from_str(body).map_err(|why| why.to_string())
 }
 
 fn show(status: &Value, out: &mut dyn Write) -> io::Result<()> {
@@ -205,7 +132,7 @@ fn older_releases(status: &Value) -> Vec<String> {
     older.map(|peer| peer["node"].to_string()).collect()
 }
 
-fn text(value: &Value) -> String {
+pub(super) fn text(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) => text.clone(),

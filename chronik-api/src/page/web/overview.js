@@ -38,6 +38,15 @@ const nodes = state => table('Nodes', [
   { name: 'Disk free', number: true, cell: disk },
 ], state.nodes, { key: node => node.node, titled: true })
 
+const links = state => state.links?.length > 0 && el('details', null,
+  el('summary', null, `Links between the nodes: ${[...new Set(state.links.map(it => it.transport))].join(', ')}`),
+  table('Links', [
+    { name: 'Nodes', cell: it => it.nodes.join(' and ') },
+    { name: 'Plane', cell: it => it.plane },
+    { name: 'Transport', cell: it => `${it.transport}, ${it.encrypted ? 'with' : 'without'} TLS` },
+    { name: 'Note', wide: true, cell: it => (it.why ? untrusted(it.why) : it.wanted === it.transport ? '' : `changes to ${it.wanted}`) },
+  ], state.links, { key: it => `${it.plane} ${it.nodes}`, titled: true }))
+
 const behind = state => (state.not_in_sync_count > 0 || !state.in_sync_known) && el('section', null,
   el('h2', null, 'Partitions that are not in sync'),
   !state.in_sync_known ? el('p', null, 'Which replicas are in sync is not known without a controller.') : table(state.not_in_sync_count > state.not_in_sync.length
@@ -62,6 +71,7 @@ function overview(state) {
     problems(state),
     el('h2', null, 'Nodes'),
     nodes(state),
+    links(state),
     behind(state),
     el('div', { class: 'two' },
       el('section', null, el('h2', null, 'Busiest topics'), topicsTable('Writes are records per second', busiest, true)),

@@ -10,6 +10,6 @@ pub mod stages;
 
 pub use counting::{ApiMetrics, Count, Gauge, Latency, Metrics, ThrottleCounts, Throttled, TopicMetrics};
 pub use snapshot::{
-    CertificateSample, ClusterSample, CompactionObstacle, CompactionSample, GroupSample, MetricsSource, PartitionLag,
-    PartitionSample, Snapshot, ThrottleSample, TransactionSample,
+    CertificateSample, ClusterSample, CompactionObstacle, CompactionSample, GroupSample, LinkSample, MetricsSource,
+    PartitionLag, PartitionSample, Snapshot, ThrottleSample, TransactionSample,
 };

@@ -42,6 +42,21 @@ pub struct ClusterSample {
     pub obstacles: Vec<(&'static str, bool)>,
     /// The number of nodes without a connection, by plane.
     pub sessions_down: Vec<(&'static str, usize)>,
+    /// This node's connections to other nodes.
+    pub links: Vec<LinkSample>,
+    /// The transport of all replication links of this node, or "mixed".
+    pub replication_transport: &'static str,
+}
+
+/// A connection to another node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LinkSample {
+    pub plane: &'static str,
+    pub peer: String,
+    pub transport: &'static str,
+    pub is_encrypted: bool,
+    /// It cannot use the transport or the encryption that it should.
+    pub is_held_back: bool,
 }
 
 /// A certificate of this process.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 /// The number of buckets with an upper bound: from 1 µs, doubling up to 16.8 s. An append in memory takes a few
@@ -160,27 +160,19 @@ pub type Series<'a> = (Vec<(&'static str, &'a str)>, &'a StageTimes);
 /// All histograms of a broker. **Limited**: there is one set per configured engine, and none per topic.
 #[derive(Debug, Default)]
 pub struct AckStages {
-    /// Set once in a cluster.
-    transport: OnceLock<&'static str>,
     engines: RwLock<BTreeMap<String, Arc<EngineStages>>>,
 }
 
 impl AckStages {
-    /// Sets the name of the replication transport.
-    pub fn set_transport(&self, name: &'static str) {
-        // Called only once, at the start.
-        let _ = self.transport.set(name);
-    }
-
     /// The histograms of an engine, to be kept by its partitions.
     pub fn engine(&self, name: &str) -> Arc<EngineStages> {
         let mut engines = self.engines.write().unwrap_or_else(PoisonError::into_inner);
         engines.entry(name.to_owned()).or_default().clone()
     }
 
-    /// Calls `show` for each stage with at least one sample.
-    pub fn each<E>(&self, mut show: impl FnMut(Series<'_>) -> Result<(), E>) -> Result<(), E> {
-        let transport = self.transport.get().copied().unwrap_or(NO_TRANSPORT);
+    /// Calls `show` for each stage with at least one sample. `transport` is that of the replication; `None` without a cluster.
+    pub fn each<E>(&self, transport: Option<&str>, mut show: impl FnMut(Series<'_>) -> Result<(), E>) -> Result<(), E> {
+        let transport = transport.unwrap_or(NO_TRANSPORT);
         let engines = self.engines.read().unwrap_or_else(PoisonError::into_inner);
         for (engine, stages) in engines.iter() {
             for awaited in Awaited::ALL {
@@ -233,12 +225,11 @@ mod tests {
     #[test]
     fn only_stages_with_samples_are_shown_with_their_labels() {
         let all = AckStages::default();
-        all.set_transport("quic");
         let engine = all.engine("segment");
         engine.of(Awaited::All, Stage::LocalSync).observe(Duration::from_millis(2));
         engine.of(Awaited::Unknown, Stage::FollowerSync).observe(Duration::from_millis(2));
         let mut shown = Vec::new();
-        let Ok(()) = all.each(|(labels, times)| {
+        let Ok(()) = all.each(Some("quic"), |(labels, times)| {
             let words: Vec<String> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
             shown.push(format!("{} {}", words.join(","), times.count()));
             Ok::<_, std::convert::Infallible>(())

@@ -1,6 +1,7 @@
 //! Parsing, validation and formatting of configuration values, with Kafka's types.
 
 use crate::metadata::access::parse_super_users;
+use crate::metadata::transport_rules::TransportRules;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -35,6 +36,8 @@ pub enum Valid {
     EngineName,
     /// `User:NAME`, separated by semicolons.
     Principals,
+    /// See [`crate::metadata::transport_rules`].
+    TransportRules,
 }
 
 /// A parsed value.
@@ -173,6 +176,7 @@ fn check(valid: Valid, value: &Value) -> Result<(), String> {
                 ))
             }
         }
+        (Valid::TransportRules, Value::Text(text)) => TransportRules::parse(text).map(drop),
         (Valid::Principals, Value::Text(text)) => {
             let wrong = parse_super_users(text).find_map(Result::err);
             wrong.map_or(Ok(()), |why| Err(format!("{why}; several are separated by semicolons")))

@@ -39,8 +39,10 @@ pub fn bars(case: &Case, figure: &str) -> String {
     let highest = found.iter().map(top).fold(0.0, f64::max);
     let Some((_, _, first)) = found.first().filter(|_| highest > 0.0) else { return String::new() };
     let x = |value: f64| LEFT + (WIDTH - LEFT - RIGHT) * value / highest;
-    let height = ROW * found.len() as f64 + 8.0;
-    let title = format!("{figure}, {}", first.unit);
+    let missing: Vec<_> =
+        case.candidates.iter().filter(|it| found.iter().all(|(_, name, _)| *name != it.name)).collect();
+    let height = ROW * (found.len() + missing.len()) as f64 + 8.0;
+    let title = format!("{figure}, {} ({})", first.unit, first.better.words());
     let mut out = format!(
         "<figure><figcaption>{}</figcaption><svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"{}\">",
         escaped(&title),
@@ -80,6 +82,15 @@ pub fn bars(case: &Case, figure: &str) -> String {
             behind + 6.0,
             middle + 4.0,
             readable(summary.median)
+        );
+    }
+    for (row, candidate) in (found.len()..).zip(missing) {
+        let (y, name, why) =
+            (ROW * row as f64 + ROW / 2.0 + 8.0, escaped(&candidate.name), escaped(candidate.why_missing()));
+        let _ = write!(
+            out,
+            "<text x=\"{}\" y=\"{y}\" class=\"name\">{name}</text><text x=\"{LEFT}\" y=\"{y}\">{why}</text>",
+            LEFT - 8.0
         );
     }
     out.push_str("</svg></figure>");
@@ -122,7 +133,7 @@ pub fn distribution(case: &Case, name: &str) -> String {
         let at = (micros.max(10f64.powf(low)).log10() - low) / (high - low);
         10.0 + (HEIGHT - 40.0) * (1.0 - at)
     };
-    let title = format!("{name}: latency by quantile");
+    let title = format!("{name}: latency by quantile (lower is better)");
     let mut out = format!(
         "<figure><figcaption>{0}</figcaption><svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{0}\">",
         escaped(&title)

@@ -1,7 +1,7 @@
 //! A report as a self-contained HTML page: styles, charts and the script are embedded, and it makes no requests.
 
 use super::baseline::Changes;
-use super::{Case, Report, Verdict, ack_stages, chart};
+use super::{Case, Report, Verdict, ack_stages, chart, decision};
 use crate::report::readable;
 use crate::runner::Better;
 use std::fmt::Write;
@@ -15,18 +15,10 @@ pub fn page(report: &Report, changes: Option<&Changes>) -> String {
     let mut out = format!(
         "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
          content=\"width=device-width, initial-scale=1\"><title>{0}</title><style>{STYLE}</style></head><body><header><h1>{0}</h1>\
-         <p><code>{1}</code></p><p>{2} rounds in balanced random order, seed {3}; ratios are to <b>{4}</b>, pair by pair; intervals \
-         are of 95 %.</p></header><main>",
+         </header><main>",
         escaped(&title),
-        escaped(&report.command),
-        report.rounds,
-        report.seed,
-        escaped(&report.reference)
     );
-    facts(&mut out, report);
-    for note in &report.notes {
-        let _ = write!(out, "<p class=\"note\">{}</p>", escaped(note));
-    }
+    decide(&mut out, report);
     if let Some(changes) = changes {
         changed(&mut out, changes);
     }
@@ -34,6 +26,7 @@ pub fn page(report: &Report, changes: Option<&Changes>) -> String {
     for (number, case) in report.cases.iter().enumerate() {
         section(&mut out, number, case, &report.reference);
     }
+    conditions(&mut out, report);
     let _ = write!(out, "</main><script>{SCRIPT}</script></body></html>");
     out
 }
@@ -54,12 +47,35 @@ pub fn escaped(text: &str) -> String {
     out
 }
 
-fn facts(out: &mut String, report: &Report) {
-    out.push_str("<details open><summary>Conditions</summary><dl>");
-    for fact in report.machine.iter().chain(&report.conditions) {
+fn decide(out: &mut String, report: &Report) {
+    let Some(decision::Table { titles, rows, remarks }) = decision::table(report) else { return };
+    out.push_str("<div class=\"wide\"><table class=\"decision\"><thead><tr><th></th>");
+    for (title, unit) in &titles {
+        let _ = write!(out, "<th>{}<br><small>{}</small></th>", escaped(title), escaped(unit));
+    }
+    out.push_str("</tr></thead><tbody>");
+    for (number, (name, cells)) in rows.iter().enumerate() {
+        let _ = write!(out, "<tr><td><span class=\"swatch {}\"></span>{}</td>", chart::colour(number), escaped(name));
+        for cell in cells {
+            let _ = write!(out, "<td class=\"{}\">{}</td>", cell.verdict.map_or("", class_of), escaped(&cell.text));
+        }
+        out.push_str("</tr>");
+    }
+    out.push_str("</tbody></table></div>");
+    remarks.iter().for_each(|remark| _ = write!(out, "<p>{}</p>", escaped(remark)));
+}
+
+fn conditions(out: &mut String, report: &Report) {
+    out.push_str("<section><h2>Conditions</h2><dl>");
+    for fact in report.all_conditions() {
         let _ = write!(out, "<dt>{}</dt><dd>{}</dd>", escaped(&fact.name), escaped(&fact.value));
     }
-    out.push_str("</dl></details>");
+    let reference = escaped(&report.reference);
+    let _ = write!(out, "</dl><p>Ratios are to {reference}, pair by pair. Intervals are of 95 %.</p>");
+    for note in &report.notes {
+        let _ = write!(out, "<p class=\"note\">{}</p>", escaped(note));
+    }
+    out.push_str("</section>");
 }
 
 fn contents(out: &mut String, report: &Report) {
@@ -103,6 +119,14 @@ fn section(out: &mut String, number: usize, case: &Case, reference: &str) {
     out.push_str("</div>");
     table(out, case, reference);
     for candidate in &case.candidates {
+        if let Some(why) = &candidate.missing_because {
+            let _ = write!(
+                out,
+                "<p class=\"note\">{}: figures are missing: {}</p>",
+                escaped(&candidate.name),
+                escaped(why)
+            );
+        }
         if let Some(why) = &candidate.invalid_because {
             let _ = write!(
                 out,
@@ -190,14 +214,17 @@ fn stages(out: &mut String, case: &Case) {
     out.push_str("</tbody></table></div></details>");
 }
 
-fn verdict_cell(verdict: Option<Verdict>) -> String {
-    let Some(verdict) = verdict else { return "<td></td>".into() };
-    let class = match verdict {
+fn class_of(verdict: Verdict) -> &'static str {
+    match verdict {
         Verdict::Better => "better",
         Verdict::Worse => "worse",
         Verdict::Differs | Verdict::NoDifference | Verdict::TooFewPairs => "even",
-    };
-    format!("<td class=\"{class}\">{}</td>", verdict.words())
+    }
+}
+
+fn verdict_cell(verdict: Option<Verdict>) -> String {
+    verdict
+        .map_or("<td></td>".into(), |verdict| format!("<td class=\"{}\">{}</td>", class_of(verdict), verdict.words()))
 }
 
 fn changed(out: &mut String, changes: &Changes) {
@@ -255,6 +282,12 @@ pub(crate) mod tests {
             cases: vec![summary::case(&summary::tests::outcome(), &names, 0, 7)],
             candidates: names,
             notes: vec!["A note with <b> in it.".into()],
+            decision: decision::Decision {
+                columns: ["throughput", "CPU", "round trip p99"]
+                    .map(|figure| decision::Column { title: figure.into(), case: "bulk".into(), figure: figure.into() })
+                    .into(),
+                encryption: vec![("a".into(), "b".into())],
+            },
         }
     }
 
@@ -327,6 +360,9 @@ pub(crate) mod tests {
                 assert!(!key.starts_with("on"), "{name} has {key}");
             }
         }
+        let order =
+            ["class=\"decision\"", "throughput, MB/s (higher is better)", "<h2>Conditions", "1970-01-01 00:00 UTC"];
+        assert!(order.map(|part| page.find(part).expect(part)).is_sorted());
         assert!(page.contains("&lt;x&gt;") && page.contains("none &amp; nothing"));
         for stage in ack_stages::REQUEST.iter().chain(&ack_stages::MEANWHILE) {
             let drawn = |(name, attributes): &(String, Vec<(String, String)>)| {

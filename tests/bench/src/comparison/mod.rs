@@ -3,12 +3,15 @@
 //! - [`summary`]: computes medians, intervals and ratios from the rounds.
 //! - [`ack_stages`]: the stages of acknowledged records.
 //! - [`table`], [`html`] (with [`chart`]): human-readable output. `--json` writes the report itself.
+//! - [`decision`]: the table at the beginning. [`files`]: writes the files.
 //! - [`baseline`]: changes since an earlier report.
 //! - [`options`]: the command-line options of all comparisons.
 
 pub mod ack_stages;
 pub mod baseline;
 pub mod chart;
+pub mod decision;
+pub mod files;
 pub mod html;
 pub mod options;
 pub mod summary;
@@ -41,6 +44,25 @@ pub struct Report {
     pub conditions: Vec<Fact>,
     pub cases: Vec<Case>,
     pub notes: Vec<String>,
+    #[serde(default)]
+    pub decision: decision::Decision,
+}
+
+impl Report {
+    /// Everything that a repetition needs.
+    pub fn all_conditions(&self) -> Vec<Fact> {
+        let began = time::OffsetDateTime::from_unix_timestamp(self.began.cast_signed());
+        let began =
+            began.map(|at| format!("{} {:02}:{:02} UTC", at.date(), at.hour(), at.minute())).unwrap_or_default();
+        let seconds = self.took_seconds as u64;
+        let of_run = [
+            Fact::new("command", &*self.command),
+            Fact::new("date", began),
+            Fact::new("duration", format!("{} min {} s", seconds / 60, seconds % 60)),
+            Fact::new("rounds", format!("{} in balanced random order, seed {}", self.rounds, self.seed)),
+        ];
+        of_run.into_iter().chain(self.machine.iter().chain(&self.conditions).cloned()).collect()
+    }
 }
 
 /// A name and a value.
@@ -75,12 +97,22 @@ pub struct Candidate {
     /// Number of rounds whose latencies do not count because the generator lagged, with the reason for the first one.
     pub invalid_rounds: usize,
     pub invalid_because: Option<String>,
+    /// Why figures are missing in a round, if so.
+    #[serde(default)]
+    pub missing_because: Option<String>,
     pub figures: Vec<Summary>,
     pub latencies: Vec<Distribution>,
     /// The stages of acknowledged records over all rounds, if the broker has these metrics. Reports of earlier releases
     /// do not contain them.
     #[serde(default)]
     pub stages: Vec<Stage>,
+}
+
+impl Candidate {
+    /// The reason to show in the place of a figure that other candidates have.
+    pub fn why_missing(&self) -> &str {
+        self.missing_because.as_deref().or(self.invalid_because.as_deref()).unwrap_or("not measured")
+    }
 }
 
 /// A stage of acknowledged records; see [`ack_stages`].

@@ -1,7 +1,10 @@
 //! Common command-line options of all comparisons, and the output of reports.
 
+use super::decision::Decision;
+use super::files::Files;
 use super::{FORMAT, Fact, Report, baseline, html, summary, table};
 use crate::BenchError;
+use crate::broker::{self, locked};
 use crate::machine::about;
 use crate::machine::window::OTHERS;
 use crate::runner::progress::Progress;
@@ -10,6 +13,7 @@ use crate::runner::{self, CaseGroup, Observation, Outcomes, Plan, stop};
 use crate::stats::Rng;
 use clap::Args;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// Enough pairs to judge a difference.
@@ -34,7 +38,7 @@ pub struct Comparing {
     /// Seconds that are measured in each turn, after a warm-up. [default: 2]
     #[arg(long, value_parser = seconds)]
     seconds: Option<f64>,
-    /// Make a short run instead of a measurement: two short rounds of a few cases.
+    /// Make a short run instead of a measurement: one or two short rounds of a few cases.
     #[arg(long)]
     pub quick: bool,
     /// Seed for the order of the turns; by default it is random and printed.
@@ -78,7 +82,21 @@ pub struct Subject {
     pub notes: Vec<String>,
 }
 
+/// When a signal ends a comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// It uses only brokers that it has started.
+    AtOnce,
+    /// It must undo changes of other brokers.
+    AfterTheTurn,
+}
+
 impl Comparing {
+    /// Uses these rounds and seconds unless others were given.
+    pub fn or(self, rounds: usize, seconds: f64) -> Self {
+        Self { rounds: self.rounds.or(Some(rounds)), seconds: self.seconds.or(Some(seconds)), ..self }
+    }
+
     pub fn seconds(&self) -> f64 {
         self.seconds.unwrap_or(if self.quick { SECONDS_QUICK } else { SECONDS })
     }
@@ -92,31 +110,61 @@ impl Comparing {
         self.rounds.unwrap_or(if self.quick { ROUNDS_QUICK } else { ROUNDS })
     }
 
-    /// Checks the files before the measurement, so that errors are not found only at the end.
-    fn baseline(&self) -> Result<Option<Report>, BenchError> {
-        for path in [&self.json, &self.html].into_iter().flatten().filter(|path| *path != Path::new("-")) {
-            let file = std::fs::File::options().create(true).append(true).open(path);
-            file.map_err(|source| BenchError::File { doing: "write", path: path.clone(), source })?;
-        }
-        self.baseline.as_deref().map(baseline::read).transpose()
+    /// Checks the files and starts to handle signals.
+    pub fn begin(&self, ending: Ending) -> Result<Run<'_>, BenchError> {
+        let json = self.json.clone().filter(|_| !self.json_to_stdout());
+        let files = Arc::new(Mutex::new(Files::new(json, self.html.clone())?));
+        let earlier = self.baseline.as_deref().map(baseline::read).transpose()?;
+        let written = files.clone();
+        let end = move || {
+            let files = locked(&written);
+            broker::end_all();
+            eprintln!("\nchronik-bench: {}", BenchError::Stopped(files.content()));
+            // Keep the lock, so that the message stays true.
+            std::mem::forget(files);
+        };
+        if ending == Ending::AtOnce { stop::end_after(end) } else { stop::listen() }.map_err(BenchError::Signals)?;
+        Ok(Run { options: self, files, earlier })
     }
 
     /// Runs all rounds and creates the report.
     pub fn compare(
         &self,
         subject: Subject,
+        turn: impl FnMut(usize, usize) -> Result<Vec<Observation>, BenchError>,
+    ) -> Result<(), BenchError> {
+        self.begin(Ending::AfterTheTurn)?.compare(subject, &Decision::default(), turn)
+    }
+
+    fn json_to_stdout(&self) -> bool {
+        self.json.as_deref() == Some(Path::new("-"))
+    }
+}
+
+/// A comparison whose options were checked.
+pub struct Run<'a> {
+    options: &'a Comparing,
+    files: Arc<Mutex<Files>>,
+    earlier: Option<Report>,
+}
+
+impl Run<'_> {
+    /// Runs all rounds and creates the report.
+    pub fn compare(
+        &self,
+        subject: Subject,
+        decision: &Decision,
         mut turn: impl FnMut(usize, usize) -> Result<Vec<Observation>, BenchError>,
     ) -> Result<(), BenchError> {
-        stop::listen().map_err(BenchError::Signals)?;
-        let earlier = self.baseline()?;
-        let seed = self.drawn();
+        let seed = self.options.drawn();
         let machine = about::machine();
         let plan = Plan {
             candidates: distinct(subject.candidates),
             groups: subject.groups,
-            rounds: self.rounds(),
+            rounds: self.options.rounds(),
             seed,
-            stolen_share_max: self.steal_max / 100.0,
+            // A quick run repeats nothing.
+            stolen_share_max: if self.options.quick { 1.0 } else { self.options.steal_max / 100.0 },
         };
         eprintln!("{} of {}; seed {seed}", subject.benchmark, plan.candidates.join(", "));
         let (clock, began) =
@@ -155,51 +203,43 @@ impl Comparing {
                 conditions: subject.conditions.clone(),
                 cases,
                 notes,
+                decision: decision.clone(),
             }
         };
         let keep = |rounds, outcomes| {
-            // An error is ignored here. If the file still cannot be written at the end, it is reported then.
-            let _ = self.write(&report(rounds, outcomes), earlier.as_ref(), seed);
+            // If the files still cannot be written at the end, the run fails then.
+            if let Err(why) = self.write(&report(rounds, outcomes)) {
+                eprintln!("{why}; the earlier content is kept");
+            }
         };
+        let stopped = || BenchError::Stopped(locked(&self.files).content());
         let turn = |group, candidate| {
-            let shown = if stop::is_asked() { Err(BenchError::Stopped) } else { turn(group, candidate) };
+            let shown = if stop::is_asked() { Err(stopped()) } else { turn(group, candidate) };
             // Ctrl-C also ends the brokers, so errors about them are expected then.
-            shown.map_err(|why| if stop::is_asked() { BenchError::Stopped } else { why })
+            shown.map_err(|why| if stop::is_asked() { stopped() } else { why })
         };
         let outcomes = runner::run(&plan, &mut ThisMachine, &mut progress, turn, keep)?;
-        self.tell(&report(plan.rounds, outcomes), earlier.as_ref(), seed)
+        self.tell(&report(plan.rounds, outcomes))
+    }
+
+    fn changes(&self, report: &Report) -> Option<baseline::Changes> {
+        self.earlier.as_ref().map(|earlier| baseline::changes(earlier, report, report.seed))
     }
 
     /// Writes the report to the terminal and to files.
-    fn tell(&self, report: &Report, earlier: Option<&Report>, seed: u64) -> Result<(), BenchError> {
-        if self.json_to_stdout() {
+    fn tell(&self, report: &Report) -> Result<(), BenchError> {
+        if self.options.json_to_stdout() {
             println!("{}", serde_json::to_string_pretty(report).map_err(BenchError::Report)?);
         } else {
-            print!("{}", table::text(report));
-            if let Some(earlier) = earlier {
-                print!("{}", baseline::text(&baseline::changes(earlier, report, seed)));
-            }
+            print!("{}{}", table::text(report), self.changes(report).as_ref().map(baseline::text).unwrap_or_default());
         }
-        self.write(report, earlier, seed)
+        self.write(report)
     }
 
-    fn json_to_stdout(&self) -> bool {
-        self.json.as_deref() == Some(Path::new("-"))
-    }
-
-    fn write(&self, report: &Report, earlier: Option<&Report>, seed: u64) -> Result<(), BenchError> {
-        let write = |path: &PathBuf, text: &str| {
-            let written = std::fs::write(path, text);
-            written.map_err(|source| BenchError::File { doing: "write", path: path.clone(), source })
-        };
-        if let Some(path) = self.json.as_ref().filter(|_| !self.json_to_stdout()) {
-            write(path, &serde_json::to_string_pretty(report).map_err(BenchError::Report)?)?;
-        }
-        if let Some(path) = &self.html {
-            let changes = earlier.map(|earlier| baseline::changes(earlier, report, seed));
-            write(path, &html::page(report, changes.as_ref()))?;
-        }
-        Ok(())
+    fn write(&self, report: &Report) -> Result<(), BenchError> {
+        let json = serde_json::to_string_pretty(report).map_err(BenchError::Report)?;
+        let page = html::page(report, self.changes(report).as_ref());
+        locked(&self.files).write(report.rounds, &json, &page)
     }
 }
 
@@ -221,7 +261,7 @@ fn others(cases: &[super::Case]) -> Option<String> {
 }
 
 /// The same candidate may be given twice, to check that it does not differ from itself.
-fn distinct(names: Vec<String>) -> Vec<String> {
+pub fn distinct(names: Vec<String>) -> Vec<String> {
     let mut distinct: Vec<String> = Vec::new();
     for name in names {
         let other = |number: usize| if number == 1 { name.clone() } else { format!("{name} #{number}") };

@@ -76,6 +76,7 @@ fn candidate(name: &str, rounds: &[Observation]) -> Candidate {
         facts: facts.into_iter().map(|(name, value)| Fact::new(name, value)).collect(),
         invalid_rounds: invalid.len(),
         invalid_because: invalid.first().map(ToString::to_string),
+        missing_because: rounds.iter().find_map(|shown| shown.missing.clone()),
         figures,
         stages: ack_stages::reported(&stages),
         latencies: sums.into_iter().map(|(name, sum)| distribution(name, &sum)).collect(),

@@ -1,7 +1,7 @@
 //! A report as a text table.
 
 use super::ack_stages::{MEANWHILE, REQUEST};
-use super::{Candidate, Case, Report, Stage};
+use super::{Candidate, Case, Report, Stage, decision};
 use crate::report::readable;
 use std::fmt::Write;
 
@@ -9,10 +9,7 @@ use std::fmt::Write;
 pub fn text(report: &Report) -> String {
     let mut out = String::new();
     let _ = writeln!(out, "{}: {}", report.benchmark, report.candidates.join(", "));
-    for fact in report.machine.iter().chain(&report.conditions) {
-        let _ = writeln!(out, "  {}: {}", fact.name, fact.value);
-    }
-    let _ = writeln!(out, "  rounds: {} in balanced random order, seed {}", report.rounds, report.seed);
+    decide(&mut out, report);
     for case in &report.cases {
         table(&mut out, case, &report.reference);
     }
@@ -22,7 +19,25 @@ pub fn text(report: &Report) -> String {
     for note in &report.notes {
         let _ = writeln!(out, "{note}");
     }
+    let _ = writeln!(out, "\nConditions");
+    for fact in report.all_conditions() {
+        let _ = writeln!(out, "  {}: {}", fact.name, fact.value);
+    }
     out
+}
+
+/// One line for each figure, since a terminal is too narrow for a column each.
+fn decide(out: &mut String, report: &Report) {
+    let Some(decision::Table { titles, rows, remarks }) = decision::table(report) else { return };
+    let names = std::iter::once(String::new()).chain(rows.iter().map(|(name, _)| name.clone())).collect();
+    let line = |(at, (title, unit)): (usize, &(String, String))| {
+        std::iter::once(format!("{title} ({unit})"))
+            .chain(rows.iter().map(|(_, cells)| cells[at].text.clone()))
+            .collect()
+    };
+    out.push('\n');
+    aligned(out, "  ", &std::iter::once(names).chain(titles.iter().enumerate().map(line)).collect::<Vec<_>>());
+    remarks.iter().for_each(|remark| _ = writeln!(out, "  {remark}"));
 }
 
 fn table(out: &mut String, case: &Case, reference: &str) {
@@ -42,7 +57,15 @@ fn table(out: &mut String, case: &Case, reference: &str) {
     for (name, unit) in names {
         rows.push([format!("{name}, {unit}"), String::new(), String::new(), String::new()]);
         for candidate in &case.candidates {
-            let Some(figure) = candidate.figures.iter().find(|figure| figure.name == name) else { continue };
+            let Some(figure) = candidate.figures.iter().find(|figure| figure.name == name) else {
+                rows.push([
+                    format!("  {}", candidate.name),
+                    "none".into(),
+                    String::new(),
+                    candidate.why_missing().into(),
+                ]);
+                continue;
+            };
             let range = |low: f64, high: f64| format!("{} – {}", readable(low), readable(high));
             let interval = figure.interval.map_or("-".into(), |interval| range(interval.low, interval.high));
             let ratio = case.ratios.iter().find(|ratio| ratio.figure == name && ratio.candidate == candidate.name);
@@ -68,6 +91,9 @@ fn table(out: &mut String, case: &Case, reference: &str) {
         let facts: Vec<String> = candidate.facts.iter().map(|fact| format!("{}: {}", fact.name, fact.value)).collect();
         if !facts.is_empty() {
             let _ = writeln!(out, "  {}: {}", candidate.name, facts.join("; "));
+        }
+        if let Some(why) = &candidate.missing_because {
+            let _ = writeln!(out, "  {}: figures are missing: {why}", candidate.name);
         }
         if let Some(why) = &candidate.invalid_because {
             let _ = writeln!(
@@ -108,10 +134,15 @@ fn stages(out: &mut String, case: &Case) {
         }));
         rows.push(row);
     }
+    aligned(out, "    ", &rows);
+}
+
+/// The first column on the left, the others on the right.
+fn aligned(out: &mut String, indent: &str, rows: &[Vec<String>]) {
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
-    for row in &rows {
-        let mut line = format!("    {:w$}", row[0], w = widths[0]);
+    for row in rows {
+        let mut line = format!("{indent}{:w$}", row[0], w = widths[0]);
         for (column, text) in row.iter().enumerate().skip(1) {
             let _ = write!(line, "  {text:>w$}", w = widths[column]);
         }

@@ -19,7 +19,7 @@ const CPU: Figure = Figure::lower("broker CPU, per million records", "s");
 
 /// The client's threads have priority over the brokers, and the sending thread over all others.
 const CLIENT_NICE: i32 = -10;
-const SENDER_NICE: i32 = -20;
+pub const SENDER_NICE: i32 = -20;
 
 /// Time limit for the last records to arrive.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
@@ -73,7 +73,7 @@ fn taken(from: &Mutex<Latencies>) -> Latencies {
 
 /// Gives the calling thread, and those that it starts afterwards, priority over others if the system permits it. `nice`
 /// is the kernel's value. The brokers share the processors with the client, which must keep its schedule.
-pub(super) fn raise_priority(nice: i32) {
+pub fn raise_priority(nice: i32) {
     let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), nice);
 }
 

@@ -1,6 +1,7 @@
 //! Describes the machine, for every report.
 
 use super::{number_after, read};
+use std::path::Path;
 
 /// Names and values in the order of the output.
 pub fn machine() -> Vec<(&'static str, String)> {
@@ -25,9 +26,16 @@ pub fn machine() -> Vec<(&'static str, String)> {
         ("kernel", format!("{} {kernel}", std::env::consts::OS)),
         ("clock", clock),
         ("load before", load),
-        ("chronik-bench", format!("{}{}", env!("CARGO_PKG_VERSION"), build())),
+        ("chronik-bench", format!("{}{}{}", env!("CARGO_PKG_VERSION"), checksum(Path::new("/proc/self/exe")), build())),
         ("librdkafka", rdkafka::util::get_rdkafka_version().1),
     ]
+}
+
+/// Identifies the build of a program: the beginning of what `sha256sum` prints, after a comma. Empty if it cannot be read.
+pub fn checksum(program: &Path) -> String {
+    let Ok(bytes) = std::fs::read(program) else { return String::new() };
+    let digest = ring::digest::digest(&ring::digest::SHA256, &bytes);
+    digest.as_ref().iter().take(6).fold(", SHA-256 ".to_owned(), |text, byte| format!("{text}{byte:02x}"))
 }
 
 /// A note if this is not a release build.

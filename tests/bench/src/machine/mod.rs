@@ -13,11 +13,6 @@ pub use process::Usage;
 pub use processors::Processors;
 pub use window::Window;
 
-/// The congestion control algorithm of TCP.
-pub fn congestion_control() -> String {
-    read("/proc/sys/net/ipv4/tcp_congestion_control").trim().to_owned()
-}
-
 /// Reads a file of /proc; empty if it does not exist.
 fn read(path: impl AsRef<std::path::Path>) -> String {
     std::fs::read_to_string(path).unwrap_or_default()

@@ -73,6 +73,10 @@ impl Link {
         self.delay.is_some() || self.loss.is_some()
     }
 
+    pub fn round_trip(&self) -> Duration {
+        self.delay.map_or(Duration::ZERO, |Delay(delay)| 2 * delay)
+    }
+
     /// The commands that run in the new network namespace before the program is started again.
     pub(super) fn script(&self) -> String {
         let mut script = "ip link set lo up".to_owned();

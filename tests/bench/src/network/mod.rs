@@ -10,7 +10,9 @@ mod link;
 mod relay;
 
 pub use link::{Delay, Link, Loss};
+pub use relay::Disturbance;
 
+use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::fs::File;
 use std::net::Ipv4Addr;
@@ -55,24 +57,35 @@ fn is_relayed() -> bool {
 }
 
 /// The addresses at which the ends of the link listen, and which they dial.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ends {
     pub listen: Ipv4Addr,
     pub dial: Ipv4Addr,
 }
 
-/// Also valid in parts of this program in other processes.
-pub fn ends() -> Ends {
-    if is_relayed() {
-        Ends { listen: relay::HERE, dial: relay::THERE }
-    } else {
-        Ends { listen: Ipv4Addr::LOCALHOST, dial: Ipv4Addr::LOCALHOST }
+impl Ends {
+    const RELAYED: Self = Self { listen: relay::HERE, dial: relay::THERE };
+
+    /// The name of the link's network device.
+    pub fn device(self) -> &'static str {
+        if self == Self::RELAYED { relay::DEVICE } else { "lo" }
     }
 }
 
-/// The name of the link's network device.
-pub fn device() -> &'static str {
-    if is_relayed() { relay::DEVICE } else { "lo" }
+/// The ends of the link that the options describe.
+pub fn ends() -> Ends {
+    if is_relayed() { Ends::RELAYED } else { Ends { listen: Ipv4Addr::LOCALHOST, dial: Ipv4Addr::LOCALHOST } }
+}
+
+/// The ends of a link like it that can have a [`Disturbance`], or why there is none. Called once, after [`enter`].
+pub fn disturbable(link: Link, seed: u64) -> Result<Ends, String> {
+    if !is_own() {
+        return Err("this run has no network of its own".into());
+    }
+    if !is_relayed() {
+        relay::start(link, seed).map_err(|why| format!("no TUN device can be created: {why}"))?;
+    }
+    Ok(Ends::RELAYED)
 }
 
 /// How delay and loss are created, for the report.

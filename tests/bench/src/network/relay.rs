@@ -1,4 +1,4 @@
-//! A link with delay and loss for kernels without netem: a TUN device whose packets this program delays and drops, at
+//! A link with disturbances, and with delay and loss for kernels without netem: a TUN device whose packets this program delays and drops, at
 //! IP level and with Ethernet's MTU, the same for TCP and UDP.
 //!
 //! Both ends use the same address of the device, and dial another address that no host has, so the packets go through
@@ -8,6 +8,7 @@
 //! Invariants: packets keep their order, as on a wire. A full queue drops new packets, as in netem.
 
 use super::link::{Link, MTU_BYTES, PACKETS_MAX};
+use crate::broker::locked;
 use crate::stats::Rng;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
@@ -15,6 +16,7 @@ use rustix::time::Timespec;
 use std::collections::VecDeque;
 use std::io;
 use std::net::Ipv4Addr;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tun_rs::{DeviceBuilder, SyncDevice};
 
@@ -34,6 +36,46 @@ const IP_HEADER_BYTES: usize = 20;
 const SOURCE_AT: usize = 12;
 const ADDRESS_BYTES: usize = 4;
 const BILLION: u64 = 1_000_000_000;
+/// Position of the protocol's number in a packet.
+const PROTOCOL_AT: usize = 9;
+const UDP: u8 = 17;
+
+/// Packets that the link drops for a time, without any message to their sender.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Disturbance {
+    /// This percentage of all.
+    Loss(f64),
+    /// Those with more bytes than this.
+    Mtu(usize),
+    NoUdp,
+}
+
+static DISTURBANCE: Mutex<Option<Disturbance>> = Mutex::new(None);
+
+/// The disturbance lasts until this is dropped.
+pub struct Disturbed(());
+
+impl Disturbance {
+    pub fn begin(self) -> Disturbed {
+        *locked(&DISTURBANCE) = Some(self);
+        Disturbed(())
+    }
+
+    /// `drawn` is a random percentage.
+    fn drops(self, packet: &[u8], drawn: f64) -> bool {
+        match self {
+            Self::Loss(percent) => drawn < percent,
+            Self::Mtu(bytes) => packet.len() > bytes,
+            Self::NoUdp => packet.get(PROTOCOL_AT) == Some(&UDP),
+        }
+    }
+}
+
+impl Drop for Disturbed {
+    fn drop(&mut self) {
+        *locked(&DISTURBANCE) = None;
+    }
+}
 
 /// Creates the device in this network namespace, and relays packets until the process ends.
 pub fn start(link: Link, seed: u64) -> io::Result<()> {
@@ -59,8 +101,9 @@ struct InTransit {
 
 impl InTransit {
     fn take(&mut self, packet: &[u8], now: Instant) {
-        let drawn = self.rng.roll(BILLION) as f64 / BILLION as f64;
-        let is_lost = self.link.loss.is_some_and(|loss| drawn * 100.0 < loss.0);
+        let drawn = self.rng.roll(BILLION) as f64 / BILLION as f64 * 100.0;
+        let is_lost = self.link.loss.is_some_and(|loss| drawn < loss.0)
+            || locked(&DISTURBANCE).is_some_and(|disturbance| disturbance.drops(packet, drawn));
         if is_lost || self.packets.len() >= PACKETS_MAX as usize {
             return;
         }

@@ -21,6 +21,16 @@ pub enum Better {
     Neither,
 }
 
+impl Better {
+    pub fn words(self) -> &'static str {
+        match self {
+            Better::Higher => "higher is better",
+            Better::Lower => "lower is better",
+            Better::Neither => "no goal",
+        }
+    }
+}
+
 /// A measured quantity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Figure {
@@ -55,9 +65,16 @@ pub struct Observation {
     pub stages: Stages,
     /// Why the latencies do not count, if so.
     pub invalid: Option<String>,
+    /// Why figures are missing, if so.
+    pub missing: Option<String>,
 }
 
 impl Observation {
+    /// A turn without figures.
+    pub fn missing(why: impl Into<String>) -> Self {
+        Self { missing: Some(why.into()), ..Self::default() }
+    }
+
     pub fn figure(mut self, figure: Figure, value: f64) -> Self {
         self.figures.push((figure, value));
         self

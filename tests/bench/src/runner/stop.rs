@@ -1,6 +1,7 @@
-//! Handles the signals SIGTERM, SIGINT and SIGHUP during a comparison: no further turn begins, brokers are stopped, and
-//! their directories are deleted. The report's files contain the complete rounds. A second signal ends the program
-//! immediately, without this.
+//! Handles the signals SIGTERM, SIGINT and SIGHUP. Brokers are stopped and their directories are deleted.
+//!
+//! A comparison that changes other brokers ends after the present turn, so that it can undo its changes; a second signal ends it
+//! immediately. All other runs end at once.
 
 use std::io;
 use std::process::exit;
@@ -21,7 +22,7 @@ pub fn is_asked() -> bool {
     ASKED.load(Ordering::Relaxed)
 }
 
-/// Starts handling the signals.
+/// Makes signals end the run after the present turn.
 pub fn listen() -> io::Result<()> {
     let mut first = None;
     on_signals(move || {
@@ -36,9 +37,10 @@ pub fn listen() -> io::Result<()> {
     })
 }
 
-/// Makes signals end the program immediately after calling `last`, for runs that have no intermediate results.
-pub fn end_after(last: fn()) -> io::Result<()> {
+/// Makes signals end the program immediately after calling `last`.
+pub fn end_after(last: impl Fn() + Send + 'static) -> io::Result<()> {
     on_signals(move || {
+        ASKED.store(true, Ordering::Relaxed);
         last();
         exit(ENDED);
     })

@@ -2,7 +2,6 @@
 
 use super::end::{Over, send};
 use super::work::{ACKNOWLEDGED, ANSWER, BULK, FRAME_BYTES_MAX, Order, PROBE};
-use crate::network;
 use crate::part::PartMessage;
 use chronik_core::causes::with_causes;
 use chronik_link::lane::{Bound, Order as Place, Outbox};
@@ -14,7 +13,7 @@ const BOUND: Bound = Bound { frames: 65_536, bytes: 256 << 20 };
 
 pub async fn serve(order: Order, over: Over) -> Result<(), String> {
     let link = order.layer.link(super::FAR, &order.certs).map_err(|why| why.to_string())?;
-    let mut incoming = link.listen((network::ends().listen, 0).into()).await.map_err(words)?;
+    let mut incoming = link.listen((order.ends.listen, 0).into()).await.map_err(words)?;
     send(&PartMessage::Listens(incoming.local_address().map_err(words)?.port()));
     let accepting = async {
         loop {

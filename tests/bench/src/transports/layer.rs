@@ -37,6 +37,37 @@ impl Transport {
     }
 }
 
+/// A congestion control, named as in the configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+pub enum Congestion {
+    Bbr,
+    Cubic,
+    NewReno,
+}
+
+impl Congestion {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Bbr => "bbr",
+            Self::Cubic => "cubic",
+            Self::NewReno => "new-reno",
+        }
+    }
+
+    pub fn of_link(self) -> chronik_link::Congestion {
+        match self {
+            Self::Bbr => chronik_link::Congestion::Bbr,
+            Self::Cubic => chronik_link::Congestion::Cubic,
+            Self::NewReno => chronik_link::Congestion::NewReno,
+        }
+    }
+
+    /// Whether the kernel lets this process use it for TCP.
+    pub fn is_offered(self) -> bool {
+        chronik_link::tcp::check_congestion(Some(self.of_link())).is_ok()
+    }
+}
+
 /// A candidate of the comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layer {
@@ -44,6 +75,8 @@ pub struct Layer {
     pub tls: bool,
     /// Size of QUIC's datagrams.
     pub mtu_bytes: u16,
+    /// `None`: the transport's default.
+    pub congestion: Option<Congestion>,
 }
 
 /// Why the transport cannot be created.
@@ -64,14 +97,26 @@ impl Layer {
             Tls::load(NodeId(node), &cert, &key, &file("ca.pem".into()))
         };
         let tls = self.tls.then(load).transpose()?;
+        let congestion = self.congestion.map(Congestion::of_link);
         Ok(match self.transport {
-            Transport::Tcp => Arc::new(TcpLink::new(tls, chronik_link_tcp::Options::default())),
-            Transport::Grpc => Arc::new(GrpcLink::new(tls, chronik_link_grpc::Options::default())),
+            Transport::Tcp => {
+                Arc::new(TcpLink::new(tls, chronik_link_tcp::Options { congestion, ..Default::default() }))
+            }
+            Transport::Grpc => {
+                Arc::new(GrpcLink::new(tls, chronik_link_grpc::Options { congestion, ..Default::default() }))
+            }
             Transport::Quic => {
-                let options = chronik_link_quic::Options { mtu_bytes: self.mtu_bytes, ..Default::default() };
+                let default = chronik_link_quic::Options::default();
+                let congestion = congestion.unwrap_or(default.congestion);
+                let options = chronik_link_quic::Options { mtu_bytes: self.mtu_bytes, congestion, ..default };
                 Arc::new(QuicLink::new(tls, options)?)
             }
         })
+    }
+
+    /// The transport and its encryption, as [`label`] names those that nodes report.
+    pub fn label(&self) -> String {
+        label(self.transport.name(), self.tls)
     }
 
     /// The size of QUIC's datagrams, and the networks that support them.
@@ -87,15 +132,14 @@ impl Layer {
     }
 }
 
+pub fn label(transport: &str, is_encrypted: bool) -> String {
+    format!("{transport}{}", if is_encrypted && transport != Transport::Quic.name() { "+tls" } else { "" })
+}
+
 impl fmt::Display for Layer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.transport.name())?;
-        match self.transport {
-            Transport::Quic if self.mtu_bytes == ETHERNET_MTU_BYTES => Ok(()),
-            Transport::Quic => write!(f, "@{}", self.mtu_bytes),
-            Transport::Tcp | Transport::Grpc if self.tls => f.write_str("+tls"),
-            Transport::Tcp | Transport::Grpc => Ok(()),
-        }
+        f.write_str(&self.label())?;
+        if self.mtu_bytes == ETHERNET_MTU_BYTES { Ok(()) } else { write!(f, "@{}", self.mtu_bytes) }
     }
 }
 
@@ -103,7 +147,7 @@ impl FromStr for Layer {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let of = |transport, tls, mtu_bytes| Ok(Self { transport, tls, mtu_bytes });
+        let of = |transport, tls, mtu_bytes| Ok(Self { transport, tls, mtu_bytes, congestion: None });
         match text {
             "tcp" => of(Transport::Tcp, false, ETHERNET_MTU_BYTES),
             "tcp+tls" => of(Transport::Tcp, true, ETHERNET_MTU_BYTES),

@@ -1,15 +1,15 @@
 //! The cases for links without a cluster, and the results of a turn.
 
 use super::pair::Measured;
-use super::work::{Bulk, Probes, Work};
+use super::work::{Bulk, Carried, Probes, Work};
 use crate::runner::{CaseGroup, Figure, Observation};
 use crate::stats::Latencies;
 
-const THROUGHPUT: Figure = Figure::higher("throughput", "MB/s");
+pub const THROUGHPUT: Figure = Figure::higher("throughput", "MB/s");
 const FRAMES: Figure = Figure::higher("frames", "1/s");
-const CPU: Figure = Figure::lower("CPU, both ends", "s/GB");
-const CPU_SENDS: Figure = Figure::lower("CPU, who sends", "s/GB");
-const CPU_RECEIVES: Figure = Figure::lower("CPU, who receives", "s/GB");
+pub const CPU: Figure = Figure::lower("CPU, both ends", "s/GB");
+const CPU_SENDS: Figure = Figure::lower("CPU, sender", "s/GB");
+const CPU_RECEIVES: Figure = Figure::lower("CPU, receiver", "s/GB");
 const CPU_PROBES: Figure = Figure::lower("CPU, both ends, per million round trips", "s");
 const SWITCHES: Figure = Figure::lower("context switches", "1/MB");
 const SWITCHES_PROBES: Figure = Figure::lower("context switches, per round trip", "1");
@@ -66,7 +66,7 @@ pub fn cases(extent: &Extent) -> Vec<LinkCase> {
             add(format!("{} × {window}", bytes(size)), about, Some(bulk(size, window, 1)), None);
         }
     }
-    if extent.lanes > 1 {
+    if extent.lanes > 1 && !extent.quick {
         let about = format!(
             "{} lanes at once, frames of {}, {APPEND_WINDOW} on their way on each.",
             extent.lanes,
@@ -123,20 +123,28 @@ impl LinkCase {
         let both = used.together();
         let mut shown = Observation::default();
         let (near, far) = (used.processes.first().copied().flatten(), used.processes.get(1).copied().flatten());
-        if self.work.bulk.is_some() && seen.seconds > 0.0 {
+        if self.work.bulk.is_some() && seen.bytes == 0 {
+            shown.missing = Some(format!("no frame was acknowledged in {:.1} s: give more --seconds", seen.seconds));
+        } else if self.work.bulk.is_some() {
             let (megabytes, gigabytes) = (seen.bytes as f64 / 1e6, seen.bytes as f64 / 1e9);
             shown =
                 shown.figure(THROUGHPUT, megabytes / seen.seconds).figure(FRAMES, seen.frames as f64 / seen.seconds);
-            if seen.bytes > 0 && self.work.probes.is_none() {
+            if self.work.probes.is_none() {
                 shown = shown
                     .figure_if_known(CPU, both.map(|both| both.cpu_seconds / gigabytes))
                     .figure_if_known(CPU_SENDS, near.map(|near| near.cpu_seconds / gigabytes))
                     .figure_if_known(CPU_RECEIVES, far.map(|far| far.cpu_seconds / gigabytes))
                     .figure_if_known(SWITCHES, both.map(|both| both.context_switches as f64 / megabytes));
-                if own_network {
-                    shown = shown
-                        .figure_if_known(WIRE, seen.carried.map(|(bytes, _)| bytes as f64 / seen.bytes as f64))
-                        .figure_if_known(PACKETS, seen.carried.map(|(_, packets)| packets as f64 / megabytes));
+                match seen.carried.filter(|_| own_network) {
+                    Some(Carried { bytes, packets, payload_bytes }) => {
+                        let payload = payload_bytes as f64;
+                        shown =
+                            shown.figure(WIRE, bytes as f64 / payload).figure(PACKETS, packets as f64 / payload * 1e6);
+                    }
+                    None if own_network => {
+                        shown.missing = Some("the last frames were too slow for a count of the wire".into())
+                    }
+                    None => {}
                 }
             }
         }
@@ -153,7 +161,9 @@ impl LinkCase {
             shown.latencies.push(("round trip", Latencies::from(seen.round_trips)));
         }
         shown = used.busy(shown.figure_if_known(PEAK, both.map(|both| both.peak_bytes as f64 / 1e6)));
-        shown.facts.push(("sockets", format!("{} at who dials, {} at who listens", sockets[0], sockets[1])));
+        shown
+            .facts
+            .push(("sockets", format!("{} at the end that dials, {} at the end that listens", sockets[0], sockets[1])));
         shown
     }
 }

@@ -1,6 +1,6 @@
 //! `transports`: compares the transports between nodes, as links and in a cluster of three nodes.
 //!
-//! - [`layer`]: the candidates. [`links`]: the cases for links.
+//! - [`layer`]: the candidates. [`links`] and [`disturbed`]: the cases for links.
 //! - [`pair`]: runs the two ends of a link as processes; [`end`], [`near`] and [`far`] are their code, and [`work`] defines their
 //!   messages.
 //! - [`cluster`]: three nodes of the broker with a client.
@@ -10,6 +10,7 @@
 
 pub mod certs;
 pub mod cluster;
+mod disturbed;
 pub mod end;
 mod far;
 pub mod layer;
@@ -19,15 +20,17 @@ pub mod pair;
 mod work;
 
 use crate::comparison::Fact;
-use crate::comparison::options::{Comparing, Subject};
+use crate::comparison::decision::{Column, Decision};
+use crate::comparison::options::{Comparing, Ending, Subject, distinct};
 use crate::network::{self, Delay, Link, Loss};
-use crate::runner::CaseGroup;
-use crate::{BenchError, memory};
+use crate::runner::{CaseGroup, lag};
+use crate::{BenchError, broker, memory};
 use clap::{Args, ValueEnum};
-use layer::{ETHERNET_MTU_BYTES, Layer, Transport};
+use disturbed::DisturbedCase;
+use layer::{Congestion, ETHERNET_MTU_BYTES, Layer};
 pub use links::bytes;
 use links::{Extent, LinkCase};
-use std::path::PathBuf;
+use pair::Turns;
 use work::FRAME_BYTES_MAX;
 
 /// The node ids in the ends' certificates.
@@ -37,6 +40,12 @@ const FAR: i32 = 2;
 const NODES: [i32; 3] = [1, 2, 3];
 /// Warm-up of a link, until windows, buffers and congestion control have reached their size.
 const WARM_UP_SECONDS: f64 = 0.5;
+/// On a link with delay, the warm-up is longer by this many round trips, and a quick turn takes at least twice as many.
+const WARM_UP_ROUND_TRIPS: f64 = 20.0;
+/// A quick run has one round with turns of this length. Shorter turns have too few values for a 99th percentile.
+const SECONDS_QUICK: f64 = 1.0;
+/// With one round, a single late timer would discard a latency. At this rate it may be 10 ms late.
+const RATE_QUICK_MAX: f64 = 100.0;
 /// Maximum number of bytes in flight on all lanes together.
 const ON_ITS_WAY_BYTES_MAX: usize = 512 << 20;
 /// Maximum rate of an open loop: a thread that sleeps between sends can keep this schedule.
@@ -57,9 +66,13 @@ pub struct TransportsArgs {
     #[command(flatten)]
     comparing: Comparing,
     /// The transports to compare; ratios refer to the first one; `quic@BYTES` uses datagrams of this size. [default:
-    /// tcp+tls,grpc+tls,quic,tcp,grpc,quic@6000]
+    /// tcp+tls,grpc+tls,quic,tcp,grpc,quic@6000; with --quick the first four]
     #[arg(long, value_delimiter = ',')]
     layers: Option<Vec<Layer>>,
+    /// The congestion control of all transports. With several, each transport is a candidate with each. [default: that of
+    /// QUIC in the broker, if the kernel offers it for TCP]
+    #[arg(long, value_enum, ignore_case = true, value_delimiter = ',')]
+    congestion: Vec<Congestion>,
     #[arg(long, value_enum, ignore_case = true, default_value_t = Level::Both)]
     level: Level,
     /// Sizes of bulk frames.
@@ -71,9 +84,10 @@ pub struct TransportsArgs {
     /// Number of lanes in the case with many lanes; 1 omits the case.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u8).range(1..=64))]
     lanes: u8,
-    /// Frames or records per second for latencies, the same for all transports.
-    #[arg(long, default_value_t = 1000.0, value_parser = rate)]
-    rate: f64,
+    /// Frames or records per second for latencies, the same for all transports. [default: up to 1000, as this machine
+    /// can keep the schedule; up to 100 with --quick]
+    #[arg(long, value_parser = rate)]
+    rate: Option<f64>,
     /// Delay every packet between nodes in each direction, like 20ms. Uses the kernel's netem, which also affects the
     /// clients' packets, or otherwise a network device of this program.
     #[arg(long, value_name = "TIME")]
@@ -116,6 +130,13 @@ pub enum TransportsError {
     )]
     TooLarge(Layer),
     #[error(
+        "the kernel does not offer the congestion control {0} to this process: load its module and add it to \
+         net.ipv4.tcp_allowed_congestion_control, or choose another --congestion"
+    )]
+    CongestionNotOffered(&'static str),
+    #[error("--broker-set {0} would change only a part of the comparison: use --congestion")]
+    CongestionBySetting(String),
+    #[error(
         "{window} frames of {size} on {lanes} lanes are more than the {max} that may be on their way: give fewer --windows"
     )]
     TooMuch { window: usize, size: String, lanes: u8, max: String },
@@ -123,29 +144,42 @@ pub enum TransportsError {
 
 impl TransportsArgs {
     fn layers(&self, altered: bool) -> Result<Vec<Layer>, TransportsError> {
-        let of = |transport, tls, mtu_bytes| Layer { transport, tls, mtu_bytes };
-        let raised = chronik_link_quic::Options::default().mtu_bytes;
-        let all = || {
-            let mut all = vec![
-                of(Transport::Tcp, true, ETHERNET_MTU_BYTES),
-                of(Transport::Grpc, true, ETHERNET_MTU_BYTES),
-                of(Transport::Quic, true, ETHERNET_MTU_BYTES),
-                of(Transport::Tcp, false, ETHERNET_MTU_BYTES),
-                of(Transport::Grpc, false, ETHERNET_MTU_BYTES),
-            ];
-            if !altered {
-                all.push(of(Transport::Quic, true, raised));
-            }
-            all
+        let raised = format!("quic@{}", chronik_link_quic::Options::default().mtu_bytes);
+        let all = ["tcp+tls", "grpc+tls", "quic", "tcp", "grpc", &raised];
+        let count = if self.comparing.quick { 4 } else { all.len() - usize::from(altered) };
+        let layers =
+            self.layers.clone().unwrap_or_else(|| all[..count].iter().filter_map(|name| name.parse().ok()).collect());
+        if let Some(layer) = layers.iter().find(|layer| altered && layer.needs_jumbo()) {
+            return Err(TransportsError::TooLarge(*layer));
+        }
+        let with = |congestion| layers.iter().map(move |layer| Layer { congestion: Some(congestion), ..*layer });
+        Ok(self.congestions()?.into_iter().flat_map(with).collect())
+    }
+
+    fn congestions(&self) -> Result<Vec<Congestion>, TransportsError> {
+        if let Some(missing) = self.congestion.iter().find(|congestion| !congestion.is_offered()) {
+            return Err(TransportsError::CongestionNotOffered(missing.name()));
+        }
+        let of_quic = chronik_link_quic::Options::default().congestion;
+        let offered = Congestion::value_variants().iter().copied().filter(|congestion| congestion.is_offered());
+        let default = offered.min_by_key(|congestion| congestion.of_link() != of_quic).unwrap_or(Congestion::NewReno);
+        Ok(if self.congestion.is_empty() { vec![default] } else { self.congestion.clone() })
+    }
+
+    /// The name of a candidate. `reported` is the label of the links in its cluster.
+    fn name(&self, layer: Layer, reported: &str) -> String {
+        let name = match self.level {
+            _ if reported == layer.label() => layer.to_string(),
+            Level::Cluster => reported.to_owned(),
+            Level::Link | Level::Both => format!("{layer} (cluster: {reported})"),
         };
-        let layers = self.layers.clone().unwrap_or_else(all);
-        match layers.iter().find(|layer| altered && layer.needs_jumbo()) {
-            Some(layer) => Err(TransportsError::TooLarge(*layer)),
-            None => Ok(layers),
+        match layer.congestion.filter(|_| self.congestion.len() > 1) {
+            Some(congestion) => format!("{name}/{}", congestion.name()),
+            None => name,
         }
     }
 
-    fn cases(&self) -> Result<Vec<LinkCase>, TransportsError> {
+    fn cases(&self, per_second: f64) -> Result<Vec<LinkCase>, TransportsError> {
         for (&window, &size) in
             self.windows.iter().flat_map(|window| self.frame_bytes.iter().map(move |size| (window, size)))
         {
@@ -158,71 +192,136 @@ impl TransportsArgs {
             frame_bytes: self.frame_bytes.clone(),
             windows: self.windows.clone(),
             lanes: self.lanes,
-            per_second: self.rate,
+            per_second,
             quick: self.comparing.quick,
         };
         Ok(if self.level == Level::Cluster { Vec::new() } else { links::cases(&extent) })
     }
 }
 
+/// What one turn measures.
+enum Work<'a> {
+    Link(&'a LinkCase),
+    Disturbed(DisturbedCase, network::Ends),
+    Cluster(&'a cluster::Cases),
+    Firewall(&'a cluster::Cases, network::Ends),
+}
+
+impl Work<'_> {
+    fn group(&self) -> CaseGroup {
+        match self {
+            Work::Link(case) => case.group(),
+            Work::Disturbed(case, _) => case.group(),
+            Work::Cluster(cluster) => cluster.group(),
+            Work::Firewall(..) => cluster::Cases::firewall_group(),
+        }
+    }
+}
+
 pub fn run(args: &TransportsArgs) -> Result<(), BenchError> {
-    let link = Link { delay: args.link_delay, loss: args.link_loss };
-    let (layers, cases) = (args.layers(link.is_altered())?, args.cases()?);
-    let seconds = args.comparing.seconds();
-    let cluster =
-        (args.level != Level::Link).then(|| cluster::Cases::new(&args.cluster, args.rate, seconds)).transpose()?;
+    let (link, quick) = (Link { delay: args.link_delay, loss: args.link_loss }, args.comparing.quick);
     let no_network = network::enter(link, args.comparing.drawn())?;
-    let place = tempfile::tempdir().map_err(|source| BenchError::File {
-        doing: "make a directory in",
-        path: std::env::temp_dir(),
-        source,
-    })?;
-    let certs: PathBuf = place.path().to_owned();
-    certs::make(&certs, &NODES)?;
-    let mut groups: Vec<CaseGroup> = cases.iter().map(LinkCase::group).collect();
-    groups.extend(cluster.as_ref().map(cluster::Cases::group));
-    let subject = Subject {
-        benchmark: "transports",
-        candidates: layers.iter().map(ToString::to_string).collect(),
-        groups,
-        conditions: conditions(&layers, link, cluster.as_ref()),
-        notes: notes(&layers, no_network),
+    let settling = WARM_UP_ROUND_TRIPS * link.round_trip().as_secs_f64();
+    let comparing =
+        if quick { args.comparing.clone().or(1, SECONDS_QUICK.max(2.0 * settling)) } else { args.comparing.clone() };
+    let run = comparing.begin(Ending::AtOnce)?;
+    let rate = args.rate.unwrap_or_else(|| lag::rate_that_holds().min(if quick { RATE_QUICK_MAX } else { RATE_MAX }));
+    let (layers, cases) = (args.layers(link.is_altered())?, args.cases(rate)?);
+    let place = broker::directory(None)?;
+    let turns = Turns {
+        certs: place.path(),
+        ends: network::ends(),
+        warm_up_seconds: WARM_UP_SECONDS + settling,
+        seconds: comparing.seconds(),
     };
-    let own_network = network::is_own();
-    args.comparing.compare(subject, |group, candidate| {
+    certs::make(turns.certs, &NODES)?;
+    let cluster = (args.level != Level::Link)
+        .then(|| cluster::Cases::new(&args.cluster, rate, turns.warm_up_seconds, turns.seconds, quick));
+    let cluster = cluster.transpose()?;
+    let label = |layer: &Layer| cluster.as_ref().map_or_else(|| Ok(layer.label()), |it| it.label(*layer, turns.certs));
+    let labels = layers.iter().map(label).collect::<Result<Vec<_>, _>>()?;
+    let names = distinct(layers.iter().zip(&labels).map(|(layer, label)| args.name(*layer, label)).collect());
+
+    let mut notes = notes(&layers, no_network);
+    let disturbable = network::disturbable(link, comparing.drawn());
+    let disturbable =
+        disturbable.inspect_err(|why| notes.push(format!("Outages and firewalls were not tried: {why}."))).ok();
+    let mut works: Vec<Work<'_>> = cases.iter().map(Work::Link).collect();
+    if let Some(ends) = disturbable.filter(|_| args.level != Level::Cluster) {
+        works.extend(DisturbedCase::all(quick).iter().map(|case| Work::Disturbed(*case, ends)));
+    }
+    works.extend(cluster.iter().map(Work::Cluster));
+    works.extend(
+        cluster.as_ref().zip(disturbable).filter(|_| !quick).map(|(cluster, ends)| Work::Firewall(cluster, ends)),
+    );
+    let groups: Vec<CaseGroup> = works.iter().map(Work::group).collect();
+    let decision = decision(&groups, &layers, &labels, &names);
+    let conditions = conditions(&layers, link, rate, cluster.as_ref());
+    let subject = Subject { benchmark: "transports", candidates: names, groups, conditions, notes };
+    run.compare(subject, &decision, |group, candidate| {
         // The first candidate must not be slowed down by memory that a hypervisor has taken back.
         memory::touch(0);
         let layer = layers[candidate];
-        match (cases.get(group), &cluster) {
-            (Some(case), _) => {
-                let measured = pair::measure(layer, &certs, &case.work, WARM_UP_SECONDS, seconds)?;
-                let mut shown = case.observed(measured, own_network);
+        Ok(match works[group] {
+            Work::Link(case) => {
+                let mut shown = case.observed(pair::measure(layer, &case.work, turns, None)?, network::is_own());
                 shown.facts.extend(layer.datagrams().map(|words| ("datagrams", words)));
-                Ok(vec![shown])
+                vec![shown]
             }
-            (None, Some(cluster)) => cluster.turn(layer, &certs),
-            (None, None) => Ok(Vec::new()),
-        }
+            Work::Disturbed(case, ends) => vec![case.turn(layer, Turns { ends, ..turns })?],
+            Work::Cluster(cluster) => cluster.turn(layer, &labels[candidate], turns.certs)?,
+            Work::Firewall(cluster, ends) => vec![cluster.behind_firewall(layer, ends, turns.certs)?],
+        })
     })
 }
 
-fn conditions(layers: &[Layer], link: Link, cluster: Option<&cluster::Cases>) -> Vec<Fact> {
-    let named = |tls: bool, how: &str| {
-        let names: Vec<String> = layers.iter().filter(|layer| layer.tls == tls).map(ToString::to_string).collect();
-        if names.is_empty() { "none".to_owned() } else { names.join(", ") + how }
+/// Each column is from the cluster if it was measured, and otherwise from a link.
+fn decision(groups: &[CaseGroup], layers: &[Layer], labels: &[String], names: &[String]) -> Decision {
+    let column = |(title, sources): (&str, &[(&str, &str)])| {
+        let cases = || groups.iter().flat_map(|group| &group.cases);
+        let found = sources.iter().find_map(|(part, figure)| {
+            let mut of_one_lane = cases().filter(|case| case.name.contains(part) && !case.name.ends_with("lanes"));
+            // The last one has the largest frames.
+            Some((of_one_lane.next_back()?, figure))
+        });
+        found.map(|(case, figure)| Column { title: title.into(), case: case.name.clone(), figure: (*figure).into() })
     };
+    let columns: [(&str, &[(&str, &str)]); 6] = [
+        ("throughput", &[("produce, acks=all", cluster::THROUGHPUT.name), (" × ", links::THROUGHPUT.name)]),
+        ("processor time", &[("produce, acks=all", cluster::CPU.name), (" × ", links::CPU.name)]),
+        ("latency, p99", &[("latency, acks=all", "acknowledged p99"), ("round trips of 256 B", "round trip p99")]),
+        ("catch-up", &[("catch-up", cluster::CATCH_UP.name)]),
+        ("failover", &[("failover", cluster::FAILOVER.name)]),
+        ("recovery after an outage", &[("outage", disturbed::RECOVERY.name)]),
+    ];
+    // Candidates whose nodes use something else do not show the cost of encryption.
+    let all = || {
+        layers
+            .iter()
+            .zip(labels)
+            .zip(names)
+            .filter(|((layer, label), _)| layer.label() == **label)
+            .map(|((layer, _), name)| (*layer, name))
+    };
+    let encryption = all().filter(|(layer, _)| !layer.tls).filter_map(|(plain, name)| {
+        Some((name.clone(), all().find(|(layer, _)| *layer == Layer { tls: true, ..plain })?.1.clone()))
+    });
+    Decision { columns: columns.into_iter().filter_map(column).collect(), encryption: encryption.collect() }
+}
+
+fn conditions(layers: &[Layer], link: Link, rate: f64, cluster: Option<&cluster::Cases>) -> Vec<Fact> {
+    let mut congestions: Vec<&str> = layers.iter().filter_map(|layer| layer.congestion).map(Congestion::name).collect();
+    congestions.dedup();
     let mut facts = vec![
-        Fact::new("encrypted", named(true, " (TLS 1.3, certificates of both ends)")),
-        Fact::new("not encrypted", named(false, "")),
+        Fact::new("encrypted", "quic, and names with +tls: TLS 1.3, certificates of both ends"),
         Fact::new("link", if link.is_altered() { format!("{link}, {}", network::by()) } else { link.to_string() }),
         Fact::new(
             "lanes",
             "tcp: a connection each; grpc: a call each, on a connection of its own; quic: a stream each of one connection",
         ),
+        Fact::new("congestion control", format!("{}, for all transports", congestions.join(" and "))),
+        Fact::new("rate for latencies", format!("{rate} a second (--rate)")),
     ];
-    let of_kernel = crate::machine::congestion_control();
-    let of_quic = format!("{:?}", chronik_link_quic::Options::default().congestion).to_lowercase();
-    facts.push(Fact::new("congestion control", format!("tcp and grpc: the kernel's, {of_kernel}; quic: {of_quic}")));
     facts.extend(cluster.into_iter().flat_map(cluster::Cases::conditions));
     facts
 }

@@ -5,9 +5,10 @@
 
 use super::end::{Over, send};
 use super::far::words;
-use super::work::{ACKNOWLEDGED, ANSWER, BULK, Bulk, FRAME_BYTES_MAX, Near, Order, PROBE, Probes, Seen};
+use super::work::{ACKNOWLEDGED, ANSWER, BULK, Bulk, Carried, FRAME_BYTES_MAX, Near, Order, PROBE, Probes, Seen};
+use crate::load::pace::{SENDER_NICE, raise_priority};
 use crate::machine::sockets;
-use crate::network;
+use crate::network::Ends;
 use crate::part::PartMessage;
 use crate::stats::Latencies;
 use bytes::Bytes;
@@ -24,10 +25,14 @@ const DIAL_WITHIN: Duration = Duration::from_secs(30);
 /// Time limit for missing responses at the end. After it they count with the time until then.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
 
+/// Time limit for the bulk frames that are in flight at the end.
+const DRAINED_WITHIN: Duration = Duration::from_secs(2);
+
 /// Shared by all lanes.
 struct Counting {
     frames: AtomicU64,
     bytes: AtomicU64,
+    in_flight: AtomicU64,
     stopped: AtomicBool,
     /// Receives errors. The first one is reported.
     failed: mpsc::UnboundedSender<String>,
@@ -92,7 +97,7 @@ impl Timetable {
 pub async fn drive(order: Order, near: Near, mut over: Over) -> Result<(), String> {
     let link = order.layer.link(super::NEAR, &order.certs).map_err(|why| why.to_string())?;
     tokio::select! {
-        done = measure(&*link, near) => done?,
+        done = measure(&*link, order.ends, near) => done?,
         _ = &mut over => return Ok(()),
     }
     // The main process reads the resource usage and the sockets until then.
@@ -100,12 +105,15 @@ pub async fn drive(order: Order, near: Near, mut over: Over) -> Result<(), Strin
     Ok(())
 }
 
-async fn measure(link: &dyn Link, near: Near) -> Result<(), String> {
-    let to = Endpoint { node: NodeId(super::FAR), host: network::ends().dial.to_string(), port: near.port };
+async fn measure(link: &dyn Link, addresses: Ends, near: Near) -> Result<(), String> {
+    let carried = || sockets::carried(std::process::id(), addresses.device());
+    let before = carried();
+    let to = Endpoint { node: NodeId(super::FAR), host: addresses.dial.to_string(), port: near.port };
     let (failed, mut failures) = mpsc::unbounded_channel();
     let counting = Arc::new(Counting {
         frames: AtomicU64::new(0),
         bytes: AtomicU64::new(0),
+        in_flight: AtomicU64::new(0),
         stopped: AtomicBool::new(false),
         failed,
     });
@@ -143,9 +151,6 @@ async fn measure(link: &dyn Link, near: Near) -> Result<(), String> {
         why = failures.recv() => return failure(why),
     }
     send(&PartMessage::Begun);
-    // Read in this process, so that it covers exactly the counted time span.
-    let carried = || sockets::carried(std::process::id(), network::device());
-    let before = carried();
     let (began, frames, bytes) =
         (Instant::now(), counting.frames.load(Ordering::Relaxed), counting.bytes.load(Ordering::Relaxed));
     tokio::select! {
@@ -156,7 +161,6 @@ async fn measure(link: &dyn Link, near: Near) -> Result<(), String> {
         seconds: began.elapsed().as_secs_f64(),
         frames: counting.frames.load(Ordering::Relaxed) - frames,
         bytes: counting.bytes.load(Ordering::Relaxed) - bytes,
-        carried: before.zip(carried()).map(|(before, after)| (after.0 - before.0, after.1 - before.1)),
         ..Seen::default()
     };
     if let Some(timetable) = &timetable {
@@ -168,6 +172,18 @@ async fn measure(link: &dyn Link, near: Near) -> Result<(), String> {
     }
     counting.stopped.store(true, Ordering::Relaxed);
     send(&PartMessage::Ended(seen));
+    // Frames in flight would count on the wire but not as payload.
+    let until = Instant::now() + DRAINED_WITHIN;
+    let is_drained = || counting.in_flight.load(Ordering::Relaxed) == 0;
+    while !is_drained() && near.work.probes.is_none() && Instant::now() < until {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    let carried = before.zip(carried()).filter(|_| is_drained()).map(|(before, after)| Carried {
+        bytes: after.0 - before.0,
+        packets: after.1 - before.1,
+        payload_bytes: counting.bytes.load(Ordering::Relaxed),
+    });
+    send(&PartMessage::Ended(Seen { carried, ..Seen::default() }));
     if let Some(generator) = generator {
         let _ = tokio::task::spawn_blocking(move || generator.join()).await;
     }
@@ -237,6 +253,7 @@ fn start(lane: Lane, ends: LaneEnds, counting: Arc<Counting>) {
         }
     });
     if let Some(bulk) = ends.bulk {
+        counting.in_flight.fetch_add(bulk.window as u64, Ordering::Relaxed);
         (0..bulk.window as u64).for_each(|number| ends.send_bulk(number));
     }
     tokio::spawn(async move {
@@ -267,7 +284,9 @@ impl LaneEnds {
                     let newly = frame.number - acknowledged;
                     counting.frames.fetch_add(newly, Ordering::Relaxed);
                     counting.bytes.fetch_add(newly * bulk.frame_bytes as u64, Ordering::Relaxed);
-                    if !counting.stopped.load(Ordering::Relaxed) {
+                    if counting.stopped.load(Ordering::Relaxed) {
+                        counting.in_flight.fetch_sub(newly, Ordering::Relaxed);
+                    } else {
                         let sent = acknowledged + bulk.window as u64;
                         (sent..sent + newly).for_each(|number| self.send_bulk(number));
                     }
@@ -282,6 +301,7 @@ impl LaneEnds {
 
 /// Sends each probe at its planned time, or as soon as possible after it.
 fn generate(timetable: &Timetable, probes: &Probes, outbox: &Outbox<u8>, counting: &Counting) {
+    raise_priority(SENDER_NICE);
     // By default the kernel delays timers by up to 50 µs, to wake several threads together.
     let exact = std::num::NonZeroU64::new(1);
     let _ = rustix::thread::set_current_timer_slack(exact);

@@ -5,6 +5,7 @@ use super::work::{Near, Order, Seen, Work};
 use crate::BenchError;
 use crate::machine::sockets::Sockets;
 use crate::machine::window::{Used, Window};
+use crate::network::{Disturbance, Ends};
 use crate::part::{PATIENCE, Part, PartMessage};
 use std::path::Path;
 use std::time::Duration;
@@ -20,15 +21,24 @@ pub struct Measured {
     pub sockets: [Sockets; 2],
 }
 
-/// Runs a turn.
+/// What all turns have in common.
+#[derive(Clone, Copy)]
+pub struct Turns<'a> {
+    pub certs: &'a Path,
+    pub ends: Ends,
+    pub warm_up_seconds: f64,
+    pub seconds: f64,
+}
+
+/// Runs a turn. A disturbance begins with the measurement, and lasts for the given time.
 pub fn measure(
     layer: Layer,
-    certs: &Path,
     work: &Work,
-    warm_up_seconds: f64,
-    seconds: f64,
+    turns: Turns<'_>,
+    disturbance: Option<(Disturbance, Duration)>,
 ) -> Result<Measured, BenchError> {
-    let order = |near| Order { layer, certs: certs.to_owned(), near };
+    let Turns { certs, ends, warm_up_seconds, seconds } = turns;
+    let order = |near| Order { layer, certs: certs.to_owned(), ends, near };
     let mut far = Part::start("the end that listens", COMMAND, &order(None))?;
     let PartMessage::<Seen>::Listens(port) = far.next_message(PATIENCE)? else {
         return Err(far.failed("it does not listen"));
@@ -39,9 +49,16 @@ pub fn measure(
         return Err(near.failed("it has not begun"));
     };
     let window = Window::open(&[near.pid(), far.pid()]);
+    if let Some((disturbance, time)) = disturbance {
+        let _disturbed = disturbance.begin();
+        std::thread::sleep(time);
+    }
     let ended = near.next_message(PATIENCE + Duration::from_secs_f64(seconds))?;
     let used = window.close();
     let sockets = [Sockets::of(near.pid()), Sockets::of(far.pid())];
-    let PartMessage::Ended(seen) = ended else { return Err(near.failed("it has not ended")) };
-    Ok(Measured { seen, used, sockets })
+    let (PartMessage::Ended(seen), PartMessage::Ended(Seen { carried, .. })) = (ended, near.next_message(PATIENCE)?)
+    else {
+        return Err(near.failed("it has not ended"));
+    };
+    Ok(Measured { seen: Seen { carried, ..seen }, used, sockets })
 }

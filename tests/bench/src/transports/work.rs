@@ -1,6 +1,7 @@
 //! The orders for the two ends of a link, and their results.
 
 use super::layer::Layer;
+use crate::network::Ends;
 use crate::stats::latencies::Counts;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -10,6 +11,7 @@ use std::path::PathBuf;
 pub struct Order {
     pub layer: Layer,
     pub certs: PathBuf,
+    pub ends: Ends,
     /// `None` for the end that listens.
     pub near: Option<Near>,
 }
@@ -56,11 +58,19 @@ pub struct Seen {
     pub bytes: u64,
     pub probes: u64,
     pub unanswered: u64,
-    /// Bytes and packets on the link's device during the measurement.
-    pub carried: Option<(u64, u64)>,
+    /// Sent in a second message, when all frames have arrived.
+    pub carried: Option<Carried>,
     pub round_trips: Counts,
     /// The delay of the sent probes relative to their schedule.
     pub lag: Counts,
+}
+
+/// What the link's device has carried from the first frame to the last, and the payload of these frames.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Carried {
+    pub bytes: u64,
+    pub packets: u64,
+    pub payload_bytes: u64,
 }
 
 /// A bulk frame. Its number is the number of frames before it.

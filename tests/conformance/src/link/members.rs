@@ -16,7 +16,7 @@ async fn with_directory(setup: &Setup, node: i32, directory: u8) -> RaftNode {
     let (incoming, at) = listener(setup, node).await;
     let (sender, events) = mpsc::channel(1_000);
     let (link, address) = ((setup.node)(node), at.to_string());
-    let own = Identity::new(NodeId(node), [directory; 16], Plane::Raft, link.name(), "c".into(), None);
+    let own = Identity::new(NodeId(node), [directory; 16], Plane::Raft, "c".into(), None);
     let lanes = RaftLanes::start(link, incoming, own.at(address.clone()), settings(), sender);
     RaftNode { lanes, events, address }
 }

@@ -27,7 +27,7 @@ pub async fn raft_node(setup: &Setup, node: i32, cluster: &str) -> RaftNode {
     let (incoming, at) = listener(setup, node).await;
     let (sender, events) = mpsc::channel(1_000);
     let link = (setup.node)(node);
-    let own = identity(node, Plane::Raft, link.name(), cluster);
+    let own = identity(node, Plane::Raft, cluster);
     let lanes = RaftLanes::start(link, incoming, own, settings(), sender);
     RaftNode { lanes, events, address: format!("127.0.0.1:{}", at.port) }
 }
@@ -107,7 +107,7 @@ pub async fn messages_arrive_and_peers_reconnect(setup: &Setup) {
     };
     let incoming = within_limit("the address is free again", again).await;
     let (sender, events) = mpsc::channel(1_000);
-    let own = identity(2, Plane::Raft, link.name(), "c");
+    let own = identity(2, Plane::Raft, "c");
     let lanes = RaftLanes::start(link, incoming, own, settings(), sender);
     let mut two = RaftNode { lanes, events, address: address.to_string() };
     let (from, _) = send_until_received(&one, &mut two, 2, 8).await;
@@ -119,7 +119,7 @@ async fn with_test_peer(setup: &Setup, settings: Settings) -> (RaftNode, Vec<Lan
     let (incoming, at) = listener(setup, 2).await;
     let (sender, events) = mpsc::channel(1_000);
     let link = (setup.node)(2);
-    let own = identity(2, Plane::Raft, link.name(), "c");
+    let own = identity(2, Plane::Raft, "c");
     let lanes = RaftLanes::start(link, incoming, own, with_long_time_out(settings), sender);
     let node = RaftNode { lanes, events, address: String::new() };
     let test_peer = test_peer(setup, 1, Plane::Raft, &at, 1, settings.lanes).await;

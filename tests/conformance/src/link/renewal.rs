@@ -106,7 +106,7 @@ pub async fn changes_the_authority_without_losing_a_connection(make: Make) {
     for node in &nodes {
         let incoming = node.link.listen(loopback()).await.expect("it listens");
         let address = incoming.local_address().expect("it has an address");
-        let (seen, own) = (Arc::new(EventLog::default()), identity(node.id, Plane::Replication, node.link.name(), "c"));
+        let (seen, own) = (Arc::new(EventLog::default()), identity(node.id, Plane::Replication, "c"));
         let lanes = ReplicationLanes::new(node.link.clone(), own, settings(2), seen.clone());
         lanes.listen(incoming);
         planes.push((lanes, seen, address));
@@ -137,7 +137,7 @@ pub async fn changes_the_authority_without_losing_a_connection(make: Make) {
 
     let late = Node::new(make, 3, &former);
     let at = Endpoint { node: NodeId(2), host: "127.0.0.1".into(), port: planes[1].2.port() };
-    let own = identity(3, Plane::Replication, late.link.name(), "c");
+    let own = identity(3, Plane::Replication, "c");
     let lanes = ReplicationLanes::new(late.link.clone(), own, settings(2), Arc::new(EventLog::default()));
     lanes.set_peers(vec![at]);
     let refused = async {

@@ -61,7 +61,7 @@ pub async fn replica(setup: &Setup, node: i32, settings: Settings) -> Replica {
     let (incoming, at) = listener(setup, node).await;
     let events = Arc::new(EventLog::default());
     let link = (setup.node)(node);
-    let own = identity(node, Plane::Replication, link.name(), "c");
+    let own = identity(node, Plane::Replication, "c");
     let lanes = ReplicationLanes::new(link, own, settings, events.clone());
     lanes.listen(incoming);
     Replica { lanes, events, at }
@@ -170,7 +170,7 @@ pub async fn has_lanes_before_the_first_session(setup: &Setup) {
     let leader = replica(setup, 1, settings(2)).await;
     leader.lanes.set_peers(vec![at]);
     let link = (setup.node)(2);
-    let own = identity(2, Plane::Replication, link.name(), "c");
+    let own = identity(2, Plane::Replication, "c");
     let asks = Arc::new(RequestsOnce::default());
     let lanes = ReplicationLanes::new(link, own, settings(2), asks.clone());
     // Long enough for a session to begin if that were possible.

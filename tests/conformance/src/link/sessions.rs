@@ -27,7 +27,7 @@ pub fn with_long_time_out(settings: Settings) -> Settings {
 pub async fn test_peer_lane(setup: &Setup, node: i32, plane: Plane, at: &Endpoint, place: Place) -> Lane {
     let link = (setup.node)(node);
     let mut lane = link.dial(at, plane.class(place.lane)).await.expect("it is reached");
-    let own = identity(node, plane, link.name(), "c");
+    let own = identity(node, plane, "c");
     within_limit("a greeting", greet(&mut lane, &own, at, place)).await.expect("it is welcome");
     lane.receiver.set_frame_bytes_max(64 << 20);
     lane
@@ -37,7 +37,7 @@ pub async fn test_peer_lane(setup: &Setup, node: i32, plane: Plane, at: &Endpoin
 pub async fn test_peer(setup: &Setup, node: i32, plane: Plane, at: &Endpoint, session: u64, lanes: u32) -> Vec<Lane> {
     let mut made = Vec::new();
     for lane in 0..lanes {
-        made.push(test_peer_lane(setup, node, plane, at, Place { session, lane, lanes }).await);
+        made.push(test_peer_lane(setup, node, plane, at, Place { session, lane, lanes, is_probe: false }).await);
     }
     made
 }
@@ -88,7 +88,7 @@ pub async fn begin_with_a_handshake(setup: &Setup) {
 
 pub async fn consist_of_all_lanes(setup: &Setup) {
     let Replica { lanes, events, at } = replica(setup, 2, with_long_time_out(settings(2))).await;
-    let place = |lane| Place { session: 7, lane, lanes: 2 };
+    let place = |lane| Place { session: 7, lane, lanes: 2, is_probe: false };
     let mut first = test_peer_lane(setup, 1, Plane::Replication, &at, place(0)).await;
     send(&mut first, said(1)).await.expect("it is sent");
     assert_eq!(events.all(), [], "a session needs both lanes");
@@ -159,7 +159,7 @@ pub async fn begin_after_the_previous_end_was_reported(setup: &Setup) {
     let (incoming, at) = listener(setup, 2).await;
     let slow = Arc::new(SlowOwner::default());
     let link = (setup.node)(2);
-    let own = identity(2, Plane::Replication, link.name(), "c");
+    let own = identity(2, Plane::Replication, "c");
     let lanes = ReplicationLanes::new(link, own, with_long_time_out(settings(1)), slow.clone());
     lanes.listen(incoming);
     let former = test_peer(setup, 1, Plane::Replication, &at, 1, 1).await;
@@ -233,12 +233,8 @@ pub async fn are_refused_with_a_reason(setup: &Setup) {
     one.lanes.set_peers(vec![peer(2, &format!("127.0.0.1:{}", records.at.port))]);
     wait_for_reason(&one, "this is the address of replication").await;
     records.lanes.stop();
-    // A peer with another transport in its configuration.
-    let odd = node_with_transport(setup, 2, "pigeon", chronik_link::raft::settings()).await;
-    one.lanes.set_peers(vec![peer(2, &odd.address)]);
-    wait_for_reason(&one, "\"pigeon\" on node 2").await;
     let fewer = Settings { lanes: 2, ..chronik_link::raft::settings() };
-    let less = node_with_transport(setup, 2, (setup.node)(2).name(), fewer).await;
+    let less = node_with_settings(setup, 2, fewer).await;
     one.lanes.set_peers(vec![peer(2, &less.address)]);
     wait_for_reason(&one, "raft.lanes gives 3 on node 1, and 2 on node 2").await;
     if setup.certified {
@@ -246,7 +242,7 @@ pub async fn are_refused_with_a_reason(setup: &Setup) {
         let (incoming, at) = listener(setup, 3).await;
         let (sender, _events) = mpsc::channel(10);
         let link = (setup.node)(3);
-        let own = identity(2, Plane::Raft, link.name(), "mine");
+        let own = identity(2, Plane::Raft, "mine");
         let liar = RaftLanes::start(link, incoming, own, chronik_link::raft::settings(), sender);
         one.lanes.set_peers(vec![peer(2, &format!("127.0.0.1:{}", at.port))]);
         wait_for_reason(&one, "its certificate is node 3's").await;
@@ -255,31 +251,15 @@ pub async fn are_refused_with_a_reason(setup: &Setup) {
         let liar = RaftNode { lanes: liar, address: String::new(), events: mpsc::channel(1).1 };
         wait_for_reason(&liar, "its certificate is node 3's").await;
     }
-    for node in [&one, &two, &three, &same, &odd, &less] {
+    for node in [&one, &two, &three, &same, &less] {
         assert!(node.lanes.status().iter().all(|peer| !peer.is_up), "no peer must be accepted");
     }
 }
 
-async fn node_with_transport(setup: &Setup, node: i32, transport: &'static str, settings: Settings) -> RaftNode {
+async fn node_with_settings(setup: &Setup, node: i32, settings: Settings) -> RaftNode {
     let (incoming, at) = listener(setup, node).await;
     let (sender, events) = mpsc::channel(10);
-    let own = identity(node, Plane::Raft, transport, "mine");
+    let own = identity(node, Plane::Raft, "mine");
     let lanes = RaftLanes::start((setup.node)(node), incoming, own, settings, sender);
     RaftNode { lanes, events, address: format!("127.0.0.1:{}", at.port) }
-}
-
-pub async fn report_differences_on_the_other_plane(setup: &Setup) {
-    let node = async |node, other| {
-        let (incoming, at) = listener(setup, node).await;
-        let (sender, events) = mpsc::channel(10);
-        let link = (setup.node)(node);
-        let own = identity(node, Plane::Raft, link.name(), "c").beside(other);
-        let lanes = RaftLanes::start(link, incoming, own, chronik_link::raft::settings(), sender);
-        RaftNode { lanes, events, address: format!("127.0.0.1:{}", at.port) }
-    };
-    let (one, two) = (node(1, "tcp").await, node(2, "quic").await);
-    one.lanes.set_peers(vec![peer(2, &two.address)]);
-    wait_for_reason(&one, "replication.transport is \"quic\" on node 2, and \"tcp\" on node 1").await;
-    wait_for_reason(&two, "replication.transport is \"tcp\" on node 1, and \"quic\" on node 2").await;
-    assert!(one.lanes.status()[0].is_up, "the Raft plane must still work");
 }

@@ -79,7 +79,7 @@ impl LaneSender for Nowhere {
 }
 
 fn identity(plane: Plane) -> Identity {
-    Identity::new(OWN, [1; 16], plane, "tcp", CLUSTER.into(), Some(Offset(5)))
+    Identity::new(OWN, [1; 16], plane, CLUSTER.into(), Some(Offset(5)))
 }
 
 /// Decodes a frame of the plane; `None` if it is invalid.
@@ -122,6 +122,7 @@ async fn feed(choice: [u8; CHOICE_BYTES], bytes: Bytes) -> Seen {
     let all = bytes.len();
     let length = usize::from(choice[1]).max(1);
     let mut lane = Lane {
+        transport: "tcp",
         remote: SocketAddr::from((Ipv4Addr::LOCALHOST, 9)),
         certified: (choice[0] & 4 != 0).then(|| Certified { node: PEER, chain: Arc::new([]) }),
         sender: Box::new(Nowhere),
@@ -130,7 +131,7 @@ async fn feed(choice: [u8; CHOICE_BYTES], bytes: Bytes) -> Seen {
     let own = identity(plane);
     let met = if dialled {
         let to = Endpoint { node: PEER, host: "host".into(), port: 9 };
-        greet(&mut lane, &own, &to, Place { session: 3, lane: 0, lanes: LANES }).await
+        greet(&mut lane, &own, &to, Place { session: 3, lane: 0, lanes: LANES, is_probe: false }).await
     } else {
         answer(&mut lane, &own, |_, place| if place.lanes == LANES { Ok(()) } else { Err("lanes".into()) }).await.map(
             |(peer, place)| {
@@ -190,6 +191,7 @@ fn hello(plane: Plane) -> Frame {
         your_directories: vec![vec![1; 16]],
         as_of: 5,
         protocol_revision: PROTOCOL_REVISION,
+        is_probe: false,
     };
     Frame::new(HELLO, GREETING).with(hello.encode_to_vec().into())
 }

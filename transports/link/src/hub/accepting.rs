@@ -1,8 +1,9 @@
 //! Accepts peers that dial, with a separate task for each lane.
 
-use super::{Hub, lock};
+use super::{Hub, probing};
 use crate::handshake::{self, HandshakeError, Peer, Place};
 use crate::link::{Incoming, Lane};
+use crate::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use std::collections::BTreeMap;
@@ -52,8 +53,13 @@ pub(super) async fn listen(hub: Weak<Hub>, mut incoming: Box<dyn Incoming>) {
 
 impl Hub {
     async fn answer(&self, mut lane: Lane) -> Result<(), HandshakeError> {
+        self.check_encryption(&lane)?;
         let admits = |peer: &Peer, place: Place| self.check_session(peer, place);
         let (peer, place) = handshake::answer(&mut lane, &self.own, admits).await?;
+        if place.is_probe {
+            probing::answer(lane).await;
+            return Ok(());
+        }
         let key = (peer.node, place.session);
         let complete = {
             let mut incomplete = lock(&self.incomplete);

@@ -1,12 +1,17 @@
 //! Maintains a session with each peer, and reports why there is none.
+//!
+//! A peer is dialled over the transport that has worked last. If that does not succeed soon, probes look for another one.
 
-use super::{Hub, lock, random};
-use crate::handshake::{self, HandshakeError, Peer, Place, Plane};
+use super::{Hub, changing, random};
+use crate::handshake::{self, HandshakeError, Peer, Place};
 use crate::link::{Endpoint, Lane, LaneClass, LinkError};
+use crate::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use std::sync::Weak;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Initial pause before a peer is dialled again.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -20,49 +25,96 @@ const SHORT_LIVED: Duration = Duration::from_secs(2);
 /// second.
 const REFUSAL_VALID_FOR: Duration = Duration::from_secs(10);
 
+/// Time that a transport has before others are probed, and again before one of them replaces it.
+const OTHER_TRANSPORT_AFTER: Duration = Duration::from_millis(500);
+
 /// Runs as long as the hub exists.
 pub(super) async fn maintain_session(hub: Weak<Hub>, node: NodeId, endpoints: Vec<Endpoint>) {
-    let mut pause = RETRY_PAUSE_MIN;
     // The index of the address where the peer was reached last.
-    let mut first = 0;
+    let (mut pause, mut first) = (RETRY_PAUSE_MIN, 0);
     loop {
-        let Some(now) = hub.upgrade() else { return };
-        if let Some(session) = now.session(node) {
-            drop(now);
-            session.is_over().await;
-            if session.age() < SHORT_LIVED {
-                // Something ends the sessions soon after they begin.
-                pause_before_retry(&mut pause).await;
-            } else {
-                pause = RETRY_PAUSE_MIN;
+        let Some(session) = hub.upgrade().map(|hub| hub.session(node)) else { return };
+        let Some(session) = session else {
+            let is_explained = AtomicBool::new(false);
+            tokio::select! {
+                () = connect(&hub, node, &endpoints, &mut first, &mut pause, &is_explained) => {}
+                () = find_other_transport(&hub, node, &endpoints, &is_explained) => pause = RETRY_PAUSE_MIN,
             }
             continue;
+        };
+        let ready = tokio::select! {
+            () = session.is_over() => None,
+            ready = changing::due(&hub, &session) => Some(ready),
+        };
+        match ready.zip(hub.upgrade()) {
+            // In this task, so that the end of the old session causes no other attempt.
+            Some((ready, hub)) => hub.change(&session, ready).await,
+            // Something ends the sessions soon after they begin.
+            None if session.age() < SHORT_LIVED => pause_before_retry(&mut pause).await,
+            None => pause = RETRY_PAUSE_MIN,
         }
-        if now.own.node > node {
-            // The other node has the lower id and should dial.
-            let _ = tokio::time::timeout(WAIT_FOR_PEER, now.changed.notified()).await;
-            if now.is_up(node) {
-                continue;
-            }
+    }
+}
+
+/// Dials until there is a session. Sets `is_explained` while the failures have a cause that another transport would not remove.
+async fn connect(
+    hub: &Weak<Hub>,
+    node: NodeId,
+    endpoints: &[Endpoint],
+    first: &mut usize,
+    pause: &mut Duration,
+    is_explained: &AtomicBool,
+) {
+    while let Some(hub) = hub.upgrade() {
+        // The node with the lower id should dial.
+        if hub.is_up_within(node, if hub.own.node > node { WAIT_FOR_PEER } else { Duration::ZERO }).await {
+            return;
         }
         let mut failures = Vec::new();
-        for at in (first..endpoints.len()).chain(0..first) {
-            let dialled = tokio::time::timeout(now.settings.handshake_within, now.dial(&endpoints[at])).await;
+        for at in (*first..endpoints.len()).chain(0..*first) {
+            let dialling = hub.dial(hub.transport_to(node), &endpoints[at]);
+            let dialled = tokio::time::timeout(hub.settings.handshake_within, dialling).await;
             match dialled.unwrap_or(Err(HandshakeError::TimedOut)) {
                 // Even if the peer has connected meanwhile: for the peer this session is the later one.
                 Ok((peer, number, lanes)) => {
-                    (first, failures) = (at, Vec::new());
-                    drop(now.establish(peer, number, lanes).await);
-                    break;
+                    *first = at;
+                    return drop(hub.establish(peer, number, lanes).await);
                 }
                 Err(why) => failures.push((&endpoints[at], why)),
             }
         }
         // The peer may have connected meanwhile.
-        if !failures.is_empty() && !now.is_up(node) {
-            now.report_failure(node, failures).await;
-            drop(now);
-            pause_before_retry(&mut pause).await;
+        if hub.is_up(node) {
+            return;
+        }
+        is_explained.store(failures.iter().any(|(_, why)| detail_of(why) > LITTLE_DETAIL), Ordering::Relaxed);
+        hub.report_failure(node, failures);
+        drop(hub);
+        pause_before_retry(pause).await;
+    }
+}
+
+/// Returns when another transport works while there is no session. That one is dialled from then on.
+async fn find_other_transport(hub: &Weak<Hub>, node: NodeId, endpoints: &[Endpoint], is_explained: &AtomicBool) {
+    let mut pause = OTHER_TRANSPORT_AFTER;
+    loop {
+        pause_before_retry(&mut pause).await;
+        let Some(hub) = hub.upgrade() else { return };
+        let (failing, links) = (hub.transport_to(node), lock(&hub.transports).links.clone());
+        for link in links.iter().filter(|link| link.name() != failing) {
+            for at in endpoints {
+                let began = Instant::now();
+                if hub.is_up(node) || is_explained.load(Ordering::Relaxed) || hub.probe(&**link, at).await.is_err() {
+                    continue;
+                }
+                // The peer may just have come back, or be far away: a session takes about as long as a probe for each lane.
+                if !hub.is_up_within(node, OTHER_TRANSPORT_AFTER + began.elapsed() * hub.settings.lanes).await {
+                    let (plane, other) = (hub.own.plane.name(), link.name());
+                    tracing::info!(plane, node = node.0, "node {node} answers over {other}, but not over {failing}");
+                    lock(&hub.peers).dialled.entry(node).and_modify(|dialled| dialled.transport = other);
+                    return;
+                }
+            }
         }
     }
 }
@@ -74,14 +126,41 @@ async fn pause_before_retry(pause: &mut Duration) {
 }
 
 impl Hub {
+    async fn is_up_within(&self, peer: NodeId, time: Duration) -> bool {
+        let until = Instant::now() + time;
+        loop {
+            let changed = self.changed.notified();
+            if self.is_up(peer) || time.is_zero() || tokio::time::timeout_at(until, changed).await.is_err() {
+                return self.is_up(peer);
+            }
+        }
+    }
+
+    fn transport_to(&self, peer: NodeId) -> &'static str {
+        lock(&self.peers).dialled.get(&peer).map_or(self.configured, |dialled| dialled.transport)
+    }
+
+    /// The address that the peer has announced, or else the first of its possible ones.
+    pub(super) fn endpoint(&self, peer: NodeId) -> Option<Endpoint> {
+        let announced = self.session(peer).and_then(|session| Endpoint::parse(peer, &session.peer.address));
+        announced.or_else(|| lock(&self.peers).dialled.get(&peer)?.endpoints.first().cloned())
+    }
+
+    async fn dial_lane(&self, transport: &str, to: &Endpoint, class: LaneClass) -> Result<Lane, HandshakeError> {
+        let link = self.link(transport).ok_or_else(|| LinkError::Layer(format!("this node cannot use {transport}")))?;
+        let lane = link.dial(to, class).await?;
+        self.check_encryption(&lane)?;
+        Ok(lane)
+    }
+
     /// Connects all lanes of a session.
-    async fn dial(&self, to: &Endpoint) -> Result<(Peer, u64, Vec<Lane>), HandshakeError> {
+    pub(super) async fn dial(&self, transport: &str, to: &Endpoint) -> Result<(Peer, u64, Vec<Lane>), HandshakeError> {
         let number = random();
         let mut made = Vec::new();
         let mut known: Option<Peer> = None;
         for lane in 0..self.settings.lanes {
-            let place = Place { session: number, lane, lanes: self.settings.lanes };
-            let mut dialled = self.link.dial(to, self.own.plane.class(lane)).await?;
+            let place = Place { session: number, lane, lanes: self.settings.lanes, is_probe: false };
+            let mut dialled = self.dial_lane(transport, to, self.own.plane.class(lane)).await?;
             let peer = handshake::greet(&mut dialled, &self.own, to, place).await?;
             if known.as_ref().is_some_and(|known| *known != peer) {
                 return Err(HandshakeError::Refused("its lanes lead to different nodes".into()));
@@ -98,21 +177,18 @@ impl Hub {
     /// session.
     pub async fn identify_node(&self, at: &Endpoint) -> Option<(NodeId, [u8; 16])> {
         let asked = async {
-            let mut lane = self.link.dial(at, LaneClass::Control).await?;
-            let place = Place { session: random(), lane: 0, lanes: self.settings.lanes };
+            let mut lane = self.dial_lane(self.transport_to(at.node), at, LaneClass::Control).await?;
+            let place = Place { session: random(), lane: 0, lanes: self.settings.lanes, is_probe: true };
             handshake::identify_node(&mut lane, &self.own, at.node, place).await
         };
         tokio::time::timeout(self.settings.handshake_within, asked).await.ok()?.ok()
     }
 
     /// Reports that a peer was not reached at any of its addresses.
-    async fn report_failure(&self, peer: NodeId, failures: Vec<(&Endpoint, HandshakeError)>) {
+    fn report_failure(&self, peer: NodeId, failures: Vec<(&Endpoint, HandshakeError)>) {
         let is_gone = failures.iter().all(|(_, why)| is_refused(why));
         let Some((at, why)) = failures.iter().max_by_key(|(_, why)| detail_of(why)) else { return };
-        let words = match self.explain_failure(peer, at, why).await {
-            Some(words) => words,
-            None => with_causes(why) + &self.hint(peer, why),
-        };
+        let words = self.explain_failure(peer, why).unwrap_or_else(|| with_causes(why) + &self.hint(peer, why));
         {
             let mut peers = lock(&self.peers);
             let Some(dialled) = peers.dialled.get_mut(&peer) else { return };
@@ -133,52 +209,25 @@ impl Hub {
         }
     }
 
-    /// The reason from the peer, or the one that it was given when it dialled this node. Used if the transport's error
-    /// has little detail.
-    async fn explain_failure(&self, peer: NodeId, at: &Endpoint, why: &HandshakeError) -> Option<String> {
-        if detail_of(why) > LITTLE_DETAIL {
-            return None;
-        }
-        let told = lock(&self.peers).dialled.get(&peer).and_then(|dialled| dialled.refusal.clone());
-        if let Some((_, words)) = told.filter(|(when, _)| when.elapsed() < REFUSAL_VALID_FOR) {
-            return Some(words);
-        }
-        // With one lane this handshake would complete a session, so it is only made on the Raft plane, which has
-        // several.
-        let fallback = self.fallback.get().filter(|_| self.own.plane == Plane::Raft)?;
-        let asked = async {
-            let mut lane = fallback.dial(at, LaneClass::Control).await?;
-            let place = Place { session: random(), lane: 0, lanes: self.settings.lanes };
-            handshake::greet(&mut lane, &self.own, at, place).await
-        };
-        match tokio::time::timeout(self.settings.handshake_within, asked).await.ok()? {
-            Ok(_) => {
-                let (plane, ours) = (self.own.plane.name(), self.own.transport);
-                Some(format!(
-                    "node {peer} answers over TCP, and not over {plane}.transport = {ours:?}: does a firewall let UDP port {} \
-                     through?",
-                    at.port
-                ))
-            }
-            Err(HandshakeError::RefusedBy { words, .. }) => Some(words),
-            Err(_) => None,
-        }
+    /// The reason that the peer was given when it dialled this node. Used if the transport's error has little detail.
+    fn explain_failure(&self, peer: NodeId, why: &HandshakeError) -> Option<String> {
+        let (when, words) = lock(&self.peers).dialled.get(&peer)?.refusal.clone()?;
+        (detail_of(why) <= LITTLE_DETAIL && when.elapsed() < REFUSAL_VALID_FOR).then_some(words)
     }
 
     /// A hint at possible configuration errors, if the peer's response was unexpected or missing.
     fn hint(&self, peer: NodeId, why: &HandshakeError) -> String {
-        let transport_mismatch = matches!(
+        let is_unclear = matches!(
             why,
             HandshakeError::InvalidHandshake(_)
                 | HandshakeError::TimedOut
                 | HandshakeError::Link(LinkError::Ended | LinkError::Broken(_) | LinkError::TooLarge { .. })
         );
-        if !transport_mismatch {
+        if !is_unclear {
             return String::new();
         }
-        let plane = self.own.plane.name();
-        let ours = self.own.transport;
-        format!("; here {plane}.transport is {ours:?}: is it also on node {peer}, and is TLS the same on both?")
+        let transport = self.transport_to(peer);
+        format!("; does a firewall let {transport} through to node {peer}, and is TLS the same on both?")
     }
 }
 

@@ -12,27 +12,26 @@ use crate::comparison::Fact;
 use crate::load::flow::Flowing;
 use crate::load::pace::Pacing;
 use crate::load::{Flow, OneTopic, failover};
+use crate::network::{self, Disturbance, Ends};
 use crate::runner::{Case, CaseGroup, Figure, Observation};
 use clap::Args;
 use nodes::Nodes;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-const THROUGHPUT: Figure = Figure::higher("throughput", "MB/s");
+pub const THROUGHPUT: Figure = Figure::higher("throughput", "MB/s");
 const RECORDS: Figure = Figure::higher("records", "1/s");
-const CPU: Figure = Figure::lower("CPU, all brokers", "s/GB");
+pub const CPU: Figure = Figure::lower("CPU, all brokers", "s/GB");
 const SWITCHES: Figure = Figure::lower("context switches, all brokers", "1/MB");
 const PEAK: Figure = Figure::lower("memory at its peak, all brokers", "MB");
-const CATCH_UP: Figure = Figure::higher("catch-up", "MB/s");
+pub const CATCH_UP: Figure = Figure::higher("catch-up", "MB/s");
 const BACK: Figure = Figure::lower("from its start until it is in sync", "ms");
-const FAILOVER: Figure = Figure::lower("until writable again", "ms");
+pub const FAILOVER: Figure = Figure::lower("until writable again", "ms");
 
 /// Size of the records' payload.
 const SIZE: usize = 1024;
 const PARTITIONS: i32 = 6;
 const REPLICAS: i32 = 3;
-/// Time for clients to connect and for leader elections.
-const WARM_UP_SECONDS: f64 = 0.5;
 /// At most half of what the slowest transport can handle, so that the latencies are not caused by queues.
 const RATE_MAX: f64 = 1_000.0;
 
@@ -47,9 +46,9 @@ pub struct ClusterArgs {
     /// Directory for the nodes' data; by default the system's temporary directory.
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
-    /// Megabytes that are written while a follower is stopped.
-    #[arg(long, value_name = "MB", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=10_000))]
-    catch_up_mb: u64,
+    /// Megabytes that are written while a follower is stopped. [default: 64, and 16 with --quick]
+    #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    catch_up_mb: Option<u64>,
 }
 
 /// The measurements and their parameters.
@@ -60,20 +59,31 @@ pub struct Cases {
     data_dir: Option<PathBuf>,
     catch_up_mb: u64,
     per_second: f64,
+    warm_up_seconds: f64,
     seconds: f64,
 }
 
 impl Cases {
     /// Checks that the broker exists, before anything is measured.
-    pub fn new(args: &ClusterArgs, per_second: f64, seconds: f64) -> Result<Self, BenchError> {
+    pub fn new(
+        args: &ClusterArgs,
+        per_second: f64,
+        warm_up_seconds: f64,
+        seconds: f64,
+        quick: bool,
+    ) -> Result<Self, BenchError> {
+        if let Some(setting) = args.broker_set.iter().find(|setting| setting.contains(".congestion")) {
+            return Err(super::TransportsError::CongestionBySetting(setting.clone()).into());
+        }
         let (binary, version) = binary(args.broker_binary.as_deref())?;
         Ok(Self {
             binary,
             version,
             settings: args.broker_set.clone(),
             data_dir: args.data_dir.clone(),
-            catch_up_mb: args.catch_up_mb,
+            catch_up_mb: args.catch_up_mb.unwrap_or(if quick { 16 } else { 64 }),
             per_second: per_second.min(RATE_MAX),
+            warm_up_seconds,
             seconds,
         })
     }
@@ -128,12 +138,51 @@ impl Cases {
         facts
     }
 
-    /// Runs all measurements on new nodes.
-    pub fn turn(&self, layer: Layer, certs: &Path) -> Result<Vec<Observation>, BenchError> {
-        let data_dir = self.data_dir.as_deref();
-        let mut nodes = Nodes::start(&self.binary, layer, certs, data_dir, &self.settings, &NODES)?;
+    fn start(&self, layer: Layer, ends: Ends, certs: &Path) -> Result<Nodes, BenchError> {
+        Ok(Nodes::start(&self.binary, layer, ends, certs, self.data_dir.as_deref(), &self.settings, &NODES)?)
+    }
+
+    /// The label of the links that the nodes of a candidate report. Only `--broker-set` can make it differ from the candidate's.
+    pub fn label(&self, layer: Layer, certs: &Path) -> Result<String, BenchError> {
+        if self.settings.is_empty() {
+            Ok(layer.label())
+        } else {
+            Ok(self.start(layer, network::ends(), certs)?.links())
+        }
+    }
+
+    pub fn firewall_group() -> CaseGroup {
+        CaseGroup::of(
+            "cluster: firewall blocks UDP",
+            "A firewall begins to drop all UDP between the nodes while a client writes with acks=all: from then until the first \
+             acknowledgement of a later record. Nodes with QUIC change to TCP.",
+        )
+    }
+
+    pub fn behind_firewall(&self, layer: Layer, ends: Ends, certs: &Path) -> Result<Observation, BenchError> {
+        let nodes = self.start(layer, ends, certs)?;
+        let topic = OneTopic::create(&nodes.bootstrap(), "bench-firewall".into(), 1, REPLICAS)?;
+        let mut blocked = None;
+        let took = failover::until_writable_again(&nodes.bootstrap(), &topic.name, || {
+            blocked = Some(Disturbance::NoUdp.begin());
+            Ok(())
+        })?;
+        Ok(Observation::default().figure(FAILOVER, took.as_secs_f64() * 1e3))
+    }
+
+    /// Runs all measurements on new nodes, whose links must have this label.
+    pub fn turn(&self, layer: Layer, label: &str, certs: &Path) -> Result<Vec<Observation>, BenchError> {
+        let mut nodes = self.start(layer, network::ends(), certs)?;
         let produce = [self.produce(&nodes, "1")?, self.produce(&nodes, "all")?];
         let latency = self.latency(&nodes)?;
+        // Nodes use another transport if theirs fails. Those of older releases cannot, and report no encryption.
+        let reported = nodes.links();
+        if reported != label && !reported.is_empty() {
+            return Ok(vec![
+                Observation::missing(format!("the nodes report {reported}, not {label}"));
+                self.group().cases.len()
+            ]);
+        }
         let catch_up = self.catch_up(&mut nodes)?;
         let failover = failed_over(&mut nodes)?;
         Ok(produce.into_iter().chain([latency, catch_up, failover]).collect())
@@ -146,7 +195,7 @@ impl Cases {
             bootstrap: &bootstrap,
             topic: &topic.name,
             partitions: PARTITIONS,
-            warm_up_seconds: WARM_UP_SECONDS,
+            warm_up_seconds: self.warm_up_seconds,
             seconds: self.seconds,
             pids: &pids,
         };
@@ -166,7 +215,7 @@ impl Cases {
             linger_ms: "0",
             size: SIZE,
             per_second: self.per_second,
-            warm_up_seconds: WARM_UP_SECONDS,
+            warm_up_seconds: self.warm_up_seconds,
             seconds: self.seconds,
             consumed: true,
             pids: &pids,
@@ -216,7 +265,13 @@ fn failed_over(nodes: &mut Nodes) -> Result<Observation, BenchError> {
 }
 
 fn observed(flow: &Flow) -> Observation {
-    let together = flow.used.together().filter(|_| flow.bytes > 0);
+    if flow.bytes == 0 {
+        return Observation::missing(format!(
+            "no record was acknowledged in {:.1} s: give more --seconds",
+            flow.used.seconds
+        ));
+    }
+    let together = flow.used.together();
     let (megabytes, gigabytes) = (flow.bytes as f64 / 1e6, flow.bytes as f64 / 1e9);
     let shown = Observation::default()
         .figure(THROUGHPUT, flow.megabytes_per_second())

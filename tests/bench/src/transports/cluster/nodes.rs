@@ -1,13 +1,13 @@
 //! A cluster of three new nodes on this machine with one transport, for one turn.
 
 use crate::admin::get;
-use crate::broker::{self, BrokerError};
-use crate::network::{self, Ends};
-use crate::transports::layer::{Layer, Transport};
-use rustix::process::{Pid, Signal, kill_process};
+use crate::broker::{self, BrokerError, Process};
+use crate::network::Ends;
+use crate::transports::layer::{Layer, Transport, label};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Time limit for nodes to become ready, to restart, and to get in sync.
@@ -22,7 +22,7 @@ struct Node {
     raft: u16,
     replication: u16,
     admin: u16,
-    process: Option<Child>,
+    process: Option<Process>,
 }
 
 impl Node {
@@ -35,6 +35,7 @@ impl Node {
 pub struct Nodes {
     binary: PathBuf,
     layer: Layer,
+    ends: Ends,
     certs: PathBuf,
     settings: Vec<String>,
     home: tempfile::TempDir,
@@ -46,6 +47,7 @@ impl Nodes {
     pub fn start(
         binary: &Path,
         layer: Layer,
+        ends: Ends,
         certs: &Path,
         parent: Option<&Path>,
         settings: &[String],
@@ -58,7 +60,7 @@ impl Nodes {
         };
         let nodes = ids.iter().map(node).collect::<Result<_, _>>()?;
         let (certs, settings) = (certs.to_owned(), settings.to_vec());
-        let mut all = Self { binary: binary.to_owned(), layer, certs, settings, home, nodes };
+        let mut all = Self { binary: binary.to_owned(), layer, ends, certs, settings, home, nodes };
         for &id in ids {
             all.spawn(id)?;
         }
@@ -71,7 +73,7 @@ impl Nodes {
     }
 
     fn arguments(&self, node: &Node) -> Vec<String> {
-        let Ends { listen, dial } = network::ends();
+        let Ends { listen, dial } = self.ends;
         let at = |port: u16| format!("127.0.0.1:{port}");
         let voters: Vec<String> = self.nodes.iter().map(|node| format!("{}@{dial}:{}", node.id, node.raft)).collect();
         let mut settings = vec![
@@ -90,6 +92,11 @@ impl Nodes {
         }
         for plane in ["raft", "replication"] {
             settings.push(format!("{plane}.transport={}", self.layer.transport.name()));
+            // Also for the transports that `--broker-set` or a firewall makes the nodes use.
+            for transport in [Transport::Tcp, Transport::Grpc, Transport::Quic].map(Transport::name) {
+                settings
+                    .extend(self.layer.congestion.map(|it| format!("{plane}.{transport}.congestion={}", it.name())));
+            }
             if self.layer.transport == Transport::Quic {
                 settings.push(format!("{plane}.quic.mtu_bytes={}", self.layer.mtu_bytes));
             }
@@ -116,7 +123,8 @@ impl Nodes {
         let errors = log.try_clone().map_err(broker::io("write a node's log"))?;
         let mut command = Command::new(&self.binary);
         command.args(self.arguments(node)).stdin(Stdio::null()).stdout(log).stderr(errors);
-        let child = command.spawn().map_err(|source| BrokerError::Start { path: self.binary.clone(), source })?;
+        let child =
+            Process::spawn(&mut command).map_err(|source| BrokerError::Start { path: self.binary.clone(), source })?;
         if let Some(node) = self.nodes.iter_mut().find(|node| node.id == id) {
             node.process = Some(child);
         }
@@ -133,25 +141,33 @@ impl Nodes {
     }
 
     pub fn pids(&self) -> Vec<u32> {
-        self.nodes.iter().filter_map(|node| Some(node.process.as_ref()?.id())).collect()
+        self.nodes.iter().filter_map(|node| Some(node.process.as_ref()?.pid())).collect()
+    }
+
+    fn take_process(&mut self, id: i32) -> Option<Process> {
+        self.nodes.iter_mut().find(|node| node.id == id)?.process.take()
     }
 
     /// Kills the process with SIGKILL.
     pub fn kill(&mut self, id: i32) {
-        if let Some(mut process) = self.nodes.iter_mut().find(|node| node.id == id).and_then(|node| node.process.take())
-        {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
+        self.take_process(id).inspect(Process::kill);
     }
 
     /// Sends SIGTERM and waits until the process has ended.
     pub fn stop(&mut self, id: i32) {
-        if let Some(mut process) = self.nodes.iter_mut().find(|node| node.id == id).and_then(|node| node.process.take())
-        {
-            let _ = kill_process(Pid::from_child(&process), Signal::TERM);
-            let _ = process.wait();
-        }
+        self.take_process(id).inspect(Process::stop);
+    }
+
+    /// What the nodes report of their connections: one label if all are alike, otherwise those of each plane.
+    pub fn links(&self) -> String {
+        let statuses: Vec<Value> = self.nodes.iter().filter_map(|node| self.status(node)).collect();
+        let [raft, replication] = ["raft_peers", "replication_peers"].map(|plane| {
+            let peers = statuses.iter().flat_map(|status| status[plane].as_array().into_iter().flatten());
+            let of = |peer: &Value| Some(label(peer["transport"].as_str()?, peer["encrypted"].as_bool()?));
+            let labels: BTreeSet<String> = peers.filter(|peer| peer["up"] == true).filter_map(of).collect();
+            labels.into_iter().collect::<Vec<_>>().join(" and ")
+        });
+        if raft == replication { raft } else { format!("raft {raft}, replication {replication}") }
     }
 
     /// Whether every node reports that all nodes are ready, none is fenced, and all replicas are in sync.
@@ -166,15 +182,11 @@ impl Nodes {
         serde_json::from_str(&get(&node.admin(), "/cluster")?.1).ok()
     }
 
-    pub fn until_whole(&mut self) -> Result<(), BrokerError> {
+    pub fn until_whole(&self) -> Result<(), BrokerError> {
         let until = Instant::now() + WITHIN;
         while !self.is_whole() {
-            let ended = |node: &mut Node| {
-                let status = node.process.as_mut().and_then(|process| process.try_wait().ok().flatten());
-                status.map(|_| node.id)
-            };
-            if let Some(id) = self.nodes.iter_mut().find_map(ended) {
-                return Err(BrokerError::Ended(self.log(id)));
+            if let Some(node) = self.nodes.iter().find(|node| node.process.as_ref().is_some_and(Process::has_ended)) {
+                return Err(BrokerError::Ended(self.log(node.id)));
             }
             if Instant::now() > until {
                 return Err(BrokerError::NotReady);
@@ -217,7 +229,10 @@ impl Drop for Nodes {
 fn is_whole(status: &Value, nodes: usize) -> bool {
     let all_in_sync = status["not_in_sync"].as_array().is_some_and(Vec::is_empty);
     let known = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-    all_in_sync && known.iter().filter(|node| node["fenced"] == false).count() == nodes
+    let peers = status["replication_peers"].as_array().map_or(&[][..], Vec::as_slice);
+    all_in_sync
+        && peers.iter().all(|peer| peer["up"] == true)
+        && known.iter().filter(|node| node["fenced"] == false).count() == nodes
 }
 
 #[cfg(test)]

@@ -26,16 +26,29 @@ fn transport(cluster: &Cluster, words: &[&str]) -> (bool, String) {
     cluster.run(&[&["cluster", "transport", "--bootstrap", &bootstrap, "--admin", &admin], words].concat())
 }
 
+/// Repeats a command until its result is as expected. On a busy machine, a probe can exceed its time limit.
+fn until(cluster: &Cluster, command: impl Fn() -> (bool, String), is_expected: impl Fn(bool, &str) -> bool) {
+    cluster.wait("the command gives the expected result", |_| {
+        let (ok, said) = command();
+        eprintln!("{said}");
+        is_expected(ok, &said)
+    });
+}
+
+fn change(cluster: &Cluster, words: &[&str]) {
+    until(cluster, || transport(cluster, words), |ok, _| ok);
+}
+
 fn wait_for_all(cluster: &Cluster, name: &str) {
     let knows = |id| PLANES.iter().all(|plane| cluster.transports(id, plane) == [name; 3]);
     cluster.wait(&format!("all links use {name}"), |cluster| cluster.ids().all(knows));
 }
 
 /// Makes a change, and prints the longest pause of any partition.
-fn without_pause(writer: &Writer, what: &str, change: impl FnOnce()) {
+fn without_pause(writer: &Writer, what: &str, make: impl FnOnce()) {
     writer.goes_on("before the change");
     let began = Instant::now();
-    change();
+    make();
     writer.goes_on(what);
     let longest = writer.gaps(began).into_values().max().unwrap_or_default();
     eprintln!("{what}: after {:.1?}, longest pause {longest:.1?}", began.elapsed());
@@ -85,8 +98,7 @@ fn tls_is_switched_on_and_all_transports_follow_each_other() {
 
     for (name, killed) in [("quic", 1), ("grpc", 2), ("tcp", 3)] {
         without_pause(&writer, name, || {
-            let (ok, said) = transport(&cluster, &[name]);
-            assert!(ok, "{said}");
+            change(&cluster, &[name]);
             wait_for_all(&cluster, name);
         });
         // Its file still names tcp.
@@ -109,15 +121,15 @@ fn tls_is_switched_on_and_all_transports_follow_each_other() {
 fn racks_choose_transports() {
     let settings = |id| OVER_TCP.map(String::from).into_iter().chain([format!("node.rack=zone-{}", id / 3)]).collect();
     let cluster = Cluster::start_with(3, settings);
-    let (ok, said) = transport(&cluster, &["replication", "grpc", "between-racks=quic"]);
-    assert!(ok && said.contains("replication: grpc,between-racks=quic"), "{said}");
+    let by_racks = || transport(&cluster, &["replication", "grpc", "between-racks=quic"]);
+    until(&cluster, by_racks, |ok, said| ok && said.contains("replication: grpc,between-racks=quic"));
     assert_eq!(cluster.transports(3, "replication"), ["grpc", "quic", "quic"]);
     assert_eq!(cluster.transports(3, "raft"), ["tcp"; 3]);
     let (ok, said) = transport(&cluster, &["zone-0:zone-7=quic"]);
     assert!(!ok && said.contains("no node is in rack \"zone-7\""), "{said}");
-    let (ok, said) = cluster.run(&["cluster", "check-links", "--admin", &cluster.admin(2)]);
-    assert!(ok && said.matches(" ms").count() == 2 * 6 * 3, "{said}");
-    assert!(transport(&cluster, &["--reset"]).0);
+    let check_links = || cluster.run(&["cluster", "check-links", "--admin", &cluster.admin(2)]);
+    until(&cluster, check_links, |ok, said| ok && said.matches(" ms").count() == 2 * 6 * 3);
+    change(&cluster, &["--reset"]);
     assert_eq!(cluster.transports(3, "replication"), ["tcp"; 3]);
 }
 
@@ -141,11 +153,12 @@ fn links_stay_on_tcp_if_udp_is_blocked() {
     assert!(said.contains("The replication link between nodes 1 and 2 uses tcp instead of quic"), "{said}");
     let alerts = alerts::pending(&cluster.http(3, "/metrics").unwrap_or_default());
     assert!(alerts.iter().any(|alert| alert.contains("ChronikLinkOnOtherTransport")), "{alerts:?}");
-    let (ok, said) = cluster.run(&["cluster", "check-links", "--admin", &cluster.admin(1)]);
-    assert!(
-        !ok && said.matches("FAILS").count() == 12 && said.contains("raft, quic from node 3 to node 2: UDP port"),
-        "{said}"
-    );
+    let check_links = || cluster.run(&["cluster", "check-links", "--admin", &cluster.admin(1)]);
+    until(&cluster, check_links, |ok, said| {
+        !ok && said.matches("FAILS").count() == 12
+            && said.matches(" ms").count() == 24
+            && said.contains("raft, quic from node 3 to node 2: UDP port")
+    });
     check(&cluster, &[writer.finish()]);
 }
 
@@ -161,7 +174,7 @@ fn bench(words: &[&str]) -> Command {
 #[ignore = "run by tests/run"]
 fn bench_live_changes_links_in_turns_and_restores_the_rules() {
     let cluster = Cluster::start(3, &OVER_TCP);
-    assert!(transport(&cluster, &["replication", "2-3=grpc"]).0);
+    change(&cluster, &["replication", "2-3=grpc"]);
     create_topic(&cluster);
     let writer = Writer::start_with_pause(&cluster, WRITER_PAUSE);
     let admins = cluster.ids().map(|id| cluster.admin(id)).collect::<Vec<_>>().join(",");

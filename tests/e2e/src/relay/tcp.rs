@@ -27,12 +27,16 @@ pub async fn relay(shared: Arc<Shared>, port: RelayedPort) {
                 () = &mut gone => break,
                 accepted = listener.accept() => accepted,
             };
-            if let Ok((stream, from)) = accepted
-                && let Some(from) = socket_owner::node_of(from, Some(port.relay), &shared.processes())
-            {
-                let direction = Direction { plane: port.plane, from, to: port.node };
-                tokio::spawn(carry(shared.clone(), direction, stream, port));
-            }
+            let Ok((stream, from)) = accepted else { continue };
+            let (shared, processes) = (shared.clone(), shared.processes());
+            tokio::spawn(async move {
+                // On another thread, since all connections would pause meanwhile.
+                let owner =
+                    tokio::task::spawn_blocking(move || socket_owner::node_of(from, Some(port.relay), &processes));
+                if let Ok(Some(from)) = owner.await {
+                    carry(shared, Direction { plane: port.plane, from, to: port.node }, stream, port).await;
+                }
+            });
         }
     }
 }

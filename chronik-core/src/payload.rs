@@ -182,7 +182,22 @@ impl IntoIterator for Payload {
 /// Payloads are equal if their bytes are equal, no matter how they are sliced.
 impl PartialEq for Payload {
     fn eq(&self, other: &Self) -> bool {
-        self.len == other.len && self.slices().flatten().eq(other.slices().flatten())
+        let mut others = other.slices();
+        let mut rest: &[u8] = &[];
+        self.len == other.len
+            && self.slices().all(|mut slice| {
+                while !slice.is_empty() {
+                    if rest.is_empty() {
+                        rest = others.next().expect("the lengths are equal");
+                    }
+                    let common = slice.len().min(rest.len());
+                    if slice[..common] != rest[..common] {
+                        return false;
+                    }
+                    (slice, rest) = (&slice[common..], &rest[common..]);
+                }
+                true
+            })
     }
 }
 
@@ -197,6 +212,11 @@ mod tests {
         let whole = Payload::from(Bytes::from_static(b"abcdef"));
         let cut: Payload = [&b"ab"[..], b"", b"cdef"].into_iter().map(Bytes::from_static).collect();
         assert_eq!(whole, cut);
+        assert_eq!(cut, whole);
+        for other in [&b"xbcdef"[..], b"abxdef", b"abcdex", b"abcde"] {
+            let other: Payload = [&other[..3], &other[3..]].into_iter().map(Bytes::from_static).collect();
+            assert!(other != cut && whole != other, "{other:?}");
+        }
         assert_eq!((cut.len(), cut.slices_len()), (6, 2));
         assert_eq!(cut.to_bytes(), &b"abcdef"[..]);
     }

@@ -1,0 +1,344 @@
+//! Tests with a cluster in this process: group coordinators, and data directories in the wrong mode.
+
+use crate::broker::*;
+use chronik_api::cluster::directory::DirectoryError;
+use chronik_api::config::units::Millis;
+use chronik_api::config::{Config, ListenAddress, Voters};
+use chronik_api::server::ServeError;
+use chronik_ports::free_port;
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::*;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+use tokio::time::Instant;
+
+/// No step takes this long, unless the test fails.
+const TIMEOUT: Duration = Duration::from_secs(120);
+const OFFSETS: &str = "__consumer_offsets";
+
+/// Nodes that can be stopped and restarted.
+struct Nodes {
+    configs: Vec<Config>,
+    running: Vec<Option<Running>>,
+    _home: TempDir,
+}
+
+fn loopback(port: u16) -> ListenAddress {
+    ListenAddress { host: "127.0.0.1".into(), port }
+}
+
+fn configs(count: usize, home: &TempDir) -> Vec<Config> {
+    let raft: Vec<u16> = (0..count).map(|_| free_port().expect("some are free")).collect();
+    let voter = |(id, port): (i32, &u16)| format!("{id}@127.0.0.1:{port}").parse().expect("well formed");
+    let voters = Voters((1..).zip(&raft).map(voter).collect());
+    let config = |at: usize| {
+        let mut config = Config::default();
+        config.node.id = at as i32 + 1;
+        config.node.data_dir = home.path().join(format!("node-{}", at + 1));
+        config.kafka.listen = loopback(0);
+        config.admin.enabled = false;
+        config.cluster.voters = voters.clone();
+        config.raft.listen = loopback(raft[at]);
+        config.replication.listen = loopback(free_port().expect("some are free"));
+        config.groups.initial_rebalance_delay_ms = Millis(0);
+        config
+    };
+    (0..count).map(config).collect()
+}
+
+impl Nodes {
+    /// Starts a new cluster and waits until all nodes serve.
+    async fn start(count: usize) -> Self {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let configs = configs(count, &home);
+        let starting: Vec<_> = configs.iter().map(|config| tokio::spawn(try_run(config.clone(), true))).collect();
+        let mut running = Vec::new();
+        for node in starting {
+            running.push(Some(node.await.expect("it does not panic").expect("it starts")));
+        }
+        Self { configs, running, _home: home }
+    }
+
+    async fn client(&self, id: usize) -> Client {
+        Client::to(self.running[id - 1].as_ref().expect("it runs")).await
+    }
+
+    async fn stop(&mut self, id: usize) {
+        self.running[id - 1].take().expect("it runs").stop().await;
+    }
+
+    async fn restart(&mut self, id: usize) {
+        self.running[id - 1] = Some(try_run(self.configs[id - 1].clone(), false).await.expect("it starts"));
+    }
+}
+
+async fn find(client: &mut Client, groups: &[String]) -> Vec<find_coordinator::Coordinator> {
+    let coordinator_keys = groups.iter().map(|group| group.as_str().into()).collect();
+    client.ask(find_coordinator::FindCoordinatorRequest { coordinator_keys, ..Default::default() }).await.coordinators
+}
+
+/// The coordinator of a group. Waits until there is one.
+async fn coordinator(client: &mut Client, group: &str) -> usize {
+    let end = Instant::now() + TIMEOUT;
+    loop {
+        let found = find(client, &[group.to_owned()]).await.remove(0);
+        match ErrorCode(found.error_code) {
+            ErrorCode::NONE => return usize::try_from(found.node_id).expect("a node's number"),
+            ErrorCode::COORDINATOR_NOT_AVAILABLE => {}
+            other => panic!("{other}: {:?}", found.error_message),
+        }
+        assert!(Instant::now() < end, "{group} has no coordinator");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// The number of replicas of each partition of `__consumer_offsets`, as this node sees it.
+async fn replicas(client: &mut Client) -> Vec<usize> {
+    let topic = metadata::MetadataRequestTopic { name: Some(OFFSETS.into()), ..Default::default() };
+    let request = metadata::MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
+    let mut answer = client.ask(request).await;
+    answer.topics.remove(0).partitions.iter().map(|partition| partition.replica_nodes.len()).collect()
+}
+
+/// Blocks the only thread of a runtime until it is dropped. Its broker does not apply metadata, while its Raft thread
+/// continues.
+struct Held(#[allow(dead_code, reason = "dropping it lets the thread go")] std::sync::mpsc::Sender<()>);
+
+async fn hold(runtime: &Runtime) -> Held {
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let (hold, held) = tokio::sync::oneshot::channel();
+    runtime.spawn(async move {
+        let _ = hold.send(());
+        let _ = released.recv();
+    });
+    held.await.expect("it is held");
+    Held(release)
+}
+
+/// Separate runtimes. They must not be dropped in an asynchronous context.
+struct Runtimes(Vec<Runtime>);
+
+impl Drop for Runtimes {
+    fn drop(&mut self) {
+        self.0.drain(..).for_each(Runtime::shutdown_background);
+    }
+}
+
+/// Three nodes with a runtime each, and a client for each.
+struct SeparateNodes {
+    clients: BTreeMap<i32, Client>,
+    running: Vec<Running>,
+    runtimes: Runtimes,
+    _home: TempDir,
+}
+
+impl SeparateNodes {
+    async fn start(configure: impl Fn(&mut Config)) -> Self {
+        let runtime = || tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtimes = Runtimes((0..3).map(|_| runtime().expect("a runtime")).collect());
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let mut configs = configs(3, &home);
+        configs.iter_mut().for_each(configure);
+        let starting =
+            configs.iter().zip(&runtimes.0).map(|(config, runtime)| runtime.spawn(try_run(config.clone(), true)));
+        let (mut clients, mut running) = (BTreeMap::new(), Vec::new());
+        for (id, node) in (1..).zip(starting.collect::<Vec<_>>()) {
+            let node = node.await.expect("it does not panic").expect("it starts");
+            clients.insert(id, Client::to(&node).await);
+            running.push(node);
+        }
+        Self { clients, running, runtimes, _home: home }
+    }
+}
+
+/// The records of a failed join stay in the log. A coordinator that continued without them would write records that contradict
+/// them, and its successor would load both.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_coordinator_has_the_state_of_its_log_after_a_write_failed_for_lack_of_replicas() {
+    let nodes = SeparateNodes::start(|config| config.topics.min_insync_replicas = 3).await;
+    let id = coordinator(&mut Client::to(&nodes.running[0]).await, "g").await;
+    let mut client = Client::to(&nodes.running[id - 1]).await;
+    let join = |member: &str| consumer_group_heartbeat::ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: member.into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["t".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let members = async |client: &mut Client| -> Vec<String> {
+        let group_ids = vec!["g".into()];
+        let request = consumer_group_describe::ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
+        client.ask(request).await.groups.remove(0).members.iter().map(|member| member.member_id.to_string()).collect()
+    };
+    let end = Instant::now() + TIMEOUT;
+    while client.ask(join("first")).await.error_code != 0 {
+        assert!(Instant::now() < end, "the first member cannot join");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+
+    let controller = client.ask(metadata::MetadataRequest::default()).await.controller_id;
+    let follower = (1..=3).find(|other| *other != id && *other as i32 != controller).expect("a third node");
+    let held = hold(&nodes.runtimes.0[follower - 1]).await;
+    assert_eq!(ErrorCode(client.ask(join("second")).await.error_code), ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    assert_eq!(members(&mut client).await, ["first"], "the coordinator answers with what is committed");
+    drop(held);
+    let end = Instant::now() + TIMEOUT;
+    while members(&mut client).await != ["first", "second"] {
+        assert!(Instant::now() < end, "the coordinator lacks a member that its log has");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert_eq!(client.ask(join("third")).await.error_code, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_coordinator_is_returned_only_once_it_serves() {
+    // On a busy machine, another node may become the controller while the others are blocked. Then the test starts
+    // again.
+    for _ in 0..5 {
+        if names_coordinators_once_they_serve().await.is_some() {
+            return;
+        }
+    }
+    panic!("the controller changed in every attempt");
+}
+
+/// Sends the request, unless the node is blocked because another one has become the controller.
+async fn find_now(client: &mut Client, groups: &[String]) -> Option<Vec<find_coordinator::Coordinator>> {
+    tokio::time::timeout(Duration::from_secs(20), find(client, groups)).await.ok()
+}
+
+/// Returns `None` if the controller has changed.
+async fn names_coordinators_once_they_serve() -> Option<()> {
+    let mut nodes = SeparateNodes::start(|config| {
+        // Blocked brokers must not be fenced.
+        config.cluster.session_timeout_ms = Millis::minutes(5);
+        config.raft.election_timeout_ms = Millis::seconds(3);
+    })
+    .await;
+    let SeparateNodes { clients, running, runtimes, .. } = &mut nodes;
+    let controller_of =
+        async |client: &mut Client| client.ask(metadata::MetadataRequest::default()).await.controller_id;
+    let controller = controller_of(clients.get_mut(&1).expect("node 1")).await;
+    let mut asks = Client::to(running.get(usize::try_from(controller).ok()?.checked_sub(1)?)?).await;
+
+    // The first request creates the topic. Only the controller applies that, while other nodes lead most partitions.
+    let mut held = Vec::new();
+    for (_, runtime) in (1..).zip(&runtimes.0).filter(|(id, _)| *id != controller) {
+        held.push(hold(runtime).await);
+    }
+    let mut groups: Vec<String> = (0..200).map(|number| format!("group-{number}")).collect();
+    let end = Instant::now() + TIMEOUT;
+    loop {
+        let found = find_now(&mut asks, &groups).await?;
+        if controller_of(&mut asks).await != controller {
+            return None;
+        }
+        let (named, others): (Vec<_>, Vec<_>) = found.iter().partition(|found| found.error_code == 0);
+        assert!(named.iter().all(|found| found.node_id == controller), "a node that knows of no topic is named");
+        assert!(others.iter().all(|found| ErrorCode(found.error_code) == ErrorCode::COORDINATOR_NOT_AVAILABLE));
+        if !named.is_empty() {
+            assert!(!others.is_empty(), "the others lead partitions, too");
+            break;
+        }
+        assert!(Instant::now() < end, "the controller coordinates no group");
+    }
+    drop(held);
+
+    let end = Instant::now() + TIMEOUT;
+    while !groups.is_empty() {
+        assert!(Instant::now() < end, "these have no coordinator: {groups:?}");
+        for found in find_now(&mut asks, &groups).await?.into_iter().filter(|found| found.error_code == 0) {
+            let request = heartbeat::HeartbeatRequest { group_id: found.key.clone(), ..Default::default() };
+            let answer = clients.get_mut(&found.node_id).expect("one of three").ask(request).await;
+            let code = ErrorCode(answer.error_code);
+            assert_eq!(code, ErrorCode::UNKNOWN_MEMBER_ID, "{} at node {}", &*found.key, found.node_id);
+            groups.retain(|group| **group != *found.key);
+        }
+    }
+    Some(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn groups_need_enough_registered_brokers_and_survive_the_stop_of_one() {
+    let mut nodes = Nodes::start(3).await;
+    let mut client = nodes.client(1).await;
+    // Unregister a running broker, as Kafka allows.
+    let unregister = unregister_broker::UnregisterBrokerRequest { broker_id: 3 };
+    assert_eq!(client.ask(unregister.clone()).await.error_code, 0);
+    assert_eq!(ErrorCode(client.ask(unregister).await.error_code), ErrorCode::BROKER_ID_NOT_REGISTERED);
+    let refused = find(&mut client, &["early".to_owned()]).await.remove(0);
+    assert_eq!(ErrorCode(refused.error_code), ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    assert!(replicas(&mut client).await.is_empty(), "a topic with two replicas is not created");
+    // It registers again when it is restarted. A stopped broker still counts.
+    nodes.stop(3).await;
+    nodes.restart(3).await;
+    nodes.stop(3).await;
+    let first = coordinator(&mut client, "group").await;
+    assert!(replicas(&mut client).await.iter().all(|count| *count == 3));
+    nodes.restart(3).await;
+    let mut other = nodes.client(if first == 1 { 2 } else { 1 }).await;
+    // Wait until all replicas are in sync before another node stops.
+    let end = Instant::now() + TIMEOUT;
+    loop {
+        let all = metadata::MetadataRequest { topics: None, ..Default::default() };
+        let topics = other.ask(all).await.topics;
+        let partitions: Vec<_> = topics.iter().flat_map(|topic| &topic.partitions).collect();
+        if partitions.iter().all(|partition| partition.isr_nodes.len() == 3) {
+            break;
+        }
+        assert!(Instant::now() < end, "{partitions:?}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    nodes.stop(first).await;
+    assert_ne!(coordinator(&mut other, "group").await, first);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_are_added_to_an_offsets_topic_with_too_few() {
+    let nodes = Nodes::start(3).await;
+    let mut client = nodes.client(2).await;
+    // The topic has one replica per partition.
+    assert_eq!(nodes.configs[0].topics.default_replication_factor, 1);
+    client.create_topic(OFFSETS, 5, &[("cleanup.policy", "compact")]).await;
+    let end = Instant::now() + TIMEOUT;
+    while replicas(&mut client).await != [3; 5] {
+        assert!(Instant::now() < end, "{:?}", replicas(&mut client).await);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    coordinator(&mut client, "group").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_data_directory_is_refused_in_a_mode_that_would_hide_its_topics() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let node = configs(1, &home).remove(0);
+    let mut alone = node.clone();
+    alone.cluster = Config::default().cluster;
+    let refusal = |started: Result<Running, ServeError>| match started {
+        Err(ServeError::Directory(why)) => why,
+        Err(other) => panic!("{other}"),
+        Ok(_) => panic!("it serves"),
+    };
+
+    // A directory without topics is accepted.
+    try_run(alone.clone(), false).await.expect("it starts").stop().await;
+    let broker = try_run(node.clone(), true).await.expect("it begins a cluster");
+    Client::to(&broker).await.create_topic("of-the-cluster", 1, &[]).await;
+    broker.stop().await;
+    let why = refusal(try_run(alone.clone(), false).await);
+    assert!(matches!(why, DirectoryError::InCluster { .. }), "{why}");
+    try_run(node.clone(), false).await.expect("it goes on as before").stop().await;
+
+    let (mut node, mut alone) = (node, alone);
+    node.node.data_dir = home.path().join("another");
+    alone.node.data_dir = node.node.data_dir.clone();
+    let broker = try_run(alone.clone(), false).await.expect("it starts");
+    Client::to(&broker).await.create_topic("of-one-broker", 1, &[]).await;
+    broker.stop().await;
+    let why = refusal(try_run(node, true).await);
+    assert!(matches!(why, DirectoryError::RanAlone { topics: 1, .. }), "{why}");
+    try_run(alone, false).await.expect("it goes on as before").stop().await;
+}

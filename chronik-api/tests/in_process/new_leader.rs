@@ -1,0 +1,90 @@
+//! Tests that a producer that sends to the wrong broker gets the leader and its address (KIP-951).
+
+use crate::broker::*;
+use chronik_api::config::{Config, Engine, ListenAddress, Voter, Voters};
+use chronik_proto_kafka::api::*;
+use chronik_proto_kafka::{ErrorCode, Request};
+use std::time::Duration;
+
+/// No step takes this long, unless the test fails.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+fn at(port: u16) -> ListenAddress {
+    ListenAddress { host: "127.0.0.1".into(), port }
+}
+
+/// Starts brokers 1 to 3 of one cluster with the memory engine.
+async fn three(home: &std::path::Path) -> Vec<Running> {
+    let voter = |node| Voter { node, address: at(chronik_ports::free_port().expect("some are free")) };
+    let voters: Vec<Voter> = (1..=3).map(voter).collect();
+    let start = |voter: &Voter| {
+        let mut config = Config::default();
+        (config.node.id, config.node.data_dir) = (voter.node, home.join(voter.node.to_string()));
+        config.storage.engine = Engine::Memory;
+        config.admin.enabled = false;
+        config.kafka.listen = at(0);
+        config.replication.listen = at(0);
+        config.raft.listen = voter.address.clone();
+        config.cluster.voters = Voters(voters.clone());
+        tokio::spawn(run(config))
+    };
+    let mut running = Vec::new();
+    for starting in voters.iter().map(start).collect::<Vec<_>>() {
+        running.push(starting.await.expect("it starts"));
+    }
+    running
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_produce_request_to_the_wrong_broker_returns_the_leader_and_its_address() {
+    let home = tempfile::tempdir().expect("a directory");
+    let brokers = three(home.path()).await;
+    let mut client = Client::to(&brokers[0]).await;
+    let assignment =
+        |(partition_index, node)| create_topics::CreatableReplicaAssignment { partition_index, broker_ids: vec![node] };
+    let topic = create_topics::CreatableTopic {
+        name: "t".into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: (0..).zip([2, 1, 2]).map(assignment).collect(),
+        ..Default::default()
+    };
+    let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    let created = client.ask(request).await.topics.remove(0);
+    assert_eq!(created.error_code, 0, "{:?}", created.error_message);
+
+    let produce = |version: i16| {
+        let mut request = produce_to("t", 1, sealed(batch(&["v"])));
+        let data = &mut request.topic_data[0];
+        if version >= 13 {
+            (data.name, data.topic_id) = ("".into(), created.topic_id);
+        }
+        let one = data.partition_data.remove(0);
+        data.partition_data = (0..3).map(|index| produce::PartitionProduceData { index, ..one.clone() }).collect();
+        request
+    };
+    // Brokers apply the new topic a little after the controller.
+    let end = tokio::time::Instant::now() + TIMEOUT;
+    while client.ask_in(9, produce(9)).await.responses[0].partition_responses[1].error_code != 0 {
+        assert!(tokio::time::Instant::now() < end, "broker 1 does not become the leader of partition 1");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let port = i32::from(brokers[1].address.port());
+    for version in 9..=*produce::ProduceRequest::VERSIONS.end() {
+        let answer = client.ask_in(version, produce(version)).await;
+        let reported = answer.responses[0].partition_responses.iter().map(|partition| {
+            let leader = &partition.current_leader;
+            (ErrorCode(partition.error_code), leader.leader_id, leader.leader_epoch)
+        });
+        let (leader, epoch) = if version < 10 { (-1, -1) } else { (2, 0) };
+        let elsewhere = (ErrorCode::NOT_LEADER_OR_FOLLOWER, leader, epoch);
+        assert_eq!(
+            reported.collect::<Vec<_>>(),
+            [elsewhere, (ErrorCode::NONE, -1, -1), elsewhere],
+            "version {version}"
+        );
+        let endpoints = answer.node_endpoints.iter().map(|node| (node.node_id, &*node.host, node.port));
+        let wanted = if version < 10 { vec![] } else { vec![(2, "127.0.0.1", port)] };
+        assert_eq!(endpoints.collect::<Vec<_>>(), wanted, "version {version}");
+    }
+}

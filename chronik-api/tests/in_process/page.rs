@@ -1,0 +1,383 @@
+//! Tests of the web page and its data routes, with brokers in this process.
+
+use crate::broker::*;
+use chronik_api::config::{
+    AdminRecords, ClientAuth, Config, Engine, ListenAddress, Listener, Principals, ServerTls, Voter, Voters,
+};
+use chronik_authority::{Authority, Files};
+use chronik_core::batch::{Batch, Builder, Compression, RecordOut};
+use chronik_core::security::Principal;
+use chronik_core::time::Timestamp;
+use chronik_host::compression::deflate;
+use chronik_proto_kafka::api::*;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+/// The timeout of each step.
+const TIMEOUT: Duration = Duration::from_secs(60);
+const HOSTILE: &str = "<img src=x onerror=alert(1)>";
+
+fn loopback(port: u16) -> ListenAddress {
+    ListenAddress { host: "127.0.0.1".into(), port }
+}
+
+fn with_admin(config: &mut Config) {
+    config.admin.enabled = true;
+    config.admin.listen.port = 0;
+    config.groups.offsets_partitions = 1;
+}
+
+/// Sends a request and returns the head and the body of the response.
+async fn get(broker: &Running, path: &str, headers: &[&str]) -> (String, String) {
+    let mut stream = TcpStream::connect(broker.admin.expect("it has one")).await.expect("it listens");
+    let host = if headers.iter().any(|line| line.starts_with("host:")) { "" } else { "host: localhost\r\n" };
+    let lines: String = headers.iter().map(|line| format!("{line}\r\n")).collect();
+    let request = format!("GET {path} HTTP/1.1\r\n{host}{lines}connection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.expect("sent");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.expect("an answer");
+    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+    (head.to_owned(), body.to_owned())
+}
+
+/// The header of browsers that were opened by the link that the broker prints.
+fn key(broker: &Running) -> String {
+    let key = broker.page_key.as_ref().and_then(|key| key.strip_prefix("#key="));
+    format!("x-chronik-key: {}", key.expect("records need a key"))
+}
+
+async fn data(broker: &Running, path: &str) -> Value {
+    let (head, body) = get(broker, path, &[&key(broker)]).await;
+    assert!(head.starts_with("HTTP/1.1 200"), "{path}: {head}\n{body}");
+    serde_json::from_str(&body).expect("JSON")
+}
+
+/// Repeats the request until the data meets the condition, since responses are cached for a second.
+async fn wait_for_data(broker: &Running, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
+    let end = tokio::time::Instant::now() + TIMEOUT;
+    loop {
+        let found = data(broker, path).await;
+        if condition(&found) {
+            return found;
+        }
+        assert!(tokio::time::Instant::now() < end, "the condition is not met by {path}: {found:#}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+fn records(count: usize, bytes: usize) -> Batch {
+    let mut builder = Builder::new(Timestamp(now_ms()));
+    for number in 0..count {
+        let value = format!("{number:0>bytes$}");
+        builder.push(&RecordOut { value: Some(value.as_bytes()), ..RecordOut::default() });
+    }
+    builder.build()
+}
+
+/// Commits an offset of partition 0. Tries all brokers until one is the coordinator of the group.
+async fn commit(brokers: &[&Running], group: &str, topic: &str, offset: i64) {
+    let partition = offset_commit::OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() };
+    let topic = offset_commit::OffsetCommitRequestTopic {
+        name: topic.into(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let request =
+        offset_commit::OffsetCommitRequest { group_id: group.into(), topics: vec![topic], ..Default::default() };
+    let end = tokio::time::Instant::now() + TIMEOUT;
+    for broker in brokers.iter().cycle() {
+        let mut client = Client::to(broker).await;
+        // The first FindCoordinator request creates `__consumer_offsets`.
+        let coordinator_keys = vec![group.into()];
+        client.ask(find_coordinator::FindCoordinatorRequest { coordinator_keys, ..Default::default() }).await;
+        if client.ask_in(9, request.clone()).await.topics[0].partitions[0].error_code == 0 {
+            return;
+        }
+        assert!(tokio::time::Instant::now() < end, "the offset was not committed in time");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test]
+async fn browsers_get_the_page_and_other_clients_the_index() {
+    let broker = start(with_admin).await;
+    let (head, body) = get(&broker, "/", &["accept: */*"]).await;
+    assert!(head.contains("text/plain") && body.starts_with("chronik's admin endpoint:"), "{head}\n{body}");
+    let browser = ["accept: text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"];
+    let (head, body) = get(&broker, "/", &browser).await;
+    assert!(head.contains("text/html") && body.starts_with("<!doctype html>"), "{head}");
+    for protection in ["default-src 'none'", "frame-ancestors 'none'", "x-content-type-options: nosniff"] {
+        assert!(head.contains(protection), "{protection} is missing in {head}");
+    }
+    assert!(!head.contains("access-control-allow"), "{head}");
+    assert!(!body.contains("{nonce}") && !body.contains("{script}") && !body.contains("{style}"));
+    let (other, _) = get(&broker, "/", &browser).await;
+    let policy = |head: &str| head.lines().find(|line| line.starts_with("content-security")).map(str::to_owned);
+    assert_ne!(policy(&head), policy(&other), "the nonce is reused");
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn other_sites_get_no_data_and_other_machines_no_records() {
+    let broker = start(with_admin).await;
+    for refused in ["host: evil.example", "sec-fetch-site: cross-site", "origin: http://evil.example"] {
+        for path in ["/page/state", "/cluster"] {
+            let (head, body) = get(&broker, path, &[refused]).await;
+            assert!(head.starts_with("HTTP/1.1 403") && !body.is_empty(), "{refused}: {path}: {head}");
+        }
+        for open in ["/healthz", "/readyz", "/metrics"] {
+            assert!(get(&broker, open, &[refused]).await.0.starts_with("HTTP/1.1 200"), "{refused}: {open}");
+        }
+    }
+    assert!(get(&broker, "/cluster", &[]).await.0.starts_with("HTTP/1.1 200"));
+    let key = key(&broker);
+    let (head, body) = get(&broker, "/page/records?name=t", &[&key, "x-forwarded-for: 127.0.0.1"]).await;
+    assert!(head.starts_with("HTTP/1.1 403") && body.contains("admin.records"), "{head}\n{body}");
+    // A proxy on this machine need not say that it is one. Its visitors do not have the key.
+    let (head, body) = get(&broker, "/page/records?name=t", &["host: 127.0.0.1:9644"]).await;
+    assert!(head.starts_with("HTTP/1.1 403") && body.contains("link"), "{head}\n{body}");
+    assert!(get(&broker, "/page/state", &["x-forwarded-for: 127.0.0.1"]).await.0.starts_with("HTTP/1.1 200"));
+    for (path, status) in [("/page/records?name=none", 404), ("/page/topic?name=%ff", 404), ("/page/none", 404)] {
+        let (head, body) = get(&broker, path, &[&key]).await;
+        assert!(head.starts_with(&format!("HTTP/1.1 {status}")) && body.contains("error"), "{path}: {head}");
+    }
+    broker.stop().await;
+    let closed = start(|config| {
+        with_admin(config);
+        config.admin.records = AdminRecords::Off;
+    })
+    .await;
+    assert!(get(&closed, "/page/records?name=t", &[]).await.0.starts_with("HTTP/1.1 403"));
+    closed.stop().await;
+}
+
+#[tokio::test]
+async fn with_authorization_nobody_sees_records_without_the_token() {
+    const TOKEN: &str = "a-token-of-some-length";
+    let home = tempfile::tempdir().expect("a directory");
+    std::fs::write(home.path().join("token"), TOKEN).expect("written");
+    for (records, token_file) in
+        [(AdminRecords::All, None), (AdminRecords::Local, None), (AdminRecords::Local, Some(home.path().join("token")))]
+    {
+        let broker = start(|config| {
+            with_admin(config);
+            config.authorization.enabled = true;
+            config.authorization.super_users = Principals(vec![Principal::anonymous()]);
+            (config.admin.records, config.admin.token_file) = (records, token_file.clone());
+        })
+        .await;
+        assert_eq!(broker.page_key, None, "a key gives no rights");
+        Client::to(&broker).await.create_topic("t", 1, &[]).await;
+        let status = async |headers: &[&str]| {
+            let (head, _) = get(&broker, "/page/records?name=t", headers).await;
+            head.split(' ').nth(1).expect("a status").to_owned()
+        };
+        let (without, with) = if token_file.is_some() { ("401", "200") } else { ("403", "403") };
+        assert_eq!(status(&[]).await, without, "{records}");
+        assert_eq!(status(&[&format!("authorization: Bearer {TOKEN}")]).await, with, "{records}");
+        broker.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn records_are_shown_unchanged_and_found_by_text() {
+    let broker = start(with_admin).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 2, &[]).await;
+    let mut builder = Builder::new(Timestamp(now_ms()));
+    let headers: [(&[u8], Option<&[u8]>); 2] = [(b"trace", Some(HOSTILE.as_bytes())), (b"none", None)];
+    builder.push(&RecordOut {
+        key: Some(HOSTILE.as_bytes()),
+        value: Some(b"\x00\xff"),
+        headers: &headers,
+        ..RecordOut::default()
+    });
+    builder.push(&RecordOut { key: Some(b"Bestellung"), value: Some("Größe 42".as_bytes()), ..RecordOut::default() });
+    builder.push(&RecordOut::default());
+    let batch = builder.build();
+    let packed = deflate(Compression::Zstd, &batch.records, None).expect("it compresses");
+    assert_eq!(client.produce("t", -1, sealed(batch.with_records(Compression::Zstd, packed))).await.error_code, 0);
+
+    let shown = data(&broker, "/page/records?name=t").await;
+    let all = shown["records"].as_array().expect("a list");
+    assert_eq!(all.iter().map(|record| record["offset"].as_i64()).collect::<Vec<_>>(), [Some(2), Some(1), Some(0)]);
+    assert_eq!((&all[0]["key"], &all[0]["value"]), (&Value::Null, &Value::Null));
+    assert_eq!(all[1]["value"], json!({ "text": "Größe 42", "bytes": 10 }));
+    assert_eq!((&all[2]["key"]["text"], &all[2]["value"]["hex"]), (&json!(HOSTILE), &json!("00ff")));
+    assert_eq!(all[2]["headers"][0][1]["text"], HOSTILE);
+    assert_eq!((&shown["older"], &shown["read"]), (&json!(""), &json!(3)));
+    for (text, offset) in [("ONERROR", 0), ("gr%C3%B6%C3%9Fe", 1), ("trace", 0), ("bestell", 1)] {
+        let found = data(&broker, &format!("/page/records?name=t&text={text}")).await;
+        let found: Vec<_> =
+            found["records"].as_array().into_iter().flatten().map(|record| record["offset"].clone()).collect();
+        assert_eq!(found, [json!(offset)], "{text}");
+    }
+    let other = data(&broker, "/page/records?name=t&partition=1").await;
+    assert_eq!(other["records"], json!([]));
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn the_newest_records_are_read_first_and_older_ones_on_request() {
+    const BATCHES: usize = 40;
+    const RECORDS: usize = 100;
+    let broker = start(with_admin).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 1, &[]).await;
+    for _ in 0..BATCHES {
+        assert_eq!(client.produce("t", 1, sealed(records(RECORDS, 2_000))).await.error_code, 0);
+    }
+    let fetched = async || {
+        let metrics = broker.metrics().await;
+        let line = metrics.lines().find(|line| line.starts_with("chronik_topic_fetched_bytes_total{topic=\"t\"}"));
+        line.and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).unwrap_or(0.0)
+    };
+    let mut expected = (BATCHES * RECORDS) as i64;
+    let mut before = String::new();
+    for page in 0..5 {
+        let shown = data(&broker, &format!("/page/records?name=t&before={before}")).await;
+        for record in shown["records"].as_array().expect("a list") {
+            expected -= 1;
+            assert_eq!(record["offset"], expected);
+        }
+        if page == 0 {
+            assert_eq!(expected, (BATCHES * RECORDS) as i64 - 50);
+            assert!(fetched().await < 1_500_000.0, "{} of 8,000,000 bytes were read", fetched().await);
+        }
+        before = shown["older"].as_str().expect("there are more").to_owned();
+    }
+    assert_eq!(before, format!("0:{expected}"));
+    // A slow broker reads only a part of the topic for each response, and says where to continue.
+    let (mut read, mut before) = (0, String::new());
+    loop {
+        let found = data(&broker, &format!("/page/records?name=t&text=nowhere&before={before}")).await;
+        assert_eq!(found["records"], json!([]));
+        read += found["read"].as_u64().expect("a number");
+        before = found["older"].as_str().expect("text").to_owned();
+        if before.is_empty() {
+            break;
+        }
+    }
+    assert_eq!(read, (BATCHES * RECORDS) as u64);
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn a_group_with_special_characters_in_its_name_is_shown_with_its_lag() {
+    let broker = start(with_admin).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 1, &[]).await;
+    assert_eq!(client.produce("t", -1, sealed(batch(&["a", "b", "c"]))).await.error_code, 0);
+    commit(&[&broker], HOSTILE, "t", 1).await;
+    let has_group = |state: &Value| state["groups"][0]["lag"] == 2;
+    let state = wait_for_data(&broker, "/page/state", has_group).await;
+    assert_eq!(state["groups"][0]["group"], HOSTILE);
+    assert_eq!(state["problems"], json!([]));
+    let encoded: String = HOSTILE.bytes().map(|byte| format!("%{byte:02X}")).collect();
+    let group = data(&broker, &format!("/page/group?name={encoded}")).await;
+    assert_eq!((&group["group"], &group["members"]), (&json!(HOSTILE), &json!([])));
+    assert_eq!(group["partitions"][0], json!({ "topic": "t", "partition": 0, "committed": 1, "end": 3, "lag": 2 }));
+    let path = format!("/page/group?name={encoded}");
+    wait_for_data(&broker, &path, |group| group["history"].as_array().is_some_and(|points| !points.is_empty())).await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn every_broker_shows_the_cluster_and_reports_missing_data() {
+    show_cluster(ServerTls::default()).await;
+}
+
+/// The nodes have no certificates for clients, so they do not use the listener.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn every_broker_shows_the_cluster_if_clients_need_certificates() {
+    let (home, authority) = (tempfile::tempdir().expect("a directory"), Authority::new());
+    let Files { cert, key } = authority.issue(home.path(), "broker", &["localhost"]);
+    let (cert, key, ca) = (Some(cert), Some(key), Some(authority.write(&home.path().join("ca.pem"))));
+    show_cluster(ServerTls { cert, key, ca, client_auth: ClientAuth::Required, ..ServerTls::default() }).await;
+}
+
+/// Three brokers with one unreplicated topic each. One broker stops. `tls` is for the first listener; the clients of the
+/// test use the second one.
+async fn show_cluster(tls: ServerTls) {
+    let home = tempfile::tempdir().expect("a directory");
+    let voter = |node| Voter { node, address: loopback(chronik_ports::free_port().expect("some are free")) };
+    let voters: Vec<Voter> = (1..=3).map(voter).collect();
+    let start = |voter: &Voter| {
+        let mut config = Config::default();
+        with_admin(&mut config);
+        (config.node.id, config.node.data_dir) = (voter.node, home.path().join(voter.node.to_string()));
+        config.storage.engine = Engine::Memory;
+        let listener =
+            |name: &str, tls| Listener { name: name.into(), listen: loopback(0), tls, ..Listener::default() };
+        config.kafka.listeners = vec![listener("first", tls.clone()), listener("plain", ServerTls::default())];
+        config.replication.listen = loopback(0);
+        config.raft.listen = voter.address.clone();
+        config.cluster.voters = Voters(voters.clone());
+        config.limits.shutdown_ms = chronik_api::config::Millis::seconds(1);
+        tokio::spawn(run(config))
+    };
+    let mut brokers = Vec::new();
+    for starting in voters.iter().map(start).collect::<Vec<_>>() {
+        let mut broker = starting.await.expect("it starts");
+        broker.address = broker.addresses[1];
+        brokers.push(broker);
+    }
+    for (node, broker) in (1..).zip(&brokers) {
+        let mut client = Client::to(broker).await;
+        let assignment = create_topics::CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![node] };
+        let topic = create_topics::CreatableTopic {
+            name: format!("on-{node}").into(),
+            num_partitions: -1,
+            replication_factor: -1,
+            assignments: vec![assignment],
+            ..Default::default()
+        };
+        let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        assert_eq!(client.ask(request).await.topics[0].error_code, 0);
+        let end = tokio::time::Instant::now() + TIMEOUT;
+        while client.produce(&format!("on-{node}"), 1, sealed(batch(&["a", "b"]))).await.error_code != 0 {
+            assert!(tokio::time::Instant::now() < end, "no record was written in time");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+    commit(&brokers.iter().collect::<Vec<_>>(), "readers", "on-2", 1).await;
+    let topic =
+        |state: &Value, name: &str| state["topics"].as_array()?.iter().find(|topic| topic["topic"] == name).cloned();
+    for broker in &brokers {
+        let state = wait_for_data(broker, "/page/state", |state| {
+            let all = ["on-1", "on-2", "on-3"].map(|name| topic(state, name));
+            all.iter().flatten().filter(|topic| topic["records"] == 2).count() == 3 && state["groups"][0]["lag"] == 1
+        })
+        .await;
+        assert_eq!(state["nodes"].as_array().map(Vec::len), Some(3));
+        let records = data(broker, "/page/records?name=on-2").await;
+        assert_eq!(records["records"].as_array().map(Vec::len), Some(2), "{records}");
+    }
+    let gone = brokers.remove(2);
+    let address = gone.addresses[0].to_string();
+    gone.stop().await;
+    // The topics are from a sample that may be older than the problems.
+    let state = wait_for_data(&brokers[0], "/page/state", |state| {
+        let is_missing = topic(state, "on-3").is_some_and(|topic| topic["missing"] == 1);
+        state["problems"].to_string().contains("on-3-0") && is_missing
+    })
+    .await;
+    let problems = state["problems"].as_array().expect("a list");
+    let says =
+        |words: &[&str]| problems.iter().any(|problem| words.iter().all(|word| problem.to_string().contains(word)));
+    assert!(says(&["on-3-0", "no leader", "Start node 3"]), "{problems:#?}");
+    assert!(says(&["Node 3", &address]), "{problems:#?}");
+    assert_eq!(problems[0]["urgent"], true);
+    // The command line shows the same list.
+    let status = wait_for_data(&brokers[0], "/cluster", |status| status["problems"][0]["problem"] == "no_leader").await;
+    assert_eq!(status["problems"][0], problems[0]);
+    assert!(status["problems"].to_string().contains(r#""alert":"ChronikBrokerFenced""#), "{status:#}");
+    assert_eq!(topic(&state, "on-2").map(|topic| topic["records"].clone()), Some(json!(2)));
+    let records = data(&brokers[0], "/page/records?name=on-3").await;
+    assert!(records["missing"].to_string().contains("no leader"), "{records}");
+    for broker in brokers {
+        broker.stop().await;
+    }
+}

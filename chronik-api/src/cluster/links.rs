@@ -153,7 +153,7 @@ impl ClusterLinks {
     }
 
     /// The transport of all replication links of this node, also of those that are down.
-    fn replication_transport(&self, broker: &Broker) -> &'static str {
+    pub fn replication_transport(&self, broker: &Broker) -> &'static str {
         let transports = self.replication.status().into_iter().map(|peer| peer.transport);
         let common = transports.reduce(|one, other| if one == other { one } else { "mixed" });
         common.unwrap_or(crate::assemble::transport_name(broker.config.replication.transport))

@@ -5,7 +5,7 @@ use chronik_host::metrics::stages::{AckStages, Stage as TimedStage};
 use serde_json::{Value, json};
 use std::convert::Infallible;
 
-/// The histogram of one stage, summed over all storage engines.
+/// The histogram of one stage, summed over all storage engines and transports.
 #[derive(Clone, Debug, PartialEq)]
 struct Stage {
     path: String,
@@ -22,9 +22,9 @@ struct Stage {
 pub(super) struct Stages(Vec<Stage>);
 
 impl Stages {
-    pub fn now(counted: &AckStages) -> Self {
+    pub fn now(counted: &AckStages, transport: Option<&'static str>) -> Self {
         let mut all: Vec<Stage> = Vec::new();
-        let Ok(()) = counted.each(None, |(labels, times)| {
+        let Ok(()) = counted.each(transport, |(labels, times)| {
             let label = |wanted: &str| {
                 let found = labels.iter().find(|(name, _)| *name == wanted);
                 found.map(|(_, value)| (*value).to_owned()).unwrap_or_default()
@@ -109,20 +109,20 @@ mod tests {
             engine.of(Awaited::All, TimedStage::LocalSync).observe(Duration::from_millis(ms));
         };
         sync("segment", 2);
-        let before = Stages::now(&counted);
+        let before = Stages::now(&counted, None);
         let shown = before.to_json(None);
         assert_eq!((&shown["recent"], &shown["stages"][0]["mean_ms"]), (&json!(false), &json!(2.0)));
         counted.engine("segment").of(Awaited::Unknown, TimedStage::FollowerSync).observe(Duration::from_millis(1));
-        let shown = Stages::now(&counted).to_json(Some(&before));
+        let shown = Stages::now(&counted, None).to_json(Some(&before));
         assert_eq!(
             (&shown["recent"], &shown["stages"][0]["acks"]),
             (&json!(false), &json!("all")),
             "only a follower wrote"
         );
-        let before = Stages::now(&counted);
+        let before = Stages::now(&counted, None);
         sync("segment", 10);
         sync("memory", 30);
-        let shown = Stages::now(&counted).to_json(Some(&before));
+        let shown = Stages::now(&counted, None).to_json(Some(&before));
         assert_eq!(shown["stages"].as_array().map(Vec::len), Some(1), "{shown}");
         let stage = &shown["stages"][0];
         assert_eq!((&shown["recent"], &stage["count"], &stage["acks"]), (&json!(true), &json!(2), &json!("all")));

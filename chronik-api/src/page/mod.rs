@@ -289,7 +289,8 @@ impl Page {
             }
         }
         let cluster = ClusterSnapshot::take(broker, &self.brokers, &self.listener.0).await;
-        let now = Arc::new(Sample { cluster, stages: Stages::now(&self.metrics.ack_stages) });
+        let transport = self.observed.links().map(|links| links.replication_transport(broker));
+        let now = Arc::new(Sample { cluster, stages: Stages::now(&self.metrics.ack_stages, transport) });
         let mut samples = self.lock_samples();
         let is_old = |sample: &Option<Arc<Sample>>| {
             sample.as_ref().is_none_or(|sample| sample.cluster.at.elapsed() >= RATES_MIN_TIME)

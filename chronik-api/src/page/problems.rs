@@ -59,7 +59,7 @@ impl Page {
             not_ready: self.readiness.get().err(),
             unconnected: links.map_or_else(Vec::new, |(links, quorum)| links.unconnected(image, quorum)),
             other_transports: self.observed.links().map_or_else(Vec::new, |links| links.other_transports(image)),
-            replication_transport: crate::assemble::transport_name(broker.config.replication.transport),
+            replication_transport: self.observed.links().map_or("tcp", |links| links.replication_transport(broker)),
             obstacles: broker.cluster.as_ref().map(|cluster| cluster.controller_client.obstacles()).unwrap_or_default(),
             quorum,
             nodes: nodes(snapshot).filter(|(id, _)| image.broker(*id).is_some()).collect(),

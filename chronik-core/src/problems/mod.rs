@@ -255,7 +255,7 @@ pub struct Facts<'a> {
     pub nodes: BTreeMap<NodeId, NodeFacts>,
     pub unconnected: Vec<Unconnected>,
     pub other_transports: Vec<OtherTransport>,
-    /// The value of `replication.transport`.
+    /// The transport of this node's replication links, or "mixed".
     pub replication_transport: &'static str,
     /// Why brokers should not lead.
     pub obstacles: Arc<Obstacles>,
@@ -381,7 +381,11 @@ fn obstacles(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         }
     }
     let transport = facts.replication_transport;
-    let protocol = if transport == "quic" { "UDP" } else { "TCP" };
+    let protocol = match transport {
+        "quic" => "UDP",
+        "mixed" => "TCP or UDP",
+        _ => "TCP",
+    };
     // One message for each node that explains the most of the remaining links.
     let mut links = facts.obstacles.cut_links.clone();
     while let Some(node) = most_cut(&links) {
@@ -391,7 +395,7 @@ fn obstacles(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         let peers = of_node.into_iter().map(|(one, other)| if one == node { other } else { one }).collect();
         let what = format!("Node {node} has no replication connection to {}, although all run.", nodes(&peers));
         let todo = format!(
-            "A firewall is a likely cause: replication.transport is {transport}, so open the port of replication.listen for \
+            "A firewall is a likely cause: the transport is {transport}, so open the port of replication.listen for \
              {protocol}. In-sync replicas that the others can reach take over until then."
         );
         found.push(Problem::new(Kind::ReplicationCut, true, what, todo).with_command(&*facts.status_command));

@@ -50,6 +50,11 @@ fn every_transport_is_measured_and_reported() {
     for candidate in outages.iter().flat_map(|case| case["candidates"].as_array().expect("a list")) {
         assert!(candidate["figures"][0]["median"].as_f64() > Some(0.0), "{candidate}");
     }
+    for name in ["tcp+tls", "grpc", "quic"] {
+        let all = cases.iter().flat_map(|case| case["candidates"].as_array().expect("a list"));
+        let mut own = all.filter(|candidate| candidate["name"] == name);
+        assert!(own.any(|it| names(&it["figures"]).contains("throughput")), "{name} has carried nothing");
+    }
     for case in cases {
         for candidate in case["candidates"].as_array().expect("a list") {
             let all = candidate["figures"].as_array().expect("a list");

@@ -3,9 +3,10 @@
 //! **The stages of a path are consecutive**, so their durations may be added. Different paths overlap.
 //! [`crate::partitions::ack_latency`] measures the stages.
 
+use crate::runtime::lock;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The number of buckets with an upper bound: from 1 µs, doubling up to 16.8 s. An append in memory takes a few
@@ -30,6 +31,13 @@ impl StageTimes {
         let bucket = (u64::BITS - (us - 1).leading_zeros()) as usize;
         self.buckets[bucket.min(BOUNDS)].fetch_add(1, Ordering::Relaxed);
         self.sum_ns.fetch_add(ns, Ordering::Relaxed);
+    }
+
+    /// Takes over the samples of `from`.
+    fn take_from(&self, from: &Self) {
+        for (to, from) in self.buckets.iter().zip(&from.buckets).chain([(&self.sum_ns, &from.sum_ns)]) {
+            to.fetch_add(from.swap(0, Ordering::Relaxed), Ordering::Relaxed);
+        }
     }
 
     pub fn count(&self) -> u64 {
@@ -157,24 +165,34 @@ impl EngineStages {
 /// The labels and the histogram of a series.
 pub type Series<'a> = (Vec<(&'static str, &'a str)>, &'a StageTimes);
 
-/// All histograms of a broker. **Limited**: there is one set per configured engine, and none per topic.
+/// All histograms of a broker. **Limited**: there is one set per configured engine and transport, and none per topic.
 #[derive(Debug, Default)]
 pub struct AckStages {
-    engines: RwLock<BTreeMap<String, Arc<EngineStages>>>,
+    /// The samples since they were last shown, by engine.
+    recent: Mutex<BTreeMap<String, Arc<EngineStages>>>,
+    /// The earlier samples, by engine and transport.
+    shown: Mutex<BTreeMap<(String, &'static str), EngineStages>>,
 }
 
 impl AckStages {
     /// The histograms of an engine, to be kept by its partitions.
     pub fn engine(&self, name: &str) -> Arc<EngineStages> {
-        let mut engines = self.engines.write().unwrap_or_else(PoisonError::into_inner);
-        engines.entry(name.to_owned()).or_default().clone()
+        lock(&self.recent).entry(name.to_owned()).or_default().clone()
     }
 
-    /// Calls `show` for each stage with at least one sample. `transport` is that of the replication; `None` without a cluster.
-    pub fn each<E>(&self, transport: Option<&str>, mut show: impl FnMut(Series<'_>) -> Result<(), E>) -> Result<(), E> {
-        let transport = transport.unwrap_or(NO_TRANSPORT);
-        let engines = self.engines.read().unwrap_or_else(PoisonError::into_inner);
-        for (engine, stages) in engines.iter() {
+    /// Calls `show` for each stage with at least one sample. The samples since the previous call get the label `transport`:
+    /// that of the replication, or `None` without a cluster.
+    pub fn each<E>(
+        &self,
+        transport: Option<&'static str>,
+        mut show: impl FnMut(Series<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut shown = lock(&self.shown);
+        for (engine, recent) in lock(&self.recent).iter() {
+            let all = shown.entry((engine.clone(), transport.unwrap_or(NO_TRANSPORT))).or_default();
+            all.0.iter().flatten().zip(recent.0.iter().flatten()).for_each(|(all, recent)| all.take_from(recent));
+        }
+        for ((engine, transport), stages) in shown.iter() {
             for awaited in Awaited::ALL {
                 for stage in Stage::ALL {
                     let times = stages.of(awaited, stage);
@@ -228,18 +246,40 @@ mod tests {
         let engine = all.engine("segment");
         engine.of(Awaited::All, Stage::LocalSync).observe(Duration::from_millis(2));
         engine.of(Awaited::Unknown, Stage::FollowerSync).observe(Duration::from_millis(2));
-        let mut shown = Vec::new();
-        let Ok(()) = all.each(Some("quic"), |(labels, times)| {
-            let words: Vec<String> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-            shown.push(format!("{} {}", words.join(","), times.count()));
-            Ok::<_, std::convert::Infallible>(())
-        });
         assert_eq!(
-            shown,
+            shown(&all, "quic"),
             [
                 "path=request,stage=local_sync,engine=segment,transport=quic,acks=all 1",
                 "path=follower,stage=follower_sync,engine=segment,transport=quic 1",
             ]
         );
+    }
+
+    #[test]
+    fn samples_keep_their_transport_when_the_links_change() {
+        let all = AckStages::default();
+        let engine = all.engine("segment");
+        let mut last = Vec::new();
+        for transport in ["tcp", "quic", "tcp"] {
+            engine.of(Awaited::Unknown, Stage::FollowerSync).observe(Duration::from_millis(2));
+            last = shown(&all, transport);
+        }
+        assert_eq!(
+            last,
+            [
+                "path=follower,stage=follower_sync,engine=segment,transport=quic 1",
+                "path=follower,stage=follower_sync,engine=segment,transport=tcp 2",
+            ]
+        );
+    }
+
+    fn shown(all: &AckStages, transport: &'static str) -> Vec<String> {
+        let mut shown = Vec::new();
+        let Ok(()) = all.each(Some(transport), |(labels, times)| {
+            let words: Vec<String> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+            shown.push(format!("{} {}", words.join(","), times.count()));
+            Ok::<_, std::convert::Infallible>(())
+        });
+        shown
     }
 }

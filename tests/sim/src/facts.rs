@@ -117,6 +117,9 @@ pub enum Fact {
     Members { of: LogId, epoch: LeaderEpoch, to: String, members: BTreeSet<String> },
     /// From now on, the member reads these partitions and no others.
     Owned { member: String, logs: BTreeSet<LogId> },
+    /// The partitions that a member begins to read after a heartbeat without them got no response. The coordinator may have
+    /// given them to another member. The protocol cannot prevent that: the member is fenced at its next heartbeat.
+    Unconfirmed { member: String, logs: BTreeSet<LogId> },
     /// A member has read up to here, and commits that.
     OffsetSent { log: LogId, offset: Offset },
     /// The group's offset was acknowledged to a member, or with a negative generation to another client. `of` and

@@ -320,6 +320,7 @@ impl ClusterState {
             | Fact::Assigned { .. }
             | Fact::Members { .. }
             | Fact::Owned { .. }
+            | Fact::Unconfirmed { .. }
             | Fact::OffsetSent { .. }
             | Fact::ToldNoPlace { .. } => {}
         }

@@ -38,6 +38,8 @@ pub struct OneReader {
     known: BTreeSet<String>,
     /// Members whose assignment is from a former coordinator that does not know its successor yet.
     misled: BTreeSet<String>,
+    /// See [`Fact::Unconfirmed`].
+    unconfirmed: BTreeSet<(String, LogId)>,
 }
 
 impl Rule for OneReader {
@@ -47,17 +49,25 @@ impl Rule for OneReader {
                 self.misled.insert(to.clone());
             }
             Fact::Members { members, .. } => self.known.clone_from(members),
+            Fact::Unconfirmed { member, logs } => {
+                self.unconfirmed.extend(logs.iter().map(|log| (member.clone(), *log)))
+            }
             Fact::Owned { member, logs } if logs.is_empty() => {
+                self.unconfirmed.retain(|(of, _)| of != member);
                 self.misled.remove(member);
                 self.owned.remove(member);
             }
             Fact::Owned { member, logs } => {
+                self.unconfirmed.retain(|(of, log)| of != member || logs.contains(log));
                 self.owned.insert(member.clone(), logs.clone());
+                let is_sure = |member: &String, log: &LogId| !self.unconfirmed.contains(&(member.clone(), *log));
                 let counts = |member: &String| self.known.contains(member) && !self.misled.contains(member);
                 let others = self.owned.iter().filter(|(other, _)| *other != member && counts(other));
                 let mut shared =
                     others.flat_map(|(other, theirs)| theirs.intersection(logs).map(move |log| (other, log)));
-                if let Some((other, log)) = shared.next().filter(|_| counts(member)) {
+                if let Some((other, log)) =
+                    shared.find(|(other, log)| counts(member) && is_sure(member, log) && is_sure(other, log))
+                {
                     let what = format!("{member} begins to read {log}, which {other} still reads");
                     return violation("a partition has one reader", what);
                 }

@@ -145,7 +145,7 @@ fn kind(fact: &Fact) -> (&'static str, u64) {
             ("assigned", of(17, u64::from(generation.unsigned_abs()) ^ (logs.len() as u64) << 32))
         }
         Fact::Members { members, .. } => ("members", of(26, members.len() as u64)),
-        Fact::Owned { logs, .. } => ("owned", of(27, logs.len() as u64)),
+        Fact::Owned { logs, .. } | Fact::Unconfirmed { logs, .. } => ("owned", of(27, logs.len() as u64)),
         Fact::OffsetSent { offset, .. } => ("offset sent", of(28, offset.0.unsigned_abs())),
         Fact::OffsetCommitted { offset, .. } => ("offset committed", of(18, offset.0.unsigned_abs())),
         Fact::Flushes { messages, .. } => ("flushes", of(22, *messages)),

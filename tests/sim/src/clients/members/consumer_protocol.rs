@@ -293,7 +293,13 @@ impl Member {
         // The client adopts the partitions of topics first that it knows already.
         let waits = !self.simulation.is_ending() && sim.roll(|rng| rng.once_in(4));
         let unknown = if waits { sim.roll(|rng| rng.pick(&new).map(|log| log.topic)) } else { None };
-        let next = assigned.into_iter().filter(|log| self.owned.contains(log) || Some(log.topic) != unknown).collect();
+        let next: BTreeSet<LogId> =
+            assigned.into_iter().filter(|log| self.owned.contains(log) || Some(log.topic) != unknown).collect();
+        if self.membership.as_ref().is_some_and(|membership| membership.sent.is_none()) && !next.is_subset(&self.owned)
+        {
+            let logs = next.difference(&self.owned).copied().collect();
+            self.simulation.facts.push(Fact::Unconfirmed { member: self.id.clone(), logs });
+        }
         self.own(next);
     }
 

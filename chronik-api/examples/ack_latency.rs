@@ -54,6 +54,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             id: LOG,
             topic: "t".into(),
             storage: "memory".into(),
+            second_engine: None,
             metrics: Metrics::default().topic("t"),
             role_change: RoleChange {
                 epoch: LeaderEpoch(0),

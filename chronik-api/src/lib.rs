@@ -31,6 +31,7 @@ pub mod page;
 pub mod readiness;
 pub mod server;
 pub mod service_manager;
+pub mod shadow;
 pub mod testing;
 pub mod tls;
 

@@ -111,6 +111,8 @@ section! {
         sha256: Option<String> = None;
         /// Whether the broker refuses to start if the plug-in cannot be used.
         required: bool = true;
+        /// Whether the plug-in is only for `chronik topic shadow`. The broker's own process then never loads it.
+        shadow_only: bool = false;
         /// The time limit for starting the engine, and for opening and closing a log.
         lifecycle_timeout_ms: Millis = Millis(60_000), 100..=3_600_000;
         /// The time limit for every other call.
@@ -134,7 +136,7 @@ impl Storage {
             ConfiguredPlugin { at: "storage.plugin".into(), engine: Engine::Plugin, options: self.plugin.clone() };
         let single = (self.plugin.path.is_some() || self.engine == Engine::Plugin).then_some(single);
         let named = self.plugins.iter().enumerate().map(|(index, plugin)| {
-            let NamedPlugin { name, path, options, sha256, required, lifecycle_timeout_ms, call_timeout_ms } =
+            let NamedPlugin { name, path, options, sha256, required, lifecycle_timeout_ms, call_timeout_ms, .. } =
                 plugin.clone();
             ConfiguredPlugin {
                 at: format!("storage.plugins[{index}]"),

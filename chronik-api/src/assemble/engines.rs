@@ -6,7 +6,7 @@
 
 use super::plugin;
 use super::{LOGS_DIRECTORY, Purpose, StorageError, segment_engine, segment_options};
-use crate::config::{Config, ConfiguredPlugin, Durability, Engine};
+use crate::config::{Config, ConfiguredPlugin, Durability, Engine, PluginOptions};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::TopicId;
 use chronik_core::wal::{Survives, WalEngine};
@@ -59,9 +59,36 @@ pub async fn start_with(config: &Config, purpose: Purpose, memory: Arc<MemoryEng
     Ok(engines)
 }
 
+/// Starts only the engine with this name, for a shadow. `plugin` has its options if it is a plug-in.
+pub async fn start_one(
+    config: &Config,
+    name: &str,
+    plugin: Option<PluginOptions>,
+) -> Result<Arc<dyn WalEngine>, StorageError> {
+    let failed = |source| StorageError::Plugin { name: name.to_owned(), source };
+    Ok(match plugin {
+        Some(options) => plugin::start(config, &Engine::Plugin, &options).await.map_err(failed)?.engine,
+        None if name == Engine::Memory.word() => Arc::new(MemoryEngine::new(config.storage.memory.bytes.as_u64())),
+        None if name == Engine::Segment.word() => {
+            Arc::new(segment_engine(config.node.data_dir.clone(), segment_options(config), Purpose::Serve)?)
+        }
+        None => return Err(failed(plugin::PluginStartError::Configuration("add it to [[storage.plugins]]".into()))),
+    })
+}
+
+/// The plug-ins that this process loads. The others are added as unusable.
+fn loaded_plugins(engines: &mut Engines, config: &Config) -> Vec<ConfiguredPlugin> {
+    let for_shadows: Vec<_> = config.storage.plugins.iter().filter(|it| it.shadow_only).map(|it| &it.name).collect();
+    for name in &for_shadows {
+        engines.add_unusable(name, "it has shadow_only = true in [[storage.plugins]]".into());
+    }
+    let is_loaded = |plugin: &ConfiguredPlugin| for_shadows.iter().all(|name| *name != plugin.engine.word());
+    config.storage.configured_plugins().into_iter().filter(is_loaded).collect()
+}
+
 /// Loads the plug-ins, without starting their engines.
 async fn try_plugins(engines: &mut Engines, config: &Config) -> Result<(), StorageError> {
-    for ConfiguredPlugin { engine: name, options, .. } in config.storage.configured_plugins() {
+    for ConfiguredPlugin { engine: name, options, .. } in loaded_plugins(engines, config) {
         let loaded = plugin::inspect(config, &name, &options).await;
         loaded.map_err(|source| StorageError::Plugin { name: name.word().to_owned(), source })?;
         engines.add_unusable(name.word(), "it was only loaded".into());
@@ -70,7 +97,7 @@ async fn try_plugins(engines: &mut Engines, config: &Config) -> Result<(), Stora
 }
 
 async fn start_plugins(engines: &mut Engines, config: &Config) -> Result<(), StorageError> {
-    for ConfiguredPlugin { engine: name, options, .. } in config.storage.configured_plugins() {
+    for ConfiguredPlugin { engine: name, options, .. } in loaded_plugins(engines, config) {
         let word = name.word();
         let started = match plugin::start(config, &name, &options).await {
             // List the logs now, so that a log of this plug-in is not created again in another engine.

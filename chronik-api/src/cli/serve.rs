@@ -36,6 +36,8 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
         let cannot_listen = |why| Failure::failed(format!("cannot listen for signals: {why}"));
         let (asked, hang_ups) = (Asked::listen().map_err(cannot_listen)?, HangUps::listen().map_err(cannot_listen)?);
         let options = StartOptions {
+            // This stays the running release when a package replaces the file.
+            program: Some("/proc/self/exe".into()),
             bootstrap: args.bootstrap,
             first_user,
             replace: args.replace,

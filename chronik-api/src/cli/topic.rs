@@ -1,6 +1,8 @@
 //! `chronik topic create|list|describe|compact|delete`. [`change`]: `configure|add-partitions|delete-records`.
+//! [`engines`]: `shadow|move-storage`.
 
 mod change;
+mod engines;
 
 use super::client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
 use super::configs::{self, ChangeArgs, Owner, name_and_value, shown};
@@ -77,6 +79,17 @@ pub(super) enum TopicCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
+    /// Try another storage engine beside a topic's own, or show how it does
+    ///
+    /// The shadow receives the topic's records on all replicas, in a process of its own, and is read and compared in the
+    /// background. An error, a delay or a crash ends the shadow, not the partition. Without ENGINE, the command prints the
+    /// report, and fails if the shadow has failed.
+    Shadow(engines::ShadowArgs),
+    /// Move a topic to another storage engine while clients use it, or show the move
+    ///
+    /// The records are copied and compared, and then the new engine serves the topic. Both engines keep all records until
+    /// --confirm. Until then, the former engine as ENGINE moves the topic back. The command can be interrupted and repeated.
+    MoveStorage(engines::MoveArgs),
     /// Delete topics with all their records
     Delete {
         #[arg(required = true)]
@@ -110,6 +123,8 @@ pub(super) fn run(command: TopicCommand) -> Result<(), Failure> {
         TopicCommand::AddPartitions { name, total, client } => change::add_partitions(&name, total, &client),
         TopicCommand::DeleteRecords(args) => change::delete_records(&args),
         TopicCommand::Compact { name, client } => compact(&name, &client),
+        TopicCommand::Shadow(args) => engines::shadow(&args),
+        TopicCommand::MoveStorage(args) => engines::move_storage(&args),
         TopicCommand::Delete { names, if_exists, client } => delete(&names, if_exists, &client),
     }
 }

@@ -74,6 +74,8 @@ pub struct StartOptions {
     /// `--development`: the page may change topics and groups.
     pub development: bool,
     pub manager: ServiceManager,
+    /// The executable `chronik`, which runs the engines of shadows.
+    pub program: Option<std::path::PathBuf>,
     /// Set at the start to the certificates, so that a reload of the configuration can read them again.
     pub certificates: Arc<OnceLock<Certificates>>,
     /// Those between nodes, which a reload of the configuration may add.

@@ -223,6 +223,8 @@ impl Scrape {
 
     fn storage(&self, out: &mut Families<'_>) -> fmt::Result {
         let Some(usage) = self.snapshot.storage else { return Ok(()) };
+        let phases = self.snapshot.second_logs.iter().map(|(phase, logs)| ([("phase", *phase)], *logs as i64));
+        out.gauges("chronik_second_logs", "Logs of shadows and of moves to another storage engine", phases)?;
         let of_engine = [
             ("chronik_storage_logs", "Logs the engine keeps", Some(usage.logs)),
             ("chronik_storage_bytes", "Bytes the logs occupy", Some(usage.bytes)),

@@ -12,6 +12,7 @@ use crate::cluster::replication::{self, Replication};
 use crate::cluster::{self, Cluster, ProcessContext, StartOptions, directory};
 use crate::config::Config;
 use crate::kafka::admission::{Admission, AlteredLimits};
+use crate::shadow::ShadowProcesses;
 use crate::tls::credentials::ServerCredentials;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
@@ -57,7 +58,7 @@ pub async fn open(
     bound: &Bound,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Opened>, ServeError> {
-    let (engines, defaults) = open_engines(config, bound).await?;
+    let (engines, defaults) = open_engines(config, &options, bound).await?;
     options.node_certificates.load(config)?;
     watch_certificates(config, &options, bound);
     let registered: Vec<_> = bound.listeners.iter().map(BoundListener::registered).collect();
@@ -130,15 +131,22 @@ pub async fn open(
 }
 
 /// Starts the storage engines, and checks that the data directory fits the configuration.
-async fn open_engines(config: &Config, bound: &Bound) -> Result<(Arc<Engines>, ClusterDefaults), ServeError> {
-    let engines = Arc::new(engines::start_with(config, Purpose::Serve, bound.memory.clone()).await?);
+async fn open_engines(
+    config: &Config,
+    options: &StartOptions,
+    bound: &Bound,
+) -> Result<(Arc<Engines>, ClusterDefaults), ServeError> {
+    let mut engines = engines::start_with(config, Purpose::Serve, bound.memory.clone()).await?;
     let defaults = metadata::settings::cluster_defaults(config, &engines);
     if let Err(why) = directory::check(config, &engines, &defaults, Purpose::Serve).await {
         // Close the engines, so that the directory is free when the operator corrects the configuration and restarts.
         engines.close().await?;
         return Err(why.into());
     }
-    Ok((engines, defaults))
+    if let Some(program) = &options.program {
+        engines.shadows = Some(Box::new(ShadowProcesses::new(program.clone(), config)));
+    }
+    Ok((Arc::new(engines), defaults))
 }
 
 /// Reads all certificates again when they change.

@@ -10,4 +10,5 @@ mod descriptors;
 mod hostile;
 mod packaging;
 mod secure_commands;
+mod shadows;
 mod signals;

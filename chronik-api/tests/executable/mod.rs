@@ -21,6 +21,13 @@ impl Broker {
         Self::start_by(Command::new(env!("CARGO_BIN_EXE_chronik")), dir, settings)
     }
 
+    /// Like [`Self::start`], with this configuration file.
+    pub fn start_with_file(dir: &Path, settings: &[&str], file: &str) -> Self {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        command.env("CHRONIK_CONFIG", file);
+        Self::start_by(command, dir, settings)
+    }
+
     /// Like [`Self::start`], with a limit on file descriptors.
     pub fn start_with_descriptors(dir: &Path, settings: &[&str], descriptors: u32) -> Self {
         let mut command = Command::new("sh");

@@ -188,6 +188,7 @@ impl Three {
                 id: LOG,
                 topic: "t".into(),
                 storage: "segment".into(),
+                second_engine: None,
                 metrics: Metrics::default().topic("t"),
                 role_change: RoleChange {
                     epoch: LeaderEpoch(0),

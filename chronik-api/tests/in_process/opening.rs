@@ -78,6 +78,7 @@ fn follows(partition: i32, epoch: i32, leader: Option<NodeId>) -> Assignment {
         id: LogId { partition, ..LOG },
         topic: "t".into(),
         storage: "segment".into(),
+        second_engine: None,
         metrics: Metrics::default().topic("t"),
         role_change: RoleChange {
             epoch: LeaderEpoch(epoch),

@@ -180,6 +180,7 @@ impl Cluster {
                 id: LOG,
                 topic: "t".into(),
                 storage: "segment".into(),
+                second_engine: None,
                 metrics: Metrics::default().topic("t"),
                 role_change,
                 segment_bytes: 1 << 20,

@@ -69,6 +69,7 @@ impl ReplicaManager {
             id: LogId { topic: topic.id, partition },
             topic: topic.name.to_string(),
             storage: topic.config.storage.clone(),
+            second_engine: topic.config.second_engine.clone(),
             metrics: self.metrics.topic(&topic.name),
             role_change: RoleChange {
                 epoch: facts.leader_epoch,

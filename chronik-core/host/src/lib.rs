@@ -6,18 +6,18 @@
 //! 1. [`runtime`]: the clocks, timers and threads that everything here uses.
 //! 2. [`compression`], [`log_levels`]: utilities. [`identity`]: who a client is. [`observer`]: what the simulator learns
 //!    from a node.
-//! 3. [`engines`]: the storage engines by name. [`metrics`]: counters and collected values. [`audit`]: records decisions about
-//!    access.
-//! 4. [`metadata`]: the cluster's metadata.
-//! 5. [`error_codes`]: Kafka's error codes for errors.
-//! 6. [`partitions`]: the replicas on this broker.
-//! 7. [`cluster`]: the Raft group of the metadata, the controller, and requests to it. [`sasl`]: authentication of clients.
-//! 8. [`coordinators`]: runs the coordinators of groups and transactions.
-//! 9. [`groups`]: consumer groups.
-//! 10. [`transactions`]: the transactions of producers.
-//! 11. [`broker`]: applies the metadata to partitions and coordinators.
-//! 12. [`kafka`]: the requests of clients, with one handler per API.
-//! 13. [`start`]: starts all of this in order.
+//! 3. [`metrics`]: counters and collected values. [`audit`]: records decisions about access.
+//! 4. [`engines`]: the storage engines by name, and the logs in them.
+//! 5. [`metadata`]: the cluster's metadata.
+//! 6. [`error_codes`]: Kafka's error codes for errors.
+//! 7. [`partitions`]: the replicas on this broker.
+//! 8. [`cluster`]: the Raft group of the metadata, the controller, and requests to it. [`sasl`]: authentication of clients.
+//! 9. [`coordinators`]: runs the coordinators of groups and transactions.
+//! 10. [`groups`]: consumer groups.
+//! 11. [`transactions`]: the transactions of producers.
+//! 12. [`broker`]: applies the metadata to partitions and coordinators.
+//! 13. [`kafka`]: the requests of clients, with one handler per API.
+//! 14. [`start`]: starts all of this in order.
 
 pub mod audit;
 pub mod broker;

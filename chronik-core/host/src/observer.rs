@@ -1,11 +1,14 @@
 //! What the simulator learns from the host, to check its rules. The broker has no observer.
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::raft::Mark;
 use chronik_core::partition::flush::Flush;
+use chronik_core::wal::{OpenOptions, Wal};
+use std::sync::Arc;
 
 /// Observes a node. The calls are made in the order of the events, some of them under locks: they must not block or call
 /// the host.
@@ -27,4 +30,15 @@ pub trait ReplicaObserver: Send + Sync {
     fn changed(&self, status: ReplicaStatus);
     /// From now on the replica uses these settings.
     fn flush_set(&self, flush: Flush);
+}
+
+/// Observes the logs of replicas, whichever engine keeps them.
+#[async_trait]
+pub trait LogObserver: Send + Sync {
+    /// The options with which a log is opened instead of these.
+    fn options(&self, options: OpenOptions) -> OpenOptions;
+    /// Returns the log that the replica uses instead of this one.
+    async fn opened(&self, id: LogId, log: Arc<dyn Wal>) -> Arc<dyn Wal>;
+    /// The log is about to be deleted or set aside.
+    fn removed(&self, id: LogId);
 }

@@ -124,6 +124,7 @@ pub async fn begin(parts: Parts) -> Result<Begun, StartError> {
         observer,
     };
     let partitions = Arc::new(PartitionTable::new(engines, context));
+    partitions.second_logs.leave_room(config.storage.segment.free_bytes_min.as_u64());
     let replicas = Arc::new(ReplicaManager {
         node,
         replica_lag_max: config.replication.replica_lag_max_ms.duration(),

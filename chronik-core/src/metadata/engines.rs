@@ -4,9 +4,9 @@
 //! a cluster must have the same engines. A node that lacks the engine of a topic does not store the topic, and reports
 //! this.
 //!
-//! **The engine of a topic is fixed.** The creator's choice, or the default at that time, is written as a configuration
-//! of the topic, unless it is [`BUILT_IN`], and is never changed. So a later default does not move a topic to an engine
-//! that does not have its records.
+//! **The engine of a topic changes only by a move** ([`super::second_engine`]). The creator's choice, or the default at
+//! that time, is written as a configuration of the topic, unless it is [`BUILT_IN`]. So a later default does not assign a
+//! topic to an engine that does not have its records.
 
 use super::topic_config::{InvalidConfig, TopicConfigDef, definition};
 use crate::wal::Survives;
@@ -81,16 +81,21 @@ impl StorageEngines {
     /// Checks that a topic can be created in this engine.
     pub(super) fn check_is_there(&self, name: &str) -> Result<(), InvalidConfig> {
         match self.configured.get(name) {
-            Some(Ok(_)) => Ok(()),
             Some(Err(why)) => Err(InvalidConfig::Conflict(format!("{STORAGE}={name} cannot be used now: {why}"))),
-            None => {
-                let names: Vec<_> = self.names().collect();
-                Err(InvalidConfig::Conflict(format!(
-                    "{STORAGE}={name}: no storage engine of that name is configured on this broker, which has {}",
-                    names.join(", ")
-                )))
-            }
+            _ => self.check_is_configured(name),
         }
+    }
+
+    /// Checks that the configuration names this engine. The broker may be unable to use it.
+    pub(super) fn check_is_configured(&self, name: &str) -> Result<(), InvalidConfig> {
+        if self.configured.contains_key(name) {
+            return Ok(());
+        }
+        let names: Vec<_> = self.names().collect();
+        Err(InvalidConfig::Conflict(format!(
+            "{STORAGE}={name}: no storage engine of that name is configured on this broker, which has {}",
+            names.join(", ")
+        )))
     }
 
     /// Like [`Self::check_promises`], for a change. What was not supported before is not refused, because the change is

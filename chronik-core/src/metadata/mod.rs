@@ -27,6 +27,7 @@ pub mod obstacles;
 pub mod raft;
 pub mod records;
 pub mod requests;
+pub mod second_engine;
 pub mod snapshot;
 pub mod topic_config;
 pub mod transport_rules;

@@ -60,6 +60,12 @@ impl Simulation {
             let topic = self.create_kept(LEDGER, PARTITIONS).await;
             self.begin_transactions(LogId { topic, partition: 0 });
         }
+        if self.scenario.node.moves {
+            self.sim.spawn(SIMULATION, self.clone().move_topics());
+        }
+        if self.scenario.replaces_sessions {
+            self.sim.spawn(SIMULATION, self.clone().replace_sessions());
+        }
         if self.scenario.trims {
             self.sim.spawn(SIMULATION, self.clone().trim_now_and_then());
         }
@@ -83,13 +89,13 @@ impl Simulation {
         }
     }
 
-    fn controller(&self) -> Option<Rc<Node>> {
+    pub(crate) fn controller(&self) -> Option<Rc<Node>> {
         let able = self.running().into_iter().filter(|node| self.sim.is_running(node.context.process));
         able.filter(|node| node.controls()).last()
     }
 
     /// Makes a decision on the controller. `done` gets its result once it was applied there.
-    fn decide<R: Send + 'static>(
+    pub(crate) fn decide<R: Send + 'static>(
         &self,
         node: &Node,
         decide: impl FnOnce(&Image) -> Decision<R> + Send + 'static,

@@ -1,7 +1,9 @@
 //! Injects faults.
 
+use crate::disk::SimDisk;
 use crate::disk::{Cause, Failures};
 use crate::facts::Fact;
+use crate::node::Disks;
 use crate::rt::{DiskPace, SIMULATION};
 use crate::scenario::Fault;
 use crate::simulation::Simulation;
@@ -50,6 +52,21 @@ impl Simulation {
         }
         let span = self.sim.roll(|rng| rng.span(Duration::ZERO, self.scenario.disk_most));
         self.sim.sleep(SIMULATION, span).await;
+    }
+
+    fn any_of_records<'a>(&self, disks: &'a Disks) -> &'a SimDisk {
+        disks.second.as_ref().filter(|_| self.sim.roll(|rng| rng.once_in(2))).unwrap_or(&disks.records)
+    }
+
+    /// Replaces the sessions between two nodes now and then, as a change of the transport does.
+    pub async fn replace_sessions(self: Rc<Self>) {
+        while !self.is_ending() {
+            let pause = self.sim.roll(|rng| rng.span(Duration::ZERO, self.scenario.fault_every));
+            self.sim.sleep(SIMULATION, pause).await;
+            if self.net.replace_any_session() {
+                self.rules.borrow_mut().count("session replaced");
+            }
+        }
     }
 
     fn span(&self) -> Duration {
@@ -163,7 +180,7 @@ impl Simulation {
             Fault::FailSyncs => {
                 let metadata = self.sim.roll(|rng| rng.once_in(3));
                 self.with_disks(node, |disks| {
-                    let disk = if metadata { &disks.metadata } else { &disks.records };
+                    let disk = if metadata { &disks.metadata } else { self.any_of_records(disks) };
                     disk.set_fails_syncs(true);
                 });
                 // An operator repairs the disk. The broker continues or is restarted, with or without a power failure.
@@ -171,7 +188,7 @@ impl Simulation {
                 self.later(span, move |simulation| {
                     simulation.with_disks(node, |disks| {
                         disks.metadata.set_fails_syncs(false);
-                        disks.records.set_fails_syncs(false);
+                        disks.of_records().for_each(|disk| disk.set_fails_syncs(false));
                     });
                     if restarts {
                         simulation.end(node, power, false, false);
@@ -179,8 +196,10 @@ impl Simulation {
                 });
             }
             Fault::FillDisk => {
-                self.with_disks(node, |disks| disks.records.set_full(true));
-                self.later(span, move |simulation| simulation.with_disks(node, |disks| disks.records.set_full(false)));
+                self.with_disks(node, |disks| self.any_of_records(disks).set_full(true));
+                self.later(span, move |simulation| {
+                    simulation.with_disks(node, |disks| disks.of_records().for_each(|disk| disk.set_full(false)))
+                });
             }
             Fault::FailCalls | Fault::LackRoom | Fault::LackRoomLate | Fault::LackDescriptors | Fault::LackMemory => {
                 let lacks = match fault {
@@ -197,13 +216,13 @@ impl Simulation {
                     rng: rng.fork(),
                 });
                 self.with_disks(node, |disks| {
-                    let disk = if metadata { &disks.metadata } else { &disks.records };
+                    let disk = if metadata { &disks.metadata } else { self.any_of_records(disks) };
                     disk.set_failures(Some(failures));
                 });
                 self.later(span, move |simulation| {
                     simulation.with_disks(node, |disks| {
                         disks.metadata.set_failures(None);
-                        disks.records.set_failures(None);
+                        disks.of_records().for_each(|disk| disk.set_failures(None));
                     });
                 });
             }

@@ -16,6 +16,7 @@ pub mod facts;
 pub mod faults;
 pub mod keyed;
 pub mod logs;
+mod moves;
 mod mutants;
 pub mod net;
 pub mod node;

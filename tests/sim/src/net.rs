@@ -534,6 +534,24 @@ impl Net {
         }
     }
 
+    /// Begins a new session beside one that works. Returns whether there was one.
+    pub fn replace_any_session(self: &Rc<Self>) -> bool {
+        let works = |session: &&Session| {
+            let [one, other] = &session.ends;
+            session.ends.iter().all(|end| end.state == SessionState::Up && self.sim.is_running(end.process))
+                && self.carries_records(one.node, other.node)
+                && self.carries_records(other.node, one.node)
+        };
+        let pair = |session: &Session| (session.ends.each_ref().map(|end| (end.node, end.process)), session.epochs);
+        let all: Vec<_> = self.state.borrow().sessions.values().filter(works).map(pair).collect();
+        let is_settled = |(pair, _): &&([(NodeId, Process); 2], _)| {
+            let is_coming = |end: &End| end.state == SessionState::Coming && pair.iter().any(|it| it.0 == end.node);
+            !self.state.borrow().sessions.values().any(|session| session.ends.iter().any(is_coming))
+        };
+        let chosen = self.sim.roll(|rng| rng.pick(&all)).filter(is_settled);
+        chosen.map(|(pair, epochs)| self.establish(*pair, *epochs)).is_some()
+    }
+
     fn establish(self: &Rc<Self>, pair: [(NodeId, Process); 2], epochs: [Offset; 2]) {
         let heard = self.sim.elapsed();
         let number = {

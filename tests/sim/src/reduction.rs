@@ -29,6 +29,10 @@ pub enum Part {
     Compaction,
     /// No authorization, and no quotas.
     Rights,
+    /// No moves between storage engines.
+    Moves,
+    /// No sessions are replaced while they work.
+    Sessions,
     /// No network faults on links.
     LinkConditions,
     /// One producer with one batch in flight, and one consumer.
@@ -68,6 +72,8 @@ impl Reduction {
                 Part::Trims => scenario.trims = false,
                 Part::Compaction => scenario.compacts = false,
                 Part::Rights => scenario.node.authorizes = false,
+                Part::Moves => scenario.node.moves = false,
+                Part::Sessions => scenario.replaces_sessions = false,
                 Part::LinkConditions => scenario.link_conditions = crate::net::LinkConditions::fair(),
                 Part::Clients => (scenario.producers, scenario.consumers, scenario.in_flight) = (1, 1, 1),
                 Part::Rests => scenario.rests = false,
@@ -89,6 +95,8 @@ impl fmt::Display for Reduction {
             Part::Trims => "trims".into(),
             Part::Compaction => "compaction".into(),
             Part::Rights => "rights".into(),
+            Part::Moves => "moves".into(),
+            Part::Sessions => "sessions".into(),
             Part::LinkConditions => "link-faults".into(),
             Part::Clients => "clients".into(),
             Part::Rests => "rests".into(),
@@ -114,6 +122,8 @@ impl FromStr for Reduction {
                 "compaction" => Part::Compaction,
                 "rights" => Part::Rights,
                 "link-faults" | "weather" => Part::LinkConditions,
+                "moves" => Part::Moves,
+                "sessions" => Part::Sessions,
                 "clients" => Part::Clients,
                 "rests" => Part::Rests,
                 "drift" => Part::Drift,
@@ -159,6 +169,8 @@ pub fn reduce(
         Part::Trims,
         Part::Compaction,
         Part::Rights,
+        Part::Moves,
+        Part::Sessions,
         Part::LinkConditions,
         Part::Drift,
         Part::Clients,

@@ -171,6 +171,8 @@ pub struct Scenario {
     pub compacts: bool,
     /// Nothing is produced in the second half of each [`REST_EVERY`].
     pub rests: bool,
+    /// Sessions between nodes are replaced while they work.
+    pub replaces_sessions: bool,
     /// No faults occur before this time.
     pub quiet_until: Duration,
 }
@@ -225,6 +227,7 @@ impl Scenario {
             },
             // Chosen last.
             authorizes: false,
+            moves: false,
         };
         let stormy = rng.once_in(2);
         let link_conditions = LinkConditions {
@@ -262,18 +265,24 @@ impl Scenario {
             trims: rng.once_in(3),
             compacts: rng.once_in(2),
             rests: rng.once_in(3),
+            replaces_sessions: false,
             quiet_until: Duration::ZERO,
         };
         scenario.node.authorizes = rng.once_in(3);
         // Drawn from a copy, so that runs without a group do not depend on it.
         let protocols = [Protocols::Classic, Protocols::Consumer, Protocols::Both];
         scenario.protocols = rng.clone().pick(&protocols).copied().unwrap_or(Protocols::Classic);
+        let mut rng = rng.clone().fork();
+        scenario.replaces_sessions = rng.once_in(4);
+        // Faults that spoil a log know only the first disk.
+        scenario.node.moves = rng.once_in(4) && !scenario.faults.iter().any(|fault| of_one.contains(fault));
         scenario
     }
 
     /// Leaves out what another storage engine cannot take part in: its files are not simulated.
     pub fn use_engine(&mut self, survives: Survives, replaces_segments: bool) {
         self.compacts &= replaces_segments;
+        self.node.moves = false;
         let is_simulated = |fault: &Fault| {
             *fault == Fault::SlowDisk
                 || !DISK_FAULTS.contains(fault) && !matches!(fault, Fault::PowerCut | Fault::PowerCutAll)
@@ -296,7 +305,7 @@ impl Scenario {
     pub fn describe(&self) -> String {
         let faults: Vec<_> = self.faults.iter().map(|fault| fault.name()).collect();
         format!(
-            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}",
+            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}{}{}",
             self.nodes,
             self.span,
             if faults.is_empty() { "no faults".into() } else { faults.join(", ") },
@@ -318,6 +327,8 @@ impl Scenario {
             if self.compacts { "; topics are compacted" } else { "" },
             if self.rests { "; pauses of all producers" } else { "" },
             if self.node.authorizes { "; rights and quotas change" } else { "" },
+            if self.replaces_sessions { "; sessions are replaced" } else { "" },
+            if self.node.moves { "; topics move between storage engines" } else { "" },
         )
     }
 }

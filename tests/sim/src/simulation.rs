@@ -96,7 +96,7 @@ impl Simulation {
         let net = Net::new(sim.clone(), scenario.link_conditions);
         let slot = |id: i32| {
             let slot = Slot {
-                disks: blank(engine),
+                disks: blank(engine, &scenario),
                 begins: true,
                 node: None,
                 is_held: false,
@@ -208,10 +208,12 @@ impl Simulation {
             self.sim.roll(|rng| Disks {
                 metadata: disks.metadata.after_power_cut(rng),
                 records: disks.records.after_power_cut(rng),
+                second: disks.second.map(|disk| disk.after_power_cut(rng)),
                 own,
             })
         } else {
-            Disks { metadata: disks.metadata.after_kill(), records: disks.records.after_kill(), own }
+            let second = disks.second.map(|disk| disk.after_kill());
+            Disks { metadata: disks.metadata.after_kill(), records: disks.records.after_kill(), second, own }
         };
         let loses_records = self.engine.as_ref().is_some_and(|engine| engine.survives() == Survives::Nothing);
         if let Some(slot) = self.slots.borrow_mut().get_mut(&id) {
@@ -227,7 +229,7 @@ impl Simulation {
     }
 
     pub fn blank_disks(&self) -> Disks {
-        blank(self.engine.as_ref())
+        blank(self.engine.as_ref(), &self.scenario)
     }
 
     pub fn with_slot(&self, id: NodeId, act: impl FnOnce(&mut Slot)) {
@@ -357,13 +359,7 @@ impl Simulation {
         self.net.mend_all();
         self.net.set_link_conditions(LinkConditions::fair());
         for id in self.ids() {
-            self.with_disks(id, |disks| {
-                for disk in [&disks.metadata, &disks.records] {
-                    disk.set_fails_syncs(false);
-                    disk.set_full(false);
-                    disk.set_failures(None);
-                }
-            });
+            self.with_disks(id, Disks::mend);
             if let Some(node) = self.node(id) {
                 self.sim.resume(node.context.process);
                 self.sim.set_pace(
@@ -397,7 +393,7 @@ impl Simulation {
             for log in &corrupt {
                 self.sim.log(|| format!("n{id}'s damaged log {log} is deleted"));
                 self.rules.borrow_mut().count("damaged log replicated again");
-                self.with_disks(id, |disks| disks.records.throw_away(&log.to_string()));
+                self.with_disks(id, |disks| disks.of_records().for_each(|disk| disk.throw_away(&log.to_string())));
                 self.spoiled(id, &log.to_string());
             }
             if !corrupt.is_empty() {
@@ -425,6 +421,9 @@ impl Simulation {
                 replicas.sort_unstable();
                 if in_sync != replicas || partition.leader.is_none() || partition.is_reassigning() {
                     return Some(format!("{log} of {} is {partition:?}; {}", topic.name, self.stands(log)));
+                }
+                if let Some(why) = replicas.iter().find_map(|node| self.unfinished_move(*node, topic, log)) {
+                    return Some(why);
                 }
                 let ends: Vec<_> = replicas
                     .iter()
@@ -532,9 +531,9 @@ pub fn run(seed: u64, trace_output: TraceOutput) -> Outcome {
 }
 
 /// New disks for a node.
-fn blank(engine: Option<&OwnEngine>) -> Disks {
+fn blank(engine: Option<&OwnEngine>, scenario: &Scenario) -> Disks {
     let own = engine.map(|engine| engine.directory().expect("a temporary directory can be created"));
-    Disks { own, ..Disks::default() }
+    Disks { own, second: scenario.node.moves.then(Default::default), ..Disks::default() }
 }
 
 /// The same, with parts of the scenario left out.

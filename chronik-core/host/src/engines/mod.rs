@@ -1,14 +1,27 @@
 //! All storage engines of this broker, by the name that topics use.
 //!
-//! Invariant: a log is opened and deleted only in the engine that its topic names. If that engine is not available, the
+//! Invariant: a log is created only in the engine that its topic names. If that engine is not available, the
 //! partition is offline, since an empty log in another engine would look like the loss of all records. The metadata of
 //! a single broker is always in a built-in engine, so that the topics are known when a plug-in fails.
+//!
+//! - [`logs`]: opens and deletes the logs of replicas.
+//! - [`paired_log`], [`pairing`]: a log that passes its changes to a second engine.
+//! - [`mark`]: which of a replica's logs has its records.
 
-use chronik_core::ids::LogId;
+mod logs;
+mod mark;
+pub mod paired_log;
+pub mod pairing;
+
+use crate::observer::LogObserver;
+use crate::runtime::lock;
+use async_trait::async_trait;
+use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::engines::{EngineTraits, StorageEngines};
-use chronik_core::wal::{EngineError, OpenOptions, Survives, Usage, Wal, WalEngine};
+use chronik_core::metadata::second_engine::Shadow;
+use chronik_core::wal::{EngineError, Survives, Usage, WalEngine};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// The storage engine of a topic, or the default one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,8 +71,24 @@ pub struct Engines {
     default: String,
     configured: BTreeMap<String, Configured>,
     metadata: Arc<dyn WalEngine>,
-    /// The logs that existed when the broker started, by engine. Empty if only the built-in engine can contain any.
-    found: BTreeMap<LogId, String>,
+    replicas: Mutex<BTreeMap<LogId, Arc<logs::Replica>>>,
+    /// `None` if this program cannot start processes for shadows.
+    pub shadows: Option<Box<dyn Shadows>>,
+    pub observer: Option<Box<dyn LogObserver>>,
+}
+
+/// Runs engines as shadows, apart from the broker and its data.
+pub trait Shadows: Send + Sync {
+    /// The store of a topic's shadow. Its data is deleted when the last reference is dropped.
+    fn store(&self, topic: TopicId, engine: &str) -> Result<Arc<dyn ShadowStore>, String>;
+}
+
+/// The data of one shadow.
+#[async_trait]
+pub trait ShadowStore: Send + Sync {
+    /// The engine, after the shadow's last command was carried out. Logs of the engine before the command return
+    /// [`chronik_core::wal::WalError::Closed`]. The engine stops when the last reference is dropped.
+    async fn engine(&self, shadow: &Shadow) -> Result<Arc<dyn WalEngine>, String>;
 }
 
 impl Configured {
@@ -75,7 +104,14 @@ impl Engines {
     /// A single engine, for the metadata and for all topics with the storage `name`.
     pub fn only(name: &str, engine: Arc<dyn WalEngine>) -> Self {
         let configured = BTreeMap::from([(name.to_owned(), Configured::new(name.to_owned(), engine.clone()))]);
-        Self { default: name.to_owned(), configured, metadata: engine, found: BTreeMap::new() }
+        Self {
+            default: name.to_owned(),
+            configured,
+            metadata: engine,
+            replicas: Mutex::default(),
+            shadows: None,
+            observer: None,
+        }
     }
 
     /// Sets the engine of topics that do not name one.
@@ -97,12 +133,14 @@ impl Engines {
 
     /// Records the engine in which these logs were found at the start.
     pub fn set_found(&mut self, engine: &str, logs: impl IntoIterator<Item = LogId>) {
-        self.found.extend(logs.into_iter().map(|log| (log, engine.to_owned())));
+        for log in logs {
+            lock(&self.replica(log).kept_by).insert(engine.to_owned());
+        }
     }
 
     /// Whether logs were found that may belong to another engine than their topic's.
     pub fn has_found_logs(&self) -> bool {
-        !self.found.is_empty()
+        !lock(&self.replicas).is_empty()
     }
 
     /// The default engine's description and whether it keeps segments; `None` if it cannot be used.
@@ -161,31 +199,6 @@ impl Engines {
         }
     }
 
-    /// Opens a log in its topic's engine.
-    pub async fn open(&self, name: &str, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, LogError> {
-        let engine = self.engine(name)?;
-        match self.found.get(&id) {
-            Some(by) if by != name => Err(LogError::Elsewhere { name: name.to_owned(), by: by.clone() }),
-            _ => Ok(engine.open(id, options).await?),
-        }
-    }
-
-    /// Removes a log from its topic's engine.
-    pub async fn delete(&self, name: &str, id: LogId) -> Result<(), LogError> {
-        match self.engine(name)?.delete(id).await {
-            Ok(()) | Err(EngineError::NotFound(_)) => Ok(()),
-            Err(failure) => Err(failure.into()),
-        }
-    }
-
-    /// Moves a damaged log aside, where an operator can inspect it.
-    pub async fn set_aside(&self, name: &str, id: LogId) -> Result<(), LogError> {
-        match self.engine(name)?.set_aside(id).await {
-            Ok(()) | Err(EngineError::NotFound(_)) => Ok(()),
-            Err(failure) => Err(failure.into()),
-        }
-    }
-
     fn usable(&self) -> impl Iterator<Item = &Arc<dyn WalEngine>> {
         self.configured.values().filter_map(|configured| configured.engine.as_ref().ok())
     }
@@ -220,23 +233,25 @@ impl Engines {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chronik_core::ids::TopicId;
-    use chronik_core::wal::OpenMode;
+    use chronik_core::wal::{OpenMode, OpenOptions};
     use chronik_storage_memory::MemoryEngine;
 
     #[tokio::test]
     async fn logs_of_another_engine_are_not_created_again() {
         let mut engines = Engines::only("segment", Arc::new(MemoryEngine::new(1 << 20)));
         let id = LogId { topic: TopicId([7; 16]), partition: 0 };
-        engines.set_found("plugin", [id]);
         let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: 1 << 20 };
-        let why = engines.open("segment", id, options).await.err().map(|why| why.to_string()).unwrap_or_default();
+        let plugin = Arc::new(MemoryEngine::new(1 << 20));
+        plugin.open(id, options).await.expect("created");
+        engines.add("plugin", "plugin".into(), plugin);
+        engines.set_found("plugin", [id]);
+        let why = engines.open("segment", None, id, options).await.err().map(|why| why.to_string()).unwrap_or_default();
         assert!(
             why.contains("chronik.storage=segment, but its records are kept by the storage engine plugin"),
             "{why}"
         );
         assert_eq!(engines.for_metadata().list().await.expect("listed"), [], "no log was created");
-        assert!(engines.open("segment", LogId { partition: 1, ..id }, options).await.is_ok());
+        assert!(engines.open("segment", None, LogId { partition: 1, ..id }, options).await.is_ok());
     }
 
     #[tokio::test]

@@ -184,6 +184,7 @@ impl Broker {
             groups: self.groups.samples(&image),
             transactions: self.transactions.sample(),
             storage: Some(self.partitions.engines().usage()),
+            second_logs: self.partitions.second_logs.phases(),
             throttles: self.partitions.throttling().samples().to_vec(),
             cluster: None,
             certificates: Vec::new(),

@@ -19,6 +19,8 @@ pub struct Snapshot {
     pub groups: Vec<GroupSample>,
     pub transactions: TransactionSample,
     pub storage: Option<Usage>,
+    /// The number of shadows and copies of moves in each phase.
+    pub second_logs: Vec<(&'static str, usize)>,
     pub throttles: Vec<ThrottleSample>,
     /// `None` for a single broker.
     pub cluster: Option<ClusterSample>,

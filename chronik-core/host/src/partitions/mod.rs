@@ -4,6 +4,7 @@
 //! - [`partition`]: one replica: its lock, log completions and waiting requests.
 //! - [`table`]: all replicas by log id. Opens them, assigns their roles and deletes them as the metadata specifies.
 //! - [`recovery`]: recovers a log.
+//! - [`second_logs`]: shadows, and moves to another storage engine.
 //! - [`throttle`]: limits the rate of replicas that catch up.
 //! - [`timer`]: the timer of a partition's next deadline.
 //! - [`compaction`]: compacts logs in the background.
@@ -16,6 +17,7 @@ pub(crate) mod failing;
 pub mod maintenance;
 pub mod partition;
 pub mod recovery;
+pub mod second_logs;
 pub mod table;
 pub mod throttle;
 pub mod timer;

@@ -13,6 +13,7 @@ pub mod reopening;
 use super::Partition;
 use super::partition::PartitionContext;
 use super::recovery::{self, RecoverError};
+use super::second_logs::SecondLogs;
 use super::throttle::Throttling;
 use crate::engines::{Engines, LogError};
 use crate::metrics::TopicMetrics;
@@ -21,6 +22,7 @@ use chronik_core::batch;
 use chronik_core::driver::reopening::OfflineUntil;
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
+use chronik_core::metadata::second_engine::SecondEngine;
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::replication::Event;
 use chronik_core::time::Timestamp;
@@ -44,6 +46,7 @@ pub struct Assignment {
     pub topic: String,
     /// The name of its storage engine.
     pub storage: String,
+    pub second_engine: Option<SecondEngine>,
     pub metrics: Arc<TopicMetrics>,
     pub role_change: RoleChange,
     pub segment_bytes: u64,
@@ -90,6 +93,7 @@ impl OpenError {
 /// The replicas of one broker.
 pub struct PartitionTable {
     engines: Arc<Engines>,
+    pub second_logs: Arc<SecondLogs>,
     context: PartitionContext,
     replicas: RwLock<BTreeMap<LogId, Arc<Partition>>>,
     /// Logs that were opened without records that had been committed.
@@ -112,6 +116,7 @@ pub struct PartitionTable {
 impl PartitionTable {
     pub fn new(engines: Arc<Engines>, context: PartitionContext) -> Self {
         Self {
+            second_logs: SecondLogs::new(engines.clone(), context.runtime.clone()),
             engines,
             context,
             replicas: RwLock::default(),
@@ -180,7 +185,10 @@ impl PartitionTable {
                 Some(open) if open.is_damaged() && self.is_replaced(&wanted) => {
                     waiting.push((wanted, Opening::Replace))
                 }
-                Some(open) => apply_assignment(&open, wanted.role_change),
+                Some(open) => {
+                    self.second_logs.assign(&wanted);
+                    apply_assignment(&open, wanted.role_change);
+                }
                 None => waiting.push((wanted, Opening::Existing)),
             }
         }
@@ -235,6 +243,7 @@ impl PartitionTable {
         let Opened { wanted, log, recovered, offline_until } = opened;
         lock(&self.unopened).remove(&id);
         lock(&self.retries).forget(id);
+        self.second_logs.assign(&wanted);
         if recovered.is_damaged() {
             tracing::error!(
                 topic = wanted.topic,
@@ -353,6 +362,7 @@ impl PartitionTable {
             lock(&self.unopened).remove(&id);
             lock(&self.wanted).remove(&id);
             lock(&self.retries).forget(id);
+            self.second_logs.forget(id);
             self.engines.delete(storage, id).await?;
         }
         Ok(())
@@ -367,6 +377,7 @@ impl PartitionTable {
 
     /// Saves checkpoints, which shorten the recovery at the next start, and closes the engines.
     pub async fn shut_down(&self) -> Result<(), EngineError> {
+        self.second_logs.forget_all();
         for partition in self.all() {
             if partition.uncheckpointed_bytes() > 0
                 && let Err(failure) = partition.save_checkpoint().await
@@ -462,7 +473,11 @@ async fn open_existing(engines: &Engines, wanted: Assignment, now: Timestamp) ->
     let (topic, index) = (wanted.topic.clone(), wanted.id.partition);
     let mode = if wanted.may_create { OpenMode::CreateIfMissing } else { OpenMode::Existing };
     let options = OpenOptions { mode, segment_bytes: wanted.segment_bytes };
-    let log = match engines.open(&wanted.storage, wanted.id, options).await {
+    let other = match &wanted.second_engine {
+        Some(SecondEngine::Move(moves)) => Some(moves.other_than(&wanted.storage)),
+        _ => None,
+    };
+    let log = match engines.open(&wanted.storage, other, wanted.id, options).await {
         Ok(log) => log,
         Err(LogError::Engine(EngineError::NotFound(_))) if !wanted.may_create => {
             return Err(OpenError::Missing { topic, index });

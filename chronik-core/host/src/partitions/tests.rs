@@ -65,6 +65,7 @@ pub(super) fn assignment() -> Assignment {
         id: LogId::default(),
         topic: "t".into(),
         storage: "memory".into(),
+        second_engine: None,
         metrics: Metrics::default().topic("t"),
         role_change: single_replica(),
         segment_bytes: 1 << 20,

@@ -19,6 +19,7 @@ use crate::metadata::features::GROUPS_SINCE;
 use crate::metadata::image::{ConfigResource, Image, Partition};
 use crate::metadata::names::{self, BadTopicName};
 use crate::metadata::records::Record;
+use crate::metadata::second_engine::{self, Refusal};
 use crate::metadata::snapshot::config_record;
 use crate::metadata::topic_config::{self, Durability, InvalidConfig, Kind, TopicConfig, TopicConfigDef, Valid};
 use crate::metadata::{broker_config, config_advice, dynamic_broker_config, group_config};
@@ -424,7 +425,10 @@ fn difference(
         ConfigResource::Topic(_) => {
             let text_of =
                 |def: &TopicConfigDef| after.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));
-            topic_config::check_fixed(before, after)?;
+            second_engine::check_change(image, before, after).map_err(|refusal| match refusal {
+                Refusal::Invalid(why) => AlterConfigError::from(why),
+                Refusal::Level(why) => why.into(),
+            })?;
             topic_config::check_together(text_of)?;
             let before =
                 |def: &TopicConfigDef| before.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));

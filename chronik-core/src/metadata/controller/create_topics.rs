@@ -6,6 +6,7 @@ use crate::ids::{NodeId, TopicId};
 use crate::metadata::engines::{BUILT_IN, STORAGE};
 use crate::metadata::image::{ConfigResource, Image};
 use crate::metadata::names::{self, BadTopicName};
+use crate::metadata::second_engine;
 use crate::metadata::snapshot::{config_record, partition_record, topic_record};
 use crate::metadata::topic_config::{self, InvalidConfig, TopicConfigDef};
 use std::collections::{BTreeMap, BTreeSet};
@@ -217,6 +218,7 @@ fn check_configs(image: &Image, topic: &NewTopic) -> Result<BTreeMap<String, Str
         }
     }
     topic_config::check(&configs, |def| image.topic_default(def))?;
+    second_engine::check_new(&configs)?;
     engines.check_is_there(configs.get(STORAGE).map_or(BUILT_IN, |name| name.trim()))?;
     engines.check_promises(|def| text_of(&configs, def))?;
     Ok(configs)

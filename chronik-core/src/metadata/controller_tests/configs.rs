@@ -255,7 +255,7 @@ fn configured(name: &str, configs: &[(&str, &str)]) -> NewTopic {
 }
 
 #[test]
-fn the_storage_engine_of_a_topic_never_changes() {
+fn the_storage_engine_of_a_topic_does_not_follow_the_default() {
     let mut cluster = with_engines();
     let engine = |cluster: &Cluster, name: &str| cluster.image.topic(name).expect("there").config.storage.clone();
     let asked = |engine: &str| [("chronik.storage".to_owned(), engine.to_owned())].into();
@@ -305,7 +305,7 @@ fn changes_that_the_storage_engine_does_not_support_are_refused() {
     let mut refusal = |kind, name: &str, configs: &[(&str, AlterOp)]| {
         cluster.alter(kind, name, configs).expect_err("refused").to_string()
     };
-    let fixed = "chronik.storage is set when a topic is created and cannot be altered: it is plain";
+    let fixed = "chronik.storage is set when a topic is created and cannot be altered: it is plain. Use `chronik topic move-storage`";
     assert_eq!(refusal(2, "t", &[("chronik.storage", set("memory"))]), fixed);
     assert_eq!(refusal(2, "t", &[("chronik.storage", AlterOp::Delete)]), fixed);
     assert!(refusal(2, "volatile", &[("chronik.durability", set("fsync"))]).contains("does not survive the process"));
@@ -418,4 +418,37 @@ fn configurations_of_groups_need_a_level_that_cannot_be_lowered_while_they_exist
     cluster.carry_out(update_features(&cluster.image, &Default::default(), &lower).expect("nothing needs more"));
     let refused = cluster.alter(32, "g", &[(config, set("50000"))]);
     assert_eq!(refused, Err(AlterConfigError::Level(LevelTooLow { needs: 34, level: 33 })));
+}
+
+#[test]
+fn the_storage_engine_changes_only_within_a_move() {
+    const MOVE: &str = "chronik.storage.move";
+    let mut cluster = with_engines();
+    cluster.create(configured("t", &[("chronik.storage", "segment")])).expect("created");
+    let created = cluster.create(configured("u", &[(MOVE, "plain,segment")]));
+    assert!(created.is_err_and(|why| why.to_string().contains("only be set after the topic was created")));
+    let (storage, shadow) = ("chronik.storage", "chronik.storage.shadow");
+    for (change, refusal) in [
+        (&[(MOVE, set("plain,segment"))][..], "must begin with the topic's engine, segment"),
+        (&[(MOVE, set("segment"))], "Write two engines"),
+        (&[(MOVE, set("segment,plane"))], "no storage engine of that name"),
+        (&[(MOVE, set("segment,memory"))], "loses all records at a restart"),
+        (&[(MOVE, set("segment,plain")), (storage, set("plain"))], "cannot be altered"),
+        (&[(MOVE, set("segment,plain")), ("retention.bytes", set("5"))], "keeps no segments"),
+        (&[(MOVE, set("segment,plain"))], ""),
+        (&[(shadow, set("memory"))], "cannot have both"),
+        (&[(MOVE, set("plain,segment"))], "confirm or cancel that move first"),
+        (&[("cleanup.policy", set("compact"))], "A compacted topic cannot have"),
+        (&[(storage, set("memory"))], "cannot be altered"),
+        (&[(storage, set("plain")), (MOVE, AlterOp::Delete)], "cannot be altered"),
+        (&[(storage, set("plain"))], ""),
+        (&[(storage, AlterOp::Delete)], ""),
+        (&[(storage, set("plain"))], ""),
+        (&[(MOVE, AlterOp::Delete), (shadow, set("memory,kill,3"))], ""),
+        (&[(storage, set("memory"))], "cannot be altered"),
+    ] {
+        let said = cluster.alter(2, "t", change).err().map(|why| why.to_string()).unwrap_or_default();
+        assert!(said.contains(refusal) && said.is_empty() == refusal.is_empty(), "{change:?}: {said}");
+    }
+    assert_eq!(cluster.image.topic("t").expect("there").config.storage, "plain");
 }

@@ -1,6 +1,7 @@
 //! The effective configuration of a topic, typed. Only resolved again when a record changes it.
 
 use super::super::engines::STORAGE;
+use super::super::second_engine::{MOVE, SHADOW, SecondEngine};
 use super::table::{TopicConfigDef, definition};
 use super::value::Value;
 use crate::batch::{Compression, TimestampType, Validation};
@@ -84,6 +85,7 @@ pub struct TopicConfig {
     pub retention_bytes: Option<u64>,
     /// `None`: forever.
     pub retention_ms: Option<i64>,
+    pub second_engine: Option<SecondEngine>,
     pub segment_bytes: u64,
     pub segment_jitter_ms: i64,
     pub segment_ms: i64,
@@ -138,6 +140,7 @@ impl TopicConfig {
             min_insync_replicas: unsigned("min.insync.replicas").max(1) as usize,
             retention_bytes: u64::try_from(number("retention.bytes")).ok(),
             retention_ms: Some(number("retention.ms")).filter(|&ms| ms >= 0),
+            second_engine: SecondEngine::parse(read(MOVE).as_text(), read(SHADOW).as_text()),
             segment_bytes: set_segment_bytes.unwrap_or_else(|| unsigned("segment.bytes")),
             segment_jitter_ms: number("segment.jitter.ms"),
             segment_ms: number("segment.ms"),

@@ -29,7 +29,9 @@ pub enum InvalidConfig {
     /// Two values that cannot be combined, or one that is not supported.
     #[error("{0}")]
     Conflict(String),
-    #[error("{name} is set when a topic is created and cannot be altered: it is {value}")]
+    #[error(
+        "{name} is set when a topic is created and cannot be altered: it is {value}. Use `chronik topic move-storage`"
+    )]
     Fixed { name: &'static str, value: String },
     #[error("Null value not supported for topic configs: {0}")]
     NullValue(String),
@@ -102,20 +104,7 @@ pub fn check_together(text_of: impl Fn(&TopicConfigDef) -> String) -> Result<(),
     Ok(())
 }
 
-/// Checks that configurations which cannot be changed have the same value as before.
-pub fn check_fixed(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> Result<(), InvalidConfig> {
-    for def in TOPIC_CONFIGS.iter().filter(|def| def.fixed) {
-        let of = |configs: &BTreeMap<String, String>| {
-            configs.get(def.name).map_or(def.default, |text| text.trim()).to_owned()
-        };
-        if of(before) != of(after) {
-            return Err(InvalidConfig::Fixed { name: def.name, value: of(before) });
-        }
-    }
-    Ok(())
-}
-
-/// The configurations of `before` that cannot be changed. A request that replaces all configurations must keep them.
+/// The configurations of `before` that concern storage engines. A request that replaces all configurations must keep them.
 pub fn fixed(before: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let is_fixed = |name: &String| definition(name).is_some_and(|def| def.fixed);
     before.iter().filter(|(name, _)| is_fixed(name)).map(|(name, text)| (name.clone(), text.clone())).collect()

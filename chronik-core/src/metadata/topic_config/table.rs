@@ -46,7 +46,7 @@ pub struct TopicConfigDef {
     pub documentation: &'static str,
     /// Accepted, but only listed if it is set. For tests, as in Kafka.
     pub internal: bool,
-    /// Set when the topic is created, and never changed.
+    /// Read-only for tools, and changed only by the rules of [`crate::metadata::second_engine`].
     pub fixed: bool,
     /// The default must be the same on all brokers and cannot be set for a single one.
     pub cluster_wide: bool,
@@ -147,7 +147,31 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
             // The configuration file only affects new topics, because the value is stored with each topic.
             &[],
             "Which storage engine keeps the topic's records: 'segment', 'memory', or a plug-in by the name it is configured \
-             under. Chosen when the topic is created, and never altered.",
+             under. Chosen when the topic is created, and changed only by `chronik topic move-storage`.",
+        )
+    },
+    TopicConfigDef {
+        fixed: true,
+        internal: true,
+        ..def(
+            "chronik.storage.move",
+            Kind::String,
+            "",
+            Valid::Any,
+            &[],
+            "The two storage engines that keep the topic's records during a move. `chronik topic move-storage` sets it.",
+        )
+    },
+    TopicConfigDef {
+        fixed: true,
+        internal: true,
+        ..def(
+            "chronik.storage.shadow",
+            Kind::String,
+            "",
+            Valid::Any,
+            &[],
+            "The storage engine that receives a copy of the topic's records for a test. `chronik topic shadow` sets it.",
         )
     },
     def(

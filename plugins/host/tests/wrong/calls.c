@@ -66,7 +66,10 @@ static void *read_later(void *nothing) {
 }
 
 static int32_t wrong_start(const ck_start_args *args, ck_engine_info *info, ck_result *result) {
-    snprintf(fault, sizeof fault, "%.*s", (int)args->options.len, (const char *)args->options.at);
+    /* The name of the fault, as it is or in a JSON object. */
+    char options[64];
+    snprintf(options, sizeof options, "%.*s", (int)args->options.len, (const char *)args->options.at);
+    if (sscanf(options, "{\"fault\": \"%31[^\"]", fault) != 1) snprintf(fault, sizeof fault, "%.31s", options);
     busy_times = 0;
     if (is("completes what was left")) {
         /* Completes a call of an engine that is closed and whose log no longer exists. */
@@ -110,6 +113,7 @@ static int32_t wrong_append(void *log, const ck_append_args *args, uint64_t cont
     look();
     if (is("reads what came kept")) read_what_came_kept(args);
     else if (args->struct_size >= sizeof *args && args->kept) host->release(args->kept);
+    if (is("crashes")) abort();
     if (is("is busy alone for ever")) return CK_BUSY;
     if (is("is busy for ever")) {
         if (kept_context) return CK_BUSY;

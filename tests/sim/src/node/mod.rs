@@ -37,7 +37,7 @@ use chronik_host::runtime::{Runtime, watch};
 use chronik_host::start::{self, ClusterParts, Parts};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use network::{SimChannel, SimNetwork};
-use observed::{NodeObserver, ObservedEngine, ObservedLogs, Reporter};
+use observed::{NodeObserver, ObservedLogs, RecordsObserver, Reporter};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -47,8 +47,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// The name of the storage engine of all topics.
-const ENGINE: &str = "segment";
+/// The name of the storage engine of new topics.
+pub const ENGINE: &str = "segment";
+/// The engine that topics move to: the built-in one on another disk.
+pub const SECOND_ENGINE: &str = "second";
 /// The name of a storage engine that is tested.
 const OWN_ENGINE: &str = "plugin";
 /// The members' minimum session time-out. Short, so that members time out within a run.
@@ -95,6 +97,8 @@ pub struct NodeSettings {
     pub compaction: Timing,
     /// Users have only the rights that they were given, and quotas.
     pub authorizes: bool,
+    /// Topics move between two storage engines.
+    pub moves: bool,
 }
 
 /// The disks of a node, for metadata and for records.
@@ -104,6 +108,24 @@ pub struct Disks {
     pub records: SimDisk,
     /// The records are here instead if another storage engine is tested.
     pub own: Option<EngineDirectory>,
+    /// The disk of [`SECOND_ENGINE`], if topics move.
+    pub second: Option<SimDisk>,
+}
+
+impl Disks {
+    /// The disks for records.
+    pub fn of_records(&self) -> impl Iterator<Item = &SimDisk> {
+        std::iter::once(&self.records).chain(&self.second)
+    }
+
+    /// Ends all faults.
+    pub fn mend(&self) {
+        for disk in self.of_records().chain([&self.metadata]) {
+            disk.set_fails_syncs(false);
+            disk.set_full(false);
+            disk.set_failures(None);
+        }
+    }
 }
 
 /// The disk of the metadata has no reserve: it may be filled completely.
@@ -269,19 +291,24 @@ impl Node {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         context.net.join((node, directory_id, at), process, Rc::new(move |event| drop(sender.try_send(event))));
 
-        let observed = |inner: Arc<dyn WalEngine>| ObservedEngine {
-            inner,
+        let records = SegmentEngine::over(Arc::new(disks.records), lanes.clone(), settings.engine.clone())?;
+        let mut engines = Engines::only(ENGINE, Arc::new(records));
+        engines.observer = Some(Box::new(RecordsObserver {
             reporter: context.reporter.clone(),
             logs: self.observer.logs.clone(),
             lanes: lanes.clone(),
             segment_bytes: settings.segment_bytes,
             rng: Mutex::new(sim.roll(crate::rng::Rng::fork)),
-        };
-        let records = SegmentEngine::over(Arc::new(disks.records), lanes.clone(), settings.engine)?;
-        let mut engines = Engines::only(ENGINE, Arc::new(observed(Arc::new(records))));
+        }));
+        if let Some(disk) = disks.second {
+            let second = SegmentEngine::over(Arc::new(disk), lanes.clone(), settings.engine)?;
+            engines.set_found(SECOND_ENGINE, second.list().await?);
+            engines.set_found(ENGINE, engines.for_metadata().list().await?);
+            engines.add(SECOND_ENGINE, SECOND_ENGINE.to_owned(), Arc::new(second));
+        }
         if let Some(own) = &disks.own {
             // Topics that need segments stay in the built-in engine.
-            engines.add(OWN_ENGINE, OWN_ENGINE.to_owned(), Arc::new(observed(own.start(lanes.clone())?)));
+            engines.add(OWN_ENGINE, OWN_ENGINE.to_owned(), own.start(lanes.clone())?);
             engines.set_default(OWN_ENGINE);
         }
         let engines = Arc::new(engines);

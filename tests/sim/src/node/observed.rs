@@ -18,10 +18,10 @@ use chronik_core::payload::Payload;
 use chronik_core::pending::{Done, Inbox, Pending, Started};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{
-    Appended, Capabilities, Chunk, EngineError, LogState, OpenOptions, ReadRange, Rejected, Replacement, Run,
-    SegmentInfo, SegmentTimes, Segmented, Usage, Wal, WalEngine, WalError,
+    Appended, Chunk, LogState, OpenOptions, ReadRange, Rejected, Replacement, Run, SegmentInfo, SegmentTimes,
+    Segmented, Wal, WalError,
 };
-use chronik_host::observer::{Observer, ReplicaObserver};
+use chronik_host::observer::{LogObserver, Observer, ReplicaObserver};
 use chronik_host::runtime::lock;
 use chronik_storage_segment::threads::{Lane, Threads};
 use std::collections::BTreeMap;
@@ -96,9 +96,8 @@ async fn read_all(log: &dyn Wal) -> (Vec<Placed>, Option<Offset>) {
     (all, None)
 }
 
-/// The engine for records. It reports the operations on its logs, which have small segments.
-pub struct ObservedEngine {
-    pub inner: Arc<dyn WalEngine>,
+/// Reports the operations on the logs of records, and gives them small segments.
+pub struct RecordsObserver {
     pub reporter: Reporter,
     pub logs: Arc<ObservedLogs>,
     pub lanes: Arc<Lanes>,
@@ -117,20 +116,14 @@ impl ObservedLogs {
 }
 
 #[async_trait]
-impl WalEngine for ObservedEngine {
-    fn capabilities(&self) -> Capabilities {
-        self.inner.capabilities()
+impl LogObserver for RecordsObserver {
+    fn options(&self, options: OpenOptions) -> OpenOptions {
+        OpenOptions { segment_bytes: options.segment_bytes.min(self.segment_bytes), ..options }
     }
 
-    fn replaces_segments(&self) -> bool {
-        self.inner.replaces_segments()
-    }
-
-    async fn open(&self, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, EngineError> {
-        let segment_bytes = options.segment_bytes.min(self.segment_bytes);
-        let inner = self.inner.open(id, OpenOptions { segment_bytes, ..options }).await?;
+    async fn opened(&self, id: LogId, inner: Arc<dyn Wal>) -> Arc<dyn Wal> {
         if let Some(open) = self.logs.get(id).filter(|open| Arc::ptr_eq(&open.inner, &inner)) {
-            return Ok(open);
+            return open;
         }
         let content = read_all(&*inner).await;
         let log = Arc::new(ObservedLog {
@@ -145,34 +138,10 @@ impl WalEngine for ObservedEngine {
             rng: Mutex::new(lock(&self.rng).fork()),
         });
         lock(&self.logs.0).insert(id, log.clone());
-        Ok(log)
+        log
     }
 
-    async fn list(&self) -> Result<Vec<LogId>, EngineError> {
-        self.inner.list().await
-    }
-
-    async fn delete(&self, id: LogId) -> Result<(), EngineError> {
-        self.forget(id);
-        self.inner.delete(id).await
-    }
-
-    async fn set_aside(&self, id: LogId) -> Result<(), EngineError> {
-        self.forget(id);
-        self.inner.set_aside(id).await
-    }
-
-    fn usage(&self) -> Usage {
-        self.inner.usage()
-    }
-
-    async fn close(&self) -> Result<(), EngineError> {
-        self.inner.close().await
-    }
-}
-
-impl ObservedEngine {
-    fn forget(&self, id: LogId) {
+    fn removed(&self, id: LogId) {
         lock(&self.logs.0).remove(&id);
         self.reporter.report(Fact::Deleted { replica: self.reporter.replica(id) });
     }

@@ -13,6 +13,8 @@ use crate::kafka::resolve;
 use crate::metadata::settings;
 use chronik_core::metadata::broker_config::{self, BrokerSettings};
 use chronik_core::metadata::describe_config::{self, ConfigEntry, ConfigSource};
+use chronik_core::metadata::second_engine::REPORT;
+use chronik_core::metadata::topic_config::Kind;
 use chronik_core::metadata::{ConfigResource, Image, names};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::describe_configs::*;
@@ -92,6 +94,16 @@ fn entries(
             read_only: true,
             kind: def.kind,
             documentation: def.documentation,
+            synonyms: Vec::new(),
+        }));
+        let is_named = requested.configuration_keys.iter().flatten().any(|key| **key == *REPORT);
+        entries.extend(image.topic(name).filter(|_| is_named).map(|topic| ConfigEntry {
+            name: REPORT.into(),
+            value: Some(call.broker.partitions.second_logs.report(topic.id).to_string()),
+            source: ConfigSource::Default,
+            read_only: true,
+            kind: Kind::String,
+            documentation: "The state of the topic's shadow or move on this broker, as JSON.",
             synonyms: Vec::new(),
         }));
         entries.sort_by(|one, other| one.name.cmp(&other.name));

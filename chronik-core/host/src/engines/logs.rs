@@ -1,0 +1,253 @@
+//! Opens and deletes the logs of replicas, and hands a replica over from one engine to another.
+
+use super::mark::{self, Candidate, Mark};
+use super::paired_log::{NamedLog, PairedLog};
+use super::pairing::Pairing;
+use super::{Engines, LogError};
+use crate::runtime::{Runtime, lock};
+use chronik_core::causes::with_causes;
+use chronik_core::ids::{LogId, Offset};
+use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, Wal, WalError};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// What is known about the logs of one replica.
+#[derive(Default)]
+pub(super) struct Replica {
+    /// Held while a log is opened or deleted, and during a handover.
+    turn: tokio::sync::Mutex<()>,
+    /// The engines that may have a log.
+    pub(super) kept_by: Mutex<BTreeSet<String>>,
+    open: Mutex<Option<Arc<PairedLog>>>,
+}
+
+fn unmarked(id: LogId, source: WalError) -> LogError {
+    LogError::Engine(match source {
+        WalError::Full => EngineError::Full,
+        WalError::Corrupt { offset } => EngineError::Corrupt { log: id, offset, what: source.to_string() },
+        _ => EngineError::Io { doing: format!("reading or writing the mark of log {id}"), source: Cause::new(source) },
+    })
+}
+
+impl Engines {
+    pub(super) fn replica(&self, id: LogId) -> Arc<Replica> {
+        lock(&self.replicas).entry(id).or_default().clone()
+    }
+
+    /// The open log of a replica.
+    pub fn paired_log(&self, id: LogId) -> Option<Arc<PairedLog>> {
+        lock(&lock(&self.replicas).get(&id)?.open).clone()
+    }
+
+    /// The engines other than this one that may have a log of the replica.
+    pub fn others_with(&self, id: LogId, engine: &str) -> Vec<String> {
+        let Some(replica) = lock(&self.replicas).get(&id).cloned() else { return Vec::new() };
+        lock(&replica.kept_by).iter().filter(|name| *name != engine).cloned().collect()
+    }
+
+    /// Opens the log that has the replica's records. `name` is the engine of its topic, and `other` the other engine of a move.
+    pub async fn open(
+        &self,
+        name: &str,
+        other: Option<&str>,
+        id: LogId,
+        options: OpenOptions,
+    ) -> Result<Arc<dyn Wal>, LogError> {
+        let replica = self.replica(id);
+        let _turn = replica.turn.lock().await;
+        let mut names = vec![name.to_owned()];
+        names.extend(self.others_with(id, name));
+        names.extend(other.filter(|other| !names.iter().any(|name| name == other)).map(str::to_owned));
+        let serving = self.open_serving(&names, other, id, options).await?;
+        lock(&replica.kept_by).insert(serving.engine.clone());
+        let log = {
+            let mut open = lock(&replica.open);
+            if let Some(former) = open.take_if(|open| !Arc::ptr_eq(&open.serving().log, &serving.log)) {
+                former.retire(WalError::Failed(Cause::new("the log was opened again")));
+            }
+            open.get_or_insert_with(|| Arc::new(PairedLog::new(serving))).clone()
+        };
+        Ok(match &self.observer {
+            Some(observer) => observer.opened(id, log).await,
+            None => log,
+        })
+    }
+
+    /// `names` begins with the topic's engine.
+    async fn open_serving(
+        &self,
+        names: &[String],
+        other: Option<&str>,
+        id: LogId,
+        options: OpenOptions,
+    ) -> Result<NamedLog, LogError> {
+        let first = if names.len() == 1 { options } else { OpenOptions { mode: OpenMode::Existing, ..options } };
+        let (mut logs, mut candidates, mut failure) = (Vec::new(), Vec::new(), None);
+        for name in names {
+            match self.open_marked(name, id, first).await {
+                Ok((log, mark)) => {
+                    lock(&self.replica(id).kept_by).insert(name.clone());
+                    candidates.push(Candidate { mark, is_empty: log.log.state().end == Offset::ZERO });
+                    logs.push(log);
+                }
+                Err(LogError::Engine(EngineError::NotFound(_))) => {}
+                Err(why) => drop(failure.get_or_insert(why)),
+            }
+        }
+        let Some(index) = mark::choose(&candidates, failure.is_none()) else {
+            failure.map_or(Ok(()), Err)?;
+            if options.mode == OpenMode::Existing {
+                return Err(EngineError::NotFound(id).into());
+            }
+            // What is left of a lost log may still help the operator.
+            for copy in logs {
+                self.discard(&copy.engine, id).await?;
+            }
+            return Ok(self.open_marked(&names[0], id, options).await?.0);
+        };
+        let serving = logs.swap_remove(index);
+        match candidates[index].mark {
+            Mark::None if serving.engine != names[0] && Some(serving.engine.as_str()) != other => {
+                return Err(LogError::Elsewhere { name: names[0].clone(), by: serving.engine });
+            }
+            Mark::HandsOver(number) => {
+                Mark::Serves(number + 2).put(&*serving.log).await.map_err(|why| unmarked(id, why))?
+            }
+            _ => {}
+        }
+        Ok(serving)
+    }
+
+    async fn open_marked(&self, name: &str, id: LogId, options: OpenOptions) -> Result<(NamedLog, Mark), LogError> {
+        let options = self.observer.as_ref().map_or(options, |observer| observer.options(options));
+        let log = self.engine(name)?.open(id, options).await?;
+        let mark = Mark::of(&*log).await.map_err(|why| unmarked(id, why))?;
+        Ok((NamedLog { engine: name.to_owned(), log }, mark))
+    }
+
+    /// Sets a log aside, or deletes it if the engine cannot do that.
+    async fn discard(&self, name: &str, id: LogId) -> Result<(), LogError> {
+        let engine = self.engine(name)?;
+        match engine.set_aside(id).await {
+            Err(EngineError::CannotSetAside) => Ok(engine.delete(id).await?),
+            outcome => Ok(outcome?),
+        }
+    }
+
+    /// Removes the logs of a replica from its topic's engine and from all others.
+    pub async fn delete(&self, name: &str, id: LogId) -> Result<(), LogError> {
+        self.remove(name, id, false).await?;
+        lock(&self.replicas).remove(&id);
+        Ok(())
+    }
+
+    /// Moves the logs of a damaged replica aside, where an operator can inspect them.
+    pub async fn set_aside(&self, name: &str, id: LogId) -> Result<(), LogError> {
+        self.remove(name, id, true).await
+    }
+
+    async fn remove(&self, name: &str, id: LogId, sets_aside: bool) -> Result<(), LogError> {
+        let replica = self.replica(id);
+        let _turn = replica.turn.lock().await;
+        lock(&replica.open).take().into_iter().for_each(|open| open.retire(WalError::Closed));
+        self.observer.iter().for_each(|observer| observer.removed(id));
+        let mut result = Ok(());
+        for name in self.others_with(id, name).iter().map(String::as_str).chain([name]) {
+            let engine = self.engine(name)?;
+            match if sets_aside { engine.set_aside(id).await } else { engine.delete(id).await } {
+                Ok(()) | Err(EngineError::NotFound(_)) => drop(lock(&replica.kept_by).remove(name)),
+                Err(failure) => result = Err(failure.into()),
+            }
+        }
+        result
+    }
+
+    /// Opens or creates the log in the second engine of a move, marked as a copy.
+    pub async fn open_copy(&self, name: &str, id: LogId, of: &PairedLog, bytes: u64) -> Result<NamedLog, LogError> {
+        let replica = lock(&self.replicas).get(&id).cloned().ok_or(EngineError::NotFound(id))?;
+        let _turn = replica.turn.lock().await;
+        self.mark_serving(id, of).await?;
+        lock(&replica.kept_by).insert(name.to_owned());
+        let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: bytes };
+        let (copy, mark) = match self.open_marked(name, id, options).await {
+            Err(LogError::Engine(EngineError::Corrupt { .. })) => {
+                self.discard(name, id).await?;
+                self.open_marked(name, id, options).await?
+            }
+            opened => opened?,
+        };
+        if mark != Mark::Copy {
+            Mark::Copy.put(&*copy.log).await.map_err(|why| unmarked(id, why))?;
+        }
+        Ok(copy)
+    }
+
+    /// Deletes the log in an engine that does not serve the replica.
+    pub async fn delete_copy(&self, name: &str, id: LogId, of: &PairedLog) -> Result<(), LogError> {
+        let replica = lock(&self.replicas).get(&id).cloned().ok_or(EngineError::NotFound(id))?;
+        let _turn = replica.turn.lock().await;
+        if Mark::of(of).await.map_err(|why| unmarked(id, why))? != Mark::None {
+            self.mark_serving(id, of).await?;
+            match self.engine(name)?.delete(id).await {
+                Ok(()) | Err(EngineError::NotFound(_)) => {}
+                Err(failure) => return Err(failure.into()),
+            }
+        }
+        // Otherwise no move has created that log, and it stays.
+        lock(&replica.kept_by).remove(name);
+        Ok(())
+    }
+
+    /// Makes sure that the serving log is chosen at the next start, whatever happens to the others.
+    async fn mark_serving(&self, id: LogId, log: &PairedLog) -> Result<u64, LogError> {
+        if log.is_retired() {
+            return Err(EngineError::Closed.into());
+        }
+        let serving = log.serving().log;
+        match Mark::of(&*serving).await.map_err(|why| unmarked(id, why))? {
+            Mark::Serves(number) => Ok(number),
+            other => {
+                let number = other.number().unwrap_or(0) + 2;
+                Mark::Serves(number).put(&*serving).await.map_err(|why| unmarked(id, why))?;
+                Ok(number)
+            }
+        }
+    }
+
+    /// Lets the second log serve, after [`PairedLog::converge`]. [`super::mark`] lists the steps.
+    /// `limit` bounds each wait for a mark of the new log.
+    pub async fn hand_over(
+        &self,
+        id: LogId,
+        (log, new, pairing): (&PairedLog, &NamedLog, &Pairing),
+        (runtime, limit): (&Runtime, Duration),
+    ) -> Result<(), String> {
+        let replica = lock(&self.replicas).get(&id).cloned().ok_or("the replica was deleted")?;
+        let _turn = replica.turn.lock().await;
+        let number = self.mark_serving(id, log).await.map_err(|why| with_causes(&why))?;
+        let former = log.serving().log;
+        if !pairing.begin_handover() {
+            return Err(pairing.ended().unwrap_or_default());
+        }
+        let marked = async {
+            Mark::HandsOver(number).put(&*former).await.map_err(|why| with_causes(&why))?;
+            match runtime.timeout(limit, Mark::HandsOver(number + 1).put(&*new.log)).await {
+                Ok(Ok(())) if log.swap() => Ok(()),
+                Ok(Ok(())) => Err(pairing.ended().unwrap_or_default()),
+                Ok(Err(why)) => Err(with_causes(&why)),
+                Err(_) => Err(format!("it has not stored a value within {} s", limit.as_secs())),
+            }
+        };
+        if let Err(why) = marked.await {
+            match Mark::Serves(number + 2).put(&*former).await {
+                Ok(()) => pairing.give_up_handover(why.clone()),
+                // The marks decide when the log is opened again.
+                Err(failure) => log.retire(WalError::Failed(Cause::new(failure))),
+            }
+            return Err(why);
+        }
+        Mark::Serves(number + 1).put(&*new.log).await.map_err(|why| with_causes(&why))?;
+        Mark::Copy.put(&*former).await.map_err(|why| with_causes(&why))
+    }
+}

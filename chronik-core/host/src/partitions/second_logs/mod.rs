@@ -1,0 +1,89 @@
+//! The logs that replicas have in a second storage engine: shadows, and the copies of a move.
+//!
+//! One task per such replica brings its logs to what the metadata asks for. Other replicas have no task.
+//!
+//! - [`task`]: what the task does next.
+//! - [`copying`]: copies and compares records.
+//! - [`report`]: the state of a topic's second logs on this broker.
+
+mod copying;
+pub mod report;
+mod task;
+
+use super::table::Assignment;
+use crate::engines::Engines;
+use crate::engines::pairing::Timings;
+use crate::runtime::{Runtime, lock};
+use chronik_core::ids::LogId;
+use chronik_core::metadata::second_engine::SecondEngine;
+use report::Progress;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use tokio::sync::Semaphore;
+
+/// What the metadata asks for.
+#[derive(Clone, Debug, PartialEq)]
+struct Wanted {
+    topic: String,
+    storage: String,
+    second: Option<SecondEngine>,
+    segment_bytes: u64,
+}
+
+/// What a task shares with the table of replicas.
+struct Entry {
+    /// `None` if the task has to end.
+    wanted: Option<Wanted>,
+    progress: Progress,
+    timings: Arc<Timings>,
+}
+
+/// The second logs of a broker.
+pub struct SecondLogs {
+    engines: Arc<Engines>,
+    runtime: Runtime,
+    entries: Mutex<BTreeMap<LogId, Entry>>,
+    /// One log at a time is copied or compared, which bounds memory and load.
+    turn: Semaphore,
+    /// No second log is written while the disk has fewer free bytes.
+    free_bytes_min: AtomicU64,
+}
+
+impl SecondLogs {
+    pub(super) fn new(engines: Arc<Engines>, runtime: Runtime) -> Arc<Self> {
+        let (entries, turn, free_bytes_min) = (Mutex::default(), Semaphore::new(1), AtomicU64::new(0));
+        Arc::new(Self { engines, runtime, entries, turn, free_bytes_min })
+    }
+
+    /// `reserve` is the free space below which the serving logs refuse records. Second logs stop long before.
+    pub fn leave_room(&self, reserve: u64) {
+        self.free_bytes_min.store(reserve.saturating_mul(16), Ordering::Relaxed);
+    }
+
+    /// Applies the assignment of a replica whose log is open.
+    pub(super) fn assign(self: &Arc<Self>, assignment: &Assignment) {
+        let Assignment { id, topic, storage, second_engine, segment_bytes, .. } = assignment;
+        let mut entries = lock(&self.entries);
+        let has_task = entries.contains_key(id);
+        if !has_task && second_engine.is_none() && self.engines.others_with(*id, storage).is_empty() {
+            return;
+        }
+        let (topic, storage, second) = (topic.clone(), storage.clone(), second_engine.clone());
+        let new = || Entry { wanted: None, progress: Progress::default(), timings: Arc::default() };
+        entries.entry(*id).or_insert_with(new).wanted =
+            Some(Wanted { topic, storage, second, segment_bytes: *segment_bytes });
+        if !has_task {
+            self.runtime.spawn(task::run(self.clone(), *id));
+        }
+    }
+
+    /// Ends the task of a replica.
+    pub(super) fn forget(&self, id: LogId) {
+        lock(&self.entries).entry(id).and_modify(|entry| entry.wanted = None);
+    }
+
+    pub(super) fn forget_all(&self) {
+        lock(&self.entries).values_mut().for_each(|entry| entry.wanted = None);
+    }
+}

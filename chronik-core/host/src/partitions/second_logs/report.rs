@@ -1,0 +1,121 @@
+//! The state of the second logs on this broker, for `chronik topic shadow`, `move-storage` and the metrics.
+
+use super::{Entry, SecondLogs};
+use crate::engines::pairing::Timings;
+use crate::metrics::stages::StageTimes;
+use crate::runtime::lock;
+use chronik_core::ids::{LogId, TopicId};
+use chronik_core::metadata::second_engine::SecondEngine;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The failures that a report lists, and the length of each: a configuration value has at most 32 KiB.
+const FAILURES_MAX: usize = 10;
+const FAILURE_CHARS_MAX: usize = 500;
+
+/// How far the second log of a replica is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Phase {
+    #[default]
+    Copying,
+    /// Records that were copied are read back.
+    Comparing,
+    /// All copied records were compared, and both logs receive the appends.
+    Equal,
+    Failed,
+}
+
+impl Phase {
+    const ALL: [Self; 4] = [Self::Copying, Self::Comparing, Self::Equal, Self::Failed];
+
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Copying => "copying",
+            Self::Comparing => "comparing",
+            Self::Equal => "equal",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// The shadow or move that the other fields describe.
+    pub of: Option<SecondEngine>,
+    pub phase: Phase,
+    /// The offsets that the phase still has to copy or compare.
+    pub offsets_left: i64,
+    pub compared_bytes: u64,
+    /// The space of the serving and of the second log.
+    pub bytes: [u64; 2],
+    /// The last failure. That of a shadow stays after its restart.
+    pub failure: Option<String>,
+}
+
+impl Entry {
+    /// A replica whose task has not seen the last change is copying.
+    fn phase(&self) -> Phase {
+        let is_current = self.wanted.as_ref().is_some_and(|wanted| wanted.second == self.progress.of);
+        if is_current { self.progress.phase } else { Phase::Copying }
+    }
+}
+
+/// The number of calls, their mean, and the bound below which 99 % lie.
+fn durations<'a>(all: impl Iterator<Item = &'a StageTimes>) -> Value {
+    let (mut seconds, mut buckets) = (0.0, Vec::<(f64, u64)>::new());
+    for times in all {
+        seconds += times.sum_seconds();
+        let more = times.buckets();
+        buckets.resize(more.len(), (0.0, 0));
+        buckets.iter_mut().zip(more).for_each(|(sum, (bound, count))| *sum = (bound, sum.1 + count));
+    }
+    let calls: u64 = buckets.iter().map(|(_, count)| count).sum();
+    let mut seen = 0;
+    let p99 = buckets.iter().find(|(_, count)| {
+        seen += count;
+        seen * 100 >= calls * 99
+    });
+    let (mean, p99) = (seconds / calls.max(1) as f64, p99.map_or(0.0, |(bound, _)| *bound));
+    json!({ "calls": calls, "mean_ms": mean * 1e3, "p99_below_ms": p99 * 1e3 })
+}
+
+impl SecondLogs {
+    /// The number of second logs in each phase.
+    pub fn phases(&self) -> Vec<(&'static str, usize)> {
+        let entries = lock(&self.entries);
+        Phase::ALL.map(|phase| (phase.word(), entries.values().filter(|it| it.phase() == phase).count())).to_vec()
+    }
+
+    /// The report on this broker's replicas of a topic.
+    pub fn report(&self, topic: TopicId) -> Value {
+        let entries = lock(&self.entries);
+        let range = LogId { topic, partition: 0 }..=LogId { topic, partition: i32::MAX };
+        let all: Vec<_> = entries.range(range).filter(|(_, entry)| entry.wanted.is_some()).collect();
+        let mut serving: BTreeMap<String, usize> = BTreeMap::new();
+        for log in all.iter().filter_map(|(id, _)| self.engines.paired_log(**id)) {
+            *serving.entry(log.serving().engine).or_default() += 1;
+        }
+        let sum = |of: fn(&Progress) -> u64| all.iter().map(|(_, entry)| of(&entry.progress)).sum::<u64>();
+        let phases = Phase::ALL.map(|phase| (phase.word(), all.iter().filter(|(_, it)| it.phase() == phase).count()));
+        let failures = all.iter().filter_map(|(id, entry)| {
+            let why: String = entry.progress.failure.as_ref()?.chars().take(FAILURE_CHARS_MAX).collect();
+            Some(json!({ "partition": id.partition, "why": why }))
+        });
+        let timed = |of: fn(&Timings) -> &[StageTimes; 2]| {
+            [0, 1].map(|log| durations(all.iter().map(|(_, entry)| &of(&entry.timings)[log])))
+        };
+        let wanted = all.first().and_then(|(_, entry)| entry.wanted.as_ref()?.second.as_ref());
+        json!({
+            "of": wanted.map(SecondEngine::to_string),
+            "phases": BTreeMap::from(phases),
+            "serving": serving,
+            "offsets_left": sum(|it| it.offsets_left.unsigned_abs()),
+            "compared_bytes": sum(|it| it.compared_bytes),
+            "bytes": [sum(|it| it.bytes[0]), sum(|it| it.bytes[1])],
+            "failures": failures.take(FAILURES_MAX).collect::<Vec<_>>(),
+            "append": timed(|it| &it.append),
+            "sync": timed(|it| &it.sync),
+            "read": timed(|it| &it.read),
+        })
+    }
+}

@@ -1,0 +1,393 @@
+//! The task of a replica with a second log.
+//!
+//! It checks what the second log already holds, copies the rest, pairs the logs, and compares them from then on. If the topic's
+//! engine is that of the second log, it hands the replica over. A move is tried again after a failure. A shadow ends, until its
+//! next command.
+
+use super::copying::{ANSWER_WITHIN, Both, Compared, Stopped};
+use super::report::{Phase, Progress};
+use super::{SecondLogs, Wanted};
+use crate::engines::ShadowStore;
+use crate::engines::paired_log::{NamedLog, PairedLog};
+use crate::engines::pairing::{Pairing, Timings};
+use crate::runtime::lock;
+use chronik_core::causes::with_causes;
+use chronik_core::ids::{LogId, Offset};
+use chronik_core::metadata::second_engine::{SecondEngine, Shadow};
+use chronik_core::wal::{OpenMode, OpenOptions, Survives, Wal, WalEngine};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How often an idle task looks for new records and for changes of the metadata.
+const TICK: Duration = Duration::from_millis(100);
+/// The pause after a failure during a move, and the time that reads get to leave a log before it is deleted.
+const PAUSE: Duration = Duration::from_secs(2);
+/// How long the second log of a move may delay an acknowledgement. Then the replica continues without it, and copies again.
+const DELAY_MAX: Duration = Duration::from_secs(2);
+/// The time limit for starting a shadow's engine or opening its log, which includes the recovery after a kill.
+const OPEN_WITHIN: Duration = Duration::from_secs(90);
+/// A copy is synced after this many bytes, so that its sync does not delay those of other logs for long.
+const SYNC_EVERY_BYTES: u64 = 8 << 20;
+
+/// What a task keeps between the processes of a shadow.
+struct Shadowed {
+    name: String,
+    store: Arc<dyn ShadowStore>,
+    engine: Option<Arc<dyn WalEngine>>,
+}
+
+struct Task {
+    all: Arc<SecondLogs>,
+    id: LogId,
+    shadowed: Option<Shadowed>,
+    /// The second log was found to have the records below this offset.
+    compared: Offset,
+    timings: Arc<Timings>,
+}
+
+pub(super) async fn run(all: Arc<SecondLogs>, id: LogId) {
+    let mut task = Task { all, id, shadowed: None, compared: Offset::ZERO, timings: Arc::default() };
+    let mut served: Option<Arc<PairedLog>> = None;
+    while let Some(wanted) = task.next_wanted() {
+        let Some(log) = task.all.engines.paired_log(id).filter(|log| !log.is_retired()) else {
+            task.all.runtime.sleep(TICK).await;
+            continue;
+        };
+        if served.replace(log.clone()).is_some_and(|before| !Arc::ptr_eq(&before, &log)) {
+            // A log that was opened again may have lost its end.
+            task.compared = Offset::ZERO;
+        }
+        let outcome = task.attempt(&wanted, &log).await;
+        log.unpair();
+        if let Err(Stopped::Failed(why)) = outcome {
+            task.failed(&wanted, &log, why).await;
+        }
+    }
+    if let Some(engine) = task.shadowed.as_ref().and_then(|shadowed| shadowed.engine.as_ref()) {
+        // Other replicas may keep the store.
+        let _not_trusted = task.all.runtime.timeout(ANSWER_WITHIN, engine.delete(id)).await;
+    }
+}
+
+impl Task {
+    /// What to work on. Removes the task's entry if nothing is left to do.
+    fn next_wanted(&self) -> Option<Wanted> {
+        let mut entries = lock(&self.all.entries);
+        let has_work = |wanted: &Wanted| {
+            wanted.second.is_some() || !self.all.engines.others_with(self.id, &wanted.storage).is_empty()
+        };
+        let wanted = entries.get(&self.id)?.wanted.clone().filter(has_work);
+        if wanted.is_none() {
+            entries.remove(&self.id);
+        }
+        wanted
+    }
+
+    fn wanted(&self) -> Option<Wanted> {
+        lock(&self.all.entries).get(&self.id)?.wanted.clone()
+    }
+
+    fn note(&self, change: impl FnOnce(&mut Progress)) {
+        lock(&self.all.entries).entry(self.id).and_modify(|entry| change(&mut entry.progress));
+    }
+
+    /// Checks that the work is still wanted, and returns the topic's engine. That may change without interrupting a move.
+    fn check(&self, wanted: &Wanted, log: &PairedLog) -> Result<String, Stopped> {
+        let now = self.wanted().filter(|now| now.second == wanted.second && !log.is_retired());
+        now.map(|now| now.storage).ok_or(Stopped::Outdated)
+    }
+
+    fn check_room(&self) -> Result<(), Stopped> {
+        let min = self.all.free_bytes_min.load(Ordering::Relaxed);
+        match self.all.engines.usage().device_free_bytes {
+            Some(free) if free < min => Err(Stopped::Failed(format!(
+                "the disk has {free} free bytes, and second logs leave {min} (16 times storage.segment.free_bytes_min): \
+                 make room"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    async fn attempt(&mut self, wanted: &Wanted, log: &Arc<PairedLog>) -> Result<(), Stopped> {
+        let (engines, serving) = (self.all.engines.clone(), log.serving().engine);
+        let failed = |why| Stopped::Failed(with_causes(&why));
+        let target = match &wanted.second {
+            _ if serving != wanted.storage => Some(wanted.storage.as_str()),
+            Some(SecondEngine::Move(moves)) => Some(moves.other_than(&serving)),
+            _ => None,
+        };
+        let shadow = match &wanted.second {
+            Some(SecondEngine::Shadow(shadow)) if target.is_none() => Some(shadow),
+            _ => None,
+        };
+        self.begin(wanted, shadow);
+        for other in engines.others_with(self.id, &serving).iter().filter(|other| Some(other.as_str()) != target) {
+            self.all.runtime.sleep(PAUSE).await;
+            self.check(wanted, log)?;
+            engines.delete_copy(other, self.id, log).await.map_err(failed)?;
+            tracing::info!(topic = wanted.topic, partition = self.id.partition, "the log in {other} was deleted");
+        }
+        let second = match (target, shadow) {
+            (Some(target), _) => {
+                self.check_room()?;
+                engines.open_copy(target, self.id, log, wanted.segment_bytes).await.map_err(failed)?
+            }
+            (None, Some(shadow)) => self.open_shadow(shadow, wanted.segment_bytes).await?,
+            (None, None) => return Ok(()),
+        };
+        self.check_leftovers(wanted, log, &second).await?;
+        let pairing = self.catch_up(wanted, log, &second).await?;
+        let limit = if self.shadowed.is_some() { ANSWER_WITHIN } else { DELAY_MAX };
+        let runtime = self.all.runtime.clone();
+        let watch = runtime.clone().spawn_abortable({
+            let pairing = pairing.clone();
+            async move {
+                while pairing.ended().is_none() {
+                    runtime.sleep(TICK).await;
+                    pairing.end_if_late(limit);
+                }
+            }
+        });
+        let outcome = self.follow(wanted, log, second, &pairing).await;
+        watch.abort();
+        outcome
+    }
+
+    /// Starts the report again, unless the same shadow or move continues.
+    fn begin(&mut self, wanted: &Wanted, shadow: Option<&Shadow>) {
+        self.shadowed.take_if(|shadowed| shadow.is_none_or(|shadow| shadow.engine != shadowed.name));
+        let mut entries = lock(&self.all.entries);
+        let Some(entry) = entries.get_mut(&self.id) else { return };
+        if self.shadowed.is_none() {
+            self.compared = Offset::ZERO;
+            if entry.progress.of != wanted.second {
+                (entry.progress, entry.timings) = Default::default();
+            }
+        }
+        (entry.progress.of, entry.progress.phase) = (wanted.second.clone(), Phase::Copying);
+        self.timings = entry.timings.clone();
+    }
+
+    async fn open_shadow(&mut self, shadow: &Shadow, segment_bytes: u64) -> Result<NamedLog, Stopped> {
+        let Some(shadows) = &self.all.engines.shadows else {
+            return Err(Stopped::Failed("only the program `chronik` can start the process of a shadow".into()));
+        };
+        self.check_room()?;
+        let (id, name) = (self.id, shadow.engine.clone());
+        let store = shadows.store(id.topic, &name).map_err(Stopped::Failed)?;
+        let shadowed = self.shadowed.get_or_insert(Shadowed { store, name: name.clone(), engine: None });
+        let opened = async {
+            let engine = shadowed.engine.insert(shadowed.store.engine(shadow).await?);
+            let log = engine.open(id, OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes }).await;
+            Ok((log.map_err(|why| with_causes(&why))?, engine.capabilities().survives))
+        };
+        let late = |_| Err(format!("it has not started and opened its log within {} s", OPEN_WITHIN.as_secs()));
+        let (log, survives) =
+            self.all.runtime.timeout(OPEN_WITHIN, opened).await.unwrap_or_else(late).map_err(Stopped::Failed)?;
+        if survives == Survives::Nothing {
+            self.compared = Offset::ZERO;
+        }
+        Ok(NamedLog { engine: name, log })
+    }
+
+    /// Does one piece of work and then rests as long, so that second logs take at most half of a processor or disk. Work that
+    /// waits for a slow engine gives up its turn, so that it does not stop the other logs.
+    async fn paced<T>(&self, work: impl Future<Output = T>) -> T {
+        let (runtime, mut work) = (&self.all.runtime, std::pin::pin!(work));
+        let turn = self.all.turn.acquire().await;
+        let began = runtime.monotonic();
+        let Ok(result) = runtime.timeout(TICK, &mut work).await else {
+            drop(turn);
+            return work.await;
+        };
+        runtime.sleep(runtime.monotonic().0.saturating_sub(began.0)).await;
+        result
+    }
+
+    /// Waits until no truncation is in progress. Returns the number of changes, and the truncation since the last call.
+    async fn settled(&mut self, wanted: &Wanted, log: &PairedLog) -> Result<(u64, Option<Offset>), Stopped> {
+        loop {
+            self.check(wanted, log)?;
+            if let Some(changes) = log.changes() {
+                let cut = log.take_cut();
+                self.compared = self.compared.min(cut.unwrap_or(self.compared));
+                return Ok((changes, cut));
+            }
+            self.all.runtime.sleep(TICK / 10).await;
+        }
+    }
+
+    fn both<'a>(&'a self, log: &'a PairedLog, second: &'a NamedLog) -> Both<'a> {
+        Both { runtime: &self.all.runtime, serving: log, second, timings: &self.timings }
+    }
+
+    /// Keeps the records that the second log has from earlier, as far as they are right. A shadow must still have those that were
+    /// compared before it was restarted or killed.
+    async fn check_leftovers(&mut self, wanted: &Wanted, log: &PairedLog, second: &NamedLog) -> Result<(), Stopped> {
+        let mut from = Offset::ZERO;
+        let why = loop {
+            let (changes, cut) = self.settled(wanted, log).await?;
+            let (serving, kept) = (log.state(), second.log.state());
+            from = from.min(cut.unwrap_or(from)).max(serving.start);
+            let upto = serving.end.min(kept.end);
+            if kept.start > serving.start || from >= upto {
+                break format!("it holds the offsets from {} up to {}", kept.start, kept.end);
+            }
+            self.note(|progress| (progress.phase, progress.offsets_left) = (Phase::Comparing, upto.0 - from.0));
+            match self.paced(self.both(log, second).compare(from, upto)).await? {
+                _ if log.changes() != Some(changes) => {}
+                Compared::Equal(next, _) => from = next,
+                Compared::Differs(at, why) => {
+                    from = at;
+                    break why;
+                }
+            }
+        };
+        if self.shadowed.is_some() && from < self.compared {
+            return Err(Stopped::Failed(format!("after its restart, it lacks the records from offset {from}: {why}")));
+        }
+        self.compared = from;
+        self.both(log, second).align(log.state(), Some(from)).await
+    }
+
+    /// Copies records until the second log has all, and pairs the logs.
+    async fn catch_up(&mut self, wanted: &Wanted, log: &PairedLog, second: &NamedLog) -> Result<Arc<Pairing>, Stopped> {
+        let (mut unsynced, mut moved_at) = (0, self.all.runtime.monotonic());
+        let mut values_of = None;
+        loop {
+            let (changes, cut) = self.settled(wanted, log).await?;
+            self.check_room()?;
+            let both = self.both(log, second);
+            let before = second.log.state().end;
+            let round = async {
+                both.align(log.state(), cut).await?;
+                if values_of.replace(changes) != Some(changes) {
+                    both.copy_values().await?;
+                }
+                let serving = log.collect();
+                let left = serving.end.0 - second.log.state().end.0;
+                self.note(|progress| (progress.phase, progress.offsets_left) = (Phase::Copying, left.max(0)));
+                if left > 0 {
+                    unsynced += both.copy(serving.end).await?;
+                }
+                let copied = second.log.state();
+                if (copied.start, copied.end) == (serving.start, serving.end) {
+                    let how = (self.all.runtime.clone(), self.shadowed.is_none(), self.timings.clone());
+                    let pairing = log.pair(second.clone(), changes, how);
+                    if pairing.is_some() {
+                        both.write().await;
+                        return Ok(pairing);
+                    }
+                }
+                log.unpair();
+                if unsynced >= SYNC_EVERY_BYTES {
+                    unsynced = 0;
+                    both.call(|log, done| log.sync(copied.end, done)).await?;
+                }
+                Ok::<_, Stopped>(None)
+            };
+            if let Some(pairing) = self.paced(round).await? {
+                return Ok(pairing);
+            }
+            let (now, kept) = (self.all.runtime.monotonic(), second.log.state());
+            self.note(|progress| progress.bytes = [log.state().bytes, kept.bytes]);
+            if kept.end != before || log.changes() != Some(changes) {
+                moved_at = now;
+            } else if moved_at + ANSWER_WITHIN < now {
+                return Err(Stopped::Failed(format!("its log has not grown beyond offset {before} for too long")));
+            } else {
+                self.all.runtime.sleep(TICK / 10).await;
+            }
+        }
+    }
+
+    /// Compares the paired logs, and hands the replica over when the metadata asks for it.
+    async fn follow(
+        &mut self,
+        wanted: &Wanted,
+        log: &PairedLog,
+        mut second: NamedLog,
+        pairing: &Pairing,
+    ) -> Result<(), Stopped> {
+        // The records below this offset were copied, and the later ones were appended to both logs.
+        let mut copied_end = log.state().end;
+        self.both(log, &second).call(|log, done| log.sync(copied_end, done)).await?;
+        if self.shadowed.is_none() {
+            log.converge().await?;
+        }
+        loop {
+            let (changes, cut) = self.settled(wanted, log).await?;
+            pairing.ended().map_or(Ok(()), |why| Err(Stopped::Failed(why)))?;
+            self.check_room()?;
+            let (serving, kept) = (log.state(), second.log.state());
+            copied_end = copied_end.min(cut.unwrap_or(copied_end));
+            let (from, upto) = (self.compared.max(serving.start), serving.end.min(kept.written_end));
+            let is_equal = from >= copied_end;
+            self.note(|progress| {
+                progress.phase = if is_equal { Phase::Equal } else { Phase::Comparing };
+                (progress.offsets_left, progress.bytes) =
+                    ((serving.end.0 - from.0).max(0), [serving.bytes, kept.bytes]);
+                if is_equal && self.shadowed.is_none() {
+                    progress.failure = None;
+                }
+            });
+            if self.shadowed.is_none() && is_equal && self.check(wanted, log)? == second.engine {
+                let (former, limit) = (log.serving(), (&self.all.runtime, DELAY_MAX));
+                self.all.engines.hand_over(self.id, (log, &second, pairing), limit).await.map_err(Stopped::Failed)?;
+                tracing::info!(topic = wanted.topic, partition = self.id.partition, "{} serves the log", second.engine);
+                second = former;
+                if !matches!(wanted.second, Some(SecondEngine::Move(_))) {
+                    return Ok(());
+                }
+                continue;
+            }
+            if from < upto {
+                match self.paced(self.both(log, &second).compare(from, upto)).await? {
+                    _ if log.changes() != Some(changes) || pairing.ended().is_some() => {}
+                    Compared::Equal(next, bytes) => {
+                        self.compared = next;
+                        self.note(|progress| progress.compared_bytes += bytes);
+                    }
+                    Compared::Differs(at, why) => return Err(Stopped::Failed(format!("at offset {at}, {why}"))),
+                }
+            }
+            if self.compared >= upto || from >= upto {
+                self.all.runtime.sleep(TICK).await;
+            }
+        }
+    }
+
+    async fn failed(&mut self, wanted: &Wanted, log: &PairedLog, why: String) {
+        let runtime = self.all.runtime.clone();
+        let is_shadow =
+            matches!(wanted.second, Some(SecondEngine::Shadow(_))) && log.serving().engine == wanted.storage;
+        if is_shadow {
+            // A command ends the process for all replicas at once, and this one may not know of the command yet.
+            runtime.sleep(TICK * 3).await;
+        }
+        if self.check(wanted, log).is_err() {
+            return;
+        }
+        let (topic, partition, mut is_new) = (&wanted.topic, self.id.partition, false);
+        self.note(|progress| {
+            progress.phase = Phase::Failed;
+            is_new = progress.failure.replace(why.clone()).is_none_or(|before| before != why);
+        });
+        if !is_shadow {
+            if is_new {
+                tracing::warn!(topic, partition, "the second log of a move has failed and is copied again: {why}");
+            }
+            return runtime.sleep(PAUSE).await;
+        }
+        tracing::warn!(topic, partition, "the shadow has ended, and the partition continues without it: {why}");
+        match self.check_room() {
+            // Its files stay for the author of the engine.
+            Ok(()) => self.shadowed.iter_mut().for_each(|shadowed| shadowed.engine = None),
+            Err(_) => self.shadowed = None,
+        }
+        while self.wanted().is_some_and(|now| now.second == wanted.second) {
+            runtime.sleep(TICK).await;
+        }
+    }
+}

@@ -4,7 +4,7 @@
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 use std::sync::{LazyLock, Mutex, PoisonError};
 use tempfile::TempDir;
 
@@ -35,6 +35,11 @@ fn compile(file: &Path, into: &Path) {
         .arg(into)
         .status();
     assert!(compiled.is_ok_and(|status| status.success()), "a C compiler named cc builds {}", file.display());
+}
+
+/// Builds the project `mine`. Cargo sets CFLAGS for the broker, which would replace the project's optimisation.
+fn make(place: &Path) -> Output {
+    Command::new("make").args(["-C", "mine"]).env_remove("CFLAGS").current_dir(place).output().expect("make runs")
 }
 
 /// Runs the check. Returns the exit code and the JSON output.
@@ -71,7 +76,7 @@ fn a_project_begun_in_c_builds_and_passes_all_rules() {
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     assert_eq!(chronik(&["plugin", "new", "mine"]), (Some(0), String::new()));
-    let made = Command::new("make").arg("-C").arg("mine").current_dir(place.path()).output().expect("make runs");
+    let made = make(place.path());
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let (code, reported) = check(&place.path().join("mine/mine.so"), "{}", &[]);
     assert_eq!(with_verdict(&reported, "broken"), []);
@@ -103,7 +108,7 @@ fn a_project_begun_in_rust_builds_and_passes_all_rules() {
     assert!(new.status.success(), "{}", String::from_utf8_lossy(&new.stderr));
     // The versions that the workspace is tested with, not those of the day.
     fs::copy(source("Cargo.lock"), place.path().join("mine/Cargo.lock")).expect("the workspace is locked");
-    let made = Command::new("make").arg("-C").arg("mine").current_dir(place.path()).output().expect("make runs");
+    let made = make(place.path());
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let (code, reported) = check(&place.path().join("mine/mine.so"), "{}", &[]);
     assert_eq!(with_verdict(&reported, "broken"), []);
@@ -248,7 +253,7 @@ fn guide() -> String {
     let text = fs::read_to_string(source("plugins/README.md")).expect("the guide is there");
     let from = text.find("## From nothing to a checked engine").expect("the guide has its section");
     let section = &text[from..];
-    let section = &section[..section.find("\n## In Rust").expect("another section follows")];
+    let section = &section[..section.find("\n## Use a plug-in").expect("another section follows")];
     let blocks: Vec<_> = section.split("```sh\n").skip(1).filter_map(|rest| rest.split_once("```")).collect();
     assert!(blocks.len() >= 4, "the guide has its commands");
     blocks.into_iter().map(|(commands, _)| commands).collect()
@@ -271,6 +276,7 @@ fn the_commands_of_the_guide_work() {
         .args(["240", "sh", "-e", "-c", &script])
         .current_dir(place.path())
         .env("PATH", path)
+        .env_remove("CFLAGS")
         .env("CHRONIK_KAFKA__LISTEN", &kafka)
         .env("CHRONIK_ADMIN__LISTEN", &admin)
         .env("CHRONIK_BOOTSTRAP", &kafka)

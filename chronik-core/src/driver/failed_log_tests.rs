@@ -156,7 +156,7 @@ fn a_new_leader_whose_truncation_failed_refuses_appends() {
     let follow = Part::Follow { leader: Some(NodeId(2)), unclean_epoch: None };
     let mut driver = driver_over(accepting_log(), follow, 0, NOW);
     // The role's state assumes more records than the log has. Another append would leave a gap.
-    driver.cut_failed(WalError::Full, NOW);
+    driver.log_failed(WalError::Full, NOW);
     let next = RoleChange {
         epoch: LeaderEpoch(1),
         durability: Durability::Fsync,

@@ -474,8 +474,8 @@ impl<K> PartitionDriver<K> {
         self.run(now);
     }
 
-    /// The log could not be truncated, or its state not be recovered.
-    pub fn cut_failed(&mut self, cause: WalError, now: Now) {
+    /// A call of the host on the log has failed, such as a truncation or the recovery of its state.
+    pub fn log_failed(&mut self, cause: WalError, now: Now) {
         self.fail(cause);
         self.run(now);
     }

@@ -7,6 +7,7 @@ use super::{Engines, LogError};
 use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, Offset};
+use chronik_core::pending::Pending;
 use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, Wal, WalError};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -56,6 +57,11 @@ impl Engines {
     ) -> Result<Arc<dyn Wal>, LogError> {
         let replica = self.replica(id);
         let _turn = replica.turn.lock().await;
+        let retired = lock(&replica.open).take_if(|open| open.is_retired());
+        if let Some(retired) = retired {
+            // Its pending calls must end before another replica uses the log.
+            let _has_failed_or_is_closed = Pending::start(|done| retired.close(done)).await;
+        }
         let mut names = vec![name.to_owned()];
         names.extend(self.others_with(id, name));
         names.extend(other.filter(|other| !names.iter().any(|name| name == other)).map(str::to_owned));
@@ -227,19 +233,17 @@ impl Engines {
         let _turn = replica.turn.lock().await;
         let number = self.mark_serving(id, log).await.map_err(|why| with_causes(&why))?;
         let former = log.serving().log;
+        Mark::HandsOver(number).put(&*former).await.map_err(|why| with_causes(&why))?;
         if !pairing.begin_handover() {
             return Err(pairing.ended().unwrap_or_default());
         }
-        let marked = async {
-            Mark::HandsOver(number).put(&*former).await.map_err(|why| with_causes(&why))?;
-            match runtime.timeout(limit, Mark::HandsOver(number + 1).put(&*new.log)).await {
-                Ok(Ok(())) if log.swap() => Ok(()),
-                Ok(Ok(())) => Err(pairing.ended().unwrap_or_default()),
-                Ok(Err(why)) => Err(with_causes(&why)),
-                Err(_) => Err(format!("it has not stored a value within {} s", limit.as_secs())),
-            }
+        let marked = match runtime.timeout(limit, Mark::HandsOver(number + 1).put(&*new.log)).await {
+            Ok(Ok(())) if log.swap() => Ok(()),
+            Ok(Ok(())) => Err(pairing.ended().unwrap_or_default()),
+            Ok(Err(why)) => Err(with_causes(&why)),
+            Err(_) => Err(format!("it has not stored a value within {} s", limit.as_secs())),
         };
-        if let Err(why) = marked.await {
+        if let Err(why) = marked {
             match Mark::Serves(number + 2).put(&*former).await {
                 Ok(()) => pairing.give_up_handover(why.clone()),
                 // The marks decide when the log is opened again.

@@ -1,6 +1,6 @@
 //! Which log of a replica has its records, if several engines keep one. Each log stores a [`Mark`] among its values.
 //!
-//! A handover writes the marks in this order. From the first write to the third, both logs hold every acknowledged record.
+//! A handover writes the marks in this order. From step 2 until the new log serves, both logs hold every acknowledged record.
 //!
 //! | Step | Former log | New log |
 //! |---|---|---|

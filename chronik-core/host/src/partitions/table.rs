@@ -186,7 +186,7 @@ impl PartitionTable {
                     waiting.push((wanted, Opening::Replace))
                 }
                 Some(open) => {
-                    self.second_logs.assign(&wanted);
+                    self.second_logs.assign(&wanted, &open);
                     apply_assignment(&open, wanted.role_change);
                 }
                 None => waiting.push((wanted, Opening::Existing)),
@@ -243,7 +243,6 @@ impl PartitionTable {
         let Opened { wanted, log, recovered, offline_until } = opened;
         lock(&self.unopened).remove(&id);
         lock(&self.retries).forget(id);
-        self.second_logs.assign(&wanted);
         if recovered.is_damaged() {
             tracing::error!(
                 topic = wanted.topic,
@@ -253,7 +252,7 @@ impl PartitionTable {
             lock(&self.damaged).push(wanted.id);
         }
         let sessions = lock(&self.sessions);
-        let Assignment { topic, storage, metrics, role_change, .. } = wanted;
+        let Assignment { topic, storage, metrics, role_change, .. } = wanted.clone();
         let known = sessions.keys().copied().collect();
         let context = self.context.clone();
         // The lock is held until the replica is in the map, since a follower contacts its leader immediately and the
@@ -262,9 +261,10 @@ impl PartitionTable {
         let topic = (topic, storage, metrics);
         let partition = Partition::open(id, topic, log, recovered, role_change, known, context);
         offline_until.into_iter().for_each(|until| partition.stay_offline(until));
-        let previous = replicas.insert(id, partition);
+        let previous = replicas.insert(id, partition.clone());
         drop(replicas);
         drop(sessions);
+        self.second_logs.assign(&wanted, &partition);
         if let Some(previous) = previous {
             previous.close();
         }

@@ -197,7 +197,7 @@ impl Node {
                         self.watermark = self.watermark.min(state.end).max(state.start);
                         self.driver.cut(recovered, self.now);
                     }
-                    Err(why) => self.driver.cut_failed(why, self.now),
+                    Err(why) => self.driver.log_failed(why, self.now),
                 }
             }
             HostEffect::Trim { upto } => {

@@ -43,10 +43,10 @@ impl Partition {
                 self.change(|driver, now| driver.cut(recovered, now));
                 self.write();
             }
-            Err(RecoverError::Log(cause)) => self.change(|driver, now| driver.cut_failed(cause, now)),
+            Err(RecoverError::Log(cause)) => self.change(|driver, now| driver.log_failed(cause, now)),
             Err(RecoverError::NotBatches(what)) => {
                 let cause = WalError::Failed(chronik_core::wal::Cause::new(what));
-                self.change(|driver, now| driver.cut_failed(cause, now));
+                self.change(|driver, now| driver.log_failed(cause, now));
             }
         }
     }
@@ -146,6 +146,14 @@ impl Partition {
         let entries = vec![(META_KEY.to_owned(), Some(Bytes::from(checkpoint)))];
         Pending::start(|done| self.log.meta_put(entries, done)).await?;
         Ok(true)
+    }
+
+    /// Finds out whether the log has failed. A replica without appends would not notice, and its log would not be reopened.
+    pub async fn check_log(self: &Arc<Self>) {
+        let synced = Pending::start(|done| self.log.sync(self.log.state().end, done)).await;
+        if let Err(cause @ WalError::Failed(_)) = synced {
+            self.change(|driver, now| driver.log_failed(cause, now));
+        }
     }
 
     /// Bytes appended since the last checkpoint.

@@ -10,6 +10,7 @@ mod copying;
 pub mod report;
 mod task;
 
+use super::Partition;
 use super::table::Assignment;
 use crate::engines::Engines;
 use crate::engines::pairing::Timings;
@@ -19,7 +20,7 @@ use chronik_core::metadata::second_engine::SecondEngine;
 use report::Progress;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::Semaphore;
 
 /// What the metadata asks for.
@@ -32,9 +33,11 @@ struct Wanted {
 }
 
 /// What a task shares with the table of replicas.
+#[derive(Default)]
 struct Entry {
     /// `None` if the task has to end.
     wanted: Option<Wanted>,
+    partition: Weak<Partition>,
     progress: Progress,
     timings: Arc<Timings>,
 }
@@ -62,7 +65,7 @@ impl SecondLogs {
     }
 
     /// Applies the assignment of a replica whose log is open.
-    pub(super) fn assign(self: &Arc<Self>, assignment: &Assignment) {
+    pub(super) fn assign(self: &Arc<Self>, assignment: &Assignment, partition: &Arc<Partition>) {
         let Assignment { id, topic, storage, second_engine, segment_bytes, .. } = assignment;
         let mut entries = lock(&self.entries);
         let has_task = entries.contains_key(id);
@@ -70,9 +73,9 @@ impl SecondLogs {
             return;
         }
         let (topic, storage, second) = (topic.clone(), storage.clone(), second_engine.clone());
-        let new = || Entry { wanted: None, progress: Progress::default(), timings: Arc::default() };
-        entries.entry(*id).or_insert_with(new).wanted =
-            Some(Wanted { topic, storage, second, segment_bytes: *segment_bytes });
+        let entry = entries.entry(*id).or_default();
+        entry.wanted = Some(Wanted { topic, storage, second, segment_bytes: *segment_bytes });
+        entry.partition = Arc::downgrade(partition);
         if !has_task {
             self.runtime.spawn(task::run(self.clone(), *id));
         }

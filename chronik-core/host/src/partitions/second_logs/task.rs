@@ -366,8 +366,13 @@ impl Task {
             // A command ends the process for all replicas at once, and this one may not know of the command yet.
             runtime.sleep(TICK * 3).await;
         }
+        let partition = lock(&self.all.entries).get(&self.id).and_then(|entry| entry.partition.upgrade());
+        if let Some(partition) = partition.filter(|_| !is_shadow) {
+            // A move also writes to the serving log.
+            partition.check_log().await;
+        }
         if self.check(wanted, log).is_err() {
-            return;
+            return self.note(|progress| progress.phase = Phase::Copying);
         }
         let (topic, partition, mut is_new) = (&wanted.topic, self.id.partition, false);
         self.note(|progress| {

@@ -6,21 +6,26 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
 
 /// The node among `processes` that owns the local socket with the address `from`. `to` is the socket's other end, for
-/// TCP.
-pub fn node_of(from: SocketAddr, to: Option<SocketAddr>, processes: &BTreeMap<usize, u32>) -> Option<usize> {
-    // Reading a table takes up to a tenth of a second on a busy machine, so sockets that were opened together share one reading.
-    static TABLES: [Mutex<String>; 2] = [const { Mutex::new(String::new()) }; 2];
-    let mut table = TABLES[usize::from(to.is_some())].lock().unwrap_or_else(PoisonError::into_inner);
-    let owner = |table: &str| {
-        let name = format!("socket:[{}]", table.lines().skip(1).find_map(|line| inode(line, from, to))?);
-        processes.iter().find(|(_, process)| holds(**process, &name)).map(|(node, _)| *node)
-    };
-    owner(&table).or_else(|| {
-        *table = fs::read_to_string(if to.is_some() { "/proc/net/tcp" } else { "/proc/net/udp" }).ok()?;
-        owner(&table)
-    })
+/// TCP. The socket was open at `seen`.
+pub fn node_of(
+    from: SocketAddr,
+    to: Option<SocketAddr>,
+    processes: &BTreeMap<usize, u32>,
+    seen: Instant,
+) -> Option<usize> {
+    // Reading a table takes a tenth of a second and more on a busy machine, so all sockets that wait share one reading. If each
+    // closed socket caused another one, nodes would give up and dial again faster than their connections are served.
+    static TABLES: [Mutex<(String, Option<Instant>)>; 2] = [const { Mutex::new((String::new(), None)) }; 2];
+    let (table, read_at) = &mut *TABLES[usize::from(to.is_some())].lock().unwrap_or_else(PoisonError::into_inner);
+    if read_at.is_none_or(|at| at < seen) {
+        *read_at = Some(Instant::now());
+        *table = fs::read_to_string(if to.is_some() { "/proc/net/tcp" } else { "/proc/net/udp" }).unwrap_or_default();
+    }
+    let name = format!("socket:[{}]", table.lines().skip(1).find_map(|line| inode(line, from, to))?);
+    processes.iter().find(|(_, process)| holds(**process, &name)).map(|(node, _)| *node)
 }
 
 /// The inode of the socket in a line of the table, if its addresses match. The format is `n: address:port address:port

@@ -28,11 +28,12 @@ pub async fn relay(shared: Arc<Shared>, port: RelayedPort) {
                 accepted = listener.accept() => accepted,
             };
             let Ok((stream, from)) = accepted else { continue };
-            let (shared, processes) = (shared.clone(), shared.processes());
+            let (shared, processes, seen) = (shared.clone(), shared.processes(), Instant::now().into_std());
             tokio::spawn(async move {
                 // On another thread, since all connections would pause meanwhile.
-                let owner =
-                    tokio::task::spawn_blocking(move || socket_owner::node_of(from, Some(port.relay), &processes));
+                let owner = tokio::task::spawn_blocking(move || {
+                    socket_owner::node_of(from, Some(port.relay), &processes, seen)
+                });
                 if let Ok(Some(from)) = owner.await {
                     carry(shared, Direction { plane: port.plane, from, to: port.node }, stream, port).await;
                 }

@@ -29,7 +29,9 @@ pub async fn relay(shared: Arc<Shared>, port: RelayedPort) {
         let Ok((count, from)) = near.recv_from(&mut datagram).await else { continue };
         if lines.get(&from).is_none_or(Line::is_closed) {
             lines.retain(|_, line| !line.is_closed());
-            let Some(node) = socket_owner::node_of(from, None, &shared.processes()) else { continue };
+            let Some(node) = socket_owner::node_of(from, None, &shared.processes(), std::time::Instant::now()) else {
+                continue;
+            };
             let Ok(far) = socket((Ipv4Addr::LOCALHOST, 0).into()).await else { continue };
             if far.connect(port.target).await.is_err() {
                 continue;

@@ -1,6 +1,8 @@
 //! Tests of a broker with a storage plug-in, and of its errors if the plug-in cannot be used.
 
-use crate::broker::*;
+mod broker;
+
+use broker::*;
 use chronik_api::cluster::StartOptions;
 use chronik_api::config::{ByteSize, CleanupPolicy, Config, Durability, Engine, Millis, NamedPlugin};
 use chronik_api::server;

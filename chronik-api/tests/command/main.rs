@@ -1,7 +1,13 @@
 //! Tests that run the executable. They are one program, because each test program takes seconds to build.
 
+#[path = "../broker/mod.rs"]
+mod broker;
 #[path = "../executable/mod.rs"]
 mod executable;
+#[path = "../group_test/mod.rs"]
+mod group_test;
+#[path = "../producer/mod.rs"]
+mod producer;
 
 mod amplified;
 mod command_line;
@@ -9,6 +15,8 @@ mod config_check;
 mod descriptors;
 mod hostile;
 mod packaging;
+mod records_by_command;
 mod secure_commands;
 mod shadows;
 mod signals;
+mod small_container;

@@ -1,9 +1,10 @@
 //! Tests with brokers in this process. They are one program, because each test program takes seconds to build.
+//!
+//! No test here may start a process. Until that executes its program, it holds the ports and the locked directories of all brokers, so
+//! that a broker that restarts in this moment fails.
 
 #[path = "../broker/mod.rs"]
 mod broker;
-#[path = "../executable/mod.rs"]
-mod executable;
 #[path = "../group_test/mod.rs"]
 mod group_test;
 #[path = "../producer/mod.rs"]
@@ -27,16 +28,13 @@ mod new_leader;
 mod offsets;
 mod opening;
 mod page;
-mod plugin;
 mod polls;
 mod positions;
 mod quotas;
 mod records;
-mod records_by_command;
 mod reopening;
 mod replicas;
 mod sasl;
-mod small_container;
 mod storage_engines;
 mod tls;
 mod transactions;

@@ -179,18 +179,22 @@ async fn changes_of_users_and_tokens_are_acknowledged_when_all_active_brokers_ap
 async fn a_cluster_is_created_only_with_the_super_user_that_authorization_needs() {
     for nodes in [0, 1] {
         let home = tempfile::tempdir().expect("a directory");
-        let mut config = configs(home.path(), 1).remove(0);
-        if nodes == 0 {
-            config.cluster.voters = Voters::default();
-        }
-        config.authorization.enabled = true;
+        // With another port each time: the tasks of a refused start may not have closed their listener yet.
+        let config = || {
+            let mut config = configs(home.path(), 1).remove(0);
+            if nodes == 0 {
+                config.cluster.voters = Voters::default();
+            }
+            config.authorization.enabled = true;
+            config
+        };
         let ordinary = FirstUser { is_super: false, ..first_user("admin") };
         for user in [None, Some(ordinary)] {
-            let why = try_run_with(config.clone(), bootstrap(user)).await.err().expect("there is no super user");
+            let why = try_run_with(config(), bootstrap(user)).await.err().expect("there is no super user");
             assert!(with_causes(&why).contains("--first-user"), "{why:?}");
         }
         let broker =
-            try_run_with(config, bootstrap(Some(first_user("admin")))).await.expect("nothing was created before");
+            try_run_with(config(), bootstrap(Some(first_user("admin")))).await.expect("nothing was created before");
         assert!(may_log_in(&broker, "admin").await);
         broker.stop().await;
     }

@@ -1,6 +1,6 @@
 //! Topics get a shadow and move to the plug-in `fjall` and back, while a client writes with acks=all and nodes are killed.
 //!
-//! `CHRONIK_MOVE_MB` sets the size of the topic that is only moved (default: 8).
+//! `CHRONIK_MOVE_MB` sets the size of the topic that is only moved (default: 8). `CHRONIK_FJALL` names another build of the plug-in.
 
 use chronik_e2e::cluster::{Cluster, TIMEOUT};
 use chronik_e2e::workload::replicas::replicas_are_the_same;

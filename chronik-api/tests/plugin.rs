@@ -6,8 +6,6 @@ use broker::*;
 use chronik_api::cluster::StartOptions;
 use chronik_api::config::{ByteSize, CleanupPolicy, Config, Durability, Engine, Millis, NamedPlugin};
 use chronik_api::server;
-use chronik_core::batch::{Records, batches};
-use chronik_core::payload::Payload;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -17,18 +15,6 @@ use chronik_proto_kafka::api::incremental_alter_configs::{
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-fn values(fetched: &chronik_proto_kafka::api::fetch::PartitionData) -> Vec<String> {
-    let bytes = fetched.records.as_ref().map(|records| records.to_bytes()).unwrap_or_default();
-    let mut values = Vec::new();
-    for batch in batches(&Payload::from(bytes)) {
-        let batch = batch.expect("whole batches");
-        for record in Records::new(&batch.records) {
-            values.push(String::from_utf8_lossy(record.expect("a record").value.unwrap_or_default()).into_owned());
-        }
-    }
-    values
-}
 
 fn over(data: &Path, library: &Path) -> impl FnOnce(&mut Config) {
     let (data, library) = (data.to_owned(), library.to_owned());

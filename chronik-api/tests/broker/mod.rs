@@ -8,8 +8,9 @@ use bytes::Bytes;
 use chronik_api::cluster::StartOptions;
 use chronik_api::config::{Config, Durability, Engine};
 use chronik_api::server;
-use chronik_core::batch::{Batch, Builder, RecordOut};
+use chronik_core::batch::{Batch, Builder, RecordOut, Records, batches};
 use chronik_core::ids::ProducerId;
+use chronik_core::payload::Payload;
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{Request, Uuid, decode_response, encode_request};
@@ -275,6 +276,19 @@ pub fn idempotent(producer: i64, epoch: i16, sequence: i32, values: &[&str]) -> 
 pub fn sealed(mut batch: Batch) -> Bytes {
     batch.header.crc = batch.header.checksum(&batch.records);
     batch.to_payload().to_bytes()
+}
+
+/// The values of the fetched records, as text.
+pub fn values(fetched: &fetch::PartitionData) -> Vec<String> {
+    let bytes = fetched.records.as_ref().map(|records| records.to_bytes()).unwrap_or_default();
+    let mut values = Vec::new();
+    for batch in batches(&Payload::from(bytes)) {
+        let batch = batch.expect("whole batches");
+        for record in Records::new(&batch.records) {
+            values.push(String::from_utf8_lossy(record.expect("a record").value.unwrap_or_default()).into_owned());
+        }
+    }
+    values
 }
 
 /// The warnings and errors of all brokers in this process, from the first call on.

@@ -3,24 +3,12 @@
 use crate::broker::*;
 use bytes::Bytes;
 use chronik_api::config::{ByteSize, Config, Engine};
-use chronik_core::batch::{Compression, Records, batches};
+use chronik_core::batch::{Compression, batches};
 use chronik_core::payload::Payload;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::*;
 use std::time::{Duration, SystemTime};
 use tokio::io::AsyncWriteExt;
-
-fn values(fetched: &fetch::PartitionData) -> Vec<String> {
-    let bytes = fetched.records.as_ref().map(|records| records.to_bytes()).unwrap_or_default();
-    let mut values = Vec::new();
-    for batch in batches(&Payload::from(bytes)) {
-        let batch = batch.expect("whole batches");
-        for record in Records::new(&batch.records) {
-            values.push(String::from_utf8_lossy(record.expect("a record").value.unwrap_or_default()).into_owned());
-        }
-    }
-    values
-}
 
 #[tokio::test]
 async fn responses_are_in_request_order() {

@@ -53,6 +53,7 @@ pub mod replication;
 mod rng;
 pub mod room;
 pub mod security;
+pub mod share;
 pub mod text;
 pub mod throttle;
 pub mod time;

@@ -172,7 +172,7 @@ macro_rules! numbers {
     )*};
 }
 
-numbers!(i8, i16, i32, i64, u128);
+numbers!(i8, i16, u16, i32, i64, u128);
 
 macro_rules! newtypes {
     ($($type:ident($inner:ty) = $to:expr, $from:expr;)*) => {$(

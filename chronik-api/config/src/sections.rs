@@ -8,6 +8,7 @@ use super::consumer_groups::ConsumerGroups;
 use super::delegation_tokens::DelegationTokens;
 use super::sasl::Sasl;
 use super::setting::{choice, section};
+use super::share_groups::{ShareGroups, StreamsGroups};
 use super::storage::Storage;
 use super::tls::ServerTls;
 use super::topics_at_start::TopicsAtStart;
@@ -273,6 +274,10 @@ section! {
         offset_metadata_bytes: ByteSize = ByteSize::kib(4), 0..=I32_MAX;
         /// Consumer groups of the new protocol.
         consumer: ConsumerGroups = ConsumerGroups::default();
+        /// Share groups.
+        share: ShareGroups = ShareGroups::default();
+        /// Streams groups.
+        streams: StreamsGroups = StreamsGroups::default();
     }
 }
 

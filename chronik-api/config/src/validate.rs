@@ -409,7 +409,9 @@ impl Config {
             groups.max_session_timeout_ms.0,
             "no session time-out would be right",
         );
-        groups.consumer.conflicts(found);
+        groups.consumer.times().conflicts("consumer", found);
+        groups.share.conflicts(found);
+        groups.streams.conflicts(found);
     }
 }
 

@@ -2,7 +2,6 @@
 
 use super::apis;
 use crate::cluster::node_requests::NodeRequests;
-use chronik_core::group::membership::Leaver;
 use chronik_core::group::state::Group;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
 use chronik_core::metadata::controller;
@@ -20,7 +19,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The group with this member: the named one, or any that this broker coordinates.
 pub fn group_of(broker: &Broker, named: Option<&str>, member: &str) -> Option<String> {
-    let has = |group: &Group<_>| group.members.contains(member) || group.consumers.members().contains_key(member);
+    let has = |group: &Group<_>| group.member_ids().any(|id| id == member);
     match named {
         Some(id) => broker.groups.find(id).ok()?.read(|all| all.group(id).is_some_and(has)).then(|| id.to_owned()),
         None => broker.groups.shards().iter().find_map(|shard| {
@@ -31,21 +30,18 @@ pub fn group_of(broker: &Broker, named: Option<&str>, member: &str) -> Option<St
 
 /// Removes members from their group, without telling them.
 pub fn expire(broker: &Broker, group: &str, members: Vec<String>) {
-    let leavers: Vec<_> = members.into_iter().map(|member_id| Leaver { member_id, instance_id: None }).collect();
     if let Ok(shard) = broker.groups.find(group) {
-        // The only error is that a member has left already.
-        shard.if_loaded(|coordinator, now| coordinator.leave(now, group, &leavers));
+        shard.if_loaded(|coordinator, now| coordinator.expel(now, group, members));
     }
 }
 
 /// Removes the members of all groups of a loaded coordinator.
 pub fn expire_all(broker: &Broker, shard: &GroupShard) {
     let groups: Vec<(String, Vec<String>)> = shard.read(|coordinator| {
-        let groups = coordinator.groups().map(|(id, group)| {
-            let classic = group.members.iter().map(|(member, _)| member.to_owned());
-            (id.to_owned(), classic.chain(group.consumers.members().keys().cloned()).collect())
-        });
-        groups.collect()
+        coordinator
+            .groups()
+            .map(|(id, group)| (id.to_owned(), group.member_ids().map(str::to_owned).collect()))
+            .collect()
     });
     for (group, members) in groups.into_iter().filter(|(_, members)| !members.is_empty()) {
         expire(broker, &group, members);

@@ -87,7 +87,8 @@ fn every_broker_configuration_that_can_change_at_run_time_is_documented() {
 fn every_configuration_of_groups_is_documented() {
     let mut table = "\n| Group configuration | Default | Meaning |\n|---|---|---|\n".to_owned();
     for def in GROUP_CONFIGS {
-        let key = config_advice::in_file(def.synonym).expect("the file has the default");
+        let in_file = def.synonym().map(|synonym| config_advice::in_file(synonym).expect("the file has the default"));
+        let key = in_file.or(def.fixed_default()).filter(|text| !text.is_empty()).unwrap_or("\"\"");
         let _ = writeln!(table, "| `{}` | `{key}` | {} |", def.name, cell(def.documentation));
     }
     check_part("configuration.md", "group configurations", &(table + "\n"));

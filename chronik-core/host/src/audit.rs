@@ -34,7 +34,9 @@ impl Kind {
     pub fn of_api(api_key: i16) -> Self {
         use chronik_proto_kafka::Request;
         use chronik_proto_kafka::api::{fetch::FetchRequest, produce::ProduceRequest};
-        if [ProduceRequest::KEY, FetchRequest::KEY].contains(&api_key) { Self::Records } else { Self::Other }
+        use chronik_proto_kafka::api::{share_acknowledge::ShareAcknowledgeRequest, share_fetch::ShareFetchRequest};
+        let of_records = [ProduceRequest::KEY, FetchRequest::KEY, ShareFetchRequest::KEY, ShareAcknowledgeRequest::KEY];
+        if of_records.contains(&api_key) { Self::Records } else { Self::Other }
     }
 }
 

@@ -6,12 +6,13 @@ use crate::metrics::Metrics;
 use crate::partitions::PartitionTable;
 use crate::partitions::compaction::Compactions;
 use crate::partitions::table::Assignment;
+use crate::share_states::ShareStates;
 use crate::transactions::Transactions;
 use async_trait::async_trait;
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
 use chronik_core::metadata::controller::Lost;
-use chronik_core::metadata::names::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use chronik_core::metadata::names;
 use chronik_core::metadata::{Change, Delta, Image, Topic};
 use chronik_core::partition::leader::Durability;
 use chronik_core::partition::replicas::Membership;
@@ -31,11 +32,12 @@ pub struct ReplicaManager {
     /// Set when the coordinators have started.
     pub groups: OnceLock<Arc<Groups>>,
     pub transactions: OnceLock<Arc<Transactions>>,
+    pub share_states: OnceLock<Arc<ShareStates>>,
 }
 
 /// Whether the leaders of the topic's partitions are coordinators.
 fn has_coordinators(topic: &Topic) -> bool {
-    matches!(&*topic.name, CONSUMER_OFFSETS | TRANSACTION_STATE)
+    names::is_internal(&topic.name)
 }
 
 impl ReplicaManager {
@@ -144,6 +146,9 @@ impl ReplicaManager {
         if let Some(transactions) = self.transactions.get() {
             transactions.update_shards(image.clone());
         }
+        if let Some(share_states) = self.share_states.get() {
+            share_states.coordinators.update(image.clone());
+        }
     }
 
     fn reconfigure(&self, topic: &Topic) {
@@ -232,6 +237,9 @@ impl MetadataListener for ReplicaManager {
                     }
                     if let Some(transactions) = self.transactions.get() {
                         transactions.topic_deleted(&topic.name, topic.id);
+                    }
+                    if let Some(share_states) = self.share_states.get() {
+                        share_states.topic_deleted(&topic.name, topic.id);
                     }
                 }
                 Change::PartitionChanged { topic, partition } => {

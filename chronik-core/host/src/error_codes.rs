@@ -10,6 +10,8 @@ use chronik_core::metadata::controller::{
 };
 use chronik_core::partition::{leader, producers};
 use chronik_core::security::acl::{InvalidAcl, UnknownFilter};
+use chronik_core::share::coordinator::StateError;
+use chronik_core::share::partition::AckError;
 use chronik_core::txn::TransactionError;
 use chronik_core::wal::Refused;
 use chronik_proto_kafka::{ErrorCode, Str};
@@ -249,9 +251,30 @@ impl KafkaError for ProducerIdsExhausted {
     }
 }
 
+impl KafkaError for StateError {
+    fn code(&self) -> ErrorCode {
+        match self {
+            StateError::NotInitialized | StateError::TooLarge => ErrorCode::INVALID_REQUEST,
+            StateError::FencedLeaderEpoch => ErrorCode::FENCED_LEADER_EPOCH,
+            StateError::FencedStateEpoch => ErrorCode::FENCED_STATE_EPOCH,
+            StateError::NotAvailable => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        }
+    }
+}
+
+impl KafkaError for AckError {
+    fn code(&self) -> ErrorCode {
+        match self {
+            AckError::NotAcquired(_) | AckError::MayNotRenew => ErrorCode::INVALID_RECORD_STATE,
+            AckError::NotDelivered(_) => ErrorCode::INVALID_REQUEST,
+        }
+    }
+}
+
 impl KafkaError for GroupError {
     fn code(&self) -> ErrorCode {
         match self {
+            GroupError::TopologyChanged | GroupError::UnknownTask => ErrorCode::INVALID_REQUEST,
             GroupError::InvalidGroupId => ErrorCode::INVALID_GROUP_ID,
             GroupError::InvalidSessionTimeout => ErrorCode::INVALID_SESSION_TIMEOUT,
             GroupError::InconsistentProtocol => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,

@@ -12,8 +12,8 @@
 //! 6. [`error_codes`]: Kafka's error codes for errors.
 //! 7. [`partitions`]: the replicas on this broker.
 //! 8. [`cluster`]: the Raft group of the metadata, the controller, and requests to it. [`sasl`]: authentication of clients.
-//! 9. [`coordinators`]: runs the coordinators of groups and transactions.
-//! 10. [`groups`]: consumer groups.
+//! 9. [`coordinators`]: runs the coordinators of groups, transactions and share partitions.
+//! 10. [`groups`]: groups of all types. [`share_states`]: the stored states of share partitions.
 //! 11. [`transactions`]: the transactions of producers.
 //! 12. [`broker`]: applies the metadata to partitions and coordinators.
 //! 13. [`kafka`]: the requests of clients, with one handler per API.
@@ -36,5 +36,6 @@ pub mod observer;
 pub mod partitions;
 pub mod runtime;
 pub mod sasl;
+pub mod share_states;
 pub mod start;
 pub mod transactions;

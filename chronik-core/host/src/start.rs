@@ -16,6 +16,7 @@ use crate::kafka::authorizer::Authorizer;
 use crate::kafka::broker::{Broker, ClusterHandles};
 use crate::kafka::fetch_sessions::FetchSessions;
 use crate::kafka::quotas::Quotas;
+use crate::kafka::shares::Shares;
 use crate::metadata::MetadataLog;
 use crate::metrics::Metrics;
 use crate::observer::Observer;
@@ -27,6 +28,7 @@ use crate::partitions::{PartitionTable, compaction, maintenance};
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::runtime::{Runtime, TaskHandle, watch};
 use crate::sasl::Authentication;
+use crate::share_states::ShareStates;
 use crate::transactions::Transactions;
 use chronik_config::{Config, Engine};
 use chronik_core::coordinator::snapshot;
@@ -133,6 +135,7 @@ pub async fn begin(parts: Parts) -> Result<Begun, StartError> {
         compactions: Arc::default(),
         groups: OnceLock::new(),
         transactions: OnceLock::new(),
+        share_states: OnceLock::new(),
     });
     let mut broker_epoch = None;
     let mut handles = None;
@@ -213,14 +216,17 @@ impl Begun {
             controller_client: controller_client.clone(),
         };
         let groups = Groups::start(&config, context.clone(), partitions.clone(), coordinator_snapshots);
+        let share_states = ShareStates::start(&config, context.clone(), partitions.clone(), coordinator_snapshots);
         let transactions =
             Transactions::start(&config, context, partitions.clone(), groups.clone(), coordinator_snapshots);
         // This is the only place that sets them.
         let _ = replicas.groups.set(groups.clone());
         let _ = replicas.transactions.set(transactions.clone());
+        let _ = replicas.share_states.set(share_states.clone());
         // Apply changes of their topics that happened before.
         groups.update_shards(metadata.image());
         transactions.update_shards(metadata.image());
+        share_states.coordinators.update(metadata.image());
         let limits = &config.limits;
         let sessions = FetchSessions::new(
             limits.fetch_sessions as usize,
@@ -246,6 +252,8 @@ impl Begun {
             compactions: replicas.compactions.clone(),
             groups: groups.clone(),
             transactions: transactions.clone(),
+            share_states: share_states.clone(),
+            shares: Shares::new(&config.groups.share, metadata.clone()),
             sessions,
             metrics: metrics.clone(),
             authorizer,
@@ -279,6 +287,7 @@ impl Begun {
         let expiry_every = config.groups.offsets_retention_check_interval_ms.duration();
         tasks.push(runtime.spawn_abortable(groups.run_expiry(expiry_every, metrics.clone())));
         tasks.push(runtime.spawn_abortable(transactions.run_expiry()));
+        tasks.push(runtime.spawn_abortable(share_states.run_cleanup(expiry_every)));
         tasks.push(runtime.spawn_abortable(expiry::run(broker.clone())));
         let (wants_shutdown, wanted) = watch::channel(false);
         let (allow, may_stop) = watch::channel(false);
@@ -358,6 +367,8 @@ impl Running {
     /// Stops the periodic work and the coordinators.
     pub async fn stop(&self) {
         self.tasks.iter().for_each(TaskHandle::abort);
+        self.broker.shares.stop();
+        self.broker.share_states.coordinators.stop().await;
         self.broker.transactions.stop().await;
         self.broker.groups.stop().await;
     }

@@ -6,8 +6,8 @@
 //! 3. The driver reports in the same order which records were stored ([`StateMachine::committed`]). Only then do they
 //!    take effect, and only then are the replies emitted that depend on them.
 //!
-//! There are two kinds: consumer groups ([`crate::group`]) and transactions ([`crate::txn`]). They share their [`journal`] of
-//! pending writes, the [`snapshot`]s that compact their logs, and their [`timers`].
+//! There are three kinds: groups ([`crate::group`]), transactions ([`crate::txn`]) and the states of share partitions
+//! ([`crate::share`]). They share their [`journal`] of pending writes, the [`snapshot`]s that compact their logs, and their [`timers`].
 
 pub mod journal;
 pub mod snapshot;

@@ -11,6 +11,7 @@ use super::records::Change;
 use super::state::{Group, State};
 use super::transactions::PendingOffsets;
 use super::writes::{Groups, OnCommit};
+use super::{share, streams};
 use crate::coordinator::journal::Journal;
 use crate::coordinator::snapshot;
 use crate::coordinator::timers::Timers;
@@ -31,6 +32,8 @@ pub struct Settings {
     pub offset_metadata_bytes_max: usize,
     pub offsets_retention_ms: i64,
     pub consumer: consumer::Settings,
+    pub share_members_max: usize,
+    pub streams_members_max: usize,
     pub snapshot: snapshot::Settings,
 }
 
@@ -83,6 +86,10 @@ pub enum GroupError {
     StaleMemberEpoch,
     #[error("members of the new protocol need a later version of this request")]
     UnsupportedVersion,
+    #[error("Topology updates are not supported yet. Use another application.id, or delete the streams group first.")]
+    TopologyChanged,
+    #[error("the member names a task that its topology does not have")]
+    UnknownTask,
 }
 
 /// The response to a JoinGroup request.
@@ -121,6 +128,9 @@ pub enum Reply {
     Joined(Joined),
     Synced(Result<Synced, GroupError>),
     Heartbeat(Result<Box<Answer>, GroupError>),
+    StreamsHeartbeat(Result<Box<streams::heartbeat::Answer>, GroupError>),
+    /// The share partitions whose state the share coordinators must change next.
+    ShareStates(Result<share::states::StateChanges, GroupError>),
     /// The records were stored, or could not be stored.
     Stored(Result<(), GroupError>),
 }
@@ -132,6 +142,8 @@ impl Reply {
             Reply::Joined(joined) => Reply::Joined(Joined { error: Some(error), ..joined }),
             Reply::Synced(_) => Reply::Synced(Err(error)),
             Reply::Heartbeat(_) => Reply::Heartbeat(Err(error)),
+            Reply::StreamsHeartbeat(_) => Reply::StreamsHeartbeat(Err(error)),
+            Reply::ShareStates(_) => Reply::ShareStates(Err(error)),
             Reply::Stored(_) => Reply::Stored(Err(error)),
         }
     }
@@ -170,6 +182,13 @@ impl<K> Coordinator<K> {
             effects: VecDeque::new(),
             timers: Timers::default(),
             settings,
+        }
+    }
+
+    /// Updates the metadata that assignments are based on.
+    pub fn set_image(&mut self, image: &Arc<Image>) {
+        if image.position().next > self.image.position().next {
+            self.image = image.clone();
         }
     }
 

@@ -171,6 +171,20 @@ impl<K> Coordinator<K> {
         answers.unwrap_or_else(|| leavers.iter().map(|_| Err(GroupError::UnknownMember)).collect())
     }
 
+    /// Removes members of any protocol without a request of theirs.
+    pub fn expel(&mut self, now: Now, id: &str, members: Vec<String>) {
+        self.with_group(id, |this, id, group| {
+            let sessions = group.share.sessions.iter_mut().chain(&mut group.streams.sessions);
+            sessions
+                .filter(|(member, _)| members.contains(member))
+                .for_each(|(_, session)| session.ends = now.monotonic);
+            this.expire_members(now, id, group);
+        });
+        let leavers: Vec<_> = members.into_iter().map(|member_id| Leaver { member_id, instance_id: None }).collect();
+        // The only error is that a member has left already.
+        self.leave(now, id, &leavers);
+    }
+
     fn leave_one(&mut self, now: Now, id: &str, group: &mut Group<K>, leaver: &Leaver) -> Result<(), GroupError> {
         let member_id = match &leaver.instance_id {
             Some(instance) if leaver.member_id.is_empty() => {
@@ -212,9 +226,7 @@ impl<K> Coordinator<K> {
     /// Processes the expired deadlines of a group, if any.
     pub(super) fn process_deadlines(&mut self, now: Now, id: &str, group: &mut Group<K>) {
         let at = now.monotonic;
-        if !group.consumers.sessions.is_empty() {
-            self.expire_consumers(now, id, group);
-        }
+        self.expire_members(now, id, group);
         group.pending.retain(|_, until| *until > at);
         self.try_complete_join(now, id, group);
         let has_expired = |member: &Member<K>| member.deadline().is_some_and(|deadline| deadline <= at);

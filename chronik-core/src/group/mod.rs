@@ -2,7 +2,8 @@
 //!
 //! - [`coordinator`]: the state machine of one `__consumer_offsets` partition.
 //! - [`joining`], [`membership`]: members of classic groups. [`offsets`]: committed offsets of all groups.
-//! - [`consumer`]: groups of the new protocol (KIP-848).
+//! - [`consumer`]: groups of the new protocol (KIP-848). [`share`]: share groups (KIP-932). [`streams`]: streams groups (KIP-1071).
+//!   [`roster`]: what these three have in common.
 //! - [`transactions`]: offsets that are committed in transactions.
 //! - [`writes`]: writes changes to the log, and continues when they are committed.
 //! - [`state`], [`members`], [`committed`]: a single group.
@@ -21,7 +22,10 @@ pub mod members;
 pub mod membership;
 pub mod offsets;
 pub mod records;
+pub mod roster;
+pub mod share;
 pub mod state;
+pub mod streams;
 pub mod subscription;
 pub mod transactions;
 pub mod writes;

@@ -1,16 +1,16 @@
 //! Commits, deletes and expires offsets, and deletes groups.
 
-use super::consumer::conversion::deletions;
-use super::consumer::records::Assigned;
-use super::consumer::state::ConsumerGroup;
 use super::coordinator::{Coordinator, GroupError, Reply};
 use super::membership::{check_member, touch};
 use super::records::{Change, CommittedOffset};
+use super::roster::records::Current;
+use super::roster::{Protocol, Roster};
 use super::state::{Group, State, Subscription};
 use super::writes::OnCommit;
 use crate::coordinator::WriteTransaction;
 use crate::coordinator::journal::{COMMAND_BYTES_MAX, Change as _};
 use crate::ids::TopicId;
+use crate::metadata::group_config::GroupType;
 use crate::time::{Now, Timestamp};
 use std::collections::BTreeSet;
 
@@ -96,6 +96,9 @@ impl<K> Coordinator<K> {
                 Ok(())
             };
         };
+        if !group.share.is_deleted() {
+            return Err(GroupError::NotFound);
+        }
         if commit.generation < 0 && group.is_empty() {
             return Ok(());
         }
@@ -105,7 +108,14 @@ impl<K> Coordinator<K> {
             return Ok(());
         }
         if group.has_consumers() {
-            return check_member_epoch(&group.consumers, commit);
+            let since =
+                |current: &Current, offset: &OffsetToCommit| current.held_since(&offset.topic_id, offset.partition);
+            return check_member_epoch(&group.consumers, commit, since);
+        }
+        if let Some(topology) = group.streams.topology() {
+            return check_member_epoch(&group.streams, commit, |current, offset| {
+                current.held_since(&topology.active_tasks_of(&offset.topic)?, offset.partition)
+            });
         }
         check_member(group, &commit.member_id, commit.instance_id.as_deref())?;
         if commit.generation != group.generation {
@@ -122,15 +132,12 @@ impl<K> Coordinator<K> {
 
     /// Checks the member epoch of an OffsetFetch request. Clients that name no member can read all offsets.
     pub fn check_fetch(&self, id: &str, member: Option<&str>, epoch: i32) -> Result<(), GroupError> {
-        let Some(group) = self.groups.get(id).filter(|group| group.has_consumers()) else { return Ok(()) };
-        let Some(member) = member else {
-            return if epoch < 0 { Ok(()) } else { Err(GroupError::UnknownMember) };
-        };
-        let metadata = group.consumers.members().get(member).ok_or(GroupError::UnknownMember)?;
-        match &metadata.classic {
-            _ if group.consumers.current(member).epoch == epoch => Ok(()),
-            Some(_) => Err(GroupError::IllegalGeneration),
-            None => Err(GroupError::StaleMemberEpoch),
+        let Some(group) = self.groups.get(id) else { return Ok(()) };
+        match group.roster_type() {
+            None => Ok(()),
+            Some(GroupType::Consumer) => check_reader(&group.consumers, member, epoch),
+            Some(GroupType::Share) => Err(GroupError::NotFound),
+            Some(GroupType::Streams) => check_reader(&group.streams, member, epoch),
         }
     }
 
@@ -156,6 +163,7 @@ impl<K> Coordinator<K> {
         let subscribed = match self.groups.get(id) {
             // The group's first commit may be in a transaction and still be in progress.
             None if !self.journal.is_busy(id) => return Err((GroupError::NotFound, key)),
+            Some(group) if !group.share.is_deleted() => return Err((GroupError::NotFound, key)),
             Some(group) if !group.is_empty() => group.subscription(),
             Some(_) | None => Subscription::Topics(BTreeSet::new()),
         };
@@ -191,6 +199,8 @@ impl<K> Coordinator<K> {
             None if self.journal.is_busy(id) => None,
             None => Some(GroupError::NotFound),
             Some(group) if !group.is_empty() => Some(GroupError::NotEmpty),
+            // The states of its share partitions must be deleted first.
+            Some(group) if group.share.has_states() => Some(GroupError::NotAvailable),
             Some(_) => None,
         };
         match refused {
@@ -206,8 +216,8 @@ impl<K> Coordinator<K> {
         let offset = |(topic, partition)| Change::Offset { group: id.to_owned(), topic, partition, committed: None };
         let mut changes: Vec<Change> = self.known_offsets(id).into_iter().map(offset).collect();
         changes.push(Change::Generation { group: id.to_owned(), stored: None });
-        let consumers = self.groups.get(id).into_iter().flat_map(|group| deletions(&group.consumers));
-        changes.extend(consumers.map(|change| Change::Consumer { group: id.to_owned(), change }));
+        let roster = self.groups.get(id).into_iter().flat_map(|group| group.roster_records());
+        changes.extend(roster.map(|change| Change::Roster { group: id.to_owned(), change: change.deletion() }));
         self.write_in_parts(id, changes, on_commit);
     }
 
@@ -221,7 +231,8 @@ impl<K> Coordinator<K> {
         self.groups.retain(|id, group| !(group.has_no_members() && group.has_no_records()) || journal.is_busy(id));
         for (id, group) in &self.groups {
             // Skip groups with pending writes or open transactions; the next call checks them.
-            if self.journal.is_busy(id) || self.has_pending(id) {
+            // Share groups do not expire.
+            if self.journal.is_busy(id) || self.has_pending(id) || !group.share.is_deleted() {
                 continue;
             }
             let old = expired_offsets(group, horizon, now);
@@ -259,29 +270,43 @@ impl<K> Coordinator<K> {
         for (id, partitions) in deletions {
             self.forget_offsets(&id, partitions, OnCommit::Nothing);
         }
+        self.forget_shared_topics(|id| id == topic_id);
     }
 }
 
-/// Checks the epoch of a member of the new protocol. A commit with an older epoch is valid for partitions that the member had
-/// then (KIP-1251). Otherwise clients would fail during each rebalance.
-fn check_member_epoch(group: &ConsumerGroup, commit: &Commit) -> Result<(), GroupError> {
+fn check_reader<P: Protocol>(group: &Roster<P>, member: Option<&str>, epoch: i32) -> Result<(), GroupError> {
+    let Some(member) = member else {
+        return if epoch < 0 { Ok(()) } else { Err(GroupError::UnknownMember) };
+    };
+    let metadata = group.members().get(member).ok_or(GroupError::UnknownMember)?;
+    if group.current(member).epoch == epoch { Ok(()) } else { Err(wrong_epoch::<P>(metadata)) }
+}
+
+fn wrong_epoch<P: Protocol>(member: &P::Member) -> GroupError {
+    match P::classic_session_timeout_ms(member) {
+        Some(_) => GroupError::IllegalGeneration,
+        None => GroupError::StaleMemberEpoch,
+    }
+}
+
+/// Checks the epoch of a member of a roster. A commit with an older epoch is valid for partitions that the member had then
+/// (KIP-1251). Otherwise clients would fail during each rebalance. `held_since` returns the epoch in which it got a partition.
+fn check_member_epoch<P: Protocol>(
+    group: &Roster<P>,
+    commit: &Commit,
+    held_since: impl Fn(&Current<P::Unit>, &OffsetToCommit) -> Option<i32>,
+) -> Result<(), GroupError> {
     let member = group.members().get(&commit.member_id).ok_or(GroupError::UnknownMember)?;
-    if commit.transaction.is_none() && member.classic.is_none() && !commit.knows_member_epochs {
+    let is_classic = P::classic_session_timeout_ms(member).is_some();
+    if commit.transaction.is_none() && !is_classic && !commit.knows_member_epochs {
         return Err(GroupError::UnsupportedVersion);
     }
     let current = group.current(&commit.member_id);
-    let assigned_in = |offset: &OffsetToCommit| {
-        let of = |all: &Assigned| all.get(&offset.topic_id)?.get(&offset.partition).copied();
-        of(&current.assigned).or_else(|| of(&current.revoking))
-    };
+    let assigned_in = |offset| held_since(current, offset);
     let is_valid = commit.generation == current.epoch
         || commit.generation < current.epoch
             && commit.offsets.iter().all(|offset| assigned_in(offset).is_some_and(|since| commit.generation >= since));
-    match (is_valid, &member.classic) {
-        (true, _) => Ok(()),
-        (false, Some(_)) => Err(GroupError::IllegalGeneration),
-        (false, None) => Err(GroupError::StaleMemberEpoch),
-    }
+    if is_valid { Ok(()) } else { Err(wrong_epoch::<P>(member)) }
 }
 
 /// KIP-211: the retention starts when the group lost its last member. For groups that never had members, and for topics
@@ -289,7 +314,10 @@ fn check_member_epoch(group: &ConsumerGroup, commit: &Commit) -> Result<(), Grou
 /// instead.
 fn expired_offsets<K>(group: &Group<K>, horizon: Timestamp, now: Timestamp) -> Vec<(String, i32)> {
     let subscribed = match (group.state, &group.protocol_type) {
-        _ if group.has_consumers() => group.consumers.topics().into_iter().cloned().collect(),
+        _ if group.roster_type().is_some() => match group.subscription() {
+            Subscription::Topics(topics) => topics,
+            Subscription::Unknown | Subscription::NotConsumers => return Vec::new(),
+        },
         (State::Empty, _) | (_, None) => BTreeSet::new(),
         // During a rebalance, the subscriptions may change. For other protocol types, they are unknown.
         (State::Stable, Some(_)) => match group.subscription() {

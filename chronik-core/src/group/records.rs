@@ -5,12 +5,14 @@
 //! | 1: group, topic, partition | offset, leader epoch, metadata, commit timestamp, topic id (tag 0) | 4; 1 with an expiry | 0 to 4 |
 //! | 2: group | protocol type, generation, protocol, leader, state timestamp, members | 3 | 0 to 4 |
 //!
-//! [`super::consumer::records`] has those of the new protocol. [`crate::record_fields`] describes the encoding of the fields.
+//! [`super::roster::records`] has those of the other types of groups.
+//! [`crate::record_fields`] describes the encoding of the fields.
 
-use super::consumer::records as consumer;
+use super::roster::records::{self as roster, AnyChange};
 use crate::coordinator::journal;
 use crate::coordinator::{NotARecord, RawRecord};
 use crate::ids::TopicId;
+use crate::metadata::group_config::GroupType;
 use crate::record_fields::{Field, Reader, Writer, decode, key, structure, value};
 use crate::time::Timestamp;
 use bytes::Bytes;
@@ -31,8 +33,8 @@ pub enum Change {
     Offset { group: String, topic: String, partition: i32, committed: Option<CommittedOffset> },
     /// `None` deletes the group.
     Generation { group: String, stored: Option<Box<StoredGroup>> },
-    /// A record of the new protocol.
-    Consumer { group: String, change: consumer::Change },
+    /// A record of a consumer group of the new protocol, a share group or a streams group.
+    Roster { group: String, change: AnyChange },
 }
 
 /// Identifies a record. The records of each group follow each other.
@@ -48,7 +50,7 @@ pub enum Entry {
     Generation,
     /// Topic and partition.
     Offset(String, i32),
-    Consumer(consumer::Key),
+    Roster((GroupType, roster::Key)),
 }
 
 /// A committed offset.
@@ -106,7 +108,7 @@ structure!(StoredGroup { protocol_type, generation, protocol, leader, state_sinc
 impl Change {
     pub fn group(&self) -> &str {
         match self {
-            Change::Offset { group, .. } | Change::Generation { group, .. } | Change::Consumer { group, .. } => group,
+            Change::Offset { group, .. } | Change::Generation { group, .. } | Change::Roster { group, .. } => group,
         }
     }
 
@@ -123,12 +125,7 @@ impl Change {
                 group: Field::take(&mut key)?,
                 stored: value.map(StoredGroup::decode).transpose()?.map(Box::new),
             }),
-            kind if consumer::KINDS.contains(&kind) => Ok(Change::Consumer {
-                group: Field::take(&mut key)?,
-                change: consumer::Change::decode(kind, &mut key, value)?,
-            }),
-            // The keys of later releases need not begin with a group.
-            other => Err(NotARecord::Version(other)),
+            kind => AnyChange::decode(kind, &mut key, value).map(|(group, change)| Change::Roster { group, change }),
         }
     }
 }
@@ -140,7 +137,7 @@ impl journal::Change for Change {
         let entry = match self {
             Change::Offset { topic, partition, .. } => Entry::Offset(topic.clone(), *partition),
             Change::Generation { .. } => Entry::Generation,
-            Change::Consumer { change, .. } => Entry::Consumer(change.key()),
+            Change::Roster { change, .. } => Entry::Roster(change.key()),
         };
         Key { group: self.group().to_owned(), entry }
     }
@@ -149,7 +146,7 @@ impl journal::Change for Change {
         match self {
             Change::Offset { committed, .. } => committed.is_none(),
             Change::Generation { stored, .. } => stored.is_none(),
-            Change::Consumer { change, .. } => change.is_deletion(),
+            Change::Roster { change, .. } => change.is_deletion(),
         }
     }
 
@@ -163,7 +160,7 @@ impl journal::Change for Change {
             Change::Generation { group, stored } => {
                 group.len() + stored.as_ref().map_or(0, |stored| stored.members.iter().map(StoredMember::weight).sum())
             }
-            Change::Consumer { group, change } => group.len() + change.weight(),
+            Change::Roster { group, change } => group.len() + change.weight(),
         };
         (FIXED_BYTES + variable) as u64
     }
@@ -182,7 +179,7 @@ impl journal::Change for Change {
                 let stored = stored.as_ref().map(|stored| value(GROUP_VALUE, FLEXIBLE, &**stored));
                 (key(GROUP_KEY, |out| group.put(out)), stored)
             }
-            Change::Consumer { group, change } => change.encode(group),
+            Change::Roster { group, change } => change.encode(group),
         }
     }
 

@@ -13,7 +13,11 @@ use super::committed::Offsets;
 use super::consumer::state::ConsumerGroup;
 use super::members::{Member, Members, Protocol};
 use super::records::{StoredGroup, StoredMember};
+use super::roster::records::AnyChange;
+use super::share::ShareGroup;
+use super::streams::StreamsGroup;
 use super::subscription;
+use crate::metadata::group_config::GroupType;
 use crate::time::{Monotonic, Timestamp};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +78,9 @@ pub struct Group<K> {
     pub storing: Option<i32>,
     /// The members of the new protocol, and classic ones in their group. Such a group has no classic state.
     pub consumers: ConsumerGroup,
+    /// The members of a share group, and of a streams group. At most one of the three rosters has records.
+    pub share: ShareGroup,
+    pub streams: StreamsGroup,
     /// The committed offsets.
     pub offsets: Offsets,
     /// The last committed generation, as stored in the log.
@@ -99,6 +106,8 @@ impl<K> Default for Group<K> {
             joined_meanwhile: false,
             storing: None,
             consumers: ConsumerGroup::default(),
+            share: ShareGroup::default(),
+            streams: StreamsGroup::default(),
             offsets: Offsets::default(),
             stored: None,
             offsets_deleted: false,
@@ -119,22 +128,61 @@ impl<K> Group<K> {
 
     /// Whether no member has joined.
     pub fn is_empty(&self) -> bool {
-        self.state == State::Empty && self.consumers.members().is_empty()
+        self.state == State::Empty && self.member_ids().next().is_none()
     }
 
-    /// Whether this is a group of the new protocol.
+    /// The members of all protocols.
+    pub fn member_ids(&self) -> impl Iterator<Item = &str> {
+        let rosters = self.consumers.members().keys().chain(self.share.members().keys());
+        let rosters = rosters.chain(self.streams.members().keys()).map(String::as_str);
+        self.members.iter().map(|(id, _)| id).chain(rosters)
+    }
+
+    /// The type of the group; `None` for a classic one.
+    pub fn roster_type(&self) -> Option<GroupType> {
+        if !self.consumers.is_deleted() {
+            Some(GroupType::Consumer)
+        } else if !self.share.is_deleted() {
+            Some(GroupType::Share)
+        } else {
+            (!self.streams.is_deleted()).then_some(GroupType::Streams)
+        }
+    }
+
+    /// The records of the rosters, in the order of their keys.
+    pub fn roster_records(&self) -> impl Iterator<Item = AnyChange> {
+        let consumers = self.consumers.records().map(AnyChange::Consumer);
+        consumers
+            .chain(self.share.records().map(AnyChange::Share))
+            .chain(self.streams.records().map(AnyChange::Streams))
+    }
+
+    /// Changes were undone: the next heartbeat compares the subscribed topics with the metadata again.
+    pub(super) fn forget_comparisons(&mut self) {
+        (self.consumers.checked, self.share.checked, self.streams.checked) = (None, None, None);
+    }
+
+    /// Whether this is a consumer group of the new protocol.
     pub fn has_consumers(&self) -> bool {
         !self.consumers.is_deleted()
     }
 
     /// Kafka's name for the group's state.
     pub fn state_name(&self) -> &'static str {
-        if self.has_consumers() { self.consumers.state_name() } else { self.state.name() }
+        match self.roster_type() {
+            None => self.state.name(),
+            Some(GroupType::Consumer) => self.consumers.state_name(),
+            // The members of a share group do not depend on each other.
+            Some(GroupType::Share) if self.is_empty() => "Empty",
+            Some(GroupType::Share) => "Stable",
+            Some(GroupType::Streams) if !self.is_empty() && self.streams.is_not_ready() => "NotReady",
+            Some(GroupType::Streams) => self.streams.state_name(),
+        }
     }
 
     /// Whether the log has no live records of the group.
     pub fn has_no_records(&self) -> bool {
-        self.offsets.is_empty() && self.stored.is_none() && !self.has_consumers()
+        self.offsets.is_empty() && self.stored.is_none() && self.roster_type().is_none()
     }
 
     pub fn is_leader(&self, member: &str) -> bool {
@@ -162,6 +210,10 @@ impl<K> Group<K> {
     pub fn subscription(&self) -> Subscription {
         if self.has_consumers() {
             return Subscription::Topics(self.consumers.topics().into_iter().cloned().collect());
+        }
+        if let Some(topology) = self.streams.topology() {
+            let consumed = topology.subtopologies.iter().flat_map(|one| one.input_topics());
+            return Subscription::Topics(consumed.filter(|_| !self.is_empty()).cloned().collect());
         }
         if self.protocol_type.as_deref() != Some(subscription::CONSUMER) {
             return Subscription::NotConsumers;
@@ -230,8 +282,7 @@ impl<K> Group<K> {
 
     /// Discards the last generation of a group without members.
     pub fn forget_generation(&mut self) {
-        let (offsets, pending) = (std::mem::take(&mut self.offsets), std::mem::take(&mut self.pending));
-        let (consumers, stored) = (std::mem::take(&mut self.consumers), self.stored.take());
-        *self = Self { offsets, pending, consumers, stored, offsets_deleted: self.offsets_deleted, ..Self::default() };
+        let Self { offsets, pending, consumers, share, streams, stored, offsets_deleted, .. } = std::mem::take(self);
+        *self = Self { offsets, pending, consumers, share, streams, stored, offsets_deleted, ..Self::default() };
     }
 }

@@ -110,7 +110,7 @@ impl<K> Coordinator<K> {
         let keys = self.pending.of_group(group).cloned().chain(in_flight.map(|change| change.key()));
         keys.filter_map(|key| match key.entry {
             Entry::Offset(topic, partition) => Some((topic, partition)),
-            Entry::Generation | Entry::Consumer(_) => None,
+            Entry::Generation | Entry::Roster(_) => None,
         })
         .collect()
     }

@@ -6,11 +6,13 @@
 use super::committed::Offsets;
 use super::coordinator::{Coordinator, Effect, GroupError, Reply};
 use super::records::{Change, CommittedOffset, Entry, Key, StoredGroup};
+use super::roster::records::AnyChange;
 use super::state::Group;
 use crate::coordinator::journal::{Change as _, Completed};
 use crate::coordinator::snapshot::LiveRecords;
 use crate::coordinator::{NotARecord, StateMachine};
 use crate::ids::{Offset, ProducerId};
+use crate::metadata::group_config::GroupType;
 use crate::partition::producers::{self, MarkerRequest};
 use crate::time::{Monotonic, Now};
 use bytes::Bytes;
@@ -54,22 +56,22 @@ impl<K> LiveRecords<Change> for Groups<K> {
             let after = key.filter(|key| key.group == *id).map(|key| &key.entry);
             let stored = group.stored.clone().filter(|_| after.is_none());
             let stored = stored.map(|stored| Change::Generation { group: id.clone(), stored: Some(Box::new(stored)) });
-            let (from, consumers_after) = match after {
+            let (from, roster_after) = match after {
                 Some(Entry::Offset(topic, partition)) => (Some((topic.as_str(), *partition)), None),
-                Some(Entry::Consumer(key)) => (None, Some(key)),
+                Some(Entry::Roster(key)) => (None, Some(key)),
                 Some(Entry::Generation) | None => (None, None),
             };
-            let offsets = group.offsets.iter_after(from).filter(move |_| consumers_after.is_none());
+            let offsets = group.offsets.iter_after(from).filter(move |_| roster_after.is_none());
             let offsets = offsets.map(move |(topic, partition, committed)| Change::Offset {
                 group: id.clone(),
                 topic: topic.to_owned(),
                 partition,
                 committed: Some(committed.clone()),
             });
-            let consumers = group.consumers.records();
-            let consumers = consumers.filter(move |change| consumers_after.is_none_or(|after| change.key() > *after));
-            let consumers = consumers.map(move |change| Change::Consumer { group: id.clone(), change });
-            stored.into_iter().chain(offsets).chain(consumers)
+            let roster = group.roster_records();
+            let roster = roster.filter(move |change| roster_after.is_none_or(|after| change.key() > *after));
+            let roster = roster.map(move |change| Change::Roster { group: id.clone(), change });
+            stored.into_iter().chain(offsets).chain(roster)
         })
     }
 
@@ -82,7 +84,14 @@ impl<K> LiveRecords<Change> for Groups<K> {
                 let committed = Some(group.offsets.get(topic, *partition)?.clone());
                 Some(Change::Offset { group: id, topic: topic.clone(), partition: *partition, committed })
             }
-            Entry::Consumer(key) => Some(Change::Consumer { group: id, change: group.consumers.record(key)? }),
+            Entry::Roster((group_type, key)) => {
+                let change = match group_type {
+                    GroupType::Consumer => AnyChange::Consumer(group.consumers.record(key)?),
+                    GroupType::Share => AnyChange::Share(group.share.record(key)?),
+                    GroupType::Streams => AnyChange::Streams(group.streams.record(key)?),
+                };
+                Some(Change::Roster { group: id, change })
+            }
         }
     }
 }
@@ -111,7 +120,14 @@ impl<K> Group<K> {
                 let before = std::mem::replace(&mut self.stored, stored.map(|stored| *stored));
                 Change::Generation { group, stored: before.map(Box::new) }
             }
-            Change::Consumer { group, change } => Change::Consumer { group, change: self.consumers.apply(change) },
+            Change::Roster { group, change } => {
+                let before = match change {
+                    AnyChange::Consumer(change) => AnyChange::Consumer(self.consumers.apply(change)),
+                    AnyChange::Share(change) => AnyChange::Share(self.share.apply(change)),
+                    AnyChange::Streams(change) => AnyChange::Streams(self.streams.apply(change)),
+                };
+                Change::Roster { group, change: before }
+            }
         }
     }
 }
@@ -229,7 +245,7 @@ impl<K> Coordinator<K> {
         self.effects.extend(self.journal.write_in_parts(group, changes, on_commit, apply));
     }
 
-    /// Undoes a write. Returns its group if it had records of the new protocol.
+    /// Undoes a write. Returns its group if it had records of a roster.
     pub(super) fn not_stored(&mut self, ticket: u64, error: GroupError, now: Now) -> Option<String> {
         let Completed { owner, changed, follow_up } =
             self.journal.fail(ticket, |change| apply(&mut self.groups, change))?;
@@ -240,9 +256,9 @@ impl<K> Coordinator<K> {
                 *reply = awaited.not_stored(error);
             }
         }
-        let of_consumers =
-            owner.clone().filter(|_| changed.iter().any(|(key, _)| matches!(key.entry, Entry::Consumer(_))));
-        if let Some(id) = &of_consumers {
+        let with_roster =
+            owner.clone().filter(|_| changed.iter().any(|(key, _)| matches!(key.entry, Entry::Roster(_))));
+        if let Some(id) = &with_roster {
             self.with_group(id, |this, id, group| this.undo_conversion(now, id, group));
         }
         match follow_up {
@@ -260,7 +276,7 @@ impl<K> Coordinator<K> {
             OnCommit::Snapshot => self.journal.snapshot_failed(),
         }
         self.write_completed(owner);
-        of_consumers
+        with_roster
     }
 
     fn write_completed(&mut self, group: Option<String>) {
@@ -312,7 +328,7 @@ impl<K> Coordinator<K> {
                 Change::Offset { topic, partition, committed: None, .. } => {
                     offsets.to_mut().remove(topic, *partition);
                 }
-                Change::Generation { .. } | Change::Consumer { .. } => {}
+                Change::Generation { .. } | Change::Roster { .. } => {}
             }
         }
         offsets

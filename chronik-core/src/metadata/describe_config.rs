@@ -161,18 +161,18 @@ pub fn broker_entries(image: &Image, broker: NodeId, settings: &BrokerSettings) 
 pub fn group_entries(image: &Image, group: &str) -> Vec<ConfigEntry> {
     let own = image.overrides(&ConfigResource::Group(group.to_owned()));
     let entry = |def: &'static GroupConfigDef| {
-        let (kind, _) = def.valid();
+        let kind = def.kind;
         let synonym = |name: &'static str, text: &str, source| ConfigSynonym {
             name: name.into(),
             value: normalised(kind, text),
             source,
         };
-        let in_file = def.settings(&image.defaults().groups).default.to_string();
-        let default = broker_config::definition(def.synonym).and_then(|of_broker| of_broker.default);
+        let (in_file, of_brokers) = (def.default_text(&image.defaults().groups), def.synonym().unwrap_or(def.name));
+        let default = def.fixed_default().or_else(|| broker_config::definition(of_brokers)?.default);
         let synonyms = [
             own.get(def.name).map(|text| synonym(def.name, text, ConfigSource::Group)),
-            (default != Some(&in_file)).then(|| synonym(def.synonym, &in_file, ConfigSource::StaticBroker)),
-            default.map(|text| synonym(def.synonym, text, ConfigSource::Default)),
+            (default != Some(&in_file)).then(|| synonym(of_brokers, &in_file, ConfigSource::StaticBroker)),
+            default.map(|text| synonym(of_brokers, text, ConfigSource::Default)),
         ];
         entry(def.name, kind, def.documentation, false, synonyms.into_iter().flatten().collect(), || None)
     };

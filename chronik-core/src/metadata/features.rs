@@ -15,6 +15,11 @@ use std::ops::RangeInclusive;
 /// The feature that enables the new consumer group protocol (KIP-848). At level 0, its records are not written.
 pub const GROUP_VERSION: &str = "group.version";
 pub const GROUP_VERSION_LATEST: i16 = 1;
+/// The feature that enables share groups (KIP-932), and from [`DEAD_LETTERS_SINCE`] on their dead-letter topics (KIP-1191).
+pub const SHARE_VERSION: &str = "share.version";
+pub const DEAD_LETTERS_SINCE: i16 = 2;
+/// The feature that enables streams groups (KIP-1071).
+pub const STREAMS_VERSION: &str = "streams.version";
 /// The lowest `metadata.version` with the new consumer groups and configurations of groups.
 pub const GROUPS_SINCE: i16 = 34;
 
@@ -38,6 +43,8 @@ pub const FEATURES: &[Feature] = &[
     },
     Feature { name: TRANSACTION_VERSION, min: 0, latest: TRANSACTION_VERSION_LATEST, requires: TRANSACTIONS_SINCE },
     Feature { name: GROUP_VERSION, min: 0, latest: GROUP_VERSION_LATEST, requires: GROUPS_SINCE },
+    Feature { name: SHARE_VERSION, min: 0, latest: DEAD_LETTERS_SINCE, requires: GROUPS_SINCE },
+    Feature { name: STREAMS_VERSION, min: 0, latest: 1, requires: GROUPS_SINCE },
 ];
 
 impl Feature {

@@ -43,7 +43,6 @@ pub use access::Access;
 pub use apply::{ApplyError, Change, Delta, Entry, Stale};
 pub use credentials::{ClusterSecret, Credentials, OldCredential};
 pub use engines::{EngineTraits, StorageEngines};
-pub use group_config::ConsumerGroupConfig;
 pub use image::{Broker, ClusterDefaults, ConfigResource, Image, Listener, Partition, Position, Topic};
 pub use records::{Facts, Record};
 pub use topic_config::TopicConfig;

@@ -371,12 +371,36 @@ apis! {
     renew_delegation_token RenewDelegationTokenRequest RenewDelegationTokenResponse;
     sasl_authenticate SaslAuthenticateRequest SaslAuthenticateResponse;
     sasl_handshake SaslHandshakeRequest SaslHandshakeResponse;
+    share_acknowledge ShareAcknowledgeRequest ShareAcknowledgeResponse not 2;
+    share_fetch ShareFetchRequest ShareFetchResponse not 2;
+    share_group_describe ShareGroupDescribeRequest ShareGroupDescribeResponse;
     share_group_heartbeat ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse;
     sync_group SyncGroupRequest SyncGroupResponse;
     txn_offset_commit TxnOffsetCommitRequest TxnOffsetCommitResponse not 6;
     unregister_broker UnregisterBrokerRequest UnregisterBrokerResponse;
     update_features UpdateFeaturesRequest UpdateFeaturesResponse;
     write_txn_markers WriteTxnMarkersRequest WriteTxnMarkersResponse not 2;
+}
+
+#[test]
+fn states_and_offsets_of_share_groups() {
+    use api::{share_group_offsets::*, share_group_state::*};
+    use kafka_protocol::messages as theirs;
+    macro_rules! check {
+        ($($request:ident $response:ident $without:expr;)*) => {$(
+            check_api::<$request, theirs::$request, theirs::$response>(&$without);
+        )*};
+    }
+    check! {
+        InitializeShareGroupStateRequest InitializeShareGroupStateResponse [];
+        ReadShareGroupStateRequest ReadShareGroupStateResponse [];
+        WriteShareGroupStateRequest WriteShareGroupStateResponse [1];
+        DeleteShareGroupStateRequest DeleteShareGroupStateResponse [];
+        ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse [1];
+        DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse [1];
+        AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse [];
+        DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse [];
+    }
 }
 
 #[test]

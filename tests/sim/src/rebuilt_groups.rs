@@ -47,6 +47,8 @@ fn settings() -> Settings {
         offset_metadata_bytes_max: usize::MAX,
         offsets_retention_ms: i64::MAX,
         consumer: consumer::Settings::default(),
+        share_members_max: usize::MAX,
+        streams_members_max: usize::MAX,
         snapshot: snapshot::Settings { log_bytes_min: u64::MAX, part_bytes: u64::MAX },
     }
 }

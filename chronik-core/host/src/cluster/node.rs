@@ -103,7 +103,7 @@ pub struct Parts {
     pub own: Member,
     pub settings: Settings,
     pub session: Duration,
-    pub coordinator_replicas: [CoordinatorReplicas; 2],
+    pub coordinator_replicas: [CoordinatorReplicas; 3],
     pub disk: Arc<Disk>,
     pub recovered: Recovered,
     pub defaults: ClusterDefaults,
@@ -141,7 +141,7 @@ type Persisting = Pin<Box<dyn Future<Output = Result<u64, DiskError>> + Send>>;
 pub struct Node {
     runtime: Runtime,
     session: Duration,
-    coordinator_replicas: [CoordinatorReplicas; 2],
+    coordinator_replicas: [CoordinatorReplicas; 3],
     disk: Arc<Disk>,
     raft: MetadataRaft,
     /// The metadata image after the last applied entry.

@@ -119,12 +119,12 @@ impl<K: Kind> CoordinatorLookup<K> {
         if confirmed().get(&index) == Some(&(topic, epoch)) {
             return true;
         }
+        let Some(frame) = K::confirmation(id_in(index, count)) else { return true };
         let timeout = deadline.0.saturating_sub(self.context.runtime.monotonic().0).min(ANSWER_TIMEOUT);
         let Some(controller_client) = self.context.controller_client.as_ref().filter(|_| !timeout.is_zero()) else {
             return false;
         };
-        let request =
-            Request::Forward { listener: String::new(), frame: K::confirmation(id_in(index, count)), client: None };
+        let request = Request::Forward { listener: String::new(), frame, client: None };
         let coordinates = match controller_client.send_to(node, &request, timeout).await {
             Some(Answer::Forwarded { frame }) => K::is_confirmed(frame),
             // A node of an earlier release.

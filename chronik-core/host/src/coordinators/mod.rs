@@ -1,13 +1,14 @@
-//! Coordinators on this broker: one [`Shard`] for each partition of an internal topic that it leads. Consumer groups and
-//! transactions are the two [`Kind`]s.
+//! Coordinators on this broker: one [`Shard`] for each partition of an internal topic that it leads. Groups, transactions and
+//! the states of share partitions are the three [`Kind`]s.
 //!
 //! - [`shard`]: runs one coordinator: appends its records, sends replies when they are committed, and handles its
 //!   timeouts.
 //! - [`loading`]: reads the records from the log.
-//! - [`lookup`]: finds the coordinator of a group or transactional id in the cluster.
+//! - [`lookup`]: finds the coordinator of a group or transactional id in the cluster. [`peers`]: requests to other brokers.
 
 pub mod loading;
 pub mod lookup;
+pub mod peers;
 pub mod shard;
 
 use crate::metadata::MetadataLog;
@@ -49,10 +50,14 @@ pub trait Kind: Send + Sync + 'static {
         Self: Sized;
 
     /// A request about this group or transactional id that changes nothing. Only its coordinator answers it in a way that
-    /// [`Kind::is_confirmed`] recognises.
-    fn confirmation(id: char) -> Bytes;
+    /// [`Kind::is_confirmed`] recognises. `None` if only brokers ask these coordinators, since brokers retry.
+    fn confirmation(_id: char) -> Option<Bytes> {
+        None
+    }
 
-    fn is_confirmed(answer: Bytes) -> bool;
+    fn is_confirmed(_answer: Bytes) -> bool {
+        false
+    }
 }
 
 /// All coordinators of a kind on this broker.
@@ -170,6 +175,19 @@ impl<K: Kind> Coordinators<K> {
     pub fn shards(&self) -> Vec<Arc<Shard<K>>> {
         let shards = self.shards.read().unwrap_or_else(PoisonError::into_inner);
         shards.values().map(|running| lock(&running.shard).clone()).collect()
+    }
+
+    /// Runs a command on each loaded coordinator, with metadata that has all topics that its records can name. Omits
+    /// coordinators whose leadership is not published yet.
+    pub fn with_current_image(&self, command: impl Fn(&Image, &mut K::Machine)) {
+        for shard in self.shards() {
+            shard.if_loaded(|machine, _| {
+                let (image, log) = (self.metadata.image(), shard.partition().id());
+                if image.partition(log.topic, log.partition).is_some_and(|it| it.leader_epoch >= shard.epoch()) {
+                    command(&image, machine);
+                }
+            });
+        }
     }
 
     /// Stops the coordinators of a deleted topic.

@@ -1,4 +1,4 @@
-//! The consumer groups of this broker: those in the partitions of `__consumer_offsets` that it leads.
+//! The groups of this broker: those in the partitions of `__consumer_offsets` that it leads.
 //!
 //! [`crate::coordinators`] runs their coordinators. [`regex`]: subscriptions by regular expression.
 
@@ -68,10 +68,10 @@ impl Kind for ConsumerGroups {
     }
 
     /// A heartbeat of a member that does not exist.
-    fn confirmation(id: char) -> Bytes {
+    fn confirmation(id: char) -> Option<Bytes> {
         let id = id.to_string();
         let heartbeat = HeartbeatRequest { group_id: id.as_str().into(), generation_id: -1, ..Default::default() };
-        lookup::frame(&heartbeat, HEARTBEAT_VERSION)
+        Some(lookup::frame(&heartbeat, HEARTBEAT_VERSION))
     }
 
     fn is_confirmed(answer: Bytes) -> bool {
@@ -128,6 +128,8 @@ impl Groups {
             offsets_retention_ms: i64::try_from(groups.offsets_retention_minutes.duration().as_millis())
                 .unwrap_or(i64::MAX),
             consumer: consumer_settings(&groups.consumer),
+            share_members_max: usize::try_from(groups.share.max_size).unwrap_or(usize::MAX),
+            streams_members_max: usize::try_from(groups.streams.max_size).unwrap_or(usize::MAX),
             snapshot,
         };
         let assignors = settings.consumer.assignors.clone();
@@ -141,7 +143,7 @@ impl Groups {
         let kind = ConsumerGroups { settings, metadata: metadata.clone() };
         let coordinators = Coordinators::start(kind, context.node, metadata.clone(), partitions.clone());
         let coordinators = Arc::new(coordinators);
-        let [replicas, _] = coordinator_replicas(config);
+        let [replicas, ..] = coordinator_replicas(config);
         Arc::new(Self {
             lookup: CoordinatorLookup::new(context, coordinators.clone(), wanted, replicas),
             coordinators,
@@ -217,7 +219,7 @@ impl Groups {
                     GroupSample {
                         group: id.to_owned(),
                         state: group.state_name().to_owned(),
-                        members: group.members.len() + group.consumers.members().len(),
+                        members: group.member_ids().count(),
                         partitions: group
                             .offsets
                             .iter()
@@ -257,6 +259,9 @@ impl Groups {
         let mut timer = self.runtime.interval(self.runtime.monotonic(), every);
         loop {
             timer.tick().await;
+            self.coordinators.with_current_image(|image, groups| {
+                groups.forget_shared_topics(|topic| image.topic_by_id(topic).is_none());
+            });
             metrics.groups_expired_offsets.add(self.expire() as u64);
         }
     }

@@ -9,6 +9,7 @@ use crate::groups::Groups;
 use crate::kafka::authorizer::Authorizer;
 use crate::kafka::fetch_sessions::FetchSessions;
 use crate::kafka::quotas::Quotas;
+use crate::kafka::shares::Shares;
 use crate::metadata::{MetadataLog, ProposeError};
 use crate::metrics::{Metrics, PartitionSample, Snapshot};
 use crate::partitions::compaction::{self, Compactions};
@@ -16,6 +17,7 @@ use crate::partitions::{PartitionTable, maintenance};
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::runtime::{Runtime, watch};
 use crate::sasl::Authentication;
+use crate::share_states::ShareStates;
 use crate::transactions::Transactions;
 use chronik_config::Config;
 use chronik_core::ids::{NodeId, TopicId};
@@ -41,6 +43,8 @@ pub struct Broker {
     pub creation: TopicCreator,
     pub groups: Arc<Groups>,
     pub transactions: Arc<Transactions>,
+    pub share_states: Arc<ShareStates>,
+    pub shares: Arc<Shares>,
     pub sessions: Arc<FetchSessions>,
     pub metrics: Arc<Metrics>,
     pub authorizer: Box<dyn Authorizer>,
@@ -182,6 +186,7 @@ impl Broker {
         Snapshot {
             partitions: self.partitions.all().into_iter().map(sample).collect(),
             groups: self.groups.samples(&image),
+            shares: self.shares.samples(),
             transactions: self.transactions.sample(),
             storage: Some(self.partitions.engines().usage()),
             second_logs: self.partitions.second_logs.phases(),

@@ -2,6 +2,7 @@
 
 use super::last_topic::LastTopic;
 use super::quotas::ConnectionQuotas;
+use super::shares::sessions::ConnectionGuard;
 use crate::identity::Identity;
 use crate::partitions::ack_latency::AckSampleSlot;
 use crate::runtime::lock;
@@ -33,6 +34,8 @@ pub struct ConnectionContext {
     pub quotas: ConnectionQuotas,
     /// The last decision of the authorizer.
     pub last_topic: LastTopic,
+    /// Ends the share sessions of this connection with it.
+    pub share_sessions: OnceLock<ConnectionGuard>,
     software: Mutex<Option<(String, String)>>,
     user_place: OnceLock<UserPlace>,
 }
@@ -46,6 +49,7 @@ impl ConnectionContext {
             ack_sample: AckSampleSlot::default(),
             quotas: ConnectionQuotas::default(),
             last_topic: LastTopic::default(),
+            share_sessions: OnceLock::new(),
             software: Mutex::new(None),
             user_place: OnceLock::new(),
         }
@@ -81,4 +85,11 @@ pub struct RequestContext {
     pub api: &'static str,
     pub api_key: i16,
     pub version: i16,
+}
+
+impl RequestContext {
+    /// The client's id and address, as groups show them.
+    pub fn client(&self) -> (String, String) {
+        (self.client_id.as_deref().unwrap_or_default().to_owned(), format!("/{}", self.connection.peer.ip()))
+    }
 }

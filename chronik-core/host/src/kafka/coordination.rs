@@ -1,10 +1,108 @@
 //! Functions that the handlers of group APIs share: finding the coordinator and converting its errors.
 
 use super::handler::Call;
+use super::limits::with_warning;
+use crate::error_codes::KafkaError;
 use crate::groups::GroupShard;
+use chronik_config::Config;
+use chronik_core::group::state::Group;
+use chronik_core::group::{Coordinator, GroupError, Reply};
+use chronik_core::metadata::Image;
+use chronik_core::metadata::group_config::GroupType;
 use chronik_core::security::{Operation, Resource};
-use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::{ErrorCode, Str};
 use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// An error code, and a message if the code does not say everything.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal(pub ErrorCode, pub Option<Str>);
+
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Self {
+        Self(code, None)
+    }
+}
+
+impl Refusal {
+    pub fn invalid(message: &'static str) -> Self {
+        Self(ErrorCode::INVALID_REQUEST, Some(Str::from_static(message)))
+    }
+
+    /// The answer to a heartbeat that the coordinator has refused. Logs a limit that is the cause.
+    pub fn of_heartbeat(config: &Config, error: GroupError) -> Self {
+        Self(with_warning(config, error.code()), Some(error.to_string().into()))
+    }
+
+    /// The code and the message of a result, as responses have them.
+    pub fn fields<T>(result: &Result<T, Self>) -> (i16, Option<Str>) {
+        result.as_ref().err().map_or((0, None), |Self(code, message)| (code.0, message.clone()))
+    }
+}
+
+/// Refuses requests for a type of groups whose feature is not finalized.
+pub fn check_enabled(image: &Image, group_type: GroupType) -> Result<(), Refusal> {
+    if image.has_groups_of(group_type) {
+        return Ok(());
+    }
+    let (name, feature) = (group_type.name(), group_type.feature());
+    let otherwise = if group_type == GroupType::Share { "" } else { ", or set group.protocol=classic" };
+    let message = format!("The group protocol {name} is not enabled. Finalize {feature} 1{otherwise}.");
+    Err(Refusal(ErrorCode::UNSUPPORTED_VERSION, Some(message.into())))
+}
+
+/// The coordinator for a heartbeat. `check` refuses what is invalid by itself.
+pub fn coordinator_of_heartbeat(
+    call: &Call,
+    group_type: GroupType,
+    group: &str,
+    joins: bool,
+    check: impl FnOnce() -> Result<(), Refusal>,
+) -> Result<Arc<GroupShard>, Refusal> {
+    check_enabled(&call.broker.metadata.image(), group_type)?;
+    authorize(call, group, Operation::Read)?;
+    if group.trim().is_empty() {
+        return Err(Refusal::invalid("GroupId can't be empty."));
+    }
+    check()?;
+    Ok(with_room(call, loaded(call, group)?, group, joins)?)
+}
+
+/// Refuses a client that may not describe all of these topics.
+pub fn authorize_topics<'a>(call: &Call, mut topics: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
+    let are_allowed = topics.all(|topic| call.allows(Operation::Describe, Resource::Topic(topic)));
+    if are_allowed { Ok(()) } else { Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED.into()) }
+}
+
+/// Describes a group of this type. `describe` also returns the group's topics. As in Kafka, the client must be allowed to
+/// describe all of them.
+pub fn describe<T>(
+    call: &Call,
+    group_type: GroupType,
+    id: &str,
+    describe: impl FnOnce(&Coordinator<oneshot::Sender<Reply>>, &Group<oneshot::Sender<Reply>>) -> (T, Vec<String>),
+) -> Result<T, Refusal> {
+    check_enabled(&call.broker.metadata.image(), group_type)?;
+    let found = match coordinator(call, id, Operation::Describe) {
+        Ok(shard) => shard.read(|groups| {
+            groups
+                .group(id)
+                .filter(|group| group.roster_type() == Some(group_type))
+                .map(|group| describe(groups, group))
+        }),
+        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) if !call.broker.groups.topic_exists() => None,
+        Err(code) => return Err(code.into()),
+    };
+    let Some((described, topics)) = found else {
+        let message = format!("Group {id} is not a {} group.", group_type.name());
+        return Err(Refusal(ErrorCode::GROUP_ID_NOT_FOUND, Some(message.into())));
+    };
+    if topics.iter().any(|topic| !call.shows(Operation::Describe, Resource::Topic(topic))) {
+        let message = "The group has described topic(s) that the client is not authorized to describe.";
+        return Err(Refusal(ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(message.into())));
+    }
+    Ok(described)
+}
 
 /// Whether the client may carry out an operation on a group.
 pub fn authorize(call: &Call, group: &str, operation: Operation) -> Result<(), ErrorCode> {

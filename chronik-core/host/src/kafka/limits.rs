@@ -17,8 +17,12 @@ fn exceeded(config: &Config, code: ErrorCode) -> Option<String> {
     Some(match code {
         ErrorCode::GROUP_MAX_SIZE_REACHED => format!(
             "its group is full: groups.max_size is {} for classic groups, and groups.consumer.max_size is {} for those of the \
-             new protocol",
-            groups.max_size, groups.consumer.max_size
+             new protocol; groups.share.max_size is {}, and groups.streams.max_size is {}",
+            groups.max_size, groups.consumer.max_size, groups.share.max_size, groups.streams.max_size
+        ),
+        ErrorCode::SHARE_SESSION_LIMIT_REACHED => format!(
+            "share groups have reached groups.share.max_sessions ({}) or groups.share.max_partitions ({}) on this broker",
+            groups.share.max_sessions, groups.share.max_partitions
         ),
         ErrorCode::INVALID_SESSION_TIMEOUT => format!(
             "its session.timeout.ms is not from groups.min_session_timeout_ms ({}) to groups.max_session_timeout_ms ({})",

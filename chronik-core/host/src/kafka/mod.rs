@@ -10,6 +10,7 @@
 //!   [`last_topic`]: remembers decisions. [`quotas`]: slows down clients that exceed their quotas.
 //! - [`resolve`]: looks up topics and partitions. [`fetch_sessions`], [`recode`]: parts of Fetch and Produce. [`coordination`],
 //!   [`committing`]: parts of the group APIs. [`transactional`]: parts of the APIs of transactions.
+//! - [`shares`]: the share partitions that this broker leads. [`own_requests`]: requests of this broker itself.
 
 pub mod answer;
 pub mod audited;
@@ -31,6 +32,7 @@ mod last_topic;
 pub mod limits;
 pub mod loggers;
 pub mod nodes;
+pub mod own_requests;
 mod pipe;
 pub mod quotas;
 pub mod recode;
@@ -38,6 +40,7 @@ pub mod requests;
 pub mod resolve;
 pub mod rights;
 pub mod send;
+pub mod shares;
 pub mod stream;
 pub mod tls;
 pub mod transactional;

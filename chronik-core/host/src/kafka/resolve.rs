@@ -8,7 +8,7 @@ use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::{Image, Partition, Topic};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::{ErrorCode, Uuid};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The protocol's and the core's ids are the same 16 bytes.
@@ -101,4 +101,15 @@ pub fn check_leader_epoch(known: i32, current: i32) -> Result<(), ErrorCode> {
 pub fn without_duplicates<T, K: Ord>(named: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
     let mut seen = BTreeSet::new();
     named.into_iter().filter(|one| seen.insert(key(one))).collect()
+}
+
+/// Collects the entries of partitions by topic, as messages have them. `topic` makes the entry of a topic.
+pub fn by_topic<P, T>(partitions: impl IntoIterator<Item = (LogId, P)>, topic: impl Fn(Uuid, Vec<P>) -> T) -> Vec<T> {
+    let mut topics: BTreeMap<TopicId, Vec<P>> = BTreeMap::new();
+    partitions.into_iter().for_each(|(log, partition)| topics.entry(log.topic).or_default().push(partition));
+    topics.into_iter().map(|(id, partitions)| topic(uuid(id), partitions)).collect()
+}
+
+pub fn log_id(topic: Uuid, partition: i32) -> LogId {
+    LogId { topic: topic_id(topic), partition }
 }

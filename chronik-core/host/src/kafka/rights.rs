@@ -32,10 +32,12 @@ use chronik_proto_kafka::api::{
     offset_fetch::OffsetFetchRequest, offset_for_leader_epoch::OffsetForLeaderEpochRequest, produce::ProduceRequest,
     remove_raft_voter::RemoveRaftVoterRequest, renew_delegation_token::RenewDelegationTokenRequest,
     sasl_authenticate::SaslAuthenticateRequest, sasl_handshake::SaslHandshakeRequest,
-    share_group_heartbeat::ShareGroupHeartbeatRequest, streams_group_heartbeat::StreamsGroupHeartbeatRequest,
-    sync_group::SyncGroupRequest, txn_offset_commit::TxnOffsetCommitRequest,
-    unregister_broker::UnregisterBrokerRequest, update_features::UpdateFeaturesRequest,
-    write_txn_markers::WriteTxnMarkersRequest,
+    share_acknowledge::ShareAcknowledgeRequest, share_fetch::ShareFetchRequest,
+    share_group_describe::ShareGroupDescribeRequest, share_group_heartbeat::ShareGroupHeartbeatRequest,
+    share_group_offsets, share_group_state, streams_group_describe::StreamsGroupDescribeRequest,
+    streams_group_heartbeat::StreamsGroupHeartbeatRequest, sync_group::SyncGroupRequest,
+    txn_offset_commit::TxnOffsetCommitRequest, unregister_broker::UnregisterBrokerRequest,
+    update_features::UpdateFeaturesRequest, write_txn_markers::WriteTxnMarkersRequest,
 };
 
 /// The right to carry out an operation on a kind of resource.
@@ -73,7 +75,11 @@ pub static RIGHTS: &[(i16, &[Right])] = &[
     (OffsetFetchRequest::KEY, &[to(Describe, Group), to(Describe, Topic)]),
     (
         FindCoordinatorRequest::KEY,
-        &[when(Describe, Group, "for groups"), when(Describe, TransactionalId, "for transactional ids")],
+        &[
+            when(Describe, Group, "for groups"),
+            when(Describe, TransactionalId, "for transactional ids"),
+            when(ClusterAction, Cluster, "for share partitions"),
+        ],
     ),
     (JoinGroupRequest::KEY, &[to(Read, Group)]),
     (HeartbeatRequest::KEY, &[to(Read, Group)]),
@@ -190,10 +196,30 @@ pub static RIGHTS: &[(i16, &[Right])] = &[
     (ConsumerGroupDescribeRequest::KEY, &[to(Describe, Group), to(Describe, Topic)]),
     (ListConfigResourcesRequest::KEY, &[to(DescribeConfigs, Cluster)]),
     (DescribeTopicPartitionsRequest::KEY, &[to(Describe, Topic)]),
-    (ShareGroupHeartbeatRequest::KEY, &[to(Read, Group)]),
+    (ShareGroupHeartbeatRequest::KEY, &[to(Read, Group), to(Describe, Topic)]),
+    (ShareGroupDescribeRequest::KEY, &[to(Describe, Group), to(Describe, Topic)]),
+    (ShareFetchRequest::KEY, &[to(Read, Group), to(Read, Topic)]),
+    (ShareAcknowledgeRequest::KEY, &[to(Read, Group), to(Read, Topic)]),
     (AddRaftVoterRequest::KEY, &[to(Alter, Cluster)]),
     (RemoveRaftVoterRequest::KEY, &[to(Alter, Cluster)]),
-    (StreamsGroupHeartbeatRequest::KEY, &[to(Read, Group)]),
+    (share_group_state::InitializeShareGroupStateRequest::KEY, &[to(ClusterAction, Cluster)]),
+    (share_group_state::ReadShareGroupStateRequest::KEY, &[to(ClusterAction, Cluster)]),
+    (share_group_state::WriteShareGroupStateRequest::KEY, &[to(ClusterAction, Cluster)]),
+    (share_group_state::DeleteShareGroupStateRequest::KEY, &[to(ClusterAction, Cluster)]),
+    (share_group_state::ReadShareGroupStateSummaryRequest::KEY, &[to(ClusterAction, Cluster)]),
+    (
+        StreamsGroupHeartbeatRequest::KEY,
+        &[
+            to(Read, Group),
+            to(Describe, Topic),
+            when(Create, Cluster, "to create internal topics"),
+            when(Create, Topic, "to create internal topics, instead of the right on the cluster"),
+        ],
+    ),
+    (StreamsGroupDescribeRequest::KEY, &[to(Describe, Group), to(Describe, Topic)]),
+    (share_group_offsets::DescribeShareGroupOffsetsRequest::KEY, &[to(Describe, Group), to(Describe, Topic)]),
+    (share_group_offsets::AlterShareGroupOffsetsRequest::KEY, &[to(Read, Group), to(Read, Topic)]),
+    (share_group_offsets::DeleteShareGroupOffsetsRequest::KEY, &[to(Delete, Group), to(Read, Topic)]),
 ];
 
 /// The rights of an API; `None` if the table lacks it.

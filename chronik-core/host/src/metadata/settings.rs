@@ -1,13 +1,13 @@
 //! The configuration file under Kafka's names: topic defaults, and the broker settings that DescribeConfigs reports.
 
 use crate::engines::Engines;
-use chronik_config::{Config, ConsumerGroups, Listener, Millis, TlsVersion};
+use chronik_config::{Bounded, Config, GroupTimes, Groups, Listener, TlsVersion};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::metadata::broker_config::BrokerSettings;
 use chronik_core::metadata::controller::CoordinatorReplicas;
-use chronik_core::metadata::group_config::{GroupDefaults, Limited};
-use chronik_core::metadata::names::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use chronik_core::metadata::group_config::{GroupDefaults, Limited, Times};
+use chronik_core::metadata::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
@@ -25,7 +25,7 @@ pub fn cluster_defaults(config: &Config, engines: &Engines) -> ClusterDefaults {
     defaults.replication_factor = factor;
     defaults.partitions_max = config.limits.partitions as usize;
     defaults.storage = engines.traits();
-    defaults.groups = group_defaults(&config.groups.consumer);
+    defaults.groups = group_defaults(&config.groups);
     let standard = Config::default().topics;
     let mut set = |name: &str, value: &dyn Display, usual: &dyn Display| {
         let (value, usual) = (value.to_string(), usual.to_string());
@@ -61,31 +61,32 @@ pub fn cluster_defaults(config: &Config, engines: &Engines) -> ClusterDefaults {
 }
 
 /// The settings that single groups can change, with their limits.
-fn group_defaults(groups: &ConsumerGroups) -> GroupDefaults {
+fn group_defaults(groups: &Groups) -> GroupDefaults {
     // The limits of the configuration file exclude larger numbers.
-    let number = |time: Millis| i32::try_from(time.0).unwrap_or(i32::MAX);
-    let limited = |default, min, max| Limited { default: number(default), min: number(min), max: number(max) };
+    let number = |value: i64| i32::try_from(value).unwrap_or(i32::MAX);
+    let limited = |it: Bounded| Limited { default: number(it.default), min: number(it.min), max: number(it.max) };
+    let times = |times: GroupTimes| Times {
+        session_timeout_ms: limited(times.session_timeout),
+        heartbeat_interval_ms: limited(times.heartbeat_interval),
+        assignment_interval_ms: limited(times.assignment_interval),
+    };
+    let Groups { consumer, share, streams, .. } = groups;
     GroupDefaults {
-        consumer_session_timeout_ms: limited(
-            groups.session_timeout_ms,
-            groups.min_session_timeout_ms,
-            groups.max_session_timeout_ms,
-        ),
-        consumer_heartbeat_interval_ms: limited(
-            groups.heartbeat_interval_ms,
-            groups.min_heartbeat_interval_ms,
-            groups.max_heartbeat_interval_ms,
-        ),
-        consumer_assignment_interval_ms: limited(
-            groups.assignment_interval_ms,
-            groups.min_assignment_interval_ms,
-            groups.max_assignment_interval_ms,
-        ),
+        times: [consumer.times(), share.times(), streams.times()].map(times),
+        record_lock_duration_ms: limited(share.lock_durations()),
+        delivery_count_limit: limited(share.delivery_limits()),
+        record_locks: limited(share.lock_limits()),
+        standby_replicas: limited(streams.standby_limits()),
+        initial_rebalance_delay_ms: Limited {
+            default: streams.initial_rebalance_delay_ms.as_i32(),
+            min: 0,
+            max: i32::MAX,
+        },
     }
 }
 
-/// The replication settings of `__consumer_offsets` and `__transaction_state`.
-pub fn coordinator_replicas(config: &Config) -> [CoordinatorReplicas; 2] {
+/// The replication settings of `__consumer_offsets`, `__transaction_state` and `__share_group_state`.
+pub fn coordinator_replicas(config: &Config) -> [CoordinatorReplicas; 3] {
     let cluster_size = config.cluster.voters.0.len().max(1);
     let replicas = |topic, key, factor| CoordinatorReplicas {
         topic,
@@ -99,6 +100,11 @@ pub fn coordinator_replicas(config: &Config) -> [CoordinatorReplicas; 2] {
             TRANSACTION_STATE,
             "transactions.state_replication_factor",
             config.transactions.state_replication_factor,
+        ),
+        replicas(
+            SHARE_GROUP_STATE,
+            "groups.share.state_replication_factor",
+            config.groups.share.state_replication_factor,
         ),
     ]
 }
@@ -167,6 +173,19 @@ pub fn broker_settings(
     set("group.initial.rebalance.delay.ms", &groups.initial_rebalance_delay_ms.0);
     set("group.max.session.timeout.ms", &groups.max_session_timeout_ms.0);
     set("group.max.size", &groups.max_size);
+    set("group.share.assignment.interval.ms", &groups.share.assignment_interval_ms.0);
+    set("group.share.delivery.count.limit", &groups.share.delivery_count_limit);
+    set("group.share.heartbeat.interval.ms", &groups.share.heartbeat_interval_ms.0);
+    set("group.share.max.size", &groups.share.max_size);
+    set("group.share.partition.max.record.locks", &groups.share.record_locks);
+    set("group.share.record.lock.duration.ms", &groups.share.record_lock_duration_ms.0);
+    set("group.share.session.timeout.ms", &groups.share.session_timeout_ms.0);
+    set("group.streams.assignment.interval.ms", &groups.streams.assignment_interval_ms.0);
+    set("group.streams.heartbeat.interval.ms", &groups.streams.heartbeat_interval_ms.0);
+    set("group.streams.initial.rebalance.delay.ms", &groups.streams.initial_rebalance_delay_ms.0);
+    set("group.streams.max.size", &groups.streams.max_size);
+    set("group.streams.num.standby.replicas", &groups.streams.standby_replicas);
+    set("group.streams.session.timeout.ms", &groups.streams.session_timeout_ms.0);
     set("group.min.session.timeout.ms", &groups.min_session_timeout_ms.0);
     set("listeners", &listeners.join(","));
     set("log.cleaner.enable", &true);

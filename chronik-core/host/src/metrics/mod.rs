@@ -11,5 +11,5 @@ pub mod stages;
 pub use counting::{ApiMetrics, Count, Gauge, Latency, Metrics, ThrottleCounts, Throttled, TopicMetrics};
 pub use snapshot::{
     CertificateSample, ClusterSample, CompactionObstacle, CompactionSample, GroupSample, LinkSample, MetricsSource,
-    PartitionLag, PartitionSample, Snapshot, ThrottleSample, TransactionSample,
+    PartitionLag, PartitionSample, ShareSample, Snapshot, ThrottleSample, TransactionSample,
 };

@@ -1,8 +1,10 @@
 //! Values that are collected when `/metrics` is requested.
 
 use async_trait::async_trait;
+use chronik_core::share::partition::Counts;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::Usage;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The source of the collected values.
@@ -17,6 +19,7 @@ pub trait MetricsSource: Send + Sync + 'static {
 pub struct Snapshot {
     pub partitions: Vec<PartitionSample>,
     pub groups: Vec<GroupSample>,
+    pub shares: Vec<ShareSample>,
     pub transactions: TransactionSample,
     pub storage: Option<Usage>,
     /// The number of shadows and copies of moves in each phase.
@@ -153,6 +156,21 @@ pub struct GroupSample {
     pub state: String,
     pub members: usize,
     pub partitions: Vec<PartitionLag>,
+}
+
+/// One share group in the partitions of one topic that this broker leads.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShareSample {
+    pub group: String,
+    pub topic: String,
+    /// Records that are locked by members.
+    pub acquired: u64,
+    /// Unfinished records whose delivery has failed, by the number of failed deliveries.
+    pub failing: BTreeMap<i16, u64>,
+    /// Failed records that are not in the dead-letter topic yet.
+    pub archiving: u64,
+    /// Since the broker has started.
+    pub counts: Counts,
 }
 
 /// The transactions that this broker coordinates.

@@ -13,8 +13,8 @@ mod outbox;
 
 use self::adding::Adder;
 use self::markers::{MarkerSender, MarkerWriter};
-use crate::cluster::controller_client::ControllerClient;
 use crate::coordinators::lookup::{self, CoordinatorLookup, LookupContext};
+use crate::coordinators::peers::Peers;
 use crate::coordinators::shard::Shard;
 use crate::coordinators::{Coordinators, Kind};
 use crate::error_codes::KafkaError;
@@ -32,11 +32,10 @@ use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::NewTopic;
 use chronik_core::metadata::names::TRANSACTION_STATE;
 use chronik_core::metadata::records::TRANSACTIONS_SINCE;
-use chronik_core::metadata::requests::{Answer, Request as NodeRequest};
 use chronik_core::time::{Monotonic, Now};
 use chronik_core::txn::{Coordinator, Identity, Markers, Settings, State, TransactionError};
 use chronik_proto_kafka::api::describe_transactions::DescribeTransactionsRequest;
-use chronik_proto_kafka::{ErrorCode, Request, decode_response};
+use chronik_proto_kafka::{ErrorCode, decode_response};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -74,9 +73,9 @@ impl Kind for TransactionKind {
         self.sender.send(shard, markers);
     }
 
-    fn confirmation(id: char) -> Bytes {
+    fn confirmation(id: char) -> Option<Bytes> {
         let id = id.to_string();
-        lookup::frame(&DescribeTransactionsRequest { transactional_ids: vec![id.as_str().into()] }, 0)
+        Some(lookup::frame(&DescribeTransactionsRequest { transactional_ids: vec![id.as_str().into()] }, 0))
     }
 
     fn is_confirmed(answer: Bytes) -> bool {
@@ -84,32 +83,6 @@ impl Kind for TransactionKind {
         decode_response::<DescribeTransactionsRequest>(answer, 0).is_ok_and(|(_, answer)| {
             answer.transaction_states.first().is_some_and(|state| coordinates(state.error_code))
         })
-    }
-}
-
-/// Sends requests of the Kafka protocol to other brokers.
-#[derive(Clone)]
-pub struct Peers {
-    pub own: NodeId,
-    /// `None` on a single broker.
-    pub controller_client: Option<Arc<ControllerClient>>,
-}
-
-impl Peers {
-    /// The response of another broker; `None` if there is none in time.
-    pub async fn call<R: Request>(
-        &self,
-        node: NodeId,
-        request: &R,
-        version: i16,
-        timeout: Duration,
-    ) -> Option<R::Response> {
-        let forward =
-            NodeRequest::Forward { listener: String::new(), frame: lookup::frame(request, version), client: None };
-        match self.controller_client.as_ref()?.send_to(node, &forward, timeout).await? {
-            Answer::Forwarded { frame } => decode_response::<R>(frame, version).ok().map(|(_, response)| response),
-            _ => None,
-        }
     }
 }
 
@@ -154,7 +127,7 @@ impl Transactions {
             configs,
             ..NewTopic::with_defaults(TRANSACTION_STATE)
         };
-        let [_, replicas] = coordinator_replicas(config);
+        let [_, replicas, _] = coordinator_replicas(config);
         let metadata = context.metadata.clone();
         let runtime = context.runtime.clone();
         let peers = Peers { own: context.node, controller_client: context.controller_client.clone() };

@@ -1,14 +1,15 @@
 //! Members with the classic protocol in a group of the new one. Their epoch is their generation. A heartbeat tells them to join
 //! again whenever they have to revoke partitions or can get others, and with SyncGroup they get their own assignment.
 
-use super::edit::Edit;
-use super::heartbeat::{replace_member, without_epochs};
 use super::protocol::{Subscription, encode_assignment, to_ids};
-use super::records::{ClassicMember, ClassicProtocol, Metadata, Progress};
+use super::records::{ClassicMember, ClassicProtocol, Consumers, Metadata};
 use super::state::ConsumerGroup;
 use crate::group::coordinator::{Coordinator, GroupError, Joined, Reply, Synced};
 use crate::group::joining::{Join, after, member_id};
 use crate::group::membership::{Leaver, Sync};
+use crate::group::roster::edit::Edit;
+use crate::group::roster::members::replace_member;
+use crate::group::roster::records::{Progress, without_epochs};
 use crate::group::state::Group;
 use crate::group::subscription::CONSUMER;
 use crate::group::writes::OnCommit;
@@ -35,7 +36,7 @@ impl<K> Coordinator<K> {
     ) -> Result<Joined, (String, GroupError)> {
         let refuse = |error| (join.member_id.clone(), error);
         let migration = self.settings.consumer.migration;
-        let group = edit.consumers();
+        let group = &edit.group.consumers;
         let is_new = join.member_id.is_empty();
         let fresh = member_id(join.instance_id.as_ref().unwrap_or(&join.client_id), join.fresh);
         let id = if is_new { &fresh } else { &join.member_id };
@@ -59,7 +60,7 @@ impl<K> Coordinator<K> {
         }
         if let Some(instance) = &join.instance_id {
             match group.instance(instance).cloned() {
-                Some(present) if is_new => replace_member(edit, &present, id),
+                Some(present) if is_new => replace_member::<Consumers, K>(edit, &present, id),
                 Some(present) if present != *id => return Err(refuse(GroupError::FencedInstance)),
                 None if !is_new => return Err(refuse(GroupError::UnknownMember)),
                 Some(_) | None => {}
@@ -83,11 +84,11 @@ impl<K> Coordinator<K> {
                 protocols: join.protocols.iter().map(protocol).collect(),
             }),
         };
-        let before = edit.consumers().members().get(id).cloned();
+        let before = edit.group.consumers.members().get(id).cloned();
         self.change_subscription(edit, id, before, metadata);
         let owned = to_ids(subscription.owned, &self.image);
         self.adopt(now, edit, id, Some(&owned));
-        let generation = edit.consumers().current(id).epoch;
+        let generation = edit.group.consumers.current(id).epoch;
         let joined = Joined {
             member_id: id.clone(),
             generation,
@@ -95,16 +96,16 @@ impl<K> Coordinator<K> {
             protocol: Some(first.name.clone()),
             ..Joined::default()
         };
-        if self.can_downgrade(edit.consumers()) {
+        if self.can_downgrade(&edit.group.consumers) {
             // A static member has returned with the classic protocol, and was the last one with the new protocol.
-            let group = edit.consumers();
+            let group = &edit.group.consumers;
             let is_outdated = group.target_epoch().epoch < group.epoch().epoch;
-            self.convert_to_classic(now, edit, is_outdated);
+            self.convert_to_classic(now, edit, edit.group.consumers.epoch().epoch, is_outdated);
             return Ok(joined);
         }
         // The member must ask for its assignment.
-        edit.consumers_mut().session(id).must_act_by = Some(after(now, join.rebalance_timeout_ms));
-        self.renew_session(now, edit, id, join.session_timeout_ms);
+        edit.group.consumers.session(id).must_act_by = Some(after(now, join.rebalance_timeout_ms));
+        self.renew_session::<Consumers>(now, edit, id, join.session_timeout_ms);
         Ok(joined)
     }
 
@@ -116,7 +117,7 @@ impl<K> Coordinator<K> {
     }
 
     fn sync_as_classic(&mut self, now: Now, edit: &mut Edit<'_, K>, sync: &Sync) -> Result<Synced, GroupError> {
-        let group = edit.consumers();
+        let group = &edit.group.consumers;
         let (id, instance) = (&sync.member_id, sync.instance_id.as_deref());
         let classic = classic_member(group, id, instance, sync.generation)?;
         let protocol = classic.protocols.first().cloned().unwrap_or_default();
@@ -130,8 +131,8 @@ impl<K> Coordinator<K> {
             return Err(GroupError::RebalanceInProgress);
         }
         let assignment = encode_assignment(&without_epochs(&current.assigned), &protocol.metadata, &self.image);
-        edit.consumers_mut().session(id).must_act_by = None;
-        self.renew_session(now, edit, id, classic.session_timeout_ms);
+        edit.group.consumers.session(id).must_act_by = None;
+        self.renew_session::<Consumers>(now, edit, id, classic.session_timeout_ms);
         Ok(Synced { protocol_type: Some(CONSUMER.to_owned()), protocol: Some(protocol.name), assignment })
     }
 
@@ -146,12 +147,12 @@ impl<K> Coordinator<K> {
         generation: i32,
     ) -> Result<(), GroupError> {
         let mut edit = Edit::new(id, group);
-        let classic = classic_member(edit.consumers(), member, instance, generation)?;
-        self.renew_session(now, &mut edit, member, classic.session_timeout_ms);
+        let classic = classic_member(&edit.group.consumers, member, instance, generation)?;
+        self.renew_session::<Consumers>(now, &mut edit, member, classic.session_timeout_ms);
         // If the group may not become a classic one, it can have only classic members.
         self.update_epoch(&mut edit, false);
         self.update_target(now, &mut edit);
-        let consumers = edit.consumers();
+        let consumers = &edit.group.consumers;
         let (current, target) = (consumers.current(member), consumers.target_epoch().epoch);
         let must_join = match current.progress {
             Progress::Revoking => true,
@@ -167,8 +168,8 @@ impl<K> Coordinator<K> {
 
     /// The member is removed if it does not join again in time.
     fn expect_join(&mut self, now: Now, edit: &mut Edit<'_, K>, id: &str) {
-        let timeout_ms = edit.consumers().members().get(id).map_or(0, |member| member.rebalance_timeout_ms);
-        let session = edit.consumers_mut().session(id);
+        let timeout_ms = edit.group.consumers.members().get(id).map_or(0, |member| member.rebalance_timeout_ms);
+        let session = edit.group.consumers.session(id);
         let by = *session.must_act_by.get_or_insert(after(now, timeout_ms));
         self.timers.set(edit.id, by);
     }
@@ -224,8 +225,7 @@ fn classic_member(
 
 /// Whether partitions of the member's target still belong to others.
 fn waits_for_others(group: &ConsumerGroup, id: &str) -> bool {
-    let current = group.current(id);
     let target = group.targets().get(id).into_iter().flat_map(|target| &target.partitions);
     let mut partitions = target.flat_map(|(topic, all)| all.iter().map(|partition| (*topic, *partition)));
-    partitions.any(|(topic, partition)| group.is_taken(topic, partition, current))
+    partitions.any(|(topic, partition)| group.is_held_by_another(id, &topic, partition))
 }

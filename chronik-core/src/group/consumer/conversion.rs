@@ -3,15 +3,14 @@
 //! All records of the old kind are deleted, and those of the new kind written, in one batch. The members keep their partitions.
 //! Classic members see their epoch as the generation.
 
-use super::edit::Edit;
-use super::heartbeat::{without_epochs, without_generation};
 use super::protocol::{Subscription, decode_assignment, encode_assignment};
-use super::records::{Assigned, Change, ClassicMember, ClassicProtocol, Current, GroupEpoch, Metadata};
-use super::records::{Target, TargetEpoch};
+use super::records::{Change, ClassicMember, ClassicProtocol, Metadata};
 use super::state::ConsumerGroup;
 use crate::group::coordinator::{Coordinator, GroupError, Reply};
 use crate::group::members::{Member, Protocol};
 use crate::group::records::{Change as GroupChange, StoredGroup, StoredMember};
+use crate::group::roster::edit::Edit;
+use crate::group::roster::records::{Current, GroupEpoch, Target, TargetEpoch, with_epoch};
 use crate::group::state::{Group, State};
 use crate::group::subscription::CONSUMER;
 use crate::group::writes::OnCommit;
@@ -24,7 +23,7 @@ impl<K> Coordinator<K> {
         // Member ids that were assigned but have not joined are no members yet.
         let changes = if group.is_empty() { Vec::new() } else { self.converted(group)? };
         if edit.group.stored.is_some() {
-            edit.apply(without_generation(edit.id));
+            edit.apply(GroupChange::Generation { group: edit.id.to_owned(), stored: None });
         }
         changes.into_iter().for_each(|change| edit.set(change));
         // The members rejoin, and get their assignment from the coordinator.
@@ -55,11 +54,8 @@ impl<K> Coordinator<K> {
                 Some((metadata_of(member, subscription), partitions))
             })()
             .ok_or(GroupError::NotFound)?;
-            let of_topic = |partitions: &std::collections::BTreeSet<i32>| {
-                partitions.iter().map(|partition| (*partition, epoch)).collect()
-            };
-            let assigned: Assigned = partitions.iter().map(|(topic, all)| (*topic, of_topic(all))).collect();
-            let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::default() };
+            let assigned = with_epoch(partitions.clone(), epoch);
+            let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::NEW.clone() };
             changes.push(Change::Member(id.to_owned(), Some(metadata)));
             changes.push(Change::Target(id.to_owned(), Some(Target { partitions })));
             changes.push(Change::Current(id.to_owned(), Some(current)));
@@ -68,10 +64,10 @@ impl<K> Coordinator<K> {
     }
 
     /// A classic member joins a group whose members of the new protocol have all left.
-    pub(in crate::group) fn forget_consumers(&mut self, id: &str, group: &mut Group<K>) {
-        if group.has_consumers() {
+    pub(in crate::group) fn forget_roster(&mut self, id: &str, group: &mut Group<K>) {
+        if group.roster_type().is_some() {
             let mut edit = Edit::new(id, group);
-            delete_records(&mut edit);
+            edit.delete_rosters();
             self.write_edit(edit, OnCommit::Nothing);
         }
     }
@@ -101,8 +97,14 @@ impl<K> Coordinator<K> {
     }
 
     /// Makes a group with only classic members a classic group.
-    pub(super) fn convert_to_classic(&mut self, now: Now, edit: &mut Edit<'_, K>, mut must_rebalance: bool) {
-        let group = edit.consumers();
+    pub(super) fn convert_to_classic(
+        &mut self,
+        now: Now,
+        edit: &mut Edit<'_, K>,
+        generation: i32,
+        mut must_rebalance: bool,
+    ) {
+        let group = &edit.group.consumers;
         let protocols = group.members().values().filter_map(|member| member.classic.as_ref());
         let supports = |member: &ClassicMember, name: &str| member.protocols.iter().any(|other| other.name == name);
         let first = protocols.clone().next().into_iter().flat_map(|member| &member.protocols);
@@ -114,11 +116,7 @@ impl<K> Coordinator<K> {
             let chosen = classic.protocols.iter().find(|one| Some(&one.name) == protocol.as_ref());
             let subscription = chosen.or(classic.protocols.first()).map(|one| one.metadata.clone()).unwrap_or_default();
             // Not its target: the group may be converted again before the member has given anything up.
-            let current = group.current(id);
-            let mut held = without_epochs(&current.assigned);
-            for (topic, revoking) in without_epochs(&current.revoking) {
-                held.entry(topic).or_default().extend(revoking);
-            }
+            let held = group.current(id).held();
             must_rebalance |= group.targets().get(id).map_or(!held.is_empty(), |target| target.partitions != held);
             members.push(StoredMember {
                 member_id: id.clone(),
@@ -133,7 +131,7 @@ impl<K> Coordinator<K> {
         }
         let stored = StoredGroup {
             protocol_type: CONSUMER.to_owned(),
-            generation: group.epoch().epoch,
+            generation,
             protocol,
             leader: None,
             state_since: now.wall,
@@ -145,7 +143,7 @@ impl<K> Coordinator<K> {
             .iter()
             .map(|(id, member)| (id.clone(), member.classic.clone().unwrap_or_default().protocols))
             .collect();
-        delete_records(edit);
+        edit.delete_rosters();
         edit.apply(GroupChange::Generation { group: edit.id.to_owned(), stored: Some(Box::new(stored)) });
         edit.group.restore(now.monotonic);
         for (id, protocols) in protocols {
@@ -177,30 +175,11 @@ fn metadata_of<K>(member: &Member<K>, subscription: Subscription) -> Metadata {
     }
 }
 
-/// Deletes all records of the new protocol.
-pub(in crate::group) fn deletions(group: &ConsumerGroup) -> Vec<Change> {
-    let deletion = |change: Change| match change {
-        Change::Epoch(_) => Change::Epoch(None),
-        Change::TargetEpoch(_) => Change::TargetEpoch(None),
-        Change::Member(id, _) => Change::Member(id, None),
-        Change::Target(id, _) => Change::Target(id, None),
-        Change::Current(id, _) => Change::Current(id, None),
-        Change::Regex(regex, _) => Change::Regex(regex, None),
-    };
-    group.records().map(deletion).collect()
-}
-
-fn delete_records<K>(edit: &mut Edit<'_, K>) {
-    deletions(edit.consumers()).into_iter().for_each(|change| edit.set(change));
-    edit.consumers_mut().sessions.clear();
-}
-
 impl<K> Coordinator<K> {
     /// After a failed write: if it was a conversion, the group continues with the members of its last committed records.
     pub(in crate::group) fn undo_conversion(&mut self, now: Now, id: &str, group: &mut Group<K>) {
-        // The subscribed topics are compared again.
-        group.consumers.checked = None;
-        if group.has_consumers() {
+        group.forget_comparisons();
+        if group.roster_type().is_some() {
             if group.state != State::Empty {
                 self.abort_classic(group, GroupError::NotAvailable);
             }

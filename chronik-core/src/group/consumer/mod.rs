@@ -3,25 +3,18 @@
 //!
 //! - [`heartbeat`]: the requests of members.
 //! - [`target`]: the group epoch and the target assignment. [`assignor`]: calculates it.
-//! - [`reconciliation`]: moves a member to its target assignment.
-//! - [`removal`]: members that leave or time out.
 //! - [`classic`]: members with the classic protocol. [`conversion`]: makes a classic group one of the new protocol, and back.
 //! - [`protocol`]: the metadata and assignments of classic members.
-//! - [`state`], [`records`]: the state of a group, and its records.
+//! - [`state`], [`records`]: the subscriptions of a group, and its records.
 //!
-//! **Three epochs.** The group epoch increases when a member joins, leaves or changes its subscription, and when a subscribed topic
-//! or the preferred assignor changes. The target assignment has the epoch for which it was calculated. Each member has the epoch of
-//! the target that it has adopted. A group is stable when all are equal.
+//! [`super::roster`] has the epochs and the reconciliation. The group epoch also increases when the preferred assignor changes.
 
 pub mod assignor;
 pub mod classic;
 pub mod conversion;
-mod edit;
 pub mod heartbeat;
 pub mod protocol;
-pub mod reconciliation;
 pub mod records;
-pub mod removal;
 pub mod state;
 pub mod target;
 

@@ -4,11 +4,12 @@ mod migration;
 mod random;
 mod rules;
 
-use super::heartbeat::{Answer, Heartbeat, LEAVE};
-use super::records::Partitions;
+use super::heartbeat::{Answer, Heartbeat};
 use crate::coordinator::simulation;
 use crate::coordinator::snapshot;
 use crate::group::coordinator::{Coordinator, GroupError, Reply, Settings};
+use crate::group::roster::members::LEAVE;
+use crate::group::roster::records::Partitions;
 use crate::ids::{LeaderEpoch, TopicId};
 use crate::metadata::records::{FeatureLevelRecord, METADATA_VERSION, PartitionRecord, Record, TopicRecord};
 use crate::metadata::{ClusterDefaults, Delta, Image};
@@ -28,6 +29,8 @@ fn settings() -> Settings {
         offset_metadata_bytes_max: 8,
         offsets_retention_ms: 1_000_000,
         consumer: super::Settings::default(),
+        share_members_max: 4,
+        streams_members_max: 100,
         snapshot: snapshot::Settings { log_bytes_min: 20_000, part_bytes: 1_000 },
     }
 }

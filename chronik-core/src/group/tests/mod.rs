@@ -36,6 +36,8 @@ fn settings() -> Settings {
         offset_metadata_bytes_max: 8,
         offsets_retention_ms: 1_000_000,
         consumer: consumer::Settings::default(),
+        share_members_max: 4,
+        streams_members_max: 100,
         snapshot: snapshot::Settings::default(),
     }
 }
@@ -68,7 +70,7 @@ fn fold(records: &[LogRecord]) -> Durable {
                 }
                 Change::Generation { group, stored: Some(stored) } => drop(groups.insert(group, *stored)),
                 Change::Generation { group, stored: None } => drop(groups.remove(&group)),
-                Change::Consumer { .. } => {}
+                Change::Roster { .. } => {}
             },
             LogRecord::InTransaction(producer, record) => {
                 if let Change::Offset { group, topic, partition, committed: Some(committed) } = decode(record) {

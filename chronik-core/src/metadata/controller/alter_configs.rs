@@ -344,9 +344,8 @@ fn editable(image: &Image, resource: &ConfigResource, name: &str) -> Result<Edit
     if let ConfigResource::Group(_) = resource {
         let def =
             group_config::definition(name).ok_or_else(|| AlterConfigError::UnknownGroupConfig(name.to_owned()))?;
-        let (kind, valid) = def.valid();
-        let fallback = def.settings(&image.defaults().groups).default.to_string();
-        return Ok(Editable { kind, valid, fallback, of_brokers: false });
+        let fallback = def.default_text(&image.defaults().groups);
+        return Ok(Editable { kind: def.kind, valid: def.valid, fallback, of_brokers: false });
     }
     if let ConfigResource::Topic(_) = resource {
         let def = topic_config::definition(name).ok_or_else(|| InvalidConfig::UnknownName(name.to_owned()))?;

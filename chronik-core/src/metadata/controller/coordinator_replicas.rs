@@ -1,4 +1,4 @@
-//! The number of replicas of `__consumer_offsets` and `__transaction_state`.
+//! The number of replicas of `__consumer_offsets`, `__transaction_state` and `__share_group_state`.
 //!
 //! The broker creates these topics automatically, so it also maintains the configured replication factor. A group or
 //! transactional id has no coordinator while no replica of its partition is available. Without this, a topic that was created when few brokers

@@ -67,7 +67,7 @@ pub fn create_partitions(image: &Image, wanted: &[MorePartitions]) -> Decision<C
             let topic = more.topic.clone();
             return Err(CreatePartitionsError::NoIncrease { topic, has, asked: more.count });
         }
-        if matches!(&*topic.name, names::CONSUMER_OFFSETS | names::TRANSACTION_STATE) {
+        if names::is_internal(&topic.name) {
             return Err(CreatePartitionsError::Fixed(more.topic.clone()));
         }
         let added = count - has;

@@ -350,7 +350,8 @@ fn groups_have_configurations_within_the_limits_of_the_file() {
     const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
     let mut cluster = Cluster::of(&[1]);
     cluster.alter(GROUP, "g", &[(SESSION, set("50000")), (HEARTBEAT, set("6000"))]).expect("altered");
-    let config = |cluster: &Cluster, group| cluster.image.consumer_group_config(group);
+    let config =
+        |cluster: &Cluster, group| cluster.image.group_times(crate::metadata::group_config::GroupType::Consumer, group);
     let usual = config(&cluster, "other");
     assert_eq!(
         (usual.session_timeout_ms, usual.heartbeat_interval_ms, usual.assignment_interval_ms),

@@ -65,6 +65,8 @@ pub struct TopicConfig {
     pub compact_request: i64,
     pub compression_type: CompressionPolicy,
     pub delete_retention_ms: i64,
+    /// Whether share groups may write dead letters to the topic.
+    pub takes_dead_letters: bool,
     pub durability: Durability,
     pub file_delete_delay_ms: i64,
     pub flush_messages: i64,
@@ -113,6 +115,7 @@ impl TopicConfig {
             .and_then(|text| text.trim().parse::<u64>().ok());
         TopicConfig {
             cleanup_policy: CleanupPolicy { delete: has(&policy, "delete"), compact: has(&policy, "compact") },
+            takes_dead_letters: read("errors.deadletterqueue.group.enable").as_bool(),
             compact_request: number("chronik.compact.request"),
             compression_type: compression(read("compression.type").as_text(), |name| number(name) as i32),
             delete_retention_ms: number("delete.retention.ms"),

@@ -241,7 +241,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "false",
         Valid::Any,
         &[],
-        "Whether share groups may use the topic as their dead letter queue. Has no effect: there are no share groups here.",
+        "Whether share groups may use the topic as their dead-letter topic.",
     ),
     def(
         "file.delete.delay.ms",
@@ -551,7 +551,7 @@ mod tests {
 
     #[test]
     fn settings_without_effect_are_documented_as_such() {
-        let without = "compression.lz4.level errors.deadletterqueue.group.enable file.delete.delay.ms index.interval.bytes \
+        let without = "compression.lz4.level file.delete.delay.ms index.interval.bytes \
              local.retention.bytes local.retention.ms preallocate remote.copy.lag.bytes remote.copy.lag.ms \
              segment.index.bytes";
         let says = |def: &&TopicConfigDef| def.documentation.contains("Has no effect: ");

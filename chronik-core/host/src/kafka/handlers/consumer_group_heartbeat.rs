@@ -1,16 +1,16 @@
 //! ConsumerGroupHeartbeat (68): a member of a consumer group of the new protocol joins, stays or leaves, and gets its assignment
 //! (KIP-848).
 
-use crate::error_codes::KafkaError;
 use crate::groups::regex;
-use crate::kafka::coordination::{authorize, loaded, with_room};
+use crate::kafka::coordination::{Refusal, authorize_topics, coordinator_of_heartbeat};
 use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::limits::with_warning;
 use crate::kafka::resolve;
 use chronik_core::group::Reply as GroupReply;
 use chronik_core::group::consumer::assignor::Assignor;
-use chronik_core::group::consumer::heartbeat::{Answer, Heartbeat, LEAVE, LEAVE_FOR_A_WHILE};
-use chronik_core::group::consumer::records::Partitions;
+use chronik_core::group::consumer::heartbeat::{Answer, Heartbeat};
+use chronik_core::group::roster::members::{LEAVE, LEAVE_FOR_A_WHILE};
+use chronik_core::group::roster::records::Partitions;
+use chronik_core::metadata::group_config::GroupType;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::consumer_group_heartbeat::*;
 use chronik_proto_kafka::{ErrorCode, Str};
@@ -22,30 +22,18 @@ const MEMBER_ID_SINCE: i16 = 1;
 
 type Response = ConsumerGroupHeartbeatResponse;
 
-fn refused(code: ErrorCode, message: impl Into<Str>) -> Response {
-    Response { error_code: code.0, error_message: Some(message.into()), ..Default::default() }
+fn refused(Refusal(code, error_message): Refusal) -> Response {
+    Response { error_code: code.0, error_message, ..Default::default() }
 }
 
 impl Handler for ConsumerGroupHeartbeatRequest {
     fn handle(self, call: Call) -> Reply<Response> {
-        let image = call.broker.metadata.image();
-        if image.group_version() == 0 {
-            let message =
-                "The group protocol consumer is not enabled. Finalize group.version 1, or set group.protocol=classic.";
-            return Reply::Now(refused(ErrorCode::UNSUPPORTED_VERSION, message));
-        }
-        if let Err(code) = authorize(&call, &self.group_id, Operation::Read) {
-            return Reply::Now(Response { error_code: code.0, ..Default::default() });
-        }
-        if let Err(refused) = check(&self, &call) {
-            return Reply::Now(refused);
-        }
-        let joins = self.member_epoch == 0;
-        let shard = match loaded(&call, &self.group_id).and_then(|shard| with_room(&call, shard, &self.group_id, joins))
-        {
-            Ok(shard) => shard,
-            Err(code) => return Reply::Now(Response { error_code: code.0, ..Default::default() }),
-        };
+        let (image, joins) = (call.broker.metadata.image(), self.member_epoch == 0);
+        let shard =
+            match coordinator_of_heartbeat(&call, GroupType::Consumer, &self.group_id, joins, || check(&self, &call)) {
+                Ok(shard) => shard,
+                Err(refusal) => return Reply::Now(refused(refusal)),
+            };
         let (group, broker) = (self.group_id.to_string(), call.broker.clone());
         let mut searches = Vec::new();
         let beat = heartbeat(self, &call);
@@ -65,26 +53,21 @@ impl Handler for ConsumerGroupHeartbeatRequest {
         Reply::later(async move {
             match answer.await {
                 Ok(GroupReply::Heartbeat(Ok(answer))) => response(*answer),
-                Ok(GroupReply::Heartbeat(Err(error))) => {
-                    refused(with_warning(&broker.config, error.code()), error.to_string())
-                }
-                Ok(_) | Err(_) => Response { error_code: ErrorCode::COORDINATOR_NOT_AVAILABLE.0, ..Default::default() },
+                Ok(GroupReply::Heartbeat(Err(error))) => refused(Refusal::of_heartbeat(&broker.config, error)),
+                Ok(_) | Err(_) => refused(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()),
             }
         })
     }
 }
 
 /// Refuses what is invalid by itself.
-fn check(request: &ConsumerGroupHeartbeatRequest, call: &Call) -> Result<(), Response> {
-    let invalid = |message: &'static str| Err(refused(ErrorCode::INVALID_REQUEST, message));
+fn check(request: &ConsumerGroupHeartbeatRequest, call: &Call) -> Result<(), Refusal> {
+    let invalid = |message: &'static str| Err(Refusal::invalid(message));
     let is_blank = |text: &Str| text.trim().is_empty();
     let epoch = request.member_epoch;
     let needs_id = call.version() >= MEMBER_ID_SINCE || epoch > 0 || epoch == LEAVE;
     if needs_id && is_blank(&request.member_id) {
         return invalid("MemberId can't be empty.");
-    }
-    if is_blank(&request.group_id) {
-        return invalid("GroupId can't be empty.");
     }
     if request.instance_id.iter().chain(&request.rack_id).any(is_blank) {
         return invalid("InstanceId and RackId can't be empty.");
@@ -109,17 +92,14 @@ fn check(request: &ConsumerGroupHeartbeatRequest, call: &Call) -> Result<(), Res
     if let Some(name) = request.server_assignor.as_ref().filter(|name| !is_supported(name)) {
         let names: Vec<&str> = call.broker.groups.assignors().iter().map(|assignor| assignor.name()).collect();
         let message = format!("ServerAssignor {name} is not supported. Supported assignors: {}.", names.join(", "));
-        return Err(refused(ErrorCode::UNSUPPORTED_ASSIGNOR, message));
+        return Err(Refusal(ErrorCode::UNSUPPORTED_ASSIGNOR, Some(message.into())));
     }
-    let topics = request.subscribed_topic_names.iter().flatten();
-    if topics.into_iter().any(|topic| !call.allows(Operation::Describe, Resource::Topic(topic))) {
-        return Err(Response { error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.0, ..Default::default() });
-    }
+    authorize_topics(call, request.subscribed_topic_names.iter().flatten().map(Str::as_str))?;
     if let Some(text) = &request.subscribed_topic_regex
         && let Err(why) = regex::compile(text)
     {
         let message = format!("SubscribedTopicRegex `{text}` is not a valid regular expression: {why}.");
-        return Err(refused(ErrorCode::INVALID_REGULAR_EXPRESSION, message));
+        return Err(Refusal(ErrorCode::INVALID_REGULAR_EXPRESSION, Some(message.into())));
     }
     Ok(())
 }
@@ -129,7 +109,7 @@ fn heartbeat(request: ConsumerGroupHeartbeatRequest, call: &Call) -> Heartbeat {
     let partitions = |all: Vec<TopicPartitions>| -> Partitions {
         all.into_iter().map(|one| (resolve::topic_id(one.topic_id), one.partitions.into_iter().collect())).collect()
     };
-    let topics = request.subscribed_topic_names;
+    let (topics, (client_id, client_host)) = (request.subscribed_topic_names, call.context.client());
     Heartbeat {
         group: request.group_id.to_string(),
         member_id: request.member_id.to_string(),
@@ -138,8 +118,8 @@ fn heartbeat(request: ConsumerGroupHeartbeatRequest, call: &Call) -> Heartbeat {
         epoch: request.member_epoch,
         instance_id: text(request.instance_id),
         rack_id: text(request.rack_id),
-        client_id: call.context.client_id.as_deref().unwrap_or_default().to_owned(),
-        client_host: format!("/{}", call.context.connection.peer.ip()),
+        client_id,
+        client_host,
         rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|ms| *ms != -1),
         topics: topics.map(|names| names.into_iter().map(|name| name.to_string()).collect()),
         regex: text(request.subscribed_topic_regex),
@@ -149,20 +129,19 @@ fn heartbeat(request: ConsumerGroupHeartbeatRequest, call: &Call) -> Heartbeat {
 }
 
 fn response(answer: Answer) -> Response {
-    let assignment = answer.assignment.map(|partitions| Assignment {
-        topic_partitions: partitions
-            .into_iter()
-            .map(|(topic, partitions)| TopicPartitions {
-                topic_id: resolve::uuid(topic),
-                partitions: partitions.into_iter().collect(),
-            })
-            .collect(),
-    });
     Response {
         member_id: Some(answer.member_id.into()),
         member_epoch: answer.epoch,
         heartbeat_interval_ms: answer.interval_ms,
-        assignment,
+        assignment: answer.assignment.map(assignment),
         ..Default::default()
     }
+}
+
+pub(super) fn assignment(partitions: Partitions) -> Assignment {
+    let topics = partitions.into_iter().map(|(topic, partitions)| TopicPartitions {
+        topic_id: resolve::uuid(topic),
+        partitions: partitions.into_iter().collect(),
+    });
+    Assignment { topic_partitions: topics.collect() }
 }

@@ -1,21 +1,33 @@
-//! DeleteGroups (42): deletes groups without members, and their offsets (KIP-229).
+//! DeleteGroups (42): deletes groups without members, and their offsets (KIP-229). A share group is deleted after the states
+//! of its partitions.
 
+use crate::error_codes::{KafkaError, code_of};
 use crate::groups::stored;
-use crate::kafka::coordination::coordinator;
+use crate::kafka::coordination::{coordinator, loaded};
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::own_requests::OwnRequests;
+use crate::kafka::shares::changes::carry_out;
+use chronik_core::group::Reply as GroupReply;
 use chronik_core::security::Operation;
 use chronik_proto_kafka::api::delete_groups::*;
 use chronik_proto_kafka::{ErrorCode, Str};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::oneshot;
 
 pub use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
 
 impl Handler for DeleteGroupsRequest {
     fn handle(self, call: Call) -> Reply<DeleteGroupsResponse> {
         // All deletions are started before the first is awaited, so that they share a sync.
+        let image = call.broker.metadata.image();
         let delete = |group_id: Str| {
             let answer = match coordinator(&call, &group_id, Operation::Delete) {
-                Ok(shard) => Ok(shard.request(|coordinator, _, key| coordinator.delete_group(&group_id, key))),
+                Ok(shard) => Ok(shard.request(|groups, now, key| match groups.group(&group_id) {
+                    Some(group) if group.share.has_states() => {
+                        groups.delete_share_states(now, &image, &group_id, None, key)
+                    }
+                    _ => groups.delete_group(&group_id, key),
+                })),
                 Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) if !call.broker.groups.topic_exists() => {
                     Err(ErrorCode::GROUP_ID_NOT_FOUND)
                 }
@@ -31,7 +43,7 @@ impl Handler for DeleteGroupsRequest {
             let mut results = Vec::with_capacity(requested.len());
             for (group_id, answer) in requested {
                 let code = match answer {
-                    Ok(answer) => stored(answer).await,
+                    Ok(answer) => finish(&call, &group_id, answer).await.unwrap_or_else(|code| code),
                     Err(code) => code,
                 };
                 // Like Kafka, without a message.
@@ -39,5 +51,19 @@ impl Handler for DeleteGroupsRequest {
             }
             DeleteGroupsResponse { results, ..Default::default() }
         })
+    }
+}
+
+async fn finish(call: &Call, group: &str, answer: oneshot::Receiver<GroupReply>) -> Result<ErrorCode, ErrorCode> {
+    match answer.await {
+        Ok(GroupReply::Stored(outcome)) => Ok(code_of(&outcome)),
+        Ok(GroupReply::ShareStates(decided)) => {
+            let changes = decided.map_err(|why| why.code())?;
+            carry_out(&OwnRequests::of(call), group, changes, &BTreeMap::new()).await?;
+            // It is refused if a state is left. The client retries.
+            let answer = loaded(call, group)?.request(|groups, _, key| groups.delete_group(group, key));
+            Ok(stored(answer).await)
+        }
+        Ok(_) | Err(_) => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
     }
 }

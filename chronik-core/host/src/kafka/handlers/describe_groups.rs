@@ -28,7 +28,9 @@ impl Handler for DescribeGroupsRequest {
 
 fn describe(call: &Call, group_id: Str) -> DescribedGroup {
     let found = match coordinator(call, &group_id, Operation::Describe) {
-        Ok(shard) => shard.read(|groups| groups.group(&group_id).filter(|group| !group.has_consumers()).map(described)),
+        Ok(shard) => {
+            shard.read(|groups| groups.group(&group_id).filter(|group| group.roster_type().is_none()).map(described))
+        }
         Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) if !call.broker.groups.topic_exists() => None,
         Err(code) => return DescribedGroup { error_code: code.0, group_id, ..Default::default() },
     };

@@ -33,7 +33,7 @@ use chronik_core::partition::leader::Leader;
 use chronik_core::payload::Payload;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::time::Monotonic;
-use chronik_core::wal::{ReadRange, WalError};
+use chronik_core::wal::{self, ReadRange, WalError};
 use chronik_proto_kafka::api::fetch::*;
 use chronik_proto_kafka::{ErrorCode, InFile, Records, Str};
 use std::sync::Arc;
@@ -389,17 +389,18 @@ fn aborted(partition: &Partition, from: Offset, next: Offset) -> Vec<AbortedTran
 /// if it has the bytes that the consumer requested or half of the limit.
 fn in_files(partition: &Partition, range: ReadRange, parameters: &Parameters) -> Option<(Records, Offset)> {
     let chunk = partition.in_files(range)?;
-    let sent_from = |part| {
-        let chronik_core::wal::InFile { file, position, bytes } = part;
-        InFile { file, position, bytes }
-    };
-    let records: Records = chunk.parts.into_iter().map(sent_from).collect();
+    let records = sent_from_files(chunk.parts);
     let is_enough = records.len() >= parameters.min_bytes.min(range.max_bytes / 2);
     (is_enough || chunk.next_offset >= range.upto).then_some((records, chunk.next_offset))
 }
 
+/// The ranges of files as the records of a response.
+pub fn sent_from_files(parts: Vec<wal::InFile>) -> Records {
+    parts.into_iter().map(|wal::InFile { file, position, bytes }| InFile { file, position, bytes }).collect()
+}
+
 /// Attaches the memory permit to the last slice of the records.
-fn with_permit(records: Payload, mut permit: MemoryPermit) -> Records {
+pub fn with_permit(records: Payload, mut permit: MemoryPermit) -> Records {
     struct Owner {
         bytes: Bytes,
         /// Released when the last slice is dropped, which is after it was sent.

@@ -1,5 +1,5 @@
-//! FindCoordinator (10): which broker coordinates a group or a transactional id. From version 4 a request may contain several
-//! keys (KIP-699).
+//! FindCoordinator (10): which broker coordinates a group, a transactional id or a share partition. From version 4 a
+//! request may contain several keys (KIP-699).
 //!
 //! The first request for a group creates `__consumer_offsets`, the first one for a transactional id `__transaction_state`. A
 //! broker is returned only if it serves the key already.
@@ -7,7 +7,8 @@
 use crate::coordinators::lookup::READY_TIMEOUT;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::nodes;
-use chronik_core::ids::NodeId;
+use chronik_core::ids::{NodeId, TopicId};
+use chronik_core::metadata::group_config::GroupType;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::api::find_coordinator::*;
@@ -17,6 +18,8 @@ pub use chronik_proto_kafka::api::find_coordinator::FindCoordinatorRequest;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+const SHARE: i8 = 2;
+const SHARE_SINCE: i16 = 6;
 const BATCHED_SINCE: i16 = 4;
 /// The level is [`TRANSACTIONS_SINCE`](chronik_core::metadata::records::TRANSACTIONS_SINCE) or higher.
 const TRANSACTIONS_NEED_LEVEL: &str = "transactions need metadata.version 31 or higher: when all brokers have been upgraded, run \
@@ -52,7 +55,8 @@ async fn find(call: &Call, key_type: i8, key: &Str, deadline: Monotonic) -> Coor
     let coordinator = match key_type {
         GROUP => of_group(call, key, deadline).await,
         TRANSACTION => of_transaction(call, key, deadline).await,
-        _ => Err((ErrorCode::INVALID_REQUEST, "this broker coordinates consumer groups and transactions only")),
+        SHARE if call.version() >= SHARE_SINCE => of_share_partition(call, key, deadline).await,
+        _ => Err((ErrorCode::INVALID_REQUEST, "the type of the key is not known in this version")),
     };
     let coordinator = match coordinator {
         Ok(node) => node,
@@ -88,4 +92,20 @@ async fn of_transaction(call: &Call, id: &str, deadline: Monotonic) -> Result<No
     }
     let found = call.broker.transactions.coordinator(id, deadline).await;
     found.map_err(|code| (code, "the transactional id's coordinator is not available now"))
+}
+
+async fn of_share_partition(call: &Call, key: &str, deadline: Monotonic) -> Result<NodeId, (ErrorCode, &'static str)> {
+    if !call.allows(Operation::ClusterAction, Resource::Cluster) {
+        return Err((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "only brokers may ask for share coordinators"));
+    }
+    let parts: Vec<&str> = key.rsplitn(3, ':').collect();
+    if !matches!(parts[..], [partition, topic, _] if partition.parse::<i32>().is_ok() && topic.parse::<TopicId>().is_ok())
+    {
+        return Err((ErrorCode::INVALID_REQUEST, "the key must be group:topicId:partition"));
+    }
+    if !call.broker.metadata.image().has_groups_of(GroupType::Share) {
+        return Err((ErrorCode::COORDINATOR_NOT_AVAILABLE, "share groups need share.version 1 or higher"));
+    }
+    let found = call.broker.share_states.lookup.coordinator(key, deadline).await;
+    found.map_err(|code| (code, "the share partition's coordinator is not available now"))
 }

@@ -7,9 +7,7 @@ use chronik_proto_kafka::{ErrorCode, Str};
 
 pub use chronik_proto_kafka::api::list_groups::ListGroupsRequest;
 
-/// The type of a group, and the protocol type of groups of the new protocol.
 const CLASSIC: &str = "classic";
-const CONSUMER: &str = "consumer";
 
 impl Handler for ListGroupsRequest {
     fn handle(self, call: Call) -> Reply<ListGroupsResponse> {
@@ -26,9 +24,9 @@ impl Handler for ListGroupsRequest {
             }
             shard.read(|coordinator| {
                 for (id, group) in coordinator.groups() {
-                    let (kind, protocol) = match group.has_consumers() {
-                        true => (CONSUMER, CONSUMER),
-                        false => (CLASSIC, group.protocol_type.as_deref().unwrap_or_default()),
+                    let (kind, protocol) = match group.roster_type() {
+                        Some(group_type) => (group_type.name(), group_type.name()),
+                        None => (CLASSIC, group.protocol_type.as_deref().unwrap_or_default()),
                     };
                     let is_wanted = named(&self.types_filter, kind) && named(&self.states_filter, group.state_name());
                     if is_wanted && (shows_all || call.shows(Operation::Describe, Resource::Group(id))) {

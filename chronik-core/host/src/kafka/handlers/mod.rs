@@ -34,7 +34,6 @@ pub mod heartbeat;
 pub mod incremental_alter_configs;
 pub mod init_producer_id;
 pub mod join_group;
-pub mod later_groups;
 pub mod leave_group;
 pub mod list_config_resources;
 pub mod list_groups;
@@ -50,6 +49,12 @@ pub mod produce;
 pub mod raft_voters;
 pub mod sasl;
 pub mod scram_credentials;
+pub mod share_fetch;
+pub mod share_group;
+pub mod share_group_offsets;
+pub mod share_group_state;
+pub mod streams_group_describe;
+pub mod streams_group_heartbeat;
 pub mod sync_group;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
@@ -119,10 +124,22 @@ pub static APIS: &[Api] = &[
     api::<consumer_group_describe::ConsumerGroupDescribeRequest>(),
     api::<list_config_resources::ListConfigResourcesRequest>(),
     api::<describe_topic_partitions::DescribeTopicPartitionsRequest>(),
-    api::<later_groups::ShareGroupHeartbeatRequest>(),
+    api::<share_group::ShareGroupHeartbeatRequest>(),
+    api::<share_group::ShareGroupDescribeRequest>(),
+    api::<share_fetch::ShareFetchRequest>(),
+    api::<share_fetch::ShareAcknowledgeRequest>(),
     api::<raft_voters::AddRaftVoterRequest>(),
     api::<raft_voters::RemoveRaftVoterRequest>(),
-    api::<later_groups::StreamsGroupHeartbeatRequest>(),
+    api::<share_group_state::InitializeShareGroupStateRequest>(),
+    api::<share_group_state::ReadShareGroupStateRequest>(),
+    api::<share_group_state::WriteShareGroupStateRequest>(),
+    api::<share_group_state::DeleteShareGroupStateRequest>(),
+    api::<share_group_state::ReadShareGroupStateSummaryRequest>(),
+    api::<streams_group_heartbeat::StreamsGroupHeartbeatRequest>(),
+    api::<streams_group_describe::StreamsGroupDescribeRequest>(),
+    api::<share_group_offsets::DescribeShareGroupOffsetsRequest>(),
+    api::<share_group_offsets::AlterShareGroupOffsetsRequest>(),
+    api::<share_group_offsets::DeleteShareGroupOffsetsRequest>(),
 ];
 
 /// Finds the API with this key.

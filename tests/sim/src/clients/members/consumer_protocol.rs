@@ -6,8 +6,8 @@ use crate::clients::PATIENCE;
 use crate::facts::{Fact, FactQueue};
 use crate::node::SESSION_MS;
 use crate::rt::SIMULATION;
-use chronik_core::group::consumer::records::Target;
 use chronik_core::group::consumer::state::ConsumerGroup;
+use chronik_core::group::roster::records::Target;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_host::kafka::broker::Broker;
 use chronik_proto_kafka::api::consumer_group_heartbeat::{

@@ -1,43 +1,45 @@
-//! Moves a member from its current partitions to its target assignment (KIP-848).
+//! Moves a member from its current partitions to its target assignment.
 //!
 //! 1. Partitions that are not in the target must be revoked. The member keeps its epoch until a heartbeat lists its
 //!    partitions without them.
 //! 2. Then the member gets the target epoch, and those new partitions that no other member has.
 //! 3. It gets the others when they are free, in the same epoch.
 
-use super::records::{Assigned, Current, Partitions, Progress};
-use super::state::{ConsumerGroup, partitions};
-use crate::ids::TopicId;
+use super::records::{Assigned, Current, Partitions, Progress, partitions};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a member is to adopt.
-pub struct Goal<'a> {
+pub struct Goal<'a, U> {
     /// The epoch of the target assignment.
     pub epoch: i32,
-    pub target: &'a Partitions,
-    /// The ids of the topics that the member is subscribed to now. The target may be older than its subscription.
-    pub topics: &'a BTreeSet<TopicId>,
+    pub target: &'a Partitions<U>,
+    /// The units that the member is subscribed to now. The target may be older than its subscription.
+    pub units: &'a BTreeSet<U>,
     /// The partitions that the member has listed, if it has.
-    pub owned: Option<&'a Partitions>,
+    pub owned: Option<&'a Partitions<U>>,
 }
 
-impl Goal<'_> {
-    fn has(&self, topic: TopicId, partition: i32) -> bool {
-        self.topics.contains(&topic) && contains(self.target, topic, partition)
+impl<U: Ord> Goal<'_, U> {
+    fn has(&self, unit: &U, partition: i32) -> bool {
+        self.units.contains(unit) && contains(self.target, unit, partition)
     }
 
     /// Whether the member still has one of these partitions. If it has listed none, that is unknown.
-    fn still_owns(&self, revoked: &Assigned) -> bool {
-        self.owned.is_none_or(|owned| partitions(revoked).any(|(topic, partition)| contains(owned, topic, partition)))
+    fn still_owns(&self, revoked: &Assigned<U>) -> bool {
+        self.owned.is_none_or(|owned| partitions(revoked).any(|(unit, partition)| contains(owned, unit, partition)))
     }
 }
 
-fn contains(all: &Partitions, topic: TopicId, partition: i32) -> bool {
-    all.get(&topic).is_some_and(|partitions| partitions.contains(&partition))
+fn contains<U: Ord>(all: &Partitions<U>, unit: &U, partition: i32) -> bool {
+    all.get(unit).is_some_and(|partitions| partitions.contains(&partition))
 }
 
-/// The next state of a member.
-pub fn next(group: &ConsumerGroup, current: &Current, goal: &Goal<'_>) -> Current {
+/// The next state of a member. It must wait for the partitions that are taken.
+pub fn next<U: Clone + Ord>(
+    is_taken: impl Fn(&U, i32) -> bool,
+    current: &Current<U>,
+    goal: &Goal<'_, U>,
+) -> Current<U> {
     if current.progress == Progress::Revoking && goal.still_owns(&current.revoking) {
         // New targets do not restart the revocation. Topics without a subscription are added to it.
         return revoke_unsubscribed(current, goal);
@@ -45,18 +47,18 @@ pub fn next(group: &ConsumerGroup, current: &Current, goal: &Goal<'_>) -> Curren
     if current.progress == Progress::Stable && current.epoch == goal.epoch {
         return revoke_unsubscribed(current, goal);
     }
-    let (mut assigned, revoking) = split(&current.assigned, |topic, partition| goal.has(topic, partition));
+    let (mut assigned, revoking) = split(&current.assigned, |unit, partition| goal.has(unit, partition));
     if !revoking.is_empty() && goal.still_owns(&revoking) {
         let progress = Progress::Revoking;
         return Current { previous_epoch: current.epoch, progress, assigned, revoking, ..*current };
     }
     let mut waits = false;
-    for (topic, wanted) in goal.target.iter().filter(|(topic, _)| goal.topics.contains(topic)) {
+    for (unit, wanted) in goal.target.iter().filter(|(unit, _)| goal.units.contains(unit)) {
         for partition in wanted {
-            if group.is_taken(*topic, *partition, current) {
+            if is_taken(unit, *partition) {
                 waits = true;
             } else {
-                assigned.entry(*topic).or_default().entry(*partition).or_insert(goal.epoch);
+                assigned.entry(unit.clone()).or_default().entry(*partition).or_insert(goal.epoch);
             }
         }
     }
@@ -70,14 +72,14 @@ pub fn next(group: &ConsumerGroup, current: &Current, goal: &Goal<'_>) -> Curren
 }
 
 /// Takes the partitions of topics away that the member is no longer subscribed to.
-fn revoke_unsubscribed(current: &Current, goal: &Goal<'_>) -> Current {
-    let (assigned, dropped) = split(&current.assigned, |topic, _| goal.topics.contains(&topic));
+fn revoke_unsubscribed<U: Clone + Ord>(current: &Current<U>, goal: &Goal<'_, U>) -> Current<U> {
+    let (assigned, dropped) = split(&current.assigned, |unit, _| goal.units.contains(unit));
     if dropped.is_empty() {
         return current.clone();
     }
     let mut revoking = current.revoking.clone();
-    for (topic, partitions) in dropped {
-        revoking.entry(topic).or_default().extend(partitions);
+    for (unit, partitions) in dropped {
+        revoking.entry(unit).or_default().extend(partitions);
     }
     if goal.still_owns(&revoking) {
         let progress = Progress::Revoking;
@@ -86,12 +88,12 @@ fn revoke_unsubscribed(current: &Current, goal: &Goal<'_>) -> Current {
     Current { previous_epoch: current.epoch, assigned, ..current.clone() }
 }
 
-fn split(assigned: &Assigned, is_kept: impl Fn(TopicId, i32) -> bool) -> (Assigned, Assigned) {
+fn split<U: Clone + Ord>(assigned: &Assigned<U>, is_kept: impl Fn(&U, i32) -> bool) -> (Assigned<U>, Assigned<U>) {
     let (mut kept, mut dropped) = (Assigned::new(), Assigned::new());
-    for (topic, partitions) in assigned {
+    for (unit, partitions) in assigned {
         for (partition, epoch) in partitions {
-            let side = if is_kept(*topic, *partition) { &mut kept } else { &mut dropped };
-            side.entry(*topic).or_default().insert(*partition, *epoch);
+            let side = if is_kept(unit, *partition) { &mut kept } else { &mut dropped };
+            side.entry(unit.clone()).or_default().insert(*partition, *epoch);
         }
     }
     (kept, dropped)

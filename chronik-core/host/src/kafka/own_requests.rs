@@ -1,0 +1,51 @@
+//! Requests of this broker itself, to the handlers of any broker. They have all rights.
+
+use super::broker::Broker;
+use super::context::{ConnectionContext, RequestContext};
+use super::handler::{Call, Handler, Reply};
+use crate::coordinators::peers::Peers;
+use crate::identity::Identity;
+use chronik_core::ids::NodeId;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Sends requests.
+#[derive(Clone)]
+pub struct OwnRequests {
+    pub broker: Arc<Broker>,
+    connection: Arc<ConnectionContext>,
+    identity: Arc<Identity>,
+}
+
+impl OwnRequests {
+    /// Does not keep the client's connection.
+    pub fn of(call: &Call) -> Self {
+        let (listener, nowhere) =
+            (call.context.connection.listener.clone(), SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
+        let connection = Arc::new(ConnectionContext::new(listener, nowhere, u64::MAX));
+        Self { broker: call.broker.clone(), connection, identity: Arc::new(Identity::node()) }
+    }
+
+    /// Sends a request in its latest version. `None` if there is no response in time. A request to this broker is not encoded.
+    pub async fn send<R: Handler>(&self, node: NodeId, request: R, timeout: Duration) -> Option<R::Response>
+    where
+        R: Sync,
+        R::Response: Send + 'static,
+    {
+        let (broker, version) = (&self.broker, *R::VERSIONS.end());
+        if node != broker.node {
+            let controller_client = broker.cluster.as_ref().map(|cluster| cluster.controller_client.clone());
+            return Peers { own: broker.node, controller_client }.call(node, &request, version, timeout).await;
+        }
+        let (connection, identity) = (self.connection.clone(), self.identity.clone());
+        let context = RequestContext { connection, identity, client_id: None, api: R::NAME, api_key: R::KEY, version };
+        match request.handle(Call { broker: broker.clone(), context }) {
+            Reply::Now(response) => Some(response),
+            Reply::InTurn(response) | Reply::Later(response) | Reply::Exclusive(response) => {
+                broker.runtime.timeout(timeout, response).await.ok()
+            }
+            Reply::Nothing | Reply::ExclusiveNothing(_) | Reply::Close(_) => None,
+        }
+    }
+}

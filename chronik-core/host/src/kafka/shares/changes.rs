@@ -1,0 +1,48 @@
+//! Carries out the changes of states that a group coordinator has decided.
+
+use super::states::{self, Results};
+use crate::error_codes::KafkaError;
+use crate::groups::stored;
+use crate::kafka::coordination::Refusal;
+use crate::kafka::own_requests::OwnRequests;
+use chronik_core::group::Reply;
+use chronik_core::group::share::states::StateChanges;
+use chronik_core::ids::LogId;
+use chronik_core::share::state::NOT_STARTED;
+use chronik_proto_kafka::ErrorCode;
+use std::collections::BTreeMap;
+use tokio::sync::oneshot;
+
+/// Waits until the group coordinator has stored its decision.
+pub async fn decided(answer: oneshot::Receiver<Reply>) -> Result<StateChanges, Refusal> {
+    match answer.await {
+        Ok(Reply::ShareStates(decided)) => decided.map_err(|why| Refusal(why.code(), Some(why.to_string().into()))),
+        Ok(_) | Err(_) => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()),
+    }
+}
+
+/// Asks the share coordinators, and reports to the group's coordinator what they have done. `starts` has the start offsets that
+/// an operator has chosen.
+pub async fn carry_out(
+    own: &OwnRequests,
+    group: &str,
+    mut changes: StateChanges,
+    starts: &BTreeMap<LogId, i64>,
+) -> Result<Results<()>, ErrorCode> {
+    let start = |log| (log, starts.get(&log).copied().unwrap_or(NOT_STARTED));
+    let starts = states::logs(&changes.initialize).into_iter().map(start).collect();
+    let mut results = states::initialize(own, group, changes.state_epoch, &starts).await;
+    results.extend(states::delete(own, group, states::logs(&changes.delete)).await);
+    for (log, _) in results.iter().filter(|(_, result)| result.is_err()) {
+        changes.initialize.entry(log.topic).or_default().remove(&log.partition);
+        changes.delete.remove(&log.topic);
+    }
+    let shard =
+        own.broker.groups.find(group).ok().filter(|shard| shard.is_loaded()).ok_or(ErrorCode::NOT_COORDINATOR)?;
+    let answer = shard.request(|groups, _, key| groups.share_states_changed(group, &changes, key));
+    drop(shard);
+    match stored(answer).await {
+        ErrorCode::NONE => Ok(results),
+        code => Err(code),
+    }
+}

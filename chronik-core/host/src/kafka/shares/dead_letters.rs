@@ -1,0 +1,240 @@
+//! Writes the records that a share group has rejected or failed to process to its dead-letter topic (KIP-1191).
+//!
+//! A record stays unfinished until its letter is committed, and temporary errors are retried without a limit. So no letter is
+//! lost if a broker fails, but one may be written twice. If the topic can never take a letter, its record is archived with a
+//! warning.
+
+use super::partition::Led;
+use crate::compression::records::{inflate_batch, stamped_records};
+use crate::kafka::own_requests::OwnRequests;
+use crate::kafka::resolve;
+use bytes::Bytes;
+use chronik_core::batch::{Batch, Builder, HEADER_BYTES, RecordOut, batches};
+use chronik_core::ids::Offset;
+use chronik_core::metadata::Topic;
+use chronik_core::metadata::controller::NewTopic;
+use chronik_core::metadata::group_config::ShareGroupConfig;
+use chronik_core::share::partition::{Counts, Delivered};
+use chronik_core::wal::ReadRange;
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+const ENABLE: &str = "errors.deadletterqueue.group.enable";
+/// The pause after a temporary error.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How long a write may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Bytes of one read, and of one batch of letters. Larger requests would delay the heartbeats between nodes.
+const BATCH_BYTES: usize = 512 << 10;
+/// The most bytes of a letter: less than nodes forward to each other.
+const LETTER_BYTES_MAX: usize = 7 << 20;
+/// At least the bytes of a letter without its key, its value, and the names of its topic and its group.
+const LETTER_OVERHEAD_BYTES: usize = 320;
+
+enum Failure {
+    Temporary(String),
+    Permanent(String),
+}
+
+/// The keys and values of records, by offset.
+type Originals = BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>;
+
+/// Writes the letters of a share partition, forever.
+pub(super) async fn run(led: &Led, own: &OwnRequests) -> Infallible {
+    let (group, topic, partition) = (&led.key.group, led.replica.topic(), led.replica.index());
+    loop {
+        let failed = led.dead_letters().await;
+        let config = own.broker.metadata.image().share_group_config(group);
+        let done_before = match write_some(led, own, &config, &failed).await {
+            Ok(next) => next,
+            Err(Failure::Temporary(why)) => {
+                tracing::warn!(group, topic, partition, "dead letters cannot be written now, and are retried: {why}");
+                own.broker.runtime.sleep(RETRY_PAUSE).await;
+                continue;
+            }
+            Err(Failure::Permanent(why)) => {
+                let records: i64 = failed.iter().map(|it| it.offsets.end - it.offsets.start).sum();
+                let first = failed.first().map(|it| it.offsets.start);
+                tracing::warn!(group, topic, partition, first, records, "failed records get no dead letters: {why}");
+                led.count(Counts { lost_letters: records.unsigned_abs(), ..Counts::default() });
+                i64::MAX
+            }
+        };
+        led.change(|records| {
+            records.archive(failed.into_iter().map(|it| it.offsets.start..it.offsets.end.min(done_before)))
+        });
+    }
+}
+
+/// The dead-letter topic, if the group may write to it.
+async fn find_topic(own: &OwnRequests, name: &str) -> Result<Arc<Topic>, Failure> {
+    let (broker, settings) = (&own.broker, &own.broker.config.groups.share);
+    let refuse = |why: String| Err(Failure::Permanent(why));
+    if name.is_empty() {
+        return refuse("the group has no errors.deadletterqueue.topic.name any more".to_owned());
+    }
+    if !name.starts_with(&settings.dead_letter_prefix) {
+        let prefix = &settings.dead_letter_prefix;
+        return refuse(format!(
+            "{name} does not begin with {prefix}; use another topic, or change groups.share.dead_letter_prefix"
+        ));
+    }
+    let may_create = settings.create_dead_letter_topics;
+    if may_create && broker.metadata.image().topic(name).is_none() {
+        let configs = vec![(ENABLE.to_owned(), Some("true".to_owned()))];
+        if let Some((_, code)) =
+            broker.creation.create(vec![NewTopic { configs, ..NewTopic::with_defaults(name) }]).await.first()
+        {
+            return Err(Failure::Temporary(format!("{name} cannot be created: {code}")));
+        }
+    }
+    match broker.metadata.image().topic(name) {
+        Some(topic) if topic.config.takes_dead_letters => Ok(topic.clone()),
+        Some(_) => {
+            refuse(format!("{name} is no dead-letter topic; run `chronik topic configure {name} {ENABLE}=true`"))
+        }
+        None if may_create => Err(Failure::Temporary(format!("{name} is being created"))),
+        None => refuse(format!("{name} does not exist; create it with {ENABLE}=true")),
+    }
+}
+
+/// Writes one batch of letters. Returns the offset before which all failed records have their letters.
+async fn write_some(
+    led: &Led,
+    own: &OwnRequests,
+    config: &ShareGroupConfig,
+    failed: &[Delivered],
+) -> Result<i64, Failure> {
+    let topic = find_topic(own, &config.dead_letter_topic).await?;
+    let (originals, read_end) = match config.copies_records {
+        true => read_originals(led, own, failed).await.map_err(Failure::Temporary)?,
+        false => (Originals::new(), i64::MAX),
+    };
+    let room = topic.config.max_message_bytes.min(LETTER_BYTES_MAX);
+    let overhead = LETTER_OVERHEAD_BYTES + led.key.group.len() + led.replica.topic().len();
+    let (mut builder, mut counts, mut next) = (Builder::new(own.broker.runtime.wall()), Counts::default(), read_end);
+    let offsets = failed.iter().flat_map(|it| it.offsets.clone().map(|offset| (offset, it.deliveries)));
+    for (offset, deliveries) in offsets.take_while(|(offset, _)| *offset < read_end) {
+        let (key, value) =
+            originals.get(&offset).map_or((None, None), |(key, value)| (key.as_deref(), value.as_deref()));
+        let bytes = overhead + key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
+        if !builder.is_empty() && builder.size_bytes() + bytes > room.min(BATCH_BYTES) {
+            next = offset;
+            break;
+        }
+        let fits = HEADER_BYTES + bytes <= room;
+        if fits {
+            counts.dead_letters += 1;
+        } else {
+            counts.lost_letters += 1;
+            tracing::warn!(
+                group = led.key.group,
+                topic = led.replica.topic(),
+                partition = led.replica.index(),
+                offset,
+                "a dead letter has no value: its {bytes} bytes exceed the {room} that {} takes; raise its max.message.bytes",
+                topic.name
+            );
+        }
+        let key = key.filter(|key| HEADER_BYTES + overhead + key.len() <= room);
+        let is_exhausted = deliveries >= config.limits.deliveries_max;
+        push(&mut builder, led, Letter { offset, deliveries, is_exhausted, key, value: value.filter(|_| fits) });
+    }
+    produce(led, own, &topic, builder.build()).await?;
+    led.count(counts);
+    Ok(next)
+}
+
+struct Letter<'a> {
+    offset: i64,
+    deliveries: i16,
+    is_exhausted: bool,
+    key: Option<&'a [u8]>,
+    value: Option<&'a [u8]>,
+}
+
+/// Adds a letter with Kafka's headers.
+fn push(builder: &mut Builder, led: &Led, letter: Letter<'_>) {
+    let Letter { offset, deliveries, is_exhausted, key, value } = letter;
+    let message =
+        if is_exhausted { "Offset delivery count exceeded the threshold." } else { "Offset rejected by client." };
+    let [partition, offset, deliveries] =
+        [led.replica.index().into(), offset, deliveries.into()].map(|it| it.to_string());
+    let headers = [
+        ("__dlq.errors.topic", led.replica.topic()),
+        ("__dlq.errors.partition", &partition),
+        ("__dlq.errors.offset", &offset),
+        ("__dlq.errors.group", &led.key.group),
+        ("__dlq.errors.delivery.count", &deliveries),
+        ("__dlq.errors.message", message),
+    ];
+    let headers = headers.map(|(name, text)| (name.as_bytes(), Some(text.as_bytes())));
+    builder.push(&RecordOut { timestamp: None, key, value, headers: &headers });
+}
+
+/// Reads the first failed records. Returns those that still exist, and the offset up to which the log was read.
+async fn read_originals(led: &Led, own: &OwnRequests, failed: &[Delivered]) -> Result<(Originals, i64), String> {
+    let (from, status) = (Offset(failed.first().map_or(0, |it| it.offsets.start)), led.replica.status());
+    if from < status.log_start {
+        return Ok((Originals::new(), status.log_start.0));
+    }
+    if from >= status.log_end {
+        // An unclean election has removed them.
+        return Ok((Originals::new(), i64::MAX));
+    }
+    let range = ReadRange { from, upto: status.high_watermark.max(from), max_bytes: BATCH_BYTES, min_one: true };
+    let chunk = led.replica.read(range).await.map_err(|why| format!("offset {from} cannot be read: {why}"))?;
+    if chunk.next_offset <= from {
+        return Err(format!("offset {from} is not committed yet"));
+    }
+    let (failed, inflated_max) = (failed.to_vec(), own.broker.config.limits.inflated_batch_bytes.as_usize());
+    let copy = move || {
+        let has_failed = |first, last| failed.iter().any(|it| it.offsets.start <= last && first < it.offsets.end);
+        let (mut originals, mut bytes) = (Originals::new(), 0);
+        for batch in batches(&chunk.bytes).flatten().filter(|batch| !batch.header.attributes.is_control()) {
+            if bytes >= BATCH_BYTES {
+                return (originals, batch.header.base_offset.0);
+            }
+            if !has_failed(batch.header.base_offset.0, batch.header.last_offset().0) {
+                continue;
+            }
+            // A record that cannot be read gets a letter with only headers.
+            let Ok(body) = inflate_batch(&batch, inflated_max) else { continue };
+            bytes += body.len();
+            for it in stamped_records(&batch.header, &body)
+                .map_while(Result::ok)
+                .filter(|it| has_failed(it.offset, it.offset))
+            {
+                let shared = |part: Option<&[u8]>| part.map(|part| body.slice_ref(part));
+                originals.insert(it.offset, (shared(it.record.key), shared(it.record.value)));
+            }
+        }
+        (originals, chunk.next_offset.0)
+    };
+    Ok(own.broker.runtime.blocking(copy).await)
+}
+
+async fn produce(led: &Led, own: &OwnRequests, topic: &Topic, batch: Batch) -> Result<(), Failure> {
+    let index = led.replica.index() % i32::try_from(topic.partitions.len().max(1)).unwrap_or(i32::MAX);
+    let name = format!("{}-{index}", topic.name);
+    let leader = topic.partition(index).and_then(|partition| partition.leader);
+    let leader = leader.ok_or_else(|| Failure::Temporary(format!("{name} has no leader")))?;
+    let partition_data = vec![PartitionProduceData { index, records: Some(batch.to_payload().to_bytes().into()) }];
+    let topic_data = vec![TopicProduceData { topic_id: resolve::uuid(topic.id), partition_data, ..Default::default() }];
+    let request = ProduceRequest { acks: -1, timeout_ms: TIMEOUT.as_millis() as i32, topic_data, ..Default::default() };
+    let response = own.send(leader, request, TIMEOUT).await;
+    let result = response.iter().flat_map(|response| &response.responses).flat_map(|it| &it.partition_responses).next();
+    match result.map_or(ErrorCode::REQUEST_TIMED_OUT, |result| ErrorCode(result.error_code)) {
+        ErrorCode::NONE => Ok(()),
+        code @ (ErrorCode::INVALID_RECORD | ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE) => {
+            Err(Failure::Permanent(format!(
+                "{name} refuses them with {code}; check its cleanup.policy and max.message.bytes"
+            )))
+        }
+        code => Err(Failure::Temporary(format!("{name} answers {code}"))),
+    }
+}

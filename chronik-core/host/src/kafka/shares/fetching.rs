@@ -1,0 +1,211 @@
+//! Reads records for a member of a share group, and acquires them.
+//!
+//! A fetch reads first and acquires afterwards, without a lock in between. If another fetch was faster, it reads again. So a
+//! fetch that waits for a disk does not delay others. As in an ordinary fetch, the batches are shared with the log or sent from
+//! its files, and are not parsed unless they include an aborted transaction.
+
+use super::partition::Led;
+use crate::kafka::fetch_sessions::TopicRef;
+use crate::kafka::handler::Call;
+use crate::kafka::handlers::fetch::{read_error, sent_from_files, with_permit};
+use crate::kafka::resolve;
+use crate::partitions::Partition;
+use crate::runtime::yield_now;
+use chronik_core::batch::batches;
+use chronik_core::ids::{LogId, Offset};
+use chronik_core::metadata::group_config::ShareGroupConfig;
+use chronik_core::payload::Payload;
+use chronik_core::security::{Operation, Resource};
+use chronik_core::share::partition::Delivered;
+use chronik_core::time::Monotonic;
+use chronik_core::wal::{ReadRange, WalError};
+use chronik_proto_kafka::{ErrorCode, Records, Str};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use tokio::sync::Notify;
+
+/// The most bytes from one partition, apart from a first batch that is larger. This much memory is reserved for a read.
+const PARTITION_BYTES_MAX: usize = 2 << 20;
+
+/// What a member wants.
+pub struct Wanted {
+    pub group: Str,
+    pub member: Arc<str>,
+    pub config: ShareGroupConfig,
+    pub logs: Vec<LogId>,
+    pub max_records: i64,
+    /// Whether `max_records` also applies within a batch.
+    pub is_exact: bool,
+    pub min_bytes: usize,
+    pub max_bytes: usize,
+    pub deadline: Monotonic,
+}
+
+/// Batches, and the records in them that the member has acquired.
+#[derive(Default)]
+pub struct Fetched {
+    pub records: Records,
+    pub acquired: Vec<Delivered>,
+}
+
+/// Batches that were read.
+struct Read {
+    led: Arc<Led>,
+    records: Records,
+    offsets: Range<i64>,
+    /// About how many of their records can be acquired.
+    available: i64,
+    /// Whether the log has more.
+    has_more: bool,
+}
+
+/// What is left of the limits of a fetch.
+#[derive(Clone, Copy)]
+struct Room {
+    records: i64,
+    bytes: usize,
+    is_first: bool,
+}
+
+/// Waits until records are acquired, a partition has an error, or the deadline has passed. Omits partitions without a result.
+pub async fn fetch(call: &Call, wanted: &Wanted) -> BTreeMap<LogId, Result<Fetched, ErrorCode>> {
+    let (runtime, wake) = (&call.broker.runtime, Arc::new(Notify::new()));
+    loop {
+        let (mut results, mut reads) = (BTreeMap::new(), Vec::new());
+        let mut room = Room { records: wanted.max_records, bytes: wanted.max_bytes, is_first: true };
+        for log in &wanted.logs {
+            match read(call, wanted, *log, room, &wake).await {
+                Ok(Some(read)) => {
+                    let (records, bytes) =
+                        (room.records - read.available, room.bytes.saturating_sub(read.records.len()));
+                    room = Room { records, bytes, is_first: false };
+                    reads.push(read);
+                }
+                Ok(None) => {}
+                Err(code) => drop(results.insert(*log, Err(code))),
+            }
+        }
+        let is_due = !results.is_empty() || runtime.monotonic() >= wanted.deadline;
+        let bytes: usize = reads.iter().map(|read| read.records.len()).sum();
+        let is_enough = bytes >= wanted.min_bytes.max(1) || room.records <= 0 || reads.iter().any(|read| read.has_more);
+        if !is_due && !is_enough {
+            // A waiting fetch must not hold memory.
+            drop(reads);
+            let _ = runtime.timeout_at(wanted.deadline, wake.notified()).await;
+            continue;
+        }
+        if call.broker.quotas.of_client(&call.context).is_some_and(|quotas| !quotas.may_fetch(bytes)) {
+            return results;
+        }
+        results.extend(acquire(runtime.monotonic(), wanted, reads));
+        if is_due || !results.is_empty() {
+            return results;
+        }
+        yield_now().await;
+    }
+}
+
+fn acquire(
+    now: Monotonic,
+    wanted: &Wanted,
+    reads: Vec<Read>,
+) -> impl Iterator<Item = (LogId, Result<Fetched, ErrorCode>)> {
+    let mut left = if wanted.is_exact { wanted.max_records } else { i64::MAX };
+    reads.into_iter().filter_map(move |Read { led, records, offsets, .. }| {
+        let acquired = led.change(|it| it.acquire(&wanted.member, offsets, left, now, &wanted.config.limits))?;
+        left -= acquired.iter().map(|it| it.offsets.end - it.offsets.start).sum::<i64>();
+        (!acquired.is_empty()).then(|| {
+            led.replica.metrics().fetched_bytes.add(records.len() as u64);
+            (led.key.log, Ok(Fetched { records, acquired }))
+        })
+    })
+}
+
+/// Reads the batches with the next available records of a partition.
+async fn read(
+    call: &Call,
+    wanted: &Wanted,
+    log: LogId,
+    room: Room,
+    wake: &Arc<Notify>,
+) -> Result<Option<Read>, ErrorCode> {
+    let (broker, image) = (&call.broker, call.broker.metadata.image());
+    let may_read = |name: &str| call.shows(Operation::Read, Resource::Topic(name));
+    let replica =
+        resolve::replica(broker, resolve::topic_if(&image, &TopicRef::Id(log.topic), may_read)?, log.partition)?;
+    // Registered before the status is read, so that no change is missed.
+    replica.wake_on_change(wake);
+    let status = replica.status();
+    if !status.leads {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    let led = broker.shares.open(call, &wanted.group, &replica, status.epoch)?;
+    let readable = status.readable_end(wanted.config.read_committed);
+    let planned = led.plan(broker.runtime.monotonic(), wake, |records, has_room| {
+        records.skip(0..status.log_start.0);
+        let end = if has_room { readable.0 } else { readable.0.min(records.end()) };
+        records.next(end, room.records, &wanted.config.limits)
+    });
+    let Some((available, next)) = planned.filter(|_| room.is_first || room.bytes > 0) else { return Ok(None) };
+    let (from, max_bytes) = (Offset(next.start), room.bytes.min(PARTITION_BYTES_MAX));
+    let within = ReadRange { from, upto: Offset(next.end), max_bytes, min_one: room.is_first };
+    // If no batch ends within the wanted records, the one that has the first of them is read.
+    let one_batch = ReadRange { from, upto: readable, max_bytes: 0, min_one: true };
+    for range in [within, one_batch] {
+        let Some((records, offsets)) = read_range(call, &led, range, room, &wanted.config).await? else {
+            return Ok(None);
+        };
+        // Compaction has removed what lies before the first batch.
+        if offsets.start > from.0 {
+            led.change(|records| records.skip(from.0..offsets.start));
+        }
+        if !records.is_empty() {
+            let fits = room.is_first || records.len() <= room.bytes;
+            let available = available.min(offsets.end - from.0);
+            return Ok(fits.then_some(Read { led, records, available, has_more: offsets.end < readable.0, offsets }));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns batches and their offsets. `None` if they cannot be read now.
+async fn read_range(
+    call: &Call,
+    led: &Led,
+    range: ReadRange,
+    room: Room,
+    config: &ShareGroupConfig,
+) -> Result<Option<(Records, Range<i64>)>, ErrorCode> {
+    let replica = &led.replica;
+    let has_aborted = |next: Offset| config.read_committed && !replica.aborted(range.from, next).is_empty();
+    if let Some(chunk) = replica.in_files(range).filter(|chunk| !has_aborted(chunk.next_offset)) {
+        return Ok(Some((sent_from_files(chunk.parts), chunk.base.0..chunk.next_offset.0)));
+    }
+    // A fetch waits for memory only while it holds none.
+    let (memory, bytes) = (&call.broker.answer_memory, room.bytes.min(PARTITION_BYTES_MAX));
+    let Some(permit) = (if room.is_first { memory.take(bytes).await } else { memory.try_take(bytes) }) else {
+        return Ok(None);
+    };
+    let chunk = match replica.read(range).await {
+        Ok(chunk) => chunk,
+        // The next attempt moves the start offset.
+        Err(WalError::OutOfRange { .. }) => return Ok(None),
+        Err(failure) => return Err(read_error(&call.broker, replica, failure)),
+    };
+    if has_aborted(chunk.next_offset) {
+        let aborted = aborted_batches(replica, &chunk.bytes, chunk.base, chunk.next_offset);
+        led.change(|records| aborted.into_iter().for_each(|offsets| records.skip(offsets)));
+    }
+    Ok(Some((with_permit(chunk.bytes, permit), chunk.base.0..chunk.next_offset.0)))
+}
+
+/// The offsets of the batches that belong to aborted transactions, including their markers.
+fn aborted_batches(replica: &Partition, bytes: &Payload, base: Offset, next: Offset) -> Vec<Range<i64>> {
+    let aborted = replica.aborted(base, next);
+    let headers = batches(bytes).flatten().map(|batch| batch.header).filter(|header| {
+        let mut of_producer = aborted.iter().filter(|it| it.producer == header.producer_id);
+        header.attributes.is_transactional() && of_producer.any(|it| (it.first..=it.last).contains(&header.base_offset))
+    });
+    headers.map(|header| header.base_offset.0..header.next_offset().0).collect()
+}

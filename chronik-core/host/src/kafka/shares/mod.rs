@@ -1,0 +1,177 @@
+//! The share partitions that this broker leads, and the sessions of their members (KIP-932).
+//!
+//! - [`sessions`]: which member fetches which partitions.
+//! - [`fetching`]: reads and acquires records. [`acknowledging`]: applies acknowledgements.
+//! - [`partition`]: runs one share partition: loads it, stores its changes, and lets its locks expire.
+//! - [`dead_letters`]: writes failed records to their topic.
+//! - [`states`]: requests to share coordinators. [`changes`]: those that group coordinators need.
+//!
+//! A share partition is loaded by the first fetch. It is unloaded when it has nothing to do and its group has no session on this
+//! broker. So the next member sees a start offset that was set in the meantime.
+//!
+//! **Lock order.** The lock of [`Shares`] is taken before that of a share partition.
+
+pub mod acknowledging;
+pub mod changes;
+pub mod dead_letters;
+pub mod fetching;
+pub mod partition;
+pub mod sessions;
+pub mod states;
+
+use self::partition::{Budget, Led};
+use self::sessions::Session;
+use super::handler::Call;
+use super::limits::with_warning;
+use super::own_requests::OwnRequests;
+use crate::metadata::MetadataLog;
+use crate::metrics::ShareSample;
+use crate::partitions::Partition;
+use crate::runtime::{TaskHandle, lock};
+use chronik_config::ShareGroups;
+use chronik_core::ids::{LeaderEpoch, LogId, TopicId};
+use chronik_core::share::coordinator::ShareKey;
+use chronik_core::share::partition::Counts;
+use chronik_proto_kafka::ErrorCode;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+/// The most pairs of group and topic whose counts are kept while none of their partitions is loaded.
+const COUNTS_MAX: usize = 10_000;
+
+/// See the module's documentation.
+pub struct Shares {
+    metadata: MetadataLog,
+    sessions_max: usize,
+    partitions_max: usize,
+    budget: Arc<Budget>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    groups: BTreeMap<String, Group>,
+    counts: BTreeMap<(String, TopicId), Arc<Mutex<Counts>>>,
+    /// The numbers of sessions, of their partitions, and of loaded partitions.
+    sessions: usize,
+    named: usize,
+    loaded: usize,
+    /// The number of the last connection with sessions.
+    connections: u64,
+    is_stopped: bool,
+}
+
+#[derive(Default)]
+struct Group {
+    sessions: BTreeMap<Arc<str>, Session>,
+    partitions: BTreeMap<LogId, Running>,
+}
+
+/// A share partition and its task, which ends with it.
+struct Running {
+    led: Arc<Led>,
+    task: TaskHandle,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.task.abort();
+        self.led.end(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+}
+
+impl State {
+    fn remove_if_empty(&mut self, group: &str) {
+        if self.groups.get(group).is_some_and(|group| group.sessions.is_empty() && group.partitions.is_empty()) {
+            self.groups.remove(group);
+        }
+    }
+}
+
+impl Shares {
+    pub fn new(config: &ShareGroups, metadata: MetadataLog) -> Arc<Self> {
+        Arc::new(Self {
+            metadata,
+            sessions_max: config.max_sessions as usize,
+            partitions_max: config.max_partitions as usize,
+            budget: Arc::new(Budget::new(config.memory_bytes.as_usize())),
+            state: Mutex::default(),
+        })
+    }
+
+    /// The share partition, if it is loaded in this leader epoch.
+    fn find(&self, group: &str, log: LogId, epoch: LeaderEpoch) -> Option<Arc<Led>> {
+        let state = lock(&self.state);
+        let running = state.groups.get(group)?.partitions.get(&log)?;
+        (running.led.epoch == epoch).then(|| running.led.clone())
+    }
+
+    /// Like [`Shares::find`], but begins to load it if necessary.
+    fn open(
+        &self,
+        call: &Call,
+        group: &str,
+        replica: &Arc<Partition>,
+        epoch: LeaderEpoch,
+    ) -> Result<Arc<Led>, ErrorCode> {
+        let log = replica.id();
+        let mut state = lock(&self.state);
+        let known = state.groups.get(group).and_then(|group| group.partitions.get(&log));
+        match known {
+            Some(running) if running.led.epoch >= epoch => return Ok(running.led.clone()),
+            _ if state.is_stopped => return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            None if state.loaded >= self.partitions_max => {
+                with_warning(&call.broker.config, ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+                // Clients retry this error of a partition.
+                return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+            }
+            None => state.loaded += 1,
+            Some(_) => {}
+        }
+        if state.counts.len() >= COUNTS_MAX + state.loaded {
+            state.counts.retain(|_, counts| Arc::strong_count(counts) > 1);
+        }
+        let counts = state.counts.entry((group.to_owned(), log.topic)).or_default().clone();
+        let key = ShareKey { group: group.to_owned(), log };
+        let led = Arc::new(Led::new(key, replica.clone(), epoch, self.budget.clone(), counts));
+        let task = call.broker.runtime.spawn_abortable(led.clone().run(OwnRequests::of(call)));
+        state.groups.entry(group.to_owned()).or_default().partitions.insert(log, Running { led: led.clone(), task });
+        Ok(led)
+    }
+
+    /// Unloads a share partition if the condition holds. Its argument tells whether the group has sessions.
+    fn unload_if(&self, led: &Led, condition: impl FnOnce(bool) -> bool) -> bool {
+        let mut state = lock(&self.state);
+        let Some(group) = state.groups.get_mut(&led.key.group) else { return true };
+        if !condition(!group.sessions.is_empty()) {
+            return false;
+        }
+        if group.partitions.get(&led.key.log).is_some_and(|running| std::ptr::eq(&*running.led, led)) {
+            group.partitions.remove(&led.key.log);
+            state.loaded -= 1;
+            state.remove_if_empty(&led.key.group);
+        }
+        true
+    }
+
+    /// Unloads all share partitions.
+    pub fn stop(&self) {
+        *lock(&self.state) = State { is_stopped: true, ..State::default() };
+    }
+
+    /// The values of each group and topic, for metrics.
+    pub fn samples(&self) -> Vec<ShareSample> {
+        let (image, mut state) = (self.metadata.image(), lock(&self.state));
+        state.counts.retain(|(_, topic), _| image.topic_by_id(*topic).is_some());
+        let sample = |((group, topic), counts): (&(String, TopicId), &Arc<Mutex<Counts>>)| {
+            let name = image.topic_by_id(*topic)?.name.to_string();
+            let mut sample =
+                ShareSample { group: group.clone(), topic: name, counts: *lock(counts), ..ShareSample::default() };
+            let of_topic = LogId { topic: *topic, partition: 0 }..=LogId { topic: *topic, partition: i32::MAX };
+            let loaded = state.groups.get(group).into_iter().flat_map(|group| group.partitions.range(of_topic.clone()));
+            loaded.for_each(|(_, running)| running.led.add_to(&mut sample));
+            Some(sample)
+        };
+        state.counts.iter().filter_map(sample).collect()
+    }
+}

@@ -1,0 +1,338 @@
+//! Runs one share partition in one leader epoch.
+//!
+//! Requests change its records under a lock. Its task stores the changes at the share coordinator, one write at a time. The
+//! acknowledgements that arrive during a write share the next one.
+
+use super::{dead_letters, states};
+use crate::kafka::own_requests::OwnRequests;
+use crate::metrics::ShareSample;
+use crate::partitions::Partition;
+use crate::runtime::lock;
+use chronik_core::ids::LeaderEpoch;
+use chronik_core::metadata::group_config::offset_reset::OffsetReset;
+use chronik_core::share::coordinator::ShareKey;
+use chronik_core::share::partition::{Counts, Delivered, RECORD_BYTES, SharePartition, WINDOW_MAX};
+use chronik_core::share::state::{Delivery, NOT_STARTED, ShareState};
+use chronik_core::time::Monotonic;
+use chronik_proto_kafka::ErrorCode;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+
+/// The pause after a failed attempt to load. Clients fetch again after the same time.
+const LOAD_PAUSE: Duration = Duration::from_millis(500);
+/// A share partition without fetches is unloaded after this time, also if its group has sessions for other partitions.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
+/// Limits the records in the windows of all share partitions.
+pub(super) struct Budget {
+    records: AtomicI64,
+    records_max: i64,
+}
+
+impl Budget {
+    pub fn new(memory_bytes: usize) -> Self {
+        Self { records: AtomicI64::new(0), records_max: i64::try_from(memory_bytes / RECORD_BYTES).unwrap_or(i64::MAX) }
+    }
+}
+
+/// A share partition that this broker leads.
+pub struct Led {
+    pub key: ShareKey,
+    pub replica: Arc<Partition>,
+    pub epoch: LeaderEpoch,
+    state: Mutex<State>,
+    /// Wakes the task, and its part that writes dead letters.
+    changed: Notify,
+    failed: Notify,
+    budget: Arc<Budget>,
+    counts: Arc<Mutex<Counts>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` until it is loaded, and after its end.
+    records: Option<SharePartition>,
+    /// The version that the coordinator has.
+    stored: u64,
+    /// The last write has failed. No records are delivered, since their acknowledgements would fail, too.
+    is_failing: bool,
+    /// The acknowledgements that wait for a version, in order.
+    waiting: VecDeque<(u64, oneshot::Sender<ErrorCode>)>,
+    /// The fetches to wake at the next change.
+    fetches: Vec<Arc<Notify>>,
+    last_fetch: Monotonic,
+    /// When the task wakes up at the latest.
+    timer: Option<Monotonic>,
+    /// Its part of the budget.
+    window: i64,
+}
+
+impl State {
+    fn wake_fetches(&mut self) {
+        self.fetches.drain(..).for_each(|fetch| fetch.notify_one());
+    }
+
+    fn answer(&mut self, upto: u64, code: ErrorCode) {
+        while let Some((_, sender)) = self.waiting.pop_front_if(|(version, _)| *version <= upto) {
+            // The client may have disconnected.
+            let _ = sender.send(code);
+        }
+    }
+}
+
+impl Led {
+    pub(super) fn new(
+        key: ShareKey,
+        replica: Arc<Partition>,
+        epoch: LeaderEpoch,
+        budget: Arc<Budget>,
+        counts: Arc<Mutex<Counts>>,
+    ) -> Self {
+        let state = Mutex::new(State { last_fetch: replica.runtime().monotonic(), ..State::default() });
+        Self { key, replica, epoch, state, changed: Notify::new(), failed: Notify::new(), budget, counts }
+    }
+
+    /// Changes the records, if they are loaded.
+    pub fn change<R>(&self, change: impl FnOnce(&mut SharePartition) -> R) -> Option<R> {
+        self.change_in(&mut lock(&self.state), change)
+    }
+
+    fn change_in<R>(&self, state: &mut State, change: impl FnOnce(&mut SharePartition) -> R) -> Option<R> {
+        let records = state.records.as_mut()?;
+        let before = records.version();
+        let result = change(records);
+        let (counts, is_changed) = (records.take_counts(), records.version() != before);
+        let expires_earlier = counts.delivered > 0 && records.deadline() < state.timer;
+        let window = (records.end() - records.start()).min(WINDOW_MAX);
+        self.budget.records.fetch_add(window - std::mem::replace(&mut state.window, window), Ordering::Relaxed);
+        self.count(counts);
+        if is_changed {
+            state.wake_fetches();
+        }
+        if is_changed || expires_earlier {
+            self.wake_task();
+        }
+        Some(result)
+    }
+
+    pub(super) fn count(&self, counts: Counts) {
+        if counts != Counts::default() {
+            lock(&self.counts).add(counts);
+        }
+    }
+
+    /// Like [`Led::change`]. If that succeeds, the receiver gets the result of the write that includes it.
+    pub fn change_durably<E>(
+        &self,
+        change: impl FnOnce(&mut SharePartition) -> Result<(), E>,
+    ) -> Option<Result<oneshot::Receiver<ErrorCode>, E>> {
+        let mut state = lock(&self.state);
+        let changed = self.change_in(&mut state, |records| change(records).map(|()| records.version()))?;
+        Some(changed.map(|version| {
+            let (sender, receiver) = oneshot::channel();
+            state.waiting.push_back((version, sender));
+            let stored = state.stored;
+            state.answer(stored, ErrorCode::NONE);
+            receiver
+        }))
+    }
+
+    /// Like [`Led::change`], for a fetch that `wake` wakes at the next change. The second argument of `plan` tells whether the
+    /// window may grow. `None` while no records may be delivered.
+    pub fn plan<R>(
+        &self,
+        now: Monotonic,
+        wake: &Arc<Notify>,
+        plan: impl FnOnce(&mut SharePartition, bool) -> Option<R>,
+    ) -> Option<R> {
+        let mut state = lock(&self.state);
+        state.last_fetch = now;
+        let has_room = self.budget.records.load(Ordering::Relaxed) < self.budget.records_max;
+        let planned =
+            if state.is_failing { None } else { self.change_in(&mut state, |it| plan(it, has_room)).flatten() };
+        // Fetches that have ended are removed here, since there may be no change for a long time.
+        state.fetches.retain(|known| Arc::strong_count(known) > 1 && !Arc::ptr_eq(known, wake));
+        state.fetches.push(wake.clone());
+        if !has_room {
+            tracing::warn!(
+                "share groups get no new records: their locks have reached groups.share.memory_bytes; raise it"
+            );
+        }
+        planned
+    }
+
+    pub(super) fn wake_task(&self) {
+        self.changed.notify_one();
+    }
+
+    /// Waits for records that must be written to the dead-letter topic.
+    pub(super) async fn dead_letters(&self) -> Vec<Delivered> {
+        loop {
+            let failed: Vec<_> = lock(&self.state).records.iter().flat_map(SharePartition::dead_letters).collect();
+            if !failed.is_empty() {
+                return failed;
+            }
+            self.failed.notified().await;
+        }
+    }
+
+    /// Drops the records, and fails the acknowledgements that wait.
+    pub(super) fn end(&self, code: ErrorCode) {
+        let mut state = lock(&self.state);
+        state.records = None;
+        self.budget.records.fetch_sub(std::mem::take(&mut state.window), Ordering::Relaxed);
+        state.answer(u64::MAX, code);
+        state.wake_fetches();
+    }
+
+    pub(super) fn add_to(&self, sample: &mut ShareSample) {
+        let state = lock(&self.state);
+        let Some(records) = &state.records else { return };
+        sample.acquired += records.acquired();
+        for batch in records.state().batches {
+            let count = (batch.last - batch.first + 1).unsigned_abs();
+            match batch.state {
+                Delivery::Available => *sample.failing.entry(batch.deliveries).or_default() += count,
+                Delivery::Archiving => sample.archiving += count,
+                Delivery::Acknowledged | Delivery::Archived => {}
+            }
+        }
+    }
+
+    /// The task of this share partition.
+    pub(super) async fn run(self: Arc<Self>, own: OwnRequests) {
+        if let Some(state_epoch) = self.load(&own).await {
+            tokio::select! {
+                biased;
+                () = self.store(&own, state_epoch) => {}
+                never = dead_letters::run(&self, &own) => match never {},
+            }
+        }
+        own.broker.shares.unload_if(&self, |_| true);
+    }
+
+    fn leads(&self) -> bool {
+        let status = self.replica.status();
+        status.leads && status.epoch == self.epoch && !self.replica.is_closed()
+    }
+
+    /// Unloads it if it has nothing to do and no fetch is expected.
+    fn unload_if_unused(&self, own: &OwnRequests) -> bool {
+        own.broker.shares.unload_if(self, |has_sessions| {
+            let state = lock(&self.state);
+            let is_expected = has_sessions && own.broker.runtime.monotonic() < state.last_fetch + IDLE_MAX;
+            let has_work = |it: &SharePartition| {
+                it.version() > state.stored || it.deadline().is_some() || it.dead_letters().next().is_some()
+            };
+            !is_expected && !state.records.as_ref().is_some_and(has_work)
+        })
+    }
+
+    /// Reads the state, and retries while that is useful. Returns the state epoch.
+    async fn load(&self, own: &OwnRequests) -> Option<i32> {
+        while self.leads() && !self.unload_if_unused(own) {
+            match self.try_load(own).await {
+                Ok((state_epoch, stored)) => {
+                    let mut state = lock(&self.state);
+                    state.records = Some(SharePartition::new(&stored));
+                    state.wake_fetches();
+                    return Some(state_epoch);
+                }
+                Err(ErrorCode::INVALID_REQUEST) => tracing::warn!(
+                    group = self.key.group,
+                    topic = self.replica.topic(),
+                    partition = self.replica.index(),
+                    "a client fetches a share partition that has no state; if the group is subscribed to the topic, stop its \
+                     members and run `chronik group reset-offsets`"
+                ),
+                Err(code) => self.warn(code, "a share partition cannot be loaded now"),
+            }
+            own.broker.runtime.sleep(LOAD_PAUSE).await;
+        }
+        None
+    }
+
+    async fn try_load(&self, own: &OwnRequests) -> Result<(i32, ShareState), ErrorCode> {
+        let (state_epoch, mut state) = states::read(own, &self.key, self.epoch).await?;
+        if state.start == NOT_STARTED {
+            state = ShareState::starting_at(self.first_offset(own).await?);
+            // Stored before any delivery. Otherwise another leader could choose a later offset.
+            states::write(own, &self.key, self.epoch, state_epoch, &state).await?;
+        }
+        Ok((state_epoch, state))
+    }
+
+    /// Applies `share.auto.offset.reset`.
+    async fn first_offset(&self, own: &OwnRequests) -> Result<i64, ErrorCode> {
+        let config = own.broker.metadata.image().share_group_config(&self.key.group);
+        let offset = async |time| {
+            let mut found = states::list_offsets(own, &[self.key.log], time, config.read_committed).await;
+            found.remove(&self.key.log).unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT))
+        };
+        // Asked first, so that a record that arrives during the search is not skipped.
+        let latest = offset(states::LATEST).await?;
+        Ok(match config.offset_reset {
+            OffsetReset::Earliest => self.replica.status().log_start.0,
+            OffsetReset::Latest => latest,
+            OffsetReset::ByDuration(ms) => {
+                let found = offset(own.broker.runtime.wall().0.saturating_sub(ms).max(0)).await?;
+                if found < 0 { latest } else { found }
+            }
+        })
+    }
+
+    /// Stores changes and lets locks expire, until the share partition is to be unloaded.
+    async fn store(&self, own: &OwnRequests, state_epoch: i32) {
+        let runtime = &own.broker.runtime;
+        while self.leads() {
+            let now = runtime.monotonic();
+            let (unstored, timer) = {
+                let mut state = lock(&self.state);
+                if state.records.as_ref().and_then(SharePartition::deadline).is_some_and(|at| at <= now) {
+                    let limits = own.broker.metadata.image().share_group_config(&self.key.group).limits;
+                    self.change_in(&mut state, |records| records.expire(now, &limits));
+                }
+                let Some(records) = &state.records else { return };
+                let unstored = (records.version() > state.stored).then(|| (records.version(), records.state()));
+                let timer = records.deadline().unwrap_or(now + IDLE_MAX);
+                state.timer = Some(timer);
+                (unstored, timer)
+            };
+            let Some((version, unstored)) = unstored else {
+                if self.unload_if_unused(own) {
+                    return;
+                }
+                // The loop checks the time.
+                let _ = runtime.timeout_at(timer, self.changed.notified()).await;
+                continue;
+            };
+            let written = states::write(own, &self.key, self.epoch, state_epoch, &unstored).await;
+            let mut state = lock(&self.state);
+            match written {
+                Ok(()) => {
+                    state.stored = version;
+                    state.answer(version, ErrorCode::NONE);
+                    if std::mem::take(&mut state.is_failing) {
+                        state.wake_fetches();
+                    }
+                    self.failed.notify_one();
+                }
+                Err(code) if states::is_temporary(code) => {
+                    state.is_failing = true;
+                    state.answer(u64::MAX, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+                    self.warn(code, "acknowledgements cannot be stored: no records are delivered until they are");
+                }
+                // Another leader has read the state, or an operator has set or deleted it. The next fetch loads it again.
+                Err(_) => return,
+            }
+        }
+    }
+
+    fn warn(&self, code: ErrorCode, what: &str) {
+        let (group, topic, partition) = (&self.key.group, self.replica.topic(), self.replica.index());
+        tracing::warn!(group, topic, partition, %code, "{what}; check the leaders and replicas of __share_group_state");
+    }
+}

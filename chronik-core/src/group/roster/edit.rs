@@ -1,0 +1,112 @@
+//! Changes of a group that belong together.
+
+use super::records::{self, Key};
+use super::{Protocol, Roster};
+use crate::coordinator::journal::Applied;
+use crate::group::coordinator::{Coordinator, GroupError, Reply};
+use crate::group::records::Change;
+use crate::group::state::Group;
+use crate::group::writes::OnCommit;
+
+/// Applies changes of a group one after the other, so that each decision is based on the previous one. They are written as one
+/// batch, or undone together.
+pub struct Edit<'a, K> {
+    pub id: &'a str,
+    pub group: &'a mut Group<K>,
+    pub applied: Vec<Applied<Change>>,
+}
+
+impl<'a, K> Edit<'a, K> {
+    pub fn new(id: &'a str, group: &'a mut Group<K>) -> Self {
+        Self { id, group, applied: Vec::new() }
+    }
+
+    pub fn roster<P: Protocol>(&self) -> &Roster<P> {
+        P::roster(self.group)
+    }
+
+    pub fn roster_mut<P: Protocol>(&mut self) -> &mut Roster<P> {
+        P::roster_mut(self.group)
+    }
+
+    pub fn set<P: Protocol>(&mut self, change: records::Change<P>) {
+        self.apply(Change::Roster { group: self.id.to_owned(), change: P::any(change) });
+    }
+
+    pub fn apply(&mut self, change: Change) {
+        let undo = self.group.apply(change.clone());
+        self.applied.push(Applied { change, undo });
+    }
+
+    /// Deletes the records of a member.
+    pub fn delete_member<P: Protocol>(&mut self, id: &str) {
+        for key in [Key::Current(id.to_owned()), Key::Target(id.to_owned()), Key::Member(id.to_owned())] {
+            if self.roster::<P>().record(&key).is_some() {
+                self.set(records::Change::<P>::deletion(key));
+            }
+        }
+    }
+
+    /// Deletes all records of the rosters. The offsets stay.
+    pub fn delete_rosters(&mut self) {
+        let deletions: Vec<_> = self.group.roster_records().map(|change| change.deletion()).collect();
+        for change in deletions {
+            self.apply(Change::Roster { group: self.id.to_owned(), change });
+        }
+        self.group.consumers.sessions.clear();
+    }
+
+    pub fn undo(self) {
+        for Applied { undo, .. } in self.applied.into_iter().rev() {
+            self.group.apply(undo);
+        }
+        self.group.forget_comparisons();
+    }
+}
+
+impl<K> Coordinator<K> {
+    /// Decides a request, and answers it when the records are committed on which the answer is based. Nothing changes if the
+    /// decision is an error.
+    pub(in crate::group) fn decide<T>(
+        &mut self,
+        id: &str,
+        may_create: bool,
+        key: K,
+        reply: impl FnOnce(Result<T, GroupError>) -> Reply,
+        decide: impl FnOnce(&mut Self, &mut Edit<'_, K>) -> Result<T, GroupError>,
+    ) {
+        let refused = match self.groups.get(id) {
+            _ if self.in_doubt.contains(id) => Some(GroupError::NotAvailable),
+            Some(_) => None,
+            None if !may_create => Some(GroupError::NotFound),
+            None if self.groups.len() >= self.settings.groups_max => Some(GroupError::NotAvailable),
+            None => {
+                self.groups.insert(id.to_owned(), Box::default());
+                None
+            }
+        };
+        if let Some(error) = refused {
+            return self.reply(key, reply(Err(error)));
+        }
+        self.with_group(id, |this, id, group| {
+            let mut edit = Edit::new(id, group);
+            match decide(this, &mut edit) {
+                Ok(answer) => this.write_edit(edit, OnCommit::Reply(key, reply(Ok(answer)))),
+                Err(error) => {
+                    edit.undo();
+                    this.reply(key, reply(Err(error)));
+                }
+            }
+        });
+        self.remove_if_unused(id);
+    }
+
+    /// Writes the changes, if there are any. Otherwise an answer waits only for earlier changes of the group.
+    pub(in crate::group) fn write_edit(&mut self, edit: Edit<'_, K>, on_commit: OnCommit<K>) {
+        if !edit.applied.is_empty() {
+            self.effects.push_back(self.journal.write_applied(edit.id, edit.applied, on_commit));
+        } else if let OnCommit::Reply(key, reply) = on_commit {
+            self.reply_after_pending_writes(edit.id, key, reply);
+        }
+    }
+}

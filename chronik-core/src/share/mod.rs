@@ -1,0 +1,14 @@
+//! Queues on topics (KIP-932): the members of a share group acquire single records, and acknowledge them.
+//!
+//! - [`partition`]: the records of one group in one partition. It runs on the partition's leader.
+//! - [`state`]: what of that survives the leader.
+//! - [`coordinator`]: stores these states in `__share_group_state`.
+//!
+//! [`crate::group::share`] has the members and their assignments.
+
+pub mod coordinator;
+pub mod partition;
+pub mod state;
+
+#[cfg(test)]
+mod tests;

@@ -2,7 +2,7 @@
 //!
 //! - [`connection`]: one connection to a broker, with its [`stream`] and login ([`sasl`]).
 //! - [`security`]: how to encrypt connections and log in. [`properties`]: reads this from files of Kafka's tools.
-//! - [`groups`], [`offsets`]: the members and the committed offsets of groups. [`partitioner`]: the partitions of keys.
+//! - [`groups`], [`offsets`], [`shares`]: the members and the offsets of groups. [`partitioner`]: the partitions of keys.
 //!
 //! It first requests each broker's versions (KIP-35), learns the leaders from metadata, sends each request to the right
 //! broker, and retries retriable errors until its timeout. All waits are limited.
@@ -15,6 +15,7 @@ pub(crate) mod partitioner;
 pub(crate) mod properties;
 mod sasl;
 pub(crate) mod security;
+pub(crate) mod shares;
 mod stream;
 
 use connection::Connection;

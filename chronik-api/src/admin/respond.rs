@@ -100,7 +100,7 @@ pub(super) async fn respond(state: &AdminState, request: Request<Incoming>, clie
         "/cluster" => match state.cluster() {
             Some(mut status) => {
                 if let Some(page) = &state.page {
-                    status["problems"] = page.current_problems().await;
+                    page.add_to_status(&mut status).await;
                 }
                 answer(StatusCode::OK, JSON, format!("{status:#}\n"))
             }

@@ -32,7 +32,9 @@ impl MetricsSource for MockBroker {
         Snapshot {
             second_logs: Vec::new(),
             partitions: vec![partition(0, 42), partition(1, 7)],
+            shares: Vec::new(),
             groups: vec![GroupSample {
+                kind: "classic",
                 group: "bil\"l\ning\\".into(),
                 state: "Stable".into(),
                 members: 3,

@@ -2,10 +2,9 @@
 
 use super::ClientArgs;
 use super::client::To;
-use super::configs::{self, ChangeArgs, Owner, shown};
-use super::output::{Failure, Table, print_json};
+use super::configs::{self, ChangeArgs, Owner};
+use super::output::Failure;
 use clap::Subcommand;
-use serde_json::{Map, json};
 use std::io::{self, Write};
 
 #[derive(Debug, Subcommand)]
@@ -45,17 +44,6 @@ fn owner(node: Option<i32>) -> Owner<'static> {
     node.map_or(Owner::AllBrokers, Owner::Broker)
 }
 
-/// Where the value of a configuration comes from, by Kafka's number.
-fn source(number: i8) -> &'static str {
-    match number {
-        2 => "changed for this broker",
-        3 => "changed for all brokers",
-        4 => "configuration file",
-        5 => "default",
-        _ => "other",
-    }
-}
-
 fn describe(node: Option<i32>, all: bool, args: &ClientArgs) -> Result<(), Failure> {
     const DEFAULT: i8 = 5;
     let mut client = args.connect()?;
@@ -73,16 +61,7 @@ fn describe(node: Option<i32>, all: bool, args: &ClientArgs) -> Result<(), Failu
     let mut configs =
         configs::describe(&mut client, to, owner, None, || format!("asking for the configuration of {owner}"))?;
     configs.retain(|config| all || config.config_source != DEFAULT);
-    configs.sort_by(|a, b| a.name.cmp(&b.name));
-    let mut out = io::stdout().lock();
-    if args.json {
-        let entry = |config: &configs::Described| {
-            let value = json!({ "value": config.value.as_deref(), "source": source(config.config_source) });
-            (config.name.to_string(), value)
-        };
-        return Ok(print_json(&mut out, &configs.iter().map(entry).collect::<Map<_, _>>().into())?);
-    }
-    if configs.is_empty() {
+    if configs.is_empty() && !args.json {
         let hint = if node.is_none() {
             "`chronik broker describe ID` shows those of one broker"
         } else {
@@ -91,9 +70,5 @@ fn describe(node: Option<i32>, all: bool, args: &ClientArgs) -> Result<(), Failu
         writeln!(io::stderr(), "Nothing was changed for {owner}. {hint}.")?;
         return Ok(());
     }
-    let mut table = Table::new(&["NAME", "VALUE", "SOURCE"]);
-    for config in &configs {
-        table.row([&config.name, &shown(config), &source(config.config_source)]);
-    }
-    Ok(table.print(&mut out)?)
+    configs::print(configs, args.json)
 }

@@ -1,8 +1,8 @@
-//! The configurations of topics and brokers, as commands read and change them.
+//! The configurations of topics, groups and brokers, as commands read and change them.
 
 use super::ClientArgs;
 use super::client::{Client, ClientError, To, check};
-use super::output::{Failure, print_json, printable};
+use super::output::{Failure, Table, print_json, printable};
 use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use chronik_proto_kafka::api::incremental_alter_configs::{
@@ -19,6 +19,7 @@ pub(super) use chronik_proto_kafka::api::describe_configs::DescribeConfigsResour
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Owner<'a> {
     Topic(&'a str),
+    Group(&'a str),
     Broker(i32),
     AllBrokers,
 }
@@ -27,6 +28,7 @@ impl fmt::Display for Owner<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Topic(name) => write!(f, "topic {name}"),
+            Self::Group(name) => write!(f, "group {name}"),
             Self::Broker(node) => write!(f, "broker {node}"),
             Self::AllBrokers => write!(f, "all brokers"),
         }
@@ -38,6 +40,7 @@ impl Owner<'_> {
     fn type_and_name(self) -> (i8, Str) {
         match self {
             Self::Topic(name) => (2, name.into()),
+            Self::Group(name) => (32, name.into()),
             Self::Broker(node) => (4, node.to_string().into()),
             Self::AllBrokers => (4, "".into()),
         }
@@ -111,12 +114,18 @@ pub(super) struct ChangeArgs {
     dry_run: bool,
 }
 
+impl ChangeArgs {
+    pub fn is_empty(&self) -> bool {
+        self.values.is_empty() && self.reset.is_empty()
+    }
+}
+
 pub(super) fn name_and_value(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
     Ok((name.trim().to_owned(), value.to_owned()))
 }
 
-/// Changes the configurations of a topic or of brokers and prints the values that hold afterwards.
+/// Changes the configurations and prints the values that hold afterwards.
 pub(super) fn configure(owner: Owner<'_>, changes: &ChangeArgs, args: &ClientArgs) -> Result<(), Failure> {
     let set = changes.values.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
     let all: Vec<_> = set.chain(changes.reset.iter().map(|name| (name.as_str(), None))).collect();
@@ -151,6 +160,36 @@ pub(super) fn configure(owner: Owner<'_>, changes: &ChangeArgs, args: &ClientArg
         writeln!(out, "  {} = {}", config.name, shown(config))?;
     }
     Ok(())
+}
+
+/// Where the value of a configuration comes from, by Kafka's number.
+fn source(number: i8) -> &'static str {
+    match number {
+        2 => "changed for this broker",
+        3 => "changed for all brokers",
+        4 => "configuration file",
+        5 => "default",
+        8 => "changed for this group",
+        _ => "other",
+    }
+}
+
+/// Prints configurations with their sources, sorted by name.
+pub(super) fn print(mut configs: Vec<Described>, as_json: bool) -> Result<(), Failure> {
+    configs.sort_by(|a, b| a.name.cmp(&b.name));
+    let mut out = io::stdout().lock();
+    if as_json {
+        let entry = |config: &Described| {
+            let value = json!({ "value": config.value.as_deref(), "source": source(config.config_source) });
+            (config.name.to_string(), value)
+        };
+        return Ok(print_json(&mut out, &configs.iter().map(entry).collect::<Map<_, _>>().into())?);
+    }
+    let mut table = Table::new(&["NAME", "VALUE", "SOURCE"]);
+    for config in &configs {
+        table.row([&config.name, &shown(config), &source(config.config_source)]);
+    }
+    Ok(table.print(&mut out)?)
 }
 
 /// The value of a configuration for people.

@@ -1,23 +1,25 @@
-//! `chronik group list|describe|delete`: consumer groups, their members and their lag. [`reset`]: `reset-offsets`.
+//! `chronik group list|describe|configure|delete`: groups of all types, their members and their lag. [`reset`]: `reset-offsets`.
 
 mod reset;
 
-use super::client::groups::{Group, describe as describe_group};
-use super::client::offsets::committed;
-use super::client::{Client, ClientError, LATEST, Topic, check};
+use super::client::groups::{self, Group, GroupMember};
+use super::client::offsets::{Offsets, Progress};
+use super::client::{Client, ClientError, LATEST, To, Topic, check};
+use super::configs::{self, ChangeArgs, Owner};
 use super::output::{Failure, Table, or_dash, print_json};
 use super::{ClientArgs, acl};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
 use chronik_proto_kafka::api::list_groups::{ListGroupsRequest, ListedGroup};
 use clap::Subcommand;
+use clap::builder::Resettable;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum GroupCommand {
-    /// List consumer groups
+    /// List consumer groups, share groups and streams groups
     List {
         #[command(flatten)]
         client: ClientArgs,
@@ -25,6 +27,19 @@ pub(super) enum GroupCommand {
     /// Show a group's members, and its lag in each partition
     Describe {
         name: String,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Change the configuration of a group; without changes, show it
+    ///
+    /// The group need not exist yet. Example: chronik group configure workers share.auto.offset.reset=earliest
+    #[command(mut_arg("values", |values| {
+        values.required_unless_present(Resettable::Reset).help("New values, like share.delivery.count.limit=3")
+    }))]
+    Configure {
+        name: String,
+        #[command(flatten)]
+        changes: ChangeArgs,
         #[command(flatten)]
         client: ClientArgs,
     },
@@ -45,9 +60,16 @@ pub(super) fn run(command: GroupCommand) -> Result<(), Failure> {
     match command {
         GroupCommand::List { client } => list(&client),
         GroupCommand::Describe { name, client } => describe(&name, &client),
+        GroupCommand::Configure { name, changes, client } if changes.is_empty() => show_configs(&name, &client),
+        GroupCommand::Configure { name, changes, client } => configs::configure(Owner::Group(&name), &changes, &client),
         GroupCommand::ResetOffsets(args) => reset::run(&args),
         GroupCommand::Delete { names, client } => delete(&names, &client),
     }
+}
+
+fn show_configs(name: &str, args: &ClientArgs) -> Result<(), Failure> {
+    let doing = || format!("asking for the configuration of group {name}");
+    configs::print(configs::describe(&mut args.connect()?, To::Any, Owner::Group(name), None, doing)?, args.json)
 }
 
 fn list(args: &ClientArgs) -> Result<(), Failure> {
@@ -90,27 +112,34 @@ fn list(args: &ClientArgs) -> Result<(), Failure> {
 struct Position {
     topic: String,
     partition: i32,
-    /// `None` if the partition is assigned but has no committed offset.
-    committed: Option<i64>,
+    /// `None` if the partition is assigned but has no offset.
+    progress: Option<Progress>,
     /// `None` if the topic was deleted, or if the partition's leader does not answer.
     end: Option<i64>,
-    /// The member to which the partition is assigned, if the group is stable and uses the consumer protocol.
+    /// The member to which the partition is assigned, if the group is stable and has only one for it.
     owner: Option<String>,
 }
 
 impl Position {
+    fn offset(&self) -> Option<i64> {
+        self.progress.map(|progress| progress.offset)
+    }
+
     fn lag(&self) -> Option<i64> {
-        Some(self.end?.saturating_sub(self.committed?).max(0))
+        Some(self.progress?.lag_to(self.end?))
     }
 }
 
 /// The lag of a group, as far as it is known: what it will read in a partition without a committed offset depends on its
 /// consumers.
-fn total_lag(positions: &[Position]) -> String {
+fn total_lag(offsets: Offsets, positions: &[Position]) -> String {
     let known: Vec<i64> = positions.iter().filter_map(Position::lag).collect();
     let unknown = positions.len() - known.len();
     match (known.iter().sum::<i64>(), unknown) {
-        _ if positions.iter().all(|at| at.committed.is_none()) => "unknown, since nothing was committed".into(),
+        _ if positions.iter().all(|at| at.progress.is_none()) => match offsets {
+            Offsets::Committed => "unknown, since nothing was committed".into(),
+            Offsets::Start => "unknown, since nothing was fetched".into(),
+        },
         (lag, 0) => lag.to_string(),
         (lag, _) => format!("{lag}, and unknown for {unknown} of {} partitions", positions.len()),
     }
@@ -118,36 +147,60 @@ fn total_lag(positions: &[Position]) -> String {
 
 fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
-    let group = described(&mut client, name)?;
+    let group = groups::find(&mut client, name)?;
     let positions = positions(&mut client, &group)?;
     let mut out = io::stdout().lock();
     if args.json {
         return Ok(print_json(&mut out, &as_json(&group, &positions))?);
     }
-    let lag = total_lag(&positions);
-    writeln!(out, "group {name}: {}, members: {}, lag: {lag}", group.state, group.members.len())?;
+    let offsets = Offsets::of(group.kind);
+    let lag = total_lag(offsets, &positions);
+    let kind = if matches!(group.kind, "share" | "streams") { format!("{} ", group.kind) } else { String::new() };
+    writeln!(out, "{kind}group {name}: {}, members: {}, lag: {lag}", group.state, group.members.len())?;
     if !group.members.is_empty() {
         writeln!(out)?;
-        let mut table = Table::new(&["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"]);
-        for member in &group.members {
-            let instance = member.instance.as_deref().unwrap_or("-");
-            let assigned = member.partitions.iter().map(|(topic, partition)| format!("{topic}-{partition}"));
-            let assigned = assigned.collect::<Vec<_>>().join(" ");
-            table.row([&member.id, &instance, &member.client, &member.host, &assigned]);
-        }
-        table.print(&mut out)?;
+        members_table(&group.members).print(&mut out)?;
     }
     if !positions.is_empty() {
         writeln!(out)?;
-        let mut table = Table::new(&["TOPIC", "#PARTITION", "#COMMITTED", "#END", "#LAG", "MEMBER"]);
-        for at in &positions {
-            let owner = at.owner.as_deref().unwrap_or("-");
-            let [committed, end, lag] = [at.committed, at.end, at.lag()].map(or_dash);
-            table.row([&at.topic, &at.partition, &committed, &end, &lag, &owner]);
-        }
-        table.print(&mut out)?;
+        positions_table(offsets, &positions).print(&mut out)?;
     }
     Ok(())
+}
+
+fn members_table(members: &[GroupMember]) -> Table {
+    let mut table = match members.iter().any(|member| member.tasks.is_some()) {
+        true => Table::new(&["MEMBER", "INSTANCE", "PROCESS", "HOST", "ACTIVE TASKS", "STANDBY TASKS"]),
+        false => Table::new(&["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"]),
+    };
+    for member in members {
+        let instance = member.instance.as_deref().unwrap_or("-");
+        if let Some(tasks) = &member.tasks {
+            let [active, standby] = [&tasks.active, &tasks.standby].map(|names| names.join(" "));
+            table.row([&member.id, &instance, &tasks.process, &member.host, &active, &standby]);
+        } else {
+            let assigned = member.partitions.iter().map(|(topic, partition)| format!("{topic}-{partition}"));
+            table.row([&member.id, &instance, &member.client, &member.host, &assigned.collect::<Vec<_>>().join(" ")]);
+        }
+    }
+    table
+}
+
+fn positions_table(offsets: Offsets, positions: &[Position]) -> Table {
+    let mut table = match offsets {
+        Offsets::Committed => Table::new(&["TOPIC", "#PARTITION", "#COMMITTED", "#END", "#LAG", "MEMBER"]),
+        Offsets::Start => Table::new(&["TOPIC", "#PARTITION", "#START", "#END", "#LAG"]),
+    };
+    for at in positions {
+        let [offset, end, lag] = [at.offset(), at.end, at.lag()].map(or_dash);
+        match offsets {
+            Offsets::Committed => {
+                table.row([&at.topic, &at.partition, &offset, &end, &lag, &at.owner.as_deref().unwrap_or("-")]);
+            }
+            Offsets::Start => table.row([&at.topic, &at.partition, &offset, &end, &lag]),
+        }
+    }
+    table
 }
 
 fn as_json(group: &Group, positions: &[Position]) -> serde_json::Value {
@@ -160,13 +213,14 @@ fn as_json(group: &Group, positions: &[Position]) -> serde_json::Value {
             "client": member.client,
             "host": member.host,
             "partitions": assigned.collect::<Vec<_>>(),
+            "tasks": member.tasks,
         })
     });
     let positions = positions.iter().map(|at| {
         json!({
             "topic": at.topic,
             "partition": at.partition,
-            "committed": at.committed,
+            Offsets::of(group.kind).name(): at.offset(),
             "end": at.end,
             "lag": at.lag(),
             "member": at.owner,
@@ -180,13 +234,6 @@ fn as_json(group: &Group, positions: &[Position]) -> serde_json::Value {
         "protocol": group.assignor,
         "members": members.collect::<Vec<_>>(),
         "partitions": positions.collect::<Vec<_>>(),
-    })
-}
-
-fn described(client: &mut Client, name: &str) -> Result<Group, ClientError> {
-    client.retry(|client| {
-        let to = client.coordinator(name)?;
-        describe_group(client, to, name)
     })
 }
 
@@ -218,32 +265,33 @@ fn delete(names: &[String], args: &ClientArgs) -> Result<(), Failure> {
     if failed.is_empty() { Ok(()) } else { Err(Failure::failed(failed.join("\n"))) }
 }
 
-/// The committed offsets, the ends and the owners of all partitions.
+/// The offsets, the ends and the owners of all partitions.
 fn positions(client: &mut Client, group: &Group) -> Result<Vec<Position>, ClientError> {
     let owners: BTreeMap<(String, i32), String> = group
         .members
         .iter()
         .flat_map(|member| member.partitions.iter().map(|partition| (partition.clone(), member.id.clone())))
         .collect();
-    let committed = committed(client, &group.name, None)?;
-    let mut committed: BTreeMap<_, _> = committed.into_iter().map(|(at, offset)| (at, Some(offset))).collect();
+    let offsets = Offsets::of(group.kind);
+    let known = offsets.read(client, &group.name)?.into_iter();
+    let mut all: BTreeMap<_, _> = known.map(|(at, progress)| (at, Some(progress))).collect();
     for partition in owners.keys() {
-        committed.entry(partition.clone()).or_insert(None);
+        all.entry(partition.clone()).or_insert(None);
     }
     let mut ends: BTreeMap<String, Option<BTreeMap<i32, i64>>> = BTreeMap::new();
-    for (topic, _) in committed.keys() {
+    for (topic, _) in all.keys() {
         if !ends.contains_key(topic) {
             ends.insert(topic.clone(), ends_of(client, topic)?);
         }
     }
-    let position = |((topic, partition), committed): ((String, i32), Option<i64>)| Position {
+    let position = |((topic, partition), progress): ((String, i32), Option<Progress>)| Position {
         end: ends.get(&topic).and_then(|ends| ends.as_ref()?.get(&partition).copied()),
-        owner: owners.get(&(topic.clone(), partition)).cloned(),
+        owner: owners.get(&(topic.clone(), partition)).filter(|_| offsets == Offsets::Committed).cloned(),
         topic,
         partition,
-        committed,
+        progress,
     };
-    Ok(committed.into_iter().map(position).collect())
+    Ok(all.into_iter().map(position).collect())
 }
 
 /// The known end offsets of a topic; `None` if it was deleted.
@@ -263,9 +311,15 @@ mod tests {
 
     #[test]
     fn the_lag_is_unknown_where_nothing_was_committed() {
-        let at = |committed, end| Position { topic: "t".into(), partition: 0, committed, end, owner: None };
+        let at = |committed: Option<i64>, end| Position {
+            topic: "t".into(),
+            partition: 0,
+            progress: committed.map(Progress::committed),
+            end,
+            owner: None,
+        };
         let lag = |all: &[(Option<i64>, Option<i64>)]| {
-            total_lag(&all.iter().map(|(committed, end)| at(*committed, *end)).collect::<Vec<_>>())
+            total_lag(Offsets::Committed, &all.iter().map(|(committed, end)| at(*committed, *end)).collect::<Vec<_>>())
         };
         assert_eq!(lag(&[]), "unknown, since nothing was committed");
         assert_eq!(lag(&[(None, Some(300_000))]), "unknown, since nothing was committed");

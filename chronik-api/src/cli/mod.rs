@@ -80,7 +80,7 @@ enum Command {
     /// Create, describe, change and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// List and describe consumer groups, and reset their offsets
+    /// List, describe and configure consumer, share and streams groups, and reset their offsets
     #[command(subcommand)]
     Group(group::GroupCommand),
     /// List, describe and abort transactions

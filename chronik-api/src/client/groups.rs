@@ -1,17 +1,20 @@
-//! Descriptions of groups of both protocols.
+//! Descriptions of groups of all types.
 
 use super::{Client, ClientError, To, check};
 use bytes::Bytes;
 use chronik_proto_kafka::api::consumer_group_describe::{self as described, ConsumerGroupDescribeRequest};
 use chronik_proto_kafka::api::consumer_protocol::ConsumerProtocolAssignment;
 use chronik_proto_kafka::api::describe_groups::{DescribeGroupsRequest, DescribedGroupMember};
+use chronik_proto_kafka::api::share_group_describe::{self as share, ShareGroupDescribeRequest};
+use chronik_proto_kafka::api::streams_group_describe::{self as streams, StreamsGroupDescribeRequest};
+use chronik_proto_kafka::api::streams_group_heartbeat::TaskIds;
 use chronik_proto_kafka::{Decoder, ErrorCode, Message, Str};
 
 /// A group with its members.
 pub(crate) struct Group {
     pub name: String,
     pub state: String,
-    /// "classic", or "consumer" for the new protocol.
+    /// "classic", "consumer", "share" or "streams".
     pub kind: &'static str,
     pub protocol_type: String,
     /// How partitions are assigned.
@@ -26,12 +29,35 @@ pub(crate) struct GroupMember {
     pub host: String,
     /// Topic and partition. None if the group does not consist of consumers.
     pub partitions: Vec<(String, i32)>,
+    /// Only in a streams group. The partitions are those that its active tasks read.
+    pub tasks: Option<Tasks>,
+}
+
+/// The tasks of a member, by the names that Kafka Streams gives them: `SUBTOPOLOGY_PARTITION`.
+#[derive(serde::Serialize)]
+pub(crate) struct Tasks {
+    pub process: String,
+    pub active: Vec<String>,
+    pub standby: Vec<String>,
+}
+
+/// Like [`describe`], at the group's coordinator.
+pub(crate) fn find(client: &mut Client, name: &str) -> Result<Group, ClientError> {
+    client.retry(|client| {
+        let to = client.coordinator(name)?;
+        describe(client, to, name)
+    })
 }
 
 /// Describes a group. A missing group is an error, also in old versions, which report it as `Dead`.
 pub(crate) fn describe(client: &mut Client, to: To, name: &str) -> Result<Group, ClientError> {
-    if let Some(group) = of_consumers(client, to, name)? {
-        return Ok(group);
+    for of_type in [of_consumers, of_shares, of_streams] {
+        match of_type(client, to, name) {
+            // The group has another type, or the broker does not know this one.
+            Err(ClientError::NotServed { .. }) => {}
+            Err(why) if matches!(why.code(), Some(ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::UNSUPPORTED_VERSION)) => {}
+            described => return described,
+        }
     }
     let request = DescribeGroupsRequest { groups: vec![name.into()], include_authorized_operations: false };
     let group = client.ask(to, &request)?.groups.into_iter().next().unwrap_or_default();
@@ -44,6 +70,7 @@ pub(crate) fn describe(client: &mut Client, to: To, name: &str) -> Result<Group,
         client: member.client_id.to_string(),
         host: member.client_host.to_string(),
         partitions: assigned(member),
+        tasks: None,
     };
     Ok(Group {
         name: name.to_owned(),
@@ -55,40 +82,79 @@ pub(crate) fn describe(client: &mut Client, to: To, name: &str) -> Result<Group,
     })
 }
 
-/// Describes a group of the new protocol; `None` if there is no such group.
-fn of_consumers(client: &mut Client, to: To, name: &str) -> Result<Option<Group>, ClientError> {
-    let request = ConsumerGroupDescribeRequest { group_ids: vec![name.into()], include_authorized_operations: false };
-    let answer = match client.ask(to, &request) {
-        Err(ClientError::NotServed { .. }) => return Ok(None),
-        answer => answer?,
-    };
-    let group = answer.groups.into_iter().next().unwrap_or_default();
-    if matches!(ErrorCode(group.error_code), ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::UNSUPPORTED_VERSION) {
-        return Ok(None);
+impl Group {
+    /// A group whose coordinator computes the assignment.
+    fn of_type(kind: &'static str, name: &str, state: &str, assignor: &str, members: Vec<GroupMember>) -> Self {
+        let (name, state, assignor) = (name.to_owned(), state.to_owned(), assignor.to_owned());
+        Self { name, state, kind, protocol_type: kind.to_owned(), assignor, members }
     }
+}
+
+fn partitions(assignment: &described::Assignment) -> Vec<(String, i32)> {
+    let topics = assignment.topic_partitions.iter();
+    topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_name.to_string(), *index))).collect()
+}
+
+fn of_consumers(client: &mut Client, to: To, name: &str) -> Result<Group, ClientError> {
+    let request = ConsumerGroupDescribeRequest { group_ids: vec![name.into()], include_authorized_operations: false };
+    let group = client.ask(to, &request)?.groups.into_iter().next().unwrap_or_default();
     check(group.error_code, group.error_message.as_ref(), || format!("group {name}"))?;
-    let partitions = |assignment: &described::Assignment| {
-        let of_topic = |topic: &described::TopicPartitions| {
-            let name = topic.topic_name.to_string();
-            topic.partitions.iter().map(move |partition| (name.clone(), *partition)).collect::<Vec<_>>()
-        };
-        assignment.topic_partitions.iter().flat_map(of_topic).collect()
-    };
     let member = |member: &described::Member| GroupMember {
         id: member.member_id.to_string(),
         instance: member.instance_id.as_ref().map(Str::to_string),
         client: member.client_id.to_string(),
         host: member.client_host.to_string(),
         partitions: partitions(&member.assignment),
+        tasks: None,
     };
-    Ok(Some(Group {
-        name: name.to_owned(),
-        state: group.group_state.to_string(),
-        kind: "consumer",
-        protocol_type: "consumer".into(),
-        assignor: group.assignor_name.to_string(),
-        members: group.members.iter().map(member).collect(),
-    }))
+    let members = group.members.iter().map(member).collect();
+    Ok(Group::of_type("consumer", name, &group.group_state, &group.assignor_name, members))
+}
+
+fn of_shares(client: &mut Client, to: To, name: &str) -> Result<Group, ClientError> {
+    let request = ShareGroupDescribeRequest { group_ids: vec![name.into()], include_authorized_operations: false };
+    let group = client.ask(to, &request)?.groups.into_iter().next().unwrap_or_default();
+    check(group.error_code, group.error_message.as_ref(), || format!("group {name}"))?;
+    let member = |member: &share::Member| GroupMember {
+        id: member.member_id.to_string(),
+        instance: None,
+        client: member.client_id.to_string(),
+        host: member.client_host.to_string(),
+        partitions: partitions(&member.assignment),
+        tasks: None,
+    };
+    let members = group.members.iter().map(member).collect();
+    Ok(Group::of_type("share", name, &group.group_state, &group.assignor_name, members))
+}
+
+fn of_streams(client: &mut Client, to: To, name: &str) -> Result<Group, ClientError> {
+    let request = StreamsGroupDescribeRequest { group_ids: vec![name.into()], ..Default::default() };
+    let group = client.ask(to, &request)?.groups.into_iter().next().unwrap_or_default();
+    check(group.error_code, group.error_message.as_ref(), || format!("group {name}"))?;
+    let subtopologies = group.topology.and_then(|topology| topology.subtopologies).unwrap_or_default();
+    let read_by = |tasks: &TaskIds| {
+        let own = subtopologies.iter().filter(|it| it.subtopology_id == tasks.subtopology_id);
+        let topics = own
+            .flat_map(|it| it.source_topics.iter().chain(it.repartition_source_topics.iter().map(|topic| &topic.name)));
+        topics.flat_map(|topic| tasks.partitions.iter().map(|index| (topic.to_string(), *index))).collect::<Vec<_>>()
+    };
+    let names = |all: &[TaskIds]| {
+        all.iter().flat_map(|it| it.partitions.iter().map(|index| format!("{}_{index}", it.subtopology_id))).collect()
+    };
+    let member = |member: &streams::Member| GroupMember {
+        id: member.member_id.to_string(),
+        instance: member.instance_id.as_ref().map(Str::to_string),
+        client: member.client_id.to_string(),
+        host: member.client_host.to_string(),
+        partitions: member.assignment.active_tasks.iter().flat_map(read_by).collect(),
+        tasks: Some(Tasks {
+            process: member.process_id.to_string(),
+            active: names(&member.assignment.active_tasks),
+            standby: names(&member.assignment.standby_tasks),
+        }),
+    };
+    let members = group.members.iter().map(member).collect();
+    Ok(Group::of_type("streams", name, &group.group_state, group.assignor_name.as_deref().unwrap_or_default(), members))
 }
 
 /// The partitions assigned to a member; none if the group does not use the consumer protocol.

@@ -1,6 +1,6 @@
-//! Reads and sets the committed offsets of groups.
+//! Reads and sets the offsets of groups.
 
-use super::{Client, ClientError, To, Topic, check};
+use super::{Client, ClientError, To, Topic, check, shares};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -13,6 +13,73 @@ use std::time::Duration;
 
 /// The last version of both requests with topic names instead of ids.
 const BY_NAME: i16 = 9;
+
+/// How far a group has come in a partition.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Progress {
+    /// The committed offset, or the start offset of a share group.
+    pub offset: i64,
+    /// The unfinished records of a share group, which may have finished some after its start offset.
+    pub lag: Option<i64>,
+}
+
+/// By topic and partition.
+pub(crate) type ProgressByPartition = BTreeMap<(String, i32), Progress>;
+
+impl Progress {
+    pub fn committed(offset: i64) -> Self {
+        Self { offset, lag: None }
+    }
+
+    /// The lag in a partition with this end.
+    pub fn lag_to(self, end: i64) -> i64 {
+        self.lag.unwrap_or(end.saturating_sub(self.offset).max(0))
+    }
+}
+
+/// The offsets that a group has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Offsets {
+    Committed,
+    /// Those of a share group: all records before them are finished.
+    Start,
+}
+
+impl Offsets {
+    /// `kind` is Kafka's name of the group's type.
+    pub fn of(kind: &str) -> Self {
+        if kind == "share" { Self::Start } else { Self::Committed }
+    }
+
+    /// The name in JSON and in messages.
+    pub fn name(self) -> &'static str {
+        if self == Self::Start { "start" } else { "committed" }
+    }
+
+    pub fn read(self, client: &mut Client, group: &str) -> Result<ProgressByPartition, ClientError> {
+        if self == Self::Committed {
+            let offsets = committed(client, group, None)?.into_iter();
+            return Ok(offsets.map(|(partition, offset)| (partition, Progress::committed(offset))).collect());
+        }
+        client.retry(|client| {
+            let to = client.coordinator(group)?;
+            shares::starts(client, to, group)
+        })
+    }
+
+    /// Sets offsets, each with its topic and partition, for a group without members.
+    pub fn set<'a>(
+        self,
+        client: &mut Client,
+        group: &str,
+        offsets: impl Iterator<Item = (&'a str, i32, i64)>,
+    ) -> Result<(), ClientError> {
+        match self {
+            Self::Committed => commit(client, group, offsets),
+            Self::Start => shares::set_starts(client, group, offsets),
+        }
+    }
+}
 
 /// The committed offsets of a group, in one topic or in all.
 pub(crate) fn committed(

@@ -1,5 +1,7 @@
 //! Formats all metrics as text for Prometheus.
 
+mod shares;
+
 use super::formats::{Format, to_text};
 use super::process::{ProcessSample, unix_seconds};
 use chronik_host::metrics::{
@@ -102,6 +104,7 @@ impl Collector for Scrape {
         self.cluster(&mut families)?;
         self.certificates(&mut families)?;
         self.groups(&mut families)?;
+        shares::encode(&self.snapshot.shares, &mut families)?;
         self.transactions(&mut families)
     }
 }
@@ -400,7 +403,7 @@ impl Scrape {
 
     fn groups(&self, out: &mut Families<'_>) -> fmt::Result {
         let groups = &self.snapshot.groups;
-        out.gauge("chronik_groups", "Consumer groups", groups.len() as i64)?;
+        out.gauge("chronik_groups", "Groups of all types", groups.len() as i64)?;
         out.counter(
             "chronik_group_offsets_expired",
             "Committed offsets that were dropped for their age",

@@ -5,8 +5,9 @@
 use super::guard::Visitor;
 use super::request::{Answer, refused};
 use super::{DATA, Page};
+use crate::client::offsets::Offsets;
 use crate::client::partitioner::partition_of_key;
-use crate::client::{Client, ClientError, EARLIEST, LATEST, To, check, offsets};
+use crate::client::{Client, ClientError, EARLIEST, LATEST, To, check, groups};
 use crate::cluster::StartOptions;
 use crate::config::{Config, Listener};
 use crate::http::{self, BodyError};
@@ -157,10 +158,11 @@ fn write(
 }
 
 fn reset(client: &mut Client, group: &str, to: Position) -> Result<String, ClientError> {
-    let topics: BTreeSet<String> =
-        offsets::committed(client, group, None)?.into_keys().map(|(topic, _)| topic).collect();
+    let offsets = Offsets::of(groups::find(client, group)?.kind);
+    let topics: BTreeSet<String> = offsets.read(client, group)?.into_keys().map(|(topic, _)| topic).collect();
     if topics.is_empty() {
-        let (doing, message) = (format!("Group {group} was not reset"), Some("it has no committed offsets".into()));
+        let (doing, message) =
+            (format!("Group {group} was not reset"), Some(format!("it has no {} offsets", offsets.name())));
         return Err(ClientError::Refused { doing, code: ErrorCode::GROUP_ID_NOT_FOUND, message });
     }
     let (timestamp, place) = match to {
@@ -174,7 +176,7 @@ fn reset(client: &mut Client, group: &str, to: Position) -> Result<String, Clien
             client.offsets(&topic, timestamp)?.into_iter().map(|(index, offset)| (name.as_str(), index, offset)),
         );
     }
-    offsets::commit(client, group, wanted.into_iter())?;
+    offsets.set(client, group, wanted.into_iter())?;
     Ok(format!("The group continues at the {place} of its topics."))
 }
 

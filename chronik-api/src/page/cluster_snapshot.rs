@@ -1,13 +1,17 @@
-//! A snapshot of the cluster: the offsets and sizes of partitions, and the committed offsets of groups.
+//! A snapshot of the cluster: the offsets and sizes of partitions, and the offsets of groups.
 //!
 //! The data of this broker is in memory. The data of the other brokers is requested from all of them at the same time,
-//! over the Kafka protocol.
+//! over the Kafka protocol. Only the values of share groups, which that protocol lacks, always pass between the nodes.
 
 use super::brokers::Brokers;
-use crate::client::{Client, ClientError, EARLIEST, LATEST, To, check};
+use crate::client::offsets::{Offsets, Progress, ProgressByPartition};
+use crate::client::{self, Client, ClientError, EARLIEST, LATEST, To, check};
+use crate::cluster::node_requests::NodeRequests;
+use bytes::Bytes;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{self, Image};
 use chronik_host::kafka::broker::Broker;
+use chronik_host::metrics::{ShareSample, shares};
 use chronik_proto_kafka::api::describe_log_dirs::DescribeLogDirsRequest;
 use chronik_proto_kafka::api::list_groups::ListGroupsRequest;
 use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -24,6 +28,10 @@ const GROUPS_MAX: usize = 2_000;
 /// The number of groups in one OffsetFetch request. It keeps both the number of requests and the size of a response
 /// low.
 const GROUPS_PER_REQUEST: usize = 200;
+/// The maximum number of share groups per broker whose lag is requested. Each needs a request of its own.
+const SHARE_GROUPS_MAX: usize = 200;
+/// The timeout for the values of share groups, which a broker has in memory.
+const SHARES_TIMEOUT: Duration = Duration::from_secs(1);
 /// The last version of OffsetFetch with names of topics. Later versions have their ids.
 const OFFSET_FETCH_WITH_NAMES: i16 = 9;
 
@@ -40,9 +48,16 @@ pub(super) struct Log {
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub name: String,
+    /// Kafka's name of its type.
+    pub kind: String,
     pub state: String,
-    /// Topic, partition, committed offset.
-    pub committed: Vec<(String, i32, i64)>,
+    pub progress: ProgressByPartition,
+}
+
+impl Group {
+    pub fn is_share(&self) -> bool {
+        Offsets::of(&self.kind) == Offsets::Start
+    }
 }
 
 /// The data of one broker.
@@ -52,6 +67,8 @@ pub(super) struct BrokerData {
     pub logs: BTreeMap<LogId, Log>,
     /// The groups that it coordinates.
     pub groups: Vec<Group>,
+    /// The values of share groups in the partitions that it leads, if it has told them.
+    pub shares: Option<Vec<ShareSample>>,
     /// The total and the free bytes of its device, if it has one.
     pub device: Option<(u64, u64)>,
 }
@@ -81,9 +98,9 @@ pub(super) struct Lag<'a> {
 }
 
 impl Lag<'_> {
-    /// The sum, or `None` if the group has committed nothing. Then it is not known what the group will read.
-    pub fn committed(&self) -> Option<i64> {
-        (!self.group.committed.is_empty()).then_some(self.records)
+    /// The sum, or `None` if the group has no offsets. Then it is not known what the group will read.
+    pub fn total(&self) -> Option<i64> {
+        (!self.group.progress.is_empty()).then_some(self.records)
     }
 }
 
@@ -111,6 +128,40 @@ impl ClusterSnapshot {
         }
         brokers.retain(&nodes.values().map(|node| node.address.clone()).collect::<Vec<_>>());
         Self { at: Instant::now(), image, nodes }
+    }
+
+    /// Adds the offsets and the values of share groups. `brokers` has connections of its own: a coordinator asks other nodes for
+    /// these offsets, and must not count as silent if one of them hangs.
+    pub async fn add_shares(&mut self, brokers: &Arc<Brokers>, between_nodes: &Arc<NodeRequests>) {
+        let is_used = self.image.topic(metadata::names::SHARE_GROUP_STATE).is_some();
+        let mut requests = Vec::new();
+        for (id, node) in &mut self.nodes {
+            let Ok(data) = &mut node.data else { continue };
+            if !is_used {
+                data.shares = Some(Vec::new());
+                continue;
+            }
+            let names = data.groups.iter().filter(|group| group.is_share()).map(|group| group.name.clone());
+            let names: Vec<String> = names.take(SHARE_GROUPS_MAX).collect();
+            let (id, address, brokers, between_nodes) =
+                (*id, node.address.clone(), brokers.clone(), between_nodes.clone());
+            let answers = tokio::spawn(async move {
+                tokio::join!(
+                    brokers.ask(id, &address, TIMEOUT, move |client| start_offsets(client, names)),
+                    between_nodes.ask(id, Bytes::from_static(shares::REQUEST), SHARES_TIMEOUT),
+                )
+            });
+            requests.push((data, answers));
+        }
+        for (data, answers) in requests {
+            let Ok((starts, samples)) = answers.await else { continue };
+            data.shares = samples.ok().and_then(|response| shares::decode(&response));
+            let mut starts = starts.unwrap_or_default();
+            for group in data.groups.iter_mut().filter(|group| group.is_share()) {
+                group.progress = starts.remove(&group.name).unwrap_or_default();
+            }
+        }
+        brokers.retain(&self.nodes.values().map(|node| node.address.clone()).collect::<Vec<_>>());
     }
 
     /// A snapshot without the data of the other brokers.
@@ -146,9 +197,9 @@ impl ClusterSnapshot {
 
     fn lag<'a>(&self, coordinator: NodeId, group: &'a Group) -> Lag<'a> {
         let (mut records, mut unknown) = (0i64, 0);
-        for (topic, partition, committed) in &group.committed {
+        for ((topic, partition), progress) in &group.progress {
             match self.end(topic, *partition) {
-                Some(Some(end)) => records = records.saturating_add(end.saturating_sub(*committed).max(0)),
+                Some(Some(end)) => records = records.saturating_add(progress.lag_to(end)),
                 Some(None) => unknown += 1,
                 None => {}
             }
@@ -176,13 +227,19 @@ fn data_of_this_broker(broker: &Broker) -> BrokerData {
     });
     let groups = broker.groups.committed().into_iter().map(|group| Group {
         name: group.group,
+        kind: group.kind.to_owned(),
         state: group.state,
-        committed: group.partitions.into_iter().map(|at| (at.topic, at.partition, at.committed)).collect(),
+        progress: group
+            .partitions
+            .into_iter()
+            .map(|at| ((at.topic, at.partition), Progress::committed(at.committed)))
+            .collect(),
     });
     let usage = broker.partitions.engines().usage();
     BrokerData {
         logs: led.collect(),
         groups: groups.collect(),
+        shares: None,
         device: usage.device_total_bytes.zip(usage.device_free_bytes),
     }
 }
@@ -246,26 +303,44 @@ fn groups(client: &mut Client) -> Result<Vec<Group>, ClientError> {
     let listed = client.ask(To::Any, &ListGroupsRequest::default())?;
     // The response is partial while a coordinator is loading. Its error code is ignored, and the groups that it
     // contains are shown.
-    let listed: Vec<_> = listed.groups.into_iter().take(GROUPS_MAX).collect();
-    let mut groups = Vec::with_capacity(listed.len());
-    for some in listed.chunks(GROUPS_PER_REQUEST) {
-        let of_group = |group_id| OffsetFetchRequestGroup { group_id, ..Default::default() };
-        let wanted = some.iter().map(|group| of_group(group.group_id.clone())).collect();
-        let request = OffsetFetchRequest { groups: wanted, ..Default::default() };
+    let listed = listed.groups.into_iter().take(GROUPS_MAX).map(|listed| Group {
+        name: listed.group_id.to_string(),
+        kind: listed.group_type.to_string(),
+        state: listed.group_state.to_string(),
+        progress: BTreeMap::new(),
+    });
+    let (mut groups, committing): (Vec<_>, Vec<_>) = listed.partition(Group::is_share);
+    for some in committing.chunks(GROUPS_PER_REQUEST) {
+        let of_group =
+            |group: &Group| OffsetFetchRequestGroup { group_id: group.name.as_str().into(), ..Default::default() };
+        let request = OffsetFetchRequest { groups: some.iter().map(of_group).collect(), ..Default::default() };
         let answer = client.ask_waiting(To::Any, &request, OFFSET_FETCH_WITH_NAMES, Duration::ZERO)?;
         check(answer.error_code, None, || "asking for the offsets of groups".into())?;
         for group in answer.groups.iter().filter(|group| group.error_code == 0) {
-            let state = some.iter().find(|listed| listed.group_id == group.group_id);
+            let Some(listed) = some.iter().find(|listed| listed.name == group.group_id.as_str()) else { continue };
             let of_topic = group.topics.iter().flat_map(|topic| {
                 let committed = topic.partitions.iter().filter(|at| at.committed_offset >= 0);
-                committed.map(|at| (topic.name.to_string(), at.partition_index, at.committed_offset))
+                committed
+                    .map(|at| ((topic.name.to_string(), at.partition_index), Progress::committed(at.committed_offset)))
             });
-            groups.push(Group {
-                name: group.group_id.to_string(),
-                state: state.map(|listed| listed.group_state.to_string()).unwrap_or_default(),
-                committed: of_topic.collect(),
-            });
+            groups.push(Group { progress: of_topic.collect(), ..listed.clone() });
         }
     }
     Ok(groups)
+}
+
+/// The start offsets of share groups. Groups that return an error are omitted, for example while their state is being loaded.
+fn start_offsets(
+    client: &mut Client,
+    groups: Vec<String>,
+) -> Result<BTreeMap<String, ProgressByPartition>, ClientError> {
+    let mut all = BTreeMap::new();
+    for group in groups {
+        match client::shares::starts(client, To::Any, &group) {
+            Ok(starts) => drop(all.insert(group, starts)),
+            Err(why) if why.code().is_some() => {}
+            Err(why) => return Err(why),
+        }
+    }
+    Ok(all)
 }

@@ -1,6 +1,6 @@
 //! The web page at `/` of the admin endpoint, and its data below `/page/`.
 //!
-//! - [`cluster_snapshot`]: the state of all brokers; [`brokers`]: the connections to them.
+//! - [`cluster_snapshot`]: the state of all brokers; [`brokers`]: the connections to them. [`shares`]: the sums of share groups.
 //! - [`problems`]: what problems are found from, for the page and for `/cluster`. [`overview`]: the JSON data of all views except the records.
 //! - [`history`]: the lag of groups since this process started. [`acks`]: the time that acknowledgements spend in each
 //!   stage.
@@ -23,6 +23,7 @@ mod overview;
 mod problems;
 mod records;
 mod request;
+mod shares;
 
 use crate::client::{self, To, groups};
 use crate::cluster::StartOptions;
@@ -108,6 +109,8 @@ pub struct Page {
     /// Separate connections for snapshots and for records, so that a long search does not delay the overview.
     brokers: Arc<Brokers>,
     readers: Arc<Brokers>,
+    /// For the offsets of share groups.
+    coordinators: Arc<Brokers>,
 }
 
 impl Page {
@@ -128,6 +131,7 @@ impl Page {
             [(); 2].map(|()| Arc::new(Brokers::new(listener.as_ref(), avoids_listeners, &observed)));
         let name = listener.map(|listener| listener.name).unwrap_or_default();
         Arc::new(Self {
+            coordinators: Arc::new(Brokers::new(None, true, &observed)),
             observed,
             readiness,
             metrics,
@@ -173,7 +177,7 @@ impl Page {
                 continue;
             }
             let (sample, _) = self.samples(broker).await;
-            let known = |lag: &Lag<'_>| lag.committed().filter(|_| lag.unknown == 0);
+            let known = |lag: &Lag<'_>| lag.total().filter(|_| lag.unknown == 0);
             let lags = sample.cluster.lags().map(|lag| (lag.group.name.as_str(), known(&lag)));
             lock(&self.history).add(broker.runtime.wall().0, lags);
         }
@@ -252,10 +256,11 @@ impl Page {
         json!({ "starting": true, "problems": problems::to_json(self.problem_at_start().as_slice()) })
     }
 
-    /// The problems of the cluster, for `/cluster`.
-    pub async fn current_problems(self: &Arc<Self>) -> Value {
+    /// Adds the problems and the groups of the cluster to the content of `/cluster`.
+    pub async fn add_to_status(self: &Arc<Self>, status: &mut Value) {
         let Some(broker) = self.observed.broker() else {
-            return problems::to_json(self.problem_at_start().as_slice());
+            status["problems"] = problems::to_json(self.problem_at_start().as_slice());
+            return;
         };
         let (page, asking) = (self.clone(), broker.clone());
         let sampling = tokio::spawn(async move { page.samples(&asking).await.0 });
@@ -263,16 +268,17 @@ impl Page {
             Ok(Ok(sample)) => Some(sample),
             _ => self.lock_samples().now.clone(),
         };
-        let history = lock(&self.history);
-        let image = broker.metadata.image();
-        let found = match &sample {
-            Some(sample) => self.problems(broker, &image, &sample.cluster, &history),
+        let own;
+        let cluster = match &sample {
+            Some(sample) => &sample.cluster,
             None => {
-                let own = ClusterSnapshot::of_this_broker(broker, &self.listener.0);
-                self.problems(broker, &image, &own, &history)
+                own = ClusterSnapshot::of_this_broker(broker, &self.listener.0);
+                &own
             }
         };
-        problems::to_json(&found)
+        let found = self.problems(broker, &broker.metadata.image(), cluster, &lock(&self.history));
+        status["problems"] = problems::to_json(&found);
+        status["groups"] = overview::groups(cluster);
     }
 
     fn lock_samples(&self) -> MutexGuard<'_, Samples> {
@@ -288,7 +294,10 @@ impl Page {
                 return (now.clone(), samples.before.clone());
             }
         }
-        let cluster = ClusterSnapshot::take(broker, &self.brokers, &self.listener.0).await;
+        let mut cluster = ClusterSnapshot::take(broker, &self.brokers, &self.listener.0).await;
+        if let Some(between_nodes) = self.observed.node_requests() {
+            cluster.add_shares(&self.coordinators, between_nodes).await;
+        }
         let transport = self.observed.links().map(|links| links.replication_transport(broker));
         let now = Arc::new(Sample { cluster, stages: Stages::now(&self.metrics.ack_stages, transport) });
         let mut samples = self.lock_samples();
@@ -364,7 +373,7 @@ impl Page {
                 let members = described.members.into_iter().map(|member| {
                     let partitions = member.partitions.iter().map(|(topic, partition)| format!("{topic}-{partition}"));
                     let partitions: Vec<String> = partitions.collect();
-                    json!({ "member": member.id, "client": member.client, "host": member.host, "partitions": partitions })
+                    json!({ "member": member.id, "client": member.client, "host": member.host, "partitions": partitions, "tasks": member.tasks })
                 });
                 group["members"] = members.collect::<Vec<_>>().into();
             }

@@ -4,6 +4,8 @@ use super::acks::Stages;
 use super::cluster_snapshot::{BrokerData, ClusterSnapshot, Lag, Log};
 use super::history::{History, SAMPLE_EVERY};
 use super::problems;
+use super::shares::Shares;
+use crate::client::offsets::Progress;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{ConfigResource, Topic};
 use chronik_core::problems::Problem;
@@ -104,8 +106,7 @@ pub(super) struct LocalData<'a> {
 
 pub(super) fn state(snapshots: &Snapshots<'_>, local: &LocalData<'_>) -> Value {
     let image = &snapshots.now.image;
-    let mut lags: Vec<Lag<'_>> = snapshots.now.lags().collect();
-    lags.sort_by(|a, b| b.records.cmp(&a.records).then_with(|| a.group.name.cmp(&b.group.name)));
+    let (lags, shares) = (by_lag(snapshots.now), Shares::of(snapshots.now));
     let mut topics: Vec<_> = image.topics().collect();
     topics.sort_by(|a, b| (a.internal, &a.name).cmp(&(b.internal, &b.name)));
     let not_in_sync = local.controller.map(|_| not_in_sync(snapshots.now)).unwrap_or_default();
@@ -115,13 +116,9 @@ pub(super) fn state(snapshots: &Snapshots<'_>, local: &LocalData<'_>) -> Value {
         } else {
             Vec::new()
         };
-        json!({
-            "group": lag.group.name,
-            "state": lag.group.state,
-            "lag": lag.committed(),
-            "unknown": lag.unknown,
-            "history": drawn,
-        })
+        let mut shown = group_summary(lag, &shares);
+        shown["history"] = drawn.into();
+        shown
     });
     json!({
         "now": local.now_ms,
@@ -143,6 +140,32 @@ pub(super) fn state(snapshots: &Snapshots<'_>, local: &LocalData<'_>) -> Value {
         "history_since": local.history.since(),
         "acks": local.stages.to_json(local.stages_before),
     })
+}
+
+/// All groups, by descending lag.
+fn by_lag(snapshot: &ClusterSnapshot) -> Vec<Lag<'_>> {
+    let mut lags: Vec<Lag<'_>> = snapshot.lags().collect();
+    lags.sort_by(|a, b| b.records.cmp(&a.records).then_with(|| a.group.name.cmp(&b.group.name)));
+    lags
+}
+
+fn group_summary(lag: &Lag<'_>, shares: &Shares<'_>) -> Value {
+    let group = lag.group;
+    json!({
+        "group": group.name,
+        "type": group.kind,
+        "state": group.state,
+        "coordinator": lag.coordinator.0,
+        "lag": lag.total(),
+        "unknown": lag.unknown,
+        "share": group.is_share().then(|| shares.to_json(&group.name)),
+    })
+}
+
+/// The groups in `/cluster`.
+pub(super) fn groups(snapshot: &ClusterSnapshot) -> Value {
+    let shares = Shares::of(snapshot);
+    by_lag(snapshot).iter().take(GROUPS_MAX).map(|lag| group_summary(lag, &shares)).collect()
 }
 
 fn node(snapshot: &ClusterSnapshot, local: &LocalData<'_>, id: NodeId) -> Value {
@@ -212,7 +235,7 @@ fn topic_summary(snapshots: &Snapshots<'_>, topic: &Topic) -> Value {
     })
 }
 
-/// The details of a topic: partitions, configurations, and the groups that have committed offsets for it.
+/// The details of a topic: partitions, configurations, and the groups that have offsets for it.
 pub(super) fn topic(snapshots: &Snapshots<'_>, name: &str) -> Option<Value> {
     let snapshot = snapshots.now;
     let topic = snapshot.image.topic(name)?;
@@ -235,14 +258,15 @@ pub(super) fn topic(snapshots: &Snapshots<'_>, name: &str) -> Option<Value> {
         })
     });
     let groups = snapshot.lags().filter_map(|lag| {
-        let of_topic: Vec<_> = lag.group.committed.iter().filter(|(topic, ..)| topic == name).collect();
-        let behind = |(topic, partition, committed): &&(String, i32, i64)| {
-            Some(snapshot.end(topic, *partition)??.saturating_sub(*committed).max(0))
+        let of_topic: Vec<_> = lag.group.progress.iter().filter(|((topic, _), _)| topic == name).collect();
+        let behind = |((topic, partition), progress): &(&(String, i32), &Progress)| {
+            Some(progress.lag_to(snapshot.end(topic, *partition)??))
         };
         let known: Vec<i64> = of_topic.iter().filter_map(behind).collect();
         (!of_topic.is_empty()).then(|| {
             json!({
                 "group": lag.group.name,
+                "type": lag.group.kind,
                 "state": lag.group.state,
                 "lag": known.iter().sum::<i64>(),
                 "unknown": of_topic.len() - known.len(),
@@ -260,25 +284,19 @@ pub(super) fn topic(snapshots: &Snapshots<'_>, name: &str) -> Option<Value> {
 /// The details of a group without its members: its offsets and the history of its lag.
 pub(super) fn group(snapshot: &ClusterSnapshot, history: &History, name: &str) -> Option<(NodeId, Value)> {
     let lag = snapshot.lags().find(|lag| lag.group.name == name)?;
-    let partitions = lag.group.committed.iter().filter_map(|(topic, partition, committed)| {
+    let partitions = lag.group.progress.iter().filter_map(|((topic, partition), progress)| {
         let end = snapshot.end(topic, *partition)?;
         Some(json!({
             "topic": topic,
             "partition": partition,
-            "committed": committed,
+            "committed": progress.offset,
             "end": end,
-            "lag": end.map(|end| end.saturating_sub(*committed).max(0)),
+            "lag": end.map(|end| progress.lag_to(end)),
         }))
     });
-    let shown = json!({
-        "group": name,
-        "state": lag.group.state,
-        "coordinator": lag.coordinator.0,
-        "lag": lag.committed(),
-        "unknown": lag.unknown,
-        "partitions": partitions.collect::<Vec<_>>(),
-        "history": history.of(name),
-        "sample_seconds": SAMPLE_EVERY.as_secs(),
-    });
+    let mut shown = group_summary(&lag, &Shares::of(snapshot));
+    shown["partitions"] = partitions.collect();
+    shown["history"] = json!(history.of(name));
+    shown["sample_seconds"] = SAMPLE_EVERY.as_secs().into();
     Some((lag.coordinator, shown))
 }

@@ -198,6 +198,40 @@ impl Client {
     }
 
     /// Fetches from partition 0 of a topic, by name, without a session.
+    /// Acquires the records of partition 0 for a share group, and acknowledges those from offset `first` with these types.
+    pub async fn work_on(&mut self, group: &str, topic_id: Uuid, first: i64, types: &[i8]) {
+        use share_acknowledge::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch};
+        let (group_id, member_id) = (Some(group.into()), Some("worker".into()));
+        let topics = |acknowledgement_batches| {
+            let partitions = vec![AcknowledgePartition { partition_index: 0, acknowledgement_batches }];
+            vec![AcknowledgeTopic { topic_id, partitions }]
+        };
+        let fetch = share_fetch::ShareFetchRequest {
+            group_id,
+            member_id,
+            max_wait_ms: 20_000,
+            min_bytes: 1,
+            max_records: 100,
+            topics: topics(Vec::new()),
+            ..Default::default()
+        };
+        let fetched = self.ask(fetch.clone()).await;
+        assert!(!fetched.responses[0].partitions[0].acquired_records.is_empty(), "{fetched:?}");
+        let last_offset = first + types.len() as i64 - 1;
+        let acknowledge = share_acknowledge::ShareAcknowledgeRequest {
+            group_id: fetch.group_id,
+            member_id: fetch.member_id,
+            share_session_epoch: 1,
+            is_renew_ack: false,
+            topics: topics(vec![AcknowledgementBatch {
+                first_offset: first,
+                last_offset,
+                acknowledge_types: types.to_vec(),
+            }]),
+        };
+        assert_eq!(self.ask(acknowledge).await.responses[0].partitions[0].error_code, 0);
+    }
+
     pub async fn fetch(&mut self, topic: &str, offset: i64, max_wait_ms: i32) -> fetch::PartitionData {
         let mut answer = self.ask_in(NAMED_FETCH, fetch_from(topic, offset, max_wait_ms)).await;
         assert_eq!(answer.error_code, 0);

@@ -13,6 +13,7 @@ mod amplified;
 mod command_line;
 mod config_check;
 mod descriptors;
+mod groups_by_command;
 mod hostile;
 mod packaging;
 mod records_by_command;

@@ -12,10 +12,10 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 /// The exit code of a command, and what it has written to standard output and standard error.
-struct Done(Option<i32>, String, String);
+pub struct Done(pub Option<i32>, pub String, pub String);
 
 /// Runs a command against the broker, with this standard input.
-fn chronik(broker: &Running, words: &[&str], input: &[u8]) -> Done {
+pub fn chronik(broker: &Running, words: &[&str], input: &[u8]) -> Done {
     let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
     command.args(words).args(["--bootstrap", &broker.address.to_string()]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

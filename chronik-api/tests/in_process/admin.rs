@@ -692,7 +692,7 @@ async fn the_requests_of_web_consoles_are_answered() {
     };
     let served: Vec<i16> = client.ask(request).await.api_keys.iter().map(|api| api.api_key).collect();
     assert!([3, 21, 32, 38, 41, 44, 46, 48, 49, 50, 51].iter().all(|key| served.contains(key)));
-    let descriptions_of_unsupported_groups = [77, 89];
-    assert!(descriptions_of_unsupported_groups.iter().all(|key| !served.contains(key)), "it would show their pages");
+    let descriptions_of_share_and_streams_groups = [77, 89];
+    assert!(descriptions_of_share_and_streams_groups.iter().all(|key| served.contains(key)));
     broker.stop().await;
 }

@@ -189,6 +189,6 @@ async fn invalid_heartbeats_are_refused_with_a_reason() {
         assert!(answer.error_message.is_some());
     }
     let share = share_group_heartbeat::ShareGroupHeartbeatRequest { group_id: GROUP.into(), ..Default::default() };
-    assert_eq!(ErrorCode(test.client.ask(share).await.error_code), ErrorCode::UNSUPPORTED_VERSION);
+    assert_eq!(ErrorCode(test.client.ask(share).await.error_code), ErrorCode::INVALID_REQUEST);
     test.broker.stop().await;
 }

@@ -27,6 +27,7 @@ fn with_admin(config: &mut Config) {
     config.admin.enabled = true;
     config.admin.listen.port = 0;
     config.groups.offsets_partitions = 1;
+    config.groups.share.state_partitions = 1;
 }
 
 /// Sends a request and returns the head and the body of the response.
@@ -298,6 +299,39 @@ async fn every_broker_shows_the_cluster_if_clients_need_certificates() {
     show_cluster(ServerTls { cert, key, ca, client_auth: ClientAuth::Required, ..ServerTls::default() }).await;
 }
 
+/// A share group works on the topic of each broker. Every broker shows the sums.
+async fn show_share_group(brokers: &[Running], topics: &[chronik_proto_kafka::Uuid]) {
+    use share_group_offsets::{AlterPartition, AlterShareGroupOffsetsRequest, AlterTopic};
+    let start =
+        |node| AlterTopic { topic_name: format!("on-{node}").into(), partitions: vec![AlterPartition::default()] };
+    let request = AlterShareGroupOffsetsRequest { group_id: "workers".into(), topics: (1..=3).map(start).collect() };
+    let end = tokio::time::Instant::now() + TIMEOUT;
+    for broker in brokers.iter().cycle() {
+        let answer = Client::to(broker).await.ask(request.clone()).await;
+        if answer.error_code == 0 && answer.responses.iter().all(|topic| topic.partitions[0].error_code == 0) {
+            break;
+        }
+        assert!(tokio::time::Instant::now() < end, "{answer:?}");
+    }
+    // The records stay locked while their connections are open.
+    let mut workers = Vec::new();
+    for (broker, topic) in brokers.iter().zip(topics) {
+        let mut worker = Client::to(broker).await;
+        worker.work_on("workers", *topic, 1, &[3]).await;
+        workers.push(worker);
+    }
+    for broker in brokers {
+        let state = wait_for_data(broker, "/page/state", |state| {
+            let group = &state["groups"][0];
+            group["lag"] == 3 && group["share"]["acquired"] == 3 && group["share"]["records"]["rejected"] == 3
+        })
+        .await;
+        assert_eq!(state["groups"][0]["type"], "share");
+        assert_eq!(state["groups"][1]["type"], "classic");
+    }
+    assert_eq!(data(&brokers[0], "/page/group?name=workers").await["members"], json!([]));
+}
+
 /// Three brokers with one unreplicated topic each. One broker stops. `tls` is for the first listener; the clients of the
 /// test use the second one.
 async fn show_cluster(tls: ServerTls) {
@@ -324,6 +358,7 @@ async fn show_cluster(tls: ServerTls) {
         broker.address = broker.addresses[1];
         brokers.push(broker);
     }
+    let mut ids = Vec::new();
     for (node, broker) in (1..).zip(&brokers) {
         let mut client = Client::to(broker).await;
         let assignment = create_topics::CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![node] };
@@ -335,7 +370,9 @@ async fn show_cluster(tls: ServerTls) {
             ..Default::default()
         };
         let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        assert_eq!(client.ask(request).await.topics[0].error_code, 0);
+        let created = client.ask(request).await.topics.remove(0);
+        assert_eq!(created.error_code, 0);
+        ids.push(created.topic_id);
         let end = tokio::time::Instant::now() + TIMEOUT;
         while client.produce(&format!("on-{node}"), 1, sealed(batch(&["a", "b"]))).await.error_code != 0 {
             assert!(tokio::time::Instant::now() < end, "no record was written in time");
@@ -355,6 +392,7 @@ async fn show_cluster(tls: ServerTls) {
         let records = data(broker, "/page/records?name=on-2").await;
         assert_eq!(records["records"].as_array().map(Vec::len), Some(2), "{records}");
     }
+    show_share_group(&brokers, &ids).await;
     let gone = brokers.remove(2);
     let address = gone.addresses[0].to_string();
     gone.stop().await;

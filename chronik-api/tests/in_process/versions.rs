@@ -251,9 +251,21 @@ async fn all_advertised_versions_are_answered_except_old_produce_versions() {
         list_config_resources::ListConfigResourcesRequest,
         describe_topic_partitions::DescribeTopicPartitionsRequest,
         share_group_heartbeat::ShareGroupHeartbeatRequest,
+        share_group_describe::ShareGroupDescribeRequest,
+        share_fetch::ShareFetchRequest,
+        share_acknowledge::ShareAcknowledgeRequest,
         add_raft_voter::AddRaftVoterRequest,
         remove_raft_voter::RemoveRaftVoterRequest,
+        share_group_state::InitializeShareGroupStateRequest,
+        share_group_state::ReadShareGroupStateRequest,
+        share_group_state::WriteShareGroupStateRequest,
+        share_group_state::DeleteShareGroupStateRequest,
+        share_group_state::ReadShareGroupStateSummaryRequest,
         streams_group_heartbeat::StreamsGroupHeartbeatRequest,
+        streams_group_describe::StreamsGroupDescribeRequest,
+        share_group_offsets::DescribeShareGroupOffsetsRequest,
+        share_group_offsets::AlterShareGroupOffsetsRequest,
+        share_group_offsets::DeleteShareGroupOffsetsRequest,
     ];
     assert_eq!(answered, reported.api_keys.iter().map(|api| api.api_key).collect::<Vec<_>>(), "all APIs are tested");
     broker.stop().await;

@@ -1,11 +1,10 @@
 //! `chronik group reset-offsets`: changes where a group continues to read.
 
-use super::described;
 use crate::cli::ClientArgs;
 use crate::cli::offsets::Place;
-use crate::cli::output::{Failure, Table, print_json};
-use crate::client::offsets::{commit, committed};
-use crate::client::{Client, EARLIEST, LATEST, Topic};
+use crate::cli::output::{Failure, Table, or_dash, print_json};
+use crate::client::offsets::Offsets;
+use crate::client::{Client, EARLIEST, LATEST, Topic, groups};
 use chronik_proto_kafka::ErrorCode;
 use clap::Args;
 use serde_json::json;
@@ -16,7 +15,7 @@ use std::io::{self, Write};
 pub(in crate::cli) struct ResetArgs {
     /// The group. All its consumers must be stopped
     name: String,
-    /// Only this topic; repeatable. Without it, all topics of which the group has committed offsets
+    /// Only this topic; repeatable. Without it, all topics of which the group has offsets
     #[arg(long, short, value_name = "TOPIC")]
     topic: Vec<String>,
     /// Only this partition; repeatable
@@ -24,6 +23,9 @@ pub(in crate::cli) struct ResetArgs {
     partition: Vec<i32>,
     #[command(flatten)]
     to: Target,
+    /// If the group does not exist, create a share group instead of a consumer group
+    #[arg(long)]
+    share: bool,
     /// Only show the new offsets
     #[arg(long)]
     dry_run: bool,
@@ -54,7 +56,7 @@ struct Target {
 }
 
 impl Target {
-    /// The place in the log; `None` if it depends on the committed offset.
+    /// The place in the log; `None` if it depends on the present offset.
     fn place(&self, now_ms: i64) -> Result<Option<Place>, Failure> {
         Ok(match self {
             Self { back: Some(_), .. } => None,
@@ -70,7 +72,7 @@ impl Target {
 struct Reset {
     topic: String,
     partition: i32,
-    committed: Option<i64>,
+    before: Option<i64>,
     to: i64,
     end: i64,
 }
@@ -78,24 +80,27 @@ struct Reset {
 pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     let place = args.to.place(chronik_host::runtime::clock::Clock::start().wall().0)?;
     let mut client = args.client.connect()?;
-    refuse_members(&mut client, &args.name)?;
-    let resets = plan(&mut client, args, place)?;
+    let offsets = offsets_of_empty_group(&mut client, args)?;
+    let resets = plan(&mut client, args, offsets, place)?;
     if !args.dry_run {
-        commit(&mut client, &args.name, resets.iter().map(|at| (at.topic.as_str(), at.partition, at.to)))?;
+        offsets.set(&mut client, &args.name, resets.iter().map(|at| (at.topic.as_str(), at.partition, at.to)))?;
     }
     let mut out = io::stdout().lock();
     if args.client.json {
         let partition = |at: &Reset| {
             let lag = at.end.saturating_sub(at.to);
-            json!({ "topic": at.topic, "partition": at.partition, "committed_before": at.committed, "committed": at.to, "lag": lag })
+            json!({ "topic": at.topic, "partition": at.partition, format!("{}_before", offsets.name()): at.before, offsets.name(): at.to, "lag": lag })
         };
         let partitions: Vec<_> = resets.iter().map(partition).collect();
         let shown = json!({ "group": args.name, "dry_run": args.dry_run, "partitions": partitions });
         return Ok(print_json(&mut out, &shown)?);
     }
-    let mut table = Table::new(&["TOPIC", "#PARTITION", "#COMMITTED BEFORE", "#COMMITTED", "#LAG"]);
+    let mut table = match offsets {
+        Offsets::Committed => Table::new(&["TOPIC", "#PARTITION", "#COMMITTED BEFORE", "#COMMITTED", "#LAG"]),
+        Offsets::Start => Table::new(&["TOPIC", "#PARTITION", "#START BEFORE", "#START", "#LAG"]),
+    };
     for at in &resets {
-        let before = at.committed.map_or("-".to_owned(), |offset| offset.to_string());
+        let before = or_dash(at.before);
         table.row([&at.topic, &at.partition, &before, &at.to, &at.end.saturating_sub(at.to)]);
     }
     table.print(&mut out)?;
@@ -105,29 +110,36 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Members would overwrite the new offsets with their own.
-fn refuse_members(client: &mut Client, group: &str) -> Result<(), Failure> {
-    match described(client, group) {
-        Ok(group) if group.members.is_empty() => Ok(()),
+/// Which offsets the group has. It must have no members, since they would overwrite the new offsets with their own.
+fn offsets_of_empty_group(client: &mut Client, args: &ResetArgs) -> Result<Offsets, Failure> {
+    let group = &args.name;
+    match groups::find(client, group) {
+        Ok(found) if args.share && Offsets::of(found.kind) != Offsets::Start => Err(Failure::failed(format!(
+            "group {group} is a {} group: leave out --share, or choose another name",
+            found.kind
+        ))),
+        Ok(found) if found.members.is_empty() => Ok(Offsets::of(found.kind)),
         Ok(found) => Err(Failure::failed(format!(
             "group {group} has {} members: stop its consumers first. `chronik group describe {group}` shows them",
             found.members.len()
         ))),
         // Offsets may be set before a group has its first member.
-        Err(why) if why.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(()),
+        Err(why) if why.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => {
+            Ok(if args.share { Offsets::Start } else { Offsets::Committed })
+        }
         Err(why) => Err(why.into()),
     }
 }
 
-fn plan(client: &mut Client, args: &ResetArgs, place: Option<Place>) -> Result<Vec<Reset>, Failure> {
-    let committed = committed(client, &args.name, None)?;
+fn plan(client: &mut Client, args: &ResetArgs, offsets: Offsets, place: Option<Place>) -> Result<Vec<Reset>, Failure> {
+    let (present, kind) = (offsets.read(client, &args.name)?, offsets.name());
     let topics: BTreeSet<String> = match args.topic.is_empty() {
-        true => committed.keys().map(|(topic, _)| topic.clone()).collect(),
+        true => present.keys().map(|(topic, _)| topic.clone()).collect(),
         false => args.topic.iter().cloned().collect(),
     };
     if topics.is_empty() {
         return Err(Failure::failed(format!(
-            "group {} has no committed offsets: name the topics with --topic",
+            "group {} has no {kind} offsets: name the topics with --topic",
             args.name
         )));
     }
@@ -143,20 +155,20 @@ fn plan(client: &mut Client, args: &ResetArgs, place: Option<Place>) -> Result<V
         let places = place.map(|place| place.offsets(client, &topic)).transpose()?;
         for partition in topic.leaders.keys().copied() {
             let of = |offsets: &BTreeMap<i32, i64>| offsets.get(&partition).copied().unwrap_or_default();
-            let committed = committed.get(&(name.clone(), partition)).copied();
-            let wanted = match (&places, committed, args.to.back) {
+            let before = present.get(&(name.clone(), partition)).map(|progress| progress.offset);
+            let wanted = match (&places, before, args.to.back) {
                 (Some(places), _, _) => of(places),
-                (None, Some(committed), Some(back)) => committed.saturating_sub(back),
+                (None, Some(before), Some(back)) => before.saturating_sub(back),
                 // The group has read nothing here.
                 (None, _, _) => continue,
             };
             let (start, end) = (of(&starts), of(&ends));
             let to = wanted.clamp(start, end.max(start));
-            resets.push(Reset { topic: name.clone(), partition, committed, to, end });
+            resets.push(Reset { topic: name.clone(), partition, before, to, end });
         }
     }
     if resets.is_empty() {
-        return Err(Failure::failed(format!("group {} has no committed offsets in these partitions", args.name)));
+        return Err(Failure::failed(format!("group {} has no {kind} offsets in these partitions", args.name)));
     }
     Ok(resets)
 }

@@ -1,4 +1,4 @@
-// The list of consumer groups, and the details of one group with its lag over time.
+// The list of groups, and the details of one group with its lag over time.
 
 const GROUP_STATES = {
   Stable: ['good', 'stable'],
@@ -6,6 +6,7 @@ const GROUP_STATES = {
   PreparingRebalance: ['warn', 'rebalancing'],
   CompletingRebalance: ['warn', 'rebalancing'],
   Assigning: ['warn', 'assigning partitions'],
+  NotReady: ['warn', 'waiting for its topics'],
   Reconciling: ['warn', 'moving partitions'],
 }
 const groupState = group => mark(...(GROUP_STATES[group.state] ?? ['none', group.state]))
@@ -21,21 +22,70 @@ function spark(state, group) {
 
 const groupsTable = (state, caption, groups, isPlain) => table(caption, [
   { name: 'Group', value: group => group.group, cell: group => link(group.group, 'group', group.group) },
+  { name: 'Type', wide: true, value: group => group.type, cell: group => group.type },
   { name: 'State', wide: true, value: group => group.state, cell: groupState },
   { name: 'Lag', number: true, value: group => group.lag, cell: lagOf },
   ...(isPlain ? [] : [{ name: 'Over time', cell: group => spark(state, group) }]),
 ], groups, { key: group => group.group, none: 'There are no groups.' })
 
+const failing = ({ failing }) => failing.reduce((sum, { records }) => sum + records, 0)
+const givenUp = ({ records }) => records.rejected + records.exhausted
+// The lag of a share group includes the records that members work on, and those whose dead letters are not written yet.
+const waiting = ({ lag, share }) => (lag === null ? null : Math.max(0, lag - share.acquired - share.dead_letters_waiting))
+const counted = (name, value, wide) => ({ name, number: true, wide, value, cell: row => number(value(row)) })
+
+const queuesTable = queues => table('Records of share groups', [
+  { name: 'Group', value: group => group.group, cell: group => link(group.group, 'group', group.group) },
+  counted('Waiting', waiting),
+  counted('In progress', ({ share }) => share.acquired),
+  counted('Failed before', ({ share }) => failing(share), true),
+  counted('Given up', ({ share }) => givenUp(share)),
+], queues, { key: group => group.group })
+
+const SHARE_EVENTS = {
+  delivered: 'Delivered, each attempt counted',
+  accepted: 'Accepted',
+  released: 'Released by a member, or when it left',
+  expired: 'Not acknowledged in time',
+  rejected: 'Given up: rejected by a member',
+  exhausted: 'Given up: too many deliveries',
+  dead_letter_written: 'Dead letters written',
+  dead_letter_lost: 'Dead letters lost or incomplete',
+}
+
+function queue(detail) {
+  const { share } = detail
+  return [
+    el('h2', null, 'Records'),
+    share.missing_nodes.length > 0 && el('p', { class: 'problem warn' }, `The numbers of node ${share.missing_nodes.join(', ')} are missing, because it does not answer.`),
+    share.records.dead_letter_lost > 0 && el('p', { class: 'problem warn' }, 'Failed records have no complete dead letter. The logs of the brokers name them and the reason.'),
+    facts([
+      ['Waiting', number(waiting(detail))], ['In progress', number(share.acquired)], ['Failed before', number(failing(share))],
+      ['Given up', number(givenUp(share))], ['Dead letters to write', number(share.dead_letters_waiting)],
+    ]),
+    table('Unfinished records that have failed before', [
+      counted('Failed deliveries', row => row.deliveries),
+      counted('Records', row => row.records),
+    ], share.failing, { key: row => String(row.deliveries), none: 'No unfinished record has failed before.' }),
+    table('Since the brokers started', [
+      { name: 'Event', cell: event => SHARE_EVENTS[event] },
+      counted('Records', event => share.records[event]),
+    ], Object.keys(SHARE_EVENTS), { key: event => event }),
+  ]
+}
+
 function groups(state) {
   const heading = el('h1', { tabindex: -1 }, 'Groups')
   if (state.starting) return [heading, problems(state)]
   const left = state.groups_count - state.groups.length
+  const queues = state.groups.filter(group => group.share)
   const silent = state.nodes.filter(node => node.why).map(node => node.node)
   return [
     heading,
     silent.length > 0 && el('p', { class: 'problem warn' }, `Groups that node ${silent.join(', ')} coordinates may be missing, because it does not answer.`),
     left > 0 && el('p', null, withCode(`${several(left, 'group')} with a smaller lag are not listed. \`chronik group list\` shows all.`)),
     groupsTable(state, `Lag: records that are still to be read${state.history_since ? `, since ${timeOfDay(state.history_since)}` : ''}`, state.groups),
+    queues.length > 0 && [el('h2', null, 'Queues'), queuesTable(queues)],
   ]
 }
 
@@ -54,20 +104,23 @@ function history(detail, now) {
 }
 
 function group(state, detail) {
-  const owner = at => detail.members?.find(member => member.partitions.includes(`${at.topic}-${at.partition}`))
+  const readers = at => detail.members?.filter(member => member.partitions.includes(`${at.topic}-${at.partition}`)) ?? []
+  const readBy = members => (members.length > 1 ? several(members.length, 'member') : members.length ? untrusted(members[0].client) : '–')
+  const tasks = (name, role) => ({ name, cell: member => untrusted(member.tasks?.[role].join(' ') || '–') })
   return [
     el('h1', { tabindex: -1 }, 'Group ', untrusted(detail.group)),
-    facts([['State', groupState(detail)], ['Lag', lagOf(detail)], ['Coordinator', `node ${detail.coordinator}`]]),
+    facts([['Type', detail.type], ['State', groupState(detail)], ['Lag', lagOf(detail)], ['Coordinator', `node ${detail.coordinator}`]]),
+    detail.share && queue(detail),
     el('h2', null, 'Lag over time'),
     history(detail, state.now),
     el('h2', null, 'Partitions'),
-    table('Committed offsets', [
+    table(detail.share ? 'Start offsets: all records before them are finished' : 'Committed offsets', [
       { name: 'Partition', value: at => `${at.topic}-${String(at.partition).padStart(6, '0')}`, cell: at => link(`${at.topic}-${at.partition}`, 'topic', at.topic) },
-      { name: 'Committed', number: true, wide: true, cell: at => number(at.committed) },
+      { name: detail.share ? 'Start' : 'Committed', number: true, wide: true, cell: at => number(at.committed) },
       { name: 'End', number: true, wide: true, cell: at => number(at.end) },
       { name: 'Lag', number: true, value: at => at.lag, cell: at => number(at.lag) },
-      { name: 'Read by', cell: at => (owner(at) ? untrusted(owner(at).client) : '–') },
-    ], detail.partitions, { key: at => `${at.topic}-${at.partition}`, none: 'The group has committed nothing.' }),
+      { name: 'Read by', cell: at => readBy(readers(at)) },
+    ], detail.partitions, { key: at => `${at.topic}-${at.partition}`, none: detail.share ? 'No start offsets are known.' : 'The group has committed nothing.' }),
     resetGroup(state, detail),
     el('h2', null, 'Members'),
     detail.members_why
@@ -76,6 +129,7 @@ function group(state, detail) {
         { name: 'Client', cell: member => untrusted(member.client) },
         { name: 'Host', cell: member => untrusted(member.host) },
         { name: 'Partitions', number: true, cell: member => number(member.partitions.length) },
+        ...(detail.type === 'streams' ? [tasks('Active tasks', 'active'), tasks('Standby tasks', 'standby')] : []),
         { name: 'Member', wide: true, cell: member => untrusted(member.member) },
       ], detail.members, { key: member => member.member, none: 'The group has no members now.' }),
   ]

@@ -218,6 +218,7 @@ impl Groups {
                 samples.extend(coordinator.groups().map(|(id, group)| {
                     GroupSample {
                         group: id.to_owned(),
+                        kind: group.roster_type().map_or("classic", |group_type| group_type.name()),
                         state: group.state_name().to_owned(),
                         members: group.member_ids().count(),
                         partitions: group

@@ -7,6 +7,7 @@ use super::{file_parts, handlers};
 use crate::cluster::node::Forwarded;
 use crate::identity::{AuthenticationMethod, Identity};
 use crate::kafka::broker::Broker;
+use crate::metrics::shares;
 use bytes::{Buf, Bytes};
 use chronik_core::metadata::requests::ForwardedClient;
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 /// by the node that receives them.
 pub fn is_for_controller(frame: &[u8]) -> bool {
     let key = frame.first_chunk().copied().map(i16::from_be_bytes);
-    key.and_then(handlers::find).is_none_or(|api| api.by_controller)
+    frame != shares::REQUEST && key.and_then(handlers::find).is_none_or(|api| api.by_controller)
 }
 
 /// Who has sent a request, and from where. `None` if the client has authenticated in a way that this release does not know.
@@ -49,6 +50,10 @@ impl Forwarded for Serve {
         client: Option<ForwardedClient>,
         frame: Bytes,
     ) -> Pin<Box<dyn Future<Output = Option<Bytes>> + Send>> {
+        if listener.is_empty() && client.is_none() && frame == shares::REQUEST {
+            let broker = self.broker.clone();
+            return Box::pin(async move { shares::encode(broker.shares.samples()) });
+        }
         let sender = sender(&listener, client);
         // The listener's name may not exist on this broker.
         let listener = self.listeners.get(&listener).or_else(|| self.listeners.values().next()).cloned();

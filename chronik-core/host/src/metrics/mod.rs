@@ -2,9 +2,11 @@
 //!
 //! - [`counting`]: counters for the request paths: plain atomics, without lookups per request.
 //! - [`snapshot`]: values that are only collected on request: partitions, groups, storage, the cluster.
+//! - [`shares`]: how nodes tell each other the values of share groups.
 //! - [`stages`]: durations of the stages of acknowledged requests.
 
 pub mod counting;
+pub mod shares;
 pub mod snapshot;
 pub mod stages;
 

@@ -148,10 +148,12 @@ pub struct ThrottleSample {
     pub waits: u64,
 }
 
-/// One consumer group.
+/// One group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupSample {
     pub group: String,
+    /// `classic`, `consumer`, `share` or `streams`.
+    pub kind: &'static str,
     /// Kafka's name of the state: `Stable`, `Empty` …
     pub state: String,
     pub members: usize,

@@ -1,0 +1,35 @@
+//! The metrics of share groups, by group and topic, for the partitions that this broker leads.
+
+use super::{Families, Series};
+use chronik_host::metrics::ShareSample;
+use std::fmt;
+
+/// The maximum number of pairs of group and topic with their own series, about a dozen each.
+const PAIRS_MAX: usize = 2_000;
+
+fn labels(sample: &ShareSample, more: Option<(&'static str, String)>) -> Vec<(&'static str, String)> {
+    [("group", sample.group.clone()), ("topic", sample.topic.clone())].into_iter().chain(more).collect()
+}
+
+pub(super) fn encode(all: &[ShareSample], out: &mut Families<'_>) -> fmt::Result {
+    let shown = || all.iter().take(PAIRS_MAX);
+    let gauges: [Series<ShareSample, u64>; 2] = [
+        ("chronik_share_acquired_records", "Records that members of a share group have locked", |it| it.acquired),
+        ("chronik_share_dead_letters_waiting", "Failed records that are not in their topic yet", |it| it.archiving),
+    ];
+    for (name, help, value) in gauges {
+        out.gauges(name, help, shown().map(|sample| (labels(sample, None), value(sample).cast_signed())))?;
+    }
+    let failing = shown().flat_map(|sample| {
+        let of = |deliveries: &i16| labels(sample, Some(("deliveries", deliveries.to_string())));
+        sample.failing.iter().map(move |(deliveries, records)| (of(deliveries), records.cast_signed()))
+    });
+    out.gauges("chronik_share_failing_records", "Unfinished records, by their failed deliveries", failing)?;
+    let events = shown().flat_map(|sample| {
+        let mut counts = sample.counts;
+        counts.named().map(|(event, count)| (labels(sample, Some(("event", event.to_owned()))), *count))
+    });
+    out.counters("chronik_share_records", "What has happened to the records of a share group", events)?;
+    let omitted = all.len().saturating_sub(PAIRS_MAX) as i64;
+    out.gauge("chronik_share_topics_omitted", "Topics of share groups too many to be shown one by one", omitted)
+}

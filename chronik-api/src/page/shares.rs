@@ -1,0 +1,48 @@
+//! What share groups work on, and what has failed. The leader of each partition knows this; the page shows the sums.
+
+use super::cluster_snapshot::ClusterSnapshot;
+use chronik_host::metrics::ShareSample;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The values of all brokers, by group.
+pub(super) struct Shares<'a> {
+    groups: BTreeMap<&'a str, Vec<&'a ShareSample>>,
+    /// The nodes whose values are missing.
+    missing: Vec<i32>,
+}
+
+impl<'a> Shares<'a> {
+    pub fn of(snapshot: &'a ClusterSnapshot) -> Self {
+        let mut shares = Self { groups: BTreeMap::new(), missing: Vec::new() };
+        for id in snapshot.nodes.keys() {
+            match snapshot.data_of(*id).and_then(|data| data.shares.as_ref()) {
+                Some(samples) => samples.iter().for_each(|it| shares.groups.entry(&it.group).or_default().push(it)),
+                None => shares.missing.push(id.0),
+            }
+        }
+        shares
+    }
+
+    /// The sums of a group over its topics and over the nodes.
+    pub fn to_json(&self, group: &str) -> Value {
+        let mut sum = ShareSample::default();
+        for sample in self.groups.get(group).into_iter().flatten() {
+            sum.acquired += sample.acquired;
+            sum.archiving += sample.archiving;
+            sum.counts.add(sample.counts);
+            for (deliveries, records) in &sample.failing {
+                *sum.failing.entry(*deliveries).or_default() += records;
+            }
+        }
+        let failing =
+            sum.failing.iter().map(|(deliveries, records)| json!({ "deliveries": deliveries, "records": records }));
+        json!({
+            "acquired": sum.acquired,
+            "failing": failing.collect::<Vec<_>>(),
+            "dead_letters_waiting": sum.archiving,
+            "records": BTreeMap::from(sum.counts.named().map(|(event, count)| (event, *count))),
+            "missing_nodes": self.missing,
+        })
+    }
+}

@@ -1,0 +1,131 @@
+//! Tests of `chronik group` with share groups and streams groups, and of what the admin endpoint shows of them.
+
+use crate::broker::*;
+use crate::group_test::on_disk;
+use crate::records_by_command::{Done, chronik};
+use chronik_api::config::Millis;
+use chronik_proto_kafka::api::streams_group_heartbeat::{StreamsGroupHeartbeatRequest, Subtopology, Topology};
+use serde_json::{Value, json};
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+async fn start_in(dir: &Path) -> Running {
+    start(|config| {
+        on_disk(dir)(config);
+        (config.admin.enabled, config.admin.listen.port) = (true, 0);
+        (config.groups.offsets_partitions, config.groups.share.state_partitions) = (1, 1);
+        config.groups.streams.initial_rebalance_delay_ms = Millis::seconds(0);
+    })
+    .await
+}
+
+/// Runs `chronik group` with these words.
+fn group(broker: &Running, words: &str) -> Done {
+    chronik(broker, &["group"].into_iter().chain(words.split(' ')).collect::<Vec<_>>(), b"")
+}
+
+/// The output of a command that succeeds, with single spaces between its words.
+fn printed(broker: &Running, words: &str) -> String {
+    let Done(code, printed, why) = group(broker, words);
+    assert_eq!(code, Some(0), "{words}: {why}");
+    printed.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "{part} is not in {text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn share_groups_are_configured_reset_shown_and_deleted() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let broker = start_in(dir.path()).await;
+    let mut client = Client::to(&broker).await;
+    let jobs = client.create_topic("jobs", 1, &[]).await;
+    client.create_topic("dlq.jobs", 1, &[("errors.deadletterqueue.group.enable", "true")]).await;
+    client.produce("jobs", -1, sealed(batch(&["0", "1", "2", "3", "4"]))).await;
+
+    let set = printed(&broker, "configure w errors.deadletterqueue.topic.name=dlq.jobs");
+    assert_eq!(set, "group w errors.deadletterqueue.topic.name = dlq.jobs");
+    assert_has(&printed(&broker, "configure w"), "topic.name dlq.jobs changed for this group");
+    assert_has(&group(&broker, "configure w share.auto.offset.reset=soon").2, "soon");
+    let reset = printed(&broker, "reset-offsets w --share --topic jobs --to-offset 1");
+    assert_eq!(reset, "TOPIC PARTITION START BEFORE START LAG jobs 0 - 1 4");
+    assert_has(&printed(&broker, "list"), "w Empty share share");
+
+    // Offset 1 stays locked. The others are accepted, released and rejected.
+    client.work_on("w", jobs, 2, &[1, 2, 3]).await;
+    let end = Instant::now() + Duration::from_secs(30);
+    let shown = loop {
+        let answer = broker.get("/cluster").await;
+        let status: Value = serde_json::from_str(&answer[answer.find('{').expect("a body")..]).expect("JSON");
+        if status["groups"][0]["lag"] == 2 && status["groups"][0]["share"]["records"]["dead_letter_written"] == 1 {
+            break status["groups"][0]["share"].clone();
+        }
+        assert!(Instant::now() < end, "{status:#}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    };
+    assert_eq!((&shown["acquired"], &shown["failing"]), (&json!(1), &json!([{ "deliveries": 1, "records": 1 }])));
+    let metrics = broker.metrics().await;
+    assert_has(&metrics, r#"chronik_share_acquired_records{group="w",topic="jobs"} 1"#);
+    assert_has(&metrics, r#"chronik_share_failing_records{group="w",topic="jobs",deliveries="1"} 1"#);
+    assert_has(&metrics, r#"chronik_share_records_total{group="w",topic="jobs",event="rejected"} 1"#);
+    let described = printed(&broker, "describe w");
+    assert_eq!(described, "share group w: Empty, members: 0, lag: 2 TOPIC PARTITION START END LAG jobs 0 1 5 2");
+
+    let mut records = String::new();
+    for log in std::fs::read_dir(dir.path().join("logs")).expect("it exists").flatten().filter(|it| it.path().is_dir())
+    {
+        let mut dump = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let dumped = dump.args(["log", "dump", "--records"]).arg(log.path()).output().expect("it runs");
+        assert!(dumped.status.success(), "{dumped:?}");
+        records += &String::from_utf8_lossy(&dumped.stdout);
+    }
+    assert!(!records.contains("cannot be read"), "{records}");
+    // The key of a ShareSnapshot: its type, and the group's name.
+    // It is printed as text if the random id of the topic happens to be UTF-8.
+    assert!(records.contains("key 0x0000000177") || records.contains(r#"key "\0\0\0\u{1}w"#), "{records}");
+
+    assert_has(&printed(&broker, "reset-offsets w --to-end --json"), r#""start": 5, "start_before": 1"#);
+    assert_eq!(printed(&broker, "delete w"), "group w deleted");
+    assert_has(&group(&broker, "describe w").2, "GROUP_ID_NOT_FOUND");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_groups_are_shown_with_their_tasks() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let broker = start_in(dir.path()).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("words", 2, &[]).await;
+    // This also waits for the coordinator.
+    assert_has(&group(&broker, "describe app").2, "GROUP_ID_NOT_FOUND");
+    let subtopology =
+        Subtopology { subtopology_id: "0".into(), source_topics: vec!["words".into()], ..Default::default() };
+    let join = StreamsGroupHeartbeatRequest {
+        group_id: "app".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        topology: Some(Topology { epoch: 0, subtopologies: vec![subtopology] }),
+        active_tasks: Some(Vec::new()),
+        standby_tasks: Some(Vec::new()),
+        warmup_tasks: Some(Vec::new()),
+        process_id: Some("p".into()),
+        ..Default::default()
+    };
+    assert_eq!(client.ask(join).await.error_code, 0);
+    let described = printed(&broker, "describe app");
+    for part in ["streams group app: Stable, members: 1", "0_0 0_1", "words 1 - 0 - m"] {
+        assert_has(&described, part);
+    }
+    assert_has(&group(&broker, "reset-offsets app --topic words --to-end").2, "stop its consumers first");
+
+    let (group_id, member_id) = ("app".into(), "m".into());
+    let leave = StreamsGroupHeartbeatRequest { group_id, member_id, member_epoch: -1, ..Default::default() };
+    assert_eq!(client.ask(leave).await.error_code, 0);
+    assert_has(&group(&broker, "reset-offsets app --share --topic words --to-end").2, "is a streams group");
+    printed(&broker, "reset-offsets app --topic words --to-end");
+    assert_has(&printed(&broker, "describe app"), "streams group app: Empty, members: 0, lag: 0");
+    assert_eq!(printed(&broker, "delete app"), "group app deleted");
+    broker.stop().await;
+}

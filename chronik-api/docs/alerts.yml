@@ -152,3 +152,21 @@ groups:
         annotations:
           summary: "producers with new transactional ids wait: {{ $labels.instance }} coordinates as many as transactions.max_ids allows"
           action: "raise transactions.max_ids, or lower transactions.id_expiration_ms"
+      - alert: ChronikDeadLettersLost
+        # The second part is for a series that is above 0 from its first scrape.
+        expr: >
+          increase(chronik_share_records_total{event="dead_letter_lost"}[10m]) > 0
+          or (chronik_share_records_total{event="dead_letter_lost"} > 0 unless chronik_share_records_total offset 10m)
+        labels: { severity: critical }
+        annotations:
+          summary: "failed records of {{ $labels.topic }} in share group {{ $labels.group }} have no dead letter, or one without their value"
+          action: "the log of {{ $labels.instance }} names the offsets and the reason; see the manual's page on queues"
+      - alert: ChronikDeadLettersWait
+        expr: >
+          chronik_share_dead_letters_waiting > 0
+          unless ignoring (event) increase(chronik_share_records_total{event="dead_letter_written"}[5m]) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} dead letters of share group {{ $labels.group }} cannot be written: its partitions of {{ $labels.topic }} will stand still"
+          action: "the log of {{ $labels.instance }} names the reason; `chronik cluster status` shows whether the dead-letter topic can be written to"

@@ -118,8 +118,14 @@ fn the_rights_of_every_api_are_documented() {
 /// Each alert rule has a problem on the page and in `/cluster`, with the same limit.
 #[test]
 fn alert_rules_match_problems() {
-    // They are about something that no running node can show: that it does not run, and events in the past.
-    const WITHOUT_PROBLEM: [&str; 3] = ["ChronikDown", "ChronikTransactionalIdsRefused", "ChronikUncleanElection"];
+    // They are about something that no running node can show: that it does not run, and events in the past or their absence.
+    const WITHOUT_PROBLEM: [&str; 5] = [
+        "ChronikDeadLettersLost",
+        "ChronikDeadLettersWait",
+        "ChronikDown",
+        "ChronikTransactionalIdsRefused",
+        "ChronikUncleanElection",
+    ];
     let alerts = fs::read_to_string(root().join("chronik-api/docs/alerts.yml")).expect("it is there");
     let rules: BTreeSet<&str> = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     let named: BTreeSet<&str> = Kind::ALL.into_iter().filter_map(Kind::alert).chain(WITHOUT_PROBLEM).collect();

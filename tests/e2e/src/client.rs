@@ -264,6 +264,12 @@ impl Running {
         Running { input: process.stdin.take(), name, process, output, readers }
     }
 
+    /// Writes a line to the program's standard input.
+    pub fn send(&self, line: &str) {
+        let mut input = self.input.as_ref().expect("the program has not left");
+        input.write_all(format!("{line}\n").as_bytes()).expect("the program runs");
+    }
+
     pub fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.process), signal).expect("the program runs");
     }

@@ -9,6 +9,7 @@
 //! - [`debian`]: a Debian system in a directory, for tests of packages.
 //! - [`dev`]: a cluster of `chronik dev`. [`http`]: requests for faults and copies.
 //! - [`disk`]: a disk for a node, on which a power cut can be simulated.
+//! - [`queue`]: jobs for the workers of a share group, and the checks on what became of them.
 //! - [`relay`]: relays between the nodes, which can cut, slow down and corrupt the traffic.
 //! - [`securing`]: the page of the manual that switches security on.
 //! - [`words`]: applications that process words exactly once while processes are killed.
@@ -27,6 +28,7 @@ pub mod debian;
 pub mod dev;
 pub mod disk;
 pub mod http;
+pub mod queue;
 pub mod relay;
 pub mod securing;
 pub mod words;

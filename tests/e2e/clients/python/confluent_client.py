@@ -5,7 +5,7 @@ import time
 import common
 from common import emit
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer, TopicPartition
-from confluent_kafka import OFFSET_BEGINNING, TopicCollection
+from confluent_kafka import OFFSET_BEGINNING, AcknowledgeType, ShareConsumer, TopicCollection
 from confluent_kafka import admin as a
 
 
@@ -135,6 +135,35 @@ def group(o):
     emit(event="left")
 
 
+def now_ms():
+    return time.time_ns() // 1_000_000
+
+
+def work(o):
+    consumer = ShareConsumer({**connection(o), "group.id": o["group"], "share.acknowledgement.mode": "explicit"})
+    consumer.subscribe([o["topic"]])
+    # The client does not tell when it sends a fetch.
+    orders, started = common.Orders(), now_ms()
+    while not orders.leave():
+        messages, jobs = list(consumer.poll(0.2)), []
+        if not messages:
+            continue
+        for m in messages:
+            if m.error():
+                raise KafkaException(m.error())
+            words = m.value().decode().split()
+            jobs.append([int(words[0]), m.partition(), m.delivery_count(), words[min(m.delivery_count(), len(words) - 1)]])
+        emit(event="got", asked=started, at=now_ms(), jobs=jobs)
+        time.sleep(int(o["work-ms"]) / 1000)
+        emit(event="answering")
+        for m, job in zip(messages, jobs, strict=True):
+            consumer.acknowledge(m, AcknowledgeType[job[3].upper()])
+        results = consumer.commit_sync(float(common.TIMEOUT_S))
+        emit(event="answered", at=now_ms(), errors={p.partition: e.args[0].code() for p, e in results.items() if e})
+    consumer.close()
+    emit(event="left")
+
+
 def commit(o):
     consumer = Consumer({**connection(o), "group.id": o["group"], "enable.auto.commit": False})
     at = TopicPartition(o["topic"], int(o["partition"]), int(o["offset"]), o.get("metadata", ""))
@@ -258,4 +287,4 @@ def admin(o):
 
 if __name__ == "__main__":
     command, options = common.arguments()
-    {f.__name__: f for f in (produce, consume, group, commit, committed, lines, admin)}[command](options)
+    {f.__name__: f for f in (produce, consume, group, work, commit, committed, lines, admin)}[command](options)

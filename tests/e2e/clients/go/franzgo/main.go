@@ -299,5 +299,6 @@ func main() {
 	command, o := common.Arguments()
 	map[string]func(common.Options){
 		"produce": produce, "consume": consume, "group": group, "lines": lines, "sequence": sequence, "commit": commit, "committed": committed, "admin": admin,
+		"work": work, "queue": queue,
 	}[command](o)
 }

@@ -35,6 +35,7 @@ mod records;
 mod reopening;
 mod replicas;
 mod sasl;
+mod share_groups;
 mod storage_engines;
 mod tls;
 mod transactions;

@@ -271,7 +271,7 @@ mod tests {
     #[test]
     fn sources_and_synonyms_of_groups_match_kafka() {
         let mut defaults = ClusterDefaults::default();
-        defaults.groups.consumer_heartbeat_interval_ms.default = 6_000;
+        defaults.groups.times[0].heartbeat_interval_ms.default = 6_000;
         let mut image = Image::empty(defaults);
         let own = BTreeMap::from([("consumer.session.timeout.ms".into(), " 46000 ".into())]);
         image.configs = Arc::new(BTreeMap::from([(ConfigResource::Group("g".into()), Arc::new(own))]));

@@ -16,6 +16,7 @@ use crate::coordinator::journal::{self, Journal};
 use crate::coordinator::snapshot::{self, LiveRecords};
 use crate::coordinator::{NotARecord, RawRecord, StateMachine};
 use crate::ids::{LogId, Offset, TopicId};
+use crate::metadata::names::topic_id_text;
 use crate::record_fields::{self, Field, Reader, decode, structure};
 use crate::time::{Monotonic, Now, Timestamp};
 use bytes::Bytes;
@@ -38,7 +39,7 @@ pub struct ShareKey {
 impl ShareKey {
     /// The text whose hash selects the coordinator.
     pub fn coordinator_key(&self) -> String {
-        format!("{}:{}:{}", self.group, self.log.topic, self.log.partition)
+        format!("{}:{}:{}", self.group, topic_id_text(self.log.topic), self.log.partition)
     }
 }
 

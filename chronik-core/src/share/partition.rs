@@ -227,6 +227,7 @@ impl SharePartition {
         let suspect_from = ((limits.deliveries_max + 1) / 2).max(2);
         let mut selected = Vec::new();
         for (offsets, deliveries) in available {
+            let size = len(&offsets);
             let offsets = offsets.start.max(within.start)..offsets.end.min(within.end);
             if offsets.is_empty() {
                 continue;
@@ -237,11 +238,11 @@ impl SharePartition {
             }
             // A record that ends its worker must not use up the deliveries of its neighbours.
             let portion = match is_suspect {
-                false => len(&offsets),
+                false => size,
                 true if deliveries + 1 >= limits.deliveries_max => 1,
-                true => (len(&offsets) >> (deliveries - suspect_from + 1).min(62)).max(1),
+                true => (size >> (deliveries - suspect_from + 1).min(62)).max(1),
             };
-            let taken = portion.min(wanted);
+            let taken = portion.min(len(&offsets)).min(wanted);
             selected.push(offsets.start..offsets.start + taken);
             wanted = if is_suspect { 0 } else { wanted - taken };
         }

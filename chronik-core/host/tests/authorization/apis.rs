@@ -33,17 +33,17 @@ type Outcome<'a> = Pin<Box<dyn Future<Output = ErrorCode> + 'a>>;
 type Ask = Box<dyn for<'a> Fn(&'a TestBroker) -> Outcome<'a>>;
 type AskFor = Box<dyn for<'a> Fn(&'static str, &'a TestBroker) -> Outcome<'a>>;
 
-const NO_TOPIC: ErrorCode = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
-const NO_GROUP: ErrorCode = ErrorCode::GROUP_AUTHORIZATION_FAILED;
-const NO_CLUSTER: ErrorCode = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+pub const NO_TOPIC: ErrorCode = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+pub const NO_GROUP: ErrorCode = ErrorCode::GROUP_AUTHORIZATION_FAILED;
+pub const NO_CLUSTER: ErrorCode = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
 const NO_ID: ErrorCode = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
 
-const T: Resource<'static> = Topic("t");
+pub const T: Resource<'static> = Topic("t");
 const G: Resource<'static> = Group("g");
 const X: Resource<'static> = TransactionalId("tx");
 
 /// Sends a request of the user `tester`. `code` finds the result in the response.
-fn row<R: Request + 'static>(
+pub fn row<R: Request + 'static>(
     needs: &[(Operation, Resource<'static>, ErrorCode)],
     version: i16,
     request: R,
@@ -68,11 +68,11 @@ fn row<R: Request + 'static>(
 }
 
 /// The code for a resource that is shown or omitted.
-fn shown(is_shown: bool, refused: ErrorCode) -> i16 {
+pub fn shown(is_shown: bool, refused: ErrorCode) -> i16 {
     if is_shown { 0 } else { refused.0 }
 }
 
-fn name(text: &str) -> Str {
+pub fn name(text: &str) -> Str {
     text.into()
 }
 
@@ -313,8 +313,6 @@ fn groups() -> Vec<Row> {
         ..Default::default()
     };
     let consumers = Group("consumers");
-    let share = share_group_heartbeat::ShareGroupHeartbeatRequest { group_id: name("g"), ..Default::default() };
-    let streams = streams_group_heartbeat::StreamsGroupHeartbeatRequest { group_id: name("g"), ..Default::default() };
     vec![
         row(
             &[(Read, consumers, NO_GROUP), (Describe, T, NO_TOPIC)],
@@ -333,8 +331,6 @@ fn groups() -> Vec<Row> {
             |answer| answer.groups[0].error_code,
             ErrorCode::NONE,
         ),
-        row(&[(Read, G, NO_GROUP)], 1, share, |answer| answer.error_code, ErrorCode::UNSUPPORTED_VERSION),
-        row(&[(Read, G, NO_GROUP)], 1, streams, |answer| answer.error_code, ErrorCode::UNSUPPORTED_VERSION),
         row(
             &[(Read, G, NO_GROUP), (Read, T, NO_TOPIC)],
             9,

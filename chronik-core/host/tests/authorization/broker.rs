@@ -184,6 +184,11 @@ impl TestBroker {
 
     /// The answer to a user's request.
     pub async fn ask<R: Request>(&self, user: &str, version: i16, request: &R) -> R::Response {
+        self.stay_connected(user, version, request).await.1
+    }
+
+    /// Like [`TestBroker::ask`]. The connection ends with the dispatcher.
+    pub async fn stay_connected<R: Request>(&self, user: &str, version: i16, request: &R) -> (Dispatcher, R::Response) {
         let listener = Listener { name: "kafka".into(), ..Listener::default() };
         let listener = ListenerContext { config: listener, advertised_host: "localhost".into(), advertised_port: 9092 };
         let peer = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
@@ -206,6 +211,6 @@ impl TestBroker {
         };
         let mut frame: Bytes = in_memory(encoded).expect("no file").concat().into();
         frame.advance(4);
-        decode_response::<R>(frame, version).expect("valid").1
+        (dispatcher, decode_response::<R>(frame, version).expect("valid").1)
     }
 }

@@ -19,7 +19,7 @@ pub mod state;
 pub mod target;
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use self::assignor::Assignor;
 use std::time::Duration;

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 const GROUP: &str = "g";
 
-fn settings() -> Settings {
+pub(in crate::group) fn settings() -> Settings {
     Settings {
         session_timeout_ms_min: 6_000,
         session_timeout_ms_max: 1_800_000,
@@ -35,12 +35,12 @@ fn settings() -> Settings {
     }
 }
 
-fn topic(name: &str) -> TopicId {
+pub(in crate::group) fn topic(name: &str) -> TopicId {
     TopicId([name.as_bytes()[0]; 16])
 }
 
 /// Adds topics, or partitions to them. The first letter of a name must be unique.
-fn grow(image: &Arc<Image>, topics: &[(&str, i32)]) -> Arc<Image> {
+pub(in crate::group) fn grow(image: &Arc<Image>, topics: &[(&str, i32)]) -> Arc<Image> {
     let mut next = (**image).clone();
     let mut records = Vec::new();
     if image.metadata_version() == 0 {

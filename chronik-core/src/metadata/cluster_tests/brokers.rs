@@ -285,7 +285,7 @@ fn a_level_is_finalized_only_if_all_nodes_support_it() {
     assert!(matches!(refusal(&[update(-1, UpdateKind::Upgrade)]), Negative { .. }));
     let same = update(30, UpdateKind::Upgrade);
     assert!(matches!(refusal(&[same.clone(), same.clone()]), Repeated(_)));
-    let other = FeatureUpdate { name: "share.version".into(), ..same.clone() };
+    let other = FeatureUpdate { name: "kraft.version".into(), ..same.clone() };
     assert!(matches!(refusal(&[same.clone(), other]), Unsupported { .. }));
     let none = update_features(&cluster.image, &members, std::slice::from_ref(&same)).expect("nothing to do");
     assert_eq!(none.records, []);

@@ -1,9 +1,9 @@
 //! Changes of configurations.
 
 use super::*;
-use crate::metadata::ConsumerGroupConfig;
 use crate::metadata::describe_config;
 use crate::metadata::engines::{EngineTraits, StorageEngines};
+use crate::metadata::group_config::{GroupType, Times};
 use crate::metadata::image::ConfigResource;
 use crate::metadata::topic_config::InvalidConfig;
 use crate::wal::Survives;
@@ -350,14 +350,13 @@ fn groups_have_configurations_within_the_limits_of_the_file() {
     const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
     let mut cluster = Cluster::of(&[1]);
     cluster.alter(GROUP, "g", &[(SESSION, set("50000")), (HEARTBEAT, set("6000"))]).expect("altered");
-    let config =
-        |cluster: &Cluster, group| cluster.image.group_times(crate::metadata::group_config::GroupType::Consumer, group);
+    let config = |cluster: &Cluster, group| cluster.image.group_times(GroupType::Consumer, group);
     let usual = config(&cluster, "other");
     assert_eq!(
         (usual.session_timeout_ms, usual.heartbeat_interval_ms, usual.assignment_interval_ms),
         (45_000, 5_000, 1_000)
     );
-    let altered = ConsumerGroupConfig { session_timeout_ms: 50_000, heartbeat_interval_ms: 6_000, ..usual };
+    let altered = Times { session_timeout_ms: 50_000, heartbeat_interval_ms: 6_000, ..usual };
     assert_eq!(config(&cluster, "g"), altered);
     assert_eq!(cluster.image.configured_groups().collect::<Vec<_>>(), ["g"]);
     let mut restored = Image::empty(ClusterDefaults::default());
@@ -377,11 +376,15 @@ fn groups_have_configurations_within_the_limits_of_the_file() {
     assert!(refusal("g", SESSION, set("0")).ends_with("Value must be at least 1"));
     assert!(refusal("g", HEARTBEAT, set("soon")).ends_with("Not a number of type INT"));
     assert_eq!(refusal("g", "retention.ms", set("1")), "Unknown group config name: retention.ms");
-    assert!(
-        refusal("g", "share.session.timeout.ms", set("45000"))
-            .contains("share groups, which this release does not support")
-    );
-    assert!(refusal("g", "streams.session.timeout.ms", set("45000")).contains("streams groups"));
+    for (name, value, why) in [
+        ("share.delivery.count.limit", "11", "2 to 10 inclusive. [groups.share]"),
+        ("share.auto.offset.reset", "none", "must be earliest, latest, or by_duration"),
+        ("errors.deadletterqueue.topic.name", "__letters", "must not begin with __"),
+        ("streams.num.standby.replicas", "3", "0 to 2 inclusive. [groups.streams]"),
+        ("streams.num.warmup.replicas", "1", "warm-up tasks, which are never assigned"),
+    ] {
+        assert!(refusal("g", name, set(value)).contains(why), "{name}");
+    }
 
     let replace = ResourceAlteration {
         resource: AlterResource { kind: GROUP, name: "g".into() },
@@ -389,7 +392,7 @@ fn groups_have_configurations_within_the_limits_of_the_file() {
     };
     let (reply, _) = cluster.carry_out(replace_configs(&cluster.image, &[replace], SuperUsers::Any));
     assert_eq!(reply[0].1, Ok(()));
-    assert_eq!(config(&cluster, "g"), ConsumerGroupConfig { session_timeout_ms: 55_000, ..usual });
+    assert_eq!(config(&cluster, "g"), Times { session_timeout_ms: 55_000, ..usual });
     cluster.alter(GROUP, "g", &[(SESSION, AlterOp::Delete)]).expect("removed");
     assert_eq!((config(&cluster, "g"), cluster.image.configured_groups().count()), (usual, 0));
 }
@@ -397,7 +400,7 @@ fn groups_have_configurations_within_the_limits_of_the_file() {
 #[test]
 fn sessions_are_longer_than_the_heartbeat_interval() {
     let mut defaults = ClusterDefaults::default();
-    defaults.groups.consumer_session_timeout_ms.min = 1_000;
+    defaults.groups.times[0].session_timeout_ms.min = 1_000;
     let mut cluster = Cluster::blank();
     cluster.image = Image::empty(defaults);
     cluster.carry_out(bootstrap(&cluster.image, FirstStart { cluster_id: [9; 16] }));
@@ -409,7 +412,7 @@ fn sessions_are_longer_than_the_heartbeat_interval() {
 fn configurations_of_groups_need_a_level_that_cannot_be_lowered_while_they_exist() {
     let mut cluster = Cluster::of(&[1]);
     let update = |name: &str, level, kind| FeatureUpdate { name: name.into(), level, kind };
-    let lower = [("metadata.version", 33), ("group.version", 0)]
+    let lower = [("metadata.version", 33), ("group.version", 0), ("share.version", 0), ("streams.version", 0)]
         .map(|(name, level)| update(name, level, UpdateKind::SafeDowngrade));
     let config = "consumer.session.timeout.ms";
     cluster.alter(32, "g", &[(config, set("50000"))]).expect("altered");

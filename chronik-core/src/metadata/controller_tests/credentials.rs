@@ -163,7 +163,7 @@ fn old_passwords_wait_for_their_level_and_keep_it() {
     cluster.alter_users(vec![ScramAlteration { keep_old: None, ..rotate(1, 4_096) }]);
     let change = |name: &str, level, kind| FeatureUpdate { name: name.into(), level, kind };
     // Groups need the same level.
-    let lower = [("metadata.version", 33), ("group.version", 0)]
+    let lower = [("metadata.version", 33), ("group.version", 0), ("share.version", 0), ("streams.version", 0)]
         .map(|(name, level)| change(name, level, UpdateKind::SafeDowngrade));
     cluster.carry_out(update_features(&cluster.image, &Default::default(), &lower).expect("lowered"));
     let refused = cluster.alter_users(vec![rotate(2, 4_096)]);

@@ -88,7 +88,9 @@ fn quotas_need_a_level_that_cannot_be_lowered_while_they_exist() {
     };
     let change = |cluster: &mut Cluster, level| lower(cluster, "metadata.version", level);
     lower(&mut cluster, "transaction.version", 0).expect("there were no transactions");
-    lower(&mut cluster, "group.version", 0).expect("nothing depends on it");
+    for feature in ["group.version", "share.version", "streams.version"] {
+        lower(&mut cluster, feature, 0).expect("nothing depends on it");
+    }
     let rate = [("producer_byte_rate", Some(1.0))];
     cluster.alter_quotas(ALICE, &rate).expect("the level allows it");
     let refused = change(&mut cluster, 30);

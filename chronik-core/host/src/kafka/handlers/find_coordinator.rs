@@ -7,12 +7,12 @@
 use crate::coordinators::lookup::READY_TIMEOUT;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::nodes;
-use chronik_core::ids::{NodeId, TopicId};
+use chronik_core::ids::NodeId;
 use chronik_core::metadata::group_config::GroupType;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::api::find_coordinator::*;
-use chronik_proto_kafka::{ErrorCode, Str};
+use chronik_proto_kafka::{ErrorCode, Str, Uuid};
 
 pub use chronik_proto_kafka::api::find_coordinator::FindCoordinatorRequest;
 
@@ -99,7 +99,7 @@ async fn of_share_partition(call: &Call, key: &str, deadline: Monotonic) -> Resu
         return Err((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "only brokers may ask for share coordinators"));
     }
     let parts: Vec<&str> = key.rsplitn(3, ':').collect();
-    if !matches!(parts[..], [partition, topic, _] if partition.parse::<i32>().is_ok() && topic.parse::<TopicId>().is_ok())
+    if !matches!(parts[..], [partition, topic, _] if partition.parse::<i32>().is_ok() && topic.parse::<Uuid>().is_ok())
     {
         return Err((ErrorCode::INVALID_REQUEST, "the key must be group:topicId:partition"));
     }

@@ -1,12 +1,14 @@
 //! Kafka's assignor `sticky`: the members' numbers of active tasks differ by at most one, and tasks stay where their state is.
+//! The numbers of active tasks with state also differ by at most one.
 //!
 //! An active task goes, in this order of preference, to its previous member, to a member that has it as a standby task, to a
-//! member whose process has its state, or to the member with the fewest tasks. Standby tasks go to other processes than the
-//! active one, in the same order of preference.
+//! member whose process has its state, or to the member with the fewest tasks. Among those, the process with the fewest tasks
+//! per thread gets it. Standby tasks go to other processes than the active one, in the same order of preference.
 
 use super::TaskOffsets;
 use super::records::{Role, Tasks};
 use crate::group::roster::records::Partitions;
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The name that tools show.
@@ -47,6 +49,8 @@ struct Assignment<'a> {
     assigned: Vec<Partitions<Tasks>>,
     /// The tasks of each member.
     counts: Vec<usize>,
+    /// The tasks and the threads of each process.
+    loads: BTreeMap<&'a str, (usize, usize)>,
     /// The processes that have each task.
     processes: BTreeSet<(Task<'a>, &'a str)>,
 }
@@ -58,11 +62,10 @@ pub fn assign(members: &[Candidate<'_>], work: &[Work<'_>], standbys: usize) -> 
         of.flat_map(|one| (0..one.tasks).map(|partition| (one.subtopology, partition)))
     };
     let mut assignment = Assignment::new(members);
-    // In this order, each member gets a similar share of each subtopology.
-    let active: Vec<Task<'_>> = tasks(true).chain(tasks(false)).collect();
-    assignment.place(active, Role::Active);
-    let processes: BTreeSet<&str> = members.iter().map(|member| member.process_id).collect();
-    let copies = standbys.min(processes.len().saturating_sub(1));
+    // Separately, or the first members would keep all tasks with state, and new ones would get only the others.
+    assignment.place(tasks(true).collect(), Role::Active);
+    assignment.place(tasks(false).collect(), Role::Active);
+    let copies = standbys.min(assignment.loads.len().saturating_sub(1));
     assignment.place(tasks(true).flat_map(|task| std::iter::repeat_n(task, copies)).collect(), Role::Standby);
     assignment.assigned
 }
@@ -91,7 +94,17 @@ impl<'a> Assignment<'a> {
             }
         }
         let (assigned, counts) = (vec![Partitions::new(); members.len()], vec![0; members.len()]);
-        Self { members, near, assigned, counts, processes: BTreeSet::new() }
+        let loads = threads.iter().map(|(process, threads)| (*process, (0, threads.len()))).collect();
+        Self { members, near, assigned, counts, loads, processes: BTreeSet::new() }
+    }
+
+    /// Orders members by their tasks, then by the tasks per thread of their process.
+    fn compare_loads(&self, one: usize, other: usize) -> Ordering {
+        self.counts[one].cmp(&self.counts[other]).then_with(|| {
+            let [(tasks, threads), (other_tasks, other_threads)] =
+                [one, other].map(|at| self.loads[self.members[at].process_id]);
+            (tasks * other_threads).cmp(&(other_tasks * threads))
+        })
     }
 
     fn may_have(&self, at: usize, task: Task<'a>) -> bool {
@@ -101,6 +114,7 @@ impl<'a> Assignment<'a> {
     fn give(&mut self, at: usize, task: Task<'a>, role: Role) {
         self.assigned[at].entry(Tasks { role, subtopology: task.0.to_owned() }).or_default().insert(task.1);
         self.counts[at] += 1;
+        self.loads.entry(self.members[at].process_id).or_default().0 += 1;
         self.processes.insert((task, self.members[at].process_id));
     }
 
@@ -125,7 +139,7 @@ impl<'a> Assignment<'a> {
         }
         for task in tasks {
             let able = (0..self.members.len()).filter(|at| self.may_have(*at, task));
-            if let Some(at) = able.min_by_key(|at| self.counts[*at]) {
+            if let Some(at) = able.min_by(|one, other| self.compare_loads(*one, *other)) {
                 self.give(at, task, role);
             }
         }

@@ -76,7 +76,8 @@ pub fn start(application: &Client, command: &str, cluster: &Cluster, more: &[(&s
     application.start(command, &cluster.bootstrap(), &[&options, more].concat())
 }
 
-fn progress(events: &[Value]) -> usize {
+/// The number of events about counted words.
+pub fn progress(events: &[Value]) -> usize {
     events.iter().filter(|event| event["event"] == "counted").count()
 }
 
@@ -85,12 +86,8 @@ pub fn run(cluster: &Cluster, words: &[&str]) {
     assert!(ok, "{words:?}: {shown}");
 }
 
-/// Runs a command of the application while processes are killed. It may not have processed all words when this returns.
-pub fn process_while_processes_are_killed(
-    application: &Client,
-    command: &str,
-    writer: &Client,
-) -> (Cluster, Text, Running) {
+/// A cluster with the topics of the applications, and an empty text.
+pub fn prepare(more_settings: &[&str]) -> (Cluster, Text) {
     let partitions = format!("topics.default_partitions={PARTITIONS}");
     let settings = [
         partitions.as_str(),
@@ -100,10 +97,19 @@ pub fn process_while_processes_are_killed(
         "groups.offsets_partitions=3",
         "transactions.state_partitions=3",
     ];
-    let mut cluster = Cluster::start(3, &settings);
+    let cluster = Cluster::start(3, &[&settings, more_settings].concat());
     run(&cluster, &["topic", "create", "lines"]);
     run(&cluster, &["topic", "create", "counts"]);
-    let mut text = Text { rng: Rng::of(31), counts: BTreeMap::new() };
+    (cluster, Text { rng: Rng::of(31), counts: BTreeMap::new() })
+}
+
+/// Runs a command of the application while processes are killed. It may not have processed all words when this returns.
+pub fn process_while_processes_are_killed(
+    application: &Client,
+    command: &str,
+    writer: &Client,
+) -> (Cluster, Text, Running) {
+    let (mut cluster, mut text) = prepare(&[]);
     let mut running = start(application, command, &cluster, &[]);
     for nth in 0..number("CHRONIK_KILLS", 4) {
         let before = progress(&running.events());

@@ -45,7 +45,8 @@
                                             counts the words of topic A, and writes each change of a count to topic B until "leave"
                                             arrives: {"event":"counted","count":..} now and then. With --clean, the local state is
                                             deleted first. Kafka Streams also tells how many records of each partition's changelog
-                                            it has read: {"event":"restored","partition":..,"count":..}
+                                            it has read: {"event":"restored","partition":..,"count":..}. With --protocol streams, it has
+                                            two threads, which are members of a streams group
     split    --from A --to B --group G --state DIRECTORY                    (Faust)
                                             writes each word of topic A to topic B until "leave" arrives:
                                             {"event":"counted","count":..} now and then

@@ -30,10 +30,15 @@ final class WordCount {
         settings.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.EXACTLY_ONCE_V2);
         // Without a cache, every change of a count is written.
         settings.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0);
-        // A member that was killed continues with its partitions when it is back.
-        settings.put("group.instance.id", "only");
-        settings.put("heartbeat.interval.ms", 300);
-        settings.put("session.timeout.ms", 6000);
+        if (options.get("protocol") == null) {
+            // A member that was killed continues with its partitions when it is back.
+            settings.put("group.instance.id", "only");
+            settings.put("heartbeat.interval.ms", 300);
+            settings.put("session.timeout.ms", 6000);
+        } else {
+            settings.put(StreamsConfig.GROUP_PROTOCOL_CONFIG, options.get("protocol"));
+            settings.put(StreamsConfig.NUM_STREAM_THREADS_CONFIG, 2);
+        }
 
         AtomicLong counted = new AtomicLong();
         StreamsBuilder builder = new StreamsBuilder();

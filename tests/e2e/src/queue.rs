@@ -98,7 +98,7 @@ impl Queue {
         // Created last, so that a node that knows the topic also knows the rest.
         create(&[name, "--partitions", &PARTITIONS.to_string()]);
         let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", bootstrap).set("enable.idempotence", "true").set("batch.num.messages", "70");
+        config.set("bootstrap.servers", bootstrap).set("enable.idempotence", "true").set("batch.num.messages", "450");
         let producer =
             config.set("queue.buffering.max.messages", "0").set_log_level(rdkafka::config::RDKafkaLogLevel::Emerg);
         Self { name, bootstrap: bootstrap.to_owned(), lock, watcher, producer: producer.create().expect("a producer") }
@@ -153,7 +153,7 @@ impl Queue {
             assert!(all.iter().all(|it| (1..=DELIVERIES_MAX).contains(&it.count)), "job {job}: {all:#?}");
             let mut ends = Vec::new();
             for delivery in all {
-                match self.reason_for_another(delivery) {
+                match self.reason_for_another(delivery, all) {
                     Some(reason) => count(reason),
                     None => ends.push(delivery),
                 }
@@ -176,14 +176,17 @@ impl Queue {
     }
 
     /// Why the job may be delivered again after this delivery.
-    fn reason_for_another(&self, delivery: &Delivery<'_>) -> Option<&'static str> {
+    fn reason_for_another(&self, delivery: &Delivery<'_>, all: &[Delivery<'_>]) -> Option<&'static str> {
         let lock_ms = self.lock.as_millis() as i64;
         match (delivery.verdict, delivery.response) {
             (None, _) => Some("deliveries: no answer"),
             (_, None) => Some("deliveries: killed while answering"),
             (_, Some((at, _))) if at >= delivery.asked + lock_ms - LOCK_MARGIN_MS => Some("deliveries: late"),
-            // The same leader has refused an answer that was in time.
-            (_, Some((_, error))) if error == INVALID_RECORD_STATE => None,
+            // The answer was in time. Only a new leader may refuse it, and that one does not know of this delivery.
+            (_, Some((_, error))) if error == INVALID_RECORD_STATE => {
+                let is_forgotten = all.iter().any(|later| later.got > delivery.got && later.count <= delivery.count);
+                is_forgotten.then_some("deliveries: refused by a new leader")
+            }
             (_, Some((_, error))) if !error.is_null() => Some("deliveries: answer lost"),
             (verdict, _) => (verdict == Some("release")).then_some("deliveries: released"),
         }

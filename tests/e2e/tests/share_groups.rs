@@ -266,7 +266,7 @@ fn no_job_is_lost_while_workers_and_nodes_are_killed() {
     let Some(go) = client("franz-go") else { return };
     let total = number("CHRONIK_RECORDS", 24_000) as usize;
     let kills = number("CHRONIK_KILLS", (total as u64 / 100_000).max(3)) as usize;
-    let (mut cluster, began) = (three_nodes(&[]), Instant::now());
+    let (mut cluster, began) = (three_nodes(&["cluster.session_timeout_ms=6000"]), Instant::now());
     let queue = Queue::create(&go, &cluster.bootstrap(), "jobs", SHORT_LOCK);
 
     // Nothing is killed yet. So the jobs of the silent worker can only return when their locks expire.

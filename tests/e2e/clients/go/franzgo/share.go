@@ -29,6 +29,7 @@ func verdict(r *kgo.Record) string {
 type requests struct {
 	sync.Mutex
 	fetched time.Time
+	moved   time.Time
 	errors  map[int32]any
 }
 
@@ -49,6 +50,17 @@ func (q *requests) OnFetchRecordBuffered(r *kgo.Record) {
 	r.Context = context.WithValue(r.Context, askedKey{}, q.fetched.UnixMilli())
 }
 
+func (*requests) Level() kgo.LogLevel { return kgo.LogLevelDebug }
+
+// Log notes when a partition has a new leader. The client tells that in no other way.
+func (q *requests) Log(_ kgo.LogLevel, message string, _ ...any) {
+	if strings.HasPrefix(message, "migrated share cursors") || message == "metadata refresh topic partition data changed" {
+		q.Lock()
+		defer q.Unlock()
+		q.moved = time.Now()
+	}
+}
+
 func (q *requests) acknowledged(_ *kgo.Client, results kgo.ShareAckResults) {
 	q.Lock()
 	defer q.Unlock()
@@ -67,10 +79,19 @@ func (q *requests) takeErrors() map[int32]any {
 	return taken
 }
 
+// hasMovedSince tells whether a leader has changed at about this time or later.
+func (q *requests) hasMovedSince(ms int64) bool {
+	// The client logs a change shortly before or after it takes effect.
+	time.Sleep(200 * time.Millisecond)
+	q.Lock()
+	defer q.Unlock()
+	return q.moved.After(time.UnixMilli(ms).Add(-time.Second))
+}
+
 func work(o common.Options) {
 	seen := &requests{errors: map[int32]any{}}
 	client := open(o, kgo.ShareGroup(o["group"]), kgo.ConsumeTopics(o["topic"]), kgo.ShareMaxRecords(100), kgo.ShareMaxRecordsStrict(),
-		kgo.FetchMaxWait(200*time.Millisecond), kgo.WithHooks(seen), kgo.ShareAckCallback(seen.acknowledged))
+		kgo.FetchMaxWait(200*time.Millisecond), kgo.WithHooks(seen), kgo.WithLogger(seen), kgo.ShareAckCallback(seen.acknowledged))
 	staying, stop := context.WithCancel(ctx)
 	go func() {
 		<-common.Leave()
@@ -81,14 +102,13 @@ func work(o common.Options) {
 		if len(records) == 0 {
 			continue
 		}
-		jobs, epochs := [][]any{}, map[int32]int32{}
+		jobs, asked := [][]any{}, records[0].Context.Value(askedKey{}).(int64)
 		for _, r := range records {
 			number, err := strconv.Atoi(strings.Fields(string(r.Value))[0])
 			common.Must(err)
 			jobs = append(jobs, []any{number, r.Partition, r.DeliveryCount(), verdict(r)})
-			_, epochs[r.Partition], _ = client.PartitionLeader(r.Topic, r.Partition)
 		}
-		common.Emit(common.F{"event": "got", "asked": records[0].Context.Value(askedKey{}), "at": time.Now().UnixMilli(), "jobs": jobs})
+		common.Emit(common.F{"event": "got", "asked": asked, "at": time.Now().UnixMilli(), "jobs": jobs})
 		if o["silent"] == "true" {
 			<-staying.Done()
 			break
@@ -99,13 +119,14 @@ func work(o common.Options) {
 			r.Ack(verdicts[verdict(r)])
 		}
 		common.Must(client.FlushAcks(ctx))
-		errors := seen.takeErrors()
-		for partition := range errors {
-			if _, epoch, _ := client.PartitionLeader(o["topic"], partition); epoch != epochs[partition] {
+		errors, at := seen.takeErrors(), time.Now().UnixMilli()
+		for partition, failure := range errors {
+			// The client itself reports this code for the answers that it drops after a change of the leader.
+			if failure == kerr.InvalidRecordState.Code && seen.hasMovedSince(asked) {
 				errors[partition] = kerr.NotLeaderForPartition.Code
 			}
 		}
-		common.Emit(common.F{"event": "answered", "at": time.Now().UnixMilli(), "errors": errors})
+		common.Emit(common.F{"event": "answered", "at": at, "errors": errors})
 	}
 	client.Close()
 	common.Emit(common.F{"event": "left"})

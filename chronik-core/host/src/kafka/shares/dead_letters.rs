@@ -15,6 +15,7 @@ use chronik_core::metadata::Topic;
 use chronik_core::metadata::controller::NewTopic;
 use chronik_core::metadata::group_config::ShareGroupConfig;
 use chronik_core::share::partition::{Counts, Delivered};
+use chronik_core::time::Timestamp;
 use chronik_core::wal::ReadRange;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -218,17 +219,29 @@ async fn read_originals(led: &Led, own: &OwnRequests, failed: &[Delivered]) -> R
     Ok(own.broker.runtime.blocking(copy).await)
 }
 
-async fn produce(led: &Led, own: &OwnRequests, topic: &Topic, batch: Batch) -> Result<(), Failure> {
+async fn produce(led: &Led, own: &OwnRequests, topic: &Topic, mut batch: Batch) -> Result<(), Failure> {
     let index = led.replica.index() % i32::try_from(topic.partitions.len().max(1)).unwrap_or(i32::MAX);
     let name = format!("{}-{index}", topic.name);
     let leader = topic.partition(index).and_then(|partition| partition.leader);
     let leader = leader.ok_or_else(|| Failure::Temporary(format!("{name} has no leader")))?;
-    let partition_data = vec![PartitionProduceData { index, records: Some(batch.to_payload().to_bytes().into()) }];
-    let topic_data = vec![TopicProduceData { topic_id: resolve::uuid(topic.id), partition_data, ..Default::default() }];
-    let request = ProduceRequest { acks: -1, timeout_ms: TIMEOUT.as_millis() as i32, topic_data, ..Default::default() };
-    let response = own.send(leader, request, TIMEOUT).await;
-    let result = response.iter().flat_map(|response| &response.responses).flat_map(|it| &it.partition_responses).next();
-    match result.map_or(ErrorCode::REQUEST_TIMED_OUT, |result| ErrorCode(result.error_code)) {
+    let send = async |batch: &Batch| {
+        let partition_data = vec![PartitionProduceData { index, records: Some(batch.to_payload().to_bytes().into()) }];
+        let topic_data =
+            vec![TopicProduceData { topic_id: resolve::uuid(topic.id), partition_data, ..Default::default() }];
+        let request =
+            ProduceRequest { acks: -1, timeout_ms: TIMEOUT.as_millis() as i32, topic_data, ..Default::default() };
+        let response = own.send(leader, request, TIMEOUT).await;
+        let result = response.iter().flat_map(|it| &it.responses).flat_map(|it| &it.partition_responses).next();
+        result.map_or(ErrorCode::REQUEST_TIMED_OUT, |result| ErrorCode(result.error_code))
+    };
+    let mut code = send(&batch).await;
+    if code == ErrorCode::INVALID_TIMESTAMP {
+        // The clocks of the two brokers differ by more than the topic allows. It takes records without a timestamp.
+        (batch.header.base_timestamp, batch.header.max_timestamp) = (Timestamp::NONE, Timestamp::NONE);
+        batch.header.crc = batch.header.checksum(&batch.records);
+        code = send(&batch).await;
+    }
+    match code {
         ErrorCode::NONE => Ok(()),
         code @ (ErrorCode::INVALID_RECORD | ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE) => {
             Err(Failure::Permanent(format!(

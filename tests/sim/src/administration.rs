@@ -2,6 +2,7 @@
 
 use crate::clients::members::KEPT;
 use crate::clients::transactions::{LEDGER, PARTITIONS};
+use crate::clients::workers::LETTERS;
 use crate::node::Node;
 use crate::rng::Rng;
 use crate::rt::SIMULATION;
@@ -48,7 +49,7 @@ impl Simulation {
             }
         }
         if self.scenario.members > 0 {
-            self.create_kept(KEPT, 1).await;
+            self.create_kept(KEPT, 1, &[]).await;
             if self.scenario.protocols != Protocols::Classic && self.sim.roll(|rng| rng.once_in(3)) {
                 // As in a cluster that has been upgraded.
                 self.set_group_version(0).await;
@@ -57,8 +58,11 @@ impl Simulation {
             self.sim.spawn(SIMULATION, self.clone().begin_group(self.scenario.members));
         }
         if self.scenario.transactions > 0 {
-            let topic = self.create_kept(LEDGER, PARTITIONS).await;
+            let topic = self.create_kept(LEDGER, PARTITIONS, &[]).await;
             self.begin_transactions(LogId { topic, partition: 0 });
+        }
+        if let Some(group) = self.scenario.shares {
+            self.sim.spawn(SIMULATION, self.clone().begin_workers(group));
         }
         if self.scenario.node.moves {
             self.sim.spawn(SIMULATION, self.clone().move_topics());
@@ -122,14 +126,15 @@ impl Simulation {
     }
 
     /// Creates a topic that stays.
-    async fn create_kept(&self, name: &str, partitions: i32) -> TopicId {
+    pub(crate) async fn create_kept(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> TopicId {
         loop {
             if let Some(topic) = self.image().and_then(|image| Some(image.topic(name)?.id)) {
                 return topic;
             }
             if let Some(node) = self.controller() {
                 let mut ids = self.sim.roll(crate::rng::Rng::fork);
-                let topic = NewTopic { partitions, replication_factor: 3, ..NewTopic::with_defaults(name) };
+                let configs = configs.iter().map(|(name, value)| (name.to_string(), Some(value.to_string()))).collect();
+                let topic = NewTopic { partitions, replication_factor: 3, configs, ..NewTopic::with_defaults(name) };
                 let create =
                     move |image: &Image| controller::create_topics(image, &[topic], || TopicId(ids.identity()));
                 self.decide(&node, create, |_| {});
@@ -170,7 +175,9 @@ impl Simulation {
             let Some(node) = self.sim.roll(|rng| rng.pick(&nodes).cloned()) else { continue };
             let (Some(broker), Some(image)) = (node.broker(), node.image()) else { continue };
             let is_plain = |log: chronik_core::ids::LogId| {
-                image.topic_by_id(log.topic).is_some_and(|topic| !topic.internal && &*topic.name != LEDGER)
+                image
+                    .topic_by_id(log.topic)
+                    .is_some_and(|topic| !topic.internal && ![LEDGER, LETTERS].contains(&&*topic.name))
             };
             let led: Vec<_> =
                 broker.partitions.all().into_iter().filter(|log| log.status().leads && is_plain(log.id())).collect();

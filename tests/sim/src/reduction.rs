@@ -23,6 +23,8 @@ pub enum Part {
     /// No changes of topics and replicas.
     Administration,
     Group,
+    /// No share group.
+    Shares,
     Transactions,
     Trims,
     /// No compacted topics.
@@ -68,6 +70,7 @@ impl Reduction {
                 Part::Fault(fault) => scenario.faults.retain(|known| *known != fault),
                 Part::Administration => scenario.administers = false,
                 Part::Group => scenario.members = 0,
+                Part::Shares => scenario.shares = None,
                 Part::Transactions => scenario.transactions = 0,
                 Part::Trims => scenario.trims = false,
                 Part::Compaction => scenario.compacts = false,
@@ -91,6 +94,7 @@ impl fmt::Display for Reduction {
             Part::Fault(fault) => fault.name().replace(' ', "-"),
             Part::Administration => "administration".into(),
             Part::Group => "group".into(),
+            Part::Shares => "shares".into(),
             Part::Transactions => "transactions".into(),
             Part::Trims => "trims".into(),
             Part::Compaction => "compaction".into(),
@@ -117,6 +121,7 @@ impl FromStr for Reduction {
             Ok(match word {
                 "administration" => Part::Administration,
                 "group" => Part::Group,
+                "shares" => Part::Shares,
                 "transactions" => Part::Transactions,
                 "trims" => Part::Trims,
                 "compaction" => Part::Compaction,
@@ -165,6 +170,7 @@ pub fn reduce(
     let faults = Fault::ALL.into_iter().filter(|fault| whole.faults.contains_key(fault.name())).map(Part::Fault);
     let others = [
         Part::Group,
+        Part::Shares,
         Part::Administration,
         Part::Trims,
         Part::Compaction,

@@ -125,6 +125,18 @@ pub enum Protocols {
     Both,
 }
 
+/// The share group of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct ShareGroup {
+    pub workers: u64,
+    pub from_latest: bool,
+    pub read_committed: bool,
+    /// One unfinished record soon stops its partition.
+    pub has_few_locks: bool,
+    /// Dead letters have keys and values.
+    pub copies_records: bool,
+}
+
 /// See [`Scenario::rests`]. Consumers have read everything when the pause ends, and leaders begin without new records.
 pub const REST_EVERY: Duration = Duration::from_secs(10);
 
@@ -157,6 +169,7 @@ pub struct Scenario {
     /// Number of members of the consumer group; zero for no group.
     pub members: u64,
     pub protocols: Protocols,
+    pub shares: Option<ShareGroup>,
     /// Number of transactional ids; zero for no transactions.
     pub transactions: u64,
     /// Topics may allow unclean leader elections.
@@ -258,6 +271,7 @@ impl Scenario {
             consume_every: Duration::from_millis(rng.between(100, 800)),
             members: if rng.once_in(3) { rng.between(2, 4) } else { 0 },
             protocols: Protocols::Classic,
+            shares: None,
             transactions: if rng.once_in(3) { rng.between(1, 3) } else { 0 },
             may_lose,
             unsynced,
@@ -276,6 +290,13 @@ impl Scenario {
         scenario.replaces_sessions = rng.once_in(4);
         // Faults that spoil a log know only the first disk.
         scenario.node.moves = rng.once_in(4) && !scenario.faults.iter().any(|fault| of_one.contains(fault));
+        scenario.shares = rng.once_in(3).then(|| ShareGroup {
+            workers: rng.between(2, 5),
+            from_latest: rng.once_in(3),
+            read_committed: !rng.once_in(3),
+            has_few_locks: rng.once_in(3),
+            copies_records: rng.once_in(2),
+        });
         scenario
     }
 
@@ -293,7 +314,7 @@ impl Scenario {
         }
         if survives == Survives::Nothing {
             // Each restart loses the node's copy, and the rules about groups do not allow that offsets are lost.
-            (self.singles, self.members, self.transactions) = (false, 0, 0);
+            (self.singles, self.members, self.transactions, self.shares) = (false, 0, 0, None);
         }
     }
 
@@ -305,7 +326,7 @@ impl Scenario {
     pub fn describe(&self) -> String {
         let faults: Vec<_> = self.faults.iter().map(|fault| fault.name()).collect();
         format!(
-            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}{}{}",
+            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}{}{}{}",
             self.nodes,
             self.span,
             if faults.is_empty() { "no faults".into() } else { faults.join(", ") },
@@ -319,6 +340,7 @@ impl Scenario {
                 Protocols::Consumer => "; a group of the new protocol",
                 Protocols::Both => "; a group whose members change their protocol",
             },
+            if self.shares.is_some() { "; a share group" } else { "" },
             if self.transactions > 0 { "; transactions" } else { "" },
             if self.may_lose { "; unclean leader elections" } else { "" },
             if self.unsynced { "; topics without fsync" } else { "" },

@@ -16,7 +16,7 @@ use crate::rng::Rng;
 use crate::rt::{DiskPace, Process, SIMULATION, Sim};
 use crate::scenario::Scenario;
 use crate::trace::{Trace, TraceOutput};
-use chronik_core::ids::{LogId, NodeId, TopicId};
+use chronik_core::ids::{LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::wal::Survives;
 use std::cell::{Cell, RefCell};
@@ -67,6 +67,8 @@ pub struct Simulation {
     faults: RefCell<BTreeMap<&'static str, u64>>,
     producing: Cell<u64>,
     pub ledger: RefCell<Ledger>,
+    /// The position in the dead-letter topic, once the share group has begun.
+    pub letters_read: Cell<Option<Offset>>,
     /// See [`crate::replaced_nodes`].
     pub replaced_processes: RefCell<Vec<ReplacedProcess>>,
 }
@@ -121,6 +123,7 @@ impl Simulation {
             faults: RefCell::default(),
             producing: Cell::new(0),
             ledger: RefCell::default(),
+            letters_read: Cell::new(None),
             replaced_processes: RefCell::default(),
         });
         simulation.rules.borrow_mut().cluster.is_volatile =
@@ -443,6 +446,7 @@ impl Simulation {
             return Some(format!("{} producers wait to have their batches stored", self.producing.get()));
         }
         let group_lacks = if self.scenario.members > 0 { self.group_lacks() } else { None };
+        let group_lacks = group_lacks.or_else(|| self.workers_lack());
         group_lacks.or_else(|| if self.scenario.transactions > 0 { self.transactions_lack() } else { None })
     }
 
@@ -568,7 +572,7 @@ pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, 
             return simulation.finish();
         }
     }
-    if let Some(violation) = simulation.same_logs() {
+    if let Some(violation) = simulation.same_logs().or_else(|| simulation.check_workers().err()) {
         simulation.rules.borrow_mut().violation = Some(violation);
         return simulation.finish();
     }

@@ -1,13 +1,18 @@
 //! Tests of the simulator itself, and a few runs. `chronik-sim` does thousands.
 
 use chronik_sim::own_engine::OwnEngine;
-use chronik_sim::reduction::Reduction;
-use chronik_sim::simulation::{run, run_reduced};
+use chronik_sim::reduction::{Part, Reduction};
+use chronik_sim::simulation::{Outcome, run, run_reduced};
 use chronik_sim::trace::TraceOutput;
+
+/// A share group makes a run longer.
+fn run_without_shares(seed: u64, engine: Option<&OwnEngine>) -> Outcome {
+    run_reduced(seed, TraceOutput::Silent, &Reduction(vec![Part::Shares]), engine)
+}
 
 #[test]
 fn the_same_seed_repeats_a_run_and_another_seed_does_not() {
-    let [one, again, other] = [4, 4, 5].map(|seed| run(seed, TraceOutput::Silent));
+    let [one, again, other] = [4, 4, 5].map(|seed| run_without_shares(seed, None));
     assert_eq!((one.trace_hash, one.turns), (again.trace_hash, again.turns));
     assert_ne!(one.trace_hash, other.trace_hash);
 }
@@ -17,7 +22,7 @@ fn a_few_runs_succeed_and_cover_enough_events() {
     let (mut acknowledged, mut faults, mut elections) = (0, 0, 0);
     // Short ones, because this code is not optimised.
     for seed in [1, 3, 5, 9, 12, 14] {
-        let outcome = run(seed, TraceOutput::Silent);
+        let outcome = run_without_shares(seed, None);
         assert_eq!(outcome.violation, None, "seed {seed}: {}", outcome.described);
         let seen = |name| outcome.seen.get(name).copied().unwrap_or(0);
         acknowledged += seen("acknowledged with acks=all");
@@ -28,9 +33,19 @@ fn a_few_runs_succeed_and_cover_enough_events() {
 }
 
 #[test]
+fn a_share_group_finishes_committed_records_and_writes_dead_letters() {
+    // It has transactions, and its group reads only committed records.
+    let outcome = run(11, TraceOutput::Silent);
+    assert_eq!(outcome.violation, None, "{}", outcome.described);
+    for event in ["records delivered again", "acknowledgements confirmed", "dead letter read", "transaction aborted"] {
+        assert!(outcome.seen.contains_key(event), "{event}: {:?}", outcome.seen);
+    }
+}
+
+#[test]
 fn another_storage_engine_is_tested_with_repeatable_runs() {
     let engine = OwnEngine::named("memory", None).expect("it starts");
-    let runs = [3, 3, 12].map(|seed| run_reduced(seed, TraceOutput::Silent, &Reduction::default(), Some(&engine)));
+    let runs = [3, 3, 12].map(|seed| run_without_shares(seed, Some(&engine)));
     for outcome in &runs {
         assert_eq!(outcome.violation, None, "{}", outcome.described);
         assert!(outcome.seen.get("acknowledged with acks=all").is_some_and(|count| *count > 100));

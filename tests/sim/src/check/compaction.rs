@@ -103,6 +103,12 @@ fn last_of_keys(records: impl Iterator<Item = KeyedRecord>) -> BTreeMap<u64, Key
     records.filter_map(|record| Some((record.key?, record))).collect()
 }
 
+/// The offsets of the committed records that no compaction may remove.
+pub fn last_values(cluster: &ClusterState, log: LogId, history: &CommittedHistory) -> Vec<Offset> {
+    let last = last_of_keys(committed(&cluster.sent, log, history.batches.iter()));
+    last.into_values().filter(|record| record.value.is_some()).map(|record| record.offset).collect()
+}
+
 /// A compaction changes only committed records. It removes those that a later one replaces, and tombstones.
 pub struct Compactions;
 

@@ -11,6 +11,7 @@ pub mod compaction;
 pub mod groups;
 pub mod leaders;
 pub mod metadata;
+pub mod shares;
 
 use crate::facts::Fact;
 use crate::rt::Sim;
@@ -38,6 +39,7 @@ pub fn violation(rule: &'static str, what: String) -> Result<(), Violation> {
 pub struct Rules {
     pub cluster: ClusterState,
     rules: Vec<Box<dyn Rule>>,
+    pub shares: shares::Shares,
     /// The first violation.
     pub violation: Option<Violation>,
     /// Number of events of each kind, to show that a run has tested something.
@@ -68,6 +70,7 @@ impl Default for Rules {
                 Box::new(metadata::SameMetadata::default()),
                 Box::new(metadata::OneController::default()),
             ],
+            shares: shares::Shares::default(),
             violation: None,
             seen: BTreeMap::new(),
         }
@@ -99,7 +102,12 @@ impl Rules {
             let cluster = &self.cluster;
             self.rules.iter_mut().try_for_each(|rule| rule.observe(fact, cluster))
         });
-        if let Err(violation) = violation {
+        self.report(sim, violation);
+    }
+
+    /// Keeps the first violation.
+    pub fn report(&mut self, sim: &Sim, checked: Result<(), Violation>) {
+        if let (Err(violation), None) = (checked, &self.violation) {
             sim.log(|| format!("!! {}: {}", violation.rule, violation.what));
             self.violation = Some(violation);
         }

@@ -4,7 +4,7 @@
 //! leader epoch, and use fetch sessions and topic ids. What they send and receive is reported to the rules.
 //!
 //! - [`connection`]: connections to brokers. [`consumer`]: reads a partition. [`members`]: a consumer group.
-//!   [`transactions`]: transactional producers.
+//!   [`transactions`]: transactional producers. [`workers`]: a share group.
 //! - [`rights`]: a user whose rights change. [`quotas`]: limits that change.
 
 pub mod connection;
@@ -13,6 +13,7 @@ pub mod members;
 pub mod quotas;
 pub mod rights;
 pub mod transactions;
+pub mod workers;
 
 use crate::facts::Fact;
 use crate::keyed::records_of;
@@ -26,10 +27,11 @@ use chronik_core::ids::{LeaderEpoch, LogId, NodeId, ProducerId};
 use chronik_core::time::Timestamp;
 use chronik_host::compression::deflate;
 use chronik_host::kafka::broker::Broker;
+use chronik_proto_kafka::api::find_coordinator::FindCoordinatorRequest;
 use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 use chronik_proto_kafka::api::metadata::{MetadataRequest, MetadataRequestTopic};
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData};
-use chronik_proto_kafka::{ErrorCode, Uuid};
+use chronik_proto_kafka::{ErrorCode, Str, Uuid};
 use connection::Client;
 use std::collections::VecDeque;
 use std::collections::btree_map::Entry;
@@ -47,6 +49,7 @@ const KEYS: u64 = 12;
 
 const PRODUCE: i16 = 13;
 const METADATA: i16 = 13;
+const FIND_COORDINATOR: i16 = 6;
 const INIT_PRODUCER_ID: i16 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +100,13 @@ impl Simulation {
             epoch: LeaderEpoch(partition.leader_epoch),
             topic: topic.name.as_deref().unwrap_or_default().to_owned(),
         })
+    }
+
+    /// Asks any broker for a coordinator.
+    async fn coordinator_of(&self, client: &Client, key_type: i8, key: Str) -> Option<NodeId> {
+        let request = FindCoordinatorRequest { key_type, coordinator_keys: vec![key], ..Default::default() };
+        let found = client.call(self.any_node()?, FIND_COORDINATOR, &request, PATIENCE).await?;
+        found.coordinators.first().filter(|found| found.error_code == 0).map(|found| NodeId(found.node_id))
     }
 
     /// Whether there was an unclean election that may have lost committed records.

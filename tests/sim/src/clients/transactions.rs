@@ -22,7 +22,6 @@ use chronik_proto_kafka::api::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use chronik_proto_kafka::api::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
 use chronik_proto_kafka::api::end_txn::EndTxnRequest;
 use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
-use chronik_proto_kafka::api::find_coordinator::FindCoordinatorRequest;
 use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use chronik_proto_kafka::api::txn_offset_commit::{
@@ -37,10 +36,9 @@ use std::time::Duration;
 pub const LEDGER: &str = "ledger";
 pub const PARTITIONS: i32 = 3;
 
-const GROUP: i8 = 0;
+pub(super) const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const READ_COMMITTED: i8 = 1;
-const FIND_COORDINATOR: i16 = 6;
 const INIT_PRODUCER_ID: i16 = 5;
 const FETCH: i16 = 17;
 /// Attempts of a request. They last longer than an election.
@@ -65,6 +63,8 @@ struct Transaction {
 pub struct Ledger {
     transactions: BTreeMap<u64, Transaction>,
     read: BTreeMap<Record, u64>,
+    /// The partitions and offsets of these records.
+    pub(super) offsets: BTreeSet<(i32, i64)>,
     positions: BTreeMap<i32, Offset>,
     /// The number of producers that have not finished.
     writing: usize,
@@ -102,7 +102,7 @@ impl Simulation {
             self.sim.spawn(SIMULATION, self.clone().transact(number, log));
         }
         for partition in 0..PARTITIONS {
-            self.sim.spawn(SIMULATION, self.clone().read_committed(LogId { partition, ..log }));
+            self.sim.spawn(SIMULATION, self.clone().read_committed(LogId { partition, ..log }, Self::take_committed));
         }
     }
 
@@ -139,8 +139,12 @@ impl Simulation {
         }
     }
 
-    /// Reads a partition of the topic from its start until the run ends.
-    async fn read_committed(self: Rc<Self>, log: LogId) {
+    /// Reads a partition from its start until the run ends. `take` gets each response, and returns the next position.
+    pub(super) async fn read_committed(
+        self: Rc<Self>,
+        log: LogId,
+        take: fn(&Self, LogId, Offset, PartitionData) -> Offset,
+    ) {
         let client = Client::new(self.clone());
         let (mut position, mut leader) = (Offset::ZERO, None);
         loop {
@@ -173,7 +177,7 @@ impl Simulation {
             let data =
                 response.and_then(|response| response.responses.into_iter().next()?.partitions.into_iter().next());
             match data {
-                Some(data) if data.error_code == 0 => position = self.take_committed(log, position, data),
+                Some(data) if data.error_code == 0 => position = take(&self, log, position, data),
                 _ if from == node => leader = None,
                 _ => {}
             }
@@ -201,8 +205,9 @@ impl Simulation {
                 let at_position = |delta: i32| header.base_offset + i64::from(delta) >= position;
                 let records = Records::new(&batch.records).map_while(Result::ok);
                 for record in records.filter(|record| at_position(record.offset_delta)) {
-                    if let Some(record) = record.value.and_then(parse) {
-                        *ledger.read.entry(record).or_default() += 1;
+                    if let Some(read) = record.value.and_then(parse) {
+                        *ledger.read.entry(read).or_default() += 1;
+                        ledger.offsets.insert((log.partition, header.base_offset.0 + i64::from(record.offset_delta)));
                     }
                 }
             }
@@ -345,13 +350,9 @@ impl Writer {
         if let Some(node) = self.coordinators.get(&kind) {
             return Some(*node);
         }
-        let request =
-            FindCoordinatorRequest { key_type: kind, coordinator_keys: vec![self.name.clone()], ..Default::default() };
-        let any = self.simulation.any_node()?;
-        let found = self.client.call(any, FIND_COORDINATOR, &request, PATIENCE).await?;
-        let found = found.coordinators.into_iter().next().filter(|found| found.error_code == 0)?;
-        self.coordinators.insert(kind, NodeId(found.node_id));
-        Some(NodeId(found.node_id))
+        let node = self.simulation.coordinator_of(&self.client, kind, self.name.clone()).await?;
+        self.coordinators.insert(kind, node);
+        Some(node)
     }
 
     async fn initialise(&mut self) -> Option<Producer> {

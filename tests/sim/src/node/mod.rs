@@ -57,6 +57,9 @@ const OWN_ENGINE: &str = "plugin";
 pub const SESSION_MS: i32 = 1_500;
 /// The shortest time between two assignments. Short, so that a run has many.
 const ASSIGNMENT_INTERVAL: Millis = Millis(200);
+/// How long a worker of the share group has a record, and how often a record is delivered at most.
+pub const LOCK: Duration = Duration::from_secs(1);
+pub const DELIVERIES_MAX: i16 = 4;
 /// Time after which an unreachable data directory may be replaced. Shorter than in production, because runs are short.
 const REPLACE_AFTER: Millis = Millis(3_000);
 
@@ -175,6 +178,12 @@ fn config(node: NodeId, settings: &NodeSettings, nodes: &[NodeId]) -> Config {
     (consumer.session_timeout_ms, consumer.min_session_timeout_ms) = (session, session);
     (consumer.heartbeat_interval_ms, consumer.min_heartbeat_interval_ms) = (heartbeat, heartbeat);
     consumer.assignment_interval_ms = ASSIGNMENT_INTERVAL;
+    let share = &mut config.groups.share;
+    (share.session_timeout_ms, share.min_session_timeout_ms) = (session, session);
+    (share.heartbeat_interval_ms, share.min_heartbeat_interval_ms) = (heartbeat, heartbeat);
+    (share.record_lock_duration_ms, share.min_record_lock_duration_ms) = (millis(LOCK), millis(LOCK));
+    (share.assignment_interval_ms, share.delivery_count_limit) = (ASSIGNMENT_INTERVAL, DELIVERIES_MAX.into());
+    share.state_partitions = 2;
     config.authorization.enabled = settings.authorizes;
     config.authorization.super_users = Principals(vec![Principal::anonymous(), rights::administrator()]);
     config.groups.initial_rebalance_delay_ms = Millis(200);

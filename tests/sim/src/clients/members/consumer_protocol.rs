@@ -64,7 +64,7 @@ fn partitions(logs: &BTreeSet<LogId>) -> Vec<TopicPartitions> {
     by_topic(logs).into_iter().map(topic).collect()
 }
 
-fn logs(assignment: Assignment) -> BTreeSet<LogId> {
+pub fn assigned_logs(assignment: Assignment) -> BTreeSet<LogId> {
     let of = |topic: TopicPartitions| {
         let id = TopicId(topic.topic_id.0);
         topic.partitions.into_iter().map(move |partition| LogId { topic: id, partition })
@@ -242,7 +242,7 @@ impl Member {
                 self.epoch = response.member_epoch;
                 membership.sent = Some(now);
                 if let Some(assignment) = response.assignment {
-                    membership.assigned = logs(assignment);
+                    membership.assigned = assigned_logs(assignment);
                 }
             }
             ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::FENCED_MEMBER_EPOCH => membership.status = Status::Fenced,

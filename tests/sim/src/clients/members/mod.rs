@@ -9,7 +9,8 @@ mod consumer_protocol;
 use super::connection::Client;
 use super::consumer::Consumer;
 use super::transactions::LEDGER;
-use super::{PATIENCE, epoch_on};
+use super::workers::LETTERS;
+use super::{FIND_COORDINATOR, PATIENCE, epoch_on};
 use crate::facts::Fact;
 use crate::node::SESSION_MS;
 use crate::rt::SIMULATION;
@@ -27,6 +28,7 @@ use chronik_proto_kafka::api::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
 };
 use chronik_proto_kafka::{ErrorCode, Request, Str, Uuid};
+pub(super) use consumer_protocol::assigned_logs;
 use consumer_protocol::{Membership, assignment_lacks};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -44,7 +46,6 @@ const HEARTBEAT_EVERY: Duration = Duration::from_millis(SESSION_MS as u64 / 3);
 /// Number of fetches from a partition before a member reads the next one.
 const READS: usize = 8;
 
-const FIND_COORDINATOR: i16 = 6;
 const OFFSET_COMMIT: i16 = 10;
 const OFFSET_FETCH: i16 = 10;
 
@@ -82,7 +83,7 @@ fn coordinator_on(broker: &Broker) -> Option<(LogId, LeaderEpoch)> {
 }
 
 /// The numbers of the partitions by topic.
-fn by_topic<'a>(logs: impl IntoIterator<Item = &'a LogId>) -> BTreeMap<TopicId, Vec<i32>> {
+pub(super) fn by_topic<'a>(logs: impl IntoIterator<Item = &'a LogId>) -> BTreeMap<TopicId, Vec<i32>> {
     let mut topics: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
     logs.into_iter().for_each(|log| topics.entry(log.topic).or_default().push(log.partition));
     topics
@@ -106,7 +107,7 @@ impl Simulation {
     /// All partitions that the group reads.
     fn to_be_read(&self) -> Vec<(String, LogId)> {
         let Some(image) = self.image() else { return Vec::new() };
-        let topics = image.topics().filter(|topic| !topic.internal && ![KEPT, LEDGER].contains(&&*topic.name));
+        let topics = image.topics().filter(|topic| !topic.internal && ![KEPT, LEDGER, LETTERS].contains(&&*topic.name));
         topics
             .flat_map(|topic| {
                 let log = |partition| (topic.name.to_string(), LogId { topic: topic.id, partition });

@@ -43,6 +43,10 @@ fn two_processes_count_each_word_once_while_they_and_the_nodes_are_killed() {
     }
     let counted = |processes: &[Running]| processes.iter().map(|process| process.read_events(progress)).sum::<usize>();
     for nth in 0..number("CHRONIK_KILLS", 2) as usize {
+        if nth > 0 && nth % 2 == 0 {
+            // Otherwise a slow machine falls further behind with each kill.
+            text.check_counts(&librdkafka, &cluster);
+        }
         let before = counted(&processes);
         text.write(&librdkafka, &cluster);
         eventually(|| (counted(&processes) > before).then_some(()).ok_or("no word is counted".into()));

@@ -30,6 +30,7 @@ mod memory;
 mod network;
 mod part;
 mod produce;
+mod queues;
 mod report;
 mod requests;
 mod runner;
@@ -83,6 +84,8 @@ enum Command {
     Transactions(Box<transactions::TransactionsArgs>),
     /// Measure how fast large consumer groups of the new protocol become stable, and what idle members cost.
     Groups(Box<groups::GroupsArgs>),
+    /// Measure how fast the workers of a share group accept records, and how long acknowledgements take.
+    Queues(Box<queues::QueuesArgs>),
     /// Measure the limits of brokers with prepared requests, beside a server that only copies.
     Broker(Box<requests::RequestsArgs>),
     /// The server that only copies, for `broker`.
@@ -293,6 +296,7 @@ fn main() -> ExitCode {
         Command::Compaction(args) => compaction::run(&args),
         Command::Transactions(args) => transactions::run(&args),
         Command::Groups(args) => groups::run(&args),
+        Command::Queues(args) => queues::run(&args),
         Command::Broker(args) => requests::run(&args),
         // The error was already reported to the main process.
         Command::CopyingServer => return requests::copy::run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),

@@ -29,6 +29,8 @@ fn settings() -> Settings {
         offset_metadata_bytes_max: 8,
         offsets_retention_ms: 1_000_000,
         consumer: consumer::Settings::default(),
+        share_members_max: usize::MAX,
+        streams_members_max: usize::MAX,
         snapshot: snapshot::Settings::default(),
     }
 }

@@ -134,9 +134,8 @@ impl<K> Coordinator<K> {
     pub fn check_fetch(&self, id: &str, member: Option<&str>, epoch: i32) -> Result<(), GroupError> {
         let Some(group) = self.groups.get(id) else { return Ok(()) };
         match group.roster_type() {
-            None => Ok(()),
+            None | Some(GroupType::Share) => Ok(()),
             Some(GroupType::Consumer) => check_reader(&group.consumers, member, epoch),
-            Some(GroupType::Share) => Err(GroupError::NotFound),
             Some(GroupType::Streams) => check_reader(&group.streams, member, epoch),
         }
     }

@@ -455,7 +455,7 @@ fn groups(facts: &Facts<'_>, found: &mut Vec<Problem>) {
             false => ("has no members", "Start its consumers, or look into their logs."),
             true => (
                 "reads more slowly than producers write",
-                "Look at what its consumers wait for, or start more of them: up to one for each partition.",
+                "Look at what its consumers wait for, or start more of them. A consumer group uses up to one for each partition.",
             ),
         };
         let what = format!("Group {name} {what}: its lag has grown from {before} to {lag} records.");

@@ -246,7 +246,7 @@ const SHORT_LOCK: Duration = Duration::from_secs(3);
 
 /// One in ten never answers. So each partition also has a worker that does.
 fn worker(queue: &Queue, go: &Client, place: usize) -> Running {
-    queue.worker(go, &[("work-ms", "200"), ("silent", &(place % 10 == 0).to_string())])
+    queue.worker(go, &[("work-ms", "200"), ("silent", &(place.is_multiple_of(10)).to_string())])
 }
 
 /// Replaces one worker each second, until the sender is dropped. Returns the events of all, in the order of their start.

@@ -85,16 +85,16 @@ pub fn describe<T>(
     check_enabled(&call.broker.metadata.image(), group_type)?;
     let found = match coordinator(call, id, Operation::Describe) {
         Ok(shard) => shard.read(|groups| {
-            groups
-                .group(id)
-                .filter(|group| group.roster_type() == Some(group_type))
-                .map(|group| describe(groups, group))
+            groups.group(id).map(|group| (group.roster_type() == Some(group_type)).then(|| describe(groups, group)))
         }),
         Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) if !call.broker.groups.topic_exists() => None,
         Err(code) => return Err(code.into()),
     };
-    let Some((described, topics)) = found else {
-        let message = format!("Group {id} is not a {} group.", group_type.name());
+    let exists = found.is_some();
+    let Some((described, topics)) = found.flatten() else {
+        let name = group_type.name();
+        let message =
+            if exists { format!("Group {id} is not a {name} group.") } else { format!("Group {id} not found.") };
         return Err(Refusal(ErrorCode::GROUP_ID_NOT_FOUND, Some(message.into())));
     };
     if topics.iter().any(|topic| !call.shows(Operation::Describe, Resource::Topic(topic))) {

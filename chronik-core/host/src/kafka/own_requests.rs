@@ -28,9 +28,8 @@ impl OwnRequests {
     }
 
     /// Sends a request in its latest version. `None` if there is no response in time. A request to this broker is not encoded.
-    pub async fn send<R: Handler>(&self, node: NodeId, request: R, timeout: Duration) -> Option<R::Response>
+    pub async fn send<R: Handler + Sync>(&self, node: NodeId, request: R, timeout: Duration) -> Option<R::Response>
     where
-        R: Sync,
         R::Response: Send + 'static,
     {
         let (broker, version) = (&self.broker, *R::VERSIONS.end());

@@ -1,9 +1,12 @@
 //! Evaluates the alert rules of the manual against a real broker's metrics, without Prometheus: each condition of a rule
-//! compares one metric, the increase of one, or the ratio of two, with a number or another metric.
+//! compares one metric, the increase of one, or the ratio of two, with a number or another metric. Rules of several lines compare
+//! several scrapes, and are not evaluated.
 
 use std::collections::BTreeSet;
 
 const RULES: &str = include_str!("../../../chronik-api/docs/alerts.yml");
+/// What follows `expr:` if the rule is on the next lines.
+const SEVERAL_LINES: &str = ">";
 
 /// Values of a metric, one for each of its series.
 fn values(metrics: &str, name: &str) -> Vec<f64> {
@@ -47,5 +50,5 @@ pub fn pending(metrics: &str) -> BTreeSet<&'static str> {
     let after = |key: &'static str| RULES.lines().filter_map(move |line| line.trim().strip_prefix(key));
     let rules: Vec<_> = after("- alert: ").zip(after("expr: ")).collect();
     assert!(rules.len() > 5, "the rules are read");
-    rules.into_iter().filter(|(_, rule)| holds(metrics, rule)).map(|(name, _)| name).collect()
+    rules.into_iter().filter(|(_, rule)| *rule != SEVERAL_LINES && holds(metrics, rule)).map(|(name, _)| name).collect()
 }

@@ -109,11 +109,10 @@ fn configurations_are_described_and_altered() {
     contains(&output_of(&broker, CONFIGS, &groups(&["--describe"])), &altered);
     output_of(&broker, CONFIGS, &one(&["--alter", "--delete-config", "consumer.session.timeout.ms"]));
     assert!(!output_of(&broker, CONFIGS, &one(&["--describe"])).contains("50000"));
-    let refused = tool(&broker, CONFIGS, &one(&["--alter", "--add-config", "share.auto.offset.reset=earliest"]), "");
-    assert!(
-        !refused.ok && (refused.stdout + &refused.stderr).contains("does not support"),
-        "share groups are no part of it"
-    );
+    output_of(&broker, CONFIGS, &one(&["--alter", "--add-config", "share.auto.offset.reset=earliest"]));
+    assert!(output_of(&broker, CONFIGS, &one(&["--describe"])).contains("share.auto.offset.reset=earliest"));
+    let refused = tool(&broker, CONFIGS, &one(&["--alter", "--add-config", "streams.num.warmup.replicas=1"]), "");
+    assert!(!refused.ok && (refused.stdout + &refused.stderr).contains("warm-up tasks, which are never assigned"));
 }
 
 #[test]

@@ -39,6 +39,15 @@ impl<T> Done<T> {
         Self { inbox, token }
     }
 
+    /// For a call whose result has no receiver.
+    pub fn ignored() -> Self {
+        struct Discard;
+        impl<T> Inbox<T> for Discard {
+            fn deliver(&self, _: u64, _: T) {}
+        }
+        Self::new(Arc::new(Discard), 0)
+    }
+
     pub fn complete(self, outcome: T) {
         self.inbox.deliver(self.token, outcome);
     }

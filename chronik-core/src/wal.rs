@@ -335,6 +335,12 @@ pub trait Segmented: Send + Sync {
     /// Takes effect with the next append.
     fn set_segment_bytes(&self, segment_bytes: u64);
 
+    /// Allows the log to use this format of its files until it is closed: no release that cannot read the format will open the
+    /// log again. Without the call, a log in format 1 stays in it. Engines with only one format ignore it.
+    fn allow_format(&self, format: i16) {
+        let _ = format;
+    }
+
     /// Where the last `bytes` of the log begin, or a little earlier. `None` if a truncation of the prefix there would free no
     /// more than one at the end of a segment, because the engine deletes only whole segments. May block on the device.
     fn start_of_last(&self, bytes: u64) -> Option<Offset> {
@@ -450,6 +456,12 @@ pub trait WalEngine: Send + Sync {
 
     /// Opens a log and repairs a torn tail by truncating everything after the last complete run.
     async fn open(&self, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, EngineError>;
+
+    /// Like [`WalEngine::open`], but may return before the data that a crash has left unsynced is durable. `durable_end` is
+    /// then the end that is known to be durable, which may be below the last one that was reported before the crash.
+    async fn open_unsynced(&self, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, EngineError> {
+        self.open(id, options).await
+    }
 
     /// All logs, in order.
     async fn list(&self) -> Result<Vec<LogId>, EngineError>;

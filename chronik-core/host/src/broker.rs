@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
 use chronik_core::metadata::controller::Lost;
+use chronik_core::metadata::features::LOG_FORMAT;
 use chronik_core::metadata::names;
 use chronik_core::metadata::{Change, Delta, Image, Topic};
 use chronik_core::partition::leader::Durability;
@@ -131,6 +132,10 @@ impl ReplicaManager {
         self.partitions.throttling().configure(self.partitions.runtime().monotonic(), image.broker_config(self.node));
     }
 
+    fn set_log_format(&self, image: &Image) {
+        self.partitions.engines().allow_format(image.feature_level(LOG_FORMAT));
+    }
+
     async fn assign(&self, assignments: Vec<Assignment>) {
         for failure in self.partitions.assign(assignments).await {
             // The other partitions are served. Clients of this one get a storage error until the cause is fixed.
@@ -165,6 +170,7 @@ impl ReplicaManager {
 impl MetadataListener for ReplicaManager {
     async fn begin(&self, image: &Arc<Image>) {
         self.set_throttles(image);
+        self.set_log_format(image);
         self.set_known_offline(image);
         self.open_all(image).await;
     }
@@ -201,9 +207,9 @@ impl MetadataListener for ReplicaManager {
                     }
                 }
                 Change::BrokerConfig => self.set_throttles(image),
+                Change::Features => self.set_log_format(image),
                 Change::TopicCreated(_)
                 | Change::Cluster
-                | Change::Features
                 | Change::GroupConfig
                 | Change::BrokerRegistered(_)
                 | Change::BrokerState(_)

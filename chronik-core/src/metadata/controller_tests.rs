@@ -7,6 +7,7 @@ mod quotas;
 mod random;
 
 use super::controller::*;
+use super::features::LOG_FORMAT;
 use super::image::{ClusterDefaults, Image, Listener};
 use super::names::BadTopicName;
 use super::records::{METADATA_VERSION_LATEST, Record};
@@ -29,8 +30,19 @@ impl Cluster {
 
     /// A new cluster with these brokers.
     fn of(brokers: &[i32]) -> Self {
+        Self::starting_with(brokers, |_| true)
+    }
+
+    /// A cluster whose logs have format 1, so that its features can be lowered.
+    fn with_format_1(brokers: &[i32]) -> Self {
+        Self::starting_with(brokers, |record| !matches!(record, Record::FeatureLevel(it) if it.name == LOG_FORMAT))
+    }
+
+    fn starting_with(brokers: &[i32], keeps: impl Fn(&Record) -> bool) -> Self {
         let mut cluster = Cluster::blank();
-        cluster.carry_out(bootstrap(&cluster.image, FirstStart { cluster_id: [9; 16] }));
+        let mut first = bootstrap(&cluster.image, FirstStart { cluster_id: [9; 16] });
+        first.records.retain(keeps);
+        cluster.carry_out(first);
         for id in brokers {
             cluster.start_broker(*id);
         }

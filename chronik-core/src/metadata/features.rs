@@ -20,6 +20,8 @@ pub const SHARE_VERSION: &str = "share.version";
 pub const DEAD_LETTERS_SINCE: i16 = 2;
 /// The feature that enables streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
+/// The highest format that the logs of partitions may have. Levels 0 and 1 both mean format 1.
+pub const LOG_FORMAT: &str = "chronik.log.format";
 /// The lowest `metadata.version` with the new consumer groups and configurations of groups.
 pub const GROUPS_SINCE: i16 = 34;
 
@@ -45,6 +47,7 @@ pub const FEATURES: &[Feature] = &[
     Feature { name: GROUP_VERSION, min: 0, latest: GROUP_VERSION_LATEST, requires: GROUPS_SINCE },
     Feature { name: SHARE_VERSION, min: 0, latest: DEAD_LETTERS_SINCE, requires: GROUPS_SINCE },
     Feature { name: STREAMS_VERSION, min: 0, latest: 1, requires: GROUPS_SINCE },
+    Feature { name: LOG_FORMAT, min: 0, latest: 2, requires: GROUPS_SINCE },
 ];
 
 impl Feature {

@@ -3,6 +3,9 @@
 //! The file is replaced as a whole, so each update is atomic. A change of several files (a truncation across segments,
 //! a reset) is first recorded here as an *intent*, then carried out, and then the intent is removed. Opening a log
 //! completes an unfinished change. A log that never needed any of this has no control file.
+//!
+//! **Format 2.** The file gets another magic before the log's first table ([`crate::extent`]) is written. Releases that do not
+//! know tables then refuse to open the log and leave it unchanged. Otherwise they would truncate it as a torn tail.
 
 use crate::disk::{Disk, Durable, read_small, replace};
 use crate::frame::{i64_at, u32_at};
@@ -15,6 +18,7 @@ use std::path::Path;
 
 const FILE: &str = "control";
 const MAGIC: [u8; 4] = *b"cRc1";
+const MAGIC_WITH_TABLES: [u8; 4] = *b"cRc2";
 const FIXED_BYTES: usize = 37;
 
 /// Maximum total size of the values of one log, including their keys. All values are written each time.
@@ -42,6 +46,8 @@ pub struct Control {
     /// Leader epoch to report when no run extends past `start`.
     pub epoch_before_start: LeaderEpoch,
     pub intent: Option<Intent>,
+    /// The log's segments may have tables.
+    pub has_tables: bool,
     pub values: BTreeMap<String, Bytes>,
 }
 
@@ -71,7 +77,7 @@ impl Control {
             Some(Intent::Merge) => (3, Offset::ZERO),
         };
         let mut bytes = Vec::with_capacity(FIXED_BYTES + self.values_bytes() + 8 * self.values.len());
-        bytes.extend_from_slice(&MAGIC);
+        bytes.extend_from_slice(if self.has_tables { &MAGIC_WITH_TABLES } else { &MAGIC });
         bytes.extend_from_slice(&[0; 4]);
         bytes.extend_from_slice(&self.start.0.to_le_bytes());
         bytes.extend_from_slice(&self.epoch_before_start.0.to_le_bytes());
@@ -84,13 +90,18 @@ impl Control {
                 bytes.extend_from_slice(field);
             }
         }
-        let crc = crc32c::crc32c(&bytes[8..]);
+        let crc = checksum(&bytes, self.has_tables);
         bytes[4..8].copy_from_slice(&crc.to_le_bytes());
         bytes
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
-        if bytes.len() < FIXED_BYTES || bytes[..4] != MAGIC || crc32c::crc32c(&bytes[8..]) != u32_at(bytes, 4) {
+        let has_tables = match *bytes.first_chunk()? {
+            MAGIC => false,
+            MAGIC_WITH_TABLES => true,
+            _ => return None,
+        };
+        if bytes.len() < FIXED_BYTES || checksum(bytes, has_tables) != u32_at(bytes, 4) {
             return None;
         }
         let offset_at = |at| Some(Offset(i64_at(bytes, at))).filter(|offset| *offset >= Offset::ZERO);
@@ -118,8 +129,13 @@ impl Control {
             return None;
         }
         let epoch_before_start = LeaderEpoch(u32_at(bytes, 16).cast_signed());
-        Some(Self { start, epoch_before_start, intent, values })
+        Some(Self { start, epoch_before_start, intent, has_tables, values })
     }
+}
+
+/// The magic is not among the checked bytes, so it determines the initial value.
+fn checksum(file: &[u8], has_tables: bool) -> u32 {
+    crc32c::crc32c_append(u32::from(has_tables), &file[8..])
 }
 
 #[cfg(test)]
@@ -149,6 +165,7 @@ mod tests {
             start: Offset(7),
             epoch_before_start: LeaderEpoch(-3),
             intent: Some(Intent::Cut(Offset(9))),
+            has_tables: true,
             values: [("vote".into(), Bytes::from_static(b"1")), ("".into(), Bytes::new())].into(),
         };
         let bytes = control.encode();

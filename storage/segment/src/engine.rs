@@ -132,6 +132,51 @@ impl SegmentEngine {
     pub fn open_files(&self) -> usize {
         self.engine.shared.handles.len()
     }
+
+    /// `effort` applies if the log was not closed cleanly.
+    async fn open_with(&self, id: LogId, options: OpenOptions, effort: Effort) -> Result<Arc<dyn Wal>, EngineError> {
+        let engine = &self.engine;
+        let open_lock: OpenLock = engine.open_locks.acquire(id).await;
+        let known = engine.usable()?.known.get(&id).cloned();
+        let exists = known.is_some();
+        match options.mode {
+            OpenMode::Existing if !exists => return Err(EngineError::NotFound(id)),
+            OpenMode::CreateNew if exists => return Err(EngineError::AlreadyExists(id)),
+            _ => {}
+        }
+        let mut may_have_failed = engine.usable()?.untrusted.contains(&id);
+        if let Some(log) = known.flatten() {
+            if log.is_usable() {
+                return Ok(log);
+            }
+            // The log is being closed or has failed. Its files must be released before they are opened again.
+            if log.has_failed() {
+                may_have_failed = true;
+                if !log.is_closed() {
+                    // Until this check succeeds, the written data of the log stays readable.
+                    let worker = engine.clone();
+                    let disk_works = engine.run_blocking(move || worker.shared.check_disk()).await;
+                    disk_works.map_err(|error| io_error(format!("writing to the disk of log {id}"), error))?;
+                }
+            }
+            let _whether_it_failed = Pending::start(|done| log.when_released(done)).await;
+        } else if exists && !may_have_failed {
+            // Opening a log that was closed cleanly takes a few small reads, which is less than waking a thread.
+            match engine.load(id, options.segment_bytes, Effort::Quick) {
+                Ok(log) => return Ok(log),
+                Err(RecoverError::Error(error)) => return Err(error),
+                Err(RecoverError::NeedsEffort) => {}
+            }
+        }
+        let worker = engine.clone();
+        let open = move || {
+            let opened = worker.open_fully(id, options, exists, may_have_failed, effort);
+            // The lock is released here and not by the caller, because the caller may have stopped waiting.
+            drop(open_lock);
+            opened
+        };
+        Ok(engine.run_blocking(open).await?)
+    }
 }
 
 /// The log whose directory has this name.
@@ -199,8 +244,9 @@ impl Engine {
             WalError::Corrupt { offset } => EngineError::Corrupt { log: id, offset, what: "a frame is invalid".into() },
             error => EngineError::Io { doing: format!("reading the start of log {id}"), source: Cause::new(error) },
         })?;
-        if effort == Effort::Full {
+        if effort != Effort::Quick {
             log.free_after_opening();
+            self.shared.rewrites.add(&self.shared, &log);
         }
         let mut logs = self.usable()?;
         logs.known.insert(id, Some(log.clone()));
@@ -226,6 +272,7 @@ impl Engine {
         options: OpenOptions,
         exists: bool,
         may_have_failed: bool,
+        effort: Effort,
     ) -> Result<Arc<SegmentLog>, EngineError> {
         if !exists {
             self.create(id)?;
@@ -236,7 +283,8 @@ impl Engine {
             let replayed = self.shared.journal.replay_log(&self.shared, id);
             replayed.map_err(|error| io_error(format!("reading the journal for log {id}"), error))?;
         }
-        match self.load(id, options.segment_bytes, Effort::Full) {
+        // After a failure, the log is usable only if the disk makes its data durable.
+        match self.load(id, options.segment_bytes, if may_have_failed { Effort::Full } else { effort }) {
             Ok(log) => Ok(log),
             Err(RecoverError::Error(error)) => Err(error),
             Err(RecoverError::NeedsEffort) => unreachable!("only a quick try is refused so"),
@@ -305,47 +353,11 @@ impl WalEngine for SegmentEngine {
     }
 
     async fn open(&self, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, EngineError> {
-        let engine = &self.engine;
-        let open_lock: OpenLock = engine.open_locks.acquire(id).await;
-        let known = engine.usable()?.known.get(&id).cloned();
-        let exists = known.is_some();
-        match options.mode {
-            OpenMode::Existing if !exists => return Err(EngineError::NotFound(id)),
-            OpenMode::CreateNew if exists => return Err(EngineError::AlreadyExists(id)),
-            _ => {}
-        }
-        let mut may_have_failed = engine.usable()?.untrusted.contains(&id);
-        if let Some(log) = known.flatten() {
-            if log.is_usable() {
-                return Ok(log);
-            }
-            // The log is being closed or has failed. Its files must be released before they are opened again.
-            if log.has_failed() {
-                may_have_failed = true;
-                if !log.is_closed() {
-                    // Until this check succeeds, the written data of the log stays readable.
-                    let worker = engine.clone();
-                    let disk_works = engine.run_blocking(move || worker.shared.check_disk()).await;
-                    disk_works.map_err(|error| io_error(format!("writing to the disk of log {id}"), error))?;
-                }
-            }
-            let _whether_it_failed = Pending::start(|done| log.when_released(done)).await;
-        } else if exists && !may_have_failed {
-            // Opening a log that was closed cleanly takes a few small reads, which is less than waking a thread.
-            match engine.load(id, options.segment_bytes, Effort::Quick) {
-                Ok(log) => return Ok(log),
-                Err(RecoverError::Error(error)) => return Err(error),
-                Err(RecoverError::NeedsEffort) => {}
-            }
-        }
-        let worker = engine.clone();
-        let open = move || {
-            let opened = worker.open_fully(id, options, exists, may_have_failed);
-            // The lock is released here and not by the caller, because the caller may have stopped waiting.
-            drop(open_lock);
-            opened
-        };
-        Ok(engine.run_blocking(open).await?)
+        self.open_with(id, options, Effort::Full).await
+    }
+
+    async fn open_unsynced(&self, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, EngineError> {
+        self.open_with(id, options, Effort::WithoutSync).await
     }
 
     async fn list(&self) -> Result<Vec<LogId>, EngineError> {

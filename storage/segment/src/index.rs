@@ -14,7 +14,7 @@ use chronik_core::crc32c;
 use chronik_core::ids::Offset;
 use chronik_core::time::Timestamp;
 
-/// Length of a block, unless a single run is larger. A lookup reads half a block on average, with one system call. An
+/// Length of a block, unless a single extent is larger. A lookup reads half a block on average, with one system call. An
 /// entry takes 32 bytes, so the index of a 1 GiB segment has 1 MiB, which is read only when a reader starts at a new
 /// position in a sealed segment. Files with longer blocks, which earlier versions wrote, are read in the same way.
 pub const BLOCK_BYTES: u64 = 32 << 10;
@@ -40,7 +40,7 @@ pub fn block_of(entries: &[Entry], offset: Offset) -> Option<usize> {
 /// Summary of the part of a segment that an index file covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Covered {
-    /// Length from the beginning of the segment. All of it is durable.
+    /// Position of the first frame that is not covered. All frames before it are durable.
     pub bytes: u64,
     /// End of the log before the segment's first run.
     pub first_previous_end: Offset,

@@ -1,8 +1,8 @@
 //! Storage engine that keeps logs in segment files. It is the broker's default engine.
 //!
 //! A data directory holds a lock file and one directory per log, named by the log's id. A log is a sequence of segment
-//! files, named by their first offset. A segment file is a sequence of frames (`frame`): a header of 64 bytes, then the
-//! unchanged bytes of a run. A segment may have an index file (`index`), and a log's directory may have a control file
+//! files, named by their first offset. A segment file holds frames ([`frame`]), arranged in extents ([`extent`]). A frame is
+//! a header of 64 bytes and the unchanged bytes of a run. A segment may have an index file (`index`), and a log's directory may have a control file
 //! (`control`).
 //!
 //! ```text
@@ -36,6 +36,7 @@ mod descriptors;
 pub mod disk;
 mod disk_space;
 mod engine;
+pub mod extent;
 pub mod frame;
 mod handles;
 mod index;
@@ -44,6 +45,7 @@ mod log;
 mod open_lock;
 mod options;
 mod recover;
+mod scan;
 mod segment;
 mod shared;
 mod syncer;

@@ -15,6 +15,7 @@
 //! - `start ≤ durable_end ≤ written_end ≤ end` in every reported state.
 
 mod change;
+mod dirty;
 mod free;
 mod in_files;
 mod lookup;
@@ -22,16 +23,20 @@ mod order;
 mod preallocate;
 mod read;
 mod replace;
+mod rewrite;
 mod sync;
+mod values;
 mod verified;
 mod write;
 mod writeback;
 
 use crate::control::Control;
-use crate::disk::{Disk, DiskFile};
-use crate::segment::{Segment, SegmentFile, Totals};
+use crate::disk::Disk;
+use crate::extent::Boundary;
+use crate::segment::{RunInfo, Segment, SegmentFile, Totals};
 use crate::shared::Shared;
 use crate::tail::{Place, Tail, TailRun};
+use crate::unsynced::Unsynced;
 use bytes::Bytes;
 use change::Change;
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
@@ -42,17 +47,20 @@ use chronik_core::wal::{
     Appended, Cause, Chunk, ChunkInFiles, LogState, ReadRange, Rejected, Replacement, Run, SegmentInfo, SegmentTimes,
     Segmented, Wal, WalError,
 };
+pub use dirty::Dirty;
 pub use free::FREED_BYTES_MIN;
 pub use lookup::find_frame;
 use preallocate::Preallocation;
-pub use preallocate::{PreallocatedLogs, write_zeros};
+pub use preallocate::{PreallocatedLogs, cut_file, write_zeros};
 pub use replace::REPLACEMENT;
-use std::collections::{BTreeMap, VecDeque};
+pub use rewrite::Rewrites;
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
 pub use sync::Round;
+use values::{Put, Tables, Values};
 use verified::VerifiedRanges;
 use writeback::Writeback;
 
@@ -61,12 +69,8 @@ type Answer<T> = Result<T, WalError>;
 /// A run that waits to be written to its file.
 struct QueuedRun {
     segment: Arc<SegmentFile>,
-    position: u64,
-    base: Offset,
-    next_offset: Offset,
+    info: RunInfo,
     previous_end: Offset,
-    max_timestamp: Timestamp,
-    epoch: LeaderEpoch,
     payload: Payload,
     era: u64,
     done: Done<Answer<Appended>>,
@@ -80,14 +84,6 @@ enum Op {
 struct SyncWaiter {
     upto: Offset,
     done: Done<Answer<Offset>>,
-}
-
-/// Written data that no sync has covered yet. Keeps its file open until then.
-struct Dirty {
-    segment: Arc<SegmentFile>,
-    file: Arc<dyn DiskFile>,
-    /// From the first to the last byte written.
-    range: Range<u64>,
 }
 
 /// Position of the run at `offset`, where a reader will probably continue.
@@ -169,6 +165,8 @@ struct Syncs {
     is_scheduled: bool,
     /// A sync of the log's own files is running, or its outcome is not processed yet.
     own_sync: bool,
+    /// [`Directory::unsynced`] is not empty. No round begins until then.
+    awaits_rewrite: bool,
 }
 
 /// What earlier reads have found out.
@@ -176,16 +174,8 @@ struct Syncs {
 struct Reads {
     bookmarks: VecDeque<Bookmark>,
     verified: VerifiedRanges,
-    /// The runs that were last read from files are too small to be sent from there.
+    /// The ranges of adjacent runs that were last read from files are too small to be sent from there.
     small_runs: bool,
-}
-
-/// The values that are stored with the log.
-struct Values {
-    stored: BTreeMap<String, Bytes>,
-    queued: Vec<Put>,
-    /// A job is writing `queued`.
-    is_writing: bool,
 }
 
 /// How far the log is closed.
@@ -201,16 +191,13 @@ struct Closing {
     released: bool,
 }
 
-struct Put {
-    entries: Vec<(String, Option<Bytes>)>,
-    done: Done<Answer<()>>,
-}
-
 /// The directory of the log. A thread must hold this lock to create, replace or delete files in it.
 struct Directory {
     control: Control,
     /// The directory no longer belongs to this log. A new log may use the same name.
     deleted: bool,
+    /// Data that was found when the log was opened and is not durable yet.
+    unsynced: Vec<Unsynced>,
 }
 
 /// State of a log as found on disk.
@@ -219,6 +206,11 @@ pub struct RecoveredLog {
     pub segments: VecDeque<Segment>,
     pub end: Offset,
     pub last_epoch: LeaderEpoch,
+    /// The end of the data that is known to be durable, and the data after it.
+    pub durable_end: Offset,
+    pub unsynced: Vec<Unsynced>,
+    /// The ranges that opening has checked, with the numbers of their segments.
+    pub verified: Vec<(u64, Range<u64>)>,
 }
 
 pub struct SegmentLog {
@@ -240,7 +232,7 @@ impl SegmentLog {
             durable_start: found.control.start,
             end: found.end,
             written_end: found.end,
-            durable_end: found.end,
+            durable_end: found.durable_end,
             last_epoch: found.last_epoch,
             epoch_before_start: found.control.epoch_before_start,
         };
@@ -256,19 +248,21 @@ impl SegmentLog {
             replacing: replace::Replacing::default(),
             tail: Tail::new(found.end),
             writer: Writer::default(),
-            syncs: Syncs::default(),
+            syncs: Syncs { awaits_rewrite: !found.unsynced.is_empty(), ..Syncs::default() },
             reads: Reads::default(),
-            values: Values { stored: found.control.values.clone(), queued: Vec::new(), is_writing: false },
+            values: Values::of(&found.control),
             closing: Closing::default(),
         };
         inner.segments_changed();
+        inner.values.allow_format(shared.options.format);
+        found.verified.into_iter().for_each(|(segment, range)| inner.reads.verified.add(segment, range));
         Arc::new_cyclic(|me| Self {
             id,
             dir,
             shared,
             me: me.clone(),
             inner: Mutex::new(inner),
-            directory: Mutex::new(Directory { control: found.control, deleted: false }),
+            directory: Mutex::new(Directory { control: found.control, deleted: false, unsynced: found.unsynced }),
             changing: Mutex::new(()),
         })
     }
@@ -416,12 +410,12 @@ impl Inner {
         self.segments.iter().find(|segment| segment.file.number == number)
     }
 
-    /// Length of the segment's file that may be read. The runs after it are in the tail.
-    fn on_disk_bytes(&self, segment: &Segment) -> u64 {
+    /// End of the frames that may be read from the segment's file. The runs after it are in the tail.
+    fn on_disk(&self, segment: &Segment) -> Boundary {
         match self.tail.front().map(TailRun::place).or(self.unwritten_from) {
-            Some(first) if first.segment == segment.file.number => first.position,
-            Some(first) if first.base < segment.file.base => 0,
-            _ => segment.bytes,
+            Some(first) if first.segment == segment.file.number => first.before,
+            Some(first) if first.base < segment.file.base => Boundary::default(),
+            _ => segment.boundary,
         }
     }
 }
@@ -540,6 +534,10 @@ impl Segmented for SegmentLog {
 
     fn set_segment_bytes(&self, segment_bytes: u64) {
         self.inner().segment_bytes = segment_bytes;
+    }
+
+    fn allow_format(&self, format: i16) {
+        self.inner().values.allow_format(format);
     }
 
     fn start_of_last(&self, bytes: u64) -> Option<Offset> {

@@ -9,9 +9,8 @@
 //! - Otherwise it is a torn tail: the crash happened before a sync. The invalid frame and everything after it is
 //!   truncated.
 //!
-//! Data that is kept and was not known to be durable is written again and synced before opening returns, because the
-//! page cache may show data that the device never stored: see [`crate::unsynced`]. Recovery is idempotent, wherever it
-//! was interrupted.
+//! Data that is kept and was not known to be durable is written again and synced, because the page cache may show data that
+//! the device never stored: see [`crate::unsynced`]. Recovery is idempotent, wherever it was interrupted.
 //!
 //! Invalid data below the start of the log is skipped: the space of deleted records may have been freed.
 
@@ -19,20 +18,19 @@ use crate::control::{Control, Intent};
 use crate::disk::{Disk, DiskFile, Shortage, Wait, read_full, remove_if_there, was_disk_full};
 use crate::frame::{FrameHeader, HEADER_BYTES};
 use crate::index::{self, Covered};
-use crate::log::{FREED_BYTES_MIN, REPLACEMENT, RecoveredLog, find_frame};
-use crate::segment::{Ordered, Segment, SegmentFile};
-use crate::shared::{Shared, read_buffer};
-use crate::unsynced::write_again;
-use chronik_core::crc32c;
+use crate::log::{FREED_BYTES_MIN, REPLACEMENT, RecoveredLog, cut_file, find_frame};
+use crate::scan::{Frames, is_zeros};
+use crate::segment::{RunInfo, Segment, SegmentFile};
+use crate::shared::Shared;
+use crate::unsynced::Unsynced;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::wal::{Cause, EngineError};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-
-/// Bytes read at once while scanning.
-const SCAN_BYTES: usize = 1 << 20;
 
 /// How much work opening may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +38,8 @@ pub enum Effort {
     /// Only a few small reads. This is sufficient for a log that was closed, or that was synced and not appended to
     /// since.
     Quick,
+    /// All checks and repairs. Data that needs no repair is left for the open log to make durable.
+    WithoutSync,
     Full,
 }
 
@@ -57,7 +57,8 @@ impl From<EngineError> for RecoverError {
 }
 
 pub fn recover(shared: &Shared, id: LogId, dir: &Arc<Path>, effort: Effort) -> Result<RecoveredLog, RecoverError> {
-    let mut recovery = Recovery { shared, id, dir, effort };
+    let mut recovery =
+        Recovery { shared, id, dir, effort, durable_end: Offset::ZERO, unsynced: Vec::new(), verified: Vec::new() };
     recovery.run()
 }
 
@@ -66,14 +67,18 @@ struct Recovery<'a> {
     id: LogId,
     dir: &'a Arc<Path>,
     effort: Effort,
+    /// See [`RecoveredLog`].
+    durable_end: Offset,
+    unsynced: Vec<Unsynced>,
+    verified: Vec<(u64, Range<u64>)>,
 }
 
 /// What follows the valid frames of a segment.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scanned {
     /// The end of the file.
-    VerifiedRanges,
-    /// Only preallocated zeros. If frames were lost there, the check of the next segment fails.
+    Complete,
+    /// Only preallocated zeros, or headers without payloads. If frames were lost there, the check of the next segment fails.
     Padded,
     /// Invalid data.
     Torn,
@@ -105,6 +110,7 @@ impl Recovery<'_> {
         }
         if control.intent.is_some() {
             self.needs_effort()?;
+            self.effort = Effort::Full;
             self.finish(&control, &mut files).map_err(|error| self.io("finishing a truncation", error))?;
         }
         self.drop_below(control.start, &mut files).map_err(|error| self.io("dropping old segments", error))?;
@@ -136,7 +142,11 @@ impl Recovery<'_> {
         }
         let end = segments.back().map_or(control.start, |last| last.end);
         let last_epoch = segments.back().map_or(control.epoch_before_start, |last| last.last_epoch);
-        Ok(RecoveredLog { control, segments, end, last_epoch })
+        let (mut unsynced, verified) = (std::mem::take(&mut self.unsynced), std::mem::take(&mut self.verified));
+        // The name of a removed segment may be used again.
+        unsynced.retain(|unsynced| segments.iter().any(|kept| kept.file.number == unsynced.segment.number));
+        let durable_end = if unsynced.is_empty() { end } else { self.durable_end.max(control.start).min(end) };
+        Ok(RecoveredLog { control, segments, end, last_epoch, durable_end, unsynced, verified })
     }
 
     /// Handles an index file without a segment. An index file is always deleted before its segment, so the segment is
@@ -148,7 +158,6 @@ impl Recovery<'_> {
         control: &Control,
         files: &BTreeMap<Offset, u64>,
     ) -> Result<(), RecoverError> {
-        use std::ops::Bound::{Excluded, Included};
         let is_below = base < control.start && files.range((Excluded(base), Included(control.start))).next().is_some();
         if control.intent.is_none() && !is_below {
             return Err(self.corrupt(base, format!("segment {base} is missing, but its index exists")).into());
@@ -200,7 +209,7 @@ impl Recovery<'_> {
     /// Loads the segments up to the end of the valid data. If a segment may have replaced others (`merging`), leaves out
     /// those that begin before its end.
     fn load(
-        &self,
+        &mut self,
         files: &BTreeMap<Offset, u64>,
         start: Offset,
         cut_at: Option<Offset>,
@@ -221,33 +230,45 @@ impl Recovery<'_> {
                 let end = previous_end.unwrap_or(base);
                 return Err(self.corrupt(end, format!("the data before segment {base} is missing")).into());
             }
+            if covered.is_some() {
+                self.durable_end = self.durable_end.max(segment.end);
+            }
             let may_be_freed = segments.is_empty() && base < start;
             if may_be_freed {
-                segment.freed_bytes = open.freed_bytes().min(segment.bytes);
+                segment.freed_bytes = open.freed_bytes().min(segment.boundary.header);
             }
-            if segment.bytes == bytes && bytes > 0 {
+            if self.classify_end(&segment, &*open, bytes, Effort::Quick)? == Scanned::Complete {
                 segments.push_back(segment);
                 continue;
             }
             self.needs_effort()?;
-            names_to_sync = true;
             let scanned = loop {
-                write_again(&*open, segment.bytes..bytes, segment.file.salt, end_after(&segment, previous_end))
-                    .map_err(|error| self.io("writing a segment again", error))?;
-                let scanned = self.scan(&mut segment, &*open, bytes, previous_end, cut_at)?;
-                let is_done = scanned == Scanned::VerifiedRanges || !may_be_freed || segment.end >= start;
+                self.scan(&mut segment, &*open, bytes, previous_end, cut_at)?;
+                let scanned = self.classify_end(&segment, &*open, bytes, Effort::Full)?;
+                let is_done = scanned == Scanned::Complete || !may_be_freed || segment.end >= start;
                 if is_done || !self.skip_freed(&mut segment, &*open, bytes, start)? {
                     break scanned;
                 }
             };
-            if scanned == Scanned::Torn {
-                self.check_torn(&segment, &*open, bytes, files, previous_end, cut_at)?;
+            if scanned != Scanned::Complete && cut_at.is_none() {
+                let later = files.range((Excluded(base), Unbounded)).map(|(&base, _)| base);
+                let later = later.filter(|_| scanned == Scanned::Torn);
+                self.check_torn(&segment, &*open, bytes, later, previous_end)?;
             }
-            if scanned != Scanned::VerifiedRanges {
-                open.set_len(segment.bytes).map_err(|error| self.io("cutting a torn tail", error))?;
+            let is_repaired = scanned == Scanned::Torn || !self.is_zeros(&*open, segment.boundary.free_slots())?;
+            // Free slots that read as zeros may have headers on the device, if a sync has failed.
+            if scanned != Scanned::Complete || segment.boundary.slots > 0 {
+                cut_file(&*open, segment.boundary).map_err(|error| self.io("cutting a torn tail", error))?;
             }
-            open.sync_data().map_err(|error| self.io("syncing a segment", error))?;
-            if segment.bytes > 0 {
+            let unsynced = Unsynced::of(&segment, self.durable_end);
+            // A repair must be durable before other data takes the place of the removed data.
+            if self.effort == Effort::WithoutSync && !is_repaired {
+                self.unsynced.push(unsynced);
+            } else {
+                names_to_sync = true;
+                unsynced.make_durable(&*open).map_err(|error| self.io("syncing a segment", error))?;
+            }
+            if !segment.is_empty() {
                 segments.push_back(segment);
             }
             if scanned == Scanned::Torn {
@@ -275,15 +296,15 @@ impl Recovery<'_> {
         let read = read_full(open, &mut header, covered.last_position, Wait::Yes);
         let read = read.map_err(|error| self.io("reading a segment", error))?;
         let last = FrameHeader::decode(&header[..read], segment.file.salt);
-        let whole = |last: &FrameHeader| covered.last_position + last.frame_bytes() == covered.bytes;
+        let whole = |last: &FrameHeader| last.span(covered.last_position).after().header == covered.bytes;
         match last.filter(whole) {
             Some(last) if FrameHeader::crc(&header) == covered.last_crc => {
-                if bytes < covered.bytes {
+                segment.boundary = last.span(covered.last_position).after();
+                if bytes < segment.boundary.data {
                     return Err(self
                         .corrupt(last.next_offset, "a segment is shorter than its index says".into())
                         .into());
                 }
-                segment.bytes = covered.bytes;
                 segment.covered_bytes = covered.bytes;
                 segment.first_previous_end = covered.first_previous_end;
                 segment.last_position = covered.last_position;
@@ -316,58 +337,30 @@ impl Recovery<'_> {
 
     /// Adds the valid frames after the covered part.
     fn scan(
-        &self,
+        &mut self,
         segment: &mut Segment,
         open: &dyn DiskFile,
         bytes: u64,
         previous_end: Option<Offset>,
         cut_at: Option<Offset>,
-    ) -> Result<Scanned, RecoverError> {
-        let mut window: Vec<u8> = Vec::new();
-        let mut window_at = segment.bytes;
-        let mut wanted = SCAN_BYTES;
-        while segment.bytes < bytes {
-            let at = (segment.bytes - window_at) as usize;
-            let header = window.get(at..).and_then(|rest| FrameHeader::decode(rest, segment.file.salt));
-            let frame_bytes = header.as_ref().map_or(HEADER_BYTES as u64, FrameHeader::frame_bytes);
-            if segment.bytes + frame_bytes > bytes {
-                return self.end_at(segment, open, bytes);
-            }
-            if at as u64 + frame_bytes > window.len() as u64 {
-                // The window does not contain the whole frame. This is always the case in the first iteration.
-                wanted = wanted.max(frame_bytes as usize);
-                window_at = segment.bytes;
-                window = read_buffer(open, wanted.min((bytes - window_at) as usize), window_at, Wait::Yes)
-                    .map_err(|error| self.io("reading a segment", error))?;
-                if (window.len() as u64) < frame_bytes {
-                    return Ok(Scanned::Torn);
-                }
-                continue;
-            }
-            let before = end_after(segment, previous_end);
-            let sound = header.filter(|header| {
-                let payload = &window[at + HEADER_BYTES..at + frame_bytes as usize];
-                before.is_none_or(|end| header.previous_end == end)
-                    && header.base >= segment.file.base
-                    && cut_at.is_none_or(|from| header.next_offset <= from)
-                    && crc32c::crc32c(payload) == header.payload_crc
-            });
-            let Some(header) = sound else {
-                return self.end_at(segment, open, bytes);
-            };
-            if segment.bytes == 0 {
+    ) -> Result<(), RecoverError> {
+        let read = |buffer: &mut [u8], position| read_full(open, buffer, position, Wait::Yes);
+        let checked_from = segment.boundary.data;
+        let mut frames = Frames::new(&read, segment.file.salt, segment.boundary, bytes);
+        while let Some((position, header)) = frames.next().map_err(|error| self.io("reading a segment", error))?
+            && end_after(segment, previous_end).is_none_or(|end| header.previous_end == end)
+            && header.base >= segment.file.base
+            && cut_at.is_none_or(|from| header.next_offset <= from)
+        {
+            if segment.is_empty() {
                 segment.first_previous_end = header.previous_end;
             }
-            segment.push(Ordered {
-                base: header.base,
-                next_offset: header.next_offset,
-                max_timestamp: header.max_timestamp,
-                epoch: header.epoch,
-                frame_bytes,
-            });
+            segment.push(RunInfo::at(position, &header));
+            // The frames of a replaced segment name its end, which a truncation may have removed since.
+            self.durable_end = self.durable_end.max(header.durable_end.min(header.next_offset));
         }
-        // An empty file is a segment whose first write never happened.
-        Ok(if bytes == 0 { Scanned::Torn } else { Scanned::VerifiedRanges })
+        self.verified.push((segment.file.number, checked_from..segment.boundary.data));
+        Ok(())
     }
 
     /// Continues after invalid data below the log's start, where the space of frames was freed. Returns `false` if there is
@@ -379,7 +372,7 @@ impl Recovery<'_> {
         bytes: u64,
         start: Offset,
     ) -> Result<bool, RecoverError> {
-        let next = find_frame(open, segment.bytes + 1..bytes, segment.file.salt, Wait::Yes, |_| true)
+        let next = find_frame(open, segment.boundary.header + 1..bytes, segment.file.salt, Wait::Yes, |_| true)
             .map_err(|error| self.io("reading a segment", error))?;
         let next = next.filter(|(position, header)| *position >= FREED_BYTES_MIN && header.base < start);
         if let Some((position, header)) = &next {
@@ -388,41 +381,47 @@ impl Recovery<'_> {
         Ok(next.is_some())
     }
 
-    /// Classifies the data after the last valid frame.
-    fn end_at(&self, segment: &Segment, open: &dyn DiskFile, bytes: u64) -> Result<Scanned, RecoverError> {
-        let mut from = segment.bytes;
-        while segment.bytes > 0 && from < bytes {
-            let window = read_buffer(open, SCAN_BYTES.min((bytes - from) as usize), from, Wait::Yes)
-                .map_err(|error| self.io("reading a segment", error))?;
-            if window.is_empty() || window.iter().any(|&byte| byte != 0) {
-                return Ok(Scanned::Torn);
-            }
-            from += window.len() as u64;
-        }
-        Ok(if segment.bytes > 0 { Scanned::Padded } else { Scanned::Torn })
+    /// Classifies what follows the loaded frames. With [`Effort::Quick`], preallocated zeros are not read and count as torn.
+    fn classify_end(
+        &self,
+        segment: &Segment,
+        open: &dyn DiskFile,
+        bytes: u64,
+        effort: Effort,
+    ) -> Result<Scanned, RecoverError> {
+        let end = segment.boundary;
+        // An empty file is a segment whose first write never happened.
+        Ok(if segment.is_empty() {
+            Scanned::Torn
+        } else if end.data == bytes && self.is_zeros(open, end.free_slots())? {
+            Scanned::Complete
+        } else if effort == Effort::Full && self.is_zeros(open, end.data..bytes)? {
+            Scanned::Padded
+        } else {
+            Scanned::Torn
+        })
     }
 
-    /// Returns an error if the invalid data had been reported as durable.
+    /// Returns an error if a header after the valid frames, or at the beginning of a `later` segment, shows that more had been
+    /// reported as durable.
     fn check_torn(
         &self,
         segment: &Segment,
         open: &dyn DiskFile,
         bytes: u64,
-        files: &BTreeMap<Offset, u64>,
+        later: impl Iterator<Item = Offset>,
         previous_end: Option<Offset>,
-        cut_at: Option<Offset>,
     ) -> Result<(), RecoverError> {
-        if cut_at.is_some() {
-            return Ok(());
-        }
         let end = end_after(segment, previous_end).unwrap_or(segment.file.base);
         let reading = |error| self.io("reading a segment", error);
         let knows = |header: &FrameHeader| header.durable_end > end;
-        if find_frame(open, segment.bytes..bytes, segment.file.salt, Wait::Yes, knows).map_err(reading)?.is_some() {
-            let what = format!("durable data is damaged at byte {}", segment.bytes);
-            return Err(self.corrupt(end, what).into());
+        for range in [segment.boundary.free_slots(), segment.boundary.data..bytes] {
+            if find_frame(open, range, segment.file.salt, Wait::Yes, knows).map_err(reading)?.is_some() {
+                let what = format!("durable data is damaged at byte {}", segment.boundary.header);
+                return Err(self.corrupt(end, what).into());
+            }
         }
-        for (&base, _) in files.range((std::ops::Bound::Excluded(segment.file.base), std::ops::Bound::Unbounded)) {
+        for base in later {
             let file = SegmentFile::new(0, self.id, base, self.dir.clone());
             let mut header = [0; HEADER_BYTES];
             let later = self.shared.disk.open(&file.path()).map_err(reading)?;
@@ -433,6 +432,10 @@ impl Recovery<'_> {
             }
         }
         Ok(())
+    }
+
+    fn is_zeros(&self, open: &dyn DiskFile, range: Range<u64>) -> Result<bool, EngineError> {
+        is_zeros(open, range).map_err(|error| self.io("reading a segment", error))
     }
 
     fn corrupt(&self, offset: Offset, what: String) -> EngineError {
@@ -446,7 +449,7 @@ impl Recovery<'_> {
 
 /// End of the log after the frames of this segment that are loaded, if it is known.
 fn end_after(segment: &Segment, previous_end: Option<Offset>) -> Option<Offset> {
-    if segment.bytes > 0 { Some(segment.end) } else { previous_end }
+    if segment.is_empty() { previous_end } else { Some(segment.end) }
 }
 
 pub fn io_error(doing: String, error: io::Error) -> EngineError {

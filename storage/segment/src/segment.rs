@@ -3,11 +3,13 @@
 //! This state is *logical*: it changes when a call is ordered, under the log's lock. The log's writer updates the file
 //! later. So the position of a run in its file is known before the run is written.
 
+use crate::extent::{Boundary, Span};
 use crate::frame::{self, FrameHeader};
 use crate::index::{BLOCK_BYTES, Entry};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
+use chronik_core::payload::Payload;
 use chronik_core::time::Timestamp;
-use chronik_core::wal::SegmentInfo;
+use chronik_core::wal::{Run, SegmentInfo};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -59,14 +61,42 @@ impl SegmentFile {
     }
 }
 
-/// The fields of a run that a segment uses.
+/// A run without its payload, and its place in the file.
 #[derive(Clone, Copy, Debug)]
-pub struct Ordered {
+pub struct RunInfo {
     pub base: Offset,
     pub next_offset: Offset,
     pub max_timestamp: Timestamp,
     pub epoch: LeaderEpoch,
-    pub frame_bytes: u64,
+    pub span: Span,
+}
+
+impl RunInfo {
+    pub fn of(run: &Run, span: Span) -> Self {
+        Self { base: run.base, next_offset: run.next_offset, max_timestamp: run.max_timestamp, epoch: run.epoch, span }
+    }
+
+    /// The run whose header is at `position`.
+    pub fn at(position: u64, header: &FrameHeader) -> Self {
+        let FrameHeader { base, next_offset, max_timestamp, epoch, .. } = *header;
+        Self { base, next_offset, max_timestamp, epoch, span: header.span(position) }
+    }
+
+    pub fn header(&self, payload: &Payload, previous_end: Offset, durable_end: Offset) -> FrameHeader {
+        FrameHeader {
+            payload_bytes: self.span.payload_bytes,
+            payload_crc: payload.crc32c(),
+            base: self.base,
+            next_offset: self.next_offset,
+            previous_end,
+            durable_end,
+            max_timestamp: self.max_timestamp,
+            epoch: self.epoch,
+            // Fits: the runs of a table have a limited size.
+            payload_distance: (self.span.payload - self.span.header) as u32,
+            slots_after: self.span.slots_after,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -74,8 +104,8 @@ pub struct Segment {
     pub file: Arc<SegmentFile>,
     /// Next offset of the last run; the base if there are no runs.
     pub end: Offset,
-    /// Length of the frames, which is the position of the next one.
-    pub bytes: u64,
+    /// The end of the frames in the file.
+    pub boundary: Boundary,
     /// Length of the part at the beginning whose space was freed. See `log/free`.
     pub freed_bytes: u64,
     /// End of the log before the first run of this segment.
@@ -87,7 +117,7 @@ pub struct Segment {
     /// Greatest timestamp of the runs that extend past the log's start.
     pub live_max_timestamp: Timestamp,
     pub sealed: bool,
-    /// Length that an index file covers. Opening the log does not read it.
+    /// An index file covers the frames before this position. Opening the log does not read them.
     pub covered_bytes: u64,
     /// Index entries of the blocks after the covered part.
     pub recent: Vec<Entry>,
@@ -119,7 +149,7 @@ impl Segment {
         Self {
             end: file.base,
             file,
-            bytes: 0,
+            boundary: Boundary::default(),
             freed_bytes: 0,
             first_previous_end: previous_end,
             last_position: 0,
@@ -132,9 +162,13 @@ impl Segment {
         }
     }
 
-    /// Adds a run at the end and returns its position in the file.
-    pub fn push(&mut self, run: Ordered) -> u64 {
-        let position = self.bytes;
+    pub fn is_empty(&self) -> bool {
+        self.boundary.header == 0
+    }
+
+    /// Adds a run at the end.
+    pub fn push(&mut self, run: RunInfo) {
+        let position = run.span.header;
         match self.recent.last_mut() {
             Some(block) if position - block.position < BLOCK_BYTES => {
                 block.max_timestamp = block.max_timestamp.max(run.max_timestamp);
@@ -147,31 +181,31 @@ impl Segment {
             }),
         }
         self.end = run.next_offset;
-        self.bytes += run.frame_bytes;
+        self.boundary = run.span.after();
         self.last_position = position;
         self.last_epoch = run.epoch;
         self.max_timestamp = self.max_timestamp.max(run.max_timestamp);
         self.live_max_timestamp = self.live_max_timestamp.max(run.max_timestamp);
-        position
     }
 
     /// Begins the segment again after a part whose frames were freed. `next` is the frame at `position`.
     pub fn skip_to(&mut self, position: u64, next: &FrameHeader) {
         *self = Self { sealed: self.sealed, ..Self::new(self.file.clone(), self.file.base) };
         // One run stands for all of them. No read gets there, because it lies below the log's start.
-        self.push(Ordered {
+        self.push(RunInfo {
             base: self.file.base,
             next_offset: next.previous_end,
             max_timestamp: Timestamp::NONE,
             epoch: next.epoch,
-            frame_bytes: position,
+            span: Boundary::default().place(0, false),
         });
+        self.boundary = Boundary::between_extents(position);
         self.freed_bytes = position;
     }
 
-    /// The space that the frames take.
+    /// The space that the frames take, without free slots.
     pub fn size(&self) -> u64 {
-        self.bytes.saturating_sub(self.freed_bytes)
+        self.boundary.used_bytes().saturating_sub(self.freed_bytes)
     }
 
     pub fn info(&self) -> SegmentInfo {

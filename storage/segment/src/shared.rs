@@ -8,7 +8,7 @@ use crate::disk_space::SpaceBudget;
 use crate::handles::{Handle, Handles};
 use crate::index::{self, Entry};
 use crate::journal::Journal;
-use crate::log::{PreallocatedLogs, write_zeros};
+use crate::log::{PreallocatedLogs, Rewrites, write_zeros};
 use crate::options::{SegmentOptions, SyncFilesystem};
 use crate::segment::SegmentFile;
 use crate::syncer::Syncer;
@@ -56,6 +56,7 @@ pub struct Shared {
     pub preallocated_logs: PreallocatedLogs,
     /// Whether the file system can free a part of a file. The first attempt determines this.
     pub can_free: AtomicBool,
+    pub rewrites: Rewrites,
     segment_numbers: AtomicU64,
     probing: AtomicBool,
 }
@@ -90,6 +91,7 @@ impl Shared {
             journal,
             preallocated_logs: PreallocatedLogs::default(),
             can_free: AtomicBool::new(true),
+            rewrites: Rewrites::default(),
             segment_numbers: AtomicU64::new(0),
             probing: AtomicBool::new(false),
             disk,

@@ -2,10 +2,11 @@
 //!
 //! The tail is contiguous: it holds every run from `floor` on, so one comparison decides whether it can serve a read.
 
+use crate::extent::Boundary;
+use crate::segment::RunInfo;
 use bytes::Bytes;
-use chronik_core::ids::{LeaderEpoch, Offset};
+use chronik_core::ids::Offset;
 use chronik_core::payload::Payload;
-use chronik_core::time::Timestamp;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 
@@ -18,14 +19,10 @@ pub type Evicted = SmallVec<[Bytes; 16]>;
 
 #[derive(Clone, Debug)]
 pub struct TailRun {
-    pub base: Offset,
-    pub next_offset: Offset,
-    pub max_timestamp: Timestamp,
-    pub epoch: LeaderEpoch,
+    pub info: RunInfo,
     pub payload: Payload,
     /// Number of the segment that contains the run.
     pub segment: u64,
-    pub position: u64,
     /// The log's number of truncations when the run was ordered.
     pub era: u64,
 }
@@ -36,12 +33,12 @@ pub struct Place {
     pub base: Offset,
     /// Number of the segment.
     pub segment: u64,
-    pub position: u64,
+    pub before: Boundary,
 }
 
 impl TailRun {
     pub fn place(&self) -> Place {
-        Place { base: self.base, segment: self.segment, position: self.position }
+        Place { base: self.info.base, segment: self.segment, before: self.info.span.before() }
     }
 
     pub fn memory_bytes(&self) -> u64 {
@@ -76,7 +73,7 @@ impl Tail {
     /// Index of the first run that extends past `offset`. It is nearly always one of the last runs, and older entries
     /// are rarely in the processor's cache. So the search begins at the end with growing steps.
     fn place_past(&self, offset: Offset) -> usize {
-        let is_past = |place: usize| self.runs.get(place).is_some_and(|run| run.next_offset > offset);
+        let is_past = |place: usize| self.runs.get(place).is_some_and(|run| run.info.next_offset > offset);
         let (mut below, mut past, mut step) = (0, self.runs.len(), 1);
         while past > step {
             if !is_past(past - step) {
@@ -104,7 +101,7 @@ impl Tail {
     /// Marks runs up to `upto` as written if they were ordered in `era` or earlier. Returns their memory in bytes.
     pub fn mark_written(&mut self, upto: Offset, era: u64) -> u64 {
         let mut bytes = 0;
-        while let Some(run) = self.runs.get(self.written).filter(|run| run.era <= era && run.next_offset <= upto) {
+        while let Some(run) = self.runs.get(self.written).filter(|run| run.era <= era && run.info.next_offset <= upto) {
             bytes += run.memory_bytes();
             self.written += 1;
         }
@@ -114,12 +111,12 @@ impl Tail {
     /// Removes written runs up to `upto` that were ordered in `era` or earlier, oldest first. Returns their memory in
     /// bytes and their shared buffers, which the caller must drop without holding a lock.
     pub fn evict(&mut self, upto: Offset, era: u64) -> (u64, Evicted) {
-        let goes = |run: &TailRun| run.next_offset <= upto && run.era <= era;
+        let goes = |run: &TailRun| run.info.next_offset <= upto && run.era <= era;
         let reach = self.runs.partition_point(goes).min(self.written);
         let (mut bytes, mut gone) = (0, Evicted::new());
         for run in self.runs.range_mut(..reach) {
             bytes += run.memory_bytes();
-            self.floor = run.next_offset;
+            self.floor = run.info.next_offset;
             gone.extend(run.payload.take_shared());
         }
         self.runs.drain(..reach);
@@ -130,7 +127,7 @@ impl Tail {
     /// Removes the runs that extend past `from`, so that the log ends at `end`. Returns the memory in bytes of the
     /// written runs among them.
     pub fn cut(&mut self, from: Offset, end: Offset) -> u64 {
-        let keep = self.runs.partition_point(|run| run.next_offset <= from);
+        let keep = self.runs.partition_point(|run| run.info.next_offset <= from);
         let bytes = self.runs.range(keep.min(self.written)..self.written).map(TailRun::memory_bytes).sum();
         self.runs.truncate(keep);
         self.written = self.written.min(keep);
@@ -162,6 +159,8 @@ impl Tail {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use chronik_core::ids::LeaderEpoch;
+    use chronik_core::time::Timestamp;
 
     #[test]
     fn the_first_run_past_an_offset_is_found_at_any_position() {
@@ -171,21 +170,15 @@ mod tests {
             for number in 0..runs {
                 // Runs of one, two and three offsets.
                 let next_offset = base + (1 + number % 3);
-                tail.push(TailRun {
-                    base,
-                    next_offset,
-                    max_timestamp: Timestamp::NONE,
-                    epoch: LeaderEpoch(0),
-                    payload: Payload::default(),
-                    segment: 0,
-                    position: 0,
-                    era: 0,
-                });
+                let span = Boundary::default().place(0, false);
+                let info = RunInfo { base, next_offset, max_timestamp: Timestamp::NONE, epoch: LeaderEpoch(0), span };
+                tail.push(TailRun { info, payload: Payload::default(), segment: 0, era: 0 });
                 base = next_offset;
             }
             for offset in 0..base.0 + 3 {
-                let found = tail.past(Offset(offset)).next().map(|run| run.base);
-                let expected = tail.runs.iter().find(|run| run.next_offset > Offset(offset)).map(|run| run.base);
+                let found = tail.past(Offset(offset)).next().map(|run| run.info.base);
+                let expected =
+                    tail.runs.iter().find(|run| run.info.next_offset > Offset(offset)).map(|run| run.info.base);
                 assert_eq!(found, expected, "{offset} among {runs} runs");
             }
         }

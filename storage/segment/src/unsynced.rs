@@ -4,69 +4,58 @@
 //! written. An earlier process may have received such an error and may not have been able to record it. So before data
 //! is trusted that was not known to be durable, it is written again, and the next sync covers it.
 
-use crate::disk::{DiskFile, Wait, write_all};
-use crate::frame::{FrameHeader, HEADER_BYTES};
-use crate::shared::read_buffer;
+use crate::disk::{DiskFile, Wait, read_full, write_all};
+use crate::extent::Boundary;
+use crate::index::block_of;
+use crate::scan::Frames;
+use crate::segment::{Segment, SegmentFile};
 use chronik_core::ids::Offset;
-use std::collections::VecDeque;
 use std::io;
-use std::ops::Range;
+use std::sync::Arc;
 
-/// Bytes read at once to find the headers. Larger frames are skipped without reading them.
-const WINDOW_BYTES: u64 = 64 << 10;
-
-/// Bytes written at once.
-const COPY_BYTES: u64 = 1 << 20;
-
-/// Marks the frames in this range of a segment as dirty, except for those that were durable. `previous_end` is the end of
-/// the log before the range, if it is known.
-pub fn write_again(open: &dyn DiskFile, range: Range<u64>, salt: u32, previous_end: Option<Offset>) -> io::Result<()> {
-    let Range { start: mut from, end } = unsynced_frames(open, range, salt, previous_end)?;
-    while from < end {
-        let window = read_buffer(open, COPY_BYTES.min(end - from) as usize, from, Wait::Yes)?;
-        if window.is_empty() {
-            break;
-        }
-        write_all(open, &window, from)?;
-        from += window.len() as u64;
-    }
-    Ok(())
+/// Frames of a segment that were checked, and may not be durable.
+pub struct Unsynced {
+    pub segment: Arc<SegmentFile>,
+    /// Position of the first frame.
+    from: u64,
+    end: Boundary,
 }
 
-/// The part of the range that contains all frames that may not be durable. Each frame contains the durable end of the log
-/// at the time when it was written. Opening removes what follows the last frame, such as preallocated zeros.
-fn unsynced_frames(
-    open: &dyn DiskFile,
-    range: Range<u64>,
-    salt: u32,
-    mut previous_end: Option<Offset>,
-) -> io::Result<Range<u64>> {
-    // Ends of some frames, at least a window apart, that are not known to be durable yet.
-    let mut ends: VecDeque<(Offset, u64)> = VecDeque::new();
-    let (mut at, mut durable) = (range.start, range.start);
-    let (mut window, mut window_at) = (Vec::new(), at);
-    while at + HEADER_BYTES as u64 <= range.end {
-        let inside = (at - window_at) as usize;
-        if window.len() < inside + HEADER_BYTES {
-            window = read_buffer(open, WINDOW_BYTES.min(range.end - at) as usize, at, Wait::Yes)?;
-            window_at = at;
-            if window.len() < HEADER_BYTES {
-                break;
-            }
-            continue;
-        }
-        let Some(header) = FrameHeader::decode(&window[inside..], salt) else { break };
-        if previous_end.is_some_and(|end| end != header.previous_end) || at + header.frame_bytes() > range.end {
-            break;
-        }
-        previous_end = Some(header.next_offset);
-        at += header.frame_bytes();
-        if ends.back().map_or(durable, |&(_, position)| position) + WINDOW_BYTES <= at {
-            ends.push_back((header.next_offset, at));
-        }
-        while let Some((_, position)) = ends.pop_front_if(|(end, _)| *end <= header.durable_end) {
-            durable = position;
-        }
+impl Unsynced {
+    /// The frames of a segment from `durable_end` on, and a few before.
+    pub fn of(segment: &Segment, durable_end: Offset) -> Self {
+        let from = match block_of(&segment.recent, durable_end) {
+            _ if segment.end <= durable_end => segment.boundary.header,
+            Some(block) => segment.recent[block].position,
+            None => segment.covered_bytes,
+        };
+        Self { segment: segment.file.clone(), from: from.max(segment.freed_bytes), end: segment.boundary }
     }
-    Ok(durable..at)
+
+    /// Writes the frames again and syncs the file. The frames are checked again as they are written: the kernel may have
+    /// replaced cached data by older data from the device since the first check.
+    pub fn make_durable(&self, file: &dyn DiskFile) -> io::Result<()> {
+        // Appends may fill the free slots meanwhile.
+        let free = self.end.free_slots();
+        let read_and_write = |buffer: &mut [u8], at: u64| {
+            let read = read_full(file, buffer, at, Wait::Yes)?;
+            let inside = |position: u64| (position.saturating_sub(at) as usize).min(read);
+            let (before, after) = (inside(free.start), inside(free.end));
+            write_all(file, &buffer[..before], at)?;
+            write_all(file, &buffer[after..read], at + after as u64)?;
+            Ok(read)
+        };
+        let mut frames =
+            Frames::new(&read_and_write, self.segment.salt, Boundary::between_extents(self.from), self.end.data);
+        let mut reached = self.from;
+        while reached < self.end.header {
+            let Some((position, header)) = frames.next()? else {
+                let path = self.segment.path();
+                let what = format!("{} has changed at byte {reached} since it was checked", path.display());
+                return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+            };
+            reached = header.span(position).after().header;
+        }
+        file.sync_data()
+    }
 }

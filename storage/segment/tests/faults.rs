@@ -7,7 +7,7 @@ use chronik_core::ids::Offset;
 use chronik_core::pending::{Pending, Started};
 use chronik_core::wal::{EngineError, ReadRange, Refused, WalError};
 use chronik_storage_segment::SegmentOptions;
-use sim::bench::{Bench, Failure, bytes_of, options};
+use sim::bench::{Bench, Failure, bytes_of, options, options_for};
 use sim::{Kind, Rng, SimDisk};
 use std::io::ErrorKind;
 
@@ -219,6 +219,19 @@ struct Permitted {
 }
 
 impl Permitted {
+    /// Runs random operations. Returns `false` when the power has failed.
+    fn follow(&mut self, bench: &Bench, rng: &mut Rng, steps: usize) -> bool {
+        (0..steps).all(|_| {
+            self.after = self.before.clone();
+            let is_done = step(bench, &mut self.after, rng).is_some();
+            if is_done {
+                self.before = self.after.clone();
+                self.durable_end = self.durable_end.min(Offset(self.after.end)).max(bench.log.state().durable_end);
+            }
+            is_done
+        })
+    }
+
     /// Whether the log has the state of `model`, except for runs at the end that were not durable.
     fn holds(&self, bench: &Bench, model: &Model) -> bool {
         let state = bench.log.state();
@@ -288,24 +301,15 @@ fn run_until_failure(disk: &SimDisk, seed: u64, steps: usize) -> Permitted {
     let model = Model { compacts: true, ..Model::default() };
     let mut permitted = Permitted { before: model.clone(), after: model, durable_end: Offset(0) };
     let mut rng = Rng(seed);
-    let small = SegmentOptions { tail_cache_bytes: 1500, ..options() };
+    let small = SegmentOptions { tail_cache_bytes: 1500, ..options_for(seed) };
     let Ok(bench) = Bench::open_with(disk, seed, small) else { return permitted };
-    for _ in 0..steps {
-        let mut after = permitted.before.clone();
-        let outcome = step(&bench, &mut after, &mut rng);
-        permitted.after = after;
-        if outcome.is_none() {
-            return permitted;
-        }
-        permitted.before = permitted.after.clone();
-        permitted.durable_end = bench.log.state().durable_end;
-    }
+    permitted.follow(&bench, &mut rng, steps);
     permitted
 }
 
 #[test]
 fn a_power_failure_at_any_operation_loses_no_durable_data_and_leaves_changes_atomic() {
-    for seed in 0..12 {
+    for seed in 0..20 {
         let steps = 40;
         let without_failure = SimDisk::new();
         run_until_failure(&without_failure, seed, steps);
@@ -341,7 +345,7 @@ fn a_power_failure_at_any_operation_loses_no_durable_data_and_leaves_changes_ato
 
 #[test]
 fn a_power_failure_during_recovery_can_be_recovered() {
-    for seed in 0..6 {
+    for seed in 0..12 {
         let disk = SimDisk::new();
         let permitted = {
             disk.stop_at(Some(90 + seed * 13));
@@ -359,6 +363,36 @@ fn a_power_failure_during_recovery_can_be_recovered() {
             let fine = permitted.holds(&bench, &permitted.before) || permitted.holds(&bench, &permitted.after);
             assert!(fine, "seed {seed}, interrupted at {stop}: {:?}", bench.log.state());
             if opened {
+                break;
+            }
+        }
+    }
+}
+
+/// The process is killed, the next one opens the log without a sync and goes on, and then the power fails.
+#[test]
+fn a_log_that_was_opened_without_a_sync_loses_no_durable_data() {
+    for seed in 0..14 {
+        let first = SimDisk::new();
+        let mut model = run_until_failure(&first, seed, 25).after;
+        let bench = Bench::open_with(&first.after_kill(), seed, options_for(seed)).expect("the log is intact");
+        for _ in 0..6 {
+            let run = run_of(model.end, 2, model.last_epoch(), model.end, 400);
+            model.append(run.clone());
+            bench.append(run).expect("the disk works");
+        }
+        let (killed, durable_end) = (bench.disk.after_kill(), bench.log.state().durable_end);
+        for stop in 1.. {
+            let disk = killed.after_kill();
+            disk.stop_at(Some(stop));
+            let mut permitted = Permitted { before: model.clone(), after: model.clone(), durable_end };
+            let opened = Bench::open_unsynced(&disk, seed, options_for(seed)).ok();
+            let has_ended = opened.is_some_and(|bench| permitted.follow(&bench, &mut Rng(seed + 99), 8));
+            let what = format!("seed {seed}, power failure at operation {stop}");
+            let bench = Bench::open(&disk.after_power_cut(Some(Rng(stop))), 1).expect(&what);
+            let fine = permitted.holds(&bench, &permitted.before) || permitted.holds(&bench, &permitted.after);
+            assert!(fine, "{what}: {:?}, durable up to {}", bench.log.state(), permitted.durable_end);
+            if has_ended {
                 break;
             }
         }

@@ -2,6 +2,7 @@
 
 use chronik_conformance::wal::{Log, run_of};
 use chronik_core::ids::Offset;
+use chronik_core::pending::Pending;
 use chronik_core::wal::{Run, WalEngine};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
@@ -94,6 +95,32 @@ fn the_space_of_deleted_records_is_freed_inside_a_segment() {
         files(path, "index").iter().for_each(|index| std::fs::write(index, b"damaged").expect("written"));
         check(&log, 80, 115).await;
         engine.close().await.expect("it closes");
+    });
+}
+
+#[test]
+fn format_2_frees_whole_extents_and_keeps_the_last_bytes() {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let path = directory.path();
+    block_on(async {
+        let (engine, log) = start(path).await;
+        log.segmented().expect("segments").allow_format(2);
+        append(&log, 0..1).await;
+        // Waits for the change of the format, too. Tables then begin with the runs 1, 65 and 129.
+        Pending::start(|done| log.wal.meta_put(Vec::new(), done)).await.expect("stored");
+        append(&log, 1..100).await;
+        engine.close().await.expect("it closes");
+        // A block of the index begins with run 100, inside a table.
+        let (engine, log) = start(path).await;
+        append(&log, 100..140).await;
+        let start_of = |runs: u64| log.segmented().expect("segments").start_of_last(runs * (RUN_BYTES as u64 + 64));
+        assert_eq!([11, 12, 40, 41, 75].map(start_of), [129, 100, 100, 65, 65].map(|base| Some(Offset(base))));
+        log.truncate_prefix(110).await.expect("the disk works");
+        assert!(used_bytes(path) < 8 * MIB, "{} bytes are in use", used_bytes(path));
+        check(&log, 110, 140).await;
+        engine.close().await.expect("it closes");
+        files(path, "index").iter().for_each(|index| std::fs::remove_file(index).expect("removed"));
+        check(&start(path).await.1, 110, 140).await;
     });
 }
 

@@ -61,6 +61,28 @@ fn only_segment(directory: &Path) -> PathBuf {
 }
 
 #[test]
+fn medium_runs_of_format_2_are_one_range_for_each_extent() {
+    const MEDIUM: usize = 16_000;
+    let dir = directory();
+    let engine = start(dir.path());
+    block_on(async {
+        let log = Log::open_with(&engine, 1, 1 << 30).await;
+        log.segmented().expect("segments").allow_format(2);
+        append(&log, &[MEDIUM]).await;
+        // Waits for the change of the format, too.
+        Pending::start(|done| log.wal.meta_put(Vec::new(), done)).await.expect("stored");
+        append(&log, &[MEDIUM; 200]).await;
+        // The first table begins with offset 10, the second with 650. The second is not read for a single run.
+        for (from, upto, runs) in [(10, 2000, [64].as_slice()), (305, 2000, &[35, 30]), (700, 905, &[20])] {
+            let requested = range(from, upto, 1 << 20);
+            let found = log.wal.in_files(requested).expect("this process wrote the runs");
+            assert_eq!(found.parts.iter().map(|part| part.bytes / MEDIUM).collect::<Vec<_>>(), runs);
+            assert!(contents(&found) == read(&log, requested).await.expect("the data is intact"), "from {from}");
+        }
+    });
+}
+
+#[test]
 fn written_runs_are_found_in_their_files() {
     let dir = directory();
     let engine = start(dir.path());

@@ -8,7 +8,7 @@ use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{OpenMode, OpenOptions, ReadRange, Run, Wal, WalEngine, WalError};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
-use sim::bench::{bytes_of, options};
+use sim::bench::{bytes_of, options, options_for};
 use sim::{Kind, Rng, SimDisk, SimThreads};
 use std::io::ErrorKind;
 use std::path::Path;
@@ -52,7 +52,11 @@ struct Simulation {
 }
 
 fn start(disk: &SimDisk, threads: &SimThreads) -> SegmentEngine {
-    let mut options = SegmentOptions { free_bytes_min: 1000, ..options() };
+    start_with(disk, threads, options())
+}
+
+fn start_with(disk: &SimDisk, threads: &SimThreads, options: SegmentOptions) -> SegmentEngine {
+    let mut options = SegmentOptions { free_bytes_min: 1000, ..options };
     options.sync.journal_bytes = JOURNAL_BYTES;
     SegmentEngine::over(Arc::new(disk.clone()), Arc::new(threads.clone()), options).expect("the disk works")
 }
@@ -65,7 +69,7 @@ fn open(engine: &SegmentEngine, threads: &SimThreads, partition: i32, mode: Open
 impl Simulation {
     fn new(disk: &SimDisk, seed: u64) -> Self {
         let threads = SimThreads::new(seed);
-        let engine = start(disk, &threads);
+        let engine = start_with(disk, &threads, SegmentOptions { table_from_bytes: 30, ..options_for(seed) });
         let log = |partition| Known {
             wal: open(&engine, &threads, partition, OpenMode::CreateNew),
             runs: Vec::new(),
@@ -356,7 +360,7 @@ fn the_journal_is_created_after_many_concurrent_small_syncs_if_there_is_space() 
 #[test]
 fn bytes_of_a_pending_truncation_are_not_added_after_the_void_entry() {
     let disk = disk_with_journal();
-    let mut sim = Simulation::new(&disk, 1);
+    let mut sim = Simulation::new(&disk, 2);
     for _ in 0..2 {
         (0..2).for_each(|log| sim.append(log).expect("the disk works"));
         sim.sync(&[0, 1]).expect("the disk works");
@@ -407,6 +411,7 @@ fn check_truncation_before_sync(seed: u64, has_begun: bool) {
     // Two runs fill a segment, so the third starts a new one, and only the fourth is unsynced.
     (0..3).for_each(|base| append(&cut, base, 0));
     append(&other, 0, 0);
+    threads.settle();
     sync(&cut);
     sync(&other);
     append(&cut, 3, 0);

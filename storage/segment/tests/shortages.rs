@@ -251,3 +251,43 @@ fn a_log_that_could_not_be_opened_is_not_trusted_by_the_next_process() {
     let found = Bench::open(&killed.after_power_cut(None), 4).expect("the log is intact");
     assert_eq!(found.log.state().end, durable_end);
 }
+
+#[test]
+fn a_log_that_is_opened_without_a_sync_reports_only_durable_data_until_it_has_written_the_rest_again() {
+    for (format, asks) in [(1, false), (1, true), (2, false), (2, true)] {
+        let disk = SimDisk::new();
+        let end = fail_a_sync(&disk, None);
+        let killed = disk.after_kill();
+        let syncs = killed.count(Kind::SyncData);
+        let options = SegmentOptions { format, table_from_bytes: 1, ..options() };
+        let bench = Bench::open_unsynced(&killed, 2, options).expect("the disk works again");
+        assert_eq!(killed.count(Kind::SyncData), syncs, "opening does not sync");
+        assert_eq!((bench.log.state().durable_end, bench.log.state().written_end), (end + -1, end));
+        assert_eq!(bench.read_from(Offset(0)).1, end, "all data is readable");
+        if asks {
+            bench.fill(3);
+            bench.sync().expect("the disk works");
+        } else {
+            while bench.threads.step() {}
+        }
+        let state = bench.log.state();
+        assert_eq!(state.durable_end, state.end, "a sync was requested: {asks}");
+        let found = Bench::open(&killed.after_power_cut(None), 3).expect("the log is intact");
+        assert_eq!(found.log.state().end, state.end, "a sync was requested: {asks}");
+    }
+}
+
+#[test]
+fn unsynced_data_that_has_changed_since_its_check_fails_the_log() {
+    let disk = SimDisk::new();
+    let end = fail_a_sync(&disk, None);
+    let killed = disk.after_kill();
+    let bench = Bench::open_unsynced(&killed, 2, options()).expect("the disk works again");
+    // The kernel evicts the page that it could not write, and reads the older one from the device.
+    let name = sim::bench::path("00000000000000000000.log");
+    let mut bytes = killed.file(&name).expect("the segment was written");
+    *bytes.last_mut().expect("a run") ^= 1;
+    killed.put_file(&name, bytes);
+    assert!(matches!(bench.sync(), Err(WalError::Failed(_))));
+    assert!(bench.log.state().durable_end < end);
+}

@@ -9,69 +9,67 @@ use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use sim::{Rng, SimDisk};
 use std::sync::Arc;
 
-struct Simulated(SimDisk);
+const JOURNAL_BYTES: u64 = 64 << 10;
 
-impl Store for Simulated {
-    fn start(&self) -> Arc<dyn WalEngine> {
+struct Simulated {
+    disk: SimDisk,
+    options: SegmentOptions,
+}
+
+impl Simulated {
+    fn new(format: i16) -> Self {
         let options = SegmentOptions {
             tail_cache_bytes: 4096,
             open_files_max: 8,
             write_ahead_bytes: 1000,
+            format,
+            table_from_bytes: 50,
             ..SegmentOptions::default()
         };
-        let threads = Arc::new(ThreadPools::new(2, 2));
-        Arc::new(SegmentEngine::over(Arc::new(self.0.clone()), threads, options).expect("the disk works"))
+        Self { disk: SimDisk::new(), options }
     }
 
-    fn after_kill(&self) -> Option<Box<dyn Store>> {
-        Some(Box::new(Self(self.0.after_kill())))
+    /// All syncs that are small enough use the journal.
+    fn with_journal(mut self) -> Self {
+        for name in ["journal-0", "journal-1"] {
+            self.disk.put_file(name.as_ref(), vec![0; JOURNAL_BYTES as usize]);
+        }
+        self.options.sync.journal_bytes = JOURNAL_BYTES;
+        self.options.write_ahead_bytes = SegmentOptions::default().write_ahead_bytes;
+        self
     }
 
-    fn after_power_cut(&self) -> Option<Box<dyn Store>> {
-        let seed = self.0.operations();
-        let left = if seed.is_multiple_of(2) { None } else { Some(Rng(seed)) };
-        Some(Box::new(Self(self.0.after_power_cut(left))))
+    fn on(&self, disk: SimDisk) -> Option<Box<dyn Store>> {
+        Some(Box::new(Self { disk, options: self.options.clone() }))
     }
 }
 
-chronik_conformance::wal_suite!(Simulated(SimDisk::new()));
+impl Store for Simulated {
+    fn start(&self) -> Arc<dyn WalEngine> {
+        let (disk, threads) = (Arc::new(self.disk.clone()), Arc::new(ThreadPools::new(2, 2)));
+        Arc::new(SegmentEngine::over(disk, threads, self.options.clone()).expect("the disk works"))
+    }
 
-/// All syncs that are small enough use the journal.
+    fn after_kill(&self) -> Option<Box<dyn Store>> {
+        self.on(self.disk.after_kill())
+    }
+
+    fn after_power_cut(&self) -> Option<Box<dyn Store>> {
+        let seed = self.disk.operations();
+        self.on(self.disk.after_power_cut(if seed.is_multiple_of(2) { None } else { Some(Rng(seed)) }))
+    }
+}
+
+chronik_conformance::wal_suite!(Simulated::new(1));
+
 mod through_the_journal {
-    use super::*;
+    chronik_conformance::wal_suite!(crate::Simulated::new(1).with_journal());
+}
 
-    struct Journaled(SimDisk);
+mod format_2 {
+    chronik_conformance::wal_suite!(crate::Simulated::new(2));
+}
 
-    impl Journaled {
-        fn new() -> Self {
-            let disk = SimDisk::new();
-            for name in ["journal-0", "journal-1"] {
-                disk.put_file(name.as_ref(), vec![0; JOURNAL_BYTES as usize]);
-            }
-            Self(disk)
-        }
-    }
-
-    const JOURNAL_BYTES: u64 = 64 << 10;
-
-    impl Store for Journaled {
-        fn start(&self) -> Arc<dyn WalEngine> {
-            let mut options = SegmentOptions { tail_cache_bytes: 4096, open_files_max: 8, ..SegmentOptions::default() };
-            options.sync.journal_bytes = JOURNAL_BYTES;
-            let threads = Arc::new(ThreadPools::new(2, 2));
-            Arc::new(SegmentEngine::over(Arc::new(self.0.clone()), threads, options).expect("the disk works"))
-        }
-
-        fn after_kill(&self) -> Option<Box<dyn Store>> {
-            Some(Box::new(Self(self.0.after_kill())))
-        }
-
-        fn after_power_cut(&self) -> Option<Box<dyn Store>> {
-            let seed = self.0.operations();
-            let left = if seed.is_multiple_of(2) { None } else { Some(Rng(seed)) };
-            Some(Box::new(Self(self.0.after_power_cut(left))))
-        }
-    }
-
-    chronik_conformance::wal_suite!(Journaled::new());
+mod format_2_through_the_journal {
+    chronik_conformance::wal_suite!(crate::Simulated::new(2).with_journal());
 }

@@ -10,6 +10,7 @@ use chronik_e2e::relay::{Plane, Rule};
 use chronik_e2e::workload::replicas::replicas_are_the_same;
 use chronik_e2e::workload::writer::Writer;
 use chronik_e2e::workload::{Rng, check, create_topic, leaders, number};
+use chronik_storage_segment::extent::Boundary;
 use chronik_storage_segment::frame::{FrameHeader, HEADER_BYTES, salt};
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -53,21 +54,21 @@ fn cut_tail(log: &Path, floor: Offset, rng: &mut Rng) -> u64 {
     let file = OpenOptions::new().read(true).write(true).open(&path).expect("the segment");
     let length = file.metadata().expect("its length").len();
     let mut keep = 0;
-    let mut end = 0;
+    let mut end = Boundary::default();
     let mut head = [0; HEADER_BYTES];
-    while file.read_exact_at(&mut head, end).is_ok()
+    while file.read_exact_at(&mut head, end.header).is_ok()
         && let Some(frame) = FrameHeader::decode(&head, salt)
-        && end + frame.frame_bytes() <= length
+        && frame.span(end.header).end() <= length
     {
-        end += frame.frame_bytes();
+        end = frame.span(end.header).after();
         if frame.next_offset <= floor {
-            keep = end;
+            keep = end.data;
         }
     }
-    let cut = keep + rng.roll((end - keep) as usize + 1) as u64;
+    let cut = keep + rng.roll((end.data - keep) as usize + 1) as u64;
     file.set_len(cut).expect("it is cut");
     file.sync_all().expect("it is synced");
-    end - cut
+    end.data - cut
 }
 
 /// In each round a leader is cut off from its followers, killed, and loses records that were not replicated and not

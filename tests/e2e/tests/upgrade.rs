@@ -196,6 +196,38 @@ fn enable_new_groups(cluster: &Cluster) {
     }
 }
 
+/// Writes batches of a size for which logs change to format 2. Returns the number of logs that are marked as such.
+fn write_medium_batches(cluster: &Cluster) -> usize {
+    let words =
+        [&binary().display().to_string(), "produce", "medium", "--bootstrap", &cluster.bootstrap()].map(String::from);
+    for _ in 0..10 {
+        assert!(client::run(&words, &[b'x'; 16_000]).ok);
+    }
+    let logs = cluster.ids().flat_map(|id| std::fs::read_dir(cluster.data(id).join("logs")).expect("a directory"));
+    let controls = logs.filter_map(|log| std::fs::read(log.ok()?.path().join("control")).ok());
+    controls.filter(|control| control.starts_with(b"cRc2")).count()
+}
+
+fn enable_log_format_2(cluster: &Cluster) {
+    let create = [
+        "topic",
+        "create",
+        "medium",
+        "--partitions",
+        "1",
+        "--replication-factor",
+        "3",
+        "--bootstrap",
+        &cluster.bootstrap(),
+    ];
+    let (ok, said) = cluster.run(&create);
+    assert!(ok, "{said}");
+    assert_eq!(write_medium_batches(cluster), 0, "the feature is not finalized");
+    let (ok, said) = kafka_tool(FEATURES, &cluster.bootstrap(), &["upgrade", "--feature", "chronik.log.format=2"]);
+    assert!(ok, "{said}");
+    cluster.wait("all replicas have format 2", |cluster| write_medium_batches(cluster) >= 3);
+}
+
 #[test]
 #[ignore = "run by tests/e2e/upgrade"]
 fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
@@ -222,6 +254,7 @@ fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
         Administrator::reset(&mut cluster);
     }
     enable_new_groups(&cluster);
+    enable_log_format_2(&cluster);
     clients.migrating.join("java", Protocol::Consumer);
     clients.go_on("with the new metadata format and both protocols");
 

@@ -297,6 +297,8 @@ impl Scenario {
             has_few_locks: rng.once_in(3),
             copies_records: rng.once_in(2),
         });
+        // Simulated batches are small. With the first value, logs stay in format 1; with the last, they mix both kinds of extents.
+        scenario.node.engine.table_from_bytes = rng.pick(&[u32::MAX, 1, 150]).copied().unwrap_or(1);
         scenario
     }
 

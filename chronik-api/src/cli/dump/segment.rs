@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use chronik_core::crc32c::crc32c;
 use chronik_core::ids::{LogId, Offset};
+use chronik_storage_segment::extent::Boundary;
 use chronik_storage_segment::frame::{self, FrameHeader, HEADER_BYTES};
 use std::fs::File;
-use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// The size of the window in which data that is not a frame is searched.
@@ -42,13 +44,8 @@ impl Segment {
         let file = File::open(&self.path)?;
         // Data that a running broker appends later is ignored.
         let bytes = file.metadata()?.len();
-        let mut frames = Frames {
-            input: BufReader::with_capacity(WINDOW_BYTES, file),
-            salt: frame::salt(log, self.base),
-            position: 0,
-            bytes,
-            end_offset: self.base,
-        };
+        let mut frames =
+            Frames { file, salt: frame::salt(log, self.base), next: Boundary::default(), bytes, end_offset: self.base };
         frames.skip_freed()?;
         Ok(frames)
     }
@@ -79,73 +76,67 @@ pub(super) enum End {
 }
 
 pub(super) struct Frames {
-    input: BufReader<File>,
+    file: File,
     salt: u32,
-    /// The position of the next frame.
-    position: u64,
+    /// The end of the frames that were read.
+    next: Boundary,
     bytes: u64,
     end_offset: Offset,
 }
 
 impl Frames {
+    /// The bytes of a range, as far as the file has them.
+    fn read(&mut self, range: Range<u64>) -> io::Result<Vec<u8>> {
+        let length = range.end.min(self.bytes).saturating_sub(range.start);
+        let mut bytes = Vec::with_capacity(length as usize);
+        self.file.seek(SeekFrom::Start(range.start))?;
+        Read::by_ref(&mut self.file).take(length).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
     /// Skips zeros at the beginning: the space of deleted records, which the broker has freed.
     fn skip_freed(&mut self) -> io::Result<()> {
-        let mut beginning = Vec::new();
-        Read::by_ref(&mut self.input).take(HEADER_BYTES as u64).read_to_end(&mut beginning)?;
-        if beginning.iter().all(|byte| *byte == 0) {
-            let (first, _) = self.find(|_| true)?;
-            self.position = first.unwrap_or(0);
+        if self.read(0..HEADER_BYTES as u64)?.iter().all(|byte| *byte == 0) {
+            let (first, _) = self.find(0..self.bytes, |_| true)?;
+            self.next = Boundary::between_extents(first.unwrap_or(0));
         }
         Ok(())
     }
 
     /// The next frame; `None` at the end, or if the next data is not a valid frame.
     pub fn next(&mut self) -> io::Result<Option<Frame>> {
-        let left = self.bytes.saturating_sub(self.position);
-        let mut bytes = [0; HEADER_BYTES];
-        if left < HEADER_BYTES as u64 {
-            return Ok(None);
-        }
-        self.input.seek(SeekFrom::Start(self.position))?;
-        self.input.read_exact(&mut bytes)?;
-        let Some(header) = FrameHeader::decode(&bytes, self.salt) else { return Ok(None) };
-        if header.frame_bytes() > left {
-            return Ok(None);
-        }
-        let mut payload = Vec::new();
-        Read::by_ref(&mut self.input).take(header.payload_bytes.into()).read_to_end(&mut payload)?;
-        let payload = Bytes::from(payload);
+        let position = self.next.header;
+        let header = FrameHeader::decode(&self.read(position..position + HEADER_BYTES as u64)?, self.salt);
+        let Some(header) = header.filter(|header| header.span(position).end() <= self.bytes) else { return Ok(None) };
+        let span = header.span(position);
+        let payload = Bytes::from(self.read(span.payload..span.end())?);
         let intact = crc32c(&payload) == header.payload_crc;
-        let frame = Frame { position: self.position, header, payload, intact };
-        self.position += header.frame_bytes();
-        self.end_offset = header.next_offset;
-        Ok(Some(frame))
+        (self.next, self.end_offset) = (span.after(), header.next_offset);
+        Ok(Some(Frame { position, header, payload, intact }))
     }
 
-    /// Classifies the data after the last valid frame.
+    /// Classifies the data after the last valid frame, and the free slots of its table.
     pub fn end(&mut self) -> io::Result<End> {
-        let (position, left) = (self.position, self.bytes.saturating_sub(self.position));
-        if left == 0 {
-            return Ok(End::Clean);
-        }
+        let (position, bytes) = (self.next.header, self.bytes.saturating_sub(self.next.data));
         let end_offset = self.end_offset;
-        Ok(match self.find(|header| header.durable_end > end_offset)? {
+        let knows_more = |header: &FrameHeader| header.durable_end > end_offset;
+        let in_slots = self.find(self.next.free_slots(), knows_more)?;
+        let in_rest = self.find(self.next.data..self.bytes, knows_more)?;
+        Ok(match (in_slots.0.or(in_rest.0), in_slots.1 && in_rest.1) {
             (Some(witness), _) => End::Damaged { position, witness },
-            (None, true) => End::Reserved { bytes: left },
-            (None, false) => End::Unfinished { position, bytes: left },
+            (None, true) if bytes == 0 => End::Clean,
+            (None, true) => End::Reserved { bytes },
+            (None, false) => End::Unfinished { position, bytes },
         })
     }
 
-    /// The position of the first valid header after the current position that satisfies `is`, and whether there are only
-    /// zeros before it, or up to the end.
-    fn find(&mut self, is: impl Fn(&FrameHeader) -> bool) -> io::Result<(Option<u64>, bool)> {
+    /// The position of the first valid header in the range that satisfies `is`, and whether there are only zeros before it, or
+    /// up to the end.
+    fn find(&mut self, range: Range<u64>, is: impl Fn(&FrameHeader) -> bool) -> io::Result<(Option<u64>, bool)> {
         let mut only_zeros = true;
-        let mut window = Vec::with_capacity(WINDOW_BYTES + HEADER_BYTES);
-        let mut window_at = self.position;
-        self.input.seek(SeekFrom::Start(window_at))?;
-        loop {
-            let room = (WINDOW_BYTES as u64).min(self.bytes.saturating_sub(window_at + window.len() as u64));
-            let read = Read::by_ref(&mut self.input).take(room).read_to_end(&mut window)?;
+        for window_at in range.clone().step_by(WINDOW_BYTES) {
+            // A header may span two windows.
+            let window = self.read(window_at..range.end.min(window_at + (WINDOW_BYTES + HEADER_BYTES) as u64))?;
             let mut from = 0;
             while let Some(at) = frame::find_magic(&window, from) {
                 if FrameHeader::decode(&window[at..], self.salt).is_some_and(|header| is(&header)) {
@@ -154,14 +145,7 @@ impl Frames {
                 from = at + 1;
             }
             only_zeros = only_zeros && window.iter().all(|byte| *byte == 0);
-            if read == 0 {
-                return Ok((None, only_zeros));
-            }
-            // A header may span two windows.
-            let keep = window.len().min(HEADER_BYTES - 1);
-            let passed = window.len() - keep;
-            window.drain(..passed);
-            window_at += passed as u64;
         }
+        Ok((None, only_zeros))
     }
 }

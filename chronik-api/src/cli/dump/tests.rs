@@ -12,8 +12,13 @@ const LOG: LogId = LogId { topic: TopicId([7; 16]), partition: 2 };
 
 /// A data directory with one log of `batches` batches of two records each, synced.
 async fn data_with(batches: i64) -> tempfile::TempDir {
+    data_in_format(batches, 1).await
+}
+
+async fn data_in_format(batches: i64, format: i16) -> tempfile::TempDir {
     let data = tempfile::tempdir().expect("a temporary directory");
-    let engine = SegmentEngine::start(data.path().to_owned(), SegmentOptions::default()).expect("it starts");
+    let options = SegmentOptions { format, table_from_bytes: 1, ..SegmentOptions::default() };
+    let engine = SegmentEngine::start(data.path().to_owned(), options).expect("it starts");
     let options = OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 1 << 20 };
     let log = engine.open(LOG, options).await.expect("it opens");
     for index in 0..batches {
@@ -35,6 +40,8 @@ async fn data_with(batches: i64) -> tempfile::TempDir {
         log.write_queued();
         appended.await.expect("written");
         Pending::start(|done| log.sync(Offset(index * 2 + 2), done)).await.expect("durable");
+        // Waits for the change of the format, too.
+        Pending::start(|done| log.meta_put(Vec::new(), done)).await.expect("stored");
     }
     engine.close().await.expect("it closes");
     data
@@ -80,7 +87,7 @@ async fn a_truncated_end_is_distinguished_from_damage() {
     let whole = std::fs::read(&path).expect("readable");
     let frame_bytes = {
         let mut frames = Segment::at(&path).expect("a segment").frames(LOG).expect("readable");
-        frames.next().expect("readable").expect("one").header.frame_bytes() as usize
+        frames.next().expect("readable").expect("one").header.span(0).end() as usize
     };
     std::fs::write(&path, &whole[..frame_bytes * 3 - 10]).expect("written");
     let (text, ends) = dumped(&data, false, false);
@@ -102,6 +109,21 @@ async fn a_truncated_end_is_distinguished_from_damage() {
     assert!(text.contains("DAMAGED at byte"), "{text}");
 }
 
+#[tokio::test]
+async fn both_formats_show_the_same_records_and_a_damaged_slot_is_found() {
+    let (first, second) = (data_with(70).await, data_in_format(70, 2).await);
+    let (text, ends) = dumped(&second, true, false);
+    assert_eq!((text, ends), dumped(&first, true, false));
+    let path = segment_file(&second);
+    let mut bytes = std::fs::read(&path).expect("readable");
+    let table = bytes.windows(4).rposition(|magic| magic == b"cRn2").expect("the last slot") - 4 * 64;
+    bytes[table + 64 + 20] ^= 1;
+    std::fs::write(&path, &bytes).expect("written");
+    let (text, ends) = dumped(&second, false, false);
+    assert_eq!(text.lines().count(), 66);
+    assert_eq!(ends, [End::Damaged { position: table as u64 + 64, witness: table as u64 + 128 }]);
+}
+
 #[test]
 fn the_log_id_is_parsed_from_the_directory_name() {
     assert_eq!(log_named(&LOG.to_string()), Some(LOG));
@@ -116,7 +138,7 @@ async fn the_freed_space_of_deleted_records_is_no_damage() {
     let mut bytes = std::fs::read(&path).expect("readable");
     let frame_bytes = {
         let mut frames = Segment::at(&path).expect("a segment").frames(LOG).expect("readable");
-        frames.next().expect("readable").expect("one").header.frame_bytes() as usize
+        frames.next().expect("readable").expect("one").header.span(0).end() as usize
     };
     bytes[..frame_bytes + 10].fill(0);
     std::fs::write(&path, &bytes).expect("written");

@@ -8,8 +8,9 @@ use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::pending::Pending;
-use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, Wal, WalError};
+use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, Segmented, Wal, WalError};
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -23,6 +24,14 @@ pub(super) struct Replica {
     open: Mutex<Option<Arc<PairedLog>>>,
 }
 
+/// When the records that a crash has left unsynced become durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unsynced {
+    BeforeOpening,
+    /// See [`chronik_core::wal::WalEngine::open_unsynced`].
+    Later,
+}
+
 fn unmarked(id: LogId, source: WalError) -> LogError {
     LogError::Engine(match source {
         WalError::Full => EngineError::Full,
@@ -34,6 +43,15 @@ fn unmarked(id: LogId, source: WalError) -> LogError {
 impl Engines {
     pub(super) fn replica(&self, id: LogId) -> Arc<Replica> {
         lock(&self.replicas).entry(id).or_default().clone()
+    }
+
+    /// Lets the logs of replicas use this format, which the cluster has finalized. Logs of the metadata stay in format 1, so
+    /// that an earlier release can read why it must not start.
+    pub fn allow_format(&self, format: i16) {
+        if self.format.fetch_max(format, Ordering::SeqCst) < format {
+            let replicas: Vec<_> = lock(&self.replicas).values().cloned().collect();
+            replicas.iter().filter_map(|replica| lock(&replica.open).clone()).for_each(|log| log.allow_format(format));
+        }
     }
 
     /// The open log of a replica.
@@ -54,6 +72,7 @@ impl Engines {
         other: Option<&str>,
         id: LogId,
         options: OpenOptions,
+        unsynced: Unsynced,
     ) -> Result<Arc<dyn Wal>, LogError> {
         let replica = self.replica(id);
         let _turn = replica.turn.lock().await;
@@ -65,7 +84,9 @@ impl Engines {
         let mut names = vec![name.to_owned()];
         names.extend(self.others_with(id, name));
         names.extend(other.filter(|other| !names.iter().any(|name| name == other)).map(str::to_owned));
-        let serving = self.open_serving(&names, other, id, options).await?;
+        // A move compares two logs and chooses between them, so both must keep what they have.
+        let unsynced = if names.len() == 1 { unsynced } else { Unsynced::BeforeOpening };
+        let serving = self.open_serving(&names, other, id, options, unsynced).await?;
         lock(&replica.kept_by).insert(serving.engine.clone());
         let log = {
             let mut open = lock(&replica.open);
@@ -87,11 +108,12 @@ impl Engines {
         other: Option<&str>,
         id: LogId,
         options: OpenOptions,
+        unsynced: Unsynced,
     ) -> Result<NamedLog, LogError> {
         let first = if names.len() == 1 { options } else { OpenOptions { mode: OpenMode::Existing, ..options } };
         let (mut logs, mut candidates, mut failure) = (Vec::new(), Vec::new(), None);
         for name in names {
-            match self.open_marked(name, id, first).await {
+            match self.open_marked(name, id, first, unsynced).await {
                 Ok((log, mark)) => {
                     lock(&self.replica(id).kept_by).insert(name.clone());
                     candidates.push(Candidate { mark, is_empty: log.log.state().end == Offset::ZERO });
@@ -110,7 +132,7 @@ impl Engines {
             for copy in logs {
                 self.discard(&copy.engine, id).await?;
             }
-            return Ok(self.open_marked(&names[0], id, options).await?.0);
+            return Ok(self.open_marked(&names[0], id, options, unsynced).await?.0);
         };
         let serving = logs.swap_remove(index);
         match candidates[index].mark {
@@ -125,9 +147,19 @@ impl Engines {
         Ok(serving)
     }
 
-    async fn open_marked(&self, name: &str, id: LogId, options: OpenOptions) -> Result<(NamedLog, Mark), LogError> {
+    async fn open_marked(
+        &self,
+        name: &str,
+        id: LogId,
+        options: OpenOptions,
+        unsynced: Unsynced,
+    ) -> Result<(NamedLog, Mark), LogError> {
         let options = self.observer.as_ref().map_or(options, |observer| observer.options(options));
-        let log = self.engine(name)?.open(id, options).await?;
+        let log = match unsynced {
+            Unsynced::BeforeOpening => self.engine(name)?.open(id, options).await?,
+            Unsynced::Later => self.engine(name)?.open_unsynced(id, options).await?,
+        };
+        log.segmented().into_iter().for_each(|log| log.allow_format(self.format.load(Ordering::SeqCst)));
         let mark = Mark::of(&*log).await.map_err(|why| unmarked(id, why))?;
         Ok((NamedLog { engine: name.to_owned(), log }, mark))
     }
@@ -176,10 +208,10 @@ impl Engines {
         self.mark_serving(id, of).await?;
         lock(&replica.kept_by).insert(name.to_owned());
         let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: bytes };
-        let (copy, mark) = match self.open_marked(name, id, options).await {
+        let (copy, mark) = match self.open_marked(name, id, options, Unsynced::BeforeOpening).await {
             Err(LogError::Engine(EngineError::Corrupt { .. })) => {
                 self.discard(name, id).await?;
-                self.open_marked(name, id, options).await?
+                self.open_marked(name, id, options, Unsynced::BeforeOpening).await?
             }
             opened => opened?,
         };

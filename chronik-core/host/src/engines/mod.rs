@@ -13,6 +13,8 @@ mod mark;
 pub mod paired_log;
 pub mod pairing;
 
+pub use logs::Unsynced;
+
 use crate::observer::LogObserver;
 use crate::runtime::lock;
 use async_trait::async_trait;
@@ -21,6 +23,7 @@ use chronik_core::metadata::engines::{EngineTraits, StorageEngines};
 use chronik_core::metadata::second_engine::Shadow;
 use chronik_core::wal::{EngineError, Survives, Usage, WalEngine};
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicI16;
 use std::sync::{Arc, Mutex};
 
 /// The storage engine of a topic, or the default one.
@@ -72,6 +75,8 @@ pub struct Engines {
     configured: BTreeMap<String, Configured>,
     metadata: Arc<dyn WalEngine>,
     replicas: Mutex<BTreeMap<LogId, Arc<logs::Replica>>>,
+    /// The format that the logs of replicas may use.
+    format: AtomicI16,
     /// `None` if this program cannot start processes for shadows.
     pub shadows: Option<Box<dyn Shadows>>,
     pub observer: Option<Box<dyn LogObserver>>,
@@ -109,6 +114,7 @@ impl Engines {
             configured,
             metadata: engine,
             replicas: Mutex::default(),
+            format: AtomicI16::new(0),
             shadows: None,
             observer: None,
         }
@@ -245,13 +251,18 @@ mod tests {
         plugin.open(id, options).await.expect("created");
         engines.add("plugin", "plugin".into(), plugin);
         engines.set_found("plugin", [id]);
-        let why = engines.open("segment", None, id, options).await.err().map(|why| why.to_string()).unwrap_or_default();
+        let why = engines
+            .open("segment", None, id, options, Unsynced::Later)
+            .await
+            .err()
+            .map(|why| why.to_string())
+            .unwrap_or_default();
         assert!(
             why.contains("chronik.storage=segment, but its records are kept by the storage engine plugin"),
             "{why}"
         );
         assert_eq!(engines.for_metadata().list().await.expect("listed"), [], "no log was created");
-        assert!(engines.open("segment", None, LogId { partition: 1, ..id }, options).await.is_ok());
+        assert!(engines.open("segment", None, LogId { partition: 1, ..id }, options, Unsynced::Later).await.is_ok());
     }
 
     #[tokio::test]

@@ -386,6 +386,10 @@ impl Segmented for PairedLog {
         self.each_segmented(|segmented| segmented.set_segment_bytes(segment_bytes));
     }
 
+    fn allow_format(&self, format: i16) {
+        self.each_segmented(|segmented| segmented.allow_format(format));
+    }
+
     fn start_of_last(&self, bytes: u64) -> Option<Offset> {
         self.serving_log().segmented()?.start_of_last(bytes)
     }

@@ -15,7 +15,7 @@ use super::partition::PartitionContext;
 use super::recovery::{self, RecoverError};
 use super::second_logs::SecondLogs;
 use super::throttle::Throttling;
-use crate::engines::{Engines, LogError};
+use crate::engines::{Engines, LogError, Unsynced};
 use crate::metrics::TopicMetrics;
 use crate::runtime::{Runtime, lock};
 use chronik_core::batch;
@@ -23,6 +23,8 @@ use chronik_core::driver::reopening::OfflineUntil;
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::second_engine::SecondEngine;
+use chronik_core::partition::flush::Flush;
+use chronik_core::partition::leader::Durability;
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::replication::Event;
 use chronik_core::time::Timestamp;
@@ -477,7 +479,11 @@ async fn open_existing(engines: &Engines, wanted: Assignment, now: Timestamp) ->
         Some(SecondEngine::Move(moves)) => Some(moves.other_than(&wanted.storage)),
         _ => None,
     };
-    let log = match engines.open(&wanted.storage, other, wanted.id, options).await {
+    // Where the high watermark waits for syncs, it would be lower than before the crash until the first one.
+    let RoleChange { durability, flush, .. } = wanted.role_change;
+    let waits_for_syncs = durability == Durability::Fsync || flush != Flush::default();
+    let unsynced = if waits_for_syncs { Unsynced::BeforeOpening } else { Unsynced::Later };
+    let log = match engines.open(&wanted.storage, other, wanted.id, options, unsynced).await {
         Ok(log) => log,
         Err(LogError::Engine(EngineError::NotFound(_))) if !wanted.may_create => {
             return Err(OpenError::Missing { topic, index });

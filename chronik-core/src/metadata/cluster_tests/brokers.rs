@@ -1,7 +1,7 @@
 //! Sessions, registrations and feature levels of brokers, and the leaders that they get.
 
 use super::*;
-use crate::metadata::features::GROUP_VERSION;
+use crate::metadata::features::{GROUP_VERSION, LOG_FORMAT};
 use crate::metadata::names;
 use crate::metadata::records::{METADATA_VERSION, METADATA_VERSION_LATEST, TRANSACTION_VERSION};
 use crate::time::Monotonic;
@@ -367,6 +367,25 @@ fn groups_need_a_level_that_released_brokers_refuse() {
     cluster.carry_out(update_features(&cluster.image, &members, &both).expect("in any order"));
     assert_eq!((cluster.image.group_version(), cluster.image.metadata_version()), (0, 33));
     cluster.check_replay(None);
+}
+
+#[test]
+fn the_log_format_cannot_be_lowered_and_keeps_earlier_releases_out() {
+    let mut cluster = Cluster::of(&[1, 2]);
+    let members = BTreeSet::from([NodeId(1), NodeId(2)]);
+    let update = |name: &str, level, kind| FeatureUpdate { name: name.into(), level, kind };
+    use UpdateKind::*;
+    let refused = update_features(&cluster.image, &members, &[update(LOG_FORMAT, 2, Upgrade)]);
+    assert!(matches!(refused, Err(UpdateFeaturesError::Depends { name: LOG_FORMAT, requires: 34, .. })));
+    let both = [update(LOG_FORMAT, 2, Upgrade), update(METADATA_VERSION, 34, Upgrade)];
+    cluster.carry_out(update_features(&cluster.image, &members, &both).expect("in any order"));
+    for (level, kind) in [(1, SafeDowngrade), (0, UnsafeDowngrade)] {
+        let refused = update_features(&cluster.image, &members, &[update(LOG_FORMAT, level, kind)]);
+        assert_eq!(refused, Err(UpdateFeaturesError::HasLogFormat { level, was: 2 }));
+    }
+    let without = of_release(&mut cluster, 3, 30..=METADATA_VERSION_LATEST);
+    let refused = AdmitError::UnsupportedVersion { name: LOG_FORMAT, level: 2, min: 0, max: 0 };
+    assert_eq!(admit_broker(&cluster.image, &without), Err(refused));
 }
 
 /// The registration of a broker that supports these levels.

@@ -6,7 +6,7 @@
 use super::Decision;
 use super::bootstrap::{feature_level, levels, supported_features};
 use crate::ids::NodeId;
-use crate::metadata::features::{FEATURES, Feature};
+use crate::metadata::features::{FEATURES, Feature, LOG_FORMAT};
 use crate::metadata::image::Image;
 use crate::metadata::names::TRANSACTION_STATE;
 use crate::metadata::records::{METADATA_VERSION, Record, TRANSACTIONS_SINCE};
@@ -70,6 +70,11 @@ pub enum UpdateFeaturesError {
              and this cluster has had some. Use an unsafe downgrade if their consumers may read aborted records."
     )]
     HasTransactions { name: String, level: i16 },
+    #[error(
+        "Invalid update version {level} for feature {LOG_FORMAT}. It cannot be lowered: logs may have format {was} already, \
+             which earlier releases cannot read. To use such a release, copy the records to a new cluster."
+    )]
+    HasLogFormat { level: i16, was: i16 },
 }
 
 /// Decides all updates. `members` are the nodes of the metadata's Raft group; empty for a single broker. For
@@ -95,6 +100,9 @@ pub fn update_features(
                 return Err(UpdateFeaturesError::IsUpgrade { name, level });
             }
             _ => {}
+        }
+        if name == LOG_FORMAT && level < was && was > 1 {
+            return Err(UpdateFeaturesError::HasLogFormat { level, was });
         }
         // The levels of other features are checked below.
         let is_other = |record: &Record| !matches!(record, Record::FeatureLevel(_));

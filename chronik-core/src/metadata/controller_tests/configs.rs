@@ -410,7 +410,7 @@ fn sessions_are_longer_than_the_heartbeat_interval() {
 
 #[test]
 fn configurations_of_groups_need_a_level_that_cannot_be_lowered_while_they_exist() {
-    let mut cluster = Cluster::of(&[1]);
+    let mut cluster = Cluster::with_format_1(&[1]);
     let update = |name: &str, level, kind| FeatureUpdate { name: name.into(), level, kind };
     let lower = [("metadata.version", 33), ("group.version", 0), ("share.version", 0), ("streams.version", 0)]
         .map(|(name, level)| update(name, level, UpdateKind::SafeDowngrade));

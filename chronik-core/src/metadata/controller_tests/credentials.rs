@@ -159,7 +159,7 @@ fn an_old_password_stays_valid_for_the_time_that_is_given() {
 
 #[test]
 fn old_passwords_wait_for_their_level_and_keep_it() {
-    let mut cluster = Cluster::of(&[1]);
+    let mut cluster = Cluster::with_format_1(&[1]);
     cluster.alter_users(vec![ScramAlteration { keep_old: None, ..rotate(1, 4_096) }]);
     let change = |name: &str, level, kind| FeatureUpdate { name: name.into(), level, kind };
     // Groups need the same level.

@@ -79,7 +79,7 @@ fn an_entity_is_changed_only_if_the_request_names_it_once() {
 
 #[test]
 fn quotas_need_a_level_that_cannot_be_lowered_while_they_exist() {
-    let mut cluster = Cluster::of(&[1]);
+    let mut cluster = Cluster::with_format_1(&[1]);
     let lower = |cluster: &mut Cluster, name: &str, level| {
         let update = FeatureUpdate { name: name.into(), level, kind: UpdateKind::SafeDowngrade };
         let decision = update_features(&cluster.image, &Default::default(), &[update])?;

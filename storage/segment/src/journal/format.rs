@@ -15,6 +15,7 @@
 use crate::frame::{i64_at, u32_at};
 use chronik_core::crc32c;
 use chronik_core::ids::{LogId, Offset, TopicId};
+use std::ops::Range;
 
 /// Block size of the device and the page cache. Two batches never share a block.
 pub const BLOCK_BYTES: u64 = 4096;
@@ -75,24 +76,27 @@ impl Draft {
         (self.buffer.len() + more).next_multiple_of(BLOCK_BYTES as usize) as u64
     }
 
-    /// Adds an entry. `fill` writes its data into the given buffer. If `fill` fails, the batch is unchanged.
+    /// Adds an entry for each range. `fill` writes the data at a position into the given buffer. If `fill` fails, the batch is
+    /// unchanged.
     pub fn push_bytes<E>(
         &mut self,
         log: LogId,
         segment: Offset,
-        position: u64,
-        bytes: usize,
-        fill: impl FnOnce(&mut [u8]) -> Result<(), E>,
+        ranges: impl IntoIterator<Item = Range<u64>>,
+        mut fill: impl FnMut(u64, &mut [u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let before = self.buffer.len();
-        self.push_log(KIND_BYTES, log);
-        self.buffer.extend_from_slice(&segment.0.to_le_bytes());
-        self.buffer.extend_from_slice(&position.to_le_bytes());
-        // The caller limits parts to far less than `u32::MAX`.
-        self.buffer.extend_from_slice(&(bytes as u32).to_le_bytes());
-        let from = self.buffer.len();
-        self.buffer.resize(from + bytes, 0);
-        let filled = fill(&mut self.buffer[from..]);
+        let filled = ranges.into_iter().try_for_each(|range| {
+            // The caller limits parts to far less than `u32::MAX`.
+            let bytes = (range.end - range.start) as u32;
+            self.push_log(KIND_BYTES, log);
+            self.buffer.extend_from_slice(&segment.0.to_le_bytes());
+            self.buffer.extend_from_slice(&range.start.to_le_bytes());
+            self.buffer.extend_from_slice(&bytes.to_le_bytes());
+            let from = self.buffer.len();
+            self.buffer.resize(from + bytes as usize, 0);
+            fill(range.start, &mut self.buffer[from..])
+        });
         if filled.is_err() {
             self.buffer.truncate(before);
         }
@@ -228,11 +232,11 @@ mod tests {
 
     fn batch(generation: u64, sequence: u64, bytes: &[u8]) -> Vec<u8> {
         let mut draft = Draft::new();
-        let fill = |buffer: &mut [u8]| -> Result<(), ()> {
+        let fill = |_, buffer: &mut [u8]| -> Result<(), ()> {
             buffer.copy_from_slice(bytes);
             Ok(())
         };
-        draft.push_bytes(log(1), Offset(40), 9, bytes.len(), fill).expect("the data must fit");
+        draft.push_bytes(log(1), Offset(40), Some(9..9 + bytes.len() as u64), fill).expect("the data must fit");
         draft.push_void(log(2));
         draft.finish(generation, sequence)
     }

@@ -313,22 +313,22 @@ impl Journal {
     pub fn write(&self, shared: &Arc<Shared>, gathered: Vec<PendingRound>) -> JournalOutcome {
         let mut outcomes = JournalOutcome::default();
         let mut parts = Vec::new();
-        let wanted: u64 = gathered.iter().map(|one| ENTRY_BYTES as u64 + one.round.bytes()).sum();
+        let wanted: u64 = gathered.iter().map(|one| 2 * ENTRY_BYTES as u64 + one.round.bytes()).sum();
         let mut draft = Draft::with_room(wanted.min(self.batch_bytes_max) as usize);
         let mut state = self.state();
         for one in gathered {
             let log = one.log.id();
             let part = one.log.part_of(&one.round).filter(|part| {
-                draft.file_bytes(ENTRY_BYTES + part.bytes()) <= self.batch_bytes_max
+                draft.file_bytes(ENTRY_BYTES * part.ranges().count() + part.bytes() as usize) <= self.batch_bytes_max
                     && state.may_hold(log, self.logs_max)
             });
             let taken = part.filter(|part| {
-                let read = |buffer: &mut [u8]| match read_full(&*part.file, buffer, part.range.start, Wait::Yes) {
+                let read = |position, buffer: &mut [u8]| match read_full(&*part.file, buffer, position, Wait::Yes) {
                     Ok(read) if read == buffer.len() => Ok(()),
                     // The log's own sync will report the problem of the file.
                     _ => Err(()),
                 };
-                draft.push_bytes(log, part.segment.base, part.range.start, part.bytes(), read).is_ok()
+                draft.push_bytes(log, part.segment.base, part.ranges(), read).is_ok()
             });
             match taken {
                 Some(part) => {

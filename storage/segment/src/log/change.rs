@@ -1,16 +1,16 @@
-//! Truncations, resets, small values and closing: all operations that change a log except appends.
+//! Truncations, resets and closing: the operations that are ordered with appends.
 //!
 //! The logical state changes when the call is ordered. A [`Change`] then goes through the queue, and the writer applies
 //! it to the files after all operations that were ordered before it. A change that takes more than one atomic step on
 //! disk is first recorded as an intent in the control file, so that it is done completely or not at all.
 
 use super::write::Outcomes;
-use super::{Answer, Inner, Op, Put, SegmentLog};
-use crate::control::{Control, Intent, VALUES_BYTES_MAX};
+use super::{Answer, Inner, Op, SegmentLog, cut_file};
+use crate::control::{Control, Intent};
 use crate::disk::{Disk, Shortage, remove_if_there};
+use crate::extent::Boundary;
 use crate::journal::Before;
 use crate::segment::{Segment, SegmentFile};
-use crate::threads::Lane;
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::pending::{Done, Started};
 use chronik_core::wal::{Cause, WalError};
@@ -21,8 +21,8 @@ pub(super) enum Change {
     /// Removes the runs that extend past `from`.
     Cut {
         from: Offset,
-        /// The segment that contains the cut, and its remaining length.
-        shortened: Option<(Arc<SegmentFile>, u64)>,
+        /// The segment that contains the cut, and its new end.
+        shortened: Option<(Arc<SegmentFile>, Boundary)>,
         removed: Vec<Arc<SegmentFile>>,
         /// The end of the log after the cut.
         end: Offset,
@@ -60,7 +60,7 @@ impl SegmentLog {
         let removed: Vec<_> = inner.segments.drain(kept.segments..).map(|segment| segment.file).collect();
         let mut shortened = None;
         if let (Some(part), Some(last)) = (kept.part, inner.segments.back_mut()) {
-            shortened = Some((last.file.clone(), part.bytes));
+            shortened = Some((last.file.clone(), part.boundary));
             let number = self.shared.next_segment_number();
             self.shared.handles.forget(last.file.number);
             // The remaining part gets a new number, because readers may still cache data of the whole segment under the
@@ -226,24 +226,26 @@ impl SegmentLog {
     fn cut_files(
         &self,
         from: Offset,
-        shortened: Option<&(Arc<SegmentFile>, u64)>,
+        shortened: Option<&(Arc<SegmentFile>, Boundary)>,
         removed: &[Arc<SegmentFile>],
     ) -> io::Result<()> {
         self.shared.journal.void(&self.shared, self.id, Before::Cut)?;
         let mut directory = self.directory();
-        // Truncating or deleting a single file is atomic.
-        let steps = usize::from(shortened.is_some()) + removed.len();
+        self.rewrite(&mut directory)?;
+        // Truncating or deleting a single file is atomic. Clearing slots is another step: without the intent, slots that
+        // remain after a crash would show durable data as missing.
+        let steps = shortened.map_or(0, |(_, end)| if end.slots > 0 { 2 } else { 1 }) + removed.len();
         if steps > 1 {
             self.change_control(&mut directory, |control| control.intent = Some(Intent::Cut(from)))?;
         }
         self.remove_segments(&directory, removed)?;
-        if let Some((segment, bytes)) = shortened {
+        if let Some((segment, end)) = shortened {
             // The index file must be removed first, and durably. Otherwise it would cover data that is written later in
             // place of the removed data.
             remove_if_there(&*self.shared.disk, &segment.index_path())?;
             self.shared.disk.sync_dir(&self.dir)?;
             let file = self.shared.disk.open(&segment.path())?;
-            file.set_len(*bytes)?;
+            cut_file(&*file, *end)?;
             file.sync_data()?;
         }
         if steps > 1 {
@@ -272,6 +274,7 @@ impl SegmentLog {
     fn reset_files(&self, start: Offset, removed: &[Arc<SegmentFile>]) -> io::Result<()> {
         self.shared.journal.void(&self.shared, self.id, Before::Cut)?;
         let mut directory = self.directory();
+        directory.unsynced.clear();
         self.change_control(&mut directory, |control| {
             control.start = start;
             control.epoch_before_start = LeaderEpoch::default();
@@ -297,86 +300,6 @@ impl SegmentLog {
         self.shared.handles.forget(segment.number);
         remove_if_there(&*self.shared.disk, &segment.index_path())?;
         remove_if_there(&*self.shared.disk, &segment.path())
-    }
-
-    pub(super) fn order_put(&self, put: Put) -> Started<Answer<()>> {
-        let mut inner = self.inner();
-        if let Err(error) = inner.check_open() {
-            return Started::Now(Err(error));
-        }
-        inner.values.queued.push(put);
-        if !std::mem::replace(&mut inner.values.is_writing, true) {
-            drop(inner);
-            if let Some(log) = self.arc() {
-                self.shared.threads.run(Lane::Work, Box::new(move || log.put_queued()));
-            }
-        }
-        Started::Later
-    }
-
-    /// Writes the queued small values, all in one file update, until none are queued.
-    fn put_queued(&self) {
-        loop {
-            let mut inner = self.inner();
-            let puts = std::mem::take(&mut inner.values.queued);
-            if puts.is_empty() {
-                inner.values.is_writing = false;
-                drop(inner);
-                return self.close_if_durable();
-            }
-            drop(inner);
-            let mut outcomes = Outcomes::default();
-            let mut fitting = Vec::new();
-            let mut directory = self.directory();
-            let mut values = directory.control.values.clone();
-            for put in puts {
-                let before = values.clone();
-                for (key, value) in &put.entries {
-                    match value {
-                        Some(value) => values.insert(key.clone(), value.clone()),
-                        None => values.remove(key),
-                    };
-                }
-                let bytes: usize = values.iter().map(|(key, value)| key.len() + value.len()).sum();
-                if bytes > VALUES_BYTES_MAX {
-                    values = before;
-                    let cause = Cause::new(format!("a log's small values may have at most {VALUES_BYTES_MAX} bytes"));
-                    outcomes.other(put.done, Err(WalError::Io(cause)));
-                } else {
-                    fitting.push(put);
-                }
-            }
-            let stored = self.change_control(&mut directory, |control| control.values = values.clone());
-            drop(directory);
-            let answer = match stored {
-                Ok(()) => {
-                    self.inner().values.stored = values;
-                    Ok(())
-                }
-                Err(error) => match Shortage::of(&error) {
-                    Some(Shortage::Space) => Err(WalError::Full),
-                    Some(_) if self.is_usable() => {
-                        outcomes.deliver();
-                        return self.requeue_puts(fitting);
-                    }
-                    _ => Err(WalError::Io(Cause::new(error))),
-                },
-            };
-            fitting.into_iter().for_each(|put| outcomes.other(put.done, answer.clone()));
-            outcomes.deliver();
-        }
-    }
-
-    /// Queues values again that could not be written because of a missing resource other than disk space. They are
-    /// written together with newer ones.
-    fn requeue_puts(&self, mut puts: Vec<Put>) {
-        let mut inner = self.inner();
-        puts.append(&mut inner.values.queued);
-        inner.values.queued = puts;
-        drop(inner);
-        if let Some(log) = self.arc() {
-            self.shared.run_later(Lane::Work, move || log.put_queued());
-        }
     }
 
     pub(super) fn order_close(&self, done: Done<Answer<()>>) -> Started<Answer<()>> {

@@ -11,7 +11,8 @@
 use super::lookup::{LookupError, View};
 use super::{Directory, SegmentLog};
 use crate::disk::{Disk, Wait};
-use crate::index::{BLOCK_BYTES, block_of};
+use crate::frame::HEADER_BYTES;
+use crate::index::{BLOCK_BYTES, Entry, block_of};
 use crate::journal::Before;
 use chronik_core::ids::Offset;
 use std::io;
@@ -99,8 +100,18 @@ impl SegmentLog {
             (View::from(segment), segment.freed_bytes, wanted)
         };
         let entries = self.all_entries(&view, Wait::Yes).ok()?;
-        let place = entries.partition_point(|entry| entry.position + wanted <= view.bytes).checked_sub(1)?;
-        (entries[place].position >= freed_bytes + FREED_BYTES_MIN).then_some(entries[place].base)
+        let end = view.boundary.used_bytes();
+        let candidates = &entries[..entries.partition_point(|entry| entry.position + wanted <= end)];
+        let frees_enough = |entry: &&Entry| entry.position >= freed_bytes + FREED_BYTES_MIN;
+        for entry in candidates.iter().rev().take_while(frees_enough) {
+            // A block may begin inside a table. Then payloads of earlier runs follow its position.
+            let runs =
+                self.runs_in(&view.file, entry.position..entry.position + HEADER_BYTES as u64, Wait::Yes).ok()?;
+            if runs.first()?.span.before().used_bytes() + wanted <= end {
+                return Some(entry.base);
+            }
+        }
+        None
     }
 }
 

@@ -4,23 +4,24 @@
 //! requests other bytes must read them, which verifies them. So the second of several readers, and a reader of recently
 //! written data that has left the tail, is served at the cost of a send.
 //!
-//! Frame headers lie between the runs, so each run is a separate part. If the runs are very small, finding and sending the
-//! parts costs more than copying them, so the caller must read them.
+//! Frame headers lie between the extents, so each extent is a separate part. If the extents are very small, finding and
+//! sending the parts costs more than copying them, so the caller must read them.
 
 use super::SegmentLog;
-use super::read::takes;
+use super::read::{Window, takes};
 use crate::disk::{DiskFile, Wait};
+use crate::extent::TABLE_BYTES;
 use crate::frame::{FrameHeader, HEADER_BYTES};
 use chronik_core::wal::{ChunkInFiles, InFile, ReadRange};
 
-/// Runs that are smaller on average are read. Measured with consumers on the same machine: runs of 64 KiB are sent from the
-/// file with a fifth less processor time than from a copy. With runs of 16 KiB, the copy is faster on some machines.
+/// Parts that are smaller on average are read. Measured with consumers on the same machine: parts of 64 KiB are sent from the
+/// file with a fifth less processor time than from a copy. With parts of 16 KiB, the copy is faster on some machines.
 pub(super) const RUN_BYTES_MIN: usize = 60 << 10;
 
 /// Smaller answers are read, because several of them are sent with one system call.
 const ANSWER_BYTES_MIN: usize = 128 << 10;
 
-/// Number of runs after which small ones are recognized.
+/// Number of parts after which small ones are recognized.
 const SAMPLE_RUNS: usize = 8;
 
 /// Distance between the bytes that are checked for being in memory. The kernel evicts data in the order of its use, so
@@ -42,19 +43,22 @@ impl SegmentLog {
         let handle = self.handle(&piece.file, Wait::No).ok()?;
         let file = handle.file.clone().descriptor()?;
         let mut position = self.position_of(&piece, &handle, from, Wait::No).ok()?;
-        let known_end = self.inner().reads.verified.verified_end(piece.file.number, position).min(piece.end);
+        let mut headers = Headers::new(if piece.has_tables { TABLE_BYTES } else { HEADER_BYTES });
+        let start = headers.at(&*handle.file, position, piece.file.salt)?.span(position).added().start;
+        let known_end = self.inner().reads.verified.verified_end(piece.file.number, start).min(piece.end.data);
         let mut chunk = ChunkInFiles { base: from, next_offset: from, parts: Vec::new() };
-        let (mut bytes, mut probed) = (0, position);
-        while position + HEADER_BYTES as u64 <= known_end && (bytes == 0 || bytes + RUN_BYTES_MIN <= range.max_bytes) {
+        let (mut bytes, mut probed, mut end) = (0, start, start);
+        // Reading more headers is not worth a small part.
+        while position < piece.end.header && (headers.has(position) || bytes + RUN_BYTES_MIN <= range.max_bytes) {
             let first = chunk.parts.is_empty();
-            let Some(header) = header_at(&*handle.file, position, piece.file.salt) else { break };
-            let payload_bytes = header.payload_bytes as usize;
-            let end = position + header.frame_bytes();
+            let Some(header) = headers.at(&*handle.file, position, piece.file.salt) else { break };
+            let (span, payload_bytes) = (header.span(position), header.payload_bytes as usize);
             let follows = chunk.next_offset < header.next_offset && header.next_offset <= piece.log_end;
             if !follows
-                || end > known_end
+                || span.payload < end
+                || span.end() > known_end
                 || !takes(&range, range.max_bytes.saturating_sub(bytes), first, header.next_offset, payload_bytes)
-                || !is_in_memory(&*handle.file, &mut probed, end)
+                || !is_in_memory(&*handle.file, &mut probed, span.end())
             {
                 break;
             }
@@ -62,16 +66,18 @@ impl SegmentLog {
                 chunk.base = header.base;
             }
             chunk.next_offset = header.next_offset;
-            let payload = position + HEADER_BYTES as u64;
-            chunk.parts.push(InFile { file: file.clone(), position: payload, bytes: payload_bytes });
+            match chunk.parts.last_mut() {
+                Some(adjacent) if span.payload == end => adjacent.bytes += payload_bytes,
+                _ => chunk.parts.push(InFile { file: file.clone(), position: span.payload, bytes: payload_bytes }),
+            }
             bytes += payload_bytes;
-            position = end;
+            (position, end) = (span.after().header, span.end());
             if chunk.parts.len() == SAMPLE_RUNS && bytes < SAMPLE_RUNS * RUN_BYTES_MIN {
                 break;
             }
         }
         let small_runs = bytes < chunk.parts.len() * RUN_BYTES_MIN;
-        let is_useful = !small_runs && bytes >= ANSWER_BYTES_MIN && has_byte(&*handle.file, position - 1);
+        let is_useful = !small_runs && bytes >= ANSWER_BYTES_MIN && has_byte(&*handle.file, end - 1);
         let mut inner = self.inner();
         // The log was truncated or compacted meanwhile, so the data may no longer exist.
         if inner.layout() != piece.layout {
@@ -85,10 +91,36 @@ impl SegmentLog {
     }
 }
 
-fn header_at(file: &dyn DiskFile, position: u64, salt: u32) -> Option<FrameHeader> {
-    let mut bytes = [0; HEADER_BYTES];
-    let read = file.read_at(&mut bytes, position, Wait::No).ok()?;
-    FrameHeader::decode(&bytes[..read], salt)
+/// Reads cached headers, those of a table with one system call.
+struct Headers {
+    buffer: [u8; TABLE_BYTES],
+    /// Bytes to read at once.
+    wanted: usize,
+    /// The part of the file that the buffer holds.
+    at: u64,
+    read: usize,
+}
+
+impl Headers {
+    fn new(wanted: usize) -> Self {
+        Self { buffer: [0; TABLE_BYTES], wanted, at: 0, read: 0 }
+    }
+
+    fn bytes_from(&self, position: u64) -> &[u8] {
+        Window { at: self.at, bytes: &self.buffer[..self.read] }.bytes_from(position)
+    }
+
+    fn has(&self, position: u64) -> bool {
+        self.bytes_from(position).len() >= HEADER_BYTES
+    }
+
+    fn at(&mut self, file: &dyn DiskFile, position: u64, salt: u32) -> Option<FrameHeader> {
+        if !self.has(position) {
+            self.read = file.read_at(&mut self.buffer[..self.wanted], position, Wait::No).unwrap_or(0);
+            self.at = position;
+        }
+        FrameHeader::decode(self.bytes_from(position), salt)
+    }
 }
 
 /// Checks one byte in each [`PROBE_DISTANCE_BYTES`] between `probed` and `end`. The last byte of an answer is checked

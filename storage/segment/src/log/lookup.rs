@@ -5,12 +5,12 @@ use super::replace::Layout;
 use super::{Answer, SegmentLog};
 use crate::buffers::with_scratch;
 use crate::disk::{DiskFile, Wait, read_full};
+use crate::extent::Boundary;
 use crate::frame::{FrameHeader, HEADER_BYTES, find_magic};
 use crate::handles::Handle;
 use crate::index::{Entry, block_of};
-use crate::segment::{Ordered, Segment, SegmentFile};
+use crate::segment::{RunInfo, Segment, SegmentFile};
 use crate::shared::read_buffer;
-use crate::tail::TailRun;
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{Cause, WalError};
@@ -43,41 +43,6 @@ impl From<LookupError> for WalError {
             LookupError::Io(error) => WalError::Io(Cause::new(error)),
             // Callers that may wait or that repeat the lookup do not get here.
             LookupError::WouldBlock | LookupError::Stale => WalError::Io(Cause::new("the log changed during the read")),
-        }
-    }
-}
-
-/// Position and header fields of a run.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct RunInfo {
-    pub position: u64,
-    pub frame_bytes: u64,
-    pub base: Offset,
-    pub next_offset: Offset,
-    pub max_timestamp: Timestamp,
-    pub epoch: LeaderEpoch,
-}
-
-impl RunInfo {
-    fn in_tail(run: &TailRun) -> Self {
-        Self {
-            position: run.position,
-            frame_bytes: (HEADER_BYTES + run.payload.len()) as u64,
-            base: run.base,
-            next_offset: run.next_offset,
-            max_timestamp: run.max_timestamp,
-            epoch: run.epoch,
-        }
-    }
-
-    fn on_disk(position: u64, header: &FrameHeader) -> Self {
-        Self {
-            position,
-            frame_bytes: header.frame_bytes(),
-            base: header.base,
-            next_offset: header.next_offset,
-            max_timestamp: header.max_timestamp,
-            epoch: header.epoch,
         }
     }
 }
@@ -140,7 +105,7 @@ pub fn walk(
             if visit(position, &header).is_break() {
                 break;
             }
-            position += header.frame_bytes();
+            position = header.span(position).after().header;
         }
         Ok(())
     })
@@ -149,7 +114,7 @@ pub fn walk(
 /// The fields of a segment that a block lookup needs. Created under the lock and used without it.
 pub(super) struct View {
     pub file: Arc<SegmentFile>,
-    pub bytes: u64,
+    pub boundary: Boundary,
     pub covered_bytes: u64,
     recent: Vec<Entry>,
 }
@@ -158,7 +123,7 @@ impl From<&Segment> for View {
     fn from(segment: &Segment) -> Self {
         Self {
             file: segment.file.clone(),
-            bytes: segment.bytes,
+            boundary: segment.boundary,
             covered_bytes: segment.covered_bytes,
             recent: segment.recent.clone(),
         }
@@ -214,14 +179,8 @@ impl SegmentLog {
         {
             again.skip_to(position, &first);
         }
-        let walked = walk(&*handle.file, file.salt, again.bytes..covered_bytes, wait, |_, header| {
-            again.push(Ordered {
-                base: header.base,
-                next_offset: header.next_offset,
-                max_timestamp: header.max_timestamp,
-                epoch: header.epoch,
-                frame_bytes: header.frame_bytes(),
-            });
+        let walked = walk(&*handle.file, file.salt, again.boundary.header..covered_bytes, wait, |position, header| {
+            again.push(RunInfo::at(position, header));
             ControlFlow::Continue(())
         });
         match walked {
@@ -277,17 +236,17 @@ impl SegmentLog {
         let (disk_end, in_tail, layout) = {
             let inner = self.inner();
             let segment = inner.segment_of(file.number).ok_or(LookupError::Stale)?;
-            let disk_end = inner.on_disk_bytes(segment).clamp(range.start, range.end);
+            let disk_end = inner.on_disk(segment).header.clamp(range.start, range.end);
             let there = disk_end..range.end;
-            let in_tail = inner.tail.past(file.base).take_while(|run| run.base < segment.end);
-            let in_tail = in_tail.filter(|run| run.segment == file.number && there.contains(&run.position));
-            (disk_end, in_tail.map(RunInfo::in_tail).collect::<Vec<_>>(), inner.layout())
+            let in_tail = inner.tail.past(file.base).take_while(|run| run.info.base < segment.end);
+            let in_tail = in_tail.filter(|run| run.segment == file.number && there.contains(&run.info.span.header));
+            (disk_end, in_tail.map(|run| run.info).collect::<Vec<_>>(), inner.layout())
         };
         let mut runs = Vec::new();
         if range.start < disk_end {
             let handle = self.handle(file, wait)?;
             self.visit_frames(file, &handle, range.start..disk_end, layout, wait, |position, header| {
-                runs.push(RunInfo::on_disk(position, header));
+                runs.push(RunInfo::at(position, header));
                 ControlFlow::Continue(())
             })?;
         }
@@ -305,7 +264,7 @@ impl SegmentLog {
         wait: Wait,
     ) -> Result<Option<u64>, LookupError> {
         let mut found = None;
-        let range = range.start.min(piece.end)..range.end.min(piece.end);
+        let range = range.start.min(piece.end.header)..range.end.min(piece.end.header);
         self.visit_frames(&piece.file, handle, range, piece.layout, wait, |position, header| {
             if header.next_offset <= from {
                 return ControlFlow::Continue(());
@@ -369,7 +328,7 @@ impl SegmentLog {
 
         let mut entries = self.all_entries(&view, Wait::Yes)?;
         let place = block_of(&entries, from + -1).unwrap_or(0);
-        let runs = self.runs_in(&view.file, block_range(&entries, place, view.bytes), Wait::Yes)?;
+        let runs = self.runs_in(&view.file, block_range(&entries, place, view.boundary.header), Wait::Yes)?;
         let kept: Vec<_> = runs.into_iter().take_while(|run| run.base < from).collect();
         if let (true, Some((end, last_epoch))) = (kept.is_empty(), before.filter(|(end, _)| *end > start)) {
             // The segment has replaced others and begins with a gap.
@@ -387,7 +346,7 @@ impl SegmentLog {
         let between = greatest(entries[..place].iter().skip(first_live + 1).map(|entry| entry.max_timestamp));
         let mut live_max_timestamp = live(&kept).max(between);
         if first_live < place {
-            let range = block_range(&entries, first_live, view.bytes);
+            let range = block_range(&entries, first_live, view.boundary.header);
             live_max_timestamp = live_max_timestamp.max(live(&self.runs_in(&view.file, range, Wait::Yes)?));
         }
         entries.truncate(place + 1);
@@ -395,10 +354,10 @@ impl SegmentLog {
         let part = Segment {
             file: view.file,
             end: last.next_offset,
-            bytes: last.position + last.frame_bytes,
+            boundary: last.span.after(),
             freed_bytes,
             first_previous_end,
-            last_position: last.position,
+            last_position: last.span.header,
             last_epoch: last.epoch,
             max_timestamp: greatest(entries.iter().map(|entry| entry.max_timestamp)),
             live_max_timestamp,
@@ -448,7 +407,7 @@ impl SegmentLog {
     ) -> Result<(Option<LeaderEpoch>, Timestamp), LookupError> {
         let entries = self.all_entries(view, Wait::Yes)?;
         let place = block_of(&entries, start + -1).unwrap_or(0);
-        let runs = self.runs_in(&view.file, block_range(&entries, place, view.bytes), Wait::Yes)?;
+        let runs = self.runs_in(&view.file, block_range(&entries, place, view.boundary.header), Wait::Yes)?;
         let epoch = runs.iter().take_while(|run| run.base < start).last().map(|run| run.epoch);
         let rest = entries[place + 1..].iter().map(|entry| entry.max_timestamp);
         let live = runs.iter().filter(|run| run.next_offset > start).map(|run| run.max_timestamp);

@@ -1,10 +1,11 @@
 //! Ordering an append: all checks and the assignment of the run's position, under the log's lock and without system
 //! calls.
 
-use super::{Answer, Op, QueuedRun, SegmentLog};
+use super::{Answer, Op, QueuedRun, SegmentLog, Tables};
 use crate::disk_space::NoSpace;
+use crate::extent::TABLE_RUN_BYTES_MAX;
 use crate::frame::HEADER_BYTES;
-use crate::segment::{Ordered, Segment, SegmentFile};
+use crate::segment::{RunInfo, Segment, SegmentFile};
 use crate::tail::TailRun;
 use chronik_core::pending::Done;
 use chronik_core::wal::{Appended, Refused, Rejected, Run};
@@ -17,6 +18,11 @@ impl QueuedRun {
 }
 
 impl SegmentLog {
+    /// Whether a run of this size begins an extent with a table, if the log has format 2.
+    pub(super) fn suits_table(&self, payload_bytes: u32) -> bool {
+        (self.shared.options.table_from_bytes..=TABLE_RUN_BYTES_MAX).contains(&payload_bytes)
+    }
+
     pub(super) fn order_append(&self, run: Run, done: Done<Answer<Appended>>) -> Result<(), Box<Rejected>> {
         let frame_bytes = (HEADER_BYTES + run.bytes.len()) as u64;
         let run_bytes_max = self.shared.options.run_bytes_max as usize;
@@ -46,7 +52,9 @@ impl SegmentLog {
         }
 
         let (previous_end, era, segment_bytes) = (inner.offsets.end, inner.era, inner.segment_bytes);
-        let fits = |last: &Segment| !last.sealed && (last.bytes == 0 || last.bytes + frame_bytes <= segment_bytes);
+        let fits = |last: &Segment| {
+            !last.sealed && (last.is_empty() || last.boundary.used_bytes() + frame_bytes <= segment_bytes)
+        };
         if !inner.segments.back().is_some_and(fits) {
             if let Some(last) = inner.segments.back_mut() {
                 last.sealed = true;
@@ -56,42 +64,31 @@ impl SegmentLog {
             inner.segments.push_back(Segment::new(Arc::new(file), previous_end));
             inner.segments_changed();
         }
-        let ordered = Ordered {
-            base: run.base,
-            next_offset: run.next_offset,
-            max_timestamp: run.max_timestamp,
-            epoch: run.epoch,
-            frame_bytes,
-        };
+        // Fits: `run_bytes_max` is a `u32`.
+        let payload_bytes = run.bytes.len() as u32;
+        let (suits_table, tables) = (self.suits_table(payload_bytes), inner.values.tables);
         let Some(last) = inner.segments.back_mut() else {
             unreachable!("a segment was added above if there was none");
         };
-        let position = last.push(ordered);
+        let info = RunInfo::of(&run, last.boundary.place(payload_bytes, suits_table && tables == Tables::Yes));
+        last.push(info);
         let segment = last.file.clone();
         inner.offsets.end = run.next_offset;
         inner.offsets.last_epoch = run.epoch;
-        inner.tail.push(TailRun {
-            base: run.base,
-            next_offset: run.next_offset,
-            max_timestamp: run.max_timestamp,
-            epoch: run.epoch,
-            payload: run.bytes.clone(),
-            segment: segment.number,
-            position,
-            era,
-        });
+        inner.tail.push(TailRun { info, payload: run.bytes.clone(), segment: segment.number, era });
         inner.writer.queue.push_back(Op::Append(QueuedRun {
             segment,
-            position,
-            base: run.base,
-            next_offset: run.next_offset,
+            info,
             previous_end,
-            max_timestamp: run.max_timestamp,
-            epoch: run.epoch,
             payload: run.bytes,
             era,
             done,
         }));
+        if suits_table && tables == Tables::Allowed {
+            inner.values.tables = Tables::Requested;
+            drop(inner);
+            self.store_format();
+        }
         Ok(())
     }
 }

@@ -10,6 +10,7 @@
 //! truncating remove them.
 
 use crate::disk::DiskFile;
+use crate::extent::Boundary;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::Arc;
@@ -98,7 +99,14 @@ impl Preallocation {
     }
 }
 
-static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
+pub(super) static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
+
+/// Removes all frames after `end` from the file. This is neither atomic nor durable.
+pub fn cut_file(file: &dyn DiskFile, end: Boundary) -> io::Result<()> {
+    // In this order, so that a full disk has room for the zeros if the file system copies on write.
+    file.set_len(end.data)?;
+    write_zeros(file, end.free_slots())
+}
 
 /// Writes zeros to a range of the file.
 pub fn write_zeros(file: &dyn DiskFile, range: Range<u64>) -> io::Result<()> {

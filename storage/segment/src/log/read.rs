@@ -3,14 +3,15 @@
 //!
 //! A read first runs on the calling thread with operations that do not wait for the device. If that is not possible, it
 //! runs on a reader thread. One answer may combine several parts, from files and then from the tail. The frame headers
-//! are removed without another copy: the payloads are slices of one buffer.
+//! are removed without another copy: the payloads are slices of one buffer, and adjacent ones share a slice.
 
 use super::in_files::RUN_BYTES_MIN;
 use super::lookup::{LookupError, View, block_range};
 use super::replace::Layout;
-use super::{Answer, BOOKMARKS_MAX, Bookmark, SegmentLog};
+use super::{Answer, BOOKMARKS_MAX, Bookmark, SegmentLog, Tables};
 use crate::buffers::{SCRATCH_BYTES, with_scratch};
 use crate::disk::{Shortage, Wait, read_full};
+use crate::extent::{Boundary, Span, TABLE_BYTES};
 use crate::frame::{FrameHeader, HEADER_BYTES};
 use crate::handles::Handle;
 use crate::index::block_of;
@@ -105,14 +106,30 @@ pub(super) fn takes(range: &ReadRange, bytes_left: usize, is_first: bool, next_o
 
 /// Complete and valid frames at the beginning of a buffer.
 struct Frames {
-    /// The positions of their payloads.
+    /// The ranges of adjacent payloads in the buffer.
     payloads: SmallVec<[Range<usize>; 4]>,
     base: Offset,
     next_offset: Offset,
-    /// End of the last frame; zero if there is none.
-    end: usize,
+    /// Where the bytes of the first frame begin in the file: see [`Span::added`].
+    start: u64,
+    /// The last frame, if there is any.
+    last: Option<Span>,
     /// Whether the next frame may fit as well.
     more: bool,
+}
+
+/// Bytes of a file, and their position in it.
+#[derive(Clone, Copy)]
+pub(super) struct Window<'a> {
+    pub at: u64,
+    pub bytes: &'a [u8],
+}
+
+impl<'a> Window<'a> {
+    /// The bytes from `position` on. Empty if the position is outside.
+    pub fn bytes_from(&self, position: u64) -> &'a [u8] {
+        position.checked_sub(self.at).and_then(|inside| self.bytes.get(inside as usize..)).unwrap_or_default()
+    }
 }
 
 /// Position of a run in a segment.
@@ -129,7 +146,8 @@ pub(super) struct Piece {
     pub file: Arc<SegmentFile>,
     place: RunPosition,
     /// End of the frames that the file contains.
-    pub end: u64,
+    pub end: Boundary,
+    pub has_tables: bool,
     /// End offset of the last of these frames.
     pub log_end: Offset,
     pub layout: Layout,
@@ -217,10 +235,10 @@ impl SegmentLog {
         }
         if inner.tail.covers(from) {
             for run in inner.tail.past(from) {
-                if !gathered.takes(run.next_offset, run.payload.len()) {
+                if !gathered.takes(run.info.next_offset, run.payload.len()) {
                     break;
                 }
-                gathered.advance(run.base, run.next_offset);
+                gathered.advance(run.info.base, run.info.next_offset);
                 gathered.chunk.bytes.append(run.payload.clone());
             }
             return Ok(Step::Finished);
@@ -274,45 +292,64 @@ impl SegmentLog {
         gathered: &mut ReadBuilder,
         wait: Wait,
     ) -> Result<bool, LookupError> {
-        if position >= piece.end {
+        if position >= piece.end.header {
             return Err(LookupError::Stale);
         }
+        if !piece.has_tables {
+            return self.read_window(piece, handle, Window { at: position, bytes: &[] }, position, gathered, wait);
+        }
+        // The payloads of earlier runs may lie between the table and the first payload that is needed.
+        let mut table = [0; TABLE_BYTES];
+        let read = read_full(&*handle.file, &mut table, position, wait)?;
+        let first = FrameHeader::decode(&table[..read], piece.file.salt).map(|header| header.span(position));
+        let at = first.map_or(position, |first| first.added().start.min(piece.end.data));
+        self.read_window(piece, handle, Window { at: position, bytes: &table[..read] }, at, gathered, wait)
+    }
+
+    /// Reads from `at` on, and adds the frames that begin with `table`. It has their headers that lie before `at`.
+    fn read_window(
+        &self,
+        piece: &Piece,
+        handle: &Handle,
+        table: Window<'_>,
+        at: u64,
+        gathered: &mut ReadBuilder,
+        wait: Wait,
+    ) -> Result<bool, LookupError> {
         let file = &piece.file;
-        let mut bytes = (gathered.bytes_left() + gathered.bytes_left() / 16 + HEADERS_BYTES).min(piece.end - position);
+        let mut bytes = (gathered.bytes_left() + gathered.bytes_left() / 16 + HEADERS_BYTES).min(piece.end.data - at);
         // Cached bytes that were verified before are not verified again. A read that waits may get them from the device.
         let verified_end = match wait {
             Wait::No if self.shared.options.send_from_files => {
-                self.inner().reads.verified.verified_end(file.number, position)
+                self.inner().reads.verified.verified_end(file.number, at)
             }
-            _ => position,
+            _ => at,
         };
         loop {
-            let find = |window: &[u8]| self.find_frames(piece, window, verified_end - position, gathered);
+            let find = |bytes: &[u8]| self.find_frames(piece, table, Window { at, bytes }, verified_end, gathered);
             let (frames, buffer) = if bytes <= SCRATCH_BYTES as u64 {
                 // Copying only the frames that fit keeps the memory for many small answers low.
                 with_scratch(|scratch| {
-                    let read = read_full(&*handle.file, &mut scratch[..bytes as usize], position, wait)?;
+                    let read = read_full(&*handle.file, &mut scratch[..bytes as usize], at, wait)?;
                     let frames = find(&scratch[..read])?;
-                    let needed = frames.end.max(HEADER_BYTES.min(read));
+                    let needed = frames.last.map_or(HEADER_BYTES.min(read), |last| (last.end() - at) as usize);
                     Ok::<_, LookupError>((frames, Bytes::copy_from_slice(&scratch[..needed])))
                 })?
             } else {
-                let buffer = self.shared.read_buffers.read(&*handle.file, bytes as usize, position, wait)?;
+                let buffer = self.shared.read_buffers.read(&*handle.file, bytes as usize, at, wait)?;
                 (find(&buffer)?, buffer)
             };
-            if frames.end > 0 {
-                let end = position + frames.end as u64;
-                let payload_bytes = frames.end / frames.payloads.len().max(1) - HEADER_BYTES;
+            if let Some(end) = frames.last.map(|last| last.after()) {
                 let mut inner = self.inner();
                 if inner.layout().replacements != piece.layout.replacements {
                     // The frames may be those of another file.
                     return Err(LookupError::Stale);
                 }
-                inner.reads.small_runs = payload_bytes < RUN_BYTES_MIN;
+                inner.reads.small_runs = end.data - at < (frames.payloads.len() * RUN_BYTES_MIN) as u64;
                 if inner.layout() == piece.layout {
-                    inner.put_bookmark(frames.next_offset, file.number, end);
-                    if end > verified_end {
-                        inner.reads.verified.add(file.number, position..end);
+                    inner.put_bookmark(frames.next_offset, file.number, end.header);
+                    if end.data > verified_end {
+                        inner.reads.verified.add(file.number, frames.start..end.data);
                     }
                 }
                 drop(inner);
@@ -322,17 +359,18 @@ impl SegmentLog {
             }
             // The buffer does not contain a whole frame: it is too small, or the file or the page cache contains less
             // than expected.
-            let Some(header) = FrameHeader::decode(&buffer, file.salt) else {
+            let Some(header) = FrameHeader::decode(if at > table.at { table.bytes } else { &buffer }, file.salt) else {
                 return Err(self.short(piece, gathered, wait));
             };
             if !gathered.takes(header.next_offset, header.payload_bytes as usize) {
                 return Ok(false);
             }
             // Also refuses a header that claims more bytes than the file has, before memory is allocated for it.
-            if bytes >= header.frame_bytes() || header.frame_bytes() > piece.end - position {
+            let end = header.span(table.at).end();
+            if at + bytes >= end || end > piece.end.data {
                 return Err(self.short(piece, gathered, wait));
             }
-            bytes = header.frame_bytes();
+            bytes = end - at;
         }
     }
 
@@ -345,49 +383,62 @@ impl SegmentLog {
         }
     }
 
-    /// Finds the complete frames at the beginning of `window` that fit, and checks them. The checksums of the payloads in
-    /// the first `verified_bytes` are not checked again.
+    /// Finds the frames from the beginning of `table` on that are complete in `window` and fit, and checks them. The checksums
+    /// of payloads before `verified_end` are not checked again.
     fn find_frames(
         &self,
         piece: &Piece,
-        window: &[u8],
-        verified_bytes: u64,
+        table: Window<'_>,
+        window: Window<'_>,
+        verified_end: u64,
         gathered: &ReadBuilder,
     ) -> Result<Frames, LookupError> {
         let mut frames = Frames {
             payloads: SmallVec::new(),
             base: gathered.chunk.next_offset,
             next_offset: gathered.chunk.next_offset,
-            end: 0,
+            start: window.at,
+            last: None,
             more: true,
         };
         let mut bytes_left = gathered.bytes_left() as usize;
-        while frames.end + HEADER_BYTES <= window.len() {
-            let header = FrameHeader::decode(&window[frames.end..], piece.file.salt);
-            // A frame that extends past the end of the file's data would hide the runs after it.
-            let follows = frames.next_offset.0 + 1..=piece.log_end.0;
-            let Some(header) = header.filter(|header| follows.contains(&header.next_offset.0)) else {
-                return self.valid_frames(piece, frames);
-            };
-            let payload = frames.end + HEADER_BYTES..frames.end + header.frame_bytes() as usize;
-            if payload.end > window.len() {
+        // Payloads ascend from here.
+        let mut next = Boundary { header: table.at, data: window.at, slots: 0 };
+        while next.header < piece.end.header {
+            let bytes = if next.header < window.at { table } else { window }.bytes_from(next.header);
+            if bytes.len() < HEADER_BYTES {
                 break;
             }
-            let is_first = gathered.is_empty() && frames.payloads.is_empty();
+            // A frame that extends past the end of the file's data would hide the runs after it.
+            let follows = frames.next_offset.0 + 1..=piece.log_end.0;
+            let is_next = |header: &FrameHeader| {
+                follows.contains(&header.next_offset.0) && header.span(next.header).payload >= next.data
+            };
+            let Some(header) = FrameHeader::decode(bytes, piece.file.salt).filter(is_next) else {
+                return self.valid_frames(piece, frames);
+            };
+            let span = header.span(next.header);
+            let payload = (span.payload - window.at) as usize..(span.end() - window.at) as usize;
+            if payload.end > window.bytes.len() {
+                break;
+            }
+            let is_first = gathered.is_empty() && frames.last.is_none();
             if !takes(&gathered.range, bytes_left, is_first, header.next_offset, payload.len()) {
                 frames.more = false;
                 break;
             }
-            if payload.end as u64 > verified_bytes && crc32c::crc32c(&window[payload.clone()]) != header.payload_crc {
+            if span.end() > verified_end && crc32c::crc32c(&window.bytes[payload.clone()]) != header.payload_crc {
                 return self.valid_frames(piece, frames);
             }
-            if frames.payloads.is_empty() {
-                frames.base = header.base;
+            if frames.last.is_none() {
+                (frames.base, frames.start) = (header.base, span.added().start);
             }
-            frames.next_offset = header.next_offset;
-            frames.end = payload.end;
+            (frames.next_offset, frames.last, next) = (header.next_offset, Some(span), span.after());
             bytes_left = bytes_left.saturating_sub(payload.len());
-            frames.payloads.push(payload);
+            match frames.payloads.last_mut() {
+                Some(adjacent) if adjacent.end == payload.start => adjacent.end = payload.end,
+                _ => frames.payloads.push(payload),
+            }
         }
         Ok(frames)
     }
@@ -434,7 +485,7 @@ impl SegmentLog {
         let entries = self.all_entries(view, wait)?;
         for place in block_of(&entries, start).unwrap_or(0)..entries.len() {
             if entries[place].max_timestamp >= time {
-                let runs = self.runs_in(&view.file, block_range(&entries, place, view.bytes), wait)?;
+                let runs = self.runs_in(&view.file, block_range(&entries, place, view.boundary.header), wait)?;
                 let hit = runs.iter().find(|run| run.next_offset > start && run.max_timestamp >= time);
                 if let Some(run) = hit {
                     return Ok(Some(run.base));
@@ -448,7 +499,7 @@ impl SegmentLog {
 /// Position of the first run in a segment that extends past `from`.
 fn place_of(segment: &Segment, from: Offset) -> RunPosition {
     match block_of(&segment.recent, from) {
-        Some(place) => RunPosition::Within(block_range(&segment.recent, place, segment.bytes)),
+        Some(place) => RunPosition::Within(block_range(&segment.recent, place, segment.boundary.header)),
         None if segment.covered_bytes > 0 => RunPosition::Covered(segment.covered_bytes),
         None => RunPosition::At(0),
     }
@@ -462,7 +513,8 @@ impl super::Inner {
         Some(Piece {
             file: segment.file.clone(),
             place: self.bookmark(segment, from).map_or_else(|| place_of(segment, from), RunPosition::At),
-            end: self.on_disk_bytes(segment),
+            end: self.on_disk(segment),
+            has_tables: self.values.tables == Tables::Yes,
             log_end: segment.end,
             layout: self.layout(),
         })

@@ -19,13 +19,13 @@
 
 use super::lookup::View;
 use super::write::Outcomes;
-use super::{Answer, Inner, SegmentLog};
+use super::{Answer, Inner, SegmentLog, Tables};
 use crate::control::Intent;
 use crate::disk::{Disk, DiskFile, Shortage, Wait, remove_if_there, write_all};
-use crate::frame::{FrameHeader, HEADER_BYTES};
+use crate::frame::HEADER_BYTES;
 use crate::handles::Handle;
 use crate::journal::Before;
-use crate::segment::{Ordered, Segment, SegmentFile};
+use crate::segment::{RunInfo, Segment, SegmentFile};
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::wal::{Cause, Replacement, Run, WalError};
 use std::io;
@@ -36,7 +36,7 @@ use std::sync::Arc;
 /// Suffix of the file of a new segment that is not installed yet.
 pub const REPLACEMENT: &str = ".replacement";
 
-/// Frames are collected up to this size and then written together. Each write is followed by its writeback, so that the
+/// Extents are collected up to this size and then written together. Each write is followed by its writeback, so that the
 /// final sync has little to do and does not delay other syncs.
 const BUFFER_BYTES: usize = 1 << 20;
 
@@ -103,7 +103,8 @@ struct NewSegment {
     segment: Segment,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
-    /// Frames that are not written yet.
+    has_tables: bool,
+    /// Extents that are not written yet.
     buffer: Vec<u8>,
     /// The file no longer has its temporary name.
     installed: bool,
@@ -136,6 +137,7 @@ impl SegmentLog {
         }
         let (previous_end, last_epoch) = (begin.first_previous_end, last.last_epoch);
         let old: Vec<_> = old.into_iter().map(|segment| segment.file.clone()).collect();
+        let has_tables = inner.values.tables == Tables::Yes;
         drop(inner);
 
         let number = self.shared.next_segment_number();
@@ -154,6 +156,7 @@ impl SegmentLog {
             segment: Segment::new(file, previous_end),
             path,
             file: created.map_err(unchanged)?,
+            has_tables,
             buffer: Vec::new(),
             installed: false,
             log,
@@ -243,7 +246,7 @@ impl SegmentLog {
         self.shared.handles.put(new.segment.file.number, new.file.clone());
         let segment = std::mem::replace(&mut new.segment, Segment::new(first.clone(), Offset::ZERO));
         let begins_below_start = segment.file.base < inner.offsets.start;
-        inner.reads.verified.add(segment.file.number, 0..segment.bytes);
+        inner.reads.verified.add(segment.file.number, 0..segment.boundary.data);
         inner.segments.drain(place..place + new.old.len());
         inner.segments.insert(place, segment);
         inner.segments_changed();
@@ -335,9 +338,9 @@ impl NewSegment {
         if shared.space_budget.left(&*shared.disk) < self.buffer.len() as u64 {
             return Err(WalError::Full);
         }
-        let position = self.segment.bytes - self.buffer.len() as u64;
+        let position = self.segment.boundary.data - self.buffer.len() as u64;
         write_all(&*self.file, &self.buffer, position).map_err(unchanged)?;
-        self.file.write_back(position..self.segment.bytes);
+        self.file.write_back(position..self.segment.boundary.data);
         self.buffer.clear();
         Ok(())
     }
@@ -358,30 +361,21 @@ impl Replacement for NewSegment {
         if run.bytes.len() > run_bytes_max {
             return Err(WalError::Io(Cause::new(format!("a run may hold at most {run_bytes_max} bytes"))));
         }
-        let header = FrameHeader {
-            payload_bytes: run.bytes.len() as u32,
-            payload_crc: run.bytes.crc32c(),
-            base: run.base,
-            next_offset: run.next_offset,
-            previous_end: if segment.bytes == 0 { segment.first_previous_end } else { segment.end },
-            durable_end: self.end,
-            max_timestamp: run.max_timestamp,
-            epoch: run.epoch,
-        };
-        self.buffer.extend_from_slice(&header.encode(segment.file.salt));
+        let payload_bytes = run.bytes.len() as u32;
+        let span = segment.boundary.place(payload_bytes, self.has_tables && self.log.suits_table(payload_bytes));
+        let info = RunInfo::of(&run, span);
+        let previous_end = if segment.is_empty() { segment.first_previous_end } else { segment.end };
+        let header = info.header(&run.bytes, previous_end, self.end).encode(segment.file.salt);
+        let buffer_at = segment.boundary.data - self.buffer.len() as u64;
+        self.buffer.resize((span.payload - buffer_at) as usize, 0);
+        self.buffer[(span.header - buffer_at) as usize..][..HEADER_BYTES].copy_from_slice(&header);
         run.bytes.slices().for_each(|slice| self.buffer.extend_from_slice(slice));
-        segment.push(Ordered {
-            base: run.base,
-            next_offset: run.next_offset,
-            max_timestamp: run.max_timestamp,
-            epoch: run.epoch,
-            frame_bytes: (HEADER_BYTES + run.bytes.len()) as u64,
-        });
-        if self.buffer.len() >= BUFFER_BYTES { self.flush() } else { Ok(()) }
+        segment.push(info);
+        if self.buffer.len() >= BUFFER_BYTES && span.slots_after == 0 { self.flush() } else { Ok(()) }
     }
 
     fn commit(mut self: Box<Self>) -> Answer<()> {
-        if self.segment.bytes == 0 || self.segment.end != self.end || self.segment.last_epoch != self.last_epoch {
+        if self.segment.is_empty() || self.segment.end != self.end || self.segment.last_epoch != self.last_epoch {
             return Err(self.out_of_range());
         }
         self.flush()?;

@@ -7,33 +7,18 @@
 use super::lookup::LookupError;
 use super::write::Outcomes;
 use super::{Answer, Dirty, Inner, SegmentLog, SyncWaiter};
-use crate::disk::{Disk, DiskFile, Durable, Wait, read_full, replace};
+use crate::disk::{Disk, Durable, Wait, read_full, replace};
 use crate::frame::{FrameHeader, HEADER_BYTES};
 use crate::index::{self, Covered};
 use crate::journal::PART_BYTES_MAX;
-use crate::segment::SegmentFile;
+use crate::threads::Lane;
 use chronik_core::ids::Offset;
 use chronik_core::pending::{Done, Started};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::Cause;
 use std::io;
-use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, MutexGuard};
-
-/// The unsynced data of a round, if it is a single range of one file.
-pub struct Part {
-    pub segment: Arc<SegmentFile>,
-    pub file: Arc<dyn DiskFile>,
-    pub range: Range<u64>,
-}
-
-impl Part {
-    pub fn bytes(&self) -> usize {
-        // At most `PART_BYTES_MAX`.
-        (self.range.end - self.range.start) as usize
-    }
-}
 
 /// One sync of one log. Keeps the affected files open.
 pub struct Round {
@@ -61,12 +46,12 @@ impl Round {
 }
 
 impl Round {
-    /// Length of the ranges to sync, including gaps between writes.
+    /// Length of the ranges to sync.
     pub fn bytes(&self) -> u64 {
-        self.dirty.iter().map(|dirty| dirty.range.end - dirty.range.start).sum()
+        self.dirty.iter().map(Dirty::bytes).sum()
     }
 
-    /// Whether the round is one short range of a file whose name is durable.
+    /// Whether the round has few bytes, all in one file whose name is durable.
     pub fn is_small(&self) -> bool {
         self.dirty.len() == 1 && !self.names && self.bytes() <= PART_BYTES_MAX
     }
@@ -75,12 +60,12 @@ impl Round {
 impl SegmentLog {
     /// The data of a small round for the journal. `None` if the round is not small, if a truncation is pending, or if
     /// the file no longer belongs to the log: after a truncation, a new file may have the same name.
-    pub fn part_of(&self, round: &Round) -> Option<Part> {
+    pub fn part_of(&self, round: &Round) -> Option<Dirty> {
         let dirty = round.dirty.first().filter(|_| round.is_small())?;
         let inner = self.inner();
         let is_there = || inner.segments.iter().rev().any(|segment| segment.file.number == dirty.segment.number);
         let valid = inner.writer.cuts_pending == 0 && !inner.closing.released && inner.failed.is_none() && is_there();
-        valid.then(|| Part { segment: dirty.segment.clone(), file: dirty.file.clone(), range: dirty.range.clone() })
+        valid.then(|| dirty.clone())
     }
 
     /// Records that the log's own files are being synced for the current round.
@@ -129,8 +114,13 @@ impl SegmentLog {
     fn add_to_syncer(&self, mut inner: MutexGuard<'_, Inner>) {
         if let Some(log) = self.arc() {
             inner.syncs.is_scheduled = true;
+            let awaits_rewrite = inner.syncs.awaits_rewrite;
             drop(inner);
-            self.shared.syncer.add(&self.shared, log);
+            if awaits_rewrite {
+                self.shared.threads.run(Lane::Work, Box::new(move || log.rewrite_and_sync()));
+            } else {
+                self.shared.syncer.add(&self.shared, log);
+            }
         }
     }
 
@@ -196,7 +186,7 @@ impl SegmentLog {
     fn write_due_indexes(&self) {
         let inner = self.inner();
         let due = |segment: &crate::segment::Segment| {
-            let uncovered = segment.bytes - segment.covered_bytes;
+            let uncovered = segment.boundary.header - segment.covered_bytes;
             segment.sealed && uncovered > 0 || uncovered >= self.shared.options.checkpoint_bytes
         };
         let any_due = inner.segments.iter().rev().take_while(|segment| !segment.sealed || due(segment)).any(due);
@@ -215,7 +205,7 @@ impl SegmentLog {
         }
         let numbers: Vec<_> = {
             let inner = self.inner();
-            let uncovered = inner.segments.iter().filter(|segment| segment.covered_bytes < segment.bytes);
+            let uncovered = inner.segments.iter().filter(|segment| segment.covered_bytes < segment.boundary.header);
             uncovered.map(|segment| segment.file.number).collect()
         };
         for number in numbers {
@@ -231,7 +221,7 @@ impl SegmentLog {
         // covered.
         let Some(segment) = inner.segment_of(number).filter(|_| inner.writer.cuts_pending == 0) else { return Ok(()) };
         let (bytes, last_position) = if segment.end <= durable_end && (segment.sealed || closing) {
-            (segment.bytes, segment.last_position)
+            (segment.boundary.header, segment.last_position)
         } else {
             // Ends at a block that begins at or before the durable end, so everything before it is durable.
             match index::block_of(&segment.recent, durable_end).map(|block| segment.recent[block]) {
@@ -239,7 +229,7 @@ impl SegmentLog {
                 _ => return Ok(()),
             }
         };
-        let (segment_bytes, zeros_follow) = (segment.bytes, inner.writer.preallocation.is_in(number));
+        let (end, zeros_follow) = (segment.boundary, inner.writer.preallocation.is_in(number));
         let file = segment.file.clone();
         let covered_before = segment.covered_bytes;
         let first_previous_end = segment.first_previous_end;
@@ -269,12 +259,12 @@ impl SegmentLog {
         let name = crate::segment::SegmentFile::index_name(file.base);
         replace(&*self.shared.disk, &self.dir, &name, &index::encode(&covered, &entries), Durable::Eventually)?;
 
-        if bytes == segment_bytes && zeros_follow {
+        if bytes == end.header && zeros_follow {
             // The writer uses another segment now, or will not write again.
-            handle.file.set_len(bytes)?;
+            handle.file.set_len(end.data)?;
         }
         let mut inner = self.inner();
-        if bytes == segment_bytes && inner.writer.preallocation.is_in(number) {
+        if bytes == end.header && inner.writer.preallocation.is_in(number) {
             inner.writer.preallocation.forget();
         }
         if inner.era == era

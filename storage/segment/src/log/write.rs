@@ -6,10 +6,10 @@
 //! on a thread.
 
 use super::change::Change;
-use super::preallocate::write_zeros;
+use super::preallocate::{ZEROS, write_zeros};
 use super::{Answer, Dirty, Inner, Op, QueuedRun, SegmentLog, SyncWaiter};
 use crate::disk::{Disk, DiskFile, Shortage};
-use crate::frame::FrameHeader;
+use crate::frame::HEADER_BYTES;
 use crate::shared::Shared;
 use crate::threads::Lane;
 use chronik_core::ids::Offset;
@@ -150,7 +150,7 @@ impl SegmentLog {
 
     /// Range to fill with zeros after `last` is written.
     fn zeros_after(&self, inner: &mut Inner, last: &QueuedRun) -> Option<Range<u64>> {
-        let end = last.position + last.frame_bytes();
+        let end = last.info.span.end();
         let window_bytes = self.shared.options.write_ahead_bytes;
         let segment_bytes = inner.segment_bytes;
         inner.writer.preallocation.due(
@@ -167,16 +167,8 @@ impl SegmentLog {
         for runs in runs.chunk_by(|run, next| run.segment.number == next.segment.number) {
             let [first, ..] = runs else { continue };
             let file = self.file_to_write(first, &mut written)?;
-            let headers: Batch<_> = runs.iter().map(|run| run.header(durable_end).encode(run.segment.salt)).collect();
-            let mut slices: SmallVec<[_; 3]> = SmallVec::with_capacity(3 * runs.len());
-            for (run, header) in runs.iter().zip(&headers) {
-                slices.push(IoSlice::new(header));
-                slices.extend(run.payload.slices().map(IoSlice::new));
-            }
-            write_slices(&*file, &mut slices, first.position)?;
+            written.dirty.extend(write_frames(file, runs, durable_end)?);
             written.bytes += runs.iter().map(QueuedRun::frame_bytes).sum::<u64>();
-            let end = first.position + runs.iter().map(QueuedRun::frame_bytes).sum::<u64>();
-            written.dirty.push(Dirty { segment: first.segment.clone(), file, range: first.position..end });
         }
         if let (Some(range), Some(last)) = (ahead, written.dirty.last()) {
             let upto = range.end;
@@ -188,7 +180,7 @@ impl SegmentLog {
 
     /// The file for a run. It is created if the run is the first of its segment.
     fn file_to_write(&self, run: &QueuedRun, written: &mut Written) -> io::Result<Arc<dyn DiskFile>> {
-        if run.position > 0 {
+        if run.info.span.header > 0 {
             return Ok(self.shared.open_to_write(&run.segment)?.file.clone());
         }
         self.shared.check_descriptors()?;
@@ -223,20 +215,20 @@ impl SegmentLog {
             Ok(written) if inner.failed.is_none() => {
                 inner.writer.stalls = 0;
                 if let Some(last) = runs.last() {
-                    let cached = inner.tail.mark_written(last.next_offset, last.era);
-                    evictable = Some((last.next_offset, last.era, cached));
+                    let cached = inner.tail.mark_written(last.info.next_offset, last.era);
+                    evictable = Some((last.info.next_offset, last.era, cached));
                     if last.era == inner.era {
-                        inner.offsets.written_end = inner.offsets.written_end.max(last.next_offset);
+                        inner.offsets.written_end = inner.offsets.written_end.max(last.info.next_offset);
                         // Written data of an earlier era lies before the cut, or is truncated before the next write.
                         for file in &written.dirty {
-                            inner.reads.verified.add(file.segment.number, file.range.clone());
+                            inner.reads.verified.add(file.segment.number, file.added.clone());
                         }
                     }
                 }
-                inner.seal_pending |= runs.iter().any(|run| run.position == 0);
+                inner.seal_pending |= runs.iter().any(|run| run.info.span.header == 0);
                 inner.count_written(written);
                 write_back = inner.write_back_due(self.shared.options.write_back_bytes);
-                let written_end = runs.last().map_or(inner.offsets.written_end, |last| last.next_offset);
+                let written_end = runs.last().map_or(inner.offsets.written_end, |last| last.info.next_offset);
                 outcomes.appends.extend(runs.into_iter().map(|run| (run.done, Ok(Appended { written_end }))));
             }
             outcome => {
@@ -309,20 +301,35 @@ impl SegmentLog {
     }
 }
 
-impl QueuedRun {
-    fn header(&self, durable_end: Offset) -> FrameHeader {
-        FrameHeader {
-            // Fits: `run_bytes_max` is a `u32`.
-            payload_bytes: self.payload.len() as u32,
-            payload_crc: self.payload.crc32c(),
-            base: self.base,
-            next_offset: self.next_offset,
-            previous_end: self.previous_end,
-            durable_end,
-            max_timestamp: self.max_timestamp,
-            epoch: self.epoch,
+/// Writes successive runs of one segment. The headers that belong to an existing table take one write, and all else another.
+fn write_frames(file: Arc<dyn DiskFile>, runs: &[QueuedRun], durable_end: Offset) -> io::Result<Option<Dirty>> {
+    let (Some(first), Some(last)) = (runs.first(), runs.last()) else { return Ok(None) };
+    let encode =
+        |run: &QueuedRun| run.info.header(&run.payload, run.previous_end, durable_end).encode(run.segment.salt);
+    let headers: Batch<_> = runs.iter().map(encode).collect();
+    let (mut headers, mut in_old_table) = (headers.as_flattened(), &[][..]);
+    let mut slices: SmallVec<[_; 3]> = SmallVec::with_capacity(3 * runs.len());
+    for extent in runs.chunk_by(|run, _| run.info.span.slots_after > 0) {
+        let (span, slots);
+        (span, (slots, headers)) = (extent[0].info.span, headers.split_at(extent.len() * HEADER_BYTES));
+        if span.begins_extent() {
+            let free = &ZEROS[..(span.payload - span.header) as usize - slots.len()];
+            slices.extend([slots, free].into_iter().filter(|bytes| !bytes.is_empty()).map(IoSlice::new));
+        } else {
+            in_old_table = slots;
         }
+        slices.extend(extent.iter().flat_map(|run| run.payload.slices()).map(IoSlice::new));
     }
+    let (begin, end) = (first.info.span.before(), last.info.span.after());
+    write_slices(&*file, &mut slices, begin.data)?;
+    write_slices(&*file, &mut [IoSlice::new(in_old_table)], begin.header)?;
+    Ok(Some(Dirty {
+        segment: first.segment.clone(),
+        file,
+        added: begin.data..end.data,
+        slots: begin.header..begin.header + in_old_table.len() as u64,
+        free_slots: end.free_slots(),
+    }))
 }
 
 impl Inner {
@@ -376,10 +383,7 @@ impl Inner {
         }
         for file in written.dirty {
             match self.syncs.dirty.iter_mut().find(|dirty| dirty.segment.number == file.segment.number) {
-                Some(dirty) => {
-                    dirty.range.start = dirty.range.start.min(file.range.start);
-                    dirty.range.end = dirty.range.end.max(file.range.end);
-                }
+                Some(dirty) => dirty.extend(&file),
                 None => self.syncs.dirty.push(file),
             }
         }

@@ -30,8 +30,8 @@ pub(super) struct Writeback {
 impl Writeback {
     fn due(&mut self, dirty: &Dirty, range_bytes_min: u64) -> Option<WritebackRange> {
         let (number, started) = self.started;
-        let from = if number == dirty.segment.number { started.max(dirty.range.start) } else { dirty.range.start };
-        let upto = dirty.range.end;
+        let from = if number == dirty.segment.number { started.max(dirty.added.start) } else { dirty.added.start };
+        let upto = dirty.added.end;
         if self.is_running || range_bytes_min == 0 || upto < from + range_bytes_min {
             return None;
         }

@@ -15,6 +15,11 @@ pub fn options() -> SegmentOptions {
     SegmentOptions { tail_cache_bytes: 0, open_files_max: 8, write_ahead_bytes: 700, ..SegmentOptions::default() }
 }
 
+/// For random tests: with odd seeds, logs change to format 2 and mix both kinds of extents.
+pub fn options_for(seed: u64) -> SegmentOptions {
+    SegmentOptions { format: 1 + (seed % 2) as i16, table_from_bytes: 200, ..options() }
+}
+
 /// The log of these tests.
 pub const LOG: LogId = LogId { topic: chronik_core::ids::TopicId([7; 16]), partition: 0 };
 
@@ -35,6 +40,15 @@ impl Bench {
     }
 
     pub fn open_with(disk: &SimDisk, seed: u64, options: SegmentOptions) -> Result<Self, EngineError> {
+        Self::start(disk, seed, options, false)
+    }
+
+    /// Leaves unsynced data to the open log.
+    pub fn open_unsynced(disk: &SimDisk, seed: u64, options: SegmentOptions) -> Result<Self, EngineError> {
+        Self::start(disk, seed, options, true)
+    }
+
+    fn start(disk: &SimDisk, seed: u64, options: SegmentOptions, unsynced: bool) -> Result<Self, EngineError> {
         use chronik_core::wal::WalEngine;
         let threads = SimThreads::new(seed);
         let engine = SegmentEngine::over(Arc::new(disk.clone()), Arc::new(threads.clone()), options);
@@ -43,7 +57,7 @@ impl Bench {
             source: chronik_core::wal::Cause::new(error),
         })?;
         let how = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: 2000 };
-        let wal = threads.drive(engine.open(LOG, how))?;
+        let wal = threads.drive(if unsynced { engine.open_unsynced(LOG, how) } else { engine.open(LOG, how) })?;
         Ok(Self { disk: disk.clone(), threads, engine, log: Log { wal } })
     }
 

@@ -26,6 +26,8 @@ pub struct LogFiles;
 const TOPIC: TopicId = TopicId([9; 16]);
 /// Small, so that a log of a few hundred bytes has several segments.
 const SEGMENT_BYTES: u64 = 400;
+/// Some of the runs that the first inputs contain begin a table.
+const TABLE_FROM_BYTES: u32 = 100;
 const JOURNAL_BYTES: u64 = 16 << 10;
 /// The base offsets that segments may have.
 const BASES: [i64; 12] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 1_000];
@@ -75,7 +77,7 @@ fn files(mut input: &[u8]) -> Vec<(usize, &[u8])> {
 
 fn options() -> SegmentOptions {
     let mut options = SegmentOptions { free_bytes_min: 1000, write_ahead_bytes: 4096, ..SegmentOptions::default() };
-    options.tail_cache_bytes = 1 << 16;
+    (options.tail_cache_bytes, options.format, options.table_from_bytes) = (1 << 16, 2, TABLE_FROM_BYTES);
     options.sync.journal_bytes = JOURNAL_BYTES;
     options
 }
@@ -189,12 +191,12 @@ fn sound_frames(disk: &MemoryDisk) -> Frames {
         // A journal consists mostly of zeros, which are skipped quickly.
         while let Some(at) = bytes[next..].iter().position(|byte| *byte == b'c').map(|found| next + found) {
             next = at + 1;
-            if !bytes[at..].starts_with(b"cRn1") {
+            if !bytes[at..].starts_with(b"cRn") {
                 continue;
             }
             let headers = salts.iter().filter_map(|salt| FrameHeader::decode(&bytes[at..], *salt));
             for header in headers {
-                let from = at + HEADER_BYTES;
+                let from = at + header.payload_distance as usize;
                 let payload = bytes.get(from..from + header.payload_bytes as usize);
                 if let Some(payload) = payload
                     && crc32c::crc32c(payload) == header.payload_crc
@@ -383,7 +385,7 @@ fn mend_file(name: &Path, partition: i32, bytes: &mut [u8]) {
         let crc = crc32c::crc32c(&bytes[8..end]);
         put(bytes, 4, crc);
     } else if file == "control" && bytes.len() >= 8 {
-        let crc = crc32c::crc32c(&bytes[8..]);
+        let crc = crc32c::crc32c_append(u32::from(bytes.starts_with(b"cRc2")), &bytes[8..]);
         put(bytes, 4, crc);
     } else if file.ends_with(".index") && bytes.len() >= 56 {
         let entries = bytes[56..].len() / 32;
@@ -395,18 +397,21 @@ fn mend_file(name: &Path, partition: i32, bytes: &mut [u8]) {
     } else if let Some(base) = file.strip_suffix(".log").and_then(|base| base.parse().ok()) {
         let salt = salt(id(partition), Offset(base));
         let mut at = 0;
-        while bytes[at..].starts_with(b"cRn1") && bytes.len() - at >= HEADER_BYTES {
+        while bytes[at..].starts_with(b"cRn") && bytes.len() - at >= HEADER_BYTES {
             let frame = &mut bytes[at..];
-            let room = frame.len() - HEADER_BYTES;
-            let claimed = u32::from_le_bytes([frame[8], frame[9], frame[10], frame[11]]) as usize;
+            let (distance, slots_after) = match frame[3] {
+                b'2' => (u32::from_le_bytes([frame[60], frame[61], frame[62], 0]) as usize, frame[63]),
+                _ => (HEADER_BYTES, 0),
+            };
+            let end = distance + u32::from_le_bytes([frame[8], frame[9], frame[10], frame[11]]) as usize;
             // One in four frames keeps a wrong payload or length: the frames after it must still be found.
-            if !frame[4].is_multiple_of(4) && claimed <= room {
-                let crc = crc32c::crc32c(&frame[HEADER_BYTES..HEADER_BYTES + claimed]);
+            if !frame[4].is_multiple_of(4) && end <= frame.len() {
+                let crc = crc32c::crc32c(&frame[distance..end]);
                 put(frame, 12, crc);
             }
             let crc = crc32c::crc32c_append(salt, &frame[8..HEADER_BYTES]);
             put(frame, 4, crc);
-            at += HEADER_BYTES + claimed.min(room);
+            at += if slots_after > 0 { HEADER_BYTES } else { end.clamp(HEADER_BYTES, frame.len()) };
         }
     }
 }

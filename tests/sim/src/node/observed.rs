@@ -313,6 +313,10 @@ impl Segmented for ObservedLog {
         self.inner.segmented().into_iter().for_each(|segmented| segmented.set_segment_bytes(segment_bytes));
     }
 
+    fn allow_format(&self, format: i16) {
+        self.inner.segmented().into_iter().for_each(|segmented| segmented.allow_format(format));
+    }
+
     fn replace(&self, range: Range<Offset>) -> Result<Box<dyn Replacement>, WalError> {
         let inner = self.inner.segmented().ok_or(WalError::Closed)?.replace(range.clone())?;
         Ok(Box::new(ObservedReplacement::new(inner, self.replica, self.reporter.clone(), range)))

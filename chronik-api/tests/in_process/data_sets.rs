@@ -1,0 +1,153 @@
+//! Stored data in each format: of the first release (`f49a3e8`) in format 1, and in format 2.
+
+use crate::broker::{Client, batch, run, sealed};
+use chronik_api::config::{Config, Engine};
+use chronik_core::batch::{Batch, Records};
+use chronik_host::compression::inflate;
+use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
+use std::path::Path;
+use std::time::Duration;
+
+/// A data directory with the topic `compacted`, whose `cleanup.policy` is `compact`. It has 2,000 records, compressed with each
+/// codec in turn. The file is compressed with zstd; a line with path and length precedes the content of each file.
+const COMPACTED: &[u8] = include_bytes!("first_release_compacted.zst");
+/// The data directory of a broker that was killed. Its topic `medium` has 150 batches, each with one record of 9,000 bytes that
+/// begins with its offset. An index file covers the first 100.
+const FORMAT_2: &[u8] = include_bytes!("format_2.zst");
+const MEDIUM_BYTES: usize = 9_000;
+const KEYS: i64 = 50;
+const RECORDS: i64 = 2_000;
+/// No step takes this long, unless the test fails.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn unpack(packed: &[u8], into: &Path) {
+    let all = zstd::decode_all(packed).expect("zstd");
+    let mut rest = &all[..];
+    while let Some(line_end) = rest.iter().position(|byte| *byte == b'\n') {
+        let line = std::str::from_utf8(&rest[..line_end]).expect("a line of text");
+        let (path, length) = line.rsplit_once(' ').expect("PATH LENGTH");
+        let (content, after) = rest[line_end + 1..].split_at(length.parse().expect("a number"));
+        let path = into.join(path);
+        std::fs::create_dir_all(path.parent().expect("a directory")).expect("created");
+        std::fs::write(path, content).expect("written");
+        rest = after;
+    }
+}
+
+/// The offsets, keys and values that a consumer gets.
+async fn consume(client: &mut Client, topic: &str, upto: i64) -> Vec<(i64, String, String)> {
+    let (mut all, mut from) = (Vec::new(), 0);
+    while from < upto {
+        let fetched = client.fetch(topic, from, 0).await;
+        assert_eq!(fetched.error_code, 0);
+        let mut bytes = fetched.records.map(|records| records.to_bytes()).unwrap_or_default();
+        assert!(!bytes.is_empty(), "every offset below the end belongs to a batch");
+        while let Ok(Batch { header, records }) = Batch::split_from(&mut bytes) {
+            let codec = header.attributes.compression().expect("a known codec");
+            for record in Records::new(&inflate(codec, &records, 1 << 20).expect("decompressed")) {
+                let record = record.expect("valid");
+                let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
+                let offset = header.base_offset.0 + i64::from(record.offset_delta);
+                all.push((offset, text(record.key), text(record.value)));
+            }
+            from = header.next_offset().0;
+        }
+    }
+    all
+}
+
+fn config_of(directory: &Path) -> Config {
+    let mut config = Config::default();
+    config.storage.engine = Engine::Segment;
+    config.node.data_dir = directory.to_owned();
+    config.kafka.listen.port = 0;
+    config.admin.enabled = false;
+    config
+}
+
+/// The number of logs under a directory that are marked as format 2.
+fn logs_in_format_2(directory: &Path) -> usize {
+    let count = |path: &Path| match path.file_name() {
+        _ if path.is_dir() => logs_in_format_2(path),
+        Some(name) if name == "control" => usize::from(std::fs::read(path).expect("read").starts_with(b"cRc2")),
+        _ => 0,
+    };
+    std::fs::read_dir(directory).expect("a directory").map(|entry| count(&entry.expect("an entry").path())).sum()
+}
+
+#[tokio::test]
+async fn the_data_set_of_format_2_is_read_whole_and_continued() {
+    let directory = tempfile::tempdir().expect("a directory");
+    unpack(FORMAT_2, directory.path());
+    let value = |offset: i64| format!("{offset:x<MEDIUM_BYTES$}");
+    for end in [150, 151] {
+        let broker = run(config_of(directory.path())).await;
+        let mut client = Client::to(&broker).await;
+        let expected: Vec<_> = (0..end).map(|offset| (offset, String::new(), value(offset))).collect();
+        assert!(consume(&mut client, "medium", end).await == expected);
+        assert_eq!(client.produce("medium", -1, sealed(batch(&[&value(end)]))).await.base_offset, end);
+        broker.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn logs_use_format_2_only_after_the_feature_is_finalized_and_the_metadata_never_does() {
+    // `None` is a new directory.
+    for (finalizes, expected) in [(None, 1), (Some(false), 0), (Some(true), 1)] {
+        let directory = tempfile::tempdir().expect("a directory");
+        finalizes.into_iter().for_each(|_| unpack(COMPACTED, directory.path()));
+        let broker = run(config_of(directory.path())).await;
+        let mut client = Client::to(&broker).await;
+        client.create_topic("medium", 1, &[]).await;
+        if finalizes == Some(true) {
+            let level = |(feature, max_version_level): (&str, _)| FeatureUpdateKey {
+                feature: feature.into(),
+                max_version_level,
+                upgrade_type: 1,
+                ..Default::default()
+            };
+            let feature_updates = [("metadata.version", 34), ("chronik.log.format", 2)].map(level).into();
+            assert_eq!(client.ask(UpdateFeaturesRequest { feature_updates, ..Default::default() }).await.error_code, 0);
+        }
+        // The records of this topic make a batch of medium size in the metadata.
+        client.create_topic("wide", 200, &[]).await;
+        assert_eq!(client.produce("medium", -1, sealed(batch(&[&"x".repeat(MEDIUM_BYTES)]))).await.error_code, 0);
+        broker.stop().await;
+        assert_eq!(logs_in_format_2(directory.path()), expected, "finalized: {finalizes:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_compacted_topic_of_the_first_release_is_compacted_and_keeps_the_last_record_of_each_key() {
+    let directory = tempfile::tempdir().expect("a directory");
+    unpack(COMPACTED, directory.path());
+    let config = config_of(directory.path());
+
+    let broker = run(config.clone()).await;
+    let mut client = Client::to(&broker).await;
+    let written = consume(&mut client, "compacted", RECORDS).await;
+    assert_eq!(written.len() as i64, RECORDS);
+    // The keys were written in turn.
+    let expected = &written[(RECORDS - KEYS) as usize..];
+    let (offset, key, value) = &expected[KEYS as usize - 1];
+    assert!(*offset == RECORDS - 1 && key == "k49" && value.starts_with("compacted/zstd/399/"), "{key}: {value}");
+    client.alter_topic("compacted", "chronik.compact.request", "1").await;
+    let compacted = async {
+        while consume(&mut client, "compacted", RECORDS).await != expected {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    assert!(
+        tokio::time::timeout(TIMEOUT, compacted).await.is_ok(),
+        "{:?}",
+        consume(&mut client, "compacted", RECORDS).await
+    );
+    broker.stop().await;
+
+    let broker = run(config).await;
+    let mut client = Client::to(&broker).await;
+    assert_eq!(consume(&mut client, "compacted", RECORDS).await, expected);
+    let refused = client.produce("compacted", -1, sealed(batch(&["without a key"]))).await;
+    assert_ne!(refused.error_code, 0, "the topic is still a compacted one");
+    broker.stop().await;
+}

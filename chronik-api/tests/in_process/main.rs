@@ -38,5 +38,6 @@ mod sasl;
 mod share_groups;
 mod storage_engines;
 mod tls;
+mod transaction_changes;
 mod transactions;
 mod versions;

@@ -1,7 +1,7 @@
 //! The state machine of one `__transaction_state` partition, which coordinates the transactional ids of that partition.
 //!
 //! A command decides the next state of a transactional id ([`super::transitions`]) and emits it as a record. The reply is sent
-//! when the record is committed. Until then, other commands for the same id are refused as concurrent.
+//! when the record is committed. Commands that meet a change in progress are held until it is done (`requests`).
 //!
 //! **Markers.** When the decision to end a transaction is committed, the machine asks the driver to write its markers
 //! ([`Markers`]), and the driver reports partition after partition ([`Coordinator::markers_written`]). When all are written,
@@ -10,14 +10,20 @@
 //! **Time-outs** are measured with the monotonic clock. Only the age of transactions that were begun before a restart is
 //! determined from the wall clock.
 
+mod requests;
+
+pub use self::requests::EndRequest;
+
+use self::requests::Request;
+use super::held::Held;
 use super::records::Change;
 use super::state::{Decision, Partitions, State, Transaction};
-use super::transitions::{self, Identity, Next, TransactionError};
+use super::transitions::{self, Identity, TransactionError};
 use crate::coordinator::journal::{Completed, Journal};
 use crate::coordinator::snapshot::{self, LiveRecords};
 use crate::coordinator::timers::Timers;
 use crate::coordinator::{self, NotARecord, StateMachine};
-use crate::ids::{Offset, ProducerId};
+use crate::ids::Offset;
 use crate::time::{Monotonic, Now, Timestamp};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -49,15 +55,6 @@ pub struct Markers {
     pub partitions: Partitions,
 }
 
-/// A client's request to end its transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EndRequest {
-    pub producer: Identity,
-    pub decision: Decision,
-    /// The client's level of `transaction.version`.
-    pub client_version: i16,
-}
-
 /// The answer to a pending request.
 pub type Reply = Result<Identity, TransactionError>;
 /// The actions of this coordinator.
@@ -68,8 +65,6 @@ pub type Effect<K> = coordinator::Effect<K, Reply, Markers>;
 enum OnCommit<K> {
     Nothing,
     Answer(K, Identity),
-    /// The request must be repeated when the previous transaction is aborted.
-    Repeat(K),
     Snapshot,
 }
 
@@ -110,6 +105,7 @@ pub struct Coordinator<K> {
     entries: BTreeMap<String, Entry>,
     journal: Journal<Change, OnCommit<K>>,
     timers: Timers,
+    held: Held<(Request, K)>,
     effects: VecDeque<Effect<K>>,
     /// Transactions that were aborted because they took too long.
     timed_out: u64,
@@ -134,7 +130,6 @@ impl<K: Send + 'static> StateMachine for Coordinator<K> {
         match follow_up {
             OnCommit::Nothing => {}
             OnCommit::Answer(key, identity) => self.reply(key, Ok(identity)),
-            OnCommit::Repeat(key) => self.reply(key, Err(TransactionError::Concurrent)),
             OnCommit::Snapshot => {
                 let stable = BTreeSet::new();
                 self.effects.extend(self.journal.continue_snapshot(at, &self.entries, &stable, OnCommit::Snapshot));
@@ -142,6 +137,7 @@ impl<K: Send + 'static> StateMachine for Coordinator<K> {
         }
         if let Some(id) = owner {
             self.follow_up(&id, ticket, now);
+            self.release(now, &id);
         }
         self.start_snapshot_if_due();
     }
@@ -159,10 +155,11 @@ impl<K: Send + 'static> StateMachine for Coordinator<K> {
                 // would count as the time-out of the next transaction.
                 self.timers.set(&id, now.monotonic + RETRY_PAUSE);
             }
+            self.fail_held(&id);
         }
         match follow_up {
             OnCommit::Nothing => {}
-            OnCommit::Answer(key, _) | OnCommit::Repeat(key) => self.reply(key, Err(TransactionError::NotAvailable)),
+            OnCommit::Answer(key, _) => self.reply(key, Err(TransactionError::NotAvailable)),
             OnCommit::Snapshot => self.journal.snapshot_failed(),
         }
     }
@@ -172,7 +169,7 @@ impl<K: Send + 'static> StateMachine for Coordinator<K> {
     }
 
     fn deadline(&self) -> Option<Monotonic> {
-        self.timers.deadline()
+        self.timers.deadline().into_iter().chain(self.held.deadline()).min()
     }
 
     fn tick(&mut self, now: Now) {
@@ -190,6 +187,7 @@ impl<K: Send + 'static> StateMachine for Coordinator<K> {
                 _ => self.complete_if_marked(now, &id),
             }
         }
+        self.refuse_expired(now);
     }
 }
 
@@ -200,6 +198,7 @@ impl<K> Coordinator<K> {
             entries: BTreeMap::new(),
             journal: Journal::new(settings.snapshot),
             timers: Timers::default(),
+            held: Held::default(),
             effects: VecDeque::new(),
             timed_out: 0,
         }
@@ -246,73 +245,6 @@ impl<K> Coordinator<K> {
         self.get(id).is_none_or(Transaction::is_exhausted)
     }
 
-    /// Initialises the producer of a transactional id (InitProducerId). `expected` is the producer's previous identity, if it
-    /// continues after an error. `fresh`: see [`Coordinator::needs_producer_id`].
-    pub fn initialise(
-        &mut self,
-        now: Now,
-        id: &str,
-        timeout_ms: i32,
-        expected: Option<Identity>,
-        fresh: Option<ProducerId>,
-        key: K,
-    ) {
-        let decided = self.check_initialise(id, timeout_ms).and_then(|()| {
-            let new = |fresh: ProducerId| Transaction::new(fresh, timeout_ms);
-            let current = match self.get(id) {
-                Some(current) => current.clone(),
-                None => fresh.map(new).ok_or(TransactionError::NotAvailable)?,
-            };
-            transitions::initialise(&current, expected, timeout_ms, fresh, now.wall)
-        });
-        match decided {
-            Err(error) => self.reply(key, Err(error)),
-            Ok(next) if next.state == State::PrepareAbort => self.write(id, Some(next), OnCommit::Repeat(key)),
-            Ok(next) => {
-                let identity = transitions::answer_to_initialise(&next);
-                self.write(id, Some(next), OnCommit::Answer(key, identity));
-            }
-        }
-    }
-
-    fn check_initialise(&self, id: &str, timeout_ms: i32) -> Result<(), TransactionError> {
-        if id.is_empty() {
-            return Err(TransactionError::InvalidRequest);
-        }
-        if !(1..=self.settings.timeout_ms_max).contains(&timeout_ms) {
-            return Err(TransactionError::InvalidTimeout);
-        }
-        if self.journal.is_busy(id) { Err(TransactionError::Concurrent) } else { Ok(()) }
-    }
-
-    /// The state on which a change can be based.
-    fn settled(&self, id: &str) -> Result<&Transaction, TransactionError> {
-        if id.is_empty() {
-            return Err(TransactionError::InvalidRequest);
-        }
-        // The producer may already use an identity that is still being stored.
-        if self.journal.is_busy(id) {
-            return Err(TransactionError::Concurrent);
-        }
-        self.get(id).ok_or(TransactionError::InvalidMapping)
-    }
-
-    /// Adds partitions to the transaction of a producer (AddPartitionsToTxn, AddOffsetsToTxn).
-    pub fn add(
-        &mut self,
-        now: Now,
-        id: &str,
-        producer: Identity,
-        partitions: &Partitions,
-        client_version: i16,
-        key: K,
-    ) {
-        let decided = self
-            .settled(id)
-            .and_then(|current| transitions::add(current, producer, partitions, client_version, now.wall));
-        self.carry_out(id, decided, |_| producer, key);
-    }
-
     /// Whether a partition belongs to the producer's transaction.
     pub fn verify(&self, id: &str, producer: Identity, topic: &str, partition: i32) -> Result<(), TransactionError> {
         if id.is_empty() {
@@ -320,36 +252,6 @@ impl<K> Coordinator<K> {
         }
         let current = self.get(id).ok_or(TransactionError::InvalidMapping)?;
         transitions::verify(current, producer, topic, partition)
-    }
-
-    /// Ends the transaction of a producer (EndTxn). `fresh`: see [`Coordinator::needs_producer_id`].
-    pub fn end(&mut self, now: Now, id: &str, request: EndRequest, fresh: Option<ProducerId>, key: K) {
-        let EndRequest { producer, decision, client_version } = request;
-        let decided = self.settled(id).and_then(|current| {
-            if client_version >= transitions::EPOCH_PER_TRANSACTION {
-                transitions::end_v2(current, producer, decision, fresh, now.wall)
-            } else {
-                transitions::end_v1(current, producer, decision, now.wall)
-            }
-        });
-        self.carry_out(id, decided, |prepared| transitions::answer_to_end(prepared, now.wall), key);
-    }
-
-    fn carry_out(
-        &mut self,
-        id: &str,
-        decided: Result<Next, TransactionError>,
-        answer: impl Fn(&Transaction) -> Identity,
-        key: K,
-    ) {
-        match decided {
-            Err(error) => self.reply(key, Err(error)),
-            Ok(Next::Done(identity)) => self.reply(key, Ok(identity)),
-            Ok(Next::Store(next)) => {
-                let identity = answer(&next);
-                self.write(id, Some(next), OnCommit::Answer(key, identity));
-            }
-        }
     }
 
     /// Markers of a transaction were written, or are not needed because their partitions were deleted. `number` is that of
@@ -367,6 +269,7 @@ impl<K> Coordinator<K> {
         if let Some(stored) = entry.decided.as_ref().filter(|stored| is_marked && stored.state.prepares().is_some()) {
             let complete = transitions::complete(stored, now.wall);
             self.write(id, Some(complete), OnCommit::Nothing);
+            self.release(now, id);
         }
     }
 
@@ -405,6 +308,10 @@ impl<K> Coordinator<K> {
         };
         match stored.state {
             State::Ongoing => {
+                if self.entries.get_mut(id).is_some_and(|entry| entry.unmarked.take().is_some()) {
+                    // The record that completes the previous transaction has failed. This one replaces it.
+                    self.timers.cancel(id);
+                }
                 let age = Duration::from_millis(now.wall.0.saturating_sub(stored.started.0).max(0).unsigned_abs());
                 let timeout = Duration::from_millis(stored.timeout_ms.max(0).unsigned_abs().into());
                 if !self.timers.is_set(id) {

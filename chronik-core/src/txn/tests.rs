@@ -1,8 +1,10 @@
 //! Tests of the transaction coordinator with a simulated log and clock.
 
+mod holding;
 mod random;
 
 use super::coordinator::{Coordinator, EndRequest, Markers, Reply, Settings};
+use super::held::HOLD_MAX;
 use super::records;
 use super::state::{Decision, EPOCH_MAX, Partitions, State, Transaction};
 use super::transitions::{Identity, TransactionError};
@@ -13,6 +15,7 @@ use crate::time::Timestamp;
 use std::collections::BTreeMap;
 
 const ID: &str = "id";
+const HOLD_MS: u64 = HOLD_MAX.as_millis() as u64;
 
 fn settings() -> Settings {
     Settings {
@@ -55,8 +58,13 @@ impl Simulation {
         Self::of(Coordinator::new(settings()))
     }
 
+    /// The answer to a request. If it is held until markers are written, it is refused after some time.
     fn take(&mut self, key: &'static str) -> Reply {
         self.commit_writes();
+        if !self.replies.contains_key(key) {
+            self.pass(HOLD_MS);
+            assert_eq!(self.replies.get(key), Some(&Err(TransactionError::Concurrent)));
+        }
         self.replies.remove(key).expect("an answer")
     }
 
@@ -67,7 +75,7 @@ impl Simulation {
     }
 
     fn add(&mut self, producer: Identity, version: i16, added: &[(&str, i32)]) -> Reply {
-        self.coordinator.add(self.now(), ID, producer, &partitions(added), version, "add");
+        self.coordinator.add(self.now(), ID, producer, partitions(added), version, "add");
         self.take("add")
     }
 
@@ -242,7 +250,7 @@ fn a_late_end_of_an_aborted_transaction_is_not_fatal_for_applications() {
 fn a_refused_record_does_not_shorten_the_next_transaction() {
     let mut sim = Simulation::new();
     let producer = sim.initialise(None, 7).expect("a new producer");
-    sim.coordinator.add(sim.now(), ID, producer, &partitions(&[("t", 0)]), 2, "refused");
+    sim.coordinator.add(sim.now(), ID, producer, partitions(&[("t", 0)]), 2, "refused");
     sim.fail_writes();
     assert_eq!(sim.take("refused"), Err(TransactionError::NotAvailable));
     assert!(sim.add(producer, 2, &[("t", 0)]).is_ok());

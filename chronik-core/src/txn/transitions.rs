@@ -3,8 +3,8 @@
 //! checks.
 //!
 //! **While the markers of a transaction are being written, the next one cannot begin or end.** A client with transactions V2
-//! already uses the identity that follows, which may be a new producer id. So requests are refused as concurrent before
-//! identities are compared, and the client repeats them.
+//! already uses the identity that follows, which may be a new producer id. So requests are found concurrent before
+//! identities are compared, and the coordinator decides them again later.
 
 use super::state::{Decision, EPOCH_MAX, Partitions, State, Transaction, is_exhausted};
 use crate::ids::ProducerId;

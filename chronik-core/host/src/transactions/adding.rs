@@ -2,18 +2,25 @@
 //!
 //! Clients with transactions V1 add partitions themselves (AddPartitionsToTxn up to version 3, AddOffsetsToTxn). The leader of
 //! a partition checks that before it appends the first batch. For clients with V2, the leader adds its partition itself
-//! (KIP-890). In both cases it asks the coordinator, which may be another broker.
+//! (KIP-890). In both cases it asks the coordinator, which may be another broker. It asks once for all partitions of a
+//! produce request.
+//!
+//! The coordinator holds an addition while the previous transaction is being completed ([`chronik_core::txn::held`]). A retry
+//! by the client would take longer, and librdkafka fails for good if it aborts the transaction before such a retry (its issue
+//! 4849).
 
 use super::outbox::Outbox;
 use super::{Peers, TransactionKind, ask, find_loaded};
 use crate::coordinators::{Coordinators, partitions_of};
 use crate::error_codes::code_of;
 use crate::metadata::MetadataLog;
+use crate::partitions::Partition;
 use crate::runtime::Runtime;
 use chronik_core::coordinator::coordinator_partition;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::names::TRANSACTION_STATE;
-use chronik_core::txn::{Coordinator, Identity, Partitions, transitions};
+use chronik_core::txn::held::HOLD_MAX;
+use chronik_core::txn::{Identity, Partitions, transitions};
 use chronik_proto_kafka::api::add_partitions_to_txn::*;
 use chronik_proto_kafka::{ErrorCode, Str};
 use std::sync::Arc;
@@ -24,30 +31,29 @@ use tokio::sync::oneshot;
 const VERSION: i16 = 5;
 /// A broker that does not answer for this time is treated as unavailable. The client retries.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a request waits for the end of the previous transaction, whose markers are being written. Retries by the client
-/// would take longer, and librdkafka fails for good if it aborts the transaction before such a retry (its issue 4849). Kafka's
-/// default.
-const CONCURRENT_WAIT: Duration = Duration::from_millis(100);
-/// The first pause before another attempt. It doubles up to the second value.
+/// Requests to one coordinator that may be in progress. A response waits for all transactions of its request, and some may be
+/// held. So transactions share a request only when this many are waiting. The requests use the lane of Raft's heartbeats, and
+/// must not fill it.
+const REQUESTS_MAX: usize = 16;
+/// Coordinators of earlier releases refuse an addition instead of holding it. This is the first pause before another
+/// attempt. It doubles up to the second value.
 const CONCURRENT_PAUSE_FIRST: Duration = Duration::from_millis(1);
 const CONCURRENT_PAUSE_MAX: Duration = Duration::from_millis(20);
 
-/// A partition whose leader asks for its transaction.
-#[derive(Clone, Debug)]
-pub struct PartitionOfTransaction {
+/// Partitions whose leader asks for their transaction.
+pub struct PartitionsOfTransaction {
     pub id: Str,
     pub producer: Identity,
-    pub topic: Str,
-    pub partition: i32,
-    /// Adds the partition if necessary, for clients with V2.
+    pub partitions: Vec<Arc<Partition>>,
+    /// Adds the partitions if necessary, for clients with V2.
     pub enlists: bool,
     /// The client knows TRANSACTION_ABORTABLE.
     pub knows_abortable: bool,
 }
 
 struct Entry {
-    asked: PartitionOfTransaction,
-    reply: oneshot::Sender<Result<(), ErrorCode>>,
+    transaction: AddPartitionsToTxnTransaction,
+    reply: oneshot::Sender<Result<AddPartitionsToTxnResult, ErrorCode>>,
 }
 
 /// Adds partitions to transactions.
@@ -66,70 +72,81 @@ impl Adder {
         peers: Peers,
         coordinators: Arc<Coordinators<TransactionKind>>,
     ) -> Arc<Self> {
-        Arc::new(Self { runtime, metadata, peers, coordinators, outbox: Outbox::default() })
+        Arc::new(Self { runtime, metadata, peers, coordinators, outbox: Outbox::new(REQUESTS_MAX) })
     }
 
-    /// Asks the coordinator whether a partition of this broker belongs to a transaction, or adds it. The error is one that the
-    /// client of the partition knows.
-    pub async fn confirm(self: &Arc<Self>, asked: PartitionOfTransaction) -> Result<(), ErrorCode> {
-        let answer = match asked.enlists {
-            true => self.when_completed(|| self.ask(asked.clone())).await,
-            false => self.ask(asked.clone()).await,
+    /// Asks the coordinator whether partitions of this broker belong to a transaction, or adds them. Returns a result for each,
+    /// in their order. The errors are those that the client of the partitions knows.
+    pub async fn confirm(self: &Arc<Self>, asked: &PartitionsOfTransaction) -> Vec<Result<(), ErrorCode>> {
+        let answer = self.ask(asked).await;
+        let mut codes = answer.iter().flat_map(codes);
+        let missing = answer.as_ref().err().copied().unwrap_or(ErrorCode::NETWORK_EXCEPTION);
+        let outcome = |_| match codes.next().unwrap_or(missing) {
+            ErrorCode::NONE => Ok(()),
+            ErrorCode::PRODUCER_FENCED => Err(ErrorCode::INVALID_PRODUCER_EPOCH),
+            ErrorCode::TRANSACTION_ABORTABLE if !asked.knows_abortable => Err(ErrorCode::INVALID_TXN_STATE),
+            // The coordinator does not know another of the partitions. The client must retry this one.
+            ErrorCode::OPERATION_NOT_ATTEMPTED => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+            other => Err(other),
         };
-        answer.map_err(|code| match code {
-            ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
-            ErrorCode::TRANSACTION_ABORTABLE if !asked.knows_abortable => ErrorCode::INVALID_TXN_STATE,
-            other => other,
-        })
+        asked.partitions.iter().map(outcome).collect()
     }
 
-    /// Repeats a request while the producer's previous transaction is being completed, for a short time.
-    async fn when_completed<F>(&self, mut request: impl FnMut() -> F) -> Result<(), ErrorCode>
-    where
-        F: Future<Output = Result<(), ErrorCode>>,
-    {
-        let deadline = self.runtime.monotonic() + CONCURRENT_WAIT;
-        let mut pause = CONCURRENT_PAUSE_FIRST;
-        loop {
-            let answer = request().await;
-            if answer != Err(ErrorCode::CONCURRENT_TRANSACTIONS) || self.runtime.monotonic() + pause > deadline {
-                return answer;
-            }
-            self.runtime.sleep(pause).await;
-            pause = (2 * pause).min(CONCURRENT_PAUSE_MAX);
-        }
+    /// Like [`Adder::confirm`], for a single partition.
+    pub async fn confirm_one(self: &Arc<Self>, asked: PartitionsOfTransaction) -> Result<(), ErrorCode> {
+        self.confirm(&asked).await.pop().unwrap_or(Err(ErrorCode::NETWORK_EXCEPTION))
     }
 
     /// Adds partitions for a client with V1.
-    pub async fn add_for_client(&self, id: &str, producer: Identity, partitions: &Partitions) -> Result<(), ErrorCode> {
-        self.when_completed(|| self.store(id, producer, partitions, 0)).await
+    pub async fn add_for_client(&self, id: &str, producer: Identity, partitions: Partitions) -> Result<(), ErrorCode> {
+        self.store(id, producer, partitions, 0).await
     }
 
     async fn store(
         &self,
         id: &str,
         producer: Identity,
-        partitions: &Partitions,
+        partitions: Partitions,
         client_version: i16,
     ) -> Result<(), ErrorCode> {
         let shard = find_loaded(&self.coordinators, id)?;
-        let add = |coordinator: &mut Coordinator<_>, now, key| {
-            coordinator.add(now, id, producer, partitions, client_version, key);
-        };
-        ask(shard, add).await.map(|_| ())
+        let added =
+            ask(shard, |coordinator, now, key| coordinator.add(now, id, producer, partitions, client_version, key));
+        added.await.map(|_| ())
     }
 
-    async fn ask(self: &Arc<Self>, asked: PartitionOfTransaction) -> Result<(), ErrorCode> {
-        let image = self.metadata.image();
-        let topic = image.topic(TRANSACTION_STATE).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-        let partition = topic.partition(coordinator_partition(&asked.id, partitions_of(topic)));
-        let node = partition.and_then(|facts| facts.leader).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-        if node == self.peers.own {
-            let result = self.carry_out(transaction(&asked)).await;
-            return outcome(Some(&result));
+    async fn ask(self: &Arc<Self>, asked: &PartitionsOfTransaction) -> Result<AddPartitionsToTxnResult, ErrorCode> {
+        let deadline = self.runtime.monotonic() + HOLD_MAX;
+        let mut pause = CONCURRENT_PAUSE_FIRST;
+        loop {
+            let node = self.coordinator(&asked.id).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+            if node == self.peers.own {
+                return Ok(self.carry_out(transaction(asked)).await);
+            }
+            let result = self.send(node, transaction(asked)).await?;
+            let is_refused = asked.enlists && codes(&result).any(|code| code == ErrorCode::CONCURRENT_TRANSACTIONS);
+            // If the coordinator has held the addition, the deadline has passed.
+            if !is_refused || self.runtime.monotonic() + pause > deadline {
+                return Ok(result);
+            }
+            self.runtime.sleep(pause).await;
+            pause = (2 * pause).min(CONCURRENT_PAUSE_MAX);
         }
+    }
+
+    fn coordinator(&self, id: &str) -> Option<NodeId> {
+        let image = self.metadata.image();
+        let topic = image.topic(TRANSACTION_STATE)?;
+        topic.partition(coordinator_partition(id, partitions_of(topic)))?.leader
+    }
+
+    async fn send(
+        self: &Arc<Self>,
+        node: NodeId,
+        transaction: AddPartitionsToTxnTransaction,
+    ) -> Result<AddPartitionsToTxnResult, ErrorCode> {
         let (reply, answer) = oneshot::channel();
-        if self.outbox.push(node, Entry { asked, reply }) {
+        if self.outbox.push(node, Entry { transaction, reply }) {
             let adder = self.clone();
             self.runtime.spawn(async move { adder.send_all(node).await });
         }
@@ -143,17 +160,18 @@ impl Adder {
             if entries.is_empty() {
                 return;
             }
-            let transactions = entries.iter().map(|entry| transaction(&entry.asked)).collect();
+            let (transactions, replies): (Vec<_>, Vec<_>) =
+                entries.into_iter().map(|entry| (entry.transaction, entry.reply)).unzip();
             let request = AddPartitionsToTxnRequest { transactions, ..Default::default() };
-            let response = self.peers.call(node, &request, VERSION, REQUEST_TIMEOUT).await;
-            for (nth, entry) in entries.into_iter().enumerate() {
-                let result = match &response {
-                    None => Err(ErrorCode::NETWORK_EXCEPTION),
-                    Some(response) if response.error_code != 0 => Err(ErrorCode(response.error_code)),
-                    // The results have the order of the transactions.
-                    Some(response) => outcome(response.results_by_transaction.get(nth)),
-                };
-                let _ = entry.reply.send(result);
+            let (results, missing) = match self.peers.call(node, &request, VERSION, REQUEST_TIMEOUT).await {
+                None => (Vec::new(), ErrorCode::NETWORK_EXCEPTION),
+                Some(response) if response.error_code != 0 => (Vec::new(), ErrorCode(response.error_code)),
+                Some(response) => (response.results_by_transaction, ErrorCode::NETWORK_EXCEPTION),
+            };
+            // The results have the order of the transactions.
+            let mut results = results.into_iter();
+            for reply in replies {
+                let _ = reply.send(results.next().ok_or(missing));
             }
         }
     }
@@ -196,31 +214,29 @@ impl Adder {
                 false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             }));
         }
-        let partitions: Partitions = named().collect();
-        let added = self.store(id, producer, &partitions, transitions::EPOCH_PER_TRANSACTION).await;
+        let added = self.store(id, producer, named().collect(), transitions::EPOCH_PER_TRANSACTION).await;
         added.map_err(|code| results(topics, |_, _| code))
     }
 }
 
-fn transaction(asked: &PartitionOfTransaction) -> AddPartitionsToTxnTransaction {
-    let topic = AddPartitionsToTxnTopic { name: asked.topic.clone(), partitions: vec![asked.partition] };
+fn transaction(asked: &PartitionsOfTransaction) -> AddPartitionsToTxnTransaction {
+    let topics = asked.partitions.chunk_by(|one, next| one.topic() == next.topic()).filter_map(|partitions| {
+        let name = partitions.first()?.topic().into();
+        Some(AddPartitionsToTxnTopic { name, partitions: partitions.iter().map(|one| one.index()).collect() })
+    });
     AddPartitionsToTxnTransaction {
         transactional_id: asked.id.clone(),
         producer_id: asked.producer.producer.0,
         producer_epoch: asked.producer.epoch,
         verify_only: !asked.enlists,
-        topics: vec![topic],
+        topics: topics.collect(),
     }
 }
 
-/// The result of a transaction with one partition.
-fn outcome(result: Option<&AddPartitionsToTxnResult>) -> Result<(), ErrorCode> {
-    let partition = result.and_then(|result| result.topic_results.first()?.results_by_partition.first());
-    match partition.map(|partition| ErrorCode(partition.partition_error_code)) {
-        Some(ErrorCode::NONE) => Ok(()),
-        Some(code) => Err(code),
-        None => Err(ErrorCode::NETWORK_EXCEPTION),
-    }
+/// The results of the partitions. They have the order of the request.
+fn codes(result: &AddPartitionsToTxnResult) -> impl Iterator<Item = ErrorCode> + Send + '_ {
+    let partitions = result.topic_results.iter().flat_map(|topic| &topic.results_by_partition);
+    partitions.map(|partition| ErrorCode(partition.partition_error_code))
 }
 
 /// A result for each of these partitions.

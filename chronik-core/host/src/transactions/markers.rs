@@ -36,6 +36,9 @@ const VERSION: i16 = 2;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the coordinator waits for the response: longer than the broker needs to report its time-out.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
+/// Requests to one broker that may be in progress. Each waits for the replicas of its partitions, and the markers of other
+/// transactions need not wait for those. More requests would cost more than they save.
+const REQUESTS_MAX: usize = 4;
 /// The pause before markers are sent again that could not be written. An election takes longer.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -183,7 +186,7 @@ impl MarkerSender {
             metadata,
             peers,
             writer,
-            outbox: Outbox::default(),
+            outbox: Outbox::new(REQUESTS_MAX),
             waiting: Mutex::default(),
         })
     }

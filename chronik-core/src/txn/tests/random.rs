@@ -70,7 +70,7 @@ impl RandomTest {
             2..=7 => {
                 let added = partitions(&[("t", self.rng.below(3) as i32)]);
                 let key = self.key(client);
-                self.sim.coordinator.add(self.sim.now(), id, producer, &added, version, key);
+                self.sim.coordinator.add(self.sim.now(), id, producer, added, version, key);
             }
             8..=11 => {
                 let decision = if self.rng.one_in(3) { Decision::Abort } else { Decision::Commit };
@@ -86,7 +86,9 @@ impl RandomTest {
                 self.sim.coordinator.markers_written(self.sim.now(), &markers.id, markers.number, &markers.partitions);
             }
             17 => {
-                self.sim.now_ms += self.rng.below(8_000);
+                // Some steps are shorter than the time for which requests are held.
+                let step_ms_max = if self.rng.one_in(3) { 100 } else { 12_000 };
+                self.sim.now_ms += self.rng.below(step_ms_max);
                 self.sim.coordinator.tick(self.sim.now());
             }
             18 if self.rng.one_in(4) => drop(self.sim.coordinator.expire(Timestamp(self.sim.now_ms as i64 + 990_000))),

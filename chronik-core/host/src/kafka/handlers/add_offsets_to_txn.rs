@@ -42,5 +42,5 @@ async fn add(call: &Call, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorC
     let partition = coordinator_partition(group_id, partitions_of(topic));
     let partitions: Partitions = [(CONSUMER_OFFSETS, partition)].into_iter().collect();
     let producer = identity(*producer_id, *producer_epoch);
-    call.broker.transactions.adder().add_for_client(id, producer, &partitions).await
+    call.broker.transactions.adder().add_for_client(id, producer, partitions).await
 }

@@ -59,6 +59,6 @@ async fn add(call: &Call, request: &AddPartitionsToTxnRequest) -> Result<(), Vec
     }
     let producer = identity(request.producer_id, request.producer_epoch);
     let named = topics.iter().flat_map(|topic| topic.partitions.iter().map(|at| (&*topic.name, *at)));
-    let added = call.broker.transactions.adder().add_for_client(id, producer, &named.collect()).await;
+    let added = call.broker.transactions.adder().add_for_client(id, producer, named.collect()).await;
     added.map_err(refuse)
 }

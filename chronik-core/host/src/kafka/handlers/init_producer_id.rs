@@ -1,7 +1,8 @@
 //! InitProducerId (22): the producer id and epoch of an idempotent or transactional producer (KIP-98, KIP-360).
 //!
 //! Ids come from durably reserved blocks, so none is used twice. The producer of a transactional id keeps its id and gets a
-//! new epoch, which fences earlier producers. If they have left an open transaction, it is aborted first.
+//! new epoch, which fences earlier producers. If they have left an open transaction, it is aborted first, and the
+//! response waits for that.
 
 pub use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 

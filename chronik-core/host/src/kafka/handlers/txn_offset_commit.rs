@@ -16,7 +16,7 @@ use crate::kafka::resolve;
 use crate::kafka::transactional::{check_id, identity};
 use crate::partitions::Partition;
 use crate::partitions::partition::turns::{Turn, TurnError};
-use crate::transactions::adding::PartitionOfTransaction;
+use crate::transactions::adding::PartitionsOfTransaction;
 use chronik_core::coordinator::WriteTransaction;
 use chronik_core::group::GroupError;
 use chronik_core::group::offsets::Commit;
@@ -25,6 +25,7 @@ use chronik_core::security::Operation;
 use chronik_core::txn::Identity;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::txn_offset_commit::*;
+use std::sync::Arc;
 
 const TOPIC_IDS_SINCE: i16 = 6;
 /// The first version in which a missing group and an outdated member epoch are reported as such. Earlier versions get
@@ -78,7 +79,7 @@ impl Handler for TxnOffsetCommitRequest {
 async fn commit(
     call: &Call,
     request: &TxnOffsetCommitRequest,
-    partition: &Partition,
+    partition: &Arc<Partition>,
     mut turn: Option<Turn>,
     checked: &mut CheckedOffsets,
 ) -> Result<(), ErrorCode> {
@@ -86,15 +87,14 @@ async fn commit(
     let verified = match &mut turn {
         None => None,
         Some(turn) => {
-            let asked = PartitionOfTransaction {
+            let asked = PartitionsOfTransaction {
                 id: request.transactional_id.clone(),
                 producer,
-                topic: partition.topic().into(),
-                partition: partition.index(),
+                partitions: vec![partition.clone()],
                 enlists: call.version() >= ENLISTS_SINCE,
                 knows_abortable: call.version() >= ABORTABLE_SINCE,
             };
-            let ready = turn.ready(|| call.broker.transactions.adder().confirm(asked)).await;
+            let ready = turn.ready(|| call.broker.transactions.adder().confirm_one(asked)).await;
             ready.map_err(|error| match error {
                 TurnError::Append(error) => coordinator_code(error.code()),
                 TurnError::NotVerified(code) => coordinator_code(code),

@@ -73,17 +73,33 @@ impl Turn {
             // This batch follows one that was not appended.
             return self.failed(code);
         }
+        if !self.begin()? {
+            return Ok(None);
+        }
+        let outcome = verify().await;
+        self.conclude(outcome)
+    }
+
+    /// Whether no earlier batch is waiting. Then [`Turn::begin`] and [`Turn::conclude`] can replace [`Turn::ready`].
+    pub fn is_first(&self) -> bool {
+        self.before.is_none()
+    }
+
+    /// Begins the verification, and returns whether it is necessary. The coordinator must be asked after this call.
+    pub fn begin(&mut self) -> Result<bool, TurnError> {
         let now = self.partition.runtime().now();
         let needed = lock(&self.partition.driver).verify(self.batch, now);
-        match needed.map_err(TurnError::Append)? {
-            Verification::NotNeeded => Ok(None),
-            Verification::Needed(token) => {
-                self.token = Some(token);
-                match verify().await {
-                    Ok(()) => Ok(Some(token)),
-                    Err(code) => self.failed(code),
-                }
-            }
+        if let Verification::Needed(token) = needed.map_err(TurnError::Append)? {
+            self.token = Some(token);
+        }
+        Ok(self.token.is_some())
+    }
+
+    /// Takes the answer of the coordinator. Returns the token for the append.
+    pub fn conclude(&mut self, outcome: Outcome) -> Result<Option<VerificationToken>, TurnError> {
+        match outcome {
+            Ok(()) => Ok(self.token),
+            Err(code) => self.failed(code),
         }
     }
 

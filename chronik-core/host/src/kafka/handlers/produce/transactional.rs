@@ -2,7 +2,7 @@
 //!
 //! The first batch of a transaction in a partition waits until the transaction's coordinator has confirmed that the
 //! partition belongs to the transaction, or has added it (KIP-890). Batches of the same producer that arrive meanwhile are
-//! appended after it. All others are appended immediately.
+//! appended after it. All others are appended immediately. The coordinator is asked once for the partitions of a request.
 
 use super::{Entry, PartitionError, Slot, append_one};
 use crate::kafka::handler::Call;
@@ -10,15 +10,15 @@ use crate::partitions::Partition;
 use crate::partitions::ack_latency::AckSampleSlot;
 use crate::partitions::partition::AppendOptions;
 use crate::partitions::partition::turns::{Turn, TurnError};
-use crate::transactions::adding::PartitionOfTransaction;
+use crate::transactions::adding::PartitionsOfTransaction;
 use chronik_core::batch::CheckedBatch;
 use chronik_core::partition::leader::Acks;
-use chronik_core::partition::verification::Unverified;
+use chronik_core::partition::verification::{Unverified, VerificationToken};
 use chronik_core::security::{Operation, Resource};
 use chronik_core::txn::Identity;
 use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{ErrorCode, Str};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use std::sync::Arc;
 
 /// The first version whose clients leave it to the partitions' leaders to add them to transactions.
@@ -31,6 +31,13 @@ pub struct Waiting {
     partition: Arc<Partition>,
     batch: CheckedBatch,
     turn: Turn,
+}
+
+impl Waiting {
+    fn producer(&self) -> Identity {
+        let header = self.batch.header();
+        Identity { producer: header.producer_id, epoch: header.producer_epoch }
+    }
 }
 
 /// The transaction of a request.
@@ -83,29 +90,66 @@ impl Transaction {
     }
 
     /// Appends the waiting batches when their transactions are confirmed.
-    pub async fn append_waiting(&self, entries: Vec<Entry>, acks: Acks, call: &Call) -> Vec<Entry> {
-        let append = |Entry { topic, index, slot }| async move {
-            let slot = match slot {
-                Slot::Waiting(waiting) => self.append(*waiting, acks, call).await,
-                other => other,
-            };
-            Entry { topic, index, slot }
-        };
-        join_all(entries.into_iter().map(append)).await
+    ///
+    /// A batch that follows an earlier one of its partition waits alone, and then mostly needs no confirmation. If the others
+    /// waited for it, two requests could wait for each other.
+    pub async fn append_waiting(&self, mut entries: Vec<Entry>, acks: Acks, call: &Call) -> Vec<Entry> {
+        let (mut together, mut alone, mut producer) = (Vec::new(), Vec::new(), None);
+        for Entry { slot, .. } in &mut entries {
+            match std::mem::replace(slot, Slot::Done(Err(PartitionError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)))) {
+                Slot::Waiting(waiting)
+                    if waiting.turn.is_first() && *producer.get_or_insert(waiting.producer()) == waiting.producer() =>
+                {
+                    together.push((slot, *waiting));
+                }
+                Slot::Waiting(waiting) => alone.push(self.append_alone(slot, *waiting, acks, call)),
+                other => *slot = other,
+            }
+        }
+        join(self.append_together(together, acks, call), join_all(alone)).await;
+        entries
     }
 
-    async fn append(&self, waiting: Waiting, acks: Acks, call: &Call) -> Slot {
-        let Waiting { partition, batch, mut turn } = waiting;
-        let header = batch.header();
-        let asked = PartitionOfTransaction {
-            id: self.id.clone(),
-            producer: Identity { producer: header.producer_id, epoch: header.producer_epoch },
-            topic: partition.topic().into(),
-            partition: partition.index(),
-            enlists: self.enlists(),
-            knows_abortable: self.version >= ABORTABLE_SINCE,
-        };
-        let verified = match turn.ready(|| call.broker.transactions.adder().confirm(asked)).await {
+    /// Appends batches of one producer that are the first in their partitions, and stores the results in their slots.
+    async fn append_together(&self, batches: Vec<(&mut Slot, Waiting)>, acks: Acks, call: &Call) {
+        let mut unconfirmed = Vec::with_capacity(batches.len());
+        for (slot, mut waiting) in batches {
+            match waiting.turn.begin() {
+                Ok(true) => unconfirmed.push((slot, waiting)),
+                other => *slot = self.append(waiting, other.map(|_| None), acks, call),
+            }
+        }
+        let Some((_, first)) = unconfirmed.first() else { return };
+        let partitions = unconfirmed.iter().map(|(_, waiting)| waiting.partition.clone()).collect();
+        let asked = self.asked(first.producer(), partitions);
+        let outcomes = call.broker.transactions.adder().confirm(&asked).await;
+        for ((slot, mut waiting), outcome) in unconfirmed.into_iter().zip(outcomes) {
+            let verified = waiting.turn.conclude(outcome);
+            *slot = self.append(waiting, verified, acks, call);
+        }
+    }
+
+    async fn append_alone(&self, slot: &mut Slot, mut waiting: Waiting, acks: Acks, call: &Call) {
+        let (producer, partition) = (waiting.producer(), &waiting.partition);
+        let confirm = || call.broker.transactions.adder().confirm_one(self.asked(producer, vec![partition.clone()]));
+        let verified = waiting.turn.ready(confirm).await;
+        *slot = self.append(waiting, verified, acks, call);
+    }
+
+    fn asked(&self, producer: Identity, partitions: Vec<Arc<Partition>>) -> PartitionsOfTransaction {
+        let (enlists, knows_abortable) = (self.enlists(), self.version >= ABORTABLE_SINCE);
+        PartitionsOfTransaction { id: self.id.clone(), producer, partitions, enlists, knows_abortable }
+    }
+
+    fn append(
+        &self,
+        waiting: Waiting,
+        verified: Result<Option<VerificationToken>, TurnError>,
+        acks: Acks,
+        call: &Call,
+    ) -> Slot {
+        let Waiting { partition, batch, turn } = waiting;
+        let verified = match verified {
             Ok(verified) => verified,
             Err(TurnError::Append(error)) => return Slot::Done(Err(error.into())),
             Err(TurnError::NotVerified(code)) => return Slot::Done(Err(self.refusal(code))),

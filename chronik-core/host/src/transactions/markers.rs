@@ -36,8 +36,8 @@ const VERSION: i16 = 2;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the coordinator waits for the response: longer than the broker needs to report its time-out.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
-/// Requests to one broker that may be in progress. Each waits for the replicas of its partitions, and the markers of other
-/// transactions need not wait for those. More requests would cost more than they save.
+/// Requests to one broker that may be in progress. Each waits for the replicas of its partitions, so with only one a slow
+/// replica would delay all transactions. The limit is low because markers in one request share their writes.
 const REQUESTS_MAX: usize = 4;
 /// The pause before markers are sent again that could not be written. An election takes longer.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);

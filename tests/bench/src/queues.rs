@@ -7,7 +7,8 @@ use crate::BenchError;
 use crate::compare::brokers::BrokersArgs;
 use crate::compare::peer::Peer;
 use crate::comparison::Fact;
-use crate::comparison::options::{Comparing, Subject};
+use crate::comparison::decision::Decision;
+use crate::comparison::options::{Comparing, Ending, Subject};
 use crate::load::number;
 use crate::machine::window::Window;
 use crate::requests::batches::PreparedBatch;
@@ -86,6 +87,7 @@ const CASES: [(Acknowledging, &str, &str); 2] = [
 ];
 
 pub fn run(args: &QueuesArgs) -> Result<(), BenchError> {
+    let run = args.comparing.begin(Ending::AfterTheTurn)?;
     let brokers = args.brokers.start(None)?;
     let peers = &brokers.peers;
     let mut conditions = brokers.conditions();
@@ -102,9 +104,11 @@ pub fn run(args: &QueuesArgs) -> Result<(), BenchError> {
         notes: Vec::new(),
     };
     let mut topics = Vec::new();
-    let prepared = peers.iter().try_for_each(|peer| args.prepare(peer, &mut topics)).map_err(BenchError::Requests);
+    let prepared = peers
+        .iter()
+        .try_for_each(|peer| run.unless_stopped(|| args.prepare(peer, &mut topics).map_err(BenchError::Requests)));
     let compared = prepared.and_then(|()| {
-        args.comparing.compare(subject, |case, candidate| {
+        run.compare(subject, &Decision::default(), |case, candidate| {
             Ok(vec![args.turn(CASES[case].0, &peers[candidate], &topics[candidate]).map_err(BenchError::Requests)?])
         })
     });

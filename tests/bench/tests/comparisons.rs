@@ -5,6 +5,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
+use std::net::TcpListener;
 use std::process::{Command, Output, Stdio};
 
 fn run(arguments: &[&str]) -> Output {
@@ -107,6 +108,41 @@ fn a_stopped_comparison_ends_all_its_processes() {
     lines.read_to_string(&mut said).expect("words");
     assert_eq!(run.wait().expect("it ends").code(), Some(1), "{said}");
     assert!(said.contains("stopped, as asked"), "{said}");
+}
+
+#[test]
+fn a_stopped_comparison_prints_the_cases_that_are_complete() {
+    let mut run = Command::new(env!("CARGO_BIN_EXE_chronik-bench"))
+        .args(["storage", "--quick", "--rounds", "1000", "--seconds", "0.1", "--json", "-"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("it runs");
+    let mut lines = BufReader::new(run.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
+    lines.by_ref().filter(|line| line.starts_with("round 1 ")).nth(1).expect("the second case begins");
+    kill_process(Pid::from_child(&run), Signal::TERM).expect("it is there");
+    let output = run.wait_with_output().expect("it ends");
+    assert_eq!(output.status.code(), Some(1));
+    let report: Value = serde_json::from_slice(&output.stdout).expect("it is one JSON document");
+    assert!(report["cases"][0]["candidates"][0]["figures"][0]["median"].as_f64() > Some(0.0), "{report}");
+    assert!(report["notes"].to_string().contains("Incomplete"), "{report}");
+}
+
+#[test]
+fn a_signal_before_the_rounds_is_handled() {
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let mut run = Command::new(env!("CARGO_BIN_EXE_chronik-bench"))
+        .args(["compare", "--only-against", "--against"])
+        .arg(format!("silent={}", silent.local_addr().expect("it has one")))
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("it runs");
+    let connection = silent.accept().expect("the program connects");
+    kill_process(Pid::from_child(&run), Signal::TERM).expect("it is there");
+    let mut lines = BufReader::new(run.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.starts_with("stopping after this turn")));
+    drop(connection);
+    assert_eq!(run.wait().expect("it ends").code(), Some(1));
 }
 
 #[test]

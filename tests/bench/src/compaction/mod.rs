@@ -12,7 +12,8 @@ use crate::client::{Producing, broker_addresses, poll_deliveries, producer};
 use crate::compare::brokers::BrokersArgs;
 use crate::compare::peer::Peer;
 use crate::comparison::Fact;
-use crate::comparison::options::{Comparing, Subject};
+use crate::comparison::decision::Decision;
+use crate::comparison::options::{Comparing, Ending, Subject};
 use crate::load::steady::{self, Steady};
 use crate::load::{OneTopic, number};
 use crate::machine::quiet::{self, Room};
@@ -73,6 +74,7 @@ pub fn run(args: &CompactionArgs) -> Result<(), BenchError> {
         args.segment_bytes = args.segment_bytes.min(SEGMENT_BYTES_QUICK);
     }
     let args = &args;
+    let run = args.comparing.begin(Ending::AfterTheTurn)?;
     let brokers = args.brokers.start(None)?;
     let peers = &brokers.peers;
     let mut conditions = brokers.conditions();
@@ -90,7 +92,7 @@ pub fn run(args: &CompactionArgs) -> Result<(), BenchError> {
     if !args.comparing.quick {
         for peer in peers {
             eprintln!("warming {}", peer.name);
-            args.turn(peer)?;
+            run.unless_stopped(|| args.turn(peer))?;
         }
         conditions.push(Fact::new("warmed", "one turn of each broker"));
     }
@@ -105,7 +107,7 @@ pub fn run(args: &CompactionArgs) -> Result<(), BenchError> {
                 .to_owned(),
         ],
     };
-    args.comparing.compare(subject, |_, candidate| Ok(vec![args.turn(&peers[candidate])?]))
+    run.compare(subject, &Decision::default(), |_, candidate| Ok(vec![args.turn(&peers[candidate])?]))
 }
 
 impl CompactionArgs {

@@ -4,19 +4,20 @@
 use super::cases::{Readable, SIZE, Turns, Work};
 use super::peer::Peer;
 use crate::comparison::Fact;
+use crate::comparison::options::Run;
 use crate::{Acks, BenchError};
 
 /// Number of turns for each broker. The median counts.
 const TURNS: usize = 3;
 
 /// Returns the rate in records per second, and a description with the slowest broker.
-pub fn of_slowest(peers: &[Peer], turns: &Turns) -> Result<(u32, Fact), BenchError> {
+pub fn of_slowest(run: &Run<'_>, peers: &[Peer], turns: &Turns) -> Result<(u32, Fact), BenchError> {
     let mut slowest = (f64::MAX, "");
     for (candidate, peer) in peers.iter().enumerate() {
         let mut taken = [0.0; TURNS];
         for taken in &mut taken {
             let work = Work::Produce { size: SIZE, acks: Acks::All };
-            let produced = turns.turn(work, candidate, peer, &mut Readable::default())?;
+            let produced = run.unless_stopped(|| turns.turn(work, candidate, peer, &mut Readable::default()))?;
             *taken = produced.figures.first().map_or(0.0, |figure| figure.1);
         }
         taken.sort_unstable_by(f64::total_cmp);

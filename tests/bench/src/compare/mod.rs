@@ -16,11 +16,13 @@ mod placement;
 pub mod warm;
 
 use crate::comparison::Fact;
-use crate::comparison::options::{Comparing, Subject};
+use crate::comparison::decision::Decision;
+use crate::comparison::options::{Comparing, Ending, Run, Subject};
 use crate::{Acks, BenchError, memory};
 use brokers::BrokersArgs;
-use cases::{Kind, Turns};
+use cases::{Kind, Readable, Turns, Work};
 use clap::Args;
+use peer::Peer;
 
 #[derive(Args, Clone, Debug)]
 #[command(mut_arg("against", |against| against.required(true)))]
@@ -29,6 +31,8 @@ pub struct CompareArgs {
     comparing: Comparing,
     #[command(flatten)]
     brokers: BrokersArgs,
+    #[command(flatten)]
+    warm_up: warm::WarmUpArgs,
     /// The cases to measure; several may be given.
     #[arg(long, value_enum, ignore_case = true, value_delimiter = ',', default_values_t = [Kind::Produce, Kind::Consume, Kind::Callers, Kind::Latency, Kind::Load])]
     cases: Vec<Kind>,
@@ -73,6 +77,7 @@ pub enum CompareError {
 }
 
 pub fn run(args: &CompareArgs) -> Result<(), BenchError> {
+    let run = args.comparing.begin(Ending::AfterTheTurn)?;
     let brokers = args.brokers.start(None)?;
     let peers = &brokers.peers;
     let seconds = args.comparing.seconds();
@@ -86,12 +91,11 @@ pub fn run(args: &CompareArgs) -> Result<(), BenchError> {
         per_second: args.rate,
         seconds,
     };
-    let warmed = warm::all(peers, &turns, args.comparing.quick)?;
+    warm_up(&run, peers, &turns, args.warm_up.limit(args.comparing.quick, 1))?;
     let mut conditions = brokers.conditions();
-    conditions.extend(warmed);
     let load = match args.load {
         None if args.cases.contains(&Kind::Load) => {
-            let (half, fact) = half::of_slowest(peers, &turns)?;
+            let (half, fact) = half::of_slowest(&run, peers, &turns)?;
             conditions.push(fact);
             half
         }
@@ -111,14 +115,31 @@ pub fn run(args: &CompareArgs) -> Result<(), BenchError> {
                 .to_owned(),
         ],
     };
-    let mut readable = cases::Readable::default();
-    let done = args.comparing.compare(subject, |group, candidate| {
+    let mut readable = Readable::default();
+    let done = run.compare(subject, &Decision::default(), |group, candidate| {
         memory::touch(0);
         Ok(vec![turns.turn(groups[group].1, candidate, &peers[candidate], &mut readable)?])
     });
     // The topics are deleted after a failure too. The first failure is reported.
     let cleared = readable.clear();
     done.and(cleared)
+}
+
+/// Warms up all brokers with a producer, a consumer and single records. The producer's rate must become steady.
+fn warm_up(run: &Run<'_>, peers: &[Peer], turns: &Turns, limit: warm::Limit) -> Result<(), BenchError> {
+    let size = turns.sizes.first().copied().unwrap_or(cases::SIZE);
+    peers.iter().enumerate().try_for_each(|(candidate, peer)| {
+        let mut readable = Readable::default();
+        let mut turn = |work| run.unless_stopped(|| turns.turn(work, candidate, peer, &mut readable));
+        let warmed = warm::until_steady(run, &peer.name, "records/s", limit, || {
+            let produced = turn(Work::Produce { size, acks: Acks::All })?;
+            turn(Work::Consume { size })?;
+            turn(Work::Latency { acks: Acks::All })?;
+            Ok(produced.figures.first().map_or(0.0, |figure| figure.1))
+        });
+        // The topics are deleted after a failure too. The first failure is reported.
+        warmed.and(readable.clear())
+    })
 }
 
 #[cfg(test)]

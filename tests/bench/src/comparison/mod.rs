@@ -4,7 +4,7 @@
 //! - [`ack_stages`]: the stages of acknowledged records.
 //! - [`table`], [`html`] (with [`chart`]): human-readable output. `--json` writes the report itself.
 //! - [`decision`]: the table at the beginning. [`files`]: writes the files.
-//! - [`baseline`]: changes since an earlier report.
+//! - [`baseline`]: changes since an earlier report. [`known`]: the results of a run that ends early.
 //! - [`options`]: the command-line options of all comparisons.
 
 pub mod ack_stages;
@@ -13,6 +13,7 @@ pub mod chart;
 pub mod decision;
 pub mod files;
 pub mod html;
+pub mod known;
 pub mod options;
 pub mod summary;
 pub mod table;

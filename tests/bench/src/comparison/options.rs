@@ -2,6 +2,7 @@
 
 use super::decision::Decision;
 use super::files::Files;
+use super::known::{Known, Warmed};
 use super::{FORMAT, Fact, Report, baseline, html, summary, table};
 use crate::BenchError;
 use crate::broker::{self, locked};
@@ -110,30 +111,27 @@ impl Comparing {
         self.rounds.unwrap_or(if self.quick { ROUNDS_QUICK } else { ROUNDS })
     }
 
-    /// Checks the files and starts to handle signals.
+    /// Checks the files and starts to handle signals. Called before any broker is started or changed.
     pub fn begin(&self, ending: Ending) -> Result<Run<'_>, BenchError> {
         let json = self.json.clone().filter(|_| !self.json_to_stdout());
         let files = Arc::new(Mutex::new(Files::new(json, self.html.clone())?));
         let earlier = self.baseline.as_deref().map(baseline::read).transpose()?;
-        let written = files.clone();
+        let known = Arc::new(Mutex::new(Known::default()));
+        let (written, so_far, as_json) = (files.clone(), known.clone(), self.json_to_stdout());
+        let print = move || locked(&so_far).print(as_json);
+        let print_at_end = print.clone();
         let end = move || {
             let files = locked(&written);
             broker::end_all();
+            print_at_end();
             eprintln!("\nchronik-bench: {}", BenchError::Stopped(files.content()));
             // Keep the lock, so that the message stays true.
             std::mem::forget(files);
         };
-        if ending == Ending::AtOnce { stop::end_after(end) } else { stop::listen() }.map_err(BenchError::Signals)?;
-        Ok(Run { options: self, files, earlier })
-    }
-
-    /// Runs all rounds and creates the report.
-    pub fn compare(
-        &self,
-        subject: Subject,
-        turn: impl FnMut(usize, usize) -> Result<Vec<Observation>, BenchError>,
-    ) -> Result<(), BenchError> {
-        self.begin(Ending::AfterTheTurn)?.compare(subject, &Decision::default(), turn)
+        if ending == Ending::AtOnce { stop::end_after(end) } else { stop::listen(print) }
+            .map_err(BenchError::Signals)?;
+        let machine = about::machine().into_iter().map(|(name, value)| Fact::new(name, value)).collect();
+        Ok(Run { options: self, files, known, machine, earlier })
     }
 
     fn json_to_stdout(&self) -> bool {
@@ -145,19 +143,36 @@ impl Comparing {
 pub struct Run<'a> {
     options: &'a Comparing,
     files: Arc<Mutex<Files>>,
+    known: Arc<Mutex<Known>>,
+    /// From before the warm-up, and before this program is bound to some of the processors.
+    machine: Vec<Fact>,
     earlier: Option<Report>,
 }
 
 impl Run<'_> {
+    /// Does the work unless a signal has asked for the end of the run.
+    pub fn unless_stopped<T>(&self, work: impl FnOnce() -> Result<T, BenchError>) -> Result<T, BenchError> {
+        let stopped = || BenchError::Stopped(locked(&self.files).content());
+        let done = if stop::is_asked() { Err(stopped()) } else { work() };
+        // Ctrl-C also ends the brokers, so errors about them are expected then.
+        done.map_err(|why| if stop::is_asked() { stopped() } else { why })
+    }
+
+    /// Keeps the state of a warm-up for the report.
+    pub fn warmed(&self, state: Warmed) {
+        locked(&self.known).warmed(state);
+    }
+
     /// Runs all rounds and creates the report.
     pub fn compare(
         &self,
-        subject: Subject,
+        mut subject: Subject,
         decision: &Decision,
         mut turn: impl FnMut(usize, usize) -> Result<Vec<Observation>, BenchError>,
     ) -> Result<(), BenchError> {
+        subject.conditions.extend(locked(&self.known).conditions());
+        subject.notes.extend(locked(&self.known).note());
         let seed = self.options.drawn();
-        let machine = about::machine();
         let plan = Plan {
             candidates: distinct(subject.candidates),
             groups: subject.groups,
@@ -172,7 +187,7 @@ impl Run<'_> {
         let mut progress = Progress::new(&plan);
         let report = |rounds: usize, outcomes: Outcomes| {
             let of = |outcome: &runner::Outcome| summary::case(outcome, &plan.candidates, 0, seed);
-            let cases: Vec<super::Case> = outcomes.cases.iter().map(of).collect();
+            let cases: Vec<super::Case> = outcomes.cases.iter().map(of).filter(|case| case.rounds > 0).collect();
             let mut notes = subject.notes.clone();
             notes.extend(outcomes.notes);
             notes.extend(others(&cases));
@@ -199,7 +214,7 @@ impl Run<'_> {
                 rounds,
                 reference: plan.candidates.first().cloned().unwrap_or_default(),
                 candidates: plan.candidates.clone(),
-                machine: machine.iter().cloned().map(|(name, value)| Fact::new(name, value)).collect(),
+                machine: self.machine.clone(),
                 conditions: subject.conditions.clone(),
                 cases,
                 notes,
@@ -207,18 +222,19 @@ impl Run<'_> {
             }
         };
         let keep = |rounds, outcomes| {
+            let report = report(rounds, outcomes);
             // If the files still cannot be written at the end, the run fails then.
-            if let Err(why) = self.write(&report(rounds, outcomes)) {
+            if rounds > 0
+                && let Err(why) = self.write(&report)
+            {
                 eprintln!("{why}; the earlier content is kept");
             }
+            locked(&self.known).report = Some(report);
         };
-        let stopped = || BenchError::Stopped(locked(&self.files).content());
-        let turn = |group, candidate| {
-            let shown = if stop::is_asked() { Err(stopped()) } else { turn(group, candidate) };
-            // Ctrl-C also ends the brokers, so errors about them are expected then.
-            shown.map_err(|why| if stop::is_asked() { stopped() } else { why })
-        };
-        let outcomes = runner::run(&plan, &mut ThisMachine, &mut progress, turn, keep)?;
+        let turn = |group, candidate| self.unless_stopped(|| turn(group, candidate));
+        let outcomes = runner::run(&plan, &mut ThisMachine, &mut progress, turn, keep).inspect_err(|_| {
+            locked(&self.known).print(self.options.json_to_stdout());
+        })?;
         self.tell(&report(plan.rounds, outcomes))
     }
 
@@ -228,8 +244,12 @@ impl Run<'_> {
 
     /// Writes the report to the terminal and to files.
     fn tell(&self, report: &Report) -> Result<(), BenchError> {
+        let is_first = locked(&self.known).end();
         if self.options.json_to_stdout() {
-            println!("{}", serde_json::to_string_pretty(report).map_err(BenchError::Report)?);
+            // The standard output has one JSON document, also if a signal came in the last turn.
+            if is_first {
+                println!("{}", serde_json::to_string_pretty(report).map_err(BenchError::Report)?);
+            }
         } else {
             print!("{}{}", table::text(report), self.changes(report).as_ref().map(baseline::text).unwrap_or_default());
         }
@@ -287,6 +307,42 @@ fn command() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compare::warm::{Limit, until_steady};
+    use clap::FromArgMatches;
+    use std::time::Duration;
+
+    /// Calls `test` with a run that handles no signals, and returns what the run knows afterwards.
+    fn known_after(test: impl FnOnce(&Run<'_>)) -> Known {
+        let matches = Comparing::augment_args(clap::Command::new("test")).get_matches_from(["test"]);
+        let options = Comparing::from_arg_matches(&matches).expect("all options have defaults");
+        let files = Arc::new(Mutex::new(Files::new(None, None).expect("there are no files")));
+        let run = Run { options: &options, files, known: Arc::default(), machine: Vec::new(), earlier: None };
+        test(&run);
+        std::mem::take(&mut locked(&run.known))
+    }
+
+    #[test]
+    fn a_broker_that_is_not_steady_at_the_time_limit_is_reported() {
+        let known = known_after(|run| {
+            until_steady(run, "slow", "records/s", Limit::Time(Duration::ZERO), || Ok(5.0)).expect("it ends");
+            until_steady(run, "even", "records/s", Limit::Time(Duration::MAX), || Ok(5.0)).expect("it ends");
+        });
+        let [slow, even] = &known.conditions()[..] else { panic!("two facts: {:?}", known.conditions()) };
+        assert!(slow.value.starts_with("1 turns") && slow.value.contains("not steady"), "{slow:?}");
+        assert!(even.value.starts_with("3 turns") && even.value.contains("; steady"), "{even:?}");
+        assert!(known.note().is_some_and(|note| note.contains("warm-up: slow.") && note.contains("--warm-up-max")));
+    }
+
+    #[test]
+    fn the_turns_of_an_interrupted_warm_up_are_known() {
+        let mut known = known_after(|run| {
+            let mut rates = [100.0, 200.0].into_iter();
+            let turn = || rates.next().ok_or(BenchError::Stopped(String::new()));
+            assert!(until_steady(run, "kafka", "records/s", Limit::Time(Duration::MAX), turn).is_err());
+        });
+        let text = known.take_warm_up();
+        assert!(text.contains("kafka warmed: 2 turns") && text.contains("100, 200 records/s; not finished"), "{text}");
+    }
 
     #[test]
     fn the_same_candidate_twice_has_two_names() {

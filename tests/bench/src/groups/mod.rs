@@ -9,7 +9,8 @@ use crate::BenchError;
 use crate::compare::brokers::BrokersArgs;
 use crate::compare::peer::Peer;
 use crate::comparison::Fact;
-use crate::comparison::options::{Comparing, Subject};
+use crate::comparison::decision::Decision;
+use crate::comparison::options::{Comparing, Ending, Subject};
 use crate::load::number;
 use crate::machine::window::{Used, Window};
 use crate::requests::topics::{Cluster, Topic};
@@ -66,6 +67,7 @@ pub fn run(args: &GroupsArgs) -> Result<(), BenchError> {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     let connections = (args.members * args.idle_groups).saturating_add(OTHER_CONNECTIONS);
     let limits = ["limits.connections", "limits.connections_per_ip"].map(|key| format!("{key}={connections}"));
+    let run = args.comparing.begin(Ending::AfterTheTurn)?;
     let brokers = args.brokers.with_defaults(limits).start(None)?;
     let peers = &brokers.peers;
     let mut conditions = brokers.conditions();
@@ -81,12 +83,13 @@ pub fn run(args: &GroupsArgs) -> Result<(), BenchError> {
         ],
     };
     let mut topics = Vec::new();
-    let compared = peers.iter().try_for_each(|peer| args.prepare(peer, &mut topics)).and_then(|()| {
-        args.comparing.compare(subject, |group, candidate| {
-            let shown = args.turn(WORKS[group], &peers[candidate], &topics[candidate]);
-            Ok(vec![shown.map_err(BenchError::Requests)?])
-        })
-    });
+    let compared =
+        peers.iter().try_for_each(|peer| run.unless_stopped(|| args.prepare(peer, &mut topics))).and_then(|()| {
+            run.compare(subject, &Decision::default(), |group, candidate| {
+                let shown = args.turn(WORKS[group], &peers[candidate], &topics[candidate]);
+                Ok(vec![shown.map_err(BenchError::Requests)?])
+            })
+        });
     // The topics are deleted after a failure too. The first failure is reported.
     let deleted = peers.iter().zip(topics).try_for_each(|(peer, topic)| cluster(peer).delete(topic));
     compared.and(deleted.map_err(BenchError::Requests))

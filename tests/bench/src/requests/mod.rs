@@ -23,7 +23,8 @@ use crate::compare::brokers::BrokersArgs;
 use crate::compare::peer::Peer;
 use crate::compare::warm;
 use crate::comparison::Fact;
-use crate::comparison::options::{Comparing, Subject};
+use crate::comparison::decision::Decision;
+use crate::comparison::options::{Comparing, Ending, Run, Subject};
 use crate::machine::quiet::Room;
 use crate::part::{PATIENCE, Part, PartMessage};
 use crate::runner::{CaseGroup, Figure, Observation};
@@ -49,9 +50,6 @@ const PEAK: Figure = Figure::lower("broker memory at its peak", "MB");
 const SIZE_MAX: usize = 1 << 20;
 /// Brokers refuse larger requests by default.
 const PRODUCED_TOGETHER_MAX: usize = 64 << 20;
-/// Number of turns of each case after which a broker is measured even if it is not steady. A JVM has compiled the code for
-/// these few requests by then.
-const WARM_UP_TURNS_MAX: usize = 6;
 /// The name of the server that only copies.
 const COPY: &str = "copy";
 
@@ -61,6 +59,8 @@ pub struct RequestsArgs {
     comparing: Comparing,
     #[command(flatten)]
     brokers: BrokersArgs,
+    #[command(flatten)]
+    warm_up: warm::WarmUpArgs,
     /// The cases: the direction and the size of a batch, then `*` and a number of partitions, and a codec (gzip, snappy,
     /// lz4, zstd) if needed; several may be given.
     #[arg(
@@ -98,6 +98,7 @@ struct Turns<'a> {
 pub fn run(args: &RequestsArgs) -> Result<(), BenchError> {
     let tls = args.tls.as_deref().map(Tls::read).transpose()?;
     let tls = tls.as_ref();
+    let run = args.comparing.begin(Ending::AfterTheTurn)?;
     let brokers = args.brokers.start(tls)?;
     let peers = &brokers.peers;
     let mut cases = Vec::new();
@@ -126,7 +127,7 @@ pub fn run(args: &RequestsArgs) -> Result<(), BenchError> {
         ),
     ));
     let mut turns = Turns { args, tls, filled: BTreeMap::new() };
-    let done = compare(&mut turns, &candidates, &cases, conditions);
+    let done = compare(&run, &mut turns, &candidates, &cases, conditions);
     // The topics are deleted after a failure too. The first failure is reported.
     let filled = turns.filled.into_iter();
     let deleted = filled.map(|((_, broker), topic)| Cluster { bootstrap: &peers[broker].bootstrap, tls }.delete(topic));
@@ -136,24 +137,24 @@ pub fn run(args: &RequestsArgs) -> Result<(), BenchError> {
 
 /// Warms up the brokers and compares all candidates.
 fn compare(
+    run: &Run<'_>,
     turns: &mut Turns<'_>,
     candidates: &[Candidate<'_>],
     cases: &[(Work, PreparedBatch)],
-    mut conditions: Vec<Fact>,
+    conditions: Vec<Fact>,
 ) -> Result<(), BenchError> {
     let args = turns.args;
-    let comparing = &args.comparing;
-    let turns_max = if comparing.quick { 1 } else { WARM_UP_TURNS_MAX };
+    let limit = args.warm_up.limit(args.comparing.quick, 1);
     for candidate in candidates {
         let Candidate::Broker(id, peer) = *candidate else { continue };
-        conditions.push(warm::until_steady(&peer.name, "MB/s", turns_max, || {
+        warm::until_steady(run, &peer.name, "MB/s", limit, || {
             let mut megabytes = 0.0;
             for (group, (work, batch)) in cases.iter().enumerate() {
-                let flow = turns.broker(group, id, peer, work, batch)?;
+                let flow = run.unless_stopped(|| turns.broker(group, id, peer, work, batch))?;
                 megabytes += flow.done.bytes as f64 / 1e6 / flow.used.seconds;
             }
             Ok(megabytes)
-        })?);
+        })?;
     }
     let subject = Subject {
         benchmark: "broker",
@@ -162,7 +163,7 @@ fn compare(
         conditions,
         notes: vec!["Compare brokers with the same guarantees: each has its own durability settings.".to_owned()],
     };
-    comparing.compare(subject, |group, candidate| {
+    run.compare(subject, &Decision::default(), |group, candidate| {
         memory::touch(0);
         let (work, batch) = &cases[group];
         let flow = match candidates[candidate] {

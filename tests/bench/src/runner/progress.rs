@@ -1,6 +1,6 @@
 //! Shows the progress: on a terminal a view that is updated, otherwise a line for each bout of a round.
 
-use super::{Better, CaseGroup, Observation, Plan};
+use super::{Better, CaseGroup, Observation, Plan, stop};
 use crate::stats::median;
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
@@ -117,14 +117,15 @@ impl Progress {
     }
 
     fn clear(&mut self) {
-        if self.drawn > 0 {
+        if self.drawn > 0 && !stop::is_asked() {
             let _ = write!(self.out, "\x1b[{}A\x1b[J", self.drawn);
             self.drawn = 0;
         }
     }
 
     fn draw(&mut self) {
-        if self.style != Style::View {
+        // After a signal the results so far are on the terminal, and the view must not overwrite them.
+        if self.style != Style::View || stop::is_asked() {
             return;
         }
         self.clear();

@@ -76,8 +76,8 @@ impl Environment for ThisMachine {
 }
 
 /// Runs all rounds. `turn` gets the numbers of a bout and a candidate, and returns an observation for each case of the
-/// bout. `kept` gets the results after each round except the last, so that they are available if a long run is
-/// interrupted.
+/// bout. `kept` gets the number of complete rounds and the results so far, so that they are available if a long run is
+/// interrupted: after each round except the last, and after each bout of the first round.
 pub fn run<E: Display>(
     plan: &Plan,
     around: &mut dyn Environment,
@@ -90,8 +90,8 @@ pub fn run<E: Display>(
     let mut orders: Vec<Order> =
         (0..plan.groups.len() as u64).map(|group| Order::new(count, plan.seed ^ group)).collect();
     for round in 0..plan.rounds {
-        let groups = plan.groups.iter().zip(orders.iter_mut().zip(&mut made.groups));
-        for (number, (group, (order, outcomes))) in groups.enumerate() {
+        for (number, (group, order)) in plan.groups.iter().zip(&mut orders).enumerate() {
+            let outcomes = &mut made.groups[number];
             let turns = loop {
                 progress.group(round, group);
                 let mut turns = Turns::none(count);
@@ -120,6 +120,9 @@ pub fn run<E: Display>(
                 for outcome in outcomes.iter_mut() {
                     outcome.observed[candidate].push(shown.next().unwrap_or_default());
                 }
+            }
+            if round == 0 && number + 1 < plan.groups.len() {
+                kept(0, made.outcomes(plan));
             }
         }
         if round + 1 < plan.rounds {
@@ -286,7 +289,7 @@ mod tests {
             kept.push((rounds, counts.collect::<Vec<_>>()));
         };
         let Ok(_) = run(&plan(3), &mut machine, &mut Progress::silent(), turn, keep);
-        assert_eq!(kept, [(1, vec![1; 4]), (2, vec![2; 4])]);
+        assert_eq!(kept, [(0, vec![1, 1, 0, 0]), (1, vec![1; 4]), (2, vec![2; 4])]);
     }
 
     #[test]

@@ -22,14 +22,15 @@ pub fn is_asked() -> bool {
     ASKED.load(Ordering::Relaxed)
 }
 
-/// Makes signals end the run after the present turn.
-pub fn listen() -> io::Result<()> {
+/// Makes signals end the run after the present turn. The first signal calls `at_once`.
+pub fn listen(at_once: impl Fn() + Send + 'static) -> io::Result<()> {
     let mut first = None;
     on_signals(move || {
         if first.get_or_insert_with(Instant::now).elapsed() > ECHO {
             exit(ENDED);
         }
         if !ASKED.swap(true, Ordering::Relaxed) {
+            at_once();
             eprintln!(
                 "\nstopping after this turn; press Ctrl-C again to end immediately, which leaves brokers running"
             );

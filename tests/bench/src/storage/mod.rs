@@ -5,7 +5,8 @@ pub mod engine;
 mod work;
 
 use crate::comparison::Fact;
-use crate::comparison::options::{Comparing, Subject};
+use crate::comparison::decision::Decision;
+use crate::comparison::options::{Comparing, Ending, Subject};
 use crate::machine::Window;
 use crate::part::{PATIENCE, Part, PartMessage};
 use crate::runner::{CaseGroup, Figure, Observation};
@@ -116,7 +117,7 @@ pub fn run(args: &StorageArgs) -> Result<(), BenchError> {
                 .to_owned(),
         ],
     };
-    args.comparing.compare(subject, |group, candidate| {
+    args.comparing.begin(Ending::AfterTheTurn)?.compare(subject, &Decision::default(), |group, candidate| {
         memory::touch(0);
         let directory = broker::directory(args.data_dir.as_deref())?;
         Ok(vec![turn(&engines[candidate].1, &directory.path().join("data"), cases[group].1, seconds)?])

@@ -10,7 +10,8 @@ use crate::compare::brokers::BrokersArgs;
 use crate::compare::peer::Peer;
 use crate::compare::warm;
 use crate::comparison::Fact;
-use crate::comparison::options::{Comparing, Subject};
+use crate::comparison::decision::Decision;
+use crate::comparison::options::{Comparing, Ending, Subject};
 use crate::load::number;
 use crate::machine::quiet::Room;
 use crate::requests::batches::PreparedBatch;
@@ -38,8 +39,6 @@ const PACED: u16 = 10;
 const LONG_BYTES: usize = 16 << 10;
 /// The default limit of producers.
 const IN_FLIGHT: usize = 5;
-/// Number of turns after which a broker is measured even if it is not steady.
-const WARM_UP_TURNS_MAX: usize = 10;
 
 #[derive(Args, Clone, Debug)]
 pub struct TransactionsArgs {
@@ -47,6 +46,8 @@ pub struct TransactionsArgs {
     comparing: Comparing,
     #[command(flatten)]
     brokers: BrokersArgs,
+    #[command(flatten)]
+    warm_up: warm::WarmUpArgs,
     /// Numbers of producers with short transactions; several may be given.
     #[arg(long, value_delimiter = ',', default_value = "1,10,100", value_parser = clap::value_parser!(u16).range(1..=1000))]
     producers: Vec<u16>,
@@ -72,22 +73,23 @@ enum Work {
 }
 
 pub fn run(args: &TransactionsArgs) -> Result<(), BenchError> {
+    let run = args.comparing.begin(Ending::AfterTheTurn)?;
     let brokers = args.brokers.start(None)?;
     let peers = &brokers.peers;
     let all = args.producers.iter().map(|producers| Work::Short(*producers)).chain([Work::Paced, Work::Long]);
     let works: Vec<Work> = all.collect();
     let mut conditions = brokers.conditions();
     conditions.push(Fact::new("clients", "prepared requests with the protocol of KIP-890, acks=all"));
-    let turns_max = if args.comparing.quick { 1 } else { WARM_UP_TURNS_MAX };
+    let limit = args.warm_up.limit(args.comparing.quick, 1);
     for peer in peers {
-        conditions.push(warm::until_steady(&peer.name, "transactions/s", turns_max, || {
+        warm::until_steady(&run, &peer.name, "transactions/s", limit, || {
             let mut rate = 0.0;
             for work in &works {
-                let figures = args.turn(*work, peer)?.figures;
+                let figures = run.unless_stopped(|| args.turn(*work, peer))?.figures;
                 rate += figures.iter().filter(|(figure, _)| *figure == RATE).map(|(_, rate)| rate).sum::<f64>();
             }
             Ok(rate)
-        })?);
+        })?;
     }
     let subject = Subject {
         benchmark: "transactions",
@@ -96,7 +98,7 @@ pub fn run(args: &TransactionsArgs) -> Result<(), BenchError> {
         conditions,
         notes: vec!["Compare brokers with the same guarantees: each has its own durability settings.".to_owned()],
     };
-    args.comparing.compare(subject, |group, candidate| {
+    run.compare(subject, &Decision::default(), |group, candidate| {
         memory::touch(0);
         Ok(vec![args.turn(works[group], &peers[candidate])?])
     })

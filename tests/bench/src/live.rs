@@ -12,10 +12,11 @@ use crate::{BenchError, admin, broker};
 use chronik_core::metadata::transport_rules::TRANSPORTS;
 use clap::Args;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
 const CASE: &str = "the cluster's own traffic";
@@ -30,6 +31,11 @@ const ROUND_TRIP_P99: Figure = Figure::lower("to a follower and back, p99 at mos
 const SECONDS: f64 = 10.0;
 /// Time after a change until congestion windows have grown and queues are empty.
 const WARM_UP: Duration = Duration::from_secs(1);
+/// A load that was started just before may still be preparing. `produce --sustained` with much data needs 20 s.
+const TRAFFIC_WITHIN: Duration = Duration::from_secs(60);
+/// Each look for traffic reads the metrics of all nodes.
+const LOOK_FOR_TRAFFIC_EVERY: Duration = Duration::from_millis(250);
+const PRODUCED: &str = "chronik_topic_produced_bytes_total";
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 #[derive(Args, Clone, Debug)]
@@ -62,18 +68,47 @@ struct Cluster<'a> {
     token: Option<String>,
 }
 
-/// The sums of all nodes' counters.
+/// The counters of all nodes.
 #[derive(Default)]
 struct Counters {
-    bytes: f64,
+    bytes: Produced,
     cpu_seconds: f64,
     stages: Stages,
 }
 
-/// The sum of all series of a metric.
+/// The labels and values of all series of a metric.
+fn series<'a>(metrics: &'a str, name: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
+    let series =
+        metrics.lines().filter_map(move |line| line.strip_prefix(name)).filter(|rest| rest.starts_with(['{', ' ']));
+    series.filter_map(|rest| rest.rsplit_once(' ').and_then(|(labels, value)| Some((labels, value.parse().ok()?))))
+}
+
 fn sum(metrics: &str, name: &str) -> f64 {
-    let series = metrics.lines().filter_map(|line| line.strip_prefix(name)).filter(|rest| rest.starts_with(['{', ' ']));
-    series.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+    series(metrics, name).map(|(_, value)| value).sum()
+}
+
+/// The bytes that clients have written, by node and topic. A node removes the counter of a deleted topic, so the
+/// difference of two sums may be too low.
+#[derive(Default)]
+struct Produced(BTreeMap<(String, String), f64>);
+
+impl Produced {
+    fn add(&mut self, node: &str, metrics: &str) {
+        for (labels, bytes) in series(metrics, PRODUCED) {
+            self.0.insert((node.to_owned(), labels.split('"').nth(1).unwrap_or(labels).to_owned()), bytes);
+        }
+    }
+
+    /// The bytes that were written in between, or why they are unknown.
+    fn since(&self, before: &Self) -> Result<f64, String> {
+        match before.0.iter().find(|(key, earlier)| self.0.get(*key).is_none_or(|bytes| bytes < *earlier)) {
+            Some(((node, topic), _)) => Err(format!(
+                "the bytes of a turn are unknown, since the topic {topic} was deleted or {node} has restarted: use a load \
+                 that keeps its topics"
+            )),
+            None => Ok(self.0.values().sum::<f64>() - before.0.values().sum::<f64>()),
+        }
+    }
 }
 
 impl Cluster<'_> {
@@ -95,11 +130,31 @@ impl Cluster<'_> {
     fn counters(&self) -> Result<Counters, BenchError> {
         self.args.admin.iter().try_fold(Counters::default(), |mut all, node| {
             let metrics = self.get(node, "/metrics")?;
-            all.bytes += sum(&metrics, "chronik_topic_produced_bytes_total");
+            all.bytes.add(node, &metrics);
             all.cpu_seconds += sum(&metrics, "process_cpu_seconds_total");
             all.stages.add(&ack_stages::parsed(&metrics));
             Ok(all)
         })
+    }
+
+    /// Without traffic, all turns would change the links and measure nothing.
+    fn wait_for_traffic(&self) -> Result<(), BenchError> {
+        let (mut before, began) = (self.counters()?.bytes, Instant::now());
+        let told = Once::new();
+        while began.elapsed() < TRAFFIC_WITHIN {
+            wait(LOOK_FOR_TRAFFIC_EVERY)?;
+            let after = self.counters()?.bytes;
+            if after.since(&before).is_ok_and(|bytes| bytes > 0.0) {
+                return Ok(());
+            }
+            told.call_once(|| eprintln!("waiting up to {} s for a client that writes", TRAFFIC_WITHIN.as_secs()));
+            before = after;
+        }
+        Err(BenchError::Live(format!(
+            "no client has written records for {} s, and no link was changed: start a load, such as `chronik bench produce \
+             --sustained --bootstrap HOST:PORT --replicas 3`",
+            TRAFFIC_WITHIN.as_secs()
+        )))
     }
 
     /// The arguments of the command that sets the rules.
@@ -135,10 +190,15 @@ impl Cluster<'_> {
         let (before, began) = (self.counters()?, Instant::now());
         wait(Duration::from_secs_f64(seconds))?;
         let (after, seconds) = (self.counters()?, began.elapsed().as_secs_f64());
-        let (bytes, cpu_seconds) = (after.bytes - before.bytes, after.cpu_seconds - before.cpu_seconds);
-        if cpu_seconds < 0.0 || bytes <= 0.0 {
-            return Ok(Observation::missing("no client has written records, or a node has restarted"));
-        }
+        let cpu_seconds = after.cpu_seconds - before.cpu_seconds;
+        let bytes = match after.bytes.since(&before.bytes) {
+            Err(why) => return Ok(Observation::missing(why)),
+            Ok(_) if cpu_seconds < 0.0 => return Ok(Observation::missing("a node has restarted")),
+            Ok(bytes) if bytes > 0.0 => bytes,
+            Ok(_) => {
+                return Ok(Observation::missing("no client has written records: the load must last for all rounds"));
+            }
+        };
         let stages = after.stages.since(&before.stages);
         let of_requests = stages.0.iter().filter(|((path, _), _)| path == "request").map(|(_, times)| times);
         let (spent, requests) =
@@ -260,6 +320,7 @@ pub fn run(args: &LiveArgs) -> Result<(), BenchError> {
         columns: [THROUGHPUT, CPU, ACKNOWLEDGED, ROUND_TRIP, ROUND_TRIP_P99].map(column).into(),
         encryption: Vec::new(),
     };
+    run.unless_stopped(|| cluster.wait_for_traffic())?;
     let undo = format!("chronik {}", cluster.words(earlier).join(" "));
     eprintln!("if this program is killed, restore the links with: {undo}");
     let compared = run.compare(subject, &decision, |_, candidate| {
@@ -285,6 +346,23 @@ mod tests {
             "grpc,between-racks=quic,2-3=tcp,1-2=quic"
         );
         assert_eq!(rules_with(None, &links, "quic"), "1-2=quic");
+    }
+
+    #[test]
+    fn a_turn_in_which_a_topic_was_deleted_has_no_throughput() {
+        let produced = |topics: &[(&str, u32)]| {
+            let mut produced = Produced::default();
+            for (topic, bytes) in topics {
+                produced.add("node-1:9644", &format!("{PRODUCED}{{topic=\"{topic}\"}} {bytes}"));
+            }
+            produced
+        };
+        let before = produced(&[("kept", 100), ("old", 500)]);
+        assert_eq!(produced(&[("kept", 150), ("new", 7), ("old", 500)]).since(&before), Ok(57.0));
+        let (deleted, created_again) = ([("kept", 900), ("new", 7)], [("kept", 900), ("old", 7)]);
+        for after in [deleted, created_again] {
+            assert!(produced(&after).since(&before).is_err_and(|why| why.contains("the topic old was deleted")));
+        }
     }
 
     #[test]

@@ -22,6 +22,7 @@ mod comparison;
 mod concurrent;
 mod consume;
 mod groups;
+mod java;
 mod latency;
 mod live;
 mod load;
@@ -78,6 +79,8 @@ enum Command {
     Storage(Box<storage::StorageArgs>),
     /// Compare chronik with other Kafka-compatible brokers.
     Compare(Box<compare::CompareArgs>),
+    /// Compare brokers with Kafka's own performance tools and a transactional Java producer.
+    Java(Box<java::JavaArgs>),
     /// Measure how long brokers take to compact a topic, and how much this delays producers.
     Compaction(Box<compaction::CompactionArgs>),
     /// Measure how fast brokers complete transactions, and how much transactions slow down a producer.
@@ -293,6 +296,7 @@ fn main() -> ExitCode {
         Command::Live(args) => live::run(&args),
         Command::Storage(args) => storage::run(&args),
         Command::Compare(args) => compare::run(&args),
+        Command::Java(args) => java::run(&args),
         Command::Compaction(args) => compaction::run(&args),
         Command::Transactions(args) => transactions::run(&args),
         Command::Groups(args) => groups::run(&args),

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 /// Time that a part may need beyond the measurement: to start, to connect, and to wait for the last responses.
@@ -45,9 +45,14 @@ impl Part {
     pub fn start(name: &'static str, command: &'static str, order: &impl Serialize) -> Result<Self, BenchError> {
         let failed = |doing: &'static str| move |source| BenchError::Part { name, doing, source };
         let own = std::env::current_exe().map_err(failed("find this program"))?;
-        let mut start = Command::new(own);
-        start.arg(command).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
-        let mut child = start.spawn().map_err(failed("start it"))?;
+        let mut part = Self::spawn(name, Command::new(own).arg(command)).map_err(failed("start it"))?;
+        part.order(order)?;
+        Ok(part)
+    }
+
+    /// Starts any program that takes orders and sends messages like a part.
+    pub fn spawn(name: &'static str, command: &mut Command) -> std::io::Result<Self> {
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn()?;
         let (input, output) = (child.stdin.take(), child.stdout.take());
         let (sender, lines) = channel();
         if let Some(output) = output {
@@ -56,12 +61,13 @@ impl Part {
                 BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
             });
         }
-        let mut part = Self { name, child, input, lines };
+        Ok(Self { name, child, input, lines })
+    }
+
+    pub fn order(&mut self, order: &impl Serialize) -> Result<(), BenchError> {
         let order = serde_json::to_string(order).map_err(BenchError::Report)?;
-        if let Some(input) = &mut part.input {
-            writeln!(input, "{order}").map_err(failed("tell it what to do"))?;
-        }
-        Ok(part)
+        let written = self.input.iter_mut().try_for_each(|input| writeln!(input, "{order}"));
+        written.map_err(|source| BenchError::Part { name: self.name, doing: "tell it what to do", source })
     }
 
     pub fn pid(&self) -> u32 {
@@ -70,13 +76,14 @@ impl Part {
 
     /// Returns the next message. A failure of the part is an error.
     pub fn next_message<S: DeserializeOwned>(&mut self, within: Duration) -> Result<PartMessage<S>, BenchError> {
-        let Ok(line) = self.lines.recv_timeout(within) else {
+        let line = self.lines.recv_timeout(within).map_err(|why| {
             let status = self.child.try_wait().ok().flatten();
-            return Err(self.failed(match status {
-                Some(status) => format!("it has ended ({status})"),
-                None => format!("it has said nothing for {} s", within.as_secs()),
-            }));
-        };
+            self.failed(match (status, why) {
+                (Some(status), _) => format!("it has ended ({status})"),
+                (None, RecvTimeoutError::Disconnected) => "it has ended".to_owned(),
+                (None, RecvTimeoutError::Timeout) => format!("it has said nothing for {} s", within.as_secs()),
+            })
+        })?;
         match serde_json::from_str(&line) {
             Ok(PartMessage::Failed(why)) => Err(self.failed(why)),
             Ok(said) => Ok(said),

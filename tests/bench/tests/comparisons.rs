@@ -164,6 +164,8 @@ fn invalid_arguments_are_refused_before_the_measurement() {
     refused(&["storage", "--plugin", "/nowhere/engine.so"], "/nowhere/engine.so");
     refused(&["storage", "--engine-options", "[]"], "no JSON object");
     refused(&["compare"], "--against");
+    refused(&["java", "--jars", "/nowhere/jars.txt"], "/nowhere/jars.txt");
+    refused(&["java", "--jars", "Cargo.toml"], "has no kafka-tools jar");
     refused(&["broker", "--cases", "fetch:1KiB:brotli"], "no codec");
     refused(&["broker", "--only-against"], "--against");
     refused(&["compare", "--against", "nobody"], "NAME=HOST:PORT");

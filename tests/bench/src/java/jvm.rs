@@ -26,7 +26,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(180);
 pub struct Jvm {
     /// After a failure, its description. A new process would not be warmed up, so none is started.
     part: Result<Part, String>,
-    /// The measured time that an order may ask for.
+    /// The time that the work of an order may take.
     span: Duration,
     /// The name of the client's jar, which has its version.
     pub client: String,

@@ -44,6 +44,8 @@ const SIZE: usize = 1024;
 const TRANSACTION_PARTITIONS: i32 = 3;
 /// Time for transactions before the measurement of a turn, in which new producers allocate their buffers.
 const WARM_UP_SECONDS: f64 = 0.2;
+/// For the time limit of a turn. Three new Kafka nodes on one processor write only twice as many.
+const RECORDS_PER_SECOND_MIN: f64 = 1_000.0;
 /// A quick run has this part of the records.
 const QUICK_DIVISOR: u64 = 10;
 
@@ -149,7 +151,8 @@ pub fn run(args: &JavaArgs) -> Result<(), BenchError> {
     // Like `tests/bench/kafka`. Otherwise each consumer would wait for more members of its group.
     let brokers = args.brokers.with_defaults(["groups.initial_rebalance_delay_ms=0".to_owned()]).start(None)?;
     // After the brokers, so that it gets the processors of the clients.
-    let jvm = Jvm::start(&args.jars, Duration::from_secs_f64(args.comparing.seconds()))?;
+    let records_seconds = args.produce_records.max(args.consume_records) as f64 / RECORDS_PER_SECOND_MIN;
+    let jvm = Jvm::start(&args.jars, Duration::from_secs_f64(args.comparing.seconds().max(records_seconds)))?;
     let mut conditions = brokers.conditions();
     let clients =
         format!("{} with its default settings (acks=all), in one JVM for all turns, not encrypted", jvm.client);
@@ -185,9 +188,10 @@ impl Turns<'_> {
                 peers.iter().try_for_each(|peer| run.unless_stopped(|| self.fill(peer, records)))?;
             }
         }
-        for (candidate, work) in (0..peers.len()).flat_map(|candidate| works.iter().map(move |work| (candidate, *work)))
-        {
-            self.warm_up(run, work, candidate, args.warm_up.limit(args.comparing.quick, works.len()))?;
+        let limit = args.warm_up.limit(args.comparing.quick, works.len());
+        for candidate in 0..peers.len() {
+            // In reverse, since many producers make a JVM compile the code for transactions sooner than one.
+            works.iter().rev().try_for_each(|work| self.warm_up(run, *work, candidate, limit))?;
         }
         let subject = Subject {
             benchmark: "java",

@@ -67,7 +67,8 @@ impl Cluster {
         let listener = Listener { name: "main".into(), host: "localhost".into(), port: 9092 };
         let registration = Registration {
             node: NodeId(id),
-            incarnation: [self.log.len() as u8; 16],
+            // Small numbers are the bytes of the tests' secrets.
+            incarnation: [(self.log.len() + 100) as u8; 16],
             directory_id: [id as u8; 16],
             rack: None,
             listeners: vec![listener],
@@ -117,11 +118,11 @@ fn bootstrapping_happens_only_once() {
     assert_eq!(cluster.image.cluster_id().len(), 22);
     assert_eq!(cluster.image.metadata_version(), METADATA_VERSION_LATEST);
     assert!(cluster.image.features().keys().eq(supported_features().keys()), "only supported features are finalized");
-    assert_eq!(cluster.image.group_version(), 1);
+    assert_eq!((cluster.image.group_version(), cluster.image.feature_level(LOG_FORMAT)), (1, 2));
     let again = bootstrap(&cluster.image, FirstStart { cluster_id: [1; 16] });
     assert_eq!(again.records, []);
     cluster.start_broker(1);
-    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(6)));
+    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(7)));
 }
 
 #[test]

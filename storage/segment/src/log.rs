@@ -25,6 +25,7 @@ mod read;
 mod replace;
 mod rewrite;
 mod sync;
+mod timestamps;
 mod values;
 mod verified;
 mod write;

@@ -77,7 +77,8 @@ fn medium_runs_of_format_2_are_one_range_for_each_extent() {
             let requested = range(from, upto, 1 << 20);
             let found = log.wal.in_files(requested).expect("this process wrote the runs");
             assert_eq!(found.parts.iter().map(|part| part.bytes / MEDIUM).collect::<Vec<_>>(), runs);
-            assert!(contents(&found) == read(&log, requested).await.expect("the data is intact"), "from {from}");
+            let same = ReadRange { upto: found.next_offset, ..requested };
+            assert!(contents(&found) == read(&log, same).await.expect("the data is intact"), "from {from}");
         }
     });
 }

@@ -6,7 +6,7 @@
 //! are removed without another copy: the payloads are slices of one buffer, and adjacent ones share a slice.
 
 use super::in_files::RUN_BYTES_MIN;
-use super::lookup::{LookupError, View, block_range};
+use super::lookup::{LookupError, block_range};
 use super::replace::Layout;
 use super::{Answer, BOOKMARKS_MAX, Bookmark, SegmentLog, Tables};
 use crate::buffers::{SCRATCH_BYTES, with_scratch};
@@ -21,7 +21,6 @@ use bytes::{Buf, Bytes};
 use chronik_core::crc32c;
 use chronik_core::ids::Offset;
 use chronik_core::pending::{Done, Started};
-use chronik_core::time::Timestamp;
 use chronik_core::wal::{Chunk, ReadRange, WalError};
 use smallvec::SmallVec;
 use std::io;
@@ -32,7 +31,7 @@ use std::sync::Arc;
 const HEADERS_BYTES: u64 = 4 << 10;
 
 /// Number of attempts of a read that fail because the log was truncated at the same time.
-const ATTEMPTS_MAX: usize = 16;
+pub(super) const ATTEMPTS_MAX: usize = 16;
 
 /// Number of attempts of a read that lacks a file descriptor or memory. They take some seconds together, because
 /// callers do not wait forever.
@@ -453,46 +452,6 @@ impl SegmentLog {
         } else {
             Err(LookupError::Stale)
         }
-    }
-
-    pub(super) fn try_offset_for_timestamp(&self, from: Offset, time: Timestamp, wait: Wait) -> Try<Option<Offset>> {
-        let mut from = from;
-        for _ in 0..ATTEMPTS_MAX {
-            let inner = self.inner();
-            if inner.closing.closed {
-                return Try::Answer(Err(WalError::Closed));
-            }
-            let holds = |segment: &&Segment| segment.end > from && segment.live_max_timestamp >= time;
-            let Some(segment) = inner.segments.iter().find(holds) else {
-                return Try::Answer(Ok(None));
-            };
-            let (view, end) = (View::from(segment), segment.end);
-            // A matching run may lie before `from`.
-            let begins_before = segment.file.base < from && inner.offsets.start < from;
-            let start = inner.offsets.start.max(from);
-            drop(inner);
-            match self.first_at(&view, start, time, wait) {
-                Ok(None) if begins_before => from = end,
-                Err(LookupError::Stale) | Ok(None) => {}
-                outcome => return outcome.into(),
-            }
-        }
-        Err(LookupError::Stale).into()
-    }
-
-    /// The first run in the segment that extends past `start` and has a timestamp at or after `time`.
-    fn first_at(&self, view: &View, start: Offset, time: Timestamp, wait: Wait) -> Result<Option<Offset>, LookupError> {
-        let entries = self.all_entries(view, wait)?;
-        for place in block_of(&entries, start).unwrap_or(0)..entries.len() {
-            if entries[place].max_timestamp >= time {
-                let runs = self.runs_in(&view.file, block_range(&entries, place, view.boundary.header), wait)?;
-                let hit = runs.iter().find(|run| run.next_offset > start && run.max_timestamp >= time);
-                if let Some(run) = hit {
-                    return Ok(Some(run.base));
-                }
-            }
-        }
-        Ok(None)
     }
 }
 

@@ -15,8 +15,8 @@ use std::time::Duration;
 /// The background work begins when no log was added for this time, so that it does not delay the opening of other logs.
 const QUIET: Duration = Duration::from_millis(500);
 
-/// The logs of an engine that wait for the background work. One job takes them one after the other, which leaves the other
-/// threads and most of the device to the clients.
+/// The logs of an engine that wait for the background work. One job takes them one after the other, so that clients
+/// keep a part of the threads and of the device.
 #[derive(Default)]
 pub struct Rewrites(Mutex<Queue>);
 

@@ -12,6 +12,7 @@ use chronik_core::batch::{Batch, Builder, RecordOut, Records, batches};
 use chronik_core::ids::ProducerId;
 use chronik_core::payload::Payload;
 use chronik_core::time::Timestamp;
+use chronik_host::compression::inflate;
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{Request, Uuid, decode_response, encode_request};
 use std::fs::File;
@@ -236,6 +237,28 @@ impl Client {
         let mut answer = self.ask_in(NAMED_FETCH, fetch_from(topic, offset, max_wait_ms)).await;
         assert_eq!(answer.error_code, 0);
         answer.responses.remove(0).partitions.remove(0)
+    }
+
+    /// Offset, key and value of all records that a consumer gets below `upto`.
+    pub async fn consume(&mut self, topic: &str, upto: i64) -> Vec<(i64, Option<String>, Option<String>)> {
+        let (mut all, mut from) = (Vec::new(), 0);
+        while from < upto {
+            let fetched = self.fetch(topic, from, 0).await;
+            assert_eq!(fetched.error_code, 0);
+            let mut bytes = fetched.records.map(|records| records.to_bytes()).unwrap_or_default();
+            assert!(!bytes.is_empty(), "every offset below the end belongs to a batch");
+            while let Ok(Batch { header, records }) = Batch::split_from(&mut bytes) {
+                let codec = header.attributes.compression().expect("a known codec");
+                for record in Records::new(&inflate(codec, &records, 1 << 20).expect("decompressed")) {
+                    let record = record.expect("valid");
+                    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+                    let offset = header.base_offset.0 + i64::from(record.offset_delta);
+                    all.push((offset, record.key.map(text), record.value.map(text)));
+                }
+                from = header.next_offset().0;
+            }
+        }
+        all
     }
 
     pub async fn offset_at(

@@ -3,10 +3,10 @@
 use crate::broker::{Client, Running, now_ms, run, sealed};
 use bytes::Bytes;
 use chronik_api::config::{Config, Engine};
-use chronik_core::batch::{Batch, Builder, Compression, RecordOut, Records};
+use chronik_core::batch::{Builder, Compression, RecordOut};
 use chronik_core::ids::ProducerId;
 use chronik_core::time::Timestamp;
-use chronik_host::compression::{deflate, inflate};
+use chronik_host::compression::deflate;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -38,26 +38,10 @@ fn keyed(sequence: i32, codec: Compression, records: &[(String, Option<i64>)]) -
 /// All records that a consumer gets: offset, key and value.
 async fn consume(client: &mut Client, topic: &str) -> Vec<(i64, String, Option<i64>)> {
     let end = client.offset_at(1, topic, -1).await.offset;
-    let (mut all, mut from) = (Vec::new(), 0);
-    while from < end {
-        let fetched = client.fetch(topic, from, 0).await;
-        assert_eq!(fetched.error_code, 0);
-        let mut bytes = fetched.records.map(|records| records.to_bytes()).unwrap_or_default();
-        assert!(!bytes.is_empty(), "every offset below the end belongs to a batch");
-        while let Ok(Batch { header, records }) = Batch::split_from(&mut bytes) {
-            let codec = header.attributes.compression().expect("a known codec");
-            let records = inflate(codec, &records, 1 << 20).expect("decompressed");
-            for record in Records::new(&records) {
-                let record = record.expect("valid");
-                let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-                let value = record.value.map(|value| text(value).parse().expect("a number"));
-                let offset = header.base_offset.0 + i64::from(record.offset_delta);
-                all.push((offset, text(record.key.expect("a key")), value));
-            }
-            from = header.next_offset().0;
-        }
-    }
-    all
+    let parse = |(offset, key, value): (_, Option<String>, Option<String>)| {
+        (offset, key.expect("a key"), value.map(|value| value.parse().expect("a number")))
+    };
+    client.consume(topic, end).await.into_iter().map(parse).collect()
 }
 
 async fn request_compaction(client: &mut Client, topic: &str, request: i64) {

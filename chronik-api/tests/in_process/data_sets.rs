@@ -2,8 +2,6 @@
 
 use crate::broker::{Client, batch, run, sealed};
 use chronik_api::config::{Config, Engine};
-use chronik_core::batch::{Batch, Records};
-use chronik_host::compression::inflate;
 use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use std::path::Path;
 use std::time::Duration;
@@ -34,26 +32,10 @@ fn unpack(packed: &[u8], into: &Path) {
     }
 }
 
-/// The offsets, keys and values that a consumer gets.
-async fn consume(client: &mut Client, topic: &str, upto: i64) -> Vec<(i64, String, String)> {
-    let (mut all, mut from) = (Vec::new(), 0);
-    while from < upto {
-        let fetched = client.fetch(topic, from, 0).await;
-        assert_eq!(fetched.error_code, 0);
-        let mut bytes = fetched.records.map(|records| records.to_bytes()).unwrap_or_default();
-        assert!(!bytes.is_empty(), "every offset below the end belongs to a batch");
-        while let Ok(Batch { header, records }) = Batch::split_from(&mut bytes) {
-            let codec = header.attributes.compression().expect("a known codec");
-            for record in Records::new(&inflate(codec, &records, 1 << 20).expect("decompressed")) {
-                let record = record.expect("valid");
-                let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
-                let offset = header.base_offset.0 + i64::from(record.offset_delta);
-                all.push((offset, text(record.key), text(record.value)));
-            }
-            from = header.next_offset().0;
-        }
-    }
-    all
+/// The records of the topic `compacted`. Each has a key and a value.
+async fn consume(client: &mut Client) -> Vec<(i64, String, String)> {
+    let all = client.consume("compacted", RECORDS).await;
+    all.into_iter().map(|(offset, key, value)| (offset, key.expect("a key"), value.expect("a value"))).collect()
 }
 
 fn config_of(directory: &Path) -> Config {
@@ -83,8 +65,8 @@ async fn the_data_set_of_format_2_is_read_whole_and_continued() {
     for end in [150, 151] {
         let broker = run(config_of(directory.path())).await;
         let mut client = Client::to(&broker).await;
-        let expected: Vec<_> = (0..end).map(|offset| (offset, String::new(), value(offset))).collect();
-        assert!(consume(&mut client, "medium", end).await == expected);
+        let expected: Vec<_> = (0..end).map(|offset| (offset, None, Some(value(offset)))).collect();
+        assert!(client.consume("medium", end).await == expected);
         assert_eq!(client.produce("medium", -1, sealed(batch(&[&value(end)]))).await.base_offset, end);
         broker.stop().await;
     }
@@ -125,7 +107,7 @@ async fn a_compacted_topic_of_the_first_release_is_compacted_and_keeps_the_last_
 
     let broker = run(config.clone()).await;
     let mut client = Client::to(&broker).await;
-    let written = consume(&mut client, "compacted", RECORDS).await;
+    let written = consume(&mut client).await;
     assert_eq!(written.len() as i64, RECORDS);
     // The keys were written in turn.
     let expected = &written[(RECORDS - KEYS) as usize..];
@@ -133,20 +115,16 @@ async fn a_compacted_topic_of_the_first_release_is_compacted_and_keeps_the_last_
     assert!(*offset == RECORDS - 1 && key == "k49" && value.starts_with("compacted/zstd/399/"), "{key}: {value}");
     client.alter_topic("compacted", "chronik.compact.request", "1").await;
     let compacted = async {
-        while consume(&mut client, "compacted", RECORDS).await != expected {
+        while consume(&mut client).await != expected {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    assert!(
-        tokio::time::timeout(TIMEOUT, compacted).await.is_ok(),
-        "{:?}",
-        consume(&mut client, "compacted", RECORDS).await
-    );
+    assert!(tokio::time::timeout(TIMEOUT, compacted).await.is_ok(), "{:?}", consume(&mut client).await);
     broker.stop().await;
 
     let broker = run(config).await;
     let mut client = Client::to(&broker).await;
-    assert_eq!(consume(&mut client, "compacted", RECORDS).await, expected);
+    assert_eq!(consume(&mut client).await, expected);
     let refused = client.produce("compacted", -1, sealed(batch(&["without a key"]))).await;
     assert_ne!(refused.error_code, 0, "the topic is still a compacted one");
     broker.stop().await;

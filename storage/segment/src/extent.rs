@@ -96,7 +96,7 @@ impl Boundary {
     }
 
     /// Places the next frame. If it begins an extent, that has a table if `with_table` is set. An empty payload begins no
-    /// table, because the second frame could not be told from the first.
+    /// table, because [`Span::begins_extent`] could then return true for a later frame of the table.
     pub fn place(&self, payload_bytes: u32, with_table: bool) -> Span {
         let header = self.header;
         let is_large = payload_bytes > TABLE_RUN_BYTES_MAX;

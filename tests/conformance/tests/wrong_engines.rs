@@ -219,7 +219,7 @@ impl WalEngine for WrongEngine {
             (log, again)
         };
         if self.wrong == ForgetsOnReopen && log.1 {
-            let nobody = Done::new(Arc::new(NoReceiver), 0);
+            let nobody = Done::ignored();
             let _forgotten = log.0.wal.truncate_suffix(log.0.wal.state().start, nobody);
         }
         Ok(log.0)
@@ -262,12 +262,6 @@ impl WalEngine for WrongEngine {
     async fn close(&self) -> Result<(), EngineError> {
         self.engine.close().await
     }
-}
-
-struct NoReceiver;
-
-impl<T> chronik_core::pending::Inbox<T> for NoReceiver {
-    fn deliver(&self, _token: u64, _outcome: T) {}
 }
 
 struct WrongLog {
@@ -332,7 +326,7 @@ impl Wal for WrongLog {
         }
         let started = match self.wrong {
             DropsDone | CompletesTwice => {
-                let other = Done::new(Arc::new(NoReceiver), 0);
+                let other = Done::ignored();
                 self.wal.append(run, other).map(|_| {
                     if self.is(CompletesTwice) {
                         done.complete(Ok(outcome));
@@ -353,7 +347,7 @@ impl Wal for WrongLog {
             match (self.wrong, rejected.why) {
                 (DoesNotTellHowMuch, Refused::TooLarge { .. }) => rejected.why = Refused::Full,
                 (ChangesOnRefusal, _) => {
-                    let nobody = Done::new(Arc::new(NoReceiver), 0);
+                    let nobody = Done::ignored();
                     let _moved = self.wal.truncate_prefix(state.end, nobody);
                 }
                 _ => {}

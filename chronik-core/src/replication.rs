@@ -13,6 +13,7 @@
 
 use crate::batch::Batch;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
+use crate::wal::FileInfo;
 use bytes::Bytes;
 
 /// Sent by a follower to open a stream from its leader.
@@ -26,6 +27,8 @@ pub struct Attach {
     pub last_epoch: Option<LeaderEpoch>,
     /// Bytes of records that the leader may send before the next [`Progress`].
     pub credit_bytes: u64,
+    /// The leader may send sealed segments that begin at or after this offset as files. `None`: it sends only batches.
+    pub files_from: Option<Offset>,
 }
 
 /// Sent by a follower to report its position. Cumulative: a later report replaces earlier ones.
@@ -47,6 +50,16 @@ pub struct Records {
     pub log_start: Offset,
     /// Complete batches, in order. The first one begins at the end of the follower's log.
     pub batches: Vec<Batch>,
+}
+
+/// Sent by the leader instead of [`Records`]: the next bytes of a sealed segment that begins at the end of the follower's log. All
+/// its records are committed. The stream ends with the last part. Batches or another file before that abandon the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FilePart {
+    pub epoch: LeaderEpoch,
+    pub file: FileInfo,
+    pub position: u64,
+    pub bytes: Bytes,
 }
 
 /// The leader's answer to [`Attach`].
@@ -74,6 +87,7 @@ pub enum Message {
     Attach(Attach),
     Attached(Attached),
     Records(Records),
+    FilePart(FilePart),
     Progress(Progress),
 }
 

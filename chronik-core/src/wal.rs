@@ -19,12 +19,15 @@
 //! process. `durable_end`: survives a power failure. `start ≤ durable_end ≤ written_end ≤ end`, and `durable_end` never
 //! decreases, also not when the log is opened again.
 
+mod files;
+
 use crate::ids::{LeaderEpoch, LogId, Offset};
 use crate::payload::Payload;
 use crate::pending::{Done, Started};
 use crate::time::Timestamp;
 use async_trait::async_trait;
 use bytes::Bytes;
+pub use files::{FileInfo, IncomingFile, SealedFile};
 use std::error::Error;
 use std::fmt;
 use std::ops::Range;
@@ -357,6 +360,23 @@ pub trait Segmented: Send + Sync {
     fn replace(&self, range: Range<Offset>) -> Result<Box<dyn Replacement>, WalError> {
         let _ = range;
         Err(WalError::Io(Cause::new("the storage engine cannot replace segments")))
+    }
+
+    /// The first sealed segment that begins at or after `from` and is worth sending to another replica as a file. Does not block.
+    fn sealed_file(&self, from: Offset) -> Option<Box<dyn SealedFile>> {
+        let _ = from;
+        None
+    }
+
+    /// Whether [`Segmented::receive_file`] is implemented.
+    fn receives_files(&self) -> bool {
+        false
+    }
+
+    /// Begins to store a file of another replica. Nothing changes before [`IncomingFile::commit`]. May block on the device.
+    fn receive_file(&self, file: FileInfo) -> Result<Box<dyn IncomingFile>, WalError> {
+        let _ = file;
+        Err(WalError::Io(Cause::new("the storage engine cannot receive files")))
     }
 }
 

@@ -98,6 +98,7 @@ pub fn status(broker: &Broker, links: Option<&ClusterLinks>) -> Value {
             Phase::Detached => "there is no connection to its leader".to_owned(),
             Phase::Attaching => "the leader was asked, and has not answered yet".to_owned(),
             Phase::Waiting { .. } => "the leader was not ready, and is asked again".to_owned(),
+            Phase::Installing => "a segment of the leader is being added to its log".to_owned(),
             Phase::Cutting => "its log is being cut to what the leader has".to_owned(),
             Phase::Offline(why) => why.to_string(),
         };

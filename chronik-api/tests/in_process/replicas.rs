@@ -1,6 +1,8 @@
 //! Tests of the replicas of one partition on several nodes, with the memory engine and an in-order channel. The test
 //! replaces the transport and the metadata.
 
+mod files;
+
 use bytes::Bytes;
 use chronik_api::assemble::engines::Engines;
 use chronik_core::batch::{self, Builder, CheckedBatch, RecordOut, Records};
@@ -37,7 +39,11 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 struct Network {
     inboxes: Mutex<BTreeMap<NodeId, mpsc::UnboundedSender<Event>>>,
     sessions: Mutex<BTreeSet<(NodeId, NodeId)>>,
+    tap: Mutex<Option<Tap>>,
 }
+
+/// Sees each message, and may change it.
+type Tap = Box<dyn Fn(&mut Message) + Send>;
 
 struct Channel {
     me: NodeId,
@@ -70,7 +76,8 @@ impl Network {
 }
 
 impl ReplicationChannel for Channel {
-    fn send(&self, to: NodeId, log: LogId, message: Message) {
+    fn send(&self, to: NodeId, log: LogId, mut message: Message) {
+        self.network.tap.lock().expect("no test panics in here").iter().for_each(|tap| tap(&mut message));
         let sessions = self.network.sessions.lock().expect("no test panics in here");
         if sessions.contains(&pair(self.me, to)) {
             self.network.tell(to, Event::Message { from: self.me, log, message });

@@ -196,6 +196,7 @@ fn a_follower_gets_the_new_log_start_after_an_unreported_trim() {
         log_end: Offset(0),
         last_epoch: None,
         credit_bytes: 1 << 20,
+        files_from: None,
     };
     driver.received(NodeId(2), Message::Attach(attach), NOW);
     driver.take_host_effects();

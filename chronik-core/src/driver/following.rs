@@ -5,6 +5,7 @@ use crate::batch::Batch;
 use crate::ids::Offset;
 use crate::partition::follower::Effect;
 use crate::pending::{Done, Started};
+use crate::replication::Message;
 use crate::time::Now;
 use crate::wal::{Refused, Run, WalError};
 
@@ -16,7 +17,10 @@ impl<K> PartitionDriver<K> {
         {
             busy = true;
             match effect {
-                Effect::Send(message) => {
+                Effect::Send(mut message) => {
+                    if let Message::Attach(attach) = &mut message {
+                        attach.files_from.take_if(|_| !self.log.segmented().is_some_and(|log| log.receives_files()));
+                    }
                     if let Some(to) = *leader {
                         self.outward.push(HostEffect::Send { to, message });
                     }
@@ -30,6 +34,7 @@ impl<K> PartitionDriver<K> {
                 }
                 Effect::Truncate { from } => self.outward.push(HostEffect::Cut(Cut::From(from))),
                 Effect::Reset { start, known } => self.outward.push(HostEffect::Cut(Cut::All { start, known })),
+                Effect::File(step) => self.queue_file_step(step),
                 Effect::Trim { upto } => self.outward.push(HostEffect::Trim { upto }),
                 Effect::WatermarkAdvanced { to } => self.outward.push(HostEffect::WatermarkAdvanced { to }),
                 Effect::Offline(why) => self.outward.push(HostEffect::Offline(why)),

@@ -9,6 +9,7 @@
 //! broker's throttle before the read and corrected when the size of the result is known. A cancelled read returns its
 //! bytes.
 
+use super::files::{Next, Sending};
 use super::{AppendError, Completion, Found, HostEffect, PartitionDriver, Placed, Role};
 use crate::batch::{self, Batch, CheckedBatch};
 use crate::compaction::gaps::begin_at;
@@ -182,12 +183,21 @@ impl<K> PartitionDriver<K> {
                     }
                 }
             }
-            let range =
-                ReadRange { from: due.from, upto: leader.log_end(), max_bytes: bytes_max as usize, min_one: true };
             self.next_token += 1;
             let token = self.next_token;
             self.reads.insert(to, Reading { token, from: due.from, given });
-            if let Started::Now(outcome) = self.log.read(range, Done::new(self.inboxes.read.clone(), token)) {
+            let done = Done::new(self.inboxes.read.clone(), token);
+            let next = match self.sending.get_mut(&to) {
+                Some(sending) => sending.next(&*self.log, due.from, leader.high_watermark(), leader.log_end()),
+                None => Next::Batches(leader.log_end()),
+            };
+            let started = match next {
+                Next::Batches(upto) => self
+                    .log
+                    .read(ReadRange { from: due.from, upto, max_bytes: bytes_max as usize, min_one: true }, done),
+                Next::File(file, position) => file.read(position..file.info().bytes.min(position + bytes_max), done),
+            };
+            if let Started::Now(outcome) = started {
                 self.has_read(token, outcome, now);
             }
         }
@@ -200,6 +210,9 @@ impl<K> PartitionDriver<K> {
         let (to, reading) = (*to, *reading);
         self.reads.remove(&to);
         self.correct_throttle(reading, outcome.as_ref().map_or(0, |chunk| chunk.bytes.len() as u64));
+        if self.sending.get(&to).is_some_and(Sending::has_file) {
+            return self.has_read_file(to, outcome, now);
+        }
         let Role::Leader(leader) = &mut self.role else { return };
         let bounds = leader.bounds();
         match outcome {
@@ -231,14 +244,16 @@ impl<K> PartitionDriver<K> {
         }
     }
 
-    /// Cancels a read for a stream that has ended.
+    /// Cancels the read and the file of a stream that has ended.
     pub(super) fn forget_read(&mut self, to: NodeId) {
+        self.sending.remove(&to);
         if let Some(reading) = self.reads.remove(&to) {
             self.correct_throttle(reading, 0);
         }
     }
 
     pub(super) fn forget_reads(&mut self) {
+        self.sending.clear();
         for reading in std::mem::take(&mut self.reads).into_values() {
             self.correct_throttle(reading, 0);
         }

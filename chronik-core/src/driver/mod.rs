@@ -6,11 +6,12 @@
 //! The thread that holds the lock also drains the outward effects, in the order in which they were emitted.
 //!
 //! **One role at a time.** A partition leads or follows in one leader epoch. The next role starts from the state of the
-//! previous one ([`PartitionDriver::assume`]). While a follower's log is being truncated, the next role waits until
-//! that is complete.
+//! previous one ([`PartitionDriver::assume`]). While a follower's log is being truncated or gets a received file,
+//! the next role waits until that is complete.
 
 #[cfg(test)]
 mod failed_log_tests;
+mod files;
 mod following;
 mod leading;
 pub mod reopening;
@@ -19,6 +20,7 @@ use crate::ids::{LeaderEpoch, NodeId, Offset};
 use crate::partition::checkpoint::Checkpoint;
 use crate::partition::epochs::Epochs;
 use crate::partition::flush::Flush;
+use crate::partition::follower::files::FileStep;
 use crate::partition::follower::{self, Follower};
 use crate::partition::leader::{self, Abandoned, Durability, Leader};
 use crate::partition::producers::Producers;
@@ -30,9 +32,10 @@ use crate::throttle::Throttles;
 use crate::time::{Monotonic, Now, Timestamp};
 use crate::wal::{Appended, Chunk, Refused, Wal, WalError};
 use bytes::Bytes;
+use files::Sending;
 use leading::Reading;
 use reopening::OfflineUntil;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,6 +68,8 @@ pub enum HostEffect<K> {
     },
     /// Truncate the follower's log, recover its state, and report with [`PartitionDriver::cut`].
     Cut(Cut),
+    /// Steps of a file transfer wait: see [`PartitionDriver::next_file_step`].
+    FileSteps,
     /// Delete records below `upto`, and report with [`PartitionDriver::trimmed`].
     Trim {
         upto: Offset,
@@ -229,11 +234,14 @@ pub struct PartitionDriver<K> {
     sessions: BTreeSet<NodeId>,
     /// The read in progress for each follower; at most one each.
     reads: BTreeMap<NodeId, Reading>,
+    /// The followers that take files.
+    sending: BTreeMap<NodeId, Sending>,
+    file_steps: VecDeque<FileStep>,
     next_token: u64,
     /// The number of truncations of the log, used as the token of appends and syncs. Completions of calls before the
     /// last truncation may refer to offsets that were truncated or used again.
     cuts: u64,
-    /// The next role, which starts when the log is truncated.
+    /// The next role, which starts when the log is truncated or has the received file.
     next: Option<RoleChange>,
 }
 
@@ -261,6 +269,8 @@ impl<K> PartitionDriver<K> {
             outward: Vec::new(),
             sessions,
             reads: BTreeMap::new(),
+            sending: BTreeMap::new(),
+            file_steps: VecDeque::new(),
             next_token: 0,
             cuts: 0,
             next: None,
@@ -328,7 +338,7 @@ impl<K> PartitionDriver<K> {
             return;
         }
         if let Role::Follower(follower, _) = &self.role
-            && follower.phase() == follower::Phase::Cutting
+            && matches!(follower.phase(), follower::Phase::Cutting | follower::Phase::Installing)
         {
             self.next = Some(next);
             return;
@@ -338,8 +348,9 @@ impl<K> PartitionDriver<K> {
     }
 
     fn change_role(&mut self, next: RoleChange, now: Now) {
-        if let Role::Leader(leader) = &mut self.role {
-            leader.resign();
+        match &mut self.role {
+            Role::Leader(leader) => leader.resign(),
+            Role::Follower(follower, _) => follower.discard_file(),
         }
         self.run(now);
         self.forget_reads();
@@ -424,6 +435,7 @@ impl<K> PartitionDriver<K> {
             (Role::Leader(leader), Message::Attach(attach)) => {
                 let answer = leader.attach(now.monotonic, from, attach);
                 self.forget_read(from);
+                self.sending.extend(attach.files_from.map(|offset| (from, Sending::new(offset))));
                 self.outward.push(HostEffect::Send { to: from, message: Message::Attached(answer) });
             }
             (Role::Leader(leader), Message::Progress(progress)) => leader.progress(now.monotonic, from, progress),
@@ -432,6 +444,9 @@ impl<K> PartitionDriver<K> {
             }
             (Role::Follower(follower, Some(leader)), Message::Records(records)) if *leader == from => {
                 follower.records(now, records);
+            }
+            (Role::Follower(follower, Some(leader)), Message::FilePart(part)) if *leader == from => {
+                follower.file_part(now, part);
             }
             (Role::Follower(follower, _), Message::Attach(_)) => {
                 // The two nodes have not applied the same metadata yet.
@@ -461,12 +476,17 @@ impl<K> PartitionDriver<K> {
     /// The log was truncated as requested by an [`HostEffect::Cut`], and its state recovered.
     pub fn cut(&mut self, recovered: Recovered, now: Now) {
         self.cuts += 1;
+        self.log_changed(|follower| follower.cut(recovered), now);
+    }
+
+    /// Tells the follower that a change of its log has ended, and starts the role that has waited for that.
+    fn log_changed(&mut self, tell: impl FnOnce(&mut Follower), now: Now) {
         if let Role::Follower(follower, _) = &mut self.role {
             if self.next.is_some() {
                 // Prevents the old role from attaching to the old leader.
                 follower.session_down();
             }
-            follower.cut(recovered);
+            tell(follower);
         }
         if let Some(next) = self.next.take() {
             self.change_role(next, now);

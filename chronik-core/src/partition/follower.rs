@@ -9,6 +9,8 @@
 //!                           └── truncated and recovered ─┘
 //! ```
 //!
+//! A follower that lacks sealed segments may receive them as [`files`]. It then goes from Streaming through Installing to Attaching.
+//!
 //! Invariants:
 //!
 //! - **Records are appended only at the end of the log**, in the epoch of this leader, after the leader has confirmed
@@ -25,19 +27,23 @@
 //! - One `Follower` serves one leader epoch. For the next epoch, a new one is created from
 //!   [`Follower::into_recovered`].
 
+pub mod files;
+
 use super::checkpoint::Checkpoint;
 use super::epochs::Epochs;
 use super::flush::{Flush, Flushing};
 use super::leader::Durability;
 use super::producers::Producers;
 use super::recovery::Recovered;
-use crate::batch::{Batch, EndMarker};
+use crate::batch::{Batch, EndMarker, Header};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::replication::{Attach, Attached, Message, Progress, Records};
 use crate::time::{Monotonic, Now, Timestamp};
 use crate::wal::LogState;
 use bytes::Bytes;
+use files::{FileStep, Receiving};
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Duration;
 
 /// Maximum bytes of records in transit to one follower per partition. Enough to keep a stream busy over a round trip of
@@ -65,6 +71,8 @@ pub enum Phase {
     Streaming,
     /// The log is being truncated and recovered.
     Cutting,
+    /// A received file is being added to the log.
+    Installing,
     /// The replica cannot follow. Only an operator or another election can change that.
     Offline(Offline),
 }
@@ -107,6 +115,7 @@ pub enum Effect {
     Trim {
         upto: Offset,
     },
+    File(FileStep),
     /// Consumers that read from this replica can read more.
     WatermarkAdvanced {
         to: Offset,
@@ -156,6 +165,9 @@ pub struct Follower {
     throttled: bool,
     /// The throttle granted no credit; the follower requests it again then.
     held_until: Option<Monotonic>,
+    /// See [`Attach::files_from`].
+    files_from: Offset,
+    receiving: Option<Box<Receiving>>,
     effects: VecDeque<Effect>,
 }
 
@@ -197,6 +209,8 @@ impl Follower {
             unwritten_bytes: 0,
             throttled: false,
             held_until: None,
+            files_from: Offset::ZERO,
+            receiving: None,
             effects: VecDeque::new(),
         };
         follower.restore_state(checkpoint, log);
@@ -344,13 +358,18 @@ impl Follower {
 
     /// See [`Producers::forget_aborted`].
     pub fn forget_aborted(&mut self, markers: &[Offset]) {
-        self.producers.forget_aborted(markers);
+        self.all_producers().for_each(|producers| producers.forget_aborted(markers));
     }
 
     /// Followers keep producer state for the case that they become leader.
     pub fn expire_producers(&mut self, horizon: Timestamp, count_max: usize) {
         self.producers.prune_batches(self.high_watermark);
-        self.producers.expire(horizon, count_max);
+        self.all_producers().for_each(|producers| producers.expire(horizon, count_max));
+    }
+
+    /// The producer states of the log, and those of the log with the file that is being received.
+    fn all_producers(&mut self) -> impl Iterator<Item = &mut Producers> {
+        std::iter::once(&mut self.producers).chain(self.receiving.as_mut().map(|receiving| &mut receiving.producers))
     }
 
     /// The end offset of the records that the leader counts on here, and [`Recovered::agreed_epoch`].
@@ -390,6 +409,7 @@ impl Follower {
     pub fn session_down(&mut self) {
         self.session = false;
         if matches!(self.phase, Phase::Attaching | Phase::Waiting { .. } | Phase::Streaming) {
+            self.discard_file();
             self.phase = Phase::Detached;
         }
     }
@@ -460,17 +480,9 @@ impl Follower {
             return;
         }
         for batch in records.batches {
+            self.discard_file();
             let header = &batch.header;
-            let is_first = self.log_start == self.log_end;
-            let begins = header.base_offset == self.log_end
-                || (is_first && header.base_offset < self.log_end && self.log_end < header.next_offset());
-            // No valid leader sends an empty batch or one without an epoch. The log would refuse it every time.
-            let is_one = header.base_offset < header.next_offset() && header.leader_epoch.0 >= 0;
-            let follows = begins
-                && is_one
-                && header.leader_epoch <= self.epoch
-                && self.epochs.latest().is_none_or(|last| last <= header.leader_epoch);
-            if !follows || !batch.is_intact() {
+            if !continues(header, self.log_start..self.log_end, &self.epochs, self.epoch) || !batch.is_intact() {
                 // Never append records that do not fit or were damaged in transit: attach again with the state of the
                 // log.
                 return self.wait(now);
@@ -530,6 +542,7 @@ impl Follower {
     /// attaches again after a pause.
     pub fn refused(&mut self, now: Now, end: Offset) {
         if !self.is_cutting() {
+            self.discard_file();
             self.phase = Phase::Cutting;
             self.pause_until = Some(now.monotonic + APPEND_RETRY_DELAY);
             self.cut_at = Some(end);
@@ -599,11 +612,13 @@ impl Follower {
             log_end: self.log_end,
             last_epoch: self.epochs.latest(),
             credit_bytes: self.credit_bytes,
+            files_from: Some(self.files_from),
         };
         self.effects.push_back(Effect::Send(Message::Attach(attach)));
     }
 
     fn wait(&mut self, now: Now) {
+        self.discard_file();
         self.phase = Phase::Waiting { until: now.monotonic + ATTACH_RETRY_DELAY };
     }
 
@@ -626,6 +641,7 @@ impl Follower {
 
     fn go_offline(&mut self, why: Offline) {
         if !matches!(self.phase, Phase::Offline(_)) {
+            self.discard_file();
             self.phase = Phase::Offline(why);
             self.effects.push_back(Effect::Offline(why));
         }
@@ -672,6 +688,15 @@ impl Follower {
             self.effects.push_back(Effect::Send(Message::Progress(progress)));
         }
     }
+}
+
+/// Whether a batch from the leader of `epoch` can follow a log with these offsets and epochs.
+fn continues(header: &Header, log: Range<Offset>, epochs: &Epochs, epoch: LeaderEpoch) -> bool {
+    let begins = header.base_offset == log.end
+        || (log.is_empty() && header.base_offset < log.end && log.end < header.next_offset());
+    // No valid leader sends an empty batch or one without an epoch. The log would refuse it every time.
+    let is_one = header.base_offset < header.next_offset() && header.leader_epoch.0 >= 0;
+    begins && is_one && header.leader_epoch <= epoch && epochs.latest().is_none_or(|last| last <= header.leader_epoch)
 }
 
 #[cfg(test)]

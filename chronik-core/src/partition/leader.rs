@@ -488,6 +488,11 @@ impl<K> Leader<K> {
         self.replicas.sent(now, follower, next, bytes, self.source(bounds));
     }
 
+    /// See [`Replicas::sent_file_part`].
+    pub fn sent_file_part(&mut self, now: Monotonic, follower: NodeId, bytes: u64) {
+        self.replicas.sent_file_part(now, follower, bytes);
+    }
+
     /// When [`Leader::due`] must be called again for the followers, or the log must be synced, if nothing else happens.
     /// Excludes followers whose next message is already being prepared; they are checked when it is sent.
     pub fn deadline(&self, is_being_made: impl Fn(NodeId) -> bool) -> Option<Monotonic> {

@@ -311,7 +311,7 @@ impl Replicas {
 
     /// Delays records for this follower until then, unless the high watermark begins to wait for it.
     pub fn hold(&mut self, node: NodeId, until: Monotonic) {
-        if let Some(stream) = self.followers.get_mut(&node).and_then(|replica| replica.stream.as_mut()) {
+        if let Some(stream) = self.stream_mut(node) {
             stream.hold(until);
         }
     }
@@ -329,9 +329,20 @@ impl Replicas {
 
     /// Records up to `next`, and the current bounds, were sent.
     pub fn sent(&mut self, now: Monotonic, node: NodeId, next: Offset, bytes: u64, source: Source) {
-        if let Some(stream) = self.followers.get_mut(&node).and_then(|replica| replica.stream.as_mut()) {
+        if let Some(stream) = self.stream_mut(node) {
             stream.sent(now, next, bytes, source);
         }
+    }
+
+    /// See [`Stream::sent_file_part`].
+    pub fn sent_file_part(&mut self, now: Monotonic, node: NodeId, bytes: u64) {
+        if let Some(stream) = self.stream_mut(node) {
+            stream.sent_file_part(now, bytes);
+        }
+    }
+
+    fn stream_mut(&mut self, node: NodeId) -> Option<&mut Stream> {
+        self.followers.get_mut(&node)?.stream.as_mut()
     }
 
     /// The followers that have a stream.

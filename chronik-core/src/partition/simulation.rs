@@ -319,6 +319,7 @@ impl Simulation {
                     self.cuts += 1;
                 }
                 Effect::Trim { upto } => panic!("nothing is deleted here, not up to {upto}"),
+                Effect::File(step) => panic!("no file is sent here: {step:?}"),
                 Effect::WatermarkAdvanced { .. } => {}
                 Effect::Offline(why) => panic!("node {id}: {why}"),
             }

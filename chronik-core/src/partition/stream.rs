@@ -119,6 +119,13 @@ impl Stream {
         }
     }
 
+    /// A part of a file was sent. It has no bounds, and the next offset stays at the file's base.
+    pub fn sent_file_part(&mut self, now: Monotonic, bytes: u64) {
+        self.sent_bytes += bytes;
+        self.held_until = None;
+        self.records_sent_at = now;
+    }
+
     /// Delays records until then, if the follower may be throttled.
     pub fn hold(&mut self, until: Monotonic) {
         self.held_until = Some(until);

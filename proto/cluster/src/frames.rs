@@ -10,6 +10,7 @@
 //! | [`RAFT`] | Raft | [`crate::raft`] |
 //! | [`ASK`], [`ANSWER`] | Raft | a byte for the kind of the request ([`ASK_IDENTITY`], [`ASK_CONTROLLER`], [`ASK_TO_JOIN`]), and the request or its answer in Protocol Buffers |
 //! | [`ATTACH`], [`ATTACHED`], [`RECORDS`], [`PROGRESS`] | replication | topic id (16 bytes), partition (4), fixed fields in network byte order, and for records the batches as they are stored |
+//! | [`FILE_PART`] | replication | the same beginning, and bytes of a segment's file |
 //!
 //! New kinds are only sent to nodes that know them: see [`crate::greeting::PROTOCOL_REVISION`].
 
@@ -38,6 +39,8 @@ pub const ATTACHED: u8 = 33;
 pub const RECORDS: u8 = 34;
 /// The offsets of a follower.
 pub const PROGRESS: u8 = 35;
+/// A part of a sealed segment, for a follower that has asked for files.
+pub const FILE_PART: u8 = 36;
 
 /// Requests the node's id, its data directory and what it knows of the cluster. This request and the next one are valid
 /// before the nodes are in the same cluster.

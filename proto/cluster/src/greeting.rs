@@ -8,7 +8,7 @@ pub const PROTOCOL_VERSION: u32 = 1;
 /// The number of additions to this version of the protocol. An addition is a new kind of frame, or a new field in a frame
 /// that does not belong to the handshake. Nodes refuse frames and fields that they do not know, so an addition is only sent to
 /// nodes whose revision includes it. The first release sends no revision, which is read as zero.
-pub const PROTOCOL_REVISION: u32 = 4;
+pub const PROTOCOL_REVISION: u32 = 5;
 
 /// The first revision in which forwarded requests say who the client is.
 pub const CLIENTS_SINCE: u32 = 2;
@@ -18,6 +18,9 @@ pub const OBSTACLES_SINCE: u32 = 3;
 
 /// The first revision in which nodes accept several transports, answer probes, and send the frames of [`crate::transports`].
 pub const TRANSPORTS_SINCE: u32 = 4;
+
+/// The first revision in which followers ask for sealed segments as files.
+pub const FILES_SINCE: u32 = 5;
 
 /// The first frame of a lane, sent by the node that dialled.
 #[derive(Clone, PartialEq, Eq, Message)]

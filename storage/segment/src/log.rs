@@ -16,6 +16,7 @@
 
 mod change;
 mod dirty;
+mod draft;
 mod free;
 mod in_files;
 mod lookup;
@@ -26,6 +27,7 @@ mod replace;
 mod rewrite;
 mod sync;
 mod timestamps;
+mod transfer;
 mod values;
 mod verified;
 mod write;
@@ -45,15 +47,15 @@ use chronik_core::payload::Payload;
 use chronik_core::pending::{Done, Started};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{
-    Appended, Cause, Chunk, ChunkInFiles, LogState, ReadRange, Rejected, Replacement, Run, SegmentInfo, SegmentTimes,
-    Segmented, Wal, WalError,
+    Appended, Cause, Chunk, ChunkInFiles, FileInfo, IncomingFile, LogState, ReadRange, Rejected, Replacement, Run,
+    SealedFile, SegmentInfo, SegmentTimes, Segmented, Wal, WalError,
 };
 pub use dirty::Dirty;
+pub use draft::DRAFT_SUFFIX;
 pub use free::FREED_BYTES_MIN;
 pub use lookup::find_frame;
 use preallocate::Preallocation;
 pub use preallocate::{PreallocatedLogs, cut_file, write_zeros};
-pub use replace::REPLACEMENT;
 pub use rewrite::Rewrites;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -547,5 +549,17 @@ impl Segmented for SegmentLog {
 
     fn replace(&self, range: Range<Offset>) -> Answer<Box<dyn Replacement>> {
         self.begin_replacement(range)
+    }
+
+    fn sealed_file(&self, from: Offset) -> Option<Box<dyn SealedFile>> {
+        self.find_sealed_file(from)
+    }
+
+    fn receives_files(&self) -> bool {
+        true
+    }
+
+    fn receive_file(&self, file: FileInfo) -> Answer<Box<dyn IncomingFile>> {
+        self.begin_receiving(file)
     }
 }

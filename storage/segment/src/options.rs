@@ -41,6 +41,9 @@ pub struct SegmentOptions {
     /// Smallest run that begins an extent with a table, if format 2 is allowed. Each further write to the extent takes a
     /// second system call for the header. Measured: that adds 45 % to the write of 1 KiB, and 6 % to that of 16 KiB.
     pub table_from_bytes: u32,
+    /// Smallest sealed segment that is sent to another replica as a file. The stream pauses after each file for three syncs and a
+    /// round trip, which takes about as long as the transfer of some MiB.
+    pub transfer_from_bytes: u64,
     /// Threads for reads that wait for the device.
     pub read_threads: usize,
     /// Whether data that is verified and still in memory may be sent from its file without reading and checking it
@@ -92,6 +95,7 @@ impl Default for SegmentOptions {
             write_back_bytes: 256 * KIB,
             format: 1,
             table_from_bytes: 8 << 10,
+            transfer_from_bytes: 32 * MIB,
             read_threads: 4,
             send_from_files: true,
             sync: SyncPolicy::default(),

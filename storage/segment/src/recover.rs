@@ -18,7 +18,7 @@ use crate::control::{Control, Intent};
 use crate::disk::{Disk, DiskFile, Shortage, Wait, read_full, remove_if_there, was_disk_full};
 use crate::frame::{FrameHeader, HEADER_BYTES};
 use crate::index::{self, Covered};
-use crate::log::{FREED_BYTES_MIN, REPLACEMENT, RecoveredLog, cut_file, find_frame};
+use crate::log::{DRAFT_SUFFIX, FREED_BYTES_MIN, RecoveredLog, cut_file, find_frame};
 use crate::scan::{Frames, is_zeros};
 use crate::segment::{RunInfo, Segment, SegmentFile};
 use crate::shared::Shared;
@@ -99,7 +99,7 @@ impl Recovery<'_> {
                 files.insert(base, entry.bytes);
             } else if let Some(base) = SegmentFile::base_of_index(&entry.name) {
                 indexes.insert(base);
-            } else if entry.name.ends_with(REPLACEMENT) {
+            } else if entry.name.ends_with(DRAFT_SUFFIX) {
                 self.needs_effort()?;
                 remove_if_there(disk, &self.dir.join(&entry.name))
                     .map_err(|error| self.io("removing an unfinished segment", error))?;

@@ -1,7 +1,7 @@
 //! Reads a segment file from a frame on, and checks every header and payload.
 
 use crate::disk::{DiskFile, Wait, read_full};
-use crate::extent::{Boundary, TABLE_BYTES};
+use crate::extent::{Boundary, Span, TABLE_BYTES};
 use crate::frame::{FrameHeader, HEADER_BYTES};
 use chronik_core::crc32c;
 use std::io;
@@ -75,6 +75,11 @@ impl<'a> Frames<'a> {
         }
         self.next = span.after();
         Ok(Some((position, header)))
+    }
+
+    /// The payload of the frame that [`Frames::next`] has just returned.
+    pub fn payload(&self, span: &Span) -> &[u8] {
+        self.data.held(&(span.payload..span.end())).unwrap_or_default()
     }
 }
 

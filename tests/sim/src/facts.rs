@@ -127,6 +127,8 @@ pub enum Fact {
     OffsetCommitted { of: LogId, epoch: LeaderEpoch, generation: i32, log: LogId, offset: Offset },
     /// A client has fetched the group's offset.
     OffsetFetched { of: LogId, epoch: LeaderEpoch, log: LogId, offset: Option<i64> },
+    /// A follower has added a segment of its leader to its log. Its batches are reported as appended.
+    ReceivedFile,
     /// There are no faults from now on.
     Healed,
 }

@@ -299,6 +299,8 @@ impl Scenario {
         });
         // Simulated batches are small. With the first value, logs stay in format 1; with the last, they mix both kinds of extents.
         scenario.node.engine.table_from_bytes = rng.pick(&[u32::MAX, 1, 150]).copied().unwrap_or(1);
+        // With the first value, followers receive only batches; with the last, they also receive the larger segments as files.
+        scenario.node.engine.transfer_from_bytes = rng.pick(&[u64::MAX, 1, 1, 1_000]).copied().unwrap_or(1);
         scenario
     }
 

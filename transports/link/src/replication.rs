@@ -15,8 +15,10 @@ use crate::session::{Owner, PeerStatus, Session, Settings};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chronik_core::batch::Batch;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
-use chronik_core::replication::{Attach, Attached, Event, Message, Progress, Records, ReplicationChannel};
-pub use chronik_proto_cluster::frames::{ATTACH, ATTACHED, PROGRESS, RECORDS};
+use chronik_core::replication::{Attach, Attached, Event, FilePart, Message, Progress, Records, ReplicationChannel};
+use chronik_core::wal::FileInfo;
+pub use chronik_proto_cluster::frames::{ATTACH, ATTACHED, FILE_PART, PROGRESS, RECORDS};
+use chronik_proto_cluster::greeting::FILES_SINCE;
 use std::sync::Arc;
 
 /// The settings of sessions on the replication plane.
@@ -77,8 +79,11 @@ impl ReplicationLanes {
 }
 
 impl ReplicationChannel for ReplicationLanes {
-    fn send(&self, to: NodeId, log: LogId, message: Message) {
+    fn send(&self, to: NodeId, log: LogId, mut message: Message) {
         let Some(session) = self.hub.session(to) else { return };
+        if let Message::Attach(attach) = &mut message {
+            attach.files_from.take_if(|_| session.peer.protocol_revision < FILES_SINCE);
+        }
         let order = match &message {
             Message::Progress(_) => Order::Latest(log, PROGRESS),
             Message::Records(records) if records.batches.is_empty() => Order::Latest(log, RECORDS),
@@ -143,6 +148,7 @@ pub fn encode(log: &LogId, message: Message) -> Frame {
             fields.put_i64(attach.log_end.0);
             fields.put_i32(attach.last_epoch.map_or(-1, |epoch| epoch.0));
             fields.put_u64(attach.credit_bytes);
+            attach.files_from.into_iter().for_each(|offset| fields.put_i64(offset.0));
             ATTACH
         }
         Message::Progress(progress) => {
@@ -174,12 +180,21 @@ pub fn encode(log: &LogId, message: Message) -> Frame {
             fields.put_i64(records.log_start.0);
             RECORDS
         }
+        Message::FilePart(part) => {
+            fields.put_i32(part.epoch.0);
+            fields.put_i64(part.file.base.0);
+            fields.put_i64(part.file.end.0);
+            fields.put_u64(part.file.bytes);
+            fields.put_u64(part.position);
+            FILE_PART
+        }
     };
     let mut frame = Frame::new(kind, 0).with(fields.freeze());
     match message {
         Message::Records(records) => {
             records.batches.into_iter().for_each(|batch| frame.body.extend(batch.to_payload()))
         }
+        Message::FilePart(part) => frame = frame.with(part.bytes),
         Message::Attached(Attached::Reset { known, .. }) => frame = frame.with(known),
         _ => {}
     }
@@ -199,6 +214,7 @@ pub fn decode(kind: u8, mut body: Bytes) -> Option<(LogId, Message)> {
             log_end: Offset(body.try_get_i64().ok()?),
             last_epoch: Some(body.try_get_i32().ok()?).filter(|epoch| *epoch >= 0).map(LeaderEpoch),
             credit_bytes: body.try_get_u64().ok()?,
+            files_from: body.try_get_i64().ok().map(Offset),
         }),
         PROGRESS => Message::Progress(Progress {
             epoch: LeaderEpoch(body.try_get_i32().ok()?),
@@ -234,6 +250,16 @@ pub fn decode(kind: u8, mut body: Bytes) -> Option<(LogId, Message)> {
             }
             return Some((log, Message::Records(records)));
         }
+        FILE_PART => Message::FilePart(FilePart {
+            epoch: LeaderEpoch(body.try_get_i32().ok()?),
+            file: FileInfo {
+                base: Offset(body.try_get_i64().ok()?),
+                end: Offset(body.try_get_i64().ok()?),
+                bytes: body.try_get_u64().ok()?,
+            },
+            position: body.try_get_u64().ok()?,
+            bytes: std::mem::take(&mut body),
+        }),
         _ => return None,
     };
     // Additional bytes would have an unknown meaning, so the message is refused.
@@ -256,13 +282,20 @@ mod tests {
 
     fn messages() -> Vec<Message> {
         let (epoch, end) = (LeaderEpoch(3), Offset(40));
-        let attach = Attach { epoch, log_start: Offset(1), log_end: end, last_epoch: None, credit_bytes: 77 };
+        let attach =
+            Attach { epoch, log_start: Offset(1), log_end: end, last_epoch: None, credit_bytes: 77, files_from: None };
         let progress =
             Progress { epoch, log_start: Offset(1), written_end: end, durable_end: Offset(39), credit_bytes: 5 };
         let records = |batches| Records { epoch, high_watermark: end, log_start: Offset(2), batches };
         vec![
             Message::Attach(attach),
-            Message::Attach(Attach { last_epoch: Some(LeaderEpoch(0)), ..attach }),
+            Message::Attach(Attach { last_epoch: Some(LeaderEpoch(0)), files_from: Some(Offset(9)), ..attach }),
+            Message::FilePart(FilePart {
+                epoch,
+                file: FileInfo { base: end, end: Offset(50), bytes: 900 },
+                position: 70,
+                bytes: Bytes::from_static(b"frames"),
+            }),
             Message::Progress(progress),
             Message::Attached(Attached::Stream { epoch, high_watermark: end }),
             Message::Attached(Attached::Diverged { epoch, last_epoch: LeaderEpoch(2), end }),
@@ -294,7 +327,12 @@ mod tests {
         for message in messages() {
             let frame = encode(&LOG, message.clone());
             let (kind, body) = (frame.kind, frame.into_body());
-            let opaque = if let Message::Attached(Attached::Reset { known, .. }) = &message { known.len() } else { 0 };
+            let opaque = match &message {
+                Message::Attached(Attached::Reset { known: bytes, .. }) | Message::FilePart(FilePart { bytes, .. }) => {
+                    bytes.len()
+                }
+                _ => 0,
+            };
             if opaque == 0 {
                 let with_more = [body.as_ref(), b"x"].concat();
                 assert_eq!(decode(kind, with_more.into()), None, "{message:?}");

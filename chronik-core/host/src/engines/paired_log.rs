@@ -9,8 +9,8 @@ use chronik_core::ids::Offset;
 use chronik_core::pending::{Done, Inbox, Pending, Started};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{
-    Appended, Cause, Chunk, ChunkInFiles, LogState, ReadRange, Refused, Rejected, Replacement, Run, SegmentInfo,
-    SegmentTimes, Segmented, Wal, WalError,
+    Appended, Cause, Chunk, ChunkInFiles, FileInfo, IncomingFile, LogState, ReadRange, Refused, Rejected, Replacement,
+    Run, SealedFile, SegmentInfo, SegmentTimes, Segmented, Wal, WalError,
 };
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -39,13 +39,42 @@ struct Logs {
     second: Second,
 }
 
-/// The truncations and the changes of stored values. A copy that overlaps one of them may be wrong.
+/// The truncations, the received files and the changes of stored values. A copy that overlaps one of them may be wrong.
 #[derive(Default)]
 struct Changes {
     begun: u64,
     ended: u64,
     /// The lowest offset from which the suffix was removed since [`PairedLog::take_cut`].
     cut: Option<Offset>,
+    /// The number of second logs so far.
+    pairings: u64,
+}
+
+/// A received file. The second log would lack its runs, so it is refused after a pairing, and prevents one as any change does.
+struct UnpairedFile {
+    file: Box<dyn IncomingFile>,
+    changes: Arc<Mutex<Changes>>,
+    pairings: u64,
+}
+
+fn has_second_engine() -> WalError {
+    WalError::Io(Cause::new("a log cannot receive files while it has a second storage engine"))
+}
+
+impl IncomingFile for UnpairedFile {
+    fn write(&mut self, bytes: &[u8], each_run: &mut dyn FnMut(&[u8])) -> Result<(), WalError> {
+        self.file.write(bytes, each_run)
+    }
+
+    fn commit(self: Box<Self>) -> Result<(), WalError> {
+        match &mut *lock(&self.changes) {
+            changes if changes.pairings == self.pairings => changes.begun += 1,
+            _ => return Err(has_second_engine()),
+        }
+        let committed = self.file.commit();
+        lock(&self.changes).ended += 1;
+        committed
+    }
 }
 
 /// The log of a replica.
@@ -162,7 +191,11 @@ impl PairedLog {
     pub fn pair(&self, second: NamedLog, changes: u64, how: (Runtime, bool, Arc<Timings>)) -> Option<Arc<Pairing>> {
         let mut logs = self.logs_mut();
         let Second::Collecting(collected) = &logs.second else { return None };
-        let (runs, _) = lock(collected).take().filter(|_| self.changes() == Some(changes))?;
+        let (runs, _) = lock(collected).take()?;
+        match &mut *lock(&self.changes) {
+            now if (now.begun, now.ended) == (changes, changes) => now.pairings += 1,
+            _ => return None,
+        }
         for run in runs {
             // A failed write also fails the next call.
             start(|done| second.log.append(run, done), drop).ok()?;
@@ -401,4 +434,27 @@ impl Segmented for PairedLog {
             _ => Err(WalError::Io(Cause::new("a log cannot be compacted while it has a second storage engine"))),
         }
     }
+
+    fn sealed_file(&self, from: Offset) -> Option<Box<dyn SealedFile>> {
+        self.logs().serving.log.segmented()?.sealed_file(from)
+    }
+
+    fn receives_files(&self) -> bool {
+        let logs = self.logs();
+        matches!(logs.second, Second::None) && logs.serving.log.segmented().is_some_and(Segmented::receives_files)
+    }
+
+    fn receive_file(&self, file: FileInfo) -> Result<Box<dyn IncomingFile>, WalError> {
+        let pairings = lock(&self.changes).pairings;
+        match self.serving_log().segmented() {
+            Some(segmented) if self.receives_files() => {
+                let (file, changes) = (segmented.receive_file(file)?, self.changes.clone());
+                Ok(Box::new(UnpairedFile { file, changes, pairings }))
+            }
+            _ => Err(has_second_engine()),
+        }
+    }
 }
+
+#[cfg(test)]
+mod tests;

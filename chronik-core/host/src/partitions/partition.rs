@@ -13,10 +13,12 @@
 //! - [`compacting`]: what compaction needs.
 //! - [`turns`]: the order of transactional batches while their transaction is being verified.
 //! - [`completions`]: the queue of the log's completions.
+//! - [`receiving`]: sealed segments that a follower receives as files.
 //! - [`truncation`]: truncating, trimming and rolling the log, and checkpoints.
 
 mod compacting;
 mod completions;
+mod receiving;
 mod truncation;
 pub mod turns;
 
@@ -114,6 +116,8 @@ pub struct Partition {
     /// Held while a checkpoint is saved and while the log is truncated: a checkpoint from before a truncation must not
     /// be saved after it.
     saving: tokio::sync::Mutex<()>,
+    /// The file that is being received. Held while the steps of a transfer are carried out.
+    incoming: tokio::sync::Mutex<receiving::Incoming>,
     /// Bytes appended since the last checkpoint.
     uncheckpointed_bytes: AtomicU64,
     truncations: AtomicU64,
@@ -167,6 +171,7 @@ impl Partition {
             turns: Turns::default(),
             timer: Timer::default(),
             saving: tokio::sync::Mutex::new(()),
+            incoming: tokio::sync::Mutex::new(None),
             uncheckpointed_bytes: AtomicU64::new(0),
             truncations: AtomicU64::new(0),
         });
@@ -549,6 +554,10 @@ impl Partition {
                 HostEffect::Cut(cut) => {
                     let partition = self.clone();
                     self.context.runtime.spawn(async move { partition.cut(cut).await });
+                }
+                HostEffect::FileSteps => {
+                    let partition = self.clone();
+                    self.context.runtime.spawn(async move { partition.run_file_steps().await });
                 }
                 HostEffect::Trim { upto } => {
                     let partition = self.clone();

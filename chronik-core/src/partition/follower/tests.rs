@@ -38,6 +38,8 @@ fn effects(follower: &mut Follower) -> String {
         Effect::Sync { upto } => format!("sync {upto}"),
         Effect::Truncate { from } => format!("cut {from}"),
         Effect::Reset { start, .. } => format!("reset {start}"),
+        Effect::File(FileStep::Write(part)) => format!("write at {}", part.position),
+        Effect::File(step) => format!("{step:?}"),
         Effect::Trim { upto } => format!("trim {upto}"),
         Effect::WatermarkAdvanced { to } => format!("hw {to}"),
         Effect::Offline(why) => format!("offline: {why}"),
@@ -349,4 +351,58 @@ fn invalid_batches_and_other_epochs_are_never_appended() {
     follower.attached(now(0), Attached::Stream { epoch: LeaderEpoch(3), high_watermark: Offset(9) });
     follower.records(now(0), records(EPOCH, 4, vec![batch(10, 4)]));
     assert_eq!(effects(&mut follower), "", "answers of other epochs are ignored");
+}
+
+/// A follower that has received `parts` of the three parts of a file with the offsets 10 and 11.
+fn receiving(parts: u64) -> Follower {
+    let mut follower = follower(false);
+    follower.attached(now(0), Attached::Stream { epoch: EPOCH, high_watermark: Offset(10) });
+    (0..parts).for_each(|position| follower.file_part(now(0), part(position)));
+    effects(&mut follower);
+    follower
+}
+
+fn part(position: u64) -> crate::replication::FilePart {
+    let file = crate::wal::FileInfo { base: Offset(10), end: Offset(12), bytes: 3 };
+    crate::replication::FilePart { epoch: EPOCH, file, position, bytes: Bytes::from_static(b"x") }
+}
+
+#[test]
+fn a_file_changes_the_state_only_when_the_log_has_it() {
+    for (end, expected, epoch) in [(Offset(12), "hw 12, attach at 12", 3), (Offset(10), "attach at 10", 2)] {
+        let mut follower = receiving(3);
+        follower.file_written(now(0), 2, &[(batch(10, 3).header, None)]);
+        assert_eq!(effects(&mut follower), "has 10/10 credit 2");
+        follower.file_written(now(0), 1, &[(batch(11, 3).header, None)]);
+        follower.session_down();
+        follower.session_up();
+        assert_eq!((effects(&mut follower).as_str(), follower.phase()), ("Install", Phase::Installing));
+        follower.installed(LogState { end, written_end: end, durable_end: end, ..LogState::default() });
+        assert_eq!(effects(&mut follower), expected);
+        assert_eq!((follower.epochs().latest(), follower.credit_bytes), (Some(LeaderEpoch(epoch)), CREDIT_BYTES));
+    }
+}
+
+#[test]
+fn an_abandoned_file_is_deleted_returns_its_credit_and_is_not_requested_again() {
+    let reasons: [fn(&mut Follower); 7] = [
+        Follower::session_down,
+        |follower| follower.file_failed(now(0)),
+        |follower| follower.file_part(now(0), part(0)),
+        |follower| follower.file_part(now(0), part(1)),
+        |follower| follower.file_written(now(0), 1, &[(batch(11, 3).header, None)]),
+        |follower| follower.file_written(now(0), 1, &[(batch(10, 5).header, None)]),
+        |follower| follower.records(now(0), records(EPOCH, 12, vec![batch(10, 3)])),
+    ];
+    for (number, reason) in reasons.into_iter().enumerate() {
+        let mut follower = receiving(2);
+        reason(&mut follower);
+        assert!(effects(&mut follower).starts_with("Discard"), "{number}");
+        follower.written(follower.log_end());
+        follower.session_down();
+        effects(&mut follower);
+        follower.session_up();
+        let Some(Effect::Send(Message::Attach(attach))) = follower.poll_effect() else { panic!("{number}") };
+        assert_eq!((attach.files_from, attach.credit_bytes), (Some(Offset(12)), CREDIT_BYTES), "{number}");
+    }
 }

@@ -205,6 +205,7 @@ fn the_high_watermark_is_the_minimum_of_the_in_sync_replicas() {
         log_end: Offset(0),
         last_epoch: None,
         credit_bytes: 1_000,
+        files_from: None,
     };
     let answer = leader.attach(Monotonic::default(), B, attach);
     assert_eq!(answer, Attached::Stream { epoch: LeaderEpoch(3), high_watermark: Offset(0) });

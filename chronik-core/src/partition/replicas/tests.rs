@@ -38,7 +38,14 @@ fn log(epochs: &Epochs) -> LeaderLog<'_> {
 
 fn attach(log_end: i64, last_epoch: Option<i32>) -> Attach {
     let last_epoch = last_epoch.map(LeaderEpoch);
-    Attach { epoch: EPOCH, log_start: Offset(0), log_end: Offset(log_end), last_epoch, credit_bytes: 100 }
+    Attach {
+        epoch: EPOCH,
+        log_start: Offset(0),
+        log_end: Offset(log_end),
+        last_epoch,
+        credit_bytes: 100,
+        files_from: None,
+    }
 }
 
 fn progress(written: i64, durable: i64) -> Progress {

@@ -316,7 +316,8 @@ impl SegmentLog {
         wait: Wait,
     ) -> Result<bool, LookupError> {
         let file = &piece.file;
-        let mut bytes = (gathered.bytes_left() + gathered.bytes_left() / 16 + HEADERS_BYTES).min(piece.end.data - at);
+        let wanted = gathered.bytes_left().saturating_add(gathered.bytes_left() / 16 + HEADERS_BYTES);
+        let mut bytes = wanted.min(piece.end.data - at);
         // Cached bytes that were verified before are not verified again. A read that waits may get them from the device.
         let verified_end = match wait {
             Wait::No if self.shared.options.send_from_files => {

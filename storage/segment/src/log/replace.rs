@@ -17,27 +17,22 @@
 //! **Truncations** plan and order their changes under the lock `changing`. The rename and the exchange of the segments
 //! happen together under this lock, so a truncation sees either the old segments with their files, or the new one.
 
+use super::draft::{Draft, unchanged};
 use super::lookup::View;
-use super::write::Outcomes;
 use super::{Answer, Inner, SegmentLog, Tables};
 use crate::control::Intent;
-use crate::disk::{Disk, DiskFile, Shortage, Wait, remove_if_there, write_all};
+use crate::disk::{Disk, Shortage, Wait, remove_if_there};
 use crate::frame::HEADER_BYTES;
 use crate::handles::Handle;
 use crate::journal::Before;
-use crate::segment::{RunInfo, Segment, SegmentFile};
+use crate::segment::{RunInfo, SegmentFile};
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::wal::{Cause, Replacement, Run, WalError};
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Suffix of the file of a new segment that is not installed yet.
-pub const REPLACEMENT: &str = ".replacement";
-
-/// Extents are collected up to this size and then written together. Each write is followed by its writeback, so that the
-/// final sync has little to do and does not delay other syncs.
+/// Extents are collected up to this size and then written together.
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// Identifies the positions of runs in files. Positions that were determined with another layout may be wrong.
@@ -95,36 +90,22 @@ impl Inner {
 
 /// A new segment that is being written.
 struct NewSegment {
-    log: Arc<SegmentLog>,
+    draft: Draft,
     old: Vec<Arc<SegmentFile>>,
     /// The end of the replaced range, and the epoch of its last run.
     end: Offset,
     last_epoch: LeaderEpoch,
-    segment: Segment,
-    path: PathBuf,
-    file: Arc<dyn DiskFile>,
     has_tables: bool,
     /// Extents that are not written yet.
     buffer: Vec<u8>,
-    /// The file no longer has its temporary name.
-    installed: bool,
 }
 
 fn changed() -> WalError {
     WalError::Io(Cause::new("the segments were truncated, deleted or closed while they were being replaced"))
 }
 
-/// An error that leaves the log as it was.
-fn unchanged(error: io::Error) -> WalError {
-    match Shortage::of(&error) {
-        Some(Shortage::Space) => WalError::Full,
-        _ => WalError::Io(Cause::new(error)),
-    }
-}
-
 impl SegmentLog {
     pub(super) fn begin_replacement(&self, range: Range<Offset>) -> Answer<Box<dyn Replacement>> {
-        let Some(log) = self.arc() else { return Err(WalError::Closed) };
         let inner = self.inner();
         inner.check_open()?;
         let first = inner.segments.partition_point(|segment| segment.file.base < range.start);
@@ -139,47 +120,27 @@ impl SegmentLog {
         let old: Vec<_> = old.into_iter().map(|segment| segment.file.clone()).collect();
         let has_tables = inner.values.tables == Tables::Yes;
         drop(inner);
+        let draft = Draft::create(self, range.start, previous_end)?;
+        Ok(Box::new(NewSegment { draft, old, end: range.end, last_epoch, has_tables, buffer: Vec::new() }))
+    }
 
-        let number = self.shared.next_segment_number();
-        let file = Arc::new(SegmentFile::new(number, self.id, range.start, self.dir.clone()));
-        let path = self.dir.join(format!("{:020}.{number}{REPLACEMENT}", range.start.0));
-        let directory = self.directory();
-        if directory.deleted {
-            return Err(WalError::Closed);
+    /// Changes the names of files. The log is not released before that has returned.
+    pub(super) fn while_open(&self, change: impl FnOnce() -> Answer<()>) -> Answer<()> {
+        {
+            let mut inner = self.inner();
+            inner.check_open()?;
+            inner.replacing.running += 1;
         }
-        let created = self.shared.check_descriptors().and_then(|()| self.shared.disk.create(&path));
-        drop(directory);
-        Ok(Box::new(NewSegment {
-            old,
-            end: range.end,
-            last_epoch,
-            segment: Segment::new(file, previous_end),
-            path,
-            file: created.map_err(unchanged)?,
-            has_tables,
-            buffer: Vec::new(),
-            installed: false,
-            log,
-        }))
+        let answer = change();
+        self.inner().replacing.running -= 1;
+        self.close_if_durable();
+        answer
     }
 
     /// Puts a complete and synced new segment in the place of the old ones.
     fn install(&self, new: &mut NewSegment) -> Answer<()> {
-        {
-            let mut inner = self.inner();
-            inner.check_open()?;
-            // The log is not released before this has returned.
-            inner.replacing.running += 1;
-        }
-        let answer = match self.install_files(new) {
-            // The names on the disk are unknown. Opening the log finds the old or the new segment.
-            Err(InstallError::Unknown(error)) => {
-                let mut outcomes = Outcomes::default();
-                let cause = self.inner().fail(Cause::new(error), &mut outcomes, &self.shared);
-                self.shared.count_failure();
-                outcomes.deliver();
-                Err(WalError::Failed(cause))
-            }
+        self.while_open(|| match self.install_files(new) {
+            Err(InstallError::Unknown(error)) => Err(self.fail_unknown(error)),
             Err(InstallError::Unchanged(error)) => {
                 self.write_indexes();
                 Err(error)
@@ -189,10 +150,7 @@ impl SegmentLog {
                 self.write_indexes();
                 Ok(())
             }
-        };
-        self.inner().replacing.running -= 1;
-        self.close_if_durable();
-        answer
+        })
     }
 
     fn install_files(&self, new: &mut NewSegment) -> Result<(), InstallError> {
@@ -218,7 +176,7 @@ impl SegmentLog {
         });
         let changing = self.changing();
         let renamed = match prepared {
-            Ok(()) if self.inner().may_replace(&new.old).is_some() => Ok(disk.rename(&new.path, &first.path())),
+            Ok(()) if self.inner().may_replace(&new.old).is_some() => Ok(disk.rename(&new.draft.path, &first.path())),
             Ok(()) => Err(changed()),
             Err(error) => Err(unchanged(error)),
         };
@@ -239,12 +197,10 @@ impl SegmentLog {
                 return Err(InstallError::Unchanged(error));
             }
         }
-        new.installed = true;
         let Some(place) = inner.place_of_all(&new.old) else {
             unreachable!("segments only change under the lock that is held since they were found");
         };
-        self.shared.handles.put(new.segment.file.number, new.file.clone());
-        let segment = std::mem::replace(&mut new.segment, Segment::new(first.clone(), Offset::ZERO));
+        let segment = new.draft.take_renamed();
         let begins_below_start = segment.file.base < inner.offsets.start;
         inner.reads.verified.add(segment.file.number, 0..segment.boundary.data);
         inner.segments.drain(place..place + new.old.len());
@@ -334,26 +290,20 @@ impl NewSegment {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        let shared = &self.log.shared;
-        if shared.space_budget.left(&*shared.disk) < self.buffer.len() as u64 {
-            return Err(WalError::Full);
-        }
-        let position = self.segment.boundary.data - self.buffer.len() as u64;
-        write_all(&*self.file, &self.buffer, position).map_err(unchanged)?;
-        self.file.write_back(position..self.segment.boundary.data);
+        self.draft.write(&self.buffer, self.draft.segment.boundary.data - self.buffer.len() as u64)?;
         self.buffer.clear();
         Ok(())
     }
 
     fn out_of_range(&self) -> WalError {
-        WalError::OutOfRange { start: self.segment.end, end: self.end }
+        WalError::OutOfRange { start: self.draft.segment.end, end: self.end }
     }
 }
 
 impl Replacement for NewSegment {
     fn append(&mut self, run: Run) -> Answer<()> {
-        let run_bytes_max = self.log.shared.options.run_bytes_max as usize;
-        let segment = &mut self.segment;
+        let Draft { log, segment, .. } = &mut self.draft;
+        let run_bytes_max = log.shared.options.run_bytes_max as usize;
         let follows = segment.end <= run.base && run.base < run.next_offset && run.next_offset <= self.end;
         if !follows || run.epoch < segment.last_epoch {
             return Err(self.out_of_range());
@@ -362,7 +312,7 @@ impl Replacement for NewSegment {
             return Err(WalError::Io(Cause::new(format!("a run may hold at most {run_bytes_max} bytes"))));
         }
         let payload_bytes = run.bytes.len() as u32;
-        let span = segment.boundary.place(payload_bytes, self.has_tables && self.log.suits_table(payload_bytes));
+        let span = segment.boundary.place(payload_bytes, self.has_tables && log.suits_table(payload_bytes));
         let info = RunInfo::of(&run, span);
         let previous_end = if segment.is_empty() { segment.first_previous_end } else { segment.end };
         let header = info.header(&run.bytes, previous_end, self.end).encode(segment.file.salt);
@@ -375,27 +325,17 @@ impl Replacement for NewSegment {
     }
 
     fn commit(mut self: Box<Self>) -> Answer<()> {
-        if self.segment.is_empty() || self.segment.end != self.end || self.segment.last_epoch != self.last_epoch {
+        let segment = &self.draft.segment;
+        if segment.is_empty() || segment.end != self.end || segment.last_epoch != self.last_epoch {
             return Err(self.out_of_range());
         }
         self.flush()?;
-        let disk = &self.log.shared.disk;
+        let Draft { log, file, .. } = &self.draft;
+        let disk = &log.shared.disk;
         let written = self.old.last().and_then(|last| disk.file_times(&last.path()).ok()?.modified);
         // The records are as old as before.
-        written.into_iter().for_each(|time| self.file.set_modified(time));
-        self.file.sync_data().map_err(unchanged)?;
-        self.segment.sealed = true;
-        let log = self.log.clone();
-        log.install(&mut self)
-    }
-}
-
-impl Drop for NewSegment {
-    fn drop(&mut self) {
-        let directory = self.log.directory();
-        if !self.installed && !directory.deleted {
-            // Otherwise it is deleted when the log is opened.
-            let _deleted_later = remove_if_there(&*self.log.shared.disk, &self.path);
-        }
+        written.into_iter().for_each(|time| file.set_modified(time));
+        file.sync_data().map_err(unchanged)?;
+        log.clone().install(&mut self)
     }
 }

@@ -107,10 +107,10 @@ impl SegmentLog {
                 control.values = values.clone();
                 control.has_tables |= requests_tables;
             });
-            drop(directory);
             if requests_tables {
-                self.inner().values.tables = if stored.is_ok() { Tables::Yes } else { Tables::Allowed };
+                self.inner().values.tables = if directory.control.has_tables { Tables::Yes } else { Tables::Allowed };
             }
+            drop(directory);
             let answer = match stored {
                 Ok(()) => {
                     self.inner().values.stored = values;

@@ -10,8 +10,9 @@ use bytes::Bytes;
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::requests::{Answer, Request};
-use chronik_core::replication::{Attach, Attached, Message, Progress, Records};
+use chronik_core::replication::{Attach, Attached, FilePart, Message, Progress, Records};
 use chronik_core::time::Timestamp;
+use chronik_core::wal::FileInfo;
 use chronik_link::handshake::{HELLO, Identity, Place, Plane, WELCOME, answer, greet};
 use chronik_link::pieces::{Pieces, Source, slices_of};
 use chronik_link::raft::{ANSWER, ASK, RAFT};
@@ -220,10 +221,19 @@ pub(super) fn replication_messages() -> Vec<Message> {
     builder.push(&RecordOut { value: Some(b"value"), ..RecordOut::default() });
     let batch = builder.build();
     let (epoch, end) = (LeaderEpoch(3), Offset(4));
-    let attach = Attach { epoch, log_start: Offset(0), log_end: end, last_epoch: Some(epoch), credit_bytes: 4 << 20 };
+    let attach = Attach {
+        epoch,
+        log_start: Offset(0),
+        log_end: end,
+        last_epoch: Some(epoch),
+        credit_bytes: 4 << 20,
+        files_from: None,
+    };
+    let file = FileInfo { base: end, end: Offset(9), bytes: 8 };
     vec![
         Message::Attach(attach),
-        Message::Attach(Attach { last_epoch: None, log_end: Offset(0), ..attach }),
+        Message::Attach(Attach { last_epoch: None, log_end: Offset(0), files_from: Some(end), ..attach }),
+        Message::FilePart(FilePart { epoch, file, position: 0, bytes: bytes::Bytes::from_static(b"file") }),
         Message::Progress(Progress {
             epoch,
             log_start: Offset(0),

@@ -13,6 +13,7 @@ use chronik_core::driver::{Completion, Cut, Environment, HostEffect, Inboxes, Pa
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::follower::Phase;
+use chronik_core::partition::follower::files::FileStep;
 use chronik_core::partition::leader::{Acks, Durability};
 use chronik_core::partition::recovery::{Recovered, Recovering};
 use chronik_core::partition::replicas::Membership;
@@ -211,7 +212,7 @@ impl Node {
                     Message::Attach(_) => 4,
                     Message::Attached(_) => 8,
                     Message::Records(records) if records.batches.is_empty() => 16,
-                    Message::Records(_) => 32,
+                    Message::Records(_) | Message::FilePart(_) => 32,
                     Message::Progress(_) => 64,
                 };
                 let frame = replication::encode(&LOG, message);
@@ -219,6 +220,14 @@ impl Node {
                     replication::decode(frame.kind, frame.into_body()).is_some(),
                     "a sent message cannot be decoded"
                 );
+            }
+            // The memory engine stores no files.
+            HostEffect::FileSteps => {
+                while let Some(step) = self.driver.next_file_step() {
+                    if let FileStep::Write(part) = step {
+                        self.driver.file_written(part.bytes.len() as u64, None, self.now);
+                    }
+                }
             }
             HostEffect::Acknowledge { .. } => self.said |= 128,
             HostEffect::Abandon { .. } => self.said |= 256,

@@ -204,6 +204,7 @@ impl ClusterState {
                     known.agreed = unclean;
                 }
             }
+            Fact::ReceivedFile => self.happened.push("segment received as a file"),
             Fact::Cut { replica, from } => {
                 let content = &mut self.known(replica).content;
                 if content.end > *from {

@@ -148,6 +148,7 @@ fn kind(fact: &Fact) -> (&'static str, u64) {
         Fact::Applied { index, content, .. } => ("applied", of(13, index ^ content)),
         Fact::Installed { index, .. } => ("installed", of(14, *index)),
         Fact::Controls { term, .. } => ("controls", of(15, *term)),
+        Fact::ReceivedFile => ("received file", of(29, 0)),
         Fact::Healed => ("healed", of(16, 0)),
         Fact::Assigned { generation, logs, .. } => {
             ("assigned", of(17, u64::from(generation.unsigned_abs()) ^ (logs.len() as u64) << 32))

@@ -3,8 +3,8 @@
 //! - [`observed`], [`replacement`]: report what happens in it to the rules. [`network`]: its connections.
 
 pub mod network;
+pub mod new_segments;
 pub mod observed;
-pub mod replacement;
 
 use crate::check::Rules;
 use crate::clients::connection::ELEMENTS_MAX;

@@ -1,6 +1,6 @@
 //! Reports what happens in a node to the rules: operations on logs, roles of replicas, and the metadata.
 
-use super::replacement::ObservedReplacement;
+use super::new_segments::{ObservedFile, ObservedReplacement};
 use crate::facts::{Fact, FactQueue, Placed, Replica};
 use crate::keyed::hash;
 use crate::rng::Rng;
@@ -18,8 +18,8 @@ use chronik_core::payload::Payload;
 use chronik_core::pending::{Done, Inbox, Pending, Started};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{
-    Appended, Chunk, LogState, OpenOptions, ReadRange, Rejected, Replacement, Run, SegmentInfo, SegmentTimes,
-    Segmented, Wal, WalError,
+    Appended, Chunk, FileInfo, IncomingFile, LogState, OpenOptions, ReadRange, Rejected, Replacement, Run, SealedFile,
+    SegmentInfo, SegmentTimes, Segmented, Wal, WalError,
 };
 use chronik_host::observer::{LogObserver, Observer, ReplicaObserver};
 use chronik_host::runtime::lock;
@@ -320,6 +320,24 @@ impl Segmented for ObservedLog {
     fn replace(&self, range: Range<Offset>) -> Result<Box<dyn Replacement>, WalError> {
         let inner = self.inner.segmented().ok_or(WalError::Closed)?.replace(range.clone())?;
         Ok(Box::new(ObservedReplacement::new(inner, self.replica, self.reporter.clone(), range)))
+    }
+
+    fn sealed_file(&self, from: Offset) -> Option<Box<dyn SealedFile>> {
+        self.inner.segmented()?.sealed_file(from)
+    }
+
+    fn receives_files(&self) -> bool {
+        self.inner.segmented().is_some_and(Segmented::receives_files)
+    }
+
+    fn receive_file(&self, file: FileInfo) -> Result<Box<dyn IncomingFile>, WalError> {
+        let inner = self.inner.segmented().ok_or(WalError::Closed)?.receive_file(file)?;
+        Ok(Box::new(ObservedFile {
+            inner,
+            replica: self.replica,
+            reporter: self.reporter.clone(),
+            batches: Vec::new(),
+        }))
     }
 }
 

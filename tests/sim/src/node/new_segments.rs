@@ -1,10 +1,11 @@
-//! Reports what a compaction writes to the rules.
+//! Reports to the rules what a compaction writes, and what a follower receives as a file.
 
 use super::observed::{Reporter, placed};
 use crate::facts::{Fact, Placed, Replica};
 use crate::keyed::{KeyedRecord, keyed_records};
 use chronik_core::ids::Offset;
-use chronik_core::wal::{Replacement, Run, WalError};
+use chronik_core::payload::Payload;
+use chronik_core::wal::{IncomingFile, Replacement, Run, WalError};
 use std::ops::Range;
 
 pub struct ObservedReplacement {
@@ -35,5 +36,32 @@ impl Replacement for ObservedReplacement {
         let Self { inner, replica, reporter, range, batches, records } = *self;
         reporter.report(Fact::Compacted { replica, from: range.start, upto: range.end, batches, records });
         inner.commit()
+    }
+}
+
+pub struct ObservedFile {
+    pub inner: Box<dyn IncomingFile>,
+    pub replica: Replica,
+    pub reporter: Reporter,
+    pub batches: Vec<Placed>,
+}
+
+impl IncomingFile for ObservedFile {
+    fn write(&mut self, bytes: &[u8], each_run: &mut dyn FnMut(&[u8])) -> Result<(), WalError> {
+        self.inner.write(bytes, &mut |run| {
+            self.batches.extend(placed(&Payload::copied(run)).unwrap_or_default());
+            each_run(run);
+        })
+    }
+
+    /// A log that has failed may have the file when it is opened again, as it may have any append.
+    fn commit(self: Box<Self>) -> Result<(), WalError> {
+        let Self { inner, replica, reporter, batches } = *self;
+        let committed = inner.commit();
+        if let Ok(()) | Err(WalError::Failed(_)) = committed {
+            reporter.report(Fact::ReceivedFile);
+            batches.into_iter().for_each(|run| reporter.report(Fact::Appended { replica, run }));
+        }
+        committed
     }
 }

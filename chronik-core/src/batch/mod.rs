@@ -153,6 +153,16 @@ fn at<const N: usize>(bytes: &[u8; HEADER_BYTES], from: usize) -> [u8; N] {
 impl Header {
     /// Parses the fields. Checks that the batch is complete and of version 2.
     pub fn parse(bytes: &[u8]) -> Result<Header, NotABatch> {
+        let header = Header::parse_beginning(bytes)?;
+        if bytes.len() < header.size_bytes() {
+            return Err(NotABatch::Truncated { have: bytes.len(), need: header.size_bytes() });
+        }
+        Ok(header)
+    }
+
+    /// Like [`Header::parse`], but the records may be missing.
+    #[inline]
+    pub fn parse_beginning(bytes: &[u8]) -> Result<Header, NotABatch> {
         let Some(fields) = bytes.first_chunk::<HEADER_BYTES>() else {
             // The magic byte is at the same place in all versions. An old batch that is shorter than this header is
             // reported as an old version, not as truncated.
@@ -167,9 +177,6 @@ impl Header {
         }
         if header.batch_length < (HEADER_BYTES - LENGTH_PREFIX_BYTES) as i32 {
             return Err(NotABatch::LengthTooSmall(header.batch_length));
-        }
-        if bytes.len() < header.size_bytes() {
-            return Err(NotABatch::Truncated { have: bytes.len(), need: header.size_bytes() });
         }
         Ok(header)
     }
@@ -348,10 +355,8 @@ fn batch_after_header(
     rest: &mut Bytes,
     more: &mut impl Iterator<Item = Bytes>,
 ) -> Result<Batch, NotABatch> {
-    let (header, need) = match (Header::parse(header), header.first_chunk()) {
-        (Err(NotABatch::Truncated { need, .. }), Some(fields)) => (Header::from_fields(fields), need),
-        (header, _) => (header?, HEADER_BYTES),
-    };
+    let header = Header::parse_beginning(header)?;
+    let need = header.size_bytes();
     let records_bytes = need - HEADER_BYTES;
     let mut records = std::mem::take(rest);
     while records.len() < records_bytes {

@@ -44,7 +44,8 @@ impl Recovering {
         self.replay_parts(&batch.header, EndMarker::of(batch));
     }
 
-    fn replay_parts(&mut self, header: &Header, marker: Option<EndMarker>) {
+    /// Like [`Recovering::replay`], for a caller that has not read the records.
+    pub fn replay_parts(&mut self, header: &Header, marker: Option<EndMarker>) {
         if header.next_offset() <= self.state.upto {
             return;
         }

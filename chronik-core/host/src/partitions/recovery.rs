@@ -1,15 +1,21 @@
 //! Recovers a log, as [`chronik_core::partition::recovery`] requests.
 
 use bytes::Bytes;
-use chronik_core::batch;
+use chronik_core::batch::{self, EndMarker, HEADER_BYTES, Header};
 use chronik_core::partition::checkpoint::META_KEY;
 use chronik_core::partition::recovery::Recovering;
 use chronik_core::pending::Pending;
-use chronik_core::wal::{ReadRange, Wal, WalError};
+use chronik_core::wal::{InFile, ReadRange, Wal, WalError};
 use std::sync::Arc;
 
-/// Bytes read at a time.
-const READ_BYTES: usize = 1 << 20;
+/// Bytes read at a time. They fit into the processor's cache.
+const READ_BYTES: usize = 256 << 10;
+
+/// Bytes of batches whose headers are read at a time, which takes about as long.
+const SKIPPED_BYTES: usize = 4 << 20;
+
+/// Bytes that are read of each batch whose records are skipped. A transaction marker has 78.
+const BEGINNING_BYTES: usize = 128;
 
 /// Why a log cannot be recovered.
 pub enum RecoverError {
@@ -28,6 +34,13 @@ pub async fn recover(log: &Arc<dyn Wal>) -> Result<Recovering, RecoverError> {
     }
     while let Some(from) = recovering.next_read() {
         let range = ReadRange { from, upto: state.end, max_bytes: READ_BYTES, min_one: true };
+        let parts =
+            log.in_files(ReadRange { max_bytes: SKIPPED_BYTES, ..range }).map(|chunk| chunk.parts).unwrap_or_default();
+        // What is left after a failure is read.
+        let _all = parts.iter().try_for_each(|part| replay_headers(part, &mut recovering));
+        if recovering.next_read() != Some(from) {
+            continue;
+        }
         let chunk = Pending::start(|done| log.read(range, done)).await.map_err(RecoverError::Log)?;
         for batch in batch::batches(&chunk.bytes) {
             recovering.replay(&batch.map_err(RecoverError::NotBatches)?);
@@ -35,4 +48,72 @@ pub async fn recover(log: &Arc<dyn Wal>) -> Result<Recovering, RecoverError> {
         recovering.skip_to(if chunk.bytes.is_empty() { state.end } else { chunk.next_offset });
     }
     Ok(recovering)
+}
+
+/// Replays batches that the engine has checked and that are in memory, without copying their records. After a crash, that copy
+/// would take a third of the start.
+fn replay_headers(part: &InFile, recovering: &mut Recovering) -> Option<()> {
+    let mut position = part.position;
+    while position < part.position + part.bytes as u64 {
+        let mut bytes = [0; BEGINNING_BYTES];
+        let read = rustix::io::pread(&part.file, &mut bytes, position).ok()?;
+        let header = Header::parse_beginning(&bytes[..read]).ok()?;
+        let marker = match header.attributes.is_control() {
+            true => EndMarker::read(&header, bytes[..read].get(HEADER_BYTES..header.size_bytes())?),
+            false => None,
+        };
+        recovering.replay_parts(&header, marker);
+        position += header.size_bytes() as u64;
+    }
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_core::batch::{Builder, RecordOut};
+    use chronik_core::ids::{LeaderEpoch, LogId, Offset, ProducerId, TopicId};
+    use chronik_core::pending::Done;
+    use chronik_core::time::Timestamp;
+    use chronik_core::wal::{OpenMode, OpenOptions, Run, WalEngine};
+    use chronik_storage_segment::{SegmentEngine, SegmentOptions};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_headers_alone_give_the_same_state_as_whole_batches() {
+        let home = tempfile::tempdir().expect("a directory");
+        let options = SegmentOptions { format: 2, tail_cache_bytes: 0, ..SegmentOptions::default() };
+        let engine = SegmentEngine::start(home.path().to_owned(), options).expect("starts");
+        let how = OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 3 << 20 };
+        let log = engine.open(LogId { topic: TopicId([7; 16]), partition: 0 }, how).await.expect("a new log");
+        let mut batches = Vec::new();
+        for number in 0..200 {
+            let producer = ProducerId(number / 4 % 3);
+            let mut batch = if number % 4 == 3 {
+                EndMarker { commits: number % 5 == 0, coordinator_epoch: 1 }.to_batch(producer, 0, Timestamp(1))
+            } else {
+                let mut builder = Builder::new(Timestamp(1)).idempotent(producer, 0, number as i32).transactional();
+                builder.push(&RecordOut { value: Some(&[7; 70_000]), ..RecordOut::default() });
+                builder.build()
+            };
+            let (base, epoch) = (Offset(number), LeaderEpoch(number as i32 / 70));
+            (batch.header.base_offset, batch.header.leader_epoch) = (base, epoch);
+            let run =
+                Run { base, next_offset: base + 1, epoch, max_timestamp: Timestamp(1), bytes: batch.to_payload() };
+            log.append(run, Done::ignored()).expect("accepted");
+            log.write_queued();
+            batches.push(batch);
+            if number == 0 {
+                // The log has format 2 when this is stored.
+                Pending::start(|done| log.meta_put(Vec::new(), done)).await.expect("stored");
+            }
+        }
+        let mut expected = Recovering::new(log.state(), None);
+        batches.iter().for_each(|batch| expected.replay(batch));
+        let range = ReadRange { from: Offset(1), upto: Offset(200), max_bytes: 1 << 20, min_one: true };
+        let (chunk, mut probe) = (log.in_files(range).expect("it is in memory"), Recovering::new(log.state(), None));
+        assert_eq!(chunk.parts.iter().try_for_each(|part| replay_headers(part, &mut probe)), Some(()));
+        assert_eq!(probe.next_read(), Some(chunk.next_offset));
+        let Ok(recovering) = recover(&log).await else { panic!("the log is intact") };
+        assert_eq!(recovering.finish(Timestamp(2)).checkpoint, expected.finish(Timestamp(2)).checkpoint);
+    }
 }

@@ -37,9 +37,9 @@ pub trait Threads: Send + Sync {
 /// broker uses few resources.
 const IDLE_STAY: Duration = Duration::from_secs(10);
 
-/// Number of threads for work other than syncs and reads. These threads are rarely busy. There are two, so that one
-/// slow device operation does not delay all other logs.
-const WORK_THREADS: usize = 2;
+/// Number of threads for work other than syncs and reads. They are rarely busy, except after a crash: each checks one log then,
+/// and waits for the device if the data is no longer cached.
+const WORK_THREADS: usize = 8;
 
 /// Starts a thread with the given name. A program that embeds the engine may need special threads, for example threads
 /// that receive no signals.

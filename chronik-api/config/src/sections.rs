@@ -210,7 +210,7 @@ section! {
         create: TopicsAtStart = TopicsAtStart::default();
         /// Partitions of a topic if its creator does not specify them.
         default_partitions: i32 = 1, 1..=100_000;
-        /// Replicas of a topic if its creator does not specify them.
+        /// Replicas of a topic if its creator does not specify them. `chronik topic replicas --all` takes precedence.
         default_replication_factor: i32 = 1, 1..=I32_MAX;
         /// `min.insync.replicas`: with fewer in-sync replicas, `acks=all` is refused.
         min_insync_replicas: i32 = 1, 1..=I32_MAX;

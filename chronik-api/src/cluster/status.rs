@@ -24,6 +24,7 @@ pub fn status(broker: &Broker, links: Option<&ClusterLinks>) -> Value {
             "epoch": known.epoch.0,
             "fenced": known.fenced,
             "stopping": known.in_controlled_shutdown,
+            "drained": image.is_drained(known.id),
             "rack": known.rack,
             "failed_logs": known.offline.len(),
             "obstacles": obstacles.brokers.get(&known.id).map(|texts| texts.values().collect::<Vec<_>>()).unwrap_or_default(),

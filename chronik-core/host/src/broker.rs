@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
 use chronik_core::metadata::controller::Lost;
+use chronik_core::metadata::dynamic_broker_config::DynamicBrokerConfig;
 use chronik_core::metadata::features::LOG_FORMAT;
 use chronik_core::metadata::names;
 use chronik_core::metadata::{Change, Delta, Image, Topic};
@@ -42,7 +43,7 @@ fn has_coordinators(topic: &Topic) -> bool {
 }
 
 impl ReplicaManager {
-    fn assignment(&self, topic: &Topic, partition: i32) -> Option<Assignment> {
+    fn assignment(&self, image: &Image, topic: &Topic, partition: i32) -> Option<Assignment> {
         let facts = topic.partition(partition)?;
         if !facts.replicas.contains(&self.node) {
             return None;
@@ -63,10 +64,12 @@ impl ReplicaManager {
         let durability =
             if facts.is_unsynced(&topic.config) { Durability::Replicated } else { topic.config.durability };
         // The leader and its followers use different lists. In-sync replicas are never throttled.
+        let moves = image.throttles_move(topic, facts);
         let throttled = if facts.leader == Some(self.node) {
-            topic.config.leader_throttled_replicas.contains(partition, self.node)
+            moves || topic.config.leader_throttled_replicas.contains(partition, self.node)
         } else {
-            topic.config.follower_throttled_replicas.contains(partition, self.node) && !facts.isr.contains(&self.node)
+            let is_listed = topic.config.follower_throttled_replicas.contains(partition, self.node);
+            (is_listed || moves && facts.adding.contains(&self.node)) && !facts.isr.contains(&self.node)
         };
         Some(Assignment {
             id: LogId { topic: topic.id, partition },
@@ -92,7 +95,7 @@ impl ReplicaManager {
     async fn open_all(&self, image: &Image) {
         let of = |topic: &Arc<Topic>| {
             let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-            (0..count).filter_map(|partition| self.assignment(topic, partition)).collect::<Vec<_>>()
+            (0..count).filter_map(|partition| self.assignment(image, topic, partition)).collect::<Vec<_>>()
         };
         self.assign(image.topics().flat_map(of).collect()).await;
     }
@@ -110,7 +113,10 @@ impl ReplicaManager {
         };
         let of = |topic: &Arc<Topic>| {
             let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-            (0..count).filter_map(|partition| self.assignment(topic, partition)).map(without_role).collect::<Vec<_>>()
+            (0..count)
+                .filter_map(|partition| self.assignment(image, topic, partition))
+                .map(without_role)
+                .collect::<Vec<_>>()
         };
         let all: Vec<_> = image.topics().flat_map(of).collect();
         let is_volatile = |assignment: &&Assignment| {
@@ -129,7 +135,9 @@ impl ReplicaManager {
     }
 
     fn set_throttles(&self, image: &Image) {
-        self.partitions.throttling().configure(self.partitions.runtime().monotonic(), image.broker_config(self.node));
+        let [leader_throttled_rate, follower_throttled_rate] = image.throttled_rates(self.node);
+        let rates = DynamicBrokerConfig { leader_throttled_rate, follower_throttled_rate, ..Default::default() };
+        self.partitions.throttling().configure(self.partitions.runtime().monotonic(), rates);
     }
 
     fn set_log_format(&self, image: &Image) {
@@ -183,6 +191,11 @@ impl MetadataListener for ReplicaManager {
         if delta.changes.iter().any(is_own) {
             self.set_known_offline(image);
         }
+        let may_throttle =
+            |change: &Change| matches!(change, Change::BrokerConfig | Change::TopicConfig(_) | Change::TopicDeleted(_));
+        if delta.changes.iter().any(may_throttle) {
+            self.set_throttles(image);
+        }
         // Creating a topic and setting its configuration may concern the same replica.
         let mut assigned = BTreeMap::new();
         let mut coordinators_moved = false;
@@ -191,7 +204,7 @@ impl MetadataListener for ReplicaManager {
                 Change::PartitionAdded { topic, partition } | Change::PartitionChanged { topic, partition } => {
                     let Some(of) = image.topic_by_id(*topic) else { continue };
                     coordinators_moved |= has_coordinators(of);
-                    if let Some(assignment) = self.assignment(of, *partition) {
+                    if let Some(assignment) = self.assignment(image, of, *partition) {
                         assigned.insert(assignment.id, assignment);
                     }
                 }
@@ -202,14 +215,14 @@ impl MetadataListener for ReplicaManager {
                         self.compactions.configured();
                         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
                         // `min.insync.replicas` may have changed.
-                        let all = (0..count).filter_map(|partition| self.assignment(topic, partition));
+                        let all = (0..count).filter_map(|partition| self.assignment(image, topic, partition));
                         assigned.extend(all.map(|assignment| (assignment.id, assignment)));
                     }
                 }
-                Change::BrokerConfig => self.set_throttles(image),
                 Change::Features => self.set_log_format(image),
                 Change::TopicCreated(_)
                 | Change::Cluster
+                | Change::BrokerConfig
                 | Change::GroupConfig
                 | Change::BrokerRegistered(_)
                 | Change::BrokerState(_)
@@ -251,7 +264,7 @@ impl MetadataListener for ReplicaManager {
                 Change::PartitionChanged { topic, partition } => {
                     let Some(of) = image.topic_by_id(*topic) else { continue };
                     let log = LogId { topic: *topic, partition: *partition };
-                    if !self.partitions.is_assigned(log) || self.assignment(of, *partition).is_some() {
+                    if !self.partitions.is_assigned(log) || self.assignment(image, of, *partition).is_some() {
                         continue;
                     }
                     coordinators_left |= has_coordinators(of);

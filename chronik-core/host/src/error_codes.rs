@@ -119,7 +119,7 @@ impl KafkaError for AlterConfigError {
             AlterConfigError::UnknownTopic(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             AlterConfigError::BadTopicName(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
             AlterConfigError::UnknownBroker(_) => ErrorCode::BROKER_ID_NOT_REGISTERED,
-            AlterConfigError::SuperUsersNeedAlter => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            AlterConfigError::SuperUsersNeedAlter | AlterConfigError::DrainNeedsAlter => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
             AlterConfigError::Invalid(_)
             | AlterConfigError::NotAList { .. }
             | AlterConfigError::OneBrokerOnly { .. }

@@ -5,6 +5,7 @@
 
 use super::features::check_known;
 use super::image::{Broker, ConfigResource, Image, Listener, Partition, Topic};
+use super::moves::{DRAIN, drained_nodes};
 use super::records::{
     BrokerStateRecord, BrokerUnregisteredRecord, ConfigRecord, Facts, FeatureLevelRecord, FeatureRangeRecord,
     ListenerRecord, LogRecord, METADATA_VERSION, PartitionRecord, Record, RegisterBrokerRecord, RequestRecord,
@@ -432,6 +433,9 @@ impl Image {
         }
         if resource == ConfigResource::AllBrokers && record.name == SUPER_USERS {
             self.access.set_super_users(record.value.as_deref());
+        }
+        if resource == ConfigResource::AllBrokers && record.name == DRAIN {
+            self.drained = Arc::new(drained_nodes(record.value.as_deref()));
         }
         match &resource {
             ConfigResource::Topic(name) => {

@@ -142,13 +142,6 @@ pub static BROKER_CONFIGS: &[BrokerConfigDef] = &[
     ),
     fixed("controller.quota.window.size.seconds", Kind::Int, "1", "The length of these samples in seconds."),
     def(
-        "default.replication.factor",
-        Kind::Int,
-        Some("1"),
-        "topics.default_replication_factor",
-        "Replicas of a topic whose creator leaves their number to the broker.",
-    ),
-    def(
         "delegation.token.expiry.check.interval.ms",
         Kind::Long,
         Some("3600000"),

@@ -12,6 +12,7 @@
 //! **Precedence**, as in Kafka: the value for the broker, the value for all brokers, the configuration file, the
 //! default.
 
+use super::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE};
 use super::topic_config::{InvalidConfig, Kind, Valid, Value, parse};
 use super::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT};
 use crate::security::SUPER_USERS;
@@ -34,7 +35,7 @@ impl DynamicBrokerConfigDef {
 
     /// Whether all brokers must have the same value.
     pub fn is_cluster_wide(&self) -> bool {
-        [SUPER_USERS, RAFT_TRANSPORT, REPLICATION_TRANSPORT].contains(&self.name)
+        [SUPER_USERS, RAFT_TRANSPORT, REPLICATION_TRANSPORT, DRAIN, MOVE_RATE, DEFAULT_REPLICAS].contains(&self.name)
     }
 }
 
@@ -64,6 +65,22 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
         "Has no effect: the broker has no such threads. node.worker_threads sets how many serve requests.",
     ),
     DynamicBrokerConfigDef {
+        name: DRAIN,
+        kind: Kind::List,
+        default: "",
+        valid: Valid::NodeIds,
+        documentation: "The nodes that the controller empties, and removes from the cluster when they have stopped. \
+                        `chronik cluster drain` sets it. For all brokers only.",
+    },
+    DynamicBrokerConfigDef {
+        name: MOVE_RATE,
+        kind: Kind::Long,
+        default: "104857600",
+        valid: Valid::AtLeast(1),
+        documentation: "How many bytes a second each broker sends, and how many it receives, for the copies of \
+                        `chronik cluster drain` and `chronik topic replicas`. For all brokers only.",
+    },
+    DynamicBrokerConfigDef {
         name: RAFT_TRANSPORT,
         kind: Kind::String,
         default: "",
@@ -78,6 +95,14 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
         valid: Valid::TransportRules,
         documentation: "The transport for records between nodes, instead of replication.transport, such as quic or \
                         tcp,between-racks=quic. `chronik cluster transport` sets it. For all brokers only.",
+    },
+    DynamicBrokerConfigDef {
+        name: DEFAULT_REPLICAS,
+        kind: Kind::Int,
+        default: "1",
+        valid: Valid::Between(1, i16::MAX as i64),
+        documentation: "Replicas of a topic whose creator leaves their number to the broker, instead of \
+                        topics.default_replication_factor. Internal topics get at least as many. For all brokers only.",
     },
     DynamicBrokerConfigDef {
         name: "follower.replication.throttled.rate",

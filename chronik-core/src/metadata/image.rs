@@ -18,7 +18,7 @@ use super::names;
 use super::obstacles::Obstacles;
 use super::topic_config::{self, Durability, InvalidConfig, TOPIC_CONFIGS, TopicConfig, TopicConfigDef, Unit};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -307,6 +307,8 @@ pub struct Image {
     pub(super) topics: Arc<BTreeMap<TopicId, Arc<Topic>>>,
     pub(super) topic_ids: Arc<BTreeMap<Arc<str>, TopicId>>,
     pub(super) configs: Arc<BTreeMap<ConfigResource, Configs>>,
+    /// The parsed value of [`super::moves::DRAIN`].
+    pub(super) drained: Arc<BTreeSet<NodeId>>,
     pub(super) client_quotas: Arc<ClientQuotas>,
     pub(super) next_producer_id: i64,
     pub(super) credentials: Credentials,
@@ -329,6 +331,7 @@ impl Image {
             topics: Arc::default(),
             topic_ids: Arc::default(),
             configs: Arc::default(),
+            drained: Arc::default(),
             client_quotas: Arc::default(),
             next_producer_id: 0,
             credentials: Credentials::default(),

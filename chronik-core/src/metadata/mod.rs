@@ -22,6 +22,7 @@ pub mod features;
 pub mod group_config;
 pub mod image;
 pub mod in_sync_changes;
+pub mod moves;
 pub mod names;
 pub mod obstacles;
 pub mod raft;

@@ -9,7 +9,7 @@ mod partitions;
 #[cfg(test)]
 mod tests;
 mod transports;
-mod words;
+pub(crate) mod words;
 
 pub use transports::OtherTransport;
 
@@ -328,7 +328,7 @@ fn brokers(facts: &Facts<'_>, down: &BTreeSet<NodeId>, found: &mut Vec<Problem>)
         if down.contains(id) {
             let what = format!("Node {id}{address} is down, or the controller does not receive its heartbeats.");
             let todo = "Start it. If it runs, its log contains the reason. If its disk is lost, start it with an empty data \
-                        directory.";
+                        directory. If it will not return, `chronik cluster drain` replaces its replicas.";
             found.push(Problem::new(Kind::NodeDown, false, what, todo));
             continue;
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 const NAMED_MAX: usize = 3;
 
 /// Names partitions: all of a few, some of many.
-pub(super) fn named(partitions: &[String]) -> String {
+pub(crate) fn named(partitions: &[String]) -> String {
     match partitions {
         [one] => format!("Partition {one}"),
         some if some.len() <= NAMED_MAX => format!("Partitions {}", some.join(", ")),
@@ -16,12 +16,12 @@ pub(super) fn named(partitions: &[String]) -> String {
 }
 
 /// [`named`], as the subject of `has`.
-pub(super) fn have(partitions: &[String]) -> String {
+pub(crate) fn have(partitions: &[String]) -> String {
     let verb = if partitions.len() == 1 { "has" } else { "have" };
     format!("{} {verb}", named(partitions))
 }
 
-pub(super) fn nodes(all: &BTreeSet<NodeId>) -> String {
+pub(crate) fn nodes(all: &BTreeSet<NodeId>) -> String {
     let numbers: Vec<String> = all.iter().map(NodeId::to_string).collect();
     match &numbers[..] {
         [one] => format!("node {one}"),

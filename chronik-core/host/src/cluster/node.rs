@@ -2,12 +2,14 @@
 //!
 //! - [`controller`]: the controller, on the node that leads the group.
 //! - [`members`]: the members of the group and their addresses.
+//! - [`moves`]: drains, and topics that get more replicas.
 //!
 //! The node has its own thread, so that serving clients does not delay Raft's heartbeats, and it never blocks: a task
 //! writes to the disk and reports back, and another task calls the listeners ([`super::publisher`]).
 
 mod controller;
 mod members;
+mod moves;
 
 use self::controller::{ControllerState, Reply};
 use self::members::AddressProbes;

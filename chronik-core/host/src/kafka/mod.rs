@@ -31,6 +31,7 @@ pub mod handlers;
 mod last_topic;
 pub mod limits;
 pub mod loggers;
+mod move_report;
 pub mod nodes;
 pub mod own_requests;
 mod pipe;

@@ -149,7 +149,7 @@ pub static RIGHTS: &[(i16, &[Right])] = &[
         &[
             when(AlterConfigs, Topic, "for topics"),
             when(AlterConfigs, Cluster, "for brokers and client metrics"),
-            when(Alter, Cluster, "to change super.users"),
+            when(Alter, Cluster, "to change super.users or chronik.drain"),
             when(AlterConfigs, Group, "for groups"),
         ],
     ),
@@ -174,7 +174,7 @@ pub static RIGHTS: &[(i16, &[Right])] = &[
         &[
             when(AlterConfigs, Topic, "for topics"),
             when(AlterConfigs, Cluster, "for brokers, loggers and client metrics"),
-            when(Alter, Cluster, "to change super.users"),
+            when(Alter, Cluster, "to change super.users or chronik.drain"),
             when(AlterConfigs, Group, "for groups"),
         ],
     ),

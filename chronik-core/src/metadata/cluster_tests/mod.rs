@@ -2,8 +2,10 @@
 
 mod brokers;
 mod in_sync;
+mod moves;
 mod obstacles;
 mod placement;
+mod random_moves;
 mod simulation;
 
 use super::controller::*;

@@ -138,36 +138,36 @@ fn replicas(factor: usize, cluster_size: usize) -> CoordinatorReplicas {
 fn the_offsets_topic_gets_its_replicas_when_brokers_are_available() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     let wanted = replicas(3, 3);
-    assert_eq!(cluster.carry_out(add_coordinator_replicas(&cluster.image, wanted)), 0, "the topic does not exist yet");
+    assert_eq!(cluster.carry_out(plan_moves(&cluster.image, &[wanted])).moves, 0, "the topic does not exist yet");
     cluster.fence(&[2]);
     let id = cluster.topic(names::CONSUMER_OFFSETS, &[&[1], &[3], &[1]], MIN_2);
     let log = |partition| LogId { topic: id, partition };
     let placed = |cluster: &Cluster| [0, 1, 2].map(|partition| cluster.state(log(partition)).replicas.clone());
-    assert_eq!(cluster.carry_out(add_coordinator_replicas(&cluster.image, wanted)), 3);
+    assert_eq!(cluster.carry_out(plan_moves(&cluster.image, &[wanted])).moves, 3);
     assert_eq!(placed(&cluster), [nodes(&[1, 3]), nodes(&[3, 1]), nodes(&[1, 3])], "2 is not available");
     cluster.unfence(&[2]);
     assert_eq!(
-        cluster.carry_out(add_coordinator_replicas(&cluster.image, wanted)),
+        cluster.carry_out(plan_moves(&cluster.image, &[wanted])).moves,
         0,
         "the previous reassignment is in progress"
     );
     for partition in [0, 1, 2] {
         cluster.in_sync(log(partition), &[1, 3]);
     }
-    assert_eq!(cluster.carry_out(add_coordinator_replicas(&cluster.image, wanted)), 3);
+    assert_eq!(cluster.carry_out(plan_moves(&cluster.image, &[wanted])).moves, 3);
     for partition in [0, 1, 2] {
         let all = [1, 2, 3];
         cluster.in_sync(log(partition), &all);
         let state = cluster.state(log(partition));
         assert_eq!((state.replicas.len(), state.isr.len(), state.is_reassigning()), (3, 3, false));
     }
-    assert_eq!(cluster.carry_out(add_coordinator_replicas(&cluster.image, wanted)), 0);
+    assert_eq!(cluster.carry_out(plan_moves(&cluster.image, &[wanted])).moves, 0);
 
     // An unregistered broker does not count and is replaced.
     cluster.carry_out(unregister_broker(&cluster.image, NodeId(2)).expect("registered"));
-    assert_eq!(cluster.carry_out(add_coordinator_replicas(&cluster.image, wanted)), 0, "there is no other broker");
+    assert_eq!(cluster.carry_out(plan_moves(&cluster.image, &[wanted])).moves, 0, "there is no other broker");
     cluster.up(4, CLEAN);
-    assert_eq!(cluster.carry_out(add_coordinator_replicas(&cluster.image, wanted)), 3);
+    assert_eq!(cluster.carry_out(plan_moves(&cluster.image, &[wanted])).moves, 3);
     cluster.in_sync(log(0), &[1, 3, 4]);
     let mut members = cluster.state(log(0)).replicas.clone();
     members.sort_unstable();

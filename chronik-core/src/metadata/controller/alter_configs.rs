@@ -5,18 +5,19 @@
 //! configuration file. They are refused with the key that sets them, because a change would have no effect. Groups accept those
 //! in [`group_config`], whether they exist or not.
 //!
-//! `super.users` gives all rights. [`SuperUsers`] says who may change it.
+//! `super.users` gives all rights. [`SuperUsers`] says who may change it, and `chronik.drain`.
 
-use super::Decision;
 use super::draft::Draft;
 use super::level::{LevelTooLow, require_level};
 use super::partition_state::Lead;
+use super::{Decision, moves};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::access::parse_super_users;
 use crate::metadata::apply::config_resource;
 use crate::metadata::engines::STORAGE;
 use crate::metadata::features::GROUPS_SINCE;
 use crate::metadata::image::{ConfigResource, Image, Partition};
+use crate::metadata::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE, REPLICAS};
 use crate::metadata::names::{self, BadTopicName};
 use crate::metadata::records::Record;
 use crate::metadata::second_engine::{self, Refusal};
@@ -95,6 +96,10 @@ pub enum AlterConfigError {
         "super.users gives all rights. Changing it needs the right to alter the cluster, as changing ACLs does: ask a super user."
     )]
     SuperUsersNeedAlter,
+    #[error(
+        "chronik.drain removes nodes and their votes. Changing it needs the right to alter the cluster: ask a super user."
+    )]
+    DrainNeedsAlter,
     #[error("super.users would be empty, and no user could administer the cluster: name another super user first.")]
     LastSuperUser,
     #[error("Unknown broker config name: {0}{advice}", advice = config_advice::for_broker(.0))]
@@ -124,7 +129,7 @@ pub enum AlterConfigError {
 /// changing ACLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SuperUsers {
-    /// The client has only the right to alter configurations.
+    /// The client has only the right to alter configurations. It cannot change `chronik.drain` either.
     Unchanged,
     /// One must remain, because authorization depends on the metadata.
     NotEmpty,
@@ -138,7 +143,9 @@ impl SuperUsers {
             Record::Config(config) if config.name == SUPER_USERS => Some(config.value.as_deref().unwrap_or_default()),
             _ => None,
         });
+        let drains = records.iter().any(|record| matches!(record, Record::Config(config) if config.name == DRAIN));
         match (self, changed) {
+            (Self::Unchanged, None) if drains => Err(AlterConfigError::DrainNeedsAlter),
             (Self::Unchanged, Some(_)) => Err(AlterConfigError::SuperUsersNeedAlter),
             (Self::NotEmpty, Some(text)) if parse_super_users(text).next().is_none() => {
                 Err(AlterConfigError::LastSuperUser)
@@ -212,8 +219,8 @@ pub fn alter_configs(
     })
 }
 
-/// Replaces all configurations of a resource with the given ones (AlterConfigs). `super.users` stays if it is not among
-/// them, since clients that replace the others may not know it.
+/// Replaces all configurations of a resource with the given ones (AlterConfigs). `super.users` and the settings of moves
+/// stay if they are not among them, since clients that replace the others may not know them.
 pub fn replace_configs(
     image: &Image,
     asked: &[ResourceAlteration<Option<String>>],
@@ -224,7 +231,8 @@ pub fn replace_configs(
         refuse_nulls(configs.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name))?;
         let before = image.overrides(&resource);
         let mut after = topic_config::fixed(before);
-        after.extend(before.get(SUPER_USERS).map(|users| (SUPER_USERS.to_owned(), users.clone())));
+        let kept = [SUPER_USERS, DRAIN, REPLICAS, MOVE_RATE, DEFAULT_REPLICAS];
+        after.extend(kept.into_iter().filter_map(|name| Some((name.to_owned(), before.get(name)?.clone()))));
         for (name, text) in configs {
             let text = text.clone().unwrap_or_default();
             editable(image, &resource, name)?.check(name, &text)?;
@@ -283,6 +291,7 @@ fn consequences(image: &Image, records: Vec<Record>) -> Draft {
             draft.update_from(LogId { topic: was.id, partition }, target, None, Lead::Keep);
         }
     }
+    moves::cancel_withdrawn(image, &mut draft);
     draft
 }
 
@@ -429,12 +438,16 @@ fn difference(
                 Refusal::Level(why) => why.into(),
             })?;
             topic_config::check_together(text_of)?;
+            moves::check_replicas(image, before, after)?;
             let before =
                 |def: &TopicConfigDef| before.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));
             engines.check_change(before, text_of)?;
         }
         ConfigResource::Group(_) => group_config::check_change(&image.defaults().groups, before, after)?,
         ConfigResource::AllBrokers | ConfigResource::Broker(_) => {
+            if *resource == ConfigResource::AllBrokers {
+                moves::check_cluster_change(image, before, after)?;
+            }
             // Values for one broker take precedence over those for all brokers.
             let of_all = match resource {
                 ConfigResource::Broker(_) => Some(image.overrides(&ConfigResource::AllBrokers)),

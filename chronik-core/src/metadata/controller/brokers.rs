@@ -178,10 +178,10 @@ fn has_movable_leaders(image: &Image, node: NodeId) -> bool {
     image.topics().any(|topic| topic.partitions.iter().any(could))
 }
 
-/// Whether the broker is active, and should lead this partition as far as its obstacles are concerned.
+/// Whether the broker is active and not drained, and should lead this partition as far as its obstacles are concerned.
 fn should_lead(image: &Image, partition: &Partition, node: NodeId) -> bool {
     let available: Vec<NodeId> = partition.replicas.iter().copied().filter(|node| image.is_active(*node)).collect();
-    image.is_active(node) && image.obstacles().permit(node, &available)
+    image.is_active(node) && !image.is_drained(node) && image.obstacles().permit(node, &available)
 }
 
 /// Returns the leadership of partitions to their preferred replicas if these are in sync and active, and their brokers

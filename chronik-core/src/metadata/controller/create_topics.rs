@@ -1,7 +1,7 @@
 //! CreateTopics and automatic topic creation: names, placement and configurations.
 
 use super::placement::{self, BadAssignment, BadReplication};
-use super::{Decision, no_room};
+use super::{Decision, moves, no_room};
 use crate::ids::{NodeId, TopicId};
 use crate::metadata::engines::{BUILT_IN, STORAGE};
 use crate::metadata::image::{ConfigResource, Image};
@@ -168,7 +168,7 @@ fn placement_of(
         return Err(CreateTopicError::TooManyPartitions(no_room(image)));
     }
     let factor = topic.replication_factor;
-    let factor = if factor == -1 { defaults.replication_factor } else { factor };
+    let factor = if factor == -1 { image.default_replication_factor() } else { factor };
     Ok(placement::place(image, id, 0, partitions, factor)?)
 }
 
@@ -219,6 +219,7 @@ fn check_configs(image: &Image, topic: &NewTopic) -> Result<BTreeMap<String, Str
     }
     topic_config::check(&configs, |def| image.topic_default(def))?;
     second_engine::check_new(&configs)?;
+    moves::check_replicas(image, &BTreeMap::new(), &configs)?;
     engines.check_is_there(configs.get(STORAGE).map_or(BUILT_IN, |name| name.trim()))?;
     engines.check_promises(|def| text_of(&configs, def))?;
     Ok(configs)

@@ -12,7 +12,6 @@ mod alter_configs;
 mod alter_partitions;
 mod bootstrap;
 mod brokers;
-mod coordinator_replicas;
 mod create_partitions;
 mod create_topics;
 mod delegation_tokens;
@@ -23,6 +22,7 @@ mod first_user;
 mod level;
 mod links;
 mod liveness;
+mod moves;
 mod partition_state;
 mod placement;
 mod reassign;
@@ -46,7 +46,6 @@ pub use brokers::{
     AdmitError, LEADER_MOVES_PER_ROUND, NotRegistered, admit_broker, balance_leaders, hand_over_leaders, only_copies,
     registered_epoch, unregister_broker, update_broker_states,
 };
-pub use coordinator_replicas::{CoordinatorReplicas, add_coordinator_replicas};
 pub use create_partitions::{CreatePartitionsError, MorePartitions, create_partitions};
 pub use create_topics::{CreateTopicError, CreatedTopic, NewTopic, create_topics};
 pub use delegation_tokens::{
@@ -59,6 +58,10 @@ pub use level::{LevelTooLow, require_level};
 pub use liveness::{
     HEARTBEATS_PER_SESSION, Heartbeat, HeartbeatAnswer, HeartbeatError, Liveness, OFFLINE_LOGS_MAX, SESSION_DEFAULT,
     Verdict,
+};
+pub use moves::{
+    CoordinatorReplicas, MOVES_IN_MAX, MOVES_MAX, MOVES_OUT_MAX, Planned, VoteMove, hindrances, next_vote_move,
+    plan_moves, remove_drained,
 };
 pub use placement::{BadAssignment, BadReplication};
 pub use reassign::{ReassignError, ReassignReply, Reassigning, Reassignment, reassign_partitions, reassignments};

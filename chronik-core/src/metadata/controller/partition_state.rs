@@ -13,7 +13,7 @@
 //!   from both sets.
 //! - **Leader.** The leader stays if it can. Otherwise an in-sync replica is elected, or an eligible one, which is then
 //!   the only one in sync; neither loses records. Replicas on brokers without obstacles ([`Obstacles`]) are preferred: a
-//!   leader with one hands over to such an in-sync replica, and stays if there is none. A leader that its followers
+//!   leader with one hands over to such an in-sync replica, and stays if there is none. So does one that is drained. A leader that its followers
 //!   cannot reach also hands over to an eligible replica, because none can be in sync with it. Otherwise, if the configuration or the request prefers lost records
 //!   to an offline partition, any available replica is elected, preferably the last leader. This is recorded as an
 //!   unclean election ([`Partition::unclean_epoch`]). With `chronik.durability=replicated`, the last leader is elected
@@ -68,7 +68,7 @@ pub(super) fn next_state(
 
     let available: Vec<NodeId> = target.replicas.iter().copied().filter(active).collect();
     let obstacles: &Obstacles = image.obstacles();
-    let fit = |node: &NodeId| active(node) && obstacles.permit(*node, &available);
+    let fit = |node: &NodeId| active(node) && !image.is_drained(*node) && obstacles.permit(*node, &available);
 
     let mut is = target;
     is.isr.retain(|node| is.replicas.contains(node) && serves(node) && is_complete(node));

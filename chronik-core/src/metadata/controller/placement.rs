@@ -2,7 +2,7 @@
 //!
 //! Leaders are distributed evenly over all active brokers. The other replicas of a partition are placed in the racks
 //! with the fewest of its replicas, so that a rack may fail. Brokers that are fenced or shutting down only get replicas
-//! if there are too few active ones, and are never the first leader.
+//! if there are too few active ones, and are never the first leader. Drained brokers come after these.
 
 use crate::ids::{NodeId, TopicId};
 use crate::metadata::image::{Broker, Image, Partition};
@@ -59,8 +59,10 @@ pub(super) fn place(
     count: usize,
     replication_factor: i16,
 ) -> Result<Vec<Vec<NodeId>>, BadReplication> {
+    let any_stays = image.staying_brokers().any(|node| image.is_active(node));
+    let is_first_choice = |broker: &Broker| broker.is_active() && !(any_stays && image.is_drained(broker.id));
     let (active, others): (Vec<&Broker>, Vec<&Broker>) =
-        image.brokers().values().map(|broker| &**broker).partition(|broker| broker.is_active());
+        image.brokers().values().map(|broker| &**broker).partition(|broker| is_first_choice(broker));
     let replicas = usize::try_from(replication_factor).ok().filter(|&count| count > 0);
     let replicas = replicas.ok_or(BadReplication::NotPositive)?;
     if replicas > image.brokers().len() {
@@ -86,7 +88,9 @@ pub(super) fn place(
             let of_rack = |broker: &Broker| chosen.iter().filter(|has| has.rack == broker.rack).count();
             // `min_by_key` returns the first of several minima.
             let next = (0..candidates.len())
-                .min_by_key(|&at| (!candidates[at].is_active(), of_rack(candidates[at])))
+                .min_by_key(|&at| {
+                    (image.is_drained(candidates[at].id), !candidates[at].is_active(), of_rack(candidates[at]))
+                })
                 .expect("there are as many brokers as replicas, as checked above");
             chosen.push(candidates.remove(next));
         }
@@ -128,7 +132,7 @@ pub(super) fn check_replicas(image: &Image, replicas: &[NodeId], had: Option<usi
 }
 
 /// Creates new partitions on these replicas, numbered from `first`. All active replicas are in sync, because there are no
-/// records yet. The first one whose broker has no obstacle is the leader, or else the first one.
+/// records yet. The first one whose broker is not drained and has no obstacle is the leader, or else the first one.
 pub(super) fn all_fresh(
     image: &Image,
     first: i32,
@@ -136,7 +140,7 @@ pub(super) fn all_fresh(
 ) -> Result<Vec<(i32, Partition)>, BadAssignment> {
     let fresh = |(number, replicas): (i32, Vec<NodeId>)| {
         let isr: Vec<NodeId> = replicas.iter().copied().filter(|node| image.is_active(*node)).collect();
-        let fit = isr.iter().find(|node| image.obstacles().permit(**node, &isr));
+        let fit = isr.iter().find(|node| !image.is_drained(**node) && image.obstacles().permit(**node, &isr));
         let leader = Some(*fit.or(isr.first()).ok_or(BadAssignment::NoneActive(number))?);
         Ok((number, Partition { leader, isr, replicas, ..Partition::default() }))
     };

@@ -73,7 +73,7 @@ pub fn reassign_partitions(
 }
 
 /// The replicas before the current reassignment. Their original order may be lost.
-fn original(was: &Partition) -> Vec<NodeId> {
+pub(super) fn original(was: &Partition) -> Vec<NodeId> {
     was.replicas.iter().copied().filter(|node| !was.adding.contains(node)).collect()
 }
 

@@ -1,6 +1,7 @@
 //! The effective configuration of a topic, typed. Only resolved again when a record changes it.
 
 use super::super::engines::STORAGE;
+use super::super::moves::REPLICAS;
 use super::super::second_engine::{MOVE, SHADOW, SecondEngine};
 use super::table::{TopicConfigDef, definition};
 use super::value::Value;
@@ -83,6 +84,8 @@ pub struct TopicConfig {
     pub min_cleanable_dirty_ratio: f64,
     pub min_compaction_lag_ms: i64,
     pub min_insync_replicas: usize,
+    /// The number of replicas that was requested and is not reached yet.
+    pub replicas: Option<usize>,
     /// `None`: no limit.
     pub retention_bytes: Option<u64>,
     /// `None`: forever.
@@ -141,6 +144,7 @@ impl TopicConfig {
             min_cleanable_dirty_ratio: read("min.cleanable.dirty.ratio").as_f64(),
             min_compaction_lag_ms: number("min.compaction.lag.ms"),
             min_insync_replicas: unsigned("min.insync.replicas").max(1) as usize,
+            replicas: definition(REPLICAS).and_then(|def| text_of(def).trim().parse().ok()),
             retention_bytes: u64::try_from(number("retention.bytes")).ok(),
             retention_ms: Some(number("retention.ms")).filter(|&ms| ms >= 0),
             second_engine: SecondEngine::parse(read(MOVE).as_text(), read(SHADOW).as_text()),

@@ -138,6 +138,18 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         )
     },
     TopicConfigDef {
+        internal: true,
+        ..def(
+            "chronik.replicas",
+            Kind::Int,
+            "1",
+            Valid::Between(1, i16::MAX as i64),
+            &[],
+            "A request to add replicas until each partition has this many. The controller removes it then. `chronik topic \
+             replicas` sets it.",
+        )
+    },
+    TopicConfigDef {
         fixed: true,
         ..def(
             "chronik.storage",

@@ -34,6 +34,8 @@ pub enum Valid {
     ThrottledReplicas,
     /// The name of a storage engine: letters, digits and hyphens.
     EngineName,
+    /// A list of node ids.
+    NodeIds,
     /// `User:NAME`, separated by semicolons.
     Principals,
     /// See [`crate::metadata::transport_rules`].
@@ -180,6 +182,11 @@ fn check(valid: Valid, value: &Value) -> Result<(), String> {
         (Valid::Principals, Value::Text(text)) => {
             let wrong = parse_super_users(text).find_map(Result::err);
             wrong.map_or(Ok(()), |why| Err(format!("{why}; several are separated by semicolons")))
+        }
+        (Valid::NodeIds, Value::List(items)) => {
+            // Lists are edited as text, so each id has one spelling.
+            let is_id = |item: &String| item.parse::<i32>().is_ok_and(|id| id >= 0 && id.to_string() == *item);
+            if items.iter().all(is_id) { Ok(()) } else { Err("must be a list of node ids, such as 3,4".into()) }
         }
         (Valid::ThrottledReplicas, Value::List(items)) => {
             let is_replica = |item: &String| {

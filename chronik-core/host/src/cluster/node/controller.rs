@@ -6,6 +6,7 @@
 //! is unknown.
 
 use super::members::participants;
+use super::moves::MoveRounds;
 use super::{Node, NodeError, place};
 use crate::cluster::network::RaftNetwork;
 use crate::cluster::proposal_batch::ProposalBatch;
@@ -14,7 +15,7 @@ use crate::metadata::writer::{Command, DecisionProposal, Outcome, Proposal};
 use bytes::Bytes;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::Image;
-use chronik_core::metadata::controller::{self, CoordinatorReplicas, Decision, FirstStart, HeartbeatAnswer, Liveness};
+use chronik_core::metadata::controller::{self, Decision, FirstStart, HeartbeatAnswer, Liveness};
 use chronik_core::metadata::obstacles::Obstacles;
 use chronik_core::metadata::raft::{Input, Mark, RaftError, RaftId, Role};
 use chronik_core::metadata::records::Facts;
@@ -49,6 +50,7 @@ pub(super) struct ControllerState {
     waiting: VecDeque<(Mark, Decided)>,
     liveness: Liveness,
     balance_at: Monotonic,
+    pub(super) moves: MoveRounds,
     /// The obstacles of brokers have changed: partitions may have to move.
     hands_over: bool,
     /// The cluster had no topics when this term began, and its initial `metadata.version` is not set yet.
@@ -116,6 +118,7 @@ impl Node {
                 waiting: VecDeque::new(),
                 liveness: Liveness::new(now, self.session, &self.image, silent, obstacles.clone()),
                 balance_at: now + BALANCE_EVERY,
+                moves: MoveRounds::default(),
                 is_new: self.image.topics_count() == 0,
             });
         }
@@ -179,6 +182,7 @@ impl Node {
             log_obstacles(state.image.obstacles(), state.liveness.obstacles());
             state.image.set_obstacles(state.liveness.obstacles().clone());
             state.hands_over = true;
+            state.moves.wake();
         }
         // Later changes of a partition take the obstacles into account by themselves.
         state.hands_over = state.hands_over
@@ -190,12 +194,6 @@ impl Node {
         }
         let balances = balance
             && !controller::balance_leaders(&state.image, controller::LEADER_MOVES_PER_ROUND).records.is_empty();
-        let grow = |replicas: &CoordinatorReplicas| {
-            let partitions = controller::add_coordinator_replicas(&state.image, *replicas).reply;
-            (partitions > 0).then_some((*replicas, partitions))
-        };
-        let grows: Vec<_> =
-            if balance { self.coordinator_replicas.iter().filter_map(grow).collect() } else { Vec::new() };
         if !verdict.is_empty() {
             // The verdict may have been written already.
             let acts = !controller::update_broker_states(&state.image, &verdict).records.is_empty();
@@ -223,16 +221,7 @@ impl Node {
                 Decision::new(records, ())
             });
         }
-        for (replicas, partitions) in grows {
-            tracing::info!(
-                "{partitions} partitions of {} have fewer replicas than {}: adding replicas on the brokers that are available",
-                replicas.topic,
-                replicas.key
-            );
-            self.propose_internal("more replicas of a coordinators' topic", move |image| {
-                Decision::new(controller::add_coordinator_replicas(image, replicas).records, ())
-            });
-        }
+        self.move_replicas();
         self.run_effects()
     }
 

@@ -11,6 +11,7 @@ use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{
     self, AlterConfigError, AlterConfigsReply, AlterResource, ConfigChange, Decision, ResourceAlteration, SuperUsers,
 };
+use chronik_core::metadata::moves::DRAIN;
 use chronik_core::security::{Operation, Resource, SUPER_USERS};
 use chronik_proto_kafka::api::alter_configs::*;
 use chronik_proto_kafka::{ErrorCode, Str};
@@ -63,9 +64,9 @@ pub async fn alter<T: Send + 'static>(
             Err(code) => forbidden.push((alteration.resource, (code.0, None))),
         }
     }
-    let names_super_users =
-        allowed.iter().any(|alteration| alteration.configs.iter().any(|(name, _)| name == SUPER_USERS));
-    let super_users = match names_super_users {
+    let names = |config: &str| allowed.iter().any(|it| it.configs.iter().any(|(name, _)| name == config));
+    let names_super_users = names(SUPER_USERS);
+    let super_users = match names_super_users || names(DRAIN) {
         true if !call.shows(Operation::Alter, Resource::Cluster) => SuperUsers::Unchanged,
         _ if call.broker.authorizer.depends_on_metadata() => SuperUsers::NotEmpty,
         _ => SuperUsers::Any,
@@ -94,10 +95,12 @@ pub async fn alter<T: Send + 'static>(
     outcomes
 }
 
-/// Records changed configurations in the audit log, and the refusal to change super users.
+/// Records changed configurations in the audit log, and the refusal to change super users or to drain.
 fn record(call: &Call, reply: &AlterConfigsReply, changes: Vec<ConfigChange>) {
     let log = &*call.broker.audit;
-    if reply.iter().any(|(_, outcome)| *outcome == Err(AlterConfigError::SuperUsersNeedAlter)) {
+    if reply.iter().any(|(_, outcome)| {
+        matches!(outcome, Err(AlterConfigError::SuperUsersNeedAlter | AlterConfigError::DrainNeedsAlter))
+    }) {
         audited::authorized(log, &call.context, Operation::Alter, Resource::Cluster, false);
     }
     if log.wants(Kind::Other, audit::Outcome::Allowed) {

@@ -9,13 +9,13 @@ pub use chronik_proto_kafka::api::describe_configs::DescribeConfigsRequest;
 use crate::engines::Stored;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::loggers::{self, BROKER_LOGGER, check_own_id};
-use crate::kafka::resolve;
+use crate::kafka::{move_report, resolve};
 use crate::metadata::settings;
 use chronik_core::metadata::broker_config::{self, BrokerSettings};
 use chronik_core::metadata::describe_config::{self, ConfigEntry, ConfigSource};
 use chronik_core::metadata::second_engine::REPORT;
 use chronik_core::metadata::topic_config::Kind;
-use chronik_core::metadata::{ConfigResource, Image, names};
+use chronik_core::metadata::{ConfigResource, Image, moves, names};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::describe_configs::*;
 use chronik_proto_kafka::{ErrorCode, Str};
@@ -72,6 +72,7 @@ fn entries(
     let invalid = |words: String| (ErrorCode::INVALID_REQUEST, words);
     let allowed = |resource| call.allows(Operation::DescribeConfigs, resource);
     let name = &*requested.resource_name;
+    let is_named = |entry: &str| requested.configuration_keys.iter().flatten().any(|key| **key == *entry);
     if requested.resource_type == TOPIC {
         if !allowed(Resource::Topic(name)) {
             return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, "Topic authorization failed.".into()));
@@ -96,8 +97,7 @@ fn entries(
             documentation: def.documentation,
             synonyms: Vec::new(),
         }));
-        let is_named = requested.configuration_keys.iter().flatten().any(|key| **key == *REPORT);
-        entries.extend(image.topic(name).filter(|_| is_named).map(|topic| ConfigEntry {
+        entries.extend(image.topic(name).filter(|_| is_named(REPORT)).map(|topic| ConfigEntry {
             name: REPORT.into(),
             value: Some(call.broker.partitions.second_logs.report(topic.id).to_string()),
             source: ConfigSource::Default,
@@ -116,7 +116,10 @@ fn entries(
         return Err((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "Cluster authorization failed.".into()));
     }
     match requested.resource_type {
-        BROKER if name.is_empty() => Ok(describe_config::all_brokers_entries(image)),
+        BROKER if name.is_empty() => {
+            let report = is_named(moves::REPORT).then(|| move_report::entry(&call.broker, image));
+            Ok(describe_config::all_brokers_entries(image).into_iter().chain(report).collect())
+        }
         BROKER => {
             check_own_id(call, name, " or empty string,")?;
             Ok(describe_config::broker_entries(image, call.broker.node, &own_settings(call, image)))

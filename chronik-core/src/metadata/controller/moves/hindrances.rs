@@ -1,0 +1,126 @@
+//! Why drains and requests for replicas cannot finish, in words for operators.
+
+use super::leaving::{VoteMove, next_vote_move};
+use super::planner::{Planner, can_receive, incomplete};
+use super::{Need, is_on_drained};
+use crate::ids::{LogId, NodeId};
+use crate::metadata::image::{Image, Partition};
+use crate::metadata::obstacles::link;
+use crate::problems::words::{have, named, nodes};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Why a partition does not move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    NoLeader,
+    NoTarget,
+    TargetDown,
+    TargetFull,
+    TargetFailed,
+    TargetCutOff,
+    /// The new replicas are complete, but with too few others in sync.
+    TooFewInSync,
+}
+
+/// One text for each cause that stops moves, with the remedy. Moves that only wait for their turn are not named.
+pub fn hindrances(image: &Image, voters: &BTreeSet<NodeId>) -> Vec<String> {
+    let planner = Planner::new(image);
+    let mut found: BTreeMap<Cause, (Vec<String>, BTreeSet<NodeId>)> = BTreeMap::new();
+    for topic in image.topics() {
+        let wanted = topic.config.replicas;
+        for (number, partition) in (0..).zip(&topic.partitions) {
+            if wanted.is_none() && !is_on_drained(image, partition) {
+                continue;
+            }
+            let log = LogId { topic: topic.id, partition: number };
+            if let Some((cause, culprits)) = cause(image, &planner, log, partition, wanted) {
+                let (partitions, nodes) = found.entry(cause).or_default();
+                partitions.push(format!("{}-{number}", topic.name));
+                nodes.extend(culprits);
+            }
+        }
+    }
+    let texts = found.iter().map(|(cause, (partitions, nodes))| describe(*cause, partitions, nodes));
+    texts.chain(of_vote(image, voters)).collect()
+}
+
+/// The cause, with the nodes that it is about.
+fn cause(
+    image: &Image,
+    planner: &Planner<'_>,
+    log: LogId,
+    partition: &Partition,
+    wanted: Option<usize>,
+) -> Option<(Cause, Vec<NodeId>)> {
+    let has_need = Need::of(image, partition, wanted).is_some();
+    if !has_need && !partition.is_reassigning() {
+        return None;
+    }
+    let Some(leader) = partition.leader else {
+        let holders = partition.elr.iter().chain(&partition.last_known_leader);
+        return Some((Cause::NoLeader, holders.copied().collect()));
+    };
+    if has_need {
+        let unable = || image.staying_brokers().filter(|node| !partition.replicas.contains(node)).collect();
+        return (planner.targets_for(partition) == 0).then(|| (Cause::NoTarget, unable()));
+    }
+    if incomplete(partition).next().is_none() {
+        let missing = partition.staying().filter(|node| !partition.isr.contains(node));
+        return Some((Cause::TooFewInSync, missing.collect()));
+    }
+    incomplete(partition).find_map(|node| {
+        let cause = match image.broker(node).filter(|broker| broker.is_active()) {
+            None => Cause::TargetDown,
+            Some(_) if !can_receive(image, node) => Cause::TargetFull,
+            Some(broker) if !broker.serves(log) => Cause::TargetFailed,
+            Some(_) if image.obstacles().cut_links.contains(&link(leader, node)) => Cause::TargetCutOff,
+            Some(_) => return None,
+        };
+        Some((cause, vec![node]))
+    })
+}
+
+fn describe(cause: Cause, partitions: &[String], culprits: &BTreeSet<NodeId>) -> String {
+    let (named, nodes) = (named(partitions), nodes(culprits));
+    match cause {
+        Cause::NoLeader => format!(
+            "{} no leader to copy from. Start {nodes}. If those records are lost, delete the topic, or elect another \
+             replica with `kafka-leader-election.sh --election-type unclean`.",
+            have(partitions)
+        ),
+        Cause::NoTarget if culprits.is_empty() => {
+            format!("{named} cannot get another replica: all nodes have one, or are drained. Add a node.")
+        }
+        Cause::NoTarget => format!(
+            "{named} cannot get another replica: all nodes without one are down or full. Start {nodes} or make room \
+             there, or add a node."
+        ),
+        Cause::TargetDown => format!("{named} cannot be copied to a node that is down. Start or drain {nodes}."),
+        Cause::TargetFull => format!("{named} cannot be copied to a full disk. Make room on {nodes}."),
+        Cause::TargetFailed => {
+            format!("{named} cannot be copied: the new replica has failed. The log of {nodes} says why.")
+        }
+        Cause::TargetCutOff => format!(
+            "{named} cannot be copied: the leader has no replication connection to {nodes}. `chronik cluster \
+             check-links` tests the network."
+        ),
+        Cause::TooFewInSync => format!(
+            "{named} would have fewer in-sync replicas than min.insync.replicas. Bring {nodes} back in sync, or drain \
+             what is lost."
+        ),
+    }
+}
+
+fn of_vote(image: &Image, voters: &BTreeSet<NodeId>) -> Option<String> {
+    match next_vote_move(image, voters)? {
+        VoteMove::Give(node) => (!image.is_active(node))
+            .then(|| format!("Node {node} is to get the vote of a drained node, but is down. Start or drain it.")),
+        VoteMove::Take(node) => {
+            let others = voters.iter().copied().filter(|voter| *voter != node);
+            let (up, down): (BTreeSet<NodeId>, BTreeSet<NodeId>) = others.partition(|voter| image.is_active(*voter));
+            (up.len() <= down.len()).then(|| {
+                format!("Node {node} keeps its vote: the other running voters are no majority. Start {}.", nodes(&down))
+            })
+        }
+    }
+}

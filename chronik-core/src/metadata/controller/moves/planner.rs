@@ -1,0 +1,157 @@
+//! Selects the brokers for new replicas of existing partitions, and limits how many move at a time. It does not know why
+//! a replica moves.
+//!
+//! **Targets.** A replica goes to the rack with the fewest replicas of its partition, there to the broker with the fewest
+//! replicas of its topic, and then to the one with the fewest replicas. Running moves count as finished. If that broker is
+//! busy, the partition waits for it. So the result does not depend on which copies are fast.
+//!
+//! **Limits.** All reassignments count, whoever has started them. Those that cannot copy at present do not, so that a node
+//! that is down does not stop the moves between the others.
+
+use super::super::reassign::moving;
+use crate::ids::{NodeId, TopicId};
+use crate::metadata::image::{Image, Partition, Topic};
+use crate::metadata::obstacles::Obstacle;
+use std::collections::BTreeMap;
+
+/// Maximum number of replicas that a broker receives at a time.
+pub const MOVES_IN_MAX: usize = 4;
+/// Maximum number of partitions that are copied from one leader at a time.
+pub const MOVES_OUT_MAX: usize = 4;
+/// Maximum number of partitions that move at a time in the cluster.
+pub const MOVES_MAX: usize = 50;
+/// Maximum number of partitions per round that find their target busy. Each costs a look at all brokers.
+const BUSY_TARGETS_PER_ROUND: usize = 200;
+
+type Counts = BTreeMap<NodeId, usize>;
+
+/// The moves of one round.
+pub(super) struct Planner<'a> {
+    image: &'a Image,
+    /// The brokers that can receive replicas, with their racks.
+    targets: BTreeMap<NodeId, Option<&'a str>>,
+    moves: usize,
+    incoming: Counts,
+    outgoing: Counts,
+    busy_targets: usize,
+    /// The replicas of each broker, in total and by topic. They are counted when they are first needed.
+    replicas: Option<Counts>,
+    replicas_of_topics: BTreeMap<TopicId, Counts>,
+}
+
+/// Whether the broker runs and has room for records.
+pub(super) fn can_receive(image: &Image, node: NodeId) -> bool {
+    let obstacles = image.obstacles().brokers.get(&node);
+    image.is_active(node) && !obstacles.is_some_and(|obstacles| obstacles.contains_key(&Obstacle::NoRoom))
+}
+
+/// The added replicas that are not in sync yet.
+pub(super) fn incomplete(partition: &Partition) -> impl Iterator<Item = NodeId> {
+    partition.adding.iter().copied().filter(|node| !partition.isr.contains(node))
+}
+
+fn count<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Counts {
+    let mut counts = Counts::new();
+    partitions.flat_map(Partition::staying).for_each(|node| add(&mut counts, node));
+    counts
+}
+
+fn add(counts: &mut Counts, node: NodeId) {
+    *counts.entry(node).or_default() += 1;
+}
+
+fn of(counts: &Counts, node: NodeId) -> usize {
+    counts.get(&node).copied().unwrap_or(0)
+}
+
+fn rack(image: &Image, node: NodeId) -> Option<&str> {
+    image.broker(node)?.rack.as_deref()
+}
+
+impl<'a> Planner<'a> {
+    pub fn new(image: &'a Image) -> Self {
+        let targets = image.staying_brokers().filter(|node| can_receive(image, *node));
+        let mut planner = Self {
+            image,
+            targets: targets.map(|node| (node, rack(image, node))).collect(),
+            moves: 0,
+            incoming: Counts::new(),
+            outgoing: Counts::new(),
+            busy_targets: 0,
+            replicas: None,
+            replicas_of_topics: BTreeMap::new(),
+        };
+        for partition in image.topics().flat_map(|topic| &topic.partitions) {
+            let Some(leader) = partition.leader.filter(|_| planner.is_copying(partition)) else { continue };
+            planner.moves += 1;
+            add(&mut planner.outgoing, leader);
+            incomplete(partition).for_each(|node| add(&mut planner.incoming, node));
+        }
+        planner
+    }
+
+    fn is_copying(&self, partition: &Partition) -> bool {
+        incomplete(partition).any(|node| can_receive(self.image, node))
+    }
+
+    /// Whether no further move begins in this round.
+    pub fn is_exhausted(&self) -> bool {
+        self.moves >= MOVES_MAX || self.busy_targets >= BUSY_TARGETS_PER_ROUND
+    }
+
+    /// The number of brokers that could get a replica of the partition.
+    pub fn targets_for(&self, partition: &Partition) -> usize {
+        self.targets.len() - partition.replicas.iter().filter(|node| self.targets.contains_key(node)).count()
+    }
+
+    /// The state in which the partition begins to replace the replicas `leaving`, and to add `more`. If there are too few
+    /// targets, it does a part of this. `None` if it cannot begin now.
+    ///
+    /// A new replica takes the place of the one that it replaces, so that the preferred leaders stay evenly spread.
+    pub fn replace(
+        &mut self,
+        topic: &Topic,
+        partition: &Partition,
+        leaving: &[NodeId],
+        more: usize,
+    ) -> Option<Partition> {
+        let (image, leader) = (self.image, partition.leader?);
+        let is_counted = self.is_copying(partition);
+        let needed = self.targets_for(partition).min(leaving.len() + more);
+        if needed == 0 || !is_counted && of(&self.outgoing, leader) >= MOVES_OUT_MAX {
+            return None;
+        }
+        let total = self.replicas.get_or_insert_with(|| count(image.topics().flat_map(|topic| &topic.partitions)));
+        let of_topic = self.replicas_of_topics.entry(topic.id).or_insert_with(|| count(topic.partitions.iter()));
+        let kept = partition.staying().filter(|node| !leaving.contains(node));
+        let mut racks: Vec<Option<&str>> = kept.map(|node| rack(image, node)).collect();
+        let mut chosen: Vec<NodeId> = Vec::new();
+        while chosen.len() < needed {
+            let others = self.targets.iter().filter(|(id, _)| !partition.replicas.contains(id) && !chosen.contains(id));
+            let (node, rack) = others.min_by_key(|(node, rack)| {
+                (racks.iter().filter(|has| has == rack).count(), of(of_topic, **node), of(total, **node))
+            })?;
+            if of(&self.incoming, *node) >= MOVES_IN_MAX {
+                self.busy_targets += 1;
+                return None;
+            }
+            chosen.push(*node);
+            racks.push(*rack);
+        }
+        let mut new = chosen.iter().copied();
+        let replaced = |node| if leaving.contains(&node) { new.next().unwrap_or(node) } else { node };
+        let mut goal: Vec<NodeId> = partition.staying().map(replaced).collect();
+        goal.extend(new);
+        let target = moving(partition, goal).ok()?;
+        for node in chosen {
+            for counts in [&mut *total, &mut *of_topic, &mut self.incoming] {
+                add(counts, node);
+            }
+        }
+        if !is_counted {
+            self.moves += 1;
+            add(&mut self.outgoing, leader);
+        }
+        Some(target)
+    }
+}

@@ -1,0 +1,110 @@
+//! Checks requests to drain nodes and to add replicas, and ends the moves of requests that are taken back.
+
+use super::super::draft::Draft;
+use super::super::partition_state::Lead;
+use super::super::reassign::{moving, original};
+use crate::ids::{LogId, NodeId};
+use crate::metadata::image::{Image, Partition, Topic};
+use crate::metadata::moves::{DEFAULT_REPLICAS, DRAIN, REPLICAS, drained_nodes};
+use crate::metadata::topic_config::InvalidConfig;
+use std::collections::{BTreeMap, BTreeSet};
+
+type Configs = BTreeMap<String, String>;
+
+fn number(configs: &Configs, name: &str) -> Option<usize> {
+    configs.get(name)?.trim().parse().ok()
+}
+
+/// Refuses a changed number of replicas that is higher than the number of nodes.
+fn check_count(name: &str, before: &Configs, after: &Configs, nodes: usize) -> Result<(), InvalidConfig> {
+    match number(after, name).filter(|wanted| *wanted > nodes && number(before, name) != Some(*wanted)) {
+        None => Ok(()),
+        Some(wanted) => Err(InvalidConfig::Conflict(format!(
+            "{name} cannot be {wanted}: each replica needs its own node, and the cluster has {nodes} that {} not drained. \
+             Add nodes first, or ask for at most {nodes}",
+            if nodes == 1 { "is" } else { "are" }
+        ))),
+    }
+}
+
+/// Checks a change of a topic's configurations.
+pub fn check_replicas(image: &Image, before: &Configs, after: &Configs) -> Result<(), InvalidConfig> {
+    check_count(REPLICAS, before, after, image.staying_brokers().count())
+}
+
+/// Checks a change of the configurations of all brokers.
+pub fn check_cluster_change(image: &Image, before: &Configs, after: &Configs) -> Result<(), InvalidConfig> {
+    let drained = drained_nodes(after.get(DRAIN).map(String::as_str));
+    check_count(DEFAULT_REPLICAS, before, after, remaining(image, &drained))?;
+    let of_file = usize::try_from(image.defaults().replication_factor).unwrap_or(1);
+    let default = number(after, DEFAULT_REPLICAS).unwrap_or(of_file);
+    for node in drained.difference(image.drained()) {
+        if let Some(why) = refusal(image, *node, &drained, default) {
+            return Err(InvalidConfig::Conflict(format!("node {node} cannot be drained: {why}")));
+        }
+    }
+    Ok(())
+}
+
+fn remaining(image: &Image, drained: &BTreeSet<NodeId>) -> usize {
+    image.brokers().keys().filter(|node| !drained.contains(node)).count()
+}
+
+/// Why a node cannot be one of the `drained` nodes, if new topics get `default` replicas.
+fn refusal(image: &Image, node: NodeId, drained: &BTreeSet<NodeId>, default: usize) -> Option<String> {
+    let remaining = remaining(image, drained);
+    let has_replica = |partition: &Partition| partition.replicas.contains(&node);
+    if image.broker(node).is_none() && !image.topics().any(|topic| topic.partitions.iter().any(has_replica)) {
+        return Some("it is not in the cluster. `chronik cluster status` shows the nodes".into());
+    }
+    let remain = match remaining {
+        0 => return Some("no other node remains. Add a node first".into()),
+        1 => "1 other node remains".to_owned(),
+        count => format!("{count} other nodes remain"),
+    };
+    // Earlier drains may need this node as their target.
+    let must_move = |partition: &&Partition| partition.replicas.iter().any(|node| drained.contains(node));
+    let needs = |topic: &Topic| {
+        let counts = topic.partitions.iter().filter(must_move).map(|partition| partition.staying().count());
+        counts.chain(topic.config.replicas).max().unwrap_or(0)
+    };
+    let too_wide: Vec<_> = image.topics().filter(|topic| needs(topic) > remaining).collect();
+    if let Some(widest) = too_wide.iter().max_by_key(|topic| (needs(topic), !topic.internal)) {
+        let others = match too_wide.len() - 1 {
+            0 => String::new(),
+            count => format!(" In total, {} topics have more than {remaining}.", count + 1),
+        };
+        return Some(format!(
+            "topic {} has {} replicas, and {remain}.{others} Add a node first",
+            widest.name,
+            needs(widest)
+        ));
+    }
+    (default > remaining).then(|| {
+        format!(
+            "new topics get {default} replicas, and {remain}. Add a node first, or run `chronik broker configure \
+             {DEFAULT_REPLICAS}={remaining}`"
+        )
+    })
+}
+
+/// Cancels the running moves whose reason the draft has removed. They would continue without their throttle.
+pub fn cancel_withdrawn(before: &Image, draft: &mut Draft) {
+    let undrained: Vec<NodeId> = before.drained().difference(draft.image().drained()).copied().collect();
+    for was in before.topics() {
+        let is_requested = draft.image().topic_by_id(was.id).is_some_and(|is| is.config.replicas.is_some());
+        let stops_growing = was.config.replicas.is_some() && !is_requested;
+        if !stops_growing && undrained.is_empty() {
+            continue;
+        }
+        for (partition, _) in (0..).zip(&was.partitions) {
+            let Some(state) = draft.image().partition(was.id, partition) else { continue };
+            let grows = !state.adding.is_empty() && state.removing.is_empty();
+            let is_withdrawn = stops_growing && grows || state.removing.iter().any(|node| undrained.contains(node));
+            // A move whose new replica is the only one in sync must finish.
+            if is_withdrawn && let Ok(target) = moving(state, original(state)) {
+                draft.update_from(LogId { topic: was.id, partition }, target, None, Lead::Keep);
+            }
+        }
+    }
+}

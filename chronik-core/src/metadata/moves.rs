@@ -1,0 +1,76 @@
+//! The configurations that make the controller move replicas ([`super::controller::plan_moves`]).
+//!
+//! | Configuration | Of | Meaning |
+//! |---|---|---|
+//! | [`DRAIN`] | all brokers | The nodes to empty. The controller removes a node from the list when it has left the cluster. |
+//! | [`REPLICAS`] | a topic | The number of replicas to reach. The controller removes it when all partitions have them. |
+//! | [`MOVE_RATE`] | all brokers | The limit for the copies. |
+//!
+//! These and the partitions are the whole state, so a new controller continues where the last one has stopped. Earlier
+//! releases store configurations that they do not know, and ignore them.
+
+use super::dynamic_broker_config::definition;
+use super::image::{ConfigResource, Image, Partition, Topic};
+use super::topic_config::split_list;
+use crate::ids::NodeId;
+use std::collections::BTreeSet;
+
+pub const DRAIN: &str = "chronik.drain";
+pub const REPLICAS: &str = "chronik.replicas";
+pub const MOVE_RATE: &str = "chronik.move.rate";
+pub const DEFAULT_REPLICAS: &str = "default.replication.factor";
+/// The read-only entry of DescribeConfigs for all brokers that reports on the moves, as JSON.
+pub const REPORT: &str = "chronik.move.report";
+
+/// The nodes in a value of [`DRAIN`].
+pub(super) fn drained_nodes(text: Option<&str>) -> BTreeSet<NodeId> {
+    split_list(text.unwrap_or_default()).iter().filter_map(|id| id.parse().ok().map(NodeId)).collect()
+}
+
+impl Image {
+    /// The nodes that are being emptied, or are empty and have not stopped yet.
+    pub fn drained(&self) -> &BTreeSet<NodeId> {
+        &self.drained
+    }
+
+    pub fn is_drained(&self, node: NodeId) -> bool {
+        self.drained.contains(&node)
+    }
+
+    /// The registered brokers that are not drained.
+    pub fn staying_brokers(&self) -> impl Iterator<Item = NodeId> {
+        self.brokers().keys().copied().filter(|node| !self.is_drained(*node))
+    }
+
+    /// The number of replicas of new topics, if it was set for the cluster.
+    pub fn cluster_replication_factor(&self) -> Option<i16> {
+        self.overrides(&ConfigResource::AllBrokers).get(DEFAULT_REPLICAS)?.trim().parse().ok()
+    }
+
+    /// The number of replicas of a topic whose creator does not specify it.
+    pub fn default_replication_factor(&self) -> i16 {
+        self.cluster_replication_factor().unwrap_or(self.defaults().replication_factor)
+    }
+
+    /// The value of [`MOVE_RATE`], in bytes per second.
+    pub fn move_rate(&self) -> Option<u64> {
+        let def = definition(MOVE_RATE)?;
+        let set = self.overrides(&ConfigResource::AllBrokers).get(MOVE_RATE);
+        let value = set.and_then(|text| def.parse(text).ok()).or_else(|| def.parse(def.default).ok())?;
+        u64::try_from(value.as_i64()).ok()
+    }
+
+    /// The limits of a broker for throttled replicas, as a leader and as a follower. [`MOVE_RATE`] applies only while a
+    /// node is drained or a topic gets more replicas.
+    pub fn throttled_rates(&self, broker: NodeId) -> [Option<u64>; 2] {
+        let moves = !self.drained.is_empty() || self.topics.values().any(|topic| topic.config.replicas.is_some());
+        let (config, of_moves) = (self.broker_config(broker), self.move_rate().filter(|_| moves));
+        [config.leader_throttled_rate, config.follower_throttled_rate].map(|own| own.into_iter().chain(of_moves).min())
+    }
+
+    /// Whether the replicas that are being added to this partition are limited by [`MOVE_RATE`].
+    pub fn throttles_move(&self, topic: &Topic, partition: &Partition) -> bool {
+        let drains = || partition.removing.iter().any(|node| self.is_drained(*node));
+        !partition.adding.is_empty() && (topic.config.replicas.is_some() || drains())
+    }
+}

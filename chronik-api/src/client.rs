@@ -344,13 +344,27 @@ impl Client {
     }
 
     /// Repeats `attempt` until it succeeds, its error is not retriable, or the timeout has passed.
-    pub fn retry<T>(&mut self, mut attempt: impl FnMut(&mut Self) -> Result<T, ClientError>) -> Result<T, ClientError> {
+    pub fn retry<T>(&mut self, attempt: impl FnMut(&mut Self) -> Result<T, ClientError>) -> Result<T, ClientError> {
+        self.retry_if(|why| why.code().is_some_and(|code| code.is_retriable()), attempt)
+    }
+
+    /// Like [`Client::retry`], and also if a broker does not answer. For requests that another broker can take over.
+    pub fn retry_anywhere<T>(
+        &mut self,
+        attempt: impl FnMut(&mut Self) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        self.retry_if(ClientError::is_transient, attempt)
+    }
+
+    fn retry_if<T>(
+        &mut self,
+        may_pass: impl Fn(&ClientError) -> bool,
+        mut attempt: impl FnMut(&mut Self) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
         let until = Instant::now() + self.timeout;
         loop {
             match attempt(self) {
-                Err(ClientError::Refused { code, .. }) if code.is_retriable() && Instant::now() < until => {
-                    std::thread::sleep(RETRY_PAUSE);
-                }
+                Err(why) if may_pass(&why) && Instant::now() < until => std::thread::sleep(RETRY_PAUSE),
                 done => return done,
             }
         }

@@ -85,19 +85,64 @@ pub(super) fn alter(
     validate_only: bool,
     doing: impl FnOnce() -> String,
 ) -> Result<(), ClientError> {
-    const SET: i8 = 0;
-    const DELETE: i8 = 1;
-    let (resource_type, resource_name) = owner.type_and_name();
-    let change = |(name, value): &(&str, Option<&str>)| AlterableConfig {
-        name: (*name).into(),
-        config_operation: if value.is_some() { SET } else { DELETE },
-        value: value.map(Into::into),
+    let changes = changes.iter().map(|(name, value)| (*name, value.map_or(Operation::Delete, Operation::Set)));
+    send(client, to, &[owner], &changes.collect::<Vec<_>>(), validate_only, doing)
+}
+
+/// A change of one configuration.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Operation<'a> {
+    Set(&'a str),
+    Delete,
+    /// Adds an item to a list.
+    Append(&'a str),
+    Subtract(&'a str),
+}
+
+/// Makes the same changes for all owners, also if the controller changes meanwhile.
+pub(super) fn alter_at_controller(
+    client: &mut Client,
+    owners: &[Owner<'_>],
+    changes: &[(&str, Operation<'_>)],
+    validate_only: bool,
+    doing: &str,
+) -> Result<(), ClientError> {
+    const OWNERS_PER_REQUEST: usize = 200;
+    owners.chunks(OWNERS_PER_REQUEST).try_for_each(|some| {
+        client.retry_anywhere(|client| {
+            let to = client.controller()?;
+            send(client, to, some, changes, validate_only, || doing.to_owned())
+        })
+    })
+}
+
+/// Fails with the first refusal.
+fn send(
+    client: &mut Client,
+    to: To,
+    owners: &[Owner<'_>],
+    changes: &[(&str, Operation<'_>)],
+    validate_only: bool,
+    doing: impl FnOnce() -> String,
+) -> Result<(), ClientError> {
+    let change = |(name, operation): &(&str, Operation<'_>)| {
+        // Kafka's numbers.
+        let (config_operation, value) = match *operation {
+            Operation::Set(value) => (0, Some(value)),
+            Operation::Delete => (1, None),
+            Operation::Append(item) => (2, Some(item)),
+            Operation::Subtract(item) => (3, Some(item)),
+        };
+        AlterableConfig { name: (*name).into(), config_operation, value: value.map(Into::into) }
     };
-    let configs = changes.iter().map(change).collect();
-    let resources = vec![AlterConfigsResource { resource_type, resource_name, configs }];
+    let resource = |owner: &Owner<'_>| {
+        let (resource_type, resource_name) = owner.type_and_name();
+        AlterConfigsResource { resource_type, resource_name, configs: changes.iter().map(change).collect() }
+    };
+    let resources = owners.iter().map(resource).collect();
     let answer = client.ask(to, &IncrementalAlterConfigsRequest { resources, validate_only })?;
-    let altered = answer.responses.into_iter().next().unwrap_or_default();
-    check(altered.error_code, altered.error_message.as_ref(), doing)
+    let refused = answer.responses.into_iter().find(|altered| altered.error_code != 0).unwrap_or_default();
+    check(refused.error_code, refused.error_message.as_ref(), doing)
 }
 
 /// The changes that a command makes to configurations.

@@ -26,6 +26,7 @@ mod dev;
 mod dump;
 pub mod greeting;
 mod group;
+mod moves;
 mod offsets;
 mod output;
 mod plugin;
@@ -68,7 +69,7 @@ enum Command {
     Serve(ServeArgs),
     /// Run a trial cluster of several nodes on this machine
     Dev(dev::DevArgs),
-    /// Show a cluster, change its voters, or create certificates
+    /// Show a cluster, drain a node, change its voters, or create certificates
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Check or show the configuration

@@ -1,8 +1,9 @@
 //! `chronik topic create|list|describe|compact|delete`. [`change`]: `configure|add-partitions|delete-records`.
-//! [`engines`]: `shadow|move-storage`.
+//! [`engines`]: `shadow|move-storage`. [`replicas`]: `replicas`.
 
 mod change;
 mod engines;
+mod replicas;
 
 use super::client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
 use super::configs::{self, ChangeArgs, Owner, name_and_value, shown};
@@ -71,6 +72,11 @@ pub(super) enum TopicCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
+    /// Add replicas to topics while clients use them
+    ///
+    /// Prints a plan, and then the progress. The cluster continues if the command is interrupted. Partitions that have more
+    /// replicas keep them, and min.insync.replicas does not change.
+    Replicas(replicas::ReplicasArgs),
     /// Delete the oldest records of a topic now
     DeleteRecords(change::DeleteRecordsArgs),
     /// Compact a topic now, on all its replicas, instead of when min.cleanable.dirty.ratio is reached
@@ -121,6 +127,7 @@ pub(super) fn run(command: TopicCommand) -> Result<(), Failure> {
         TopicCommand::Describe { name, client } => describe(&name, &client),
         TopicCommand::Configure { name, changes, client } => configs::configure(Owner::Topic(&name), &changes, &client),
         TopicCommand::AddPartitions { name, total, client } => change::add_partitions(&name, total, &client),
+        TopicCommand::Replicas(args) => replicas::run(&args),
         TopicCommand::DeleteRecords(args) => change::delete_records(&args),
         TopicCommand::Compact { name, client } => compact(&name, &client),
         TopicCommand::Shadow(args) => engines::shadow(&args),

@@ -1,8 +1,9 @@
-//! `chronik cluster certs|status|transport|check-links|add-voter|remove-voter|unregister`.
+//! `chronik cluster certs|status|transport|check-links|drain|add-voter|remove-voter|unregister`.
 
 mod admin;
 pub(super) mod certs;
 mod check_links;
+mod drain;
 mod status;
 mod transport;
 mod voters;
@@ -23,6 +24,15 @@ pub(super) enum ClusterCommand {
     Transport(Box<transport::TransportArgs>),
     /// Test all transports between all nodes, with round trips and MTU
     CheckLinks(admin::AdminArgs),
+    /// Empty a node, also one that is down: move its leaders, then its replicas, then its vote
+    ///
+    /// Each replica goes to a running node in the rack with the fewest replicas of its partition. If the number of voters is odd,
+    /// a node without a vote takes the vote over. The empty node leaves the cluster when it has stopped.
+    ///
+    /// The cluster continues if the command is interrupted; run it again to watch. It fails after 10 s without progress if it
+    /// knows the cause, and otherwise after 2 minutes. It needs the rights to describe and alter the cluster and its
+    /// configurations, and to describe all topics.
+    Drain(Box<drain::DrainArgs>),
     /// Give a node a vote on the metadata
     AddVoter(voters::VoterArgs),
     /// Take a node's vote on the metadata away; the node stays in the cluster
@@ -37,6 +47,7 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Status(args) => status::run(&args),
         ClusterCommand::Transport(args) => transport::run(&args),
         ClusterCommand::CheckLinks(args) => check_links::run(&args),
+        ClusterCommand::Drain(args) => drain::run(&args),
         ClusterCommand::AddVoter(args) => voters::add(&args),
         ClusterCommand::RemoveVoter(args) => voters::remove(&args),
         ClusterCommand::Unregister(args) => voters::unregister(&args),

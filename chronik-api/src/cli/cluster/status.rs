@@ -40,6 +40,7 @@ fn show(status: &Value, out: &mut dyn Write) -> io::Result<()> {
             _ if trouble.is_some() => "not known",
             (Value::Bool(true), _) => "fenced",
             (_, Value::Bool(true)) => "stopping",
+            _ if node["drained"] == true => "drains",
             // Other nodes lead its partitions if they can.
             _ if node["obstacles"].as_array().is_some_and(|obstacles| !obstacles.is_empty()) => "follows",
             _ => "serves",

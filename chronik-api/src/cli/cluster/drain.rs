@@ -1,0 +1,106 @@
+//! `chronik cluster drain`: empties a node.
+
+use crate::cli::configs::{self, Operation, Owner};
+use crate::cli::moves::{Left, Look, MoveArgs, PartitionState, Progress, about, counted, follow, size};
+use crate::cli::output::{Failure, print_json};
+use crate::client::Client;
+use chronik_core::metadata::moves::{DRAIN, MOVE_RATE};
+use clap::Args;
+use serde_json::json;
+use std::io::{self, Write};
+
+#[derive(Args, Debug)]
+pub(in crate::cli) struct DrainArgs {
+    /// The node's id
+    #[arg(value_parser = clap::value_parser!(i32).range(0..))]
+    node: i32,
+    #[command(flatten)]
+    moves: MoveArgs,
+}
+
+pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
+    let (node, moves) = (args.node, &args.moves);
+    let mut client = moves.client.connect()?;
+    let look = Look::take(&mut client)?;
+    let (id, rate) = (node.to_string(), moves.rate.map(|rate| rate.to_string()));
+    let mut request = |changes: &[(&str, Operation<'_>)], doing: &str| {
+        configs::alter_at_controller(&mut client, &[Owner::AllBrokers], changes, moves.dry_run, doing)
+    };
+    if moves.cancel {
+        if !look.drained.contains(&node) {
+            return Err(Failure::failed(format!("node {node} is not being drained: there is nothing to take back")));
+        }
+        request(&[(DRAIN, Operation::Subtract(&id))], "taking the drain back")?;
+        let mut text = format!("Node {node} is no longer drained. Replicas that have moved stay where they are.");
+        if !look.voters.contains(&node) {
+            text.push_str(&format!(" It has no vote; `chronik cluster add-voter {node}` gives it one."));
+        }
+        return conclude(args, "cancelled", None, &text);
+    }
+    let set_rate = rate.iter().map(|rate| (MOVE_RATE, Operation::Set(rate)));
+    let changes: Vec<_> = set_rate.chain([(DRAIN, Operation::Append(&id))]).collect();
+    request(&changes, &format!("draining node {node}"))?;
+    let (left, rate) = (left(&mut client, &look, node), moves.rate.unwrap_or(look.rate));
+    if !moves.client.json {
+        writeln!(
+            io::stdout(),
+            "Node {node} has {}, leads {} and has {} vote. {} to copy, {}. Producers continue.",
+            counted(left.replicas, "replica"),
+            counted(leaders(&look, node), "partition"),
+            if look.voters.contains(&node) { "a" } else { "no" },
+            size(left.bytes),
+            about(left.time(rate))
+        )?;
+    }
+    let plan = Some((left, rate));
+    if moves.dry_run {
+        return conclude(args, "planned", plan, "Nothing was changed, because of --dry-run.");
+    }
+    if moves.no_wait {
+        return conclude(args, "draining", plan, "The cluster drains it. Run the command again to watch it.");
+    }
+    let look = follow(&mut client, |client, look| progress(client, look, node))?;
+    if look.voters.len() < 3 {
+        let voters = counted(look.voters.len(), "voter");
+        writeln!(
+            io::stderr(),
+            "Warning: the cluster has {voters}. If one fails, it decides nothing until it is back."
+        )?;
+    }
+    match look.drained.contains(&node) {
+        true => conclude(args, "empty", plan, &format!("Node {node} is empty. Stop it: it then leaves the cluster.")),
+        false => conclude(args, "removed", plan, &format!("Node {node} is empty and has left the cluster.")),
+    }
+}
+
+fn left(client: &mut Client, look: &Look, node: i32) -> Left {
+    look.left(client, Some(node), |partition: &PartitionState| usize::from(partition.replicas.contains(&node))).0
+}
+
+fn leaders(look: &Look, node: i32) -> usize {
+    look.partitions.iter().filter(|partition| partition.leader == node).count()
+}
+
+fn progress(client: &mut Client, look: &Look, node: i32) -> Progress {
+    let (left, is_drained, votes) =
+        (left(client, look, node), look.drained.contains(&node), look.voters.contains(&node));
+    // A node that does not run is unregistered as the last step.
+    let is_at_end = if is_drained { look.running.contains(&node) } else { !look.nodes.contains(&node) };
+    let vote = if left.replicas == 0 && votes { "; its vote is being passed on" } else { "" };
+    Progress {
+        left,
+        is_done: left.replicas == 0 && !votes && is_at_end,
+        is_withdrawn: !is_drained,
+        note: format!("; leaders: {}{vote}", leaders(look, node)),
+    }
+}
+
+/// `plan`: what was left at the beginning, and the rate.
+fn conclude(args: &DrainArgs, state: &str, plan: Option<(Left, u64)>, text: &str) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    if args.moves.client.json {
+        let plan = plan.map(|(left, rate)| left.to_json(rate));
+        return Ok(print_json(&mut out, &json!({ "node": args.node, "state": state, "plan": plan }))?);
+    }
+    Ok(writeln!(out, "{text}")?)
+}

@@ -1,0 +1,169 @@
+//! One look at the cluster: where the replicas are, and how much is left to copy.
+
+use crate::cli::configs::{self, Owner};
+use crate::cli::output::Failure;
+use crate::client::{Client, ClientError, To, check};
+use chronik_core::metadata::moves::REPORT;
+use chronik_proto_kafka::Str;
+use chronik_proto_kafka::api::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use chronik_proto_kafka::api::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use chronik_proto_kafka::api::metadata::MetadataRequest;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The time that a replica takes besides its bytes: the controller begins a few moves per node in each round.
+const SECONDS_PER_REPLICA: f64 = 0.05;
+
+pub(in crate::cli) struct PartitionState {
+    pub topic: Str,
+    pub number: i32,
+    pub leader: i32,
+    /// Includes `adding`.
+    pub replicas: Vec<i32>,
+    pub adding: Vec<i32>,
+    pub in_sync: Vec<i32>,
+}
+
+/// The cluster as the controller sees it.
+pub(in crate::cli) struct Look {
+    /// The registered nodes.
+    pub nodes: BTreeSet<i32>,
+    pub running: BTreeSet<i32>,
+    pub drained: BTreeSet<i32>,
+    pub voters: BTreeSet<i32>,
+    /// The number of topics that wait for more replicas.
+    pub growing_topics: u64,
+    pub default_replicas: u64,
+    pub rate: u64,
+    pub hindrances: Vec<String>,
+    pub partitions: Vec<PartitionState>,
+}
+
+/// What is left to copy.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::cli) struct Left {
+    pub replicas: usize,
+    pub bytes: u64,
+    /// The number of nodes that send, or that receive, whichever is lower.
+    lanes: usize,
+}
+
+impl Left {
+    /// The seconds that this takes at a rate per node.
+    pub fn time(&self, rate: u64) -> f64 {
+        (self.bytes as f64 / rate.max(1) as f64 + self.replicas as f64 * SECONDS_PER_REPLICA) / self.lanes.max(1) as f64
+    }
+
+    pub fn to_json(self, rate: u64) -> Value {
+        json!({ "replicas": self.replicas, "bytes": self.bytes, "seconds": self.time(rate).ceil() as u64 })
+    }
+}
+
+impl Look {
+    /// Tries for the client's time-out, because the controller may change or stop.
+    pub fn take(client: &mut Client) -> Result<Self, Failure> {
+        let look = client.retry_anywhere(Self::ask)?;
+        look.ok_or_else(|| {
+            Failure::failed("the controller runs an older release, which cannot do this. Upgrade all nodes first")
+        })
+    }
+
+    fn ask(client: &mut Client) -> Result<Option<Self>, ClientError> {
+        let doing = || "asking for the moves of replicas".to_owned();
+        // One node answers all requests, so later answers are not older.
+        let to = client.controller()?;
+        let metadata = client.ask(to, &MetadataRequest { topics: None, ..Default::default() })?;
+        let moving = client.ask(to, &ListPartitionReassignmentsRequest { topics: None, ..Default::default() })?;
+        check(moving.error_code, moving.error_message.as_ref(), doing)?;
+        let entries = configs::describe(client, to, Owner::AllBrokers, Some(vec![REPORT.into()]), doing)?;
+        let report = entries.iter().find_map(|entry| serde_json::from_str::<Value>(entry.value.as_deref()?).ok());
+        let Some(report) = report else { return Ok(None) };
+        let mut adding = BTreeMap::new();
+        for topic in moving.topics {
+            let of = topic.partitions.into_iter();
+            adding.extend(of.map(|it| ((topic.name.clone(), it.partition_index), it.adding_replicas)));
+        }
+        let mut partitions = Vec::new();
+        for topic in metadata.topics {
+            let name = topic.name.unwrap_or_default();
+            partitions.extend(topic.partitions.into_iter().map(|it| PartitionState {
+                adding: adding.remove(&(name.clone(), it.partition_index)).unwrap_or_default(),
+                topic: name.clone(),
+                number: it.partition_index,
+                leader: it.leader_id,
+                replicas: it.replica_nodes,
+                in_sync: it.isr_nodes,
+            }));
+        }
+        let list = |key: &str| report[key].as_array().into_iter().flatten();
+        let nodes = |key: &str| list(key).filter_map(|id| i32::try_from(id.as_i64()?).ok()).collect();
+        let number = |key: &str| report[key].as_u64().unwrap_or(0);
+        Ok(Some(Self {
+            nodes: nodes("nodes"),
+            running: metadata.brokers.iter().map(|broker| broker.node_id).collect(),
+            drained: nodes("drained"),
+            voters: nodes("voters"),
+            growing_topics: number("growing_topics"),
+            default_replicas: number("default_replicas"),
+            rate: number("rate"),
+            hindrances: list("hindrances").filter_map(|why| Some(why.as_str()?.to_owned())).collect(),
+            partitions,
+        }))
+    }
+
+    /// What is left in total and by topic, if each partition needs `copies` more replicas. `leaving`: a node that sends only
+    /// what no other has.
+    pub fn left(
+        &self,
+        client: &mut Client,
+        leaving: Option<i32>,
+        copies: impl Fn(&PartitionState) -> usize,
+    ) -> (Left, BTreeMap<Str, Left>) {
+        let lacking: Vec<&PartitionState> = self.partitions.iter().filter(|partition| copies(partition) > 0).collect();
+        let sizes = self.sizes(client, &lacking);
+        let (mut total, mut topics) = (Left::default(), BTreeMap::<Str, Left>::new());
+        let (mut senders, mut complete) = (BTreeSet::new(), BTreeMap::<i32, usize>::new());
+        for partition in &lacking {
+            let size =
+                |node: &i32| sizes.get(&(partition.topic.clone(), partition.number, *node)).copied().unwrap_or(0);
+            let whole = partition.replicas.iter().map(size).max().unwrap_or(0);
+            let copied = partition.adding.iter().map(size).fold(0, u64::saturating_add);
+            let bytes = whole.saturating_mul(copies(partition) as u64).saturating_sub(copied);
+            for left in [&mut total, topics.entry(partition.topic.clone()).or_default()] {
+                left.replicas += copies(partition);
+                left.bytes = left.bytes.saturating_add(bytes);
+            }
+            let successor = partition.in_sync.iter().find(|node| Some(**node) != leaving);
+            senders.insert(*successor.filter(|_| Some(partition.leader) == leaving).unwrap_or(&partition.leader));
+            for node in partition.replicas.iter().filter(|node| !partition.adding.contains(node)) {
+                *complete.entry(*node).or_default() += 1;
+            }
+        }
+        let receives = |node: &&i32| complete.get(node).copied().unwrap_or(0) < lacking.len();
+        total.lanes = senders.len().min(self.running.difference(&self.drained).filter(receives).count());
+        (total, topics)
+    }
+
+    /// The bytes of each replica of these partitions. Nodes that do not answer are left out.
+    fn sizes(&self, client: &mut Client, partitions: &[&PartitionState]) -> BTreeMap<(Str, i32, i32), u64> {
+        let mut by_node: BTreeMap<i32, BTreeMap<Str, Vec<i32>>> = BTreeMap::new();
+        for partition in partitions {
+            for node in partition.replicas.iter().filter(|node| self.running.contains(node)) {
+                by_node.entry(*node).or_default().entry(partition.topic.clone()).or_default().push(partition.number);
+            }
+        }
+        let mut sizes = BTreeMap::new();
+        for (node, topics) in by_node {
+            let topics = topics.into_iter().map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
+            let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
+            let Ok(answer) = client.ask(To::Node(node), &request) else { continue };
+            for topic in answer.results.into_iter().flat_map(|directory| directory.topics) {
+                for log in &topic.partitions {
+                    let bytes = u64::try_from(log.partition_size).unwrap_or(0);
+                    sizes.insert((topic.name.clone(), log.partition_index, node), bytes);
+                }
+            }
+        }
+        sizes
+    }
+}

@@ -62,6 +62,7 @@ pub(super) fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) 
     let began = Instant::now();
     let (mut first, mut least) = (None::<Left>, (usize::MAX, u64::MAX));
     let (mut advanced_at, mut printed_at, mut hindered_since) = (began, began, None);
+    let mut printed_hindrances = String::new();
     loop {
         let looked_at = Instant::now();
         let look = Look::take(client).map_err(|why| Failure::failed(format!("{}\n  {CONTINUES}", why.text())))?;
@@ -83,7 +84,11 @@ pub(super) fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) 
                 false => String::new(),
             };
             let (replicas, total, bytes) = (left.replicas, first.replicas.max(left.replicas), size(left.bytes));
-            writeln!(io::stderr(), "{replicas} of {total} replicas left, {bytes}{time}{note}{hindrances}")?;
+            writeln!(io::stderr(), "{replicas} of {total} replicas left, {bytes}{time}{note}")?;
+            if hindrances != printed_hindrances && !hindrances.is_empty() {
+                writeln!(io::stderr(), "Waiting:{hindrances}")?;
+            }
+            printed_hindrances.clone_from(&hindrances);
         }
         let is_hindered = is_withdrawn || !hindrances.is_empty();
         hindered_since = is_hindered.then(|| hindered_since.unwrap_or(looked_at));

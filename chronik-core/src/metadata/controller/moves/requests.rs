@@ -55,7 +55,9 @@ fn refusal(image: &Image, node: NodeId, drained: &BTreeSet<NodeId>, default: usi
     let remaining = remaining(image, drained);
     let has_replica = |partition: &Partition| partition.replicas.contains(&node);
     if image.broker(node).is_none() && !image.topics().any(|topic| topic.partitions.iter().any(has_replica)) {
-        return Some("it is not in the cluster. `chronik cluster status` shows the nodes".into());
+        return Some(
+            "it is not in the cluster, or has left it already. `chronik cluster status` shows the nodes".into(),
+        );
     }
     let remain = match remaining {
         0 => return Some("no other node remains. Add a node first".into()),

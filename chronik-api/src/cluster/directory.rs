@@ -1,17 +1,21 @@
 //! Checks whether a data directory was used by a single broker or by a node of a cluster.
 //!
 //! A single broker keeps its metadata among its logs. A node of a cluster keeps it in a separate directory. A broker
-//! that is started in the other mode would find no metadata and would not serve the topics on its disk.
+//! that is started in the other mode would find no metadata and would not serve the topics on its disk. So it is refused,
+//! unless it is to grow into a cluster ([`chronik_host::cluster::growth`]).
 
-use super::{METADATA_DIRECTORY, metadata_engine};
+use super::{METADATA_DIRECTORY, metadata_engine, own_address};
 use crate::assemble::Purpose;
 use crate::assemble::engines::Engines;
-use crate::config::Config;
+use crate::config::{Config, Engine};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::wal::{EngineError, WalEngine};
-use chronik_host::cluster::disk::{self, DiskError, Reserve};
-use chronik_host::metadata::{METADATA_LOG, OpenError, topics_of};
+use chronik_host::cluster::disk::{Disk, DiskError, NoReserve, Stored};
+use chronik_host::cluster::growth::{Growth, GrowthError, Standing};
+use chronik_host::cluster::opening;
+use chronik_host::metadata::OpenError;
+use chronik_host::metadata::single::SingleLog;
 use chronik_host::runtime::Runtime;
 use chronik_storage_segment::StartError;
 use std::path::Path;
@@ -21,10 +25,24 @@ use std::sync::Arc;
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
     #[error(
-        "{directory} has {topics} topics of a broker that ran without [cluster], and a node of a cluster would not serve them: remove \
-         cluster.voters to run this broker as before, or set node.data_dir to an empty directory for the node of the cluster"
+        "{directory} has {topics} topics of a broker that ran without [cluster], and cluster.voters names other nodes: to grow this \
+         broker into a cluster, name only node {node} in cluster.voters. To join an existing cluster, set node.data_dir to an empty \
+         directory"
     )]
-    RanAlone { directory: String, topics: usize },
+    RanAlone { directory: String, topics: usize, node: NodeId },
+    #[error(
+        "{directory} has {topics} topics of a broker that ran without [cluster], and storage.engine is \"memory\", whose topics do \
+         not survive a restart: to grow this broker, set storage.engine as when it created them. For a new cluster, set \
+         node.data_dir to an empty directory"
+    )]
+    InMemory { directory: String, topics: usize },
+    #[error(
+        "the broker in {directory} has grown into a cluster, and the metadata of that cluster is missing in its folder \
+         {METADATA_DIRECTORY}: put the folder back, or replace the disk by setting node.data_dir to an empty directory"
+    )]
+    MetadataLost { directory: String },
+    #[error("this broker cannot grow into a cluster")]
+    Growth(#[from] GrowthError),
     #[error(
         "{directory} belongs to a node of a cluster, and cluster.voters is not set, so that its topics would not be served: set \
          cluster.voters as on the other nodes, or set node.data_dir to an empty directory for a broker that is alone"
@@ -40,67 +58,68 @@ pub enum DirectoryError {
     Start(#[from] StartError),
 }
 
-/// Whether this directory holds the state of a cluster's node. Changes nothing in it.
-async fn has_cluster_state(directory: &Path, purpose: Purpose) -> Result<bool, DirectoryError> {
+/// What this directory holds of a cluster's node. Changes nothing in it.
+async fn stored(directory: &Path, purpose: Purpose) -> Result<Stored, DirectoryError> {
     if !directory.exists() {
-        return Ok(false);
+        return Ok(Stored::default());
     }
     let engine = metadata_engine(directory, purpose)?;
-    let is_there = disk::has_cluster_state(&engine).await?;
+    let stored = Stored::read(&engine).await?;
     engine.close().await?;
-    Ok(is_there)
+    Ok(stored)
 }
 
 /// Refuses a directory whose topics would not be served in the configured mode. A directory that has been used in both
-/// modes is accepted.
+/// modes is accepted. Returns the growth if a single broker is started as the only voter of a cluster. Changes nothing.
 pub async fn check(
     config: &Config,
     engines: &Engines,
     defaults: &ClusterDefaults,
     purpose: Purpose,
-) -> Result<(), DirectoryError> {
+) -> Result<Option<Growth>, DirectoryError> {
     let directory = config.node.data_dir.display().to_string();
     let metadata = config.node.data_dir.join(METADATA_DIRECTORY);
-    let engine = engines.for_metadata();
-    let ran_alone = engine.list().await?.contains(&METADATA_LOG);
-    if !ran_alone && config.is_cluster() {
-        return Ok(());
+    if !config.is_cluster() && !metadata.exists() {
+        return Ok(None);
     }
-    let in_cluster = has_cluster_state(&metadata, purpose).await?;
-    if !in_cluster && !config.is_cluster() {
-        return Ok(());
+    let single = SingleLog::read(&**engines.for_metadata(), defaults.clone()).await?;
+    if config.is_cluster() && single.is_none() {
+        return Ok(None);
     }
+    let standing = Standing::of(single.as_ref(), stored(&metadata, purpose).await?);
     // A broker without topics has nothing that could be hidden.
-    let topics = if ran_alone { topics_of(&**engine, defaults.clone()).await? } else { 0 };
-    match (config.is_cluster(), in_cluster, topics) {
-        (true, false, 1..) => Err(DirectoryError::RanAlone { directory, topics }),
-        (true, true, 1..) => {
-            tracing::warn!(directory, "{topics} topics from before this broker was in a cluster are not served");
-            Ok(())
-        }
-        (false, _, 0) => Err(DirectoryError::InCluster { directory }),
-        (false, _, _) => {
+    let topics = single.as_ref().map_or(0, |single| single.image.topics_count());
+    match (config.is_cluster(), standing, topics) {
+        (_, Standing::GrownAndLost, _) => Err(DirectoryError::MetadataLost { directory }),
+        (false, Standing::Grown, _) | (false, Standing::InCluster, 0) => Err(DirectoryError::InCluster { directory }),
+        (false, Standing::InCluster, _) => {
             tracing::warn!(directory, "topics of the cluster that this broker was in are not served");
-            Ok(())
+            Ok(None)
         }
-        (true, _, 0) => Ok(()),
+        (true, Standing::InCluster, 1..) => {
+            tracing::warn!(directory, "{topics} topics from before this broker was in a cluster are not served");
+            Ok(None)
+        }
+        (false, Standing::Alone { .. }, _) | (true, Standing::Grown | Standing::InCluster, _) => Ok(None),
+        (true, Standing::Alone { is_copied }, _) => {
+            let node = NodeId(config.node.id);
+            let refusal = if config.cluster.voters.0.iter().any(|voter| voter.node != node.0) {
+                DirectoryError::RanAlone { directory, topics, node }
+            } else if config.storage.engine == Engine::Memory {
+                DirectoryError::InMemory { directory, topics }
+            } else {
+                let prepare = |single| Growth::prepare(single, node, own_address(config), &opening::settings(config));
+                return Ok(single.map(prepare).transpose()?);
+            };
+            // No node may run on the copy that an interrupted growth has left.
+            if topics > 0 || is_copied { Err(refusal) } else { Ok(None) }
+        }
     }
 }
 
 /// Checks whether the metadata of a node can be read, and belongs to the node of the configuration. Changes nothing.
 pub async fn try_node(config: &Config, runtime: Runtime) -> Result<(), DirectoryError> {
-    /// Nothing is written, so no space is needed.
-    struct NoReserve;
-    impl Reserve for NoReserve {
-        fn is_due(&self) -> bool {
-            false
-        }
-        fn release(&self) -> bool {
-            false
-        }
-        fn restore(&self) {}
-    }
     let engine = metadata_engine(&config.node.data_dir.join(METADATA_DIRECTORY), Purpose::Trial)?;
-    disk::Disk::open(runtime, Arc::new(engine), Arc::new(NoReserve), NodeId(config.node.id)).await?;
+    Disk::open(runtime, Arc::new(engine), Arc::new(NoReserve), NodeId(config.node.id)).await?;
     Ok(())
 }

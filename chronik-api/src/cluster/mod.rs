@@ -33,6 +33,7 @@ use chronik_core::metadata::raft::{Member, Role};
 use chronik_core::metadata::{ClusterDefaults, Image};
 use chronik_host::cluster::controller_client::ControllerClient;
 use chronik_host::cluster::disk::{Disk, DiskError};
+use chronik_host::cluster::growth::{Growth, GrowthError};
 use chronik_host::cluster::node::{Forwarded, Node, QuorumStatus};
 use chronik_host::cluster::opening::{self, EVENTS_MAX, NodeChannels, Opening, OpeningError};
 use chronik_host::cluster::publisher::PublisherTask;
@@ -95,6 +96,8 @@ pub enum ClusterError {
     Engine(#[from] StartError),
     #[error(transparent)]
     Disk(#[from] DiskError),
+    #[error("this broker cannot grow into a cluster")]
+    Growth(#[from] GrowthError),
     #[error(transparent)]
     Opening(#[from] OpeningError),
     #[error("the address {0} of this node is too long")]
@@ -179,10 +182,11 @@ pub struct ProcessContext {
 /// Starts this node in the configured cluster. Returns when the node has created or joined it, which may take until
 /// other nodes are reachable.
 ///
-/// `defaults` are the topic defaults of this node's configuration.
+/// `defaults` are the topic defaults of this node's configuration. `growth` is from [`directory::check`].
 pub async fn start(
     config: &Config,
     defaults: ClusterDefaults,
+    growth: Option<Growth>,
     context: ProcessContext,
     options: StartOptions,
     quorum_monitor: Arc<QuorumMonitor>,
@@ -194,6 +198,7 @@ pub async fn start(
     let setup = Setup {
         config: config.clone(),
         defaults,
+        growth,
         clock,
         options,
         quorum_monitor,
@@ -252,6 +257,7 @@ pub async fn start(
 struct Setup {
     config: Config,
     defaults: ClusterDefaults,
+    growth: Option<Growth>,
     clock: Clock,
     options: StartOptions,
     quorum_monitor: Arc<QuorumMonitor>,
@@ -262,15 +268,19 @@ struct Setup {
 }
 
 async fn set_up(setup: Setup) -> Result<(Node, StartedParts), ClusterError> {
-    let Setup { config, defaults, clock, options, quorum_monitor, metrics, channels, status, serving } = setup;
+    let Setup { config, defaults, growth, clock, options, quorum_monitor, metrics, channels, status, serving } = setup;
     // The Raft thread has a runtime of its own, and passes all writes to other threads.
     let runtime = Runtime::tokio_without_writes(clock);
     let node = NodeId(config.node.id);
     let (Configured { link, incoming }, listeners) =
         listeners::bind(&config, Plane::Raft, &options.node_certificates).await?;
     let engine = Arc::new(metadata_engine(&config.node.data_dir.join(METADATA_DIRECTORY), Purpose::Serve)?);
-    let (disk, start) =
-        Disk::open(runtime.clone(), engine, Arc::new(ReservedFile::new(&config.node.data_dir)), node).await?;
+    let reserve = Arc::new(ReservedFile::new(&config.node.data_dir));
+    // It cannot be undone, so it comes after the ports and the certificates, which a new configuration may have wrong.
+    if let Some(growth) = growth {
+        growth.carry_out(&runtime, engine.clone(), reserve.clone()).await?;
+    }
+    let (disk, start) = Disk::open(runtime.clone(), engine, reserve, node).await?;
     // What follows may wait for other nodes.
     options.manager.ready();
     let address = own_address(&config);

@@ -17,6 +17,7 @@ use crate::tls::credentials::ServerCredentials;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::replication::ReplicationChannel;
+use chronik_host::cluster::growth::Growth;
 use chronik_host::kafka::authorizer;
 use chronik_host::kafka::broker::ClusterHandles;
 use chronik_host::metadata::{self, MetadataLog, OpenError, super_users};
@@ -58,16 +59,21 @@ pub async fn open(
     bound: &Bound,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Opened>, ServeError> {
-    let (engines, defaults) = open_engines(config, &options, bound).await?;
+    let (engines, defaults, growth) = open_engines(config, &options, bound).await?;
     options.node_certificates.load(config)?;
     watch_certificates(config, &options, bound);
     let registered: Vec<_> = bound.listeners.iter().map(BoundListener::registered).collect();
     let (joined, metadata) = if let Some(quorum_monitor) = &bound.monitoring.quorum_monitor {
-        let joining = join(config, options, defaults, bound, quorum_monitor);
+        let joining = join(config, options, defaults, growth, bound, quorum_monitor);
         let joined = tokio::select! {
             () = &mut shutdown => return Ok(None),
-            joined = joining => joined?,
+            joined = joining => joined,
         };
+        if joined.is_err() {
+            // Frees the directory. The error of the join is the cause, so it is reported instead of one of closing.
+            let _ = engines.close().await;
+        }
+        let joined = joined?;
         let metadata = joined.cluster.metadata.clone();
         (Some(joined), metadata)
     } else {
@@ -135,18 +141,19 @@ async fn open_engines(
     config: &Config,
     options: &StartOptions,
     bound: &Bound,
-) -> Result<(Arc<Engines>, ClusterDefaults), ServeError> {
+) -> Result<(Arc<Engines>, ClusterDefaults, Option<Growth>), ServeError> {
     let mut engines = engines::start_with(config, Purpose::Serve, bound.memory.clone()).await?;
     let defaults = metadata::settings::cluster_defaults(config, &engines);
-    if let Err(why) = directory::check(config, &engines, &defaults, Purpose::Serve).await {
+    let growth = directory::check(config, &engines, &defaults, Purpose::Serve).await;
+    if growth.is_err() {
         // Close the engines, so that the directory is free when the operator corrects the configuration and restarts.
         engines.close().await?;
-        return Err(why.into());
     }
+    let growth = growth?;
     if let Some(program) = &options.program {
         engines.shadows = Some(Box::new(ShadowProcesses::new(program.clone(), config)));
     }
-    Ok((Arc::new(engines), defaults))
+    Ok((Arc::new(engines), defaults, growth))
 }
 
 /// Reads all certificates again when they change.
@@ -166,13 +173,14 @@ async fn join(
     config: &Config,
     options: StartOptions,
     defaults: ClusterDefaults,
+    growth: Option<Growth>,
     bound: &Bound,
     quorum_monitor: &Arc<QuorumMonitor>,
 ) -> Result<Joined, ServeError> {
     let replication = replication::bind(config, &options.node_certificates).await?;
     let watching = tokio::spawn(quorum_monitor.clone().watch());
     let context = ProcessContext { clock: bound.clock, serving: bound.runtime.clone(), metrics: bound.metrics.clone() };
-    let cluster = cluster::start(config, defaults, context, options, quorum_monitor.clone()).await?;
+    let cluster = cluster::start(config, defaults, growth, context, options, quorum_monitor.clone()).await?;
     Ok(Joined { cluster, replication, quorum_monitor: quorum_monitor.clone(), watching })
 }
 

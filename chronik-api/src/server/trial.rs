@@ -196,7 +196,11 @@ impl Trial {
 
     async fn metadata(&mut self, config: &Config, engines: &Engines, runtime: Runtime) -> Result<(), DirectoryError> {
         let defaults = metadata::settings::cluster_defaults(config, engines);
-        directory::check(config, engines, &defaults, Purpose::Trial).await?;
+        if directory::check(config, engines, &defaults, Purpose::Trial).await?.is_some() {
+            let what = "names only this node: the next start grows this broker into a cluster, which cannot be undone";
+            self.add("cluster.voters", what.into(), false);
+            return Ok(());
+        }
         if config.is_cluster() {
             return directory::try_node(config, runtime).await;
         }
@@ -221,7 +225,9 @@ fn is_about_owner(why: &DirectoryError) -> bool {
         why,
         DirectoryError::RanAlone { .. }
             | DirectoryError::InCluster { .. }
-            | DirectoryError::Metadata(OpenError::OtherNode { .. })
+            | DirectoryError::InMemory { .. }
+            | DirectoryError::Growth(_)
+            | DirectoryError::Metadata(OpenError::OtherNode { .. } | OpenError::Moved)
             | DirectoryError::Disk(DiskError::OtherNode { .. })
     )
 }

@@ -185,8 +185,11 @@ fn the_data_directory_is_read_and_not_changed() {
     assert_eq!(home.check(&[]), (Some(0), "The configuration is right.\n".into()));
     home.refuses(&["node.id=7"], &["node.data_dir cannot be used", "belongs to node"]);
     home.refuses(&["authorization.enabled=true"], &["authorization.super_users is empty"]);
-    let cluster = ["cluster.voters=1@127.0.0.1:9093", "raft.listen=127.0.0.1:0", "replication.listen=127.0.0.1:0"];
-    home.refuses(&cluster, &["node.data_dir cannot be used", "ran without [cluster]"]);
+    let cluster = |voters| [voters, "raft.listen=127.0.0.1:0", "replication.listen=127.0.0.1:0"];
+    let among_others = cluster("cluster.voters=1@127.0.0.1:9093,2@127.0.0.1:9095");
+    home.refuses(&among_others, &["node.data_dir cannot be used", "ran without [cluster]"]);
+    let (code, text) = home.check(&cluster("cluster.voters=1@127.0.0.1:9093"));
+    assert!(code == Some(0) && text.contains("the next start grows this broker into a cluster"), "{text}");
     assert!(before == home.files());
 }
 

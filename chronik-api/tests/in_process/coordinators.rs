@@ -1,10 +1,11 @@
-//! Tests with a cluster in this process: group coordinators, and data directories in the wrong mode.
+//! Tests with a cluster in this process: group coordinators, data directories in the wrong mode, and growth.
 
 use crate::broker::*;
 use chronik_api::cluster::directory::DirectoryError;
 use chronik_api::config::units::Millis;
-use chronik_api::config::{Config, ListenAddress, Voters};
+use chronik_api::config::{Config, Durability, Engine, ListenAddress, Voters};
 use chronik_api::server::ServeError;
+use chronik_host::metadata::OpenError;
 use chronik_ports::free_port;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::*;
@@ -338,7 +339,59 @@ async fn a_data_directory_is_refused_in_a_mode_that_would_hide_its_topics() {
     let broker = try_run(alone.clone(), false).await.expect("it starts");
     Client::to(&broker).await.create_topic("of-one-broker", 1, &[]).await;
     broker.stop().await;
-    let why = refusal(try_run(node, true).await);
+    let mut among_others = node.clone();
+    among_others.cluster.voters.0.push("2@127.0.0.1:1".parse().expect("well formed"));
+    let why = refusal(try_run(among_others, true).await);
     assert!(matches!(why, DirectoryError::RanAlone { topics: 1, .. }), "{why}");
-    try_run(alone, false).await.expect("it goes on as before").stop().await;
+    assert!(why.to_string().contains("name only node 1 in cluster.voters"), "{why}");
+    (node.storage.engine, node.topics.durability) = (Engine::Memory, Durability::Replicated);
+    let why = refusal(try_run(node, false).await);
+    assert!(matches!(why, DirectoryError::InMemory { topics: 1, .. }), "{why}");
+    try_run(alone.clone(), false).await.expect("it goes on as before").stop().await;
+    assert!(!alone.node.data_dir.join("metadata").exists(), "a broker that has not grown has no Raft state");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_grows_into_a_cluster_of_one_and_never_runs_alone_again() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let mut node = configs(1, &home).remove(0);
+    // It would not serve in time if it waited for an election.
+    node.raft.election_timeout_ms = Millis::seconds(60);
+    let start = async |config: &Config| {
+        tokio::time::timeout(Duration::from_secs(50), try_run(config.clone(), false)).await.expect("no waiting")
+    };
+    let mut alone = node.clone();
+    alone.cluster = Config::default().cluster;
+    let broker = start(&alone).await.expect("it starts");
+    let mut client = Client::to(&broker).await;
+    // A replica of such a topic is not trusted after a stop that was not clean, or in another directory.
+    client.create_topic("kept", 1, &[("chronik.durability", "replicated")]).await;
+    client.create_topic("synced", 1, &[]).await;
+    for topic in ["kept", "synced"] {
+        client.produce(topic, -1, sealed(batch(&["0"]))).await;
+    }
+    broker.stop().await;
+
+    // A start that fails at its ports has not grown.
+    let taken = std::net::TcpListener::bind(node.raft.listen.pair()).expect("the port is free");
+    assert!(matches!(start(&node).await, Err(ServeError::Cluster(_))));
+    drop(taken);
+    start(&alone).await.expect("it still runs alone").stop().await;
+
+    node.admin.enabled = true;
+    node.admin.listen = loopback(0);
+    for end in 1..3 {
+        let broker = start(&node).await.expect("it is a node");
+        let mut client = Client::to(&broker).await;
+        for topic in ["kept", "synced"] {
+            assert_eq!(client.produce(topic, -1, sealed(batch(&["more"]))).await.base_offset, end);
+            assert_eq!(client.consume(topic, 1).await[0], (0, None, Some("0".into())));
+        }
+        assert!(broker.metrics().await.contains("chronik_unclean_leader_elections_total 0"));
+        broker.stop().await;
+    }
+    assert!(matches!(start(&alone).await, Err(ServeError::Directory(DirectoryError::InCluster { .. }))));
+    std::fs::remove_dir_all(node.node.data_dir.join("metadata")).expect("removed");
+    assert!(matches!(start(&node).await, Err(ServeError::Directory(DirectoryError::MetadataLost { .. }))));
+    assert!(matches!(start(&alone).await, Err(ServeError::Metadata(OpenError::Moved))));
 }

@@ -83,6 +83,24 @@ impl Cluster {
         Self::start_nodes(nodes, |_| Ok(Vec::new()), false).expect("no disk is mounted")
     }
 
+    /// Starts one broker without `cluster.voters`, and waits until it is ready. See [`Cluster::name_voters`].
+    pub fn start_alone() -> Self {
+        let home = tempfile::Builder::new().prefix("chronik-e2e-").tempdir().expect("a temporary directory");
+        let mut cluster =
+            Self { voters: 0, nodes: vec![Node::new(Vec::new())], network: None, disks: Vec::new(), home };
+        make_certs(&cluster.certs(), "1");
+        cluster.configure(1);
+        cluster.spawn(1, &[]);
+        cluster.wait("the broker serves", |cluster| cluster.is_ready(1));
+        cluster
+    }
+
+    /// Names this many of the first nodes in `cluster.voters` of all nodes, for their next start.
+    pub fn name_voters(&mut self, count: usize) {
+        self.voters = count;
+        self.ids().for_each(|id| self.configure(id));
+    }
+
     /// As [`Cluster::start`], with relays between the nodes: see [`Cluster::network`].
     pub fn start_on_relays(count: usize, settings: &[&str]) -> Self {
         let settings = |_| settings.iter().map(ToString::to_string).collect();
@@ -248,6 +266,9 @@ impl Cluster {
         ];
         for (key, file) in files {
             keys.entry(key).or_insert_with(|| self.certs().join(file).display().to_string());
+        }
+        if self.voters == 0 {
+            keys.retain(|key, _| !["cluster.", "raft.", "replication."].iter().any(|section| key.starts_with(section)));
         }
         // A setting without a value leaves the key out.
         keys.retain(|_, value| !value.is_empty());

@@ -11,6 +11,7 @@
 //! - [`disk`]: a disk for a node, on which a power cut can be simulated.
 //! - [`queue`]: jobs for the workers of a share group, and the checks on what became of them.
 //! - [`relay`]: relays between the nodes, which can cut, slow down and corrupt the traffic.
+//! - [`request`]: single Kafka requests.
 //! - [`securing`]: the page of the manual that switches security on.
 //! - [`words`]: applications that process words exactly once while processes are killed.
 //! - [`workload`]: clients that write while faults are injected, and the checks on what they wrote.
@@ -30,6 +31,7 @@ pub mod disk;
 pub mod http;
 pub mod queue;
 pub mod relay;
+pub mod request;
 pub mod securing;
 pub mod words;
 pub mod workload;

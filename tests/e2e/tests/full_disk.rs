@@ -6,10 +6,11 @@ use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::time::Timestamp;
 use chronik_e2e::broker::Broker;
 use chronik_e2e::cluster::Cluster;
+use chronik_e2e::request::ask;
 use chronik_e2e::workload::writer::Writer;
 use chronik_e2e::workload::{self, check, create_topic};
+use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use chronik_proto_kafka::{ErrorCode, decode_response, encode_request};
 use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
@@ -20,8 +21,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
 use rdkafka::{ClientContext, Offset, TopicPartitionList};
 use std::collections::BTreeSet;
 use std::future::Future;
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::Command;
@@ -152,8 +152,6 @@ fn create_topics(broker: &Broker, names: &[&str]) {
 
 /// Sends one more record and returns the error code and the message of the response.
 fn send_one(broker: &Broker, topic: &str) -> (ErrorCode, String) {
-    let mut stream = TcpStream::connect(("127.0.0.1", broker.port())).expect("it listens");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
     let request = ProduceRequest {
         acks: -1,
         timeout_ms: 1_000,
@@ -164,13 +162,7 @@ fn send_one(broker: &Broker, topic: &str) -> (ErrorCode, String) {
         }],
         ..Default::default()
     };
-    let version = 12;
-    stream.write_all(&encode_request(&request, version, 1, Some("full")).concat()).expect("sent");
-    let mut length = [0; 4];
-    stream.read_exact(&mut length).expect("an answer");
-    let mut body = vec![0; i32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut body).expect("all of it");
-    let (_, mut answer) = decode_response::<ProduceRequest>(body.into(), version).expect("it can be read");
+    let mut answer = ask(&format!("127.0.0.1:{}", broker.port()), 12, &request);
     let partition = answer.responses.remove(0).partition_responses.remove(0);
     (ErrorCode(partition.error_code), partition.error_message.map(|words| words.to_string()).unwrap_or_default())
 }

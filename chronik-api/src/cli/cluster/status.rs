@@ -83,6 +83,9 @@ fn show(status: &Value, out: &mut dyn Write) -> io::Result<()> {
             None => show_in_sync(status, out)?,
         }
     }
+    if let Some([voter]) = quorum["voters"].as_array().map(Vec::as_slice) {
+        writeln!(out, "\nNode {voter} votes alone: if it fails, the cluster stops. Three voters can lose one.")?;
+    }
     let older = older_releases(status);
     if !older.is_empty() {
         writeln!(out, "\nOlder releases run on these nodes: {}.", older.join(", "))?;

@@ -13,7 +13,7 @@ use crate::runtime::{Runtime, lock};
 use bytes::Bytes;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::raft::store::{self, Damage, ENTRIES_LOG, HARD_STATE, Log, SNAPSHOT, SNAPSHOTS_LOG, Step};
-use chronik_core::metadata::raft::{Found, PREPARED, Persist, Plan, Recovered, directory_id};
+use chronik_core::metadata::raft::{FIRST_TERM, Found, Member, PREPARED, Persist, Plan, Recovered, directory_id};
 use chronik_core::payload::Payload;
 use chronik_core::pending::{Pending, Started};
 use chronik_core::time::Timestamp;
@@ -32,6 +32,9 @@ const NODE_ID: &str = "node.id";
 const CLUSTER_ID: &str = "cluster.id";
 /// Present if the previous process stopped cleanly. The next process removes it at its start.
 const STOPPED_CLEANLY: &str = "broker.stopped-cleanly";
+/// Present from the growth of a single broker until its cluster has had a second voter.
+const AWAITS_VOTERS: &str = "growth.awaits-voters";
+const YES: Bytes = Bytes::from_static(b"yes");
 
 /// Why the Raft state cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -77,13 +80,41 @@ pub trait Reserve: Send + Sync {
     fn restore(&self);
 }
 
-/// Whether this engine holds the state of a cluster's node. Changes nothing in it.
-pub async fn has_cluster_state(engine: &dyn WalEngine) -> Result<bool, DiskError> {
-    let how = OpenOptions { mode: OpenMode::Existing, segment_bytes: SEGMENT_BYTES };
-    match engine.open(ENTRIES_LOG, how).await {
-        Ok(entries) => Ok(Pending::start(|done| entries.meta_get(SNAPSHOT, done)).await?.is_some()),
-        Err(EngineError::NotFound(_)) => Ok(false),
-        Err(why) => Err(why.into()),
+/// No space is reserved: for trials, which write nothing, and for simulated disks.
+pub struct NoReserve;
+
+impl Reserve for NoReserve {
+    fn is_due(&self) -> bool {
+        false
+    }
+    fn release(&self) -> bool {
+        false
+    }
+    fn restore(&self) {}
+}
+
+/// What an engine holds of a cluster's node.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Stored {
+    pub directory_id: Option<[u8; 16]>,
+    /// The first state of the cluster, or a later one.
+    pub has_state: bool,
+    /// There has been an election, so the cluster may have changed its metadata.
+    pub has_run: bool,
+}
+
+impl Stored {
+    /// Changes nothing in the engine.
+    pub async fn read(engine: &dyn WalEngine) -> Result<Self, DiskError> {
+        let entries = match engine.open(ENTRIES_LOG, OpenOptions { mode: OpenMode::Existing, ..OPEN_OPTIONS }).await {
+            Err(EngineError::NotFound(_)) => return Ok(Self::default()),
+            opened => opened?,
+        };
+        let get = |key| Pending::start(|done| entries.meta_get(key, done));
+        let directory_id = get(DIRECTORY_ID).await?.and_then(|id| id.as_ref().try_into().ok());
+        let has_state = get(SNAPSHOT).await?.is_some();
+        let term = store::hard_state(get(HARD_STATE).await?.as_deref())?.term;
+        Ok(Self { directory_id, has_state, has_run: has_state && term > FIRST_TERM })
     }
 }
 
@@ -113,9 +144,49 @@ pub struct Start {
     pub found: Found,
     /// The previous process stopped cleanly.
     pub clean: bool,
+    /// The cluster has grown from this broker, and has never had another voter.
+    pub awaits_voters: bool,
 }
 
 impl Disk {
+    async fn of(runtime: Runtime, engine: Arc<dyn WalEngine>, reserve: Arc<dyn Reserve>) -> Result<Self, DiskError> {
+        let entries = engine.open(ENTRIES_LOG, OPEN_OPTIONS).await?;
+        let snapshots = engine.open(SNAPSHOTS_LOG, OPEN_OPTIONS).await?;
+        Ok(Self { runtime, reserve, engine, logs: Mutex::new(Logs { entries, snapshots }) })
+    }
+
+    /// Writes the first state of the cluster that a single broker grows into, in place of a state that has never run.
+    /// Nothing is retried: the broker can still run alone.
+    pub(super) async fn write_grown(
+        runtime: Runtime,
+        engine: Arc<dyn WalEngine>,
+        reserve: Arc<dyn Reserve>,
+        own: &Member,
+        cluster_id: &str,
+        first: &Persist,
+    ) -> Result<(), DiskError> {
+        let disk = Self::of(runtime, engine, reserve).await?;
+        let values = [
+            (SNAPSHOT, None),
+            (PREPARED, None),
+            // With another id, the controller would take all logs for lost.
+            (DIRECTORY_ID, Some(Bytes::copy_from_slice(own.directory_id()))),
+            (NODE_ID, Some(Bytes::copy_from_slice(&own.node().0.to_be_bytes()))),
+            (CLUSTER_ID, Some(Bytes::copy_from_slice(cluster_id.as_bytes()))),
+            // Even if it was killed: no other replica can have more records.
+            (STOPPED_CLEANLY, Some(YES)),
+            (AWAITS_VOTERS, Some(YES)),
+        ];
+        let values = values.map(|(key, value)| (key.to_owned(), value)).into();
+        Pending::start(|done| disk.log(Log::Entries).meta_put(values, done)).await?;
+        disk.try_to_persist(first, disk.runtime.wall()).await
+    }
+
+    /// Records that the cluster has had a second voter.
+    pub(super) async fn end_awaiting_voters(&self) -> Result<(), DiskError> {
+        self.put(AWAITS_VOTERS, None).await
+    }
+
     /// Opens or creates the storage of `node` in an engine of its own. Fails if it belongs to another node.
     pub async fn open(
         runtime: Runtime,
@@ -123,9 +194,7 @@ impl Disk {
         reserve: Arc<dyn Reserve>,
         node: NodeId,
     ) -> Result<(Self, Start), DiskError> {
-        let entries = engine.open(ENTRIES_LOG, OPEN_OPTIONS).await?;
-        let snapshots = engine.open(SNAPSHOTS_LOG, OPEN_OPTIONS).await?;
-        let disk = Self { runtime, reserve, engine, logs: Mutex::new(Logs { entries, snapshots }) };
+        let disk = Self::of(runtime, engine, reserve).await?;
         let directory_id = match disk.get(DIRECTORY_ID).await?.and_then(|id| id.as_ref().try_into().ok()) {
             Some(known) => known,
             None => {
@@ -154,7 +223,8 @@ impl Disk {
             None => Found::Blank,
             Some(bytes) => Found::Prepared(Plan::from_bytes(&bytes).ok_or(DiskError::Plan)?),
         };
-        Ok((disk, Start { directory_id, cluster_id, recovered, found, clean }))
+        let awaits_voters = disk.get(AWAITS_VOTERS).await?.is_some();
+        Ok((disk, Start { directory_id, cluster_id, recovered, found, clean, awaits_voters }))
     }
 
     async fn recover(&self) -> Result<Recovered, DiskError> {
@@ -249,7 +319,7 @@ impl Disk {
     /// Closes the logs, after everything was synced. `clean` records a clean shutdown.
     pub async fn close(&self, clean: bool) -> Result<(), DiskError> {
         if clean {
-            self.put(STOPPED_CLEANLY, Some(Bytes::from_static(b"yes"))).await?;
+            self.put(STOPPED_CLEANLY, Some(YES)).await?;
         }
         Ok(self.engine.close().await?)
     }

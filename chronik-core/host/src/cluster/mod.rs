@@ -2,6 +2,7 @@
 //!
 //! - [`node`]: runs the Raft group, and the controller on its leader. [`network`]: the connections that it needs.
 //! - [`opening`]: opens the node. [`bootstrap`]: creates or joins a cluster at a node's first start.
+//! - [`growth`]: turns the metadata of a single broker into that of a cluster.
 //! - [`disk`], [`proposal_batch`]: the storage of the Raft log, and the proposals of one entry.
 //! - [`publisher`]: passes metadata changes from the Raft thread to their listeners.
 //! - [`controller_client`]: sends requests to the controller; [`heartbeat`]: registration and heartbeats;
@@ -16,6 +17,7 @@ pub mod bootstrap;
 pub mod controller_client;
 pub mod disk;
 pub mod forward;
+pub mod growth;
 pub mod heartbeat;
 pub mod network;
 pub mod node;

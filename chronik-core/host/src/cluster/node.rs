@@ -3,6 +3,7 @@
 //! - [`controller`]: the controller, on the node that leads the group.
 //! - [`members`]: the members of the group and their addresses.
 //! - [`moves`]: drains, and topics that get more replicas.
+//! - [`sole_voter`]: a group with one voter.
 //!
 //! The node has its own thread, so that serving clients does not delay Raft's heartbeats, and it never blocks: a task
 //! writes to the disk and reports back, and another task calls the listeners ([`super::publisher`]).
@@ -10,6 +11,7 @@
 mod controller;
 mod members;
 mod moves;
+mod sole_voter;
 
 use self::controller::{ControllerState, Reply};
 use self::members::AddressProbes;
@@ -126,6 +128,8 @@ pub struct Parts {
     pub serving: Runtime,
     /// This node is not in a cluster yet. It sends join requests to the configured voters.
     pub joining: bool,
+    /// See [`super::disk::Start::awaits_voters`].
+    pub awaits_voters: bool,
     /// The first user, if this node writes the first records of the cluster.
     pub first_user: Option<FirstUser>,
     /// `--replace`: the node's previous data directory is lost for good.
@@ -175,6 +179,7 @@ pub struct Node {
     silence_max: Duration,
     silent_since: Option<Monotonic>,
     joining: bool,
+    awaits_voters: bool,
     first_user: Option<FirstUser>,
     replaces: bool,
     join_at: Monotonic,
@@ -230,6 +235,7 @@ impl Node {
             silence_max,
             silent_since: Some(now),
             joining: parts.joining,
+            awaits_voters: parts.awaits_voters,
             first_user: parts.first_user,
             replaces: parts.replaces,
             join_at: now,
@@ -250,6 +256,7 @@ impl Node {
     /// Runs until the node is closed. After an error the process must exit.
     pub async fn run(mut self) -> Result<(), NodeError> {
         self.run_effects()?;
+        self.campaign_if_sole_voter()?;
         loop {
             self.act_as_controller()?;
             self.publisher.flush();
@@ -420,7 +427,7 @@ impl Node {
     /// The image as records, for a Raft snapshot.
     fn snapshot(&self) -> Bytes {
         let term = u64::try_from(self.image.position().epoch.0).unwrap_or(0);
-        Facts { term, records: self.image.to_records() }.to_bytes().into()
+        encode(&self.image, term)
     }
 
     fn handle_event(&mut self, event: Event) {
@@ -518,6 +525,7 @@ impl Node {
             let node = self.raft.own().node();
             return Err(NodeError::Replaced { node, directory: Uuid(directory_id), reported_by });
         }
+        self.await_voters();
         self.maintain_members();
         // The node was unregistered and has been started again.
         self.joining |= self.transport.is_removed();
@@ -586,7 +594,12 @@ fn not_understood(index: u64, why: &NotARecord) -> NodeError {
     NodeError::NotUnderstood { index, why: why.to_string() }
 }
 
-fn restore(defaults: &ClusterDefaults, snapshot: &Snapshot) -> Result<Image, NodeError> {
+/// An image as the content of a snapshot.
+pub(super) fn encode(image: &Image, term: u64) -> Bytes {
+    Facts { term, records: image.to_records() }.to_bytes().into()
+}
+
+pub(super) fn restore(defaults: &ClusterDefaults, snapshot: &Snapshot) -> Result<Image, NodeError> {
     let index = snapshot.at.index;
     // The first snapshot is empty.
     let records = match snapshot.image.is_empty() {

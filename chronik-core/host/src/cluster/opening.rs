@@ -170,6 +170,7 @@ pub async fn open(
         forwarded,
         is_for_controller: opening.is_for_controller,
         joining,
+        awaits_voters: start.awaits_voters,
         first_user: opening.first_user,
         replaces: opening.replace,
         replace_after: config.cluster.replace_after_ms.duration(),

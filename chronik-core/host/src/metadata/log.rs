@@ -19,7 +19,7 @@ use chronik_core::ids::{LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::controller::{self, Decision, FirstStart, FirstUser, Lost, Registration};
 use chronik_core::metadata::{ApplyError, ClusterDefaults, Delta, Image, Listener};
 use chronik_core::pending::Pending;
-use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Refused, WalEngine, WalError};
+use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Refused, Wal, WalEngine, WalError};
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
@@ -72,17 +72,29 @@ pub enum OpenError {
          node {configured} a directory of its own"
     )]
     OtherNode { owner: NodeId, configured: NodeId },
+    #[error(
+        "this broker has grown into a cluster, and cluster.voters is not set: set it as on the other nodes, or set node.data_dir to an \
+         empty directory for a broker that is alone"
+    )]
+    Moved,
     #[error("the first records of the cluster cannot be written: {0}")]
     Bootstrap(String),
     #[error(transparent)]
     NoSuperUser(#[from] NoSuperUser),
 }
 
-/// The number of topics in the metadata of a single broker, whose log must exist.
-pub async fn topics_of(engine: &dyn WalEngine, defaults: ClusterDefaults) -> Result<usize, OpenError> {
-    let how = OpenOptions { mode: OpenMode::Existing, segment_bytes: SEGMENT_BYTES };
-    let wal = engine.open(METADATA_LOG, how).await?;
-    Ok(runs::replay(&*wal, defaults).await?.image.topics_count())
+/// The id of the data directory, if it was stored with this log.
+pub(super) async fn stored_directory_id(wal: &dyn Wal) -> Result<Option<[u8; 16]>, WalError> {
+    let stored = Pending::start(|done| wal.meta_get(DIRECTORY_ID, done)).await?;
+    Ok(stored.and_then(|id| id.as_ref().try_into().ok()))
+}
+
+/// Refuses a data directory with which another node has registered.
+pub(super) fn check_owner(image: &Image, directory_id: [u8; 16], configured: NodeId) -> Result<(), OpenError> {
+    match image.brokers().values().find(|broker| broker.directory_id == directory_id) {
+        Some(owner) if owner.id != configured => Err(OpenError::OtherNode { owner: owner.id, configured }),
+        _ => Ok(()),
+    }
 }
 
 /// Why a proposal did not take effect.
@@ -170,26 +182,22 @@ impl MetadataLog {
     ) -> Result<MetadataLog, OpenError> {
         let wal = engine.open(METADATA_LOG, OPEN_OPTIONS).await?;
         let replayed = runs::replay(&*wal, options.defaults.clone()).await?;
+        if replayed.has_moved {
+            return Err(OpenError::Moved);
+        }
         if replayed.image.cluster_id().is_empty() {
             super_users::check_first_user(&options.authorization, options.first_user.as_ref())?;
         }
-        let directory_id = match Pending::start(|done| wal.meta_get(DIRECTORY_ID, done)).await? {
-            Some(known) if known.len() == 16 => {
-                let mut id = [0; 16];
-                id.copy_from_slice(&known);
-                id
-            }
-            _ => {
+        let directory_id = match stored_directory_id(&*wal).await? {
+            Some(known) => known,
+            None => {
                 let id = runtime.identity();
                 let entry = vec![(DIRECTORY_ID.to_owned(), Some(Bytes::copy_from_slice(&id)))];
                 Pending::start(|done| wal.meta_put(entry, done)).await?;
                 id
             }
         };
-        let owner = replayed.image.brokers().values().find(|broker| broker.directory_id == directory_id);
-        if let Some(owner) = owner.filter(|owner| owner.id != options.node) {
-            return Err(OpenError::OtherNode { owner: owner.id, configured: options.node });
-        }
+        check_owner(&replayed.image, directory_id, options.node)?;
         let (commands, inbox) = mpsc::channel(PROPOSALS_QUEUED_MAX);
         let (publish, images) = watch::channel(Arc::new(replayed.image));
         let (fail, failures) = watch::channel(None);

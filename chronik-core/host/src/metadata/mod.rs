@@ -4,17 +4,18 @@
 //! - [`writer`]: the task that decides proposals, writes and syncs their records, applies them, calls the listeners,
 //!   and takes snapshots.
 //! - [`outage`]: how long failed writes are retried.
-//! - [`runs`]: the format of the log.
+//! - [`runs`]: the format of the log. [`single`]: that log while its broker does not run.
 //! - [`settings`]: the configuration file under Kafka's names. [`super_users`]: whether there are any.
 
 pub mod log;
 pub(crate) mod outage;
 mod runs;
 pub mod settings;
+pub mod single;
 pub mod super_users;
 pub mod writer;
 
 #[cfg(test)]
 mod tests;
 
-pub use log::{METADATA_LOG, MetadataListener, MetadataLog, OpenError, Options, ProposeError, topics_of};
+pub use log::{METADATA_LOG, MetadataListener, MetadataLog, OpenError, Options, ProposeError};

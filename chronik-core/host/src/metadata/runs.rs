@@ -5,6 +5,9 @@
 //! `end`. It may span several runs, and no other records are between them. A log starts either with the first record
 //! ever written or with a snapshot, since the records before a snapshot are deleted only when the whole snapshot is
 //! durable. Other snapshots, complete or not, repeat known content and are skipped.
+//!
+//! A record with the key `moved-to-cluster` ends the log: the broker has grown into a cluster, whose Raft log continues
+//! the metadata. Earlier releases refuse that key, so they do not serve the outdated metadata.
 
 use bytes::Bytes;
 use chronik_core::batch::{self, Builder, RecordOut, Records};
@@ -24,6 +27,7 @@ const SNAPSHOT_RUN_BYTES: usize = 1 << 20;
 const BEGIN: &[u8] = b"snapshot-begin";
 const PART: &[u8] = b"snapshot";
 const END: &[u8] = b"snapshot-end";
+const MOVED: &[u8] = b"moved-to-cluster";
 
 /// Why the log cannot be replayed.
 #[derive(Debug, thiserror::Error)]
@@ -69,6 +73,14 @@ pub fn snapshot(image: &Image, now: Timestamp) -> Vec<Run> {
     runs
 }
 
+/// Encodes the record that ends the log of this image.
+pub fn moved(image: &Image, now: Timestamp) -> Run {
+    let Position { next, epoch } = image.position();
+    let mut builder = Builder::new(now);
+    builder.push(&RecordOut { key: Some(MOVED), value: Some(&[]), ..RecordOut::default() });
+    run(next, epoch, now, builder)
+}
+
 /// Builds a run. `builder` must contain at least one record.
 fn run(base: Offset, epoch: LeaderEpoch, now: Timestamp, builder: Builder) -> Run {
     let mut batch = builder.build();
@@ -86,6 +98,7 @@ pub async fn replay(log: &dyn Wal, defaults: ClusterDefaults) -> Result<Replayed
         image: (state.start == Offset::ZERO).then(|| Image::empty(defaults)),
         building: None,
         facts: 0,
+        has_moved: false,
     };
     let mut from = state.start;
     while from < state.end {
@@ -100,7 +113,11 @@ pub async fn replay(log: &dyn Wal, defaults: ClusterDefaults) -> Result<Replayed
     let image = replay.image.ok_or(ReplayError::NoBeginning(state.start))?;
     // An incomplete snapshot at the end also uses offsets.
     let epoch = image.position().epoch.max(state.last_epoch);
-    Ok(Replayed { image: image.at(Position { next: state.end, epoch }), facts: replay.facts })
+    Ok(Replayed {
+        image: image.at(Position { next: state.end, epoch }),
+        facts: replay.facts,
+        has_moved: replay.has_moved,
+    })
 }
 
 /// The result of a replay.
@@ -110,6 +127,8 @@ pub struct Replayed {
     /// The number of records since the start of the log or the last complete snapshot, which the next start would
     /// replay.
     pub facts: u64,
+    /// The log has ended, and `image` is outdated.
+    pub has_moved: bool,
 }
 
 struct Replay {
@@ -118,6 +137,7 @@ struct Replay {
     image: Option<Image>,
     building: Option<Image>,
     facts: u64,
+    has_moved: bool,
 }
 
 impl Replay {
@@ -168,6 +188,10 @@ impl Replay {
                 self.image = Some(self.image.take().unwrap_or(built).at(at));
                 Ok(())
             }
+            Some(MOVED) => {
+                self.has_moved = true;
+                Ok(())
+            }
             Some(other) => Err(ReplayError::NotABatch {
                 offset,
                 why: format!("its key {:?} is not known to this release", String::from_utf8_lossy(other)),
@@ -179,7 +203,7 @@ impl Replay {
 /// Whether replaying the snapshot results in the same image. Checked before records are deleted.
 pub fn restores(image: &Image, runs: &[Run]) -> bool {
     let blank = Image::empty(image.defaults().clone());
-    let mut replay = Replay { blank, image: None, building: None, facts: 0 };
+    let mut replay = Replay { blank, image: None, building: None, facts: 0, has_moved: false };
     let read = runs.iter().try_for_each(|run| replay.chunk(&run.bytes));
     read.is_ok() && replay.image.is_some_and(|restored| restored.has_same_content(image))
 }

@@ -92,7 +92,7 @@ where
 }
 
 /// Why records were not written.
-enum WriteError {
+pub(super) enum WriteError {
     /// Nothing was written.
     Refused(Refused),
     /// The state of the log is unknown. `retriable` is as in [`is_wal_error_retriable`].
@@ -247,14 +247,14 @@ impl Writer {
     async fn write(&mut self, runs: Vec<Run>) -> Result<(), WriteError> {
         let Some(first) = runs.first().map(|run| run.base) else { return Ok(()) };
         let mut outage = Outage::new(&self.runtime);
-        let mut outcome = self.try_to_write(&runs).await;
+        let mut outcome = try_to_write(&self.runtime, &self.storage.wal, &runs).await;
         while let Err(WriteError::Failed { why, retriable: Some(is_full) }) = outcome {
             tracing::error!("the metadata log cannot be written: no change is confirmed until it can: {why}");
             if !outage.wait(is_full).await {
                 return Err(WriteError::Failed { why, retriable: None });
             }
             outcome = match self.reopen(first).await {
-                Ok(()) => self.try_to_write(&runs).await,
+                Ok(()) => try_to_write(&self.runtime, &self.storage.wal, &runs).await,
                 Err(why) => Err(why),
             };
         }
@@ -267,45 +267,6 @@ impl Writer {
         let end_now = self.storage.wal.state().end;
         if end_now < end {
             let why = format!("it was durable up to {end}, and has come back up to {end_now}");
-            return Err(WriteError::Failed { why, retriable: None });
-        }
-        Ok(())
-    }
-
-    /// Appends the runs that the log does not contain yet, and syncs.
-    async fn try_to_write(&self, runs: &[Run]) -> Result<(), WriteError> {
-        let Some(upto) = runs.last().map(|run| run.next_offset) else { return Ok(()) };
-        let wal = &self.storage.wal;
-        let there = wal.state().end;
-        for run in runs.iter().filter(|run| run.next_offset > there).cloned() {
-            let mut refused = None;
-            let written = Pending::start(|done| match wal.append(run, done) {
-                Ok(started) => started,
-                Err(rejected) => {
-                    refused = Some(rejected.why);
-                    chronik_core::pending::Started::Later
-                }
-            });
-            match refused {
-                None => {}
-                // A part of a snapshot may have been written. Replay skips it.
-                Some(why @ (Refused::Full | Refused::Busy | Refused::TooLarge { .. })) => {
-                    return Err(WriteError::Refused(why));
-                }
-                Some(why) => {
-                    let retriable = matches!(why, Refused::Failed | Refused::Closed).then_some(false);
-                    return Err(WriteError::Failed { why: format!("a run was not taken: {why}"), retriable });
-                }
-            }
-            // The sync below also writes queued runs. But an engine that writes in the caller's thread may block, so
-            // the write runs in the blocking pool.
-            let wal = wal.clone();
-            self.runtime.blocking(move || wal.write_queued()).await;
-            written.await?;
-        }
-        let durable = Pending::start(|done| wal.sync(upto, done)).await?;
-        if durable < upto {
-            let why = format!("a sync up to {upto} reached {durable} only");
             return Err(WriteError::Failed { why, retriable: None });
         }
         Ok(())
@@ -357,6 +318,44 @@ impl Writer {
         self.image = Arc::new(Image::clone(&self.image).at(position));
         self.publish.send_replace(self.image.clone());
     }
+}
+
+/// Appends the runs that the log does not contain yet, and syncs.
+pub(super) async fn try_to_write(runtime: &Runtime, wal: &Arc<dyn Wal>, runs: &[Run]) -> Result<(), WriteError> {
+    let Some(upto) = runs.last().map(|run| run.next_offset) else { return Ok(()) };
+    let there = wal.state().end;
+    for run in runs.iter().filter(|run| run.next_offset > there).cloned() {
+        let mut refused = None;
+        let written = Pending::start(|done| match wal.append(run, done) {
+            Ok(started) => started,
+            Err(rejected) => {
+                refused = Some(rejected.why);
+                chronik_core::pending::Started::Later
+            }
+        });
+        match refused {
+            None => {}
+            // A part of a snapshot may have been written. Replay skips it.
+            Some(why @ (Refused::Full | Refused::Busy | Refused::TooLarge { .. })) => {
+                return Err(WriteError::Refused(why));
+            }
+            Some(why) => {
+                let retriable = matches!(why, Refused::Failed | Refused::Closed).then_some(false);
+                return Err(WriteError::Failed { why: format!("a run was not taken: {why}"), retriable });
+            }
+        }
+        // The sync below also writes queued runs. But an engine that writes in the caller's thread may block, so
+        // the write runs in the blocking pool.
+        let wal = wal.clone();
+        runtime.blocking(move || wal.write_queued()).await;
+        written.await?;
+    }
+    let durable = Pending::start(|done| wal.sync(upto, done)).await?;
+    if durable < upto {
+        let why = format!("a sync up to {upto} reached {durable} only");
+        return Err(WriteError::Failed { why, retriable: None });
+    }
+    Ok(())
 }
 
 /// Proposals that were decided and not answered yet.

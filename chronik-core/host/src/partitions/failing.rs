@@ -1,13 +1,14 @@
 //! A storage engine for tests that fails on demand.
 
+use crate::runtime::lock;
 use async_trait::async_trait;
 use bytes::Bytes;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::pending::{Done, Started};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::*;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 /// The operations that fail.
 #[derive(Default)]
@@ -21,6 +22,18 @@ pub(crate) struct Failures {
     pub reads_of_values: AtomicBool,
     /// `meta_put`, with `Full`.
     pub writes_of_values: AtomicBool,
+    /// The number of further appends, syncs, truncations and writes of values. All later ones fail, as if the process had ended.
+    pub writes_left: Mutex<Option<usize>>,
+}
+
+impl Failures {
+    /// Counts a write, and returns its failure if none was left.
+    fn has_ended<T>(&self) -> Option<Started<Result<T, WalError>>> {
+        let mut left = lock(&self.writes_left);
+        let has_ended = *left == Some(0);
+        *left = left.map(|left| left.saturating_sub(1));
+        has_ended.then(|| Started::Now(Err(WalError::Failed(Cause::new("the process has ended")))))
+    }
 }
 
 struct Failing {
@@ -40,28 +53,28 @@ impl Wal for Failing {
         if self.failures.appends.load(Ordering::Relaxed) {
             return Err(Box::new(Rejected { why: Refused::Full, run }));
         }
-        self.inner.append(run, done)
+        self.failures.has_ended().map_or_else(|| self.inner.append(run, done), Ok)
     }
     fn sync(&self, upto: Offset, done: Done<Result<Offset, WalError>>) -> Started<Result<Offset, WalError>> {
         if self.failures.syncs.load(Ordering::Relaxed) {
             return Started::Now(Err(WalError::Failed(Cause::new("the disk is on fire"))));
         }
-        self.inner.sync(upto, done)
+        self.failures.has_ended().unwrap_or_else(|| self.inner.sync(upto, done))
     }
     fn read(&self, range: ReadRange, done: Done<Result<Chunk, WalError>>) -> Started<Result<Chunk, WalError>> {
         self.inner.read(range, done)
     }
     fn truncate_suffix(&self, from: Offset, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>> {
-        self.inner.truncate_suffix(from, done)
+        self.failures.has_ended().unwrap_or_else(|| self.inner.truncate_suffix(from, done))
     }
     fn truncate_prefix(&self, upto: Offset, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>> {
-        match self.inner.truncate_prefix(upto, done) {
+        match self.failures.has_ended().unwrap_or_else(|| self.inner.truncate_prefix(upto, done)) {
             Started::Now(Ok(())) if self.failures.trims.load(Ordering::Relaxed) => Started::Now(Err(WalError::Full)),
             started => started,
         }
     }
     fn reset(&self, start: Offset, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>> {
-        self.inner.reset(start, done)
+        self.failures.has_ended().unwrap_or_else(|| self.inner.reset(start, done))
     }
     fn offset_for_timestamp(
         &self,
@@ -78,7 +91,7 @@ impl Wal for Failing {
         if self.failures.writes_of_values.load(Ordering::Relaxed) {
             return Started::Now(Err(WalError::Full));
         }
-        self.inner.meta_put(entries, done)
+        self.failures.has_ended().unwrap_or_else(|| self.inner.meta_put(entries, done))
     }
     fn meta_get(
         &self,
@@ -105,7 +118,12 @@ pub(crate) struct FailingEngine {
 
 impl FailingEngine {
     pub fn new(inner: Arc<dyn WalEngine>) -> Self {
-        Self { inner, failures: Arc::default() }
+        Self::with(inner, Arc::default())
+    }
+
+    /// An engine that fails together with others.
+    pub fn with(inner: Arc<dyn WalEngine>, failures: Arc<Failures>) -> Self {
+        Self { inner, failures }
     }
 }
 

@@ -38,6 +38,11 @@ impl Configuration {
         !self.outgoing.is_empty()
     }
 
+    /// The voter that decides alone, if there is only one.
+    pub fn sole_voter(&self) -> Option<RaftId> {
+        self.voters.first().copied().filter(|_| self.voters.len() == 1 && !self.is_joint())
+    }
+
     /// Whether the member is in one of the deciding sets.
     pub fn is_voter(&self, id: RaftId) -> bool {
         self.voters.contains(&id) || self.outgoing.contains(&id)

@@ -32,6 +32,7 @@ mod bootstrap;
 mod check;
 mod configuration;
 mod entries;
+mod first_voters;
 mod joining;
 mod members;
 mod node;
@@ -54,11 +55,12 @@ pub use bootstrap::{
 pub use check::{Dropped, INDEX_MAX, TERM_MAX};
 pub use configuration::{BadChange, CHANGES_MAX, Change, Configuration};
 pub use entries::{Content, Entry, Mark};
+pub use first_voters::first_voters;
 pub use joining::{Answers, JoinContext, JoinError, JoinNext, Joining, join, superfluous};
 pub use members::{ADDRESS_BYTES_MAX, MEMBERS_MAX, Member, Members, RaftId};
 pub use node::{MetadataRaft, OpenError, Progress};
 pub use places::{Places, Told};
-pub use snapshot::Snapshot;
+pub use snapshot::{FIRST_TERM, Snapshot};
 pub use store::Recovered;
 pub use voters::{CAUGHT_UP_ENTRIES, VoterChange, VoterChangeError, VoterDelay, VoterNext, VoterStep};
 
@@ -173,7 +175,7 @@ pub enum Input {
     TransferLeader {
         to: NodeId,
     },
-    /// Starts an election immediately. Used when a cluster is created.
+    /// Starts an election immediately. Used by the only voter, which needs no other vote.
     Campaign,
 }
 

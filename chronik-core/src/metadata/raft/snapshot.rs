@@ -11,6 +11,9 @@ use bytes::Bytes;
 use prost::Message;
 use raft::eraftpb;
 
+/// The term of the first state of a cluster. It has no leader: the first election begins a later term.
+pub const FIRST_TERM: u64 = 1;
+
 /// The state after the entry at [`Snapshot::at`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
@@ -37,7 +40,7 @@ impl Snapshot {
     /// a snapshot with this configuration.
     pub fn genesis(voters: &Members) -> Snapshot {
         Snapshot {
-            at: Mark { index: 1, term: 1 },
+            at: Mark { index: 1, term: FIRST_TERM },
             configuration: Configuration::of_voters(voters.iter().map(|member| member.id())),
             members: voters.clone(),
             image: Bytes::new(),

@@ -19,7 +19,7 @@
 
 use super::configuration::{self, Configuration};
 use super::entries::{Content, Entry, Mark};
-use super::members::{Members, RaftId};
+use super::members::{Member, Members, RaftId};
 use super::snapshot::Snapshot;
 use super::{HardState, Persist, SnapshotChange};
 use crate::batch::{self, Batch, Builder, RecordOut, Records};
@@ -147,7 +147,23 @@ impl Recovered {
 
     /// The first state of a cluster, the same on all voters.
     pub fn genesis(voters: &Members) -> Recovered {
-        let snapshot = Snapshot::genesis(voters);
+        Recovered::beginning_with(Snapshot::genesis(voters))
+    }
+
+    /// Writes [`Recovered::genesis`] to a blank disk. Must be done first, and repeated if it was interrupted.
+    pub fn genesis_persist(voters: &Members) -> Persist {
+        Recovered::genesis(voters).first_persist()
+    }
+
+    /// Writes the first state of a cluster that a single broker grows into. `image` is its metadata after the record at
+    /// `index`. The log continues after that index, so that broker epochs continue to increase.
+    pub fn grown_persist(own: Member, index: u64, image: Bytes) -> Persist {
+        let genesis = Snapshot::genesis(&[own].into_iter().collect());
+        let at = Mark { index: index.max(genesis.at.index), ..genesis.at };
+        Recovered::beginning_with(Snapshot { at, image, ..genesis }).first_persist()
+    }
+
+    fn beginning_with(snapshot: Snapshot) -> Recovered {
         Recovered {
             hard_state: HardState { term: snapshot.at.term, vote: None, commit: 0 },
             cut: snapshot.at,
@@ -156,16 +172,23 @@ impl Recovered {
         }
     }
 
-    /// Writes [`Recovered::genesis`] to a blank disk. Must be done first, and repeated if it was interrupted.
-    pub fn genesis_persist(voters: &Members) -> Persist {
-        let genesis = Recovered::genesis(voters);
+    fn first_persist(self) -> Persist {
         Persist {
             number: 0,
-            hard_state: Some(genesis.hard_state),
-            snapshot: genesis.snapshot.map(SnapshotChange::Received),
+            hard_state: Some(self.hard_state),
+            snapshot: self.snapshot.map(SnapshotChange::Received),
             truncate_from: None,
             entries: Vec::new(),
         }
+    }
+}
+
+/// Reads the value of [`HARD_STATE`].
+pub fn hard_state(value: Option<&[u8]>) -> Result<HardState, Damage> {
+    match value.map(HardStateRecord::decode) {
+        None => Ok(HardState::default()),
+        Some(Ok(record)) => Ok(HardState { term: record.term, vote: RaftId::new(record.vote), commit: record.commit }),
+        Some(Err(why)) => damage(Offset::ZERO, format!("its hard state cannot be read: {why}")),
     }
 }
 
@@ -303,11 +326,7 @@ pub fn survey(
     entries: &LogState,
     snapshots: &LogState,
 ) -> Result<Survey, Damage> {
-    let hard_state = match hard_state.map(HardStateRecord::decode) {
-        None => HardState::default(),
-        Some(Ok(record)) => HardState { term: record.term, vote: RaftId::new(record.vote), commit: record.commit },
-        Some(Err(why)) => return damage(Offset::ZERO, format!("its hard state cannot be read: {why}")),
-    };
+    let hard_state = self::hard_state(hard_state)?;
     let record = match snapshot.map(SnapshotRecord::decode) {
         None if entries.start < entries.end => {
             return damage(entries.start, "it has entries but no snapshot before them");

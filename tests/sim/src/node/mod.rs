@@ -21,7 +21,7 @@ use chronik_core::metadata::{Image, Listener};
 use chronik_core::security::Principal;
 use chronik_core::wal::WalEngine;
 use chronik_host::audit::NoAudit;
-use chronik_host::cluster::disk::{Disk, Reserve};
+use chronik_host::cluster::disk::{Disk, NoReserve};
 use chronik_host::cluster::node::QuorumStatus;
 use chronik_host::cluster::opening::{self, EVENTS_MAX, Opening};
 use chronik_host::engines::Engines;
@@ -129,19 +129,6 @@ impl Disks {
             disk.set_failures(None);
         }
     }
-}
-
-/// The disk of the metadata has no reserve: it may be filled completely.
-struct NoReserve;
-
-impl Reserve for NoReserve {
-    fn is_due(&self) -> bool {
-        false
-    }
-    fn release(&self) -> bool {
-        false
-    }
-    fn restore(&self) {}
 }
 
 /// The machine on which a node runs at first.

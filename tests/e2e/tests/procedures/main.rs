@@ -1,5 +1,7 @@
 //! Tests of the procedures in `chronik-api/docs/cluster.md` and `securing.md`, each while a client writes.
 
+mod growth;
+
 use chronik_e2e::broker::binary;
 use chronik_e2e::client;
 use chronik_e2e::cluster::{Cluster, make_certs};

@@ -1,0 +1,18 @@
+//! Single Kafka requests, for what the clients of the tests cannot send or do not show.
+
+use crate::cluster::TIMEOUT;
+use chronik_proto_kafka::{Request, decode_response, encode_request};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+/// Sends a request on a new connection, and returns the response.
+pub fn ask<R: Request>(address: &str, version: i16, request: &R) -> R::Response {
+    let mut stream = TcpStream::connect(address).expect("it listens");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
+    stream.write_all(&encode_request(request, version, 1, Some("test")).concat()).expect("sent");
+    let mut length = [0; 4];
+    stream.read_exact(&mut length).expect("an answer");
+    let mut body = vec![0; i32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut body).expect("all of it");
+    decode_response::<R>(body.into(), version).expect("it can be read").1
+}

@@ -124,6 +124,12 @@ groups:
         annotations:
           summary: "the certificate in tls.{{ $labels.file }} of {{ $labels.instance }}{{ with $labels.listener }}, listener {{ . }},{{ end }} expires in {{ $value }} days"
           action: "renew it, see the manual's page on security for listeners, and on clusters for connections between nodes"
+      - alert: ChronikUpgradeNotFinalized
+        expr: chronik_upgrade_unfinalized_seconds > 604800
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has run for more than a week with features that are not finalized, so clients cannot use them"
+          action: "`chronik cluster upgrade` shows them, and finalizes them with --finalize"
       - alert: ChronikCompactionBlocked
         expr: chronik_compaction_blocked > 0
         for: 10m

@@ -6,6 +6,7 @@
 //! - [`admin`], [`metrics`], [`observed`]: health, status and metrics over HTTP. [`page`]: a status page
 //!   for browsers.
 //! - [`tls`]: TLS for clients. [`certificates`]: reloads all certificates, and warns before they expire.
+//! - [`upgrade`]: the releases of the nodes, and what is not finalized since when.
 //! - [`audit`]: writes the audit log.
 //! - [`client`]: a small Kafka client, for the tools and the page.
 //! - [`readiness`]: whether the broker serves clients. [`service_manager`]: reports it to systemd or another service manager.
@@ -34,5 +35,6 @@ pub mod service_manager;
 pub mod shadow;
 pub mod testing;
 pub mod tls;
+pub mod upgrade;
 
 pub use chronik_config::{self as config, memory_limit};

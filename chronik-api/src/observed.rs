@@ -7,6 +7,7 @@ use crate::cluster::node_requests::NodeRequests;
 use crate::cluster::quorum_monitor::QuorumMonitor;
 use crate::cluster::status;
 use crate::readiness::Readiness;
+use crate::upgrade::Upgrade;
 use async_trait::async_trait;
 use chronik_core::problems::Quorum;
 use chronik_core::time::Timestamp;
@@ -18,6 +19,7 @@ use std::sync::{Arc, OnceLock};
 /// The data of `/readyz`, `/cluster` and `/metrics`, before and after the broker has started.
 pub struct Observed {
     node: i32,
+    pub upgrade: Arc<Upgrade>,
     /// `None` for a single broker without a cluster.
     quorum_monitor: Option<Arc<QuorumMonitor>>,
     /// Set when they are read.
@@ -32,6 +34,7 @@ impl Observed {
     pub fn new(node: i32, quorum_monitor: Option<Arc<QuorumMonitor>>) -> Arc<Self> {
         Arc::new(Self {
             node,
+            upgrade: Arc::default(),
             quorum_monitor,
             certificates: OnceLock::new(),
             node_requests: OnceLock::new(),
@@ -106,7 +109,11 @@ impl Observed {
     /// The content of `/cluster`.
     pub fn status(&self) -> Value {
         match (self.broker.get(), &self.quorum_monitor) {
-            (Some((broker, links)), _) => status::status(broker, links.as_ref()),
+            (Some((broker, links)), _) => {
+                let mut status = status::status(broker, links.as_ref());
+                status["upgrade"] = self.upgrade.status(broker, links.as_ref());
+                status
+            }
             (None, Some(quorum_monitor)) => {
                 json!({ "cluster_id": null, "node": self.node, "alone": false, "quorum": quorum_monitor.status() })
             }
@@ -123,7 +130,14 @@ impl MetricsSource for Observed {
                 let cluster = links.as_ref().map(|links| links.sample(broker));
                 let certificates =
                     self.certificates.get().map(|certificates| certificates.samples(broker.runtime.wall()));
-                Snapshot { cluster, certificates: certificates.unwrap_or_default(), ..broker.snapshot() }
+                let unfinalized = self.upgrade.unfinalized_for(broker.runtime.wall());
+                let unfinalized_seconds = i64::try_from(unfinalized.as_secs()).unwrap_or(i64::MAX);
+                Snapshot {
+                    cluster,
+                    certificates: certificates.unwrap_or_default(),
+                    unfinalized_seconds,
+                    ..broker.snapshot()
+                }
             }
             None => Snapshot::default(),
         }

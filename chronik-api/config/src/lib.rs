@@ -193,6 +193,11 @@ impl Config {
         !self.cluster.voters.0.is_empty()
     }
 
+    /// Whether the broker uses `node.data_dir`. One that is alone and keeps its topics in memory does not.
+    pub fn has_data_dir(&self) -> bool {
+        self.storage.engine != Engine::Memory || self.is_cluster()
+    }
+
     /// The Kafka listeners, from either way of configuring them. Never empty.
     pub fn listeners(&self) -> Vec<Listener> {
         if self.kafka.listeners.is_empty() {

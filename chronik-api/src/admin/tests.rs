@@ -48,6 +48,7 @@ impl MetricsSource for MockBroker {
             ],
             cluster: None,
             certificates: Vec::new(),
+            unfinalized_seconds: 0,
         }
     }
 }

@@ -115,6 +115,8 @@ impl Scrape {
             m.encode_info(&[("version", env!("CARGO_PKG_VERSION"))])
         })?;
         out.gauge("chronik_ready", "1 once clients are served", i64::from(self.ready))?;
+        let help = "How long features of this release have not been finalized; 0 if all are";
+        out.gauge("chronik_upgrade_unfinalized_seconds", help, self.snapshot.unfinalized_seconds)?;
         out.family_in("process_cpu", "CPU time spent", Unit::Seconds, MetricType::Counter, |mut m| {
             m.encode_counter::<NoLabelSet, f64, f64>(&self.process.cpu_seconds, None)
         })?;

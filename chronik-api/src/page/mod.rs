@@ -27,7 +27,7 @@ mod shares;
 
 use crate::client::{self, To, groups};
 use crate::cluster::StartOptions;
-use crate::config::{Config, Engine, Listener};
+use crate::config::{Config, Listener};
 use crate::observed::Observed;
 use crate::readiness::Readiness;
 use acks::Stages;
@@ -156,8 +156,7 @@ impl Page {
     /// Opens the key that browsers need to see records. Returns the part of the link that contains it, or `None` if they need
     /// none. Called when the data directory exists.
     pub fn open_key(&self, config: &Config) -> Option<String> {
-        let has_directory = config.storage.engine != Engine::Memory || config.is_cluster();
-        self.guard.open_key(|| PageKey::open(has_directory.then_some(config.node.data_dir.as_path())))
+        self.guard.open_key(|| PageKey::open(config.has_data_dir().then_some(config.node.data_dir.as_path())))
     }
 
     /// Refuses requests from other web sites and for other hosts. The error is a message for users.
@@ -329,6 +328,7 @@ impl Page {
             now_ms: broker.runtime.wall().0,
             problems: self.problems(broker, &now.cluster.image, &now.cluster, &history),
             links: self.observed.links().map(|links| links.listed(&now.cluster.image)),
+            upgrade: self.observed.upgrade.status(broker, self.observed.links()),
             history: &history,
             stages: &now.stages,
             stages_before: before.as_ref().map(|before| &before.stages),

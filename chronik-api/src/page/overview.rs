@@ -99,6 +99,8 @@ pub(super) struct LocalData<'a> {
     pub problems: Vec<Problem>,
     /// The links between the nodes.
     pub links: Option<Value>,
+    /// See [`crate::upgrade::Upgrade::status`].
+    pub upgrade: Value,
     pub history: &'a History,
     pub stages: &'a Stages,
     pub stages_before: Option<&'a Stages>,
@@ -129,6 +131,7 @@ pub(super) fn state(snapshots: &Snapshots<'_>, local: &LocalData<'_>) -> Value {
         "problems": problems::to_json(&local.problems),
         "nodes": snapshots.now.nodes.keys().map(|id| node(snapshots.now, local, *id)).collect::<Vec<_>>(),
         "links": local.links,
+        "upgrade": local.upgrade,
         "partitions": image.partitions_count(),
         "in_sync_known": local.controller.is_some(),
         "not_in_sync": not_in_sync.iter().take(NOT_IN_SYNC_MAX).collect::<Vec<_>>(),

@@ -69,6 +69,7 @@ impl Page {
             oldest_transaction: millis(broker.transactions.sample().oldest_ms),
             transaction_max: transactions.max_timeout_ms.duration(),
             waiting_logins: broker.authentication.turns.delayed(),
+            unfinalized_for: self.observed.upgrade.unfinalized_for(now),
             descriptors: process.open_fds.zip(process.max_fds),
             free_bytes_min: broker.config.storage.segment.free_bytes_min.as_u64(),
             status_command: self.status_command.clone(),

@@ -52,6 +52,7 @@ pub async fn serve(
     }
     let membership = opened.membership.as_ref();
     let (monitoring, readiness) = (&bound.monitoring, bound.monitoring.readiness.clone());
+    monitoring.observed.upgrade.clone().follow(broker).await;
     monitoring.observed.set_broker(broker.clone(), membership.map(|membership| membership.links.clone()));
 
     let contexts = clients::contexts(&bound.listeners);

@@ -10,7 +10,7 @@ pub mod child;
 mod process;
 mod wire;
 
-use crate::config::{Config, Engine};
+use crate::config::Config;
 use async_trait::async_trait;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::second_engine::Shadow;
@@ -45,7 +45,7 @@ impl ShadowProcesses {
     /// `program` is this executable. Deletes the files of earlier shadows.
     pub fn new(program: PathBuf, config: &Config) -> Self {
         // A single broker in memory does not own the data directory, and has no engine that uses it.
-        if config.storage.engine != Engine::Memory || config.is_cluster() {
+        if config.has_data_dir() {
             remove(&config.node.data_dir.join(DIRECTORY));
         }
         Self { program, config: config.clone(), stores: Mutex::default(), count: AtomicU64::new(0) }

@@ -21,3 +21,4 @@ mod secure_commands;
 mod shadows;
 mod signals;
 mod small_container;
+mod upgrade;

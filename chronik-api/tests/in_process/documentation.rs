@@ -137,6 +137,7 @@ fn alert_rules_match_problems() {
         format!("process_open_fds / process_max_fds > {}", problems::DESCRIPTORS_SHARE_MAX),
         format!("chronik_certificate_days_left < {}", problems::CERTIFICATE_DAYS_MIN),
         format!("chronik_compaction_due_seconds > {}", problems::COMPACTION_DUE_MAX.as_secs()),
+        format!("chronik_upgrade_unfinalized_seconds > {}", problems::UNFINALIZED_MAX.as_secs()),
     ] {
         assert!(alerts.contains(&limit), "{limit} is not in alerts.yml");
     }

@@ -33,6 +33,8 @@ pub struct Feature {
     pub latest: i16,
     /// The `metadata.version` that levels above 0 require.
     pub requires: i16,
+    /// What its latest level enables, for operators.
+    pub enables: &'static str,
 }
 
 /// In the order in which they are finalized: [`METADATA_VERSION`] first, since the others require it.
@@ -42,17 +44,53 @@ pub const FEATURES: &[Feature] = &[
         min: METADATA_VERSION_MIN,
         latest: METADATA_VERSION_LATEST,
         requires: METADATA_VERSION_MIN,
+        enables: "transactions, users, ACLs, quotas, tokens, and the other features",
     },
-    Feature { name: TRANSACTION_VERSION, min: 0, latest: TRANSACTION_VERSION_LATEST, requires: TRANSACTIONS_SINCE },
-    Feature { name: GROUP_VERSION, min: 0, latest: GROUP_VERSION_LATEST, requires: GROUPS_SINCE },
-    Feature { name: SHARE_VERSION, min: 0, latest: DEAD_LETTERS_SINCE, requires: GROUPS_SINCE },
-    Feature { name: STREAMS_VERSION, min: 0, latest: 1, requires: GROUPS_SINCE },
-    Feature { name: LOG_FORMAT, min: 0, latest: 2, requires: GROUPS_SINCE },
+    Feature {
+        name: TRANSACTION_VERSION,
+        min: 0,
+        latest: TRANSACTION_VERSION_LATEST,
+        requires: TRANSACTIONS_SINCE,
+        enables: "recognition of late requests of transactions (KIP-890)",
+    },
+    Feature {
+        name: GROUP_VERSION,
+        min: 0,
+        latest: GROUP_VERSION_LATEST,
+        requires: GROUPS_SINCE,
+        enables: "group.protocol=consumer (KIP-848)",
+    },
+    Feature {
+        name: SHARE_VERSION,
+        min: 0,
+        latest: DEAD_LETTERS_SINCE,
+        requires: GROUPS_SINCE,
+        enables: "share groups (KIP-932) with dead letters",
+    },
+    Feature {
+        name: STREAMS_VERSION,
+        min: 0,
+        latest: 1,
+        requires: GROUPS_SINCE,
+        enables: "group.protocol=streams (KIP-1071)",
+    },
+    Feature {
+        name: LOG_FORMAT,
+        min: 0,
+        latest: 2,
+        requires: GROUPS_SINCE,
+        enables: "faster reads of batches of 8 to 128 KiB",
+    },
 ];
 
 impl Feature {
     pub fn levels(&self) -> RangeInclusive<i16> {
         self.min..=self.latest
+    }
+
+    /// Whether this level stays for good once it is finalized.
+    pub fn is_permanent(&self, level: i16) -> bool {
+        self.name == LOG_FORMAT && level > 1
     }
 }
 

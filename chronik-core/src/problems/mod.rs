@@ -9,9 +9,11 @@ mod partitions;
 #[cfg(test)]
 mod tests;
 mod transports;
+mod upgrade;
 pub(crate) mod words;
 
 pub use transports::OtherTransport;
+pub use upgrade::{UNFINALIZED_MAX, upgrade_summary};
 
 use crate::ids::NodeId;
 use crate::metadata::Image;
@@ -66,10 +68,11 @@ pub enum Kind {
     CertificateExpires,
     CertificateForOtherHost,
     LoginsWait,
+    NotFinalized,
 }
 
 impl Kind {
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::NoController,
         Self::NotReady,
         Self::NoLeader,
@@ -93,6 +96,7 @@ impl Kind {
         Self::CertificateExpires,
         Self::CertificateForOtherHost,
         Self::LoginsWait,
+        Self::NotFinalized,
     ];
 
     /// The name in `/cluster`, and the alert rule in `alerts.yml` that fires for the same problem.
@@ -121,6 +125,7 @@ impl Kind {
             Self::CertificateExpires => ("certificate_expires", Some("ChronikCertificateExpires")),
             Self::CertificateForOtherHost => ("certificate_for_other_host", Some("ChronikCertificateForOtherHost")),
             Self::LoginsWait => ("logins_wait", None),
+            Self::NotFinalized => ("upgrade_not_finalized", Some("ChronikUpgradeNotFinalized")),
         }
     }
 
@@ -267,6 +272,8 @@ pub struct Facts<'a> {
     pub transaction_max: Duration,
     /// The addresses and users whose logins wait on this node, because many passwords were wrong. No user: all at the address.
     pub waiting_logins: Vec<(IpAddr, Option<String>)>,
+    /// How long this node has supported levels of features that are not finalized.
+    pub unfinalized_for: Duration,
     /// The open file descriptors of this process, and its limit.
     pub descriptors: Option<(u64, u64)>,
     /// With less free space, a broker refuses writes.
@@ -317,6 +324,7 @@ pub fn find(facts: &Facts<'_>) -> Vec<Problem> {
     process(facts, &mut found);
     certificates(facts, &mut found);
     logins(facts, &mut found);
+    upgrade::find(facts, &mut found);
     found.sort_by_key(|problem| !problem.urgent);
     found
 }

@@ -69,6 +69,7 @@ fn healthy(image: &Image) -> Facts<'_> {
         oldest_transaction: Duration::ZERO,
         transaction_max: Duration::from_secs(900),
         waiting_logins: Vec::new(),
+        unfinalized_for: Duration::ZERO,
         descriptors: Some((100, 1_000)),
         free_bytes_min: 5,
         status_command: "chronik cluster status".into(),
@@ -83,6 +84,17 @@ fn kinds(facts: &Facts<'_>) -> Vec<Kind> {
 fn a_healthy_cluster_has_no_problem() {
     let image = image(&[("t", 1, &[1, 2, 3])], &[]);
     assert_eq!(find(&healthy(&image)), []);
+}
+
+#[test]
+fn an_upgrade_is_reported_when_it_has_not_been_finalized_for_a_week() {
+    // All nodes have registered as those of the first release do.
+    let image = image(&[], &[]);
+    assert_eq!(find(&Facts { unfinalized_for: UNFINALIZED_MAX, ..healthy(&image) }), []);
+    let found = find(&Facts { unfinalized_for: 2 * UNFINALIZED_MAX, ..healthy(&image) });
+    let [Problem { kind: Kind::NotFinalized, urgent: false, what, todo, .. }] = &found[..] else { panic!("{found:?}") };
+    assert!(what.contains("14 days ago and is not finalized: metadata.version, transaction.version"), "{what}");
+    assert!(todo.starts_with("Install this release on nodes 1, 2 and 3."), "{todo}");
 }
 
 #[test]

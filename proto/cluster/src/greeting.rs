@@ -74,6 +74,9 @@ pub struct Hello {
     /// The lane only tests the transport and belongs to no session. The receiver sends each ping back with its body.
     #[prost(bool, tag = "17")]
     pub is_probe: bool,
+    /// The version of the sender's program, for operators. Earlier releases send none.
+    #[prost(string, tag = "18")]
+    pub release: String,
 }
 
 /// The reply to [`Hello`].
@@ -105,4 +108,6 @@ pub struct Welcome {
     pub as_of: u64,
     #[prost(uint32, tag = "12")]
     pub protocol_revision: u32,
+    #[prost(string, tag = "13")]
+    pub release: String,
 }

@@ -22,6 +22,10 @@ const MAGIC: u64 = u64::from_be_bytes(*b"CHRONIK\x01");
 const STRANGERS_MAX: usize = 64;
 /// Maximum number of lanes of a session.
 const LANES_MAX: u32 = 64;
+/// The version of this program, which all crates of the workspace share.
+pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
+/// The version that another node names is cut to this length.
+const RELEASE_CHARS_MAX: usize = 64;
 
 /// The two planes between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -186,6 +190,8 @@ pub struct Peer {
     pub address: String,
     /// The additions to the protocol that the node knows: see [`PROTOCOL_REVISION`].
     pub protocol_revision: u32,
+    /// Its [`RELEASE`]; empty if not given.
+    pub release: String,
 }
 
 /// The position of a lane within a session.
@@ -241,6 +247,7 @@ async fn exchange(lane: &mut Lane, own: &Identity, to: NodeId, place: Place) -> 
         as_of,
         protocol_revision: PROTOCOL_REVISION,
         is_probe: place.is_probe,
+        release: RELEASE.into(),
     };
     send(lane, HELLO, hello.encode_to_vec()).await?;
     receive(lane, WELCOME).await
@@ -274,11 +281,12 @@ pub async fn greet(lane: &mut Lane, own: &Identity, to: &Endpoint, place: Place)
         your_directories,
         as_of,
         protocol_revision,
+        release,
         ..
     } = exchange(lane, own, to.node, place).await?;
     let (cluster_id, told) = (own.cluster_id(), told(your_directories, as_of));
-    let peer =
-        peer(node_id, directory_id, broker_epoch, theirs, address).map(|peer| Peer { protocol_revision, ..peer });
+    let peer = peer(node_id, directory_id, broker_epoch, theirs, address, &release)
+        .map(|peer| Peer { protocol_revision, ..peer });
     let is_known = same_version(protocol_version, NodeId(node_id), own)
         .and_then(|()| check_peer(node_of(lane), own, &cluster_id, peer.as_ref().map_err(ToString::to_string)?));
     if is_known.is_ok() {
@@ -321,6 +329,7 @@ pub async fn answer(
         your_directories: directories.iter().map(|directory| directory.to_vec()).collect(),
         as_of,
         protocol_revision: PROTOCOL_REVISION,
+        release: RELEASE.into(),
     };
     send(lane, WELCOME, welcome.encode_to_vec()).await?;
     match checked {
@@ -347,7 +356,7 @@ fn check_hello(
     // Checked first, because fields may have another meaning in another version.
     same_version(hello.protocol_version, NodeId(hello.node_id), own)?;
     let Hello { directory_id, cluster_id: theirs, address, .. } = hello.clone();
-    let peer = peer(hello.node_id, directory_id, hello.broker_epoch, theirs, address);
+    let peer = peer(hello.node_id, directory_id, hello.broker_epoch, theirs, address, &hello.release);
     let peer = Peer { protocol_revision: hello.protocol_revision, ..peer.map_err(|why| why.to_string())? };
     if hello.plane != own.plane.name() {
         let (theirs, ours) = (&hello.plane, own.plane.name());
@@ -405,9 +414,11 @@ fn peer(
     broker_epoch: i64,
     cluster_id: String,
     address: String,
+    release: &str,
 ) -> Result<Peer, HandshakeError> {
     let (directory_id, broker_epoch) = (directory(directory_id)?, Offset(broker_epoch));
-    Ok(Peer { node: NodeId(node), directory_id, broker_epoch, cluster_id, address, protocol_revision: 0 })
+    let release = release.chars().filter(char::is_ascii_graphic).take(RELEASE_CHARS_MAX).collect();
+    Ok(Peer { node: NodeId(node), directory_id, broker_epoch, cluster_id, address, protocol_revision: 0, release })
 }
 
 fn directory(id: Vec<u8>) -> Result<[u8; 16], HandshakeError> {
@@ -460,6 +471,7 @@ mod tests {
             as_of: 0,
             protocol_revision: 4,
             is_probe: false,
+            release: "1.2\n.3".into(),
         }
     }
 
@@ -476,14 +488,15 @@ mod tests {
             cluster_id: "mine".into(),
             address: "host-2:9093".into(),
             protocol_revision: 4,
+            release: "1.2.3".into(),
         };
         let place = Place { session: 3, lane: 1, lanes: 3, is_probe: false };
         assert_eq!(checked(&hello(), Some(NodeId(2))), Ok((peer.clone(), place)));
         let joining = Hello { cluster_id: String::new(), ..hello() };
         let peer = Peer { cluster_id: String::new(), ..peer };
         assert_eq!(checked(&joining, None), Ok((peer.clone(), place)), "of no cluster yet");
-        let first_release = Hello { protocol_revision: 0, address: String::new(), ..joining };
-        let peer = Peer { protocol_revision: 0, address: String::new(), ..peer };
+        let first_release = Hello { protocol_revision: 0, address: String::new(), release: String::new(), ..joining };
+        let peer = Peer { protocol_revision: 0, address: String::new(), release: String::new(), ..peer };
         assert_eq!(checked(&first_release, None), Ok((peer, place)), "of the first release");
     }
 

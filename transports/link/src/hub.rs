@@ -259,6 +259,7 @@ impl Hub {
                 is_encrypted: live.is_some_and(|session| session.is_encrypted()),
                 trouble: dialled.trouble.clone().filter(|_| live.is_none()),
                 protocol_revision: live.map(|session| session.peer.protocol_revision),
+                release: live.map(|session| session.peer.release.clone()).unwrap_or_default(),
             }
         });
         let others = peers.live.iter().filter(|(node, _)| !peers.dialled.contains_key(node));
@@ -271,6 +272,7 @@ impl Hub {
             is_encrypted: session.is_encrypted(),
             trouble: None,
             protocol_revision: Some(session.peer.protocol_revision),
+            release: session.peer.release.clone(),
         });
         known.chain(others).collect()
     }

@@ -177,6 +177,8 @@ pub struct PeerStatus {
     pub trouble: Option<String>,
     /// The additions to the protocol that the peer knows. `None` if there is no session.
     pub protocol_revision: Option<u32>,
+    /// The version of its program. Empty if there is no session, or if it names none.
+    pub release: String,
 }
 
 /// Takes the frames about transports, which are not for the [`Owner`]. Must not block.

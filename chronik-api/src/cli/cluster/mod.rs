@@ -1,11 +1,13 @@
-//! `chronik cluster certs|status|transport|check-links|drain|add-voter|remove-voter|unregister`.
+//! `chronik cluster certs|status|transport|check-links|drain|upgrade|add-voter|remove-voter|unregister`.
 
 mod admin;
+mod both_ports;
 pub(super) mod certs;
 mod check_links;
 mod drain;
 mod status;
 mod transport;
+mod upgrade;
 mod voters;
 
 use super::output::Failure;
@@ -33,6 +35,10 @@ pub(super) enum ClusterCommand {
     /// knows the cause, and otherwise after 2 minutes. It needs the rights to describe and alter the cluster and its
     /// configurations, and to describe all topics.
     Drain(Box<drain::DrainArgs>),
+    /// Show each node's release and the features that are not finalized, or finalize them
+    ///
+    /// Until an upgrade is finalized, the nodes use only what the earlier release knows, and each can return to it.
+    Upgrade(Box<upgrade::UpgradeArgs>),
     /// Give a node a vote on the metadata
     AddVoter(voters::VoterArgs),
     /// Take a node's vote on the metadata away; the node stays in the cluster
@@ -48,6 +54,7 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Transport(args) => transport::run(&args),
         ClusterCommand::CheckLinks(args) => check_links::run(&args),
         ClusterCommand::Drain(args) => drain::run(&args),
+        ClusterCommand::Upgrade(args) => upgrade::run(&args),
         ClusterCommand::AddVoter(args) => voters::add(&args),
         ClusterCommand::RemoveVoter(args) => voters::remove(&args),
         ClusterCommand::Unregister(args) => voters::unregister(&args),

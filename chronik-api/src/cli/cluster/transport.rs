@@ -1,15 +1,14 @@
 //! `chronik cluster transport`: shows the transports of all links, and changes the rules for them.
 
-use super::admin::{DEFAULT_ADMIN, Endpoint};
+use super::admin::Endpoint;
+use super::both_ports::BothPorts;
 use super::status::text;
-use crate::cli::ClientArgs;
 use crate::cli::configs::{self, Owner};
 use crate::cli::output::{Failure, Table, print_json, printable};
 use chronik_core::metadata::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT, TransportRules};
 use clap::Args;
 use serde_json::{Value, json};
 use std::io::{self, Write};
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 const PLANES: [(&str, &str); 2] = [("raft", RAFT_TRANSPORT), ("replication", REPLICATION_TRANSPORT)];
@@ -28,17 +27,8 @@ pub(in crate::cli) struct TransportArgs {
     /// Remove the rules, so that the configuration files apply again
     #[arg(long)]
     reset: bool,
-    /// A node's admin address, which reports the links; with https:// in front if admin.tls is set there
-    #[arg(long, value_name = "HOST:PORT", default_value = DEFAULT_ADMIN, env = "CHRONIK_ADMIN")]
-    admin: String,
-    /// A file with the token of the admin endpoint (admin.token_file)
-    #[arg(long, value_name = "FILE", env = "CHRONIK_ADMIN_TOKEN_FILE")]
-    admin_token_file: Option<PathBuf>,
-    /// The certificate authority of the admin endpoint (PEM)
-    #[arg(long, value_name = "FILE", env = "CHRONIK_ADMIN_CA")]
-    admin_ca: Option<PathBuf>,
     #[command(flatten)]
-    client: ClientArgs,
+    ports: BothPorts,
 }
 
 pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
@@ -50,8 +40,7 @@ pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
         return Err(Failure::usage("--reset removes the rules: leave out either it or the new rules"));
     }
     let parsed = TransportRules::parse(rules.as_deref().unwrap_or_default()).map_err(Failure::usage)?;
-    let (token_file, ca) = (args.admin_token_file.as_deref(), args.admin_ca.as_deref());
-    let admin = Endpoint { address: &args.admin, token_file, ca, seconds: args.client.timeout, prefix: "admin-" };
+    let admin = args.ports.endpoint();
     let mut status = admin.get("/cluster")?;
     if !status["links"].is_array() {
         let why = if status["alone"] == true {
@@ -59,7 +48,7 @@ pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
         } else {
             "has not joined its cluster yet, or runs an older release"
         };
-        return Err(Failure::failed(format!("the broker at {} {why}: it reports no links", args.admin)));
+        return Err(Failure::failed(format!("the broker at {} {why}: it reports no links", args.ports.admin)));
     }
     let changes = rules.is_some() || args.reset;
     if changes {
@@ -73,7 +62,7 @@ pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
         status = follow(&admin, planes, rules.as_deref())?;
     }
     let (mut out, links) = (io::stdout().lock(), links(&status, planes));
-    match args.client.json {
+    match args.ports.client.json {
         true => print_json(&mut out, &json!({ "rules": status["transport_rules"], "links": links }))?,
         false => show(&status, planes, &mut out)?,
     }
@@ -86,13 +75,7 @@ pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
 }
 
 fn set(args: &TransportArgs, planes: &[(&str, &str)], rules: Option<&str>, status: &Value) -> Result<(), Failure> {
-    let mut client = args.client.connect()?;
-    if client.metadata(Some(&[]), false)?.cluster_id.as_deref() != status["cluster_id"].as_str() {
-        let (bootstrap, admin) = (&args.client.bootstrap, &args.admin);
-        return Err(Failure::usage(format!(
-            "--bootstrap {bootstrap} and --admin {admin} belong to different clusters"
-        )));
-    }
+    let mut client = args.ports.connect(status)?;
     let changes: Vec<_> = planes.iter().map(|(_, name)| (*name, rules)).collect();
     Ok(client.retry(|client| {
         let to = client.controller()?;

@@ -55,8 +55,9 @@ pub(super) fn run(args: &RotateArgs) -> Result<(), Failure> {
     if present.iter().any(|info| info.salt.is_empty()) {
         return Err(Failure::failed(format!(
             "the old password of {} cannot stay valid: this needs chronik with {METADATA_VERSION} {OLD_PASSWORDS_SINCE} or higher\n  \
-             Raise it when no node will return to an earlier release: kafka-features.sh --bootstrap-server HOST:PORT upgrade \
-             --feature {METADATA_VERSION}={METADATA_VERSION_LATEST}\n  Or change the password at once: chronik user create {}",
+             Raise it when no node will return to an earlier release, with `chronik cluster upgrade --finalize` or: \
+             kafka-features.sh --bootstrap-server HOST:PORT upgrade --feature {METADATA_VERSION}={METADATA_VERSION_LATEST}\n  \
+             Or change the password at once: chronik user create {}",
             args.name, args.name
         )));
     }

@@ -47,6 +47,18 @@ const links = state => state.links?.length > 0 && el('details', null,
     { name: 'Note', wide: true, cell: it => (it.why ? untrusted(it.why) : it.wanted === it.transport ? '' : `changes to ${it.wanted}`) },
   ], state.links, { key: it => `${it.plane} ${it.nodes}`, titled: true }))
 
+const release = node => (node.release ? untrusted(node.release) : node.protocol_revision === null ? 'not connected' : 'an earlier one')
+
+const releasesDiffer = all => new Set(all.filter(node => node.protocol_revision !== null).map(node => node.release)).size > 1
+
+const upgrade = ({ upgrade: it }) => (it.unfinalized.length > 0 || releasesDiffer(it.nodes)) && el('section', null,
+  el('h2', null, 'Upgrade'),
+  el('p', null, it.summary, ' ', it.todo && withCode(it.todo)),
+  table('Releases', [
+    { name: 'Node', cell: node => String(node.node) },
+    { name: 'Release', cell: release },
+  ], it.nodes, { key: node => node.node, titled: true }))
+
 const behind = state => (state.not_in_sync_count > 0 || !state.in_sync_known) && el('section', null,
   el('h2', null, 'Partitions that are not in sync'),
   !state.in_sync_known ? el('p', null, 'Which replicas are in sync is not known without a controller.') : table(state.not_in_sync_count > state.not_in_sync.length
@@ -72,6 +84,7 @@ function overview(state) {
     el('h2', null, 'Nodes'),
     nodes(state),
     links(state),
+    upgrade(state),
     behind(state),
     el('div', { class: 'two' },
       el('section', null, el('h2', null, 'Busiest topics'), topicsTable('Writes are records per second', busiest, true)),

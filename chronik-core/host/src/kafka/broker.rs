@@ -193,6 +193,7 @@ impl Broker {
             throttles: self.partitions.throttling().samples().to_vec(),
             cluster: None,
             certificates: Vec::new(),
+            unfinalized_seconds: 0,
         }
     }
 }

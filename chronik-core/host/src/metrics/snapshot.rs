@@ -28,6 +28,8 @@ pub struct Snapshot {
     /// `None` for a single broker.
     pub cluster: Option<ClusterSample>,
     pub certificates: Vec<CertificateSample>,
+    /// How long this node has supported levels of features that are not finalized.
+    pub unfinalized_seconds: i64,
 }
 
 /// The cluster, as this node sees it.

@@ -6,8 +6,8 @@ use crate::metadata::records::{METADATA_VERSION, METADATA_VERSION_LATEST};
 /// The cluster's `metadata.version` is too low for a change. Nodes of earlier releases could not read its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "This needs {METADATA_VERSION} {needs}, and the cluster has {level}. Raise it when no node will return to an earlier release: \
-     kafka-features.sh --bootstrap-server HOST:PORT upgrade --feature {METADATA_VERSION}={METADATA_VERSION_LATEST}"
+    "This needs {METADATA_VERSION} {needs}, and the cluster has {level}. Raise it when no node will return to an earlier release, \
+     with `chronik cluster upgrade --finalize` or: kafka-features.sh --bootstrap-server HOST:PORT upgrade --feature {METADATA_VERSION}={METADATA_VERSION_LATEST}"
 )]
 pub struct LevelTooLow {
     pub needs: i16,

@@ -27,6 +27,7 @@ mod partition_state;
 mod placement;
 mod reassign;
 mod scram_credentials;
+mod unfinalized;
 mod update_features;
 
 pub use acls::{ACLS_PER_REQUEST_MAX, AlterAclsError, create_acls, delete_acls};
@@ -68,6 +69,7 @@ pub use reassign::{ReassignError, ReassignReply, Reassigning, Reassignment, reas
 pub use scram_credentials::{
     AlterScramError, AlterScramReply, OLD_PASSWORD_MAX, ScramAlteration, alter_scram_credentials, remove_old_passwords,
 };
+pub use unfinalized::{Unfinalized, unfinalized};
 pub use update_features::{FeatureUpdate, UpdateFeaturesError, UpdateKind, update_features};
 
 use super::image::Image;

@@ -6,7 +6,7 @@
 use super::Decision;
 use super::bootstrap::{feature_level, levels, supported_features};
 use crate::ids::NodeId;
-use crate::metadata::features::{FEATURES, Feature, LOG_FORMAT};
+use crate::metadata::features::{FEATURES, Feature, LOG_FORMAT, feature};
 use crate::metadata::image::Image;
 use crate::metadata::names::TRANSACTION_STATE;
 use crate::metadata::records::{METADATA_VERSION, Record, TRANSACTIONS_SINCE};
@@ -101,7 +101,7 @@ pub fn update_features(
             }
             _ => {}
         }
-        if name == LOG_FORMAT && level < was && was > 1 {
+        if level < was && feature(&name).is_some_and(|feature| feature.is_permanent(was)) {
             return Err(UpdateFeaturesError::HasLogFormat { level, was });
         }
         // The levels of other features are checked below.

@@ -147,6 +147,9 @@ fn one_broker_grows_into_three_nodes_and_may_then_fail() {
     cluster.start_node(third, &[]);
     cluster.wait("three nodes vote", Cluster::is_whole);
     replicate(&cluster);
+    // One link of this node was dialled by the other node, and one by itself.
+    let releases = run(&cluster, second, &format!("cluster upgrade --admin {}", cluster.admin(second)));
+    assert_eq!(releases.matches(env!("CARGO_PKG_VERSION")).count(), 3, "{releases}");
     eprintln!("the longest pause while the broker grew: {:?}", writer.gaps(began).into_values().max());
 
     cluster.kill(1);

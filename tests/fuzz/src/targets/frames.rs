@@ -193,6 +193,7 @@ fn hello(plane: Plane) -> Frame {
         as_of: 5,
         protocol_revision: PROTOCOL_REVISION,
         is_probe: false,
+        release: "1.2.3".into(),
     };
     Frame::new(HELLO, GREETING).with(hello.encode_to_vec().into())
 }
@@ -211,6 +212,7 @@ fn welcome() -> Frame {
         your_directories: vec![vec![1; 16]],
         as_of: 5,
         protocol_revision: PROTOCOL_REVISION,
+        release: "1.2.3".into(),
     };
     Frame::new(WELCOME, GREETING).with(welcome.encode_to_vec().into())
 }

@@ -23,7 +23,7 @@ const SHARE_SINCE: i16 = 6;
 const BATCHED_SINCE: i16 = 4;
 /// The level is [`TRANSACTIONS_SINCE`](chronik_core::metadata::records::TRANSACTIONS_SINCE) or higher.
 const TRANSACTIONS_NEED_LEVEL: &str = "transactions need metadata.version 31 or higher: when all brokers have been upgraded, run \
-                                       kafka-features.sh upgrade --feature metadata.version=34";
+                                       `chronik cluster upgrade --finalize` or kafka-features.sh upgrade --feature metadata.version=34";
 
 impl Handler for FindCoordinatorRequest {
     fn handle(self, call: Call) -> Reply<FindCoordinatorResponse> {

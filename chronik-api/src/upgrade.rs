@@ -1,0 +1,142 @@
+//! The state of an upgrade: the releases of the nodes, and which features are not finalized since when.
+//!
+//! The metadata has no times. So each node notes when it first ran with levels that were not finalized, in a file that exists
+//! only until they are.
+
+use crate::cluster::links::ClusterLinks;
+use chronik_core::ids::NodeId;
+use chronik_core::metadata::Image;
+use chronik_core::metadata::controller::{Unfinalized, unfinalized};
+use chronik_core::problems::upgrade_summary;
+use chronik_core::time::Timestamp;
+use chronik_host::kafka::broker::Broker;
+use chronik_host::runtime::{Runtime, lock};
+use chronik_link::handshake::{PROTOCOL_REVISION, RELEASE};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use std::{fs, io};
+
+/// The file of the note in the data directory.
+const FILE: &str = "unfinalized.json";
+
+/// When levels were first found not to be finalized.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Note {
+    since: Timestamp,
+    levels: BTreeMap<String, i64>,
+}
+
+impl Note {
+    /// The note for this image. The former one holds while one of its levels is not finalized.
+    fn next(former: Option<Self>, image: &Image, now: Timestamp) -> Option<Self> {
+        let left = unfinalized(image);
+        let is_left = |(name, level): (&String, &i64)| {
+            left.iter().any(|it| it.feature.name == name && i64::from(it.level) < *level)
+        };
+        let levels = left.iter().map(|it| (it.feature.name.to_owned(), it.feature.latest.into())).collect();
+        former
+            .filter(|note| note.levels.iter().any(is_left))
+            .or((!left.is_empty()).then_some(Self { since: now, levels }))
+    }
+
+    /// `None` if the file is missing or damaged. The time then begins again.
+    fn read(file: &Path) -> Option<Self> {
+        let stored: Value = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
+        let levels = serde_json::from_value(stored["levels"].clone()).ok()?;
+        Some(Self { since: Timestamp(stored["since_ms"].as_i64()?), levels })
+    }
+
+    fn store(note: Option<&Self>, file: &Path) -> io::Result<()> {
+        match note {
+            Some(note) => fs::write(file, json!({ "since_ms": note.since.0, "levels": note.levels }).to_string()),
+            None => fs::remove_file(file),
+        }
+    }
+}
+
+/// Knows since when features are not finalized.
+#[derive(Default)]
+pub struct Upgrade {
+    note: Mutex<Option<Note>>,
+}
+
+impl Upgrade {
+    /// Reads the note, and keeps it up to date until the metadata stops.
+    pub async fn follow(self: Arc<Self>, broker: &Broker) {
+        let (config, runtime) = (&broker.config, broker.runtime.clone());
+        let file = config.has_data_dir().then(|| config.node.data_dir.join(FILE));
+        if let Some(file) = file.clone() {
+            let stored = runtime.blocking(move || Note::read(&file)).await;
+            *lock(&self.note) = stored;
+        }
+        let mut images = broker.metadata.subscribe();
+        let image = images.borrow_and_update().clone();
+        self.update(&runtime, image, file.clone()).await;
+        tokio::spawn(async move {
+            while images.changed().await.is_ok() {
+                let image = images.borrow_and_update().clone();
+                self.update(&runtime, image, file.clone()).await;
+            }
+        });
+    }
+
+    async fn update(&self, runtime: &Runtime, image: Arc<Image>, file: Option<PathBuf>) {
+        let former = lock(&self.note).clone();
+        let note = Note::next(former.clone(), &image, runtime.wall());
+        lock(&self.note).clone_from(&note);
+        if let Some(file) = file.filter(|_| note != former)
+            && let Err(why) = runtime.blocking(move || Note::store(note.as_ref(), &file)).await
+        {
+            tracing::warn!(
+                "{FILE} in the data directory cannot be changed, so a restart may misjudge the age of the upgrade: {why}"
+            );
+        }
+    }
+
+    fn since(&self) -> Option<Timestamp> {
+        lock(&self.note).as_ref().map(|note| note.since)
+    }
+
+    /// How long features have not been finalized; zero if all are.
+    pub fn unfinalized_for(&self, now: Timestamp) -> Duration {
+        let millis = self.since().map_or(0, |since| now.0.saturating_sub(since.0));
+        Duration::from_millis(u64::try_from(millis).unwrap_or(0))
+    }
+
+    /// The part `upgrade` of `/cluster` and of the page.
+    pub fn status(&self, broker: &Broker, links: Option<&ClusterLinks>) -> Value {
+        let (image, now) = (broker.metadata.image(), broker.runtime.wall());
+        let peers = links.map(|links| links.raft.status()).unwrap_or_default();
+        let node = |id: &NodeId| {
+            let (release, revision) = match peers.iter().find(|peer| peer.node == *id) {
+                _ if *id == broker.node => (RELEASE, Some(PROTOCOL_REVISION)),
+                Some(peer) => (&*peer.release, peer.protocol_revision),
+                None => ("", None),
+            };
+            json!({ "node": id.0, "release": (!release.is_empty()).then_some(release), "protocol_revision": revision })
+        };
+        let feature = |Unfinalized { feature, level, lacking }: &Unfinalized| {
+            json!({
+                "feature": feature.name,
+                "level": level,
+                "latest": feature.latest,
+                "enables": feature.enables,
+                "permanent": feature.is_permanent(feature.latest),
+                "lacking": lacking.iter().map(|node| node.0).collect::<Vec<_>>(),
+            })
+        };
+        let left = unfinalized(&image);
+        let (summary, todo) = upgrade_summary(&left, self.unfinalized_for(now));
+        json!({
+            "nodes": image.brokers().keys().map(node).collect::<Vec<_>>(),
+            "unfinalized": left.iter().map(feature).collect::<Vec<_>>(),
+            // The note follows the image by a moment.
+            "since_ms": (!left.is_empty()).then(|| self.since().unwrap_or(now).0),
+            "summary": summary,
+            "todo": todo,
+        })
+    }
+}

@@ -93,6 +93,27 @@ fn voters(cluster: &Cluster) -> String {
     cluster.status(1).unwrap_or_default()["quorum"]["voters"].to_string()
 }
 
+/// Checks that votes which an operator takes away do not come back by themselves, not even after a restart.
+fn votes_stay_removed(cluster: &mut Cluster) {
+    let stays_alone = |cluster: &Cluster| {
+        cluster.wait("the first node hears all nodes", |cluster| {
+            let members = cluster.status(1).and_then(|status| status["raft"].as_array().cloned());
+            members.is_some_and(|members| members.iter().all(|member| member["active"] == true))
+        });
+        std::thread::sleep(SEVERAL_ROUNDS);
+        assert_eq!(voters(cluster), "[1]");
+    };
+    run(cluster, 1, "cluster remove-voter 3");
+    run(cluster, 1, "cluster remove-voter 2");
+    stays_alone(cluster);
+    cluster.kill(1);
+    cluster.start_node(1, &[]);
+    stays_alone(cluster);
+    run(cluster, 1, "cluster add-voter 2");
+    run(cluster, 1, "cluster add-voter 3");
+    cluster.wait("three nodes vote again", Cluster::is_whole);
+}
+
 /// Gives the topics of the test a replica on each node. The controller does that for the internal ones.
 fn replicate(cluster: &Cluster) {
     let topic = |(name, partitions): (&str, i32)| {
@@ -151,6 +172,7 @@ fn one_broker_grows_into_three_nodes_and_may_then_fail() {
     let releases = run(&cluster, second, &format!("cluster upgrade --admin {}", cluster.admin(second)));
     assert_eq!(releases.matches(env!("CARGO_PKG_VERSION")).count(), 3, "{releases}");
     eprintln!("the longest pause while the broker grew: {:?}", writer.gaps(began).into_values().max());
+    votes_stay_removed(&mut cluster);
 
     cluster.kill(1);
     writer.goes_on("without the first node");
@@ -166,13 +188,5 @@ fn one_broker_grows_into_three_nodes_and_may_then_fail() {
     cluster.start_node(1, &[]);
     cluster.wait("the first node is back", Cluster::is_whole);
     check(&cluster, &[writer.finish()]);
-
-    // Votes that an operator takes away do not come back.
-    run(&cluster, 1, "cluster remove-voter 3");
-    run(&cluster, 1, "cluster remove-voter 2");
-    std::thread::sleep(SEVERAL_ROUNDS);
-    assert_eq!(voters(&cluster), "[1]");
-    run(&cluster, 1, "cluster add-voter 2");
-    run(&cluster, 1, "cluster add-voter 3");
     replicas_are_the_same(&mut cluster);
 }

@@ -12,7 +12,7 @@ use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::wal::{EngineError, WalEngine};
 use chronik_host::cluster::disk::{Disk, DiskError, NoReserve, Stored};
-use chronik_host::cluster::growth::{Growth, GrowthError, Standing};
+use chronik_host::cluster::growth::{Growth, GrowthError, MetadataPlace};
 use chronik_host::cluster::opening;
 use chronik_host::metadata::OpenError;
 use chronik_host::metadata::single::SingleLog;
@@ -86,22 +86,26 @@ pub async fn check(
     if config.is_cluster() && single.is_none() {
         return Ok(None);
     }
-    let standing = Standing::of(single.as_ref(), stored(&metadata, purpose).await?);
+    let place = MetadataPlace::of(single.as_ref(), stored(&metadata, purpose).await?);
     // A broker without topics has nothing that could be hidden.
     let topics = single.as_ref().map_or(0, |single| single.image.topics_count());
-    match (config.is_cluster(), standing, topics) {
-        (_, Standing::GrownAndLost, _) => Err(DirectoryError::MetadataLost { directory }),
-        (false, Standing::Grown, _) | (false, Standing::InCluster, 0) => Err(DirectoryError::InCluster { directory }),
-        (false, Standing::InCluster, _) => {
+    match (config.is_cluster(), place, topics) {
+        (_, MetadataPlace::GrownAndLost, _) => Err(DirectoryError::MetadataLost { directory }),
+        (false, MetadataPlace::Grown, _) | (false, MetadataPlace::InCluster, 0) => {
+            Err(DirectoryError::InCluster { directory })
+        }
+        (false, MetadataPlace::InCluster, _) => {
             tracing::warn!(directory, "topics of the cluster that this broker was in are not served");
             Ok(None)
         }
-        (true, Standing::InCluster, 1..) => {
+        (true, MetadataPlace::InCluster, 1..) => {
             tracing::warn!(directory, "{topics} topics from before this broker was in a cluster are not served");
             Ok(None)
         }
-        (false, Standing::Alone { .. }, _) | (true, Standing::Grown | Standing::InCluster, _) => Ok(None),
-        (true, Standing::Alone { is_copied }, _) => {
+        (false, MetadataPlace::Alone { .. }, _) | (true, MetadataPlace::Grown | MetadataPlace::InCluster, _) => {
+            Ok(None)
+        }
+        (true, MetadataPlace::Alone { is_copied }, _) => {
             let node = NodeId(config.node.id);
             let refusal = if config.cluster.voters.0.iter().any(|voter| voter.node != node.0) {
                 DirectoryError::RanAlone { directory, topics, node }

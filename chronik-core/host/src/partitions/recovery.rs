@@ -109,11 +109,17 @@ mod tests {
         }
         let mut expected = Recovering::new(log.state(), None);
         batches.iter().for_each(|batch| expected.replay(batch));
-        let range = ReadRange { from: Offset(1), upto: Offset(200), max_bytes: 1 << 20, min_one: true };
-        let (chunk, mut probe) = (log.in_files(range).expect("it is in memory"), Recovering::new(log.state(), None));
-        assert_eq!(chunk.parts.iter().try_for_each(|part| replay_headers(part, &mut probe)), Some(()));
-        assert_eq!(probe.next_read(), Some(chunk.next_offset));
+        let expected = expected.finish(Timestamp(2)).checkpoint;
+        // The engine decides which parts are read whole.
         let Ok(recovering) = recover(&log).await else { panic!("the log is intact") };
-        assert_eq!(recovering.finish(Timestamp(2)).checkpoint, expected.finish(Timestamp(2)).checkpoint);
+        assert_eq!(recovering.finish(Timestamp(2)).checkpoint, expected);
+
+        let bytes: Vec<u8> = batches.iter().flat_map(|batch| batch.to_payload().to_bytes()).collect();
+        let path = home.path().join("batches");
+        std::fs::write(&path, &bytes).expect("written");
+        let file = Arc::new(std::fs::File::open(path).expect("opened"));
+        let mut recovering = Recovering::new(log.state(), None);
+        assert_eq!(replay_headers(&InFile { file, position: 0, bytes: bytes.len() }, &mut recovering), Some(()));
+        assert_eq!(recovering.finish(Timestamp(2)).checkpoint, expected);
     }
 }

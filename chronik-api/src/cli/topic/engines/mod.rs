@@ -56,7 +56,7 @@ pub(in crate::cli) struct MoveArgs {
 }
 
 fn change(client: &mut Client, topic: &str, changes: &[(&str, Option<&str>)]) -> Result<(), Failure> {
-    Ok(client.retry(|client| {
+    Ok(client.retry_anywhere(|client| {
         let to = client.controller()?;
         configs::alter(client, to, Owner::Topic(topic), changes, false, || {
             format!("changing the storage of topic {topic}")

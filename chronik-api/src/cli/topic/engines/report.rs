@@ -33,9 +33,9 @@ fn megabytes(bytes: u64) -> String {
 
 impl Report {
     pub fn of(client: &mut Client, topic: &str) -> Result<Self, ClientError> {
-        let described = client.retry(|client| client.describe_topic(topic, false))?;
+        let described = client.retry_anywhere(|client| client.describe_topic(topic, false))?;
         let doing = || format!("asking for the storage of topic {topic}");
-        let values = client.retry(|client| {
+        let values = client.retry_anywhere(|client| {
             // The controller knows a change first.
             let (to, names) = (client.controller()?, [STORAGE, MOVE, SHADOW].map(Into::into).to_vec());
             configs::describe(client, to, Owner::Topic(topic), Some(names), doing)

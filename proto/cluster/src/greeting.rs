@@ -22,6 +22,9 @@ pub const TRANSPORTS_SINCE: u32 = 4;
 /// The first revision in which followers ask for sealed segments as files.
 pub const FILES_SINCE: u32 = 5;
 
+/// The first revision in which the answer to a join request may name the leader.
+pub const LEADER_ADDRESS_SINCE: u32 = 5;
+
 /// The first frame of a lane, sent by the node that dialled.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Hello {

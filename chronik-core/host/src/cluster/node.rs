@@ -14,7 +14,7 @@ mod moves;
 mod sole_voter;
 
 use self::controller::{ControllerState, Reply};
-use self::members::AddressProbes;
+use self::members::{ASK_THE_LEADER, AddressProbes};
 use super::alter_partition;
 use super::controller_client::ControllerClient;
 use super::disk::{Disk, DiskError};
@@ -163,6 +163,7 @@ pub struct Node {
     roles: watch::Sender<Role>,
     status: watch::Sender<QuorumStatus>,
     status_at: Monotonic,
+    /// The configured voters, and the leaders that they have named to this node while it joined.
     configured: Vec<Peer>,
     forwarded: watch::Receiver<Option<Arc<dyn Forwarded>>>,
     is_for_controller: fn(&[u8]) -> bool,
@@ -503,7 +504,8 @@ impl Node {
                 }
             }
             ASK_CONTROLLER => self.controller_client.deliver(number, body),
-            // Nodes other than the leader refuse without a reason, and so do earlier releases.
+            ASK_TO_JOIN if body.first() == Some(&ASK_THE_LEADER) => self.handle_leader_address(&body[1..]),
+            // Earlier releases may refuse without a reason.
             ASK_TO_JOIN if self.joining && body.len() > 1 => {
                 let why = String::from_utf8_lossy(&body[1..]).chars().filter(|c| !c.is_control()).collect();
                 if self.refusal.as_ref() != Some(&why) {

@@ -252,3 +252,20 @@ fn security_is_switched_on_while_clients_write() {
     let mut cluster = Cluster::start(3, &["cluster.tls.cert=", "cluster.tls.key=", "cluster.tls.ca="]);
     securing::switch_on(&mut cluster, &client);
 }
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_node_joins_although_its_configuration_does_not_name_the_controller() {
+    let mut cluster = Cluster::start(3, &[]);
+    let has_other_controller = |cluster: &Cluster| {
+        cluster.status(1).and_then(|status| status["controller"].as_u64()).is_some_and(|node| node != 1)
+    };
+    if !has_other_controller(&cluster) {
+        must(&cluster, "cluster remove-voter 1");
+    }
+    cluster.wait("another node is the controller", has_other_controller);
+    let fourth = cluster.add(&[]);
+    cluster.name_voters(1);
+    cluster.start_node(fourth, &[]);
+    cluster.wait("the new node serves", |cluster| cluster.is_ready(fourth));
+}

@@ -13,6 +13,7 @@ use chronik_core::raft_transport::{Message, Peer};
 use chronik_core::time::Monotonic;
 use chronik_link::Endpoint;
 use chronik_proto_cluster::frames::{ASK_IDENTITY, ASK_TO_JOIN};
+use chronik_proto_cluster::greeting::LEADER_ADDRESS_SINCE;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
@@ -20,6 +21,10 @@ use std::time::Duration;
 
 /// The result of an address probe is reused for this time.
 const PROBE_RESULT_LIFETIME: Duration = Duration::from_secs(5);
+
+/// The first byte of an answer to a join request that names the leader: its id (4 bytes) and its address follow. Other answers
+/// begin with 0 (refused) or 1.
+pub(super) const ASK_THE_LEADER: u8 = 2;
 
 /// The nodes that are voters or learners of the group.
 pub(super) fn participants(raft: &MetadataRaft) -> BTreeSet<NodeId> {
@@ -64,6 +69,10 @@ impl Node {
 
     /// Handles a join request of a node with a new data directory. The node repeats it until it is a member.
     pub(super) fn handle_join_request(&mut self, from: NodeId, number: u64, body: &[u8]) {
+        if let Some(leader) = self.other_leader().filter(|_| self.transport.revision(from) >= LEADER_ADDRESS_SINCE) {
+            let body = [&[ASK_THE_LEADER][..], &leader.node().0.to_be_bytes(), leader.address().as_bytes()].concat();
+            return self.answer(from, number, ASK_TO_JOIN, &body);
+        }
         let requested = Joining::from_bytes(body).filter(|requested| requested.member.node() == from);
         let outcome = match requested {
             Some(requested) => self.join(requested),
@@ -72,6 +81,32 @@ impl Node {
         let welcome = u8::from(outcome.is_ok());
         let body = [&[welcome], outcome.err().unwrap_or_default().as_bytes()].concat();
         self.answer(from, number, ASK_TO_JOIN, &body);
+    }
+
+    /// The leader, if it is known and is another node.
+    fn other_leader(&self) -> Option<&Member> {
+        let leader = self.raft.role().leader.filter(|leader| *leader != self.raft.own().node())?;
+        let membership = self.raft.membership();
+        membership
+            .members
+            .iter()
+            .find(|member| member.node() == leader && membership.configuration.is_voter(member.id()))
+    }
+
+    /// Sends the next join requests to the leader, too. After a change of the voters, it may not be in `cluster.voters`.
+    pub(super) fn handle_leader_address(&mut self, body: &[u8]) {
+        let Some((node, address)) = body.split_first_chunk() else { return };
+        let (node, address) = (NodeId(i32::from_be_bytes(*node)), String::from_utf8_lossy(address).into_owned());
+        let is_new = node != self.raft.own().node() && self.configured.iter().all(|peer| peer.node != node);
+        if self.joining && is_new && Endpoint::parse(node, &address).is_some() {
+            tracing::info!(
+                node = node.0,
+                address,
+                "node {node} is the controller and is not in cluster.voters: asking it to join"
+            );
+            self.configured.push(Peer { node, address });
+            self.set_peers();
+        }
     }
 
     /// Handles the result of an address probe.

@@ -140,7 +140,7 @@ impl SegmentLog {
     /// Puts a complete and synced new segment in the place of the old ones.
     fn install(&self, new: &mut NewSegment) -> Answer<()> {
         self.while_open(|| match self.install_files(new) {
-            Err(InstallError::Unknown(error)) => Err(self.fail_unknown(error)),
+            Err(InstallError::Unknown(error)) => Err(self.fail_for(error)),
             Err(InstallError::Unchanged(error)) => {
                 self.write_indexes();
                 Err(error)

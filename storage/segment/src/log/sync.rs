@@ -15,7 +15,7 @@ use crate::threads::Lane;
 use chronik_core::ids::Offset;
 use chronik_core::pending::{Done, Started};
 use chronik_core::time::Timestamp;
-use chronik_core::wal::Cause;
+use chronik_core::wal::{Cause, WalError};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, MutexGuard};
@@ -73,12 +73,13 @@ impl SegmentLog {
         self.inner().syncs.own_sync = true;
     }
 
-    /// Marks the log as failed: data that is durable in the journal could not be synced in the log's own files.
-    pub fn fail_for(&self, error: io::Error) {
+    /// Marks the log as failed, because the state of its files is unknown after this error. Returns the error for a caller.
+    pub fn fail_for(&self, error: io::Error) -> WalError {
         let mut outcomes = Outcomes::default();
-        self.inner().fail(Cause::new(error), &mut outcomes, &self.shared);
+        let cause = self.inner().fail(Cause::new(error), &mut outcomes, &self.shared);
         self.shared.count_failure();
         outcomes.deliver();
+        WalError::Failed(cause)
     }
 
     pub(super) fn start_sync(&self, upto: Offset, done: Done<Answer<Offset>>) -> Started<Answer<Offset>> {

@@ -7,7 +7,6 @@
 
 use super::draft::{Draft, unchanged};
 use super::lookup::LookupError;
-use super::write::Outcomes;
 use super::{Answer, Inner, SegmentLog, Tables};
 use crate::disk::{Disk, Shortage, Wait, read_full};
 use crate::frame::HEADER_BYTES;
@@ -16,7 +15,6 @@ use crate::segment::{RunInfo, Segment, SegmentFile};
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::pending::{Done, Started};
 use chronik_core::wal::{Cause, Chunk, FileInfo, IncomingFile, SealedFile, WalError};
-use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -75,7 +73,7 @@ impl SegmentLog {
         match self.shared.disk.rename(&draft.path, &draft.segment.file.path()) {
             Ok(()) => {}
             Err(error) if Shortage::of(&error).is_some() => return Err(unchanged(error)),
-            Err(error) => return Err(self.fail_unknown(error)),
+            Err(error) => return Err(self.fail_for(error)),
         }
         let segment = draft.take_renamed();
         let mut inner = self.inner();
@@ -90,15 +88,6 @@ impl SegmentLog {
         drop(inner);
         self.shared.cache.give_back(freed);
         Ok(())
-    }
-
-    /// Fails the log, because the names in its directory are unknown. Opening the log finds out.
-    pub(super) fn fail_unknown(&self, error: io::Error) -> WalError {
-        let mut outcomes = Outcomes::default();
-        let cause = self.inner().fail(Cause::new(error), &mut outcomes, &self.shared);
-        self.shared.count_failure();
-        outcomes.deliver();
-        WalError::Failed(cause)
     }
 }
 

@@ -24,7 +24,8 @@ pub(super) fn run(args: &AdminArgs) -> Result<(), Failure> {
     }
 }
 
-fn list(value: &Value) -> &[Value] {
+/// The items of a JSON array; none for any other value.
+pub(super) fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 

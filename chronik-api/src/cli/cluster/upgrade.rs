@@ -1,6 +1,7 @@
 //! `chronik cluster upgrade`: shows the releases of the nodes and what is not finalized, and finalizes it.
 
 use super::both_ports::BothPorts;
+use super::check_links::list;
 use super::status::text;
 use crate::audit::rfc3339;
 use crate::cli::output::{Failure, Table, print_json, printable};
@@ -47,10 +48,6 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
         writeln!(out, "Finalized: {}.\n", at_latest(finalized.iter()))?;
     }
     Ok(show(upgrade, &mut out)?)
-}
-
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// Features with their latest levels.

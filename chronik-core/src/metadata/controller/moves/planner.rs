@@ -5,8 +5,8 @@
 //! replicas of its topic, and then to the one with the fewest replicas. Running moves count as finished. If that broker is
 //! busy, the partition waits for it. So the result does not depend on which copies are fast.
 //!
-//! **Limits.** All reassignments count, whoever has started them. Those that cannot copy at present do not, so that a node
-//! that is down does not stop the moves between the others.
+//! **Limits.** The limits include reassignments that an operator has started. They exclude reassignments whose target is down
+//! or full, or that have no leader, so that such a node does not stop the moves between the others.
 
 use super::super::reassign::moving;
 use crate::ids::{NodeId, TopicId};

@@ -138,7 +138,11 @@ fn racks_choose_transports() {
 fn links_stay_on_tcp_if_udp_is_blocked() {
     // These relays pass only TCP on.
     let cluster = Cluster::start_on_relays(3, &OVER_TCP);
+    wait_for_all(&cluster, "tcp");
     create_topic(&cluster);
+    // On a busy machine, a link may begin on gRPC and then change to TCP.
+    let changes = || cluster.ids().map(|id| cluster.log(id).matches("has changed from").count()).sum::<usize>();
+    let changes_at_start = changes();
     let writer = Writer::start_with_pause(&cluster, WRITER_PAUSE);
     without_pause(&writer, "quic, blocked", || {
         let (ok, said) = transport(&cluster, &["replication", "quic"]);
@@ -148,17 +152,24 @@ fn links_stay_on_tcp_if_udp_is_blocked() {
             "{said}"
         );
     });
-    assert_eq!(cluster.transports(1, "replication"), ["tcp"; 3]);
-    let (_, said) = cluster.run(&["cluster", "status", "--admin", &cluster.admin(3)]);
-    assert!(said.contains("The replication link between nodes 1 and 2 uses tcp instead of quic"), "{said}");
-    let alerts = alerts::pending(&cluster.http(3, "/metrics").unwrap_or_default());
-    assert!(alerts.iter().any(|alert| alert.contains("ChronikLinkOnOtherTransport")), "{alerts:?}");
+    // On a busy machine a session may time out, and its link is not listed until it is back.
+    wait_for_all(&cluster, "tcp");
+    let status = || cluster.run(&["cluster", "status", "--admin", &cluster.admin(3)]);
+    until(&cluster, status, |_, said| {
+        said.contains("The replication link between nodes 1 and 2 uses tcp instead of quic")
+    });
+    cluster.wait("an alert is pending", |cluster| {
+        let alerts = alerts::pending(&cluster.http(3, "/metrics").unwrap_or_default());
+        alerts.iter().any(|alert| alert.contains("ChronikLinkOnOtherTransport"))
+    });
     let check_links = || cluster.run(&["cluster", "check-links", "--admin", &cluster.admin(1)]);
     until(&cluster, check_links, |ok, said| {
         !ok && said.matches("FAILS").count() == 12
             && said.matches(" ms").count() == 24
             && said.contains("raft, quic from node 3 to node 2: UDP port")
     });
+    cluster.ids().for_each(|id| assert!(!cluster.log(id).contains("TLS to quic"), "{}", cluster.log(id)));
+    assert_eq!(changes(), changes_at_start, "a link has changed its transport");
     check(&cluster, &[writer.finish()]);
 }
 

@@ -16,6 +16,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 const SECOND: &str = "second";
+/// After this many attempts to dial, the pause between them has its maximum length.
+const MANY_ATTEMPTS: usize = 6;
 
 /// The state that all nodes share.
 #[derive(Default)]
@@ -25,6 +27,8 @@ struct Shared {
     ports: BTreeMap<NodeId, u16>,
     /// The second transport does not reach this node, and it reaches no other.
     blocked: Option<NodeId>,
+    /// The attempts to dial over the first transport that have failed while the peer was down. `None`: it runs.
+    failed_attempts: Option<usize>,
     /// The lanes of the second transport, in the order in which they were dialled.
     dialled: Vec<(i32, i32)>,
 }
@@ -35,6 +39,19 @@ struct Network(Mutex<Shared>);
 impl Network {
     fn state(&self) -> MutexGuard<'_, Shared> {
         self.0.lock().expect("no rule panics in here")
+    }
+
+    /// Whether this attempt to dial fails. The peer starts when a probe begins, just as an attempt of the first transport fails.
+    async fn is_down(&self, transport: &str) -> bool {
+        let Some(failed) = self.state().failed_attempts else { return false };
+        if transport == SECOND {
+            return self.state().failed_attempts.take_if(|failed| *failed >= MANY_ATTEMPTS).is_none();
+        }
+        self.state().failed_attempts = Some(failed + 1);
+        while self.state().failed_attempts >= Some(MANY_ATTEMPTS) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        true
     }
 }
 
@@ -52,16 +69,18 @@ impl Preferences for Network {
     }
 }
 
-struct Second {
+/// The tested transport, under its own name or as the second one.
+struct Named {
+    name: &'static str,
     node: NodeId,
     link: Arc<dyn Link>,
     network: Arc<Network>,
 }
 
 #[async_trait]
-impl Link for Second {
+impl Link for Named {
     fn name(&self) -> &'static str {
-        SECOND
+        self.name
     }
 
     async fn listen(&self, at: SocketAddr) -> Result<Box<dyn Incoming>, LinkError> {
@@ -69,6 +88,12 @@ impl Link for Second {
     }
 
     async fn dial(&self, to: &Endpoint, class: LaneClass) -> Result<Lane, LinkError> {
+        if self.network.is_down(self.name).await {
+            return Err(LinkError::Layer("down".into()));
+        }
+        if self.name != SECOND {
+            return self.link.dial(to, class).await;
+        }
         let port = {
             let mut state = self.network.state();
             state.dialled.push((self.node.0, to.node.0));
@@ -100,13 +125,9 @@ async fn node(setup: &Setup, id: i32, network: &Arc<Network>) -> Replica {
     let node = replica(setup, id, with_long_time_out(settings(2))).await;
     let (incoming, at) = listener(setup, id).await;
     network.state().ports.insert(at.node, at.port);
-    let (first, hub) = ((setup.node)(id), node.lanes.hub());
-    let second = Arc::new(Second { node: at.node, link: (setup.node)(id), network: network.clone() });
-    hub.set_transports(Transports {
-        accepted: vec![first.name(), SECOND],
-        links: vec![first, second],
-        ends_plaintext: false,
-    });
+    let (names, hub) = ([(setup.node)(id).name(), SECOND], node.lanes.hub());
+    let link = |name| Arc::new(Named { name, node: at.node, link: (setup.node)(id), network: network.clone() }) as _;
+    hub.set_transports(Transports { accepted: names.into(), links: names.map(link).into(), ends_plaintext: false });
     hub.listen(Box::new(SecondIncoming(incoming)));
     hub.set_preferences(network.clone());
     node
@@ -142,7 +163,8 @@ pub async fn of_the_transport_take_turns_and_need_a_probe(setup: &Setup) {
         (state.wanted, state.blocked, state.dialled) = (Some(SECOND), Some(NodeId(3)), Vec::new());
     }
     until_links(&nodes, [(SECOND, false), (first, true), (first, true)]).await;
-    let dialled = network.state().dialled.clone();
+    // The node with the higher id may check whether its peer has exited.
+    let dialled: Vec<_> = network.state().dialled.iter().copied().filter(|(from, to)| from < to).collect();
     assert_eq!(
         dialled[..5],
         [(2, 3), (1, 2), (1, 2), (1, 2), (1, 3)],
@@ -166,4 +188,22 @@ pub async fn of_the_transport_take_turns_and_need_a_probe(setup: &Setup) {
     [1, 3].into_iter().filter_map(|peer| nodes[1].lanes.hub().session(NodeId(peer))).for_each(|session| session.end());
     until_links(&nodes, [(first, true), (SECOND, false), (first, true)]).await;
     nodes.iter().for_each(|node| node.lanes.stop());
+}
+
+/// A probe over another transport may be the first to reach a node that has just started. That is no reason to use that transport.
+pub async fn of_the_transport_do_not_follow_from_a_late_start(setup: &Setup) {
+    /// A busy machine may delay a session until another transport is chosen.
+    const ROUNDS_MAX: usize = 3;
+    for _ in 0..ROUNDS_MAX {
+        let network = Arc::<Network>::default();
+        network.state().failed_attempts = Some(0);
+        let nodes = [node(setup, 1, &network).await, node(setup, 2, &network).await];
+        nodes[0].lanes.set_peers(vec![nodes[1].at.clone()]);
+        nodes[0].events.until("a session", |all| all.iter().any(|event| matches!(event, Event::Up { .. }))).await;
+        nodes.iter().for_each(|node| node.lanes.stop());
+        if network.state().dialled == [(1, 2)] {
+            return;
+        }
+    }
+    panic!("the second transport was used for more than one probe");
 }

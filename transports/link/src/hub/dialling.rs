@@ -8,9 +8,11 @@ use crate::link::{Endpoint, Lane, LaneClass, LinkError};
 use crate::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
+use std::convert::Infallible;
 use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Initial pause before a peer is dialled again.
@@ -19,6 +21,8 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Time that the node with the higher id waits for the other node to dial.
 const WAIT_FOR_PEER: Duration = Duration::from_millis(500);
+/// Time between the end of a session and the check whether the peer still listens. A process closes its listener last.
+const EXIT_CHECK_AFTER: Duration = Duration::from_millis(25);
 /// If a session ends sooner than this, there is a pause before the next one.
 const SHORT_LIVED: Duration = Duration::from_secs(2);
 /// Time for which a recorded refusal is used to explain why the peer cannot be dialled. A peer dials at least once a
@@ -28,20 +32,31 @@ const REFUSAL_VALID_FOR: Duration = Duration::from_secs(10);
 /// Time that a transport has before others are probed, and again before one of them replaces it.
 const OTHER_TRANSPORT_AFTER: Duration = Duration::from_millis(500);
 
+/// What [`connect`] and [`find_other_transport`] tell each other.
+#[derive(Default)]
+struct Attempts {
+    /// The failures have a cause that another transport would not remove.
+    is_explained: AtomicBool,
+    /// The peer has answered a probe. It may just have started, so the pause before the next attempt ends.
+    has_answered: Notify,
+}
+
 /// Runs as long as the hub exists.
 pub(super) async fn maintain_session(hub: Weak<Hub>, node: NodeId, endpoints: Vec<Endpoint>) {
     // The index of the address where the peer was reached last.
-    let (mut pause, mut first) = (RETRY_PAUSE_MIN, 0);
+    let (mut pause, mut first, mut knows_probes) = (RETRY_PAUSE_MIN, 0, false);
     loop {
         let Some(session) = hub.upgrade().map(|hub| hub.session(node)) else { return };
         let Some(session) = session else {
-            let is_explained = AtomicBool::new(false);
+            let attempts = Attempts::default();
             tokio::select! {
-                () = connect(&hub, node, &endpoints, &mut first, &mut pause, &is_explained) => {}
-                () = find_other_transport(&hub, node, &endpoints, &is_explained) => pause = RETRY_PAUSE_MIN,
+                () = connect(&hub, node, &endpoints, &mut first, &mut pause, &attempts) => {}
+                () = find_other_transport(&hub, node, &endpoints, &attempts) => pause = RETRY_PAUSE_MIN,
+                never = notice_exit(&hub, node, &endpoints), if knows_probes => match never {},
             }
             continue;
         };
+        knows_probes = session.knows_transports();
         let ready = tokio::select! {
             () = session.is_over() => None,
             ready = changing::due(&hub, &session) => Some(ready),
@@ -56,14 +71,14 @@ pub(super) async fn maintain_session(hub: Weak<Hub>, node: NodeId, endpoints: Ve
     }
 }
 
-/// Dials until there is a session. Sets `is_explained` while the failures have a cause that another transport would not remove.
+/// Dials until there is a session.
 async fn connect(
     hub: &Weak<Hub>,
     node: NodeId,
     endpoints: &[Endpoint],
     first: &mut usize,
     pause: &mut Duration,
-    is_explained: &AtomicBool,
+    attempts: &Attempts,
 ) {
     while let Some(hub) = hub.upgrade() {
         // The node with the lower id should dial.
@@ -87,15 +102,33 @@ async fn connect(
         if hub.is_up(node) {
             return;
         }
-        is_explained.store(failures.iter().any(|(_, why)| detail_of(why) > LITTLE_DETAIL), Ordering::Relaxed);
+        attempts.is_explained.store(failures.iter().any(|(_, why)| detail_of(why) > LITTLE_DETAIL), Ordering::Relaxed);
         hub.report_failure(node, failures);
         drop(hub);
-        pause_before_retry(pause).await;
+        tokio::select! {
+            () = pause_before_retry(pause) => {}
+            () = attempts.has_answered.notified() => {}
+        }
     }
 }
 
+/// Reports that the peer's process has exited. The node with the higher id would learn that only after [`WAIT_FOR_PEER`].
+async fn notice_exit(hub: &Weak<Hub>, node: NodeId, endpoints: &[Endpoint]) -> Infallible {
+    tokio::time::sleep(EXIT_CHECK_AFTER).await;
+    if let Some(hub) = hub.upgrade().filter(|hub| hub.own.node > node && !hub.is_up(node)) {
+        let mut is_gone = !endpoints.is_empty();
+        for at in endpoints {
+            is_gone = is_gone && hub.ask_identity(at).await.is_err_and(|why| is_refused(&why));
+        }
+        if is_gone {
+            hub.owner.gone(node);
+        }
+    }
+    std::future::pending().await
+}
+
 /// Returns when another transport works while there is no session. That one is dialled from then on.
-async fn find_other_transport(hub: &Weak<Hub>, node: NodeId, endpoints: &[Endpoint], is_explained: &AtomicBool) {
+async fn find_other_transport(hub: &Weak<Hub>, node: NodeId, endpoints: &[Endpoint], attempts: &Attempts) {
     let mut pause = OTHER_TRANSPORT_AFTER;
     loop {
         pause_before_retry(&mut pause).await;
@@ -104,10 +137,14 @@ async fn find_other_transport(hub: &Weak<Hub>, node: NodeId, endpoints: &[Endpoi
         for link in links.iter().filter(|link| link.name() != failing) {
             for at in endpoints {
                 let began = Instant::now();
-                if hub.is_up(node) || is_explained.load(Ordering::Relaxed) || hub.probe(&**link, at).await.is_err() {
+                if hub.is_up(node)
+                    || attempts.is_explained.load(Ordering::Relaxed)
+                    || hub.probe(&**link, at).await.is_err()
+                {
                     continue;
                 }
-                // The peer may just have come back, or be far away: a session takes about as long as a probe for each lane.
+                attempts.has_answered.notify_one();
+                // The peer may be far away: a session takes about as long as a probe for each lane.
                 if !hub.is_up_within(node, OTHER_TRANSPORT_AFTER + began.elapsed() * hub.settings.lanes).await {
                     let (plane, other) = (hub.own.plane.name(), link.name());
                     tracing::info!(plane, node = node.0, "node {node} answers over {other}, but not over {failing}");
@@ -176,12 +213,16 @@ impl Hub {
     /// Returns the node id and data directory of the node at an address, or `None` if there is none. Does not create a
     /// session.
     pub async fn identify_node(&self, at: &Endpoint) -> Option<(NodeId, [u8; 16])> {
+        self.ask_identity(at).await.ok()
+    }
+
+    async fn ask_identity(&self, at: &Endpoint) -> Result<(NodeId, [u8; 16]), HandshakeError> {
         let asked = async {
             let mut lane = self.dial_lane(self.transport_to(at.node), at, LaneClass::Control).await?;
             let place = Place { session: random(), lane: 0, lanes: self.settings.lanes, is_probe: true };
             handshake::identify_node(&mut lane, &self.own, at.node, place).await
         };
-        tokio::time::timeout(self.settings.handshake_within, asked).await.ok()?.ok()
+        tokio::time::timeout(self.settings.handshake_within, asked).await.unwrap_or(Err(HandshakeError::TimedOut))
     }
 
     /// Reports that a peer was not reached at any of its addresses.

@@ -67,6 +67,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             is_replaceable: false,
             may_create: true,
             is_only_copy: false,
+            marks: Default::default(),
         }])
         .await;
     if let Some(failure) = failures.into_iter().next() {

@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The directory of the segment engine in the data directory.
-const LOGS_DIRECTORY: &str = "logs";
+pub(crate) const LOGS_DIRECTORY: &str = "logs";
 
 /// What a storage engine is started for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -343,9 +343,14 @@ impl Client {
         connection.send(request, version).map(drop)
     }
 
-    /// Repeats `attempt` until it succeeds, its error is not retriable, or the timeout has passed.
+    /// Repeats `attempt` until it succeeds, its error is not retriable, or the timeout has passed. If a node of a cluster
+    /// cannot be reached, the request was not sent, and another node soon takes over its role: that is repeated, too.
     pub fn retry<T>(&mut self, attempt: impl FnMut(&mut Self) -> Result<T, ClientError>) -> Result<T, ClientError> {
-        self.retry_if(|why| why.code().is_some_and(|code| code.is_retriable()), attempt)
+        let may_pass = |client: &Self, why: &ClientError| match why {
+            ClientError::UnreachableNode { .. } => client.nodes.len() > 1,
+            _ => why.code().is_some_and(|code| code.is_retriable()),
+        };
+        self.retry_if(may_pass, attempt)
     }
 
     /// Like [`Client::retry`], and also if a broker does not answer. For requests that another broker can take over.
@@ -353,18 +358,18 @@ impl Client {
         &mut self,
         attempt: impl FnMut(&mut Self) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        self.retry_if(ClientError::is_transient, attempt)
+        self.retry_if(|_, why| why.is_transient(), attempt)
     }
 
     fn retry_if<T>(
         &mut self,
-        may_pass: impl Fn(&ClientError) -> bool,
+        may_pass: impl Fn(&Self, &ClientError) -> bool,
         mut attempt: impl FnMut(&mut Self) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let until = Instant::now() + self.timeout;
         loop {
             match attempt(self) {
-                Err(why) if may_pass(&why) && Instant::now() < until => std::thread::sleep(RETRY_PAUSE),
+                Err(why) if may_pass(self, &why) && Instant::now() < until => std::thread::sleep(RETRY_PAUSE),
                 done => return done,
             }
         }
@@ -450,6 +455,11 @@ impl Client {
                 }
             }
         })
+    }
+
+    /// How long the client waits for a broker, and repeats requests.
+    pub fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// All nodes in the latest metadata.

@@ -7,7 +7,7 @@
 //!   for browsers.
 //! - [`tls`]: TLS for clients. [`certificates`]: reloads all certificates, and warns before they expire.
 //! - [`upgrade`]: the releases of the nodes, and what is not finalized since when.
-//! - [`audit`]: writes the audit log.
+//! - [`audit`]: writes the audit log. `backup`: creates, checks and restores backups.
 //! - [`client`]: a small Kafka client, for the tools and the page.
 //! - [`readiness`]: whether the broker serves clients. [`service_manager`]: reports it to systemd or another service manager.
 //! - [`jwks`]: reads the public keys of OAuth providers.
@@ -17,6 +17,7 @@
 pub mod admin;
 pub mod assemble;
 pub mod audit;
+mod backup;
 pub mod certificates;
 pub mod cli;
 mod client;

@@ -89,6 +89,12 @@ impl Observed {
         }
     }
 
+    /// A text for the logs that a broker which serves has yet to open.
+    pub fn unchecked_logs(&self) -> Option<String> {
+        let count = self.broker()?.partitions.unchecked()?;
+        Some(format!("{count} partitions are not served until their logs are checked; their clients retry"))
+    }
+
     /// Why other brokers should lead this one's partitions.
     pub fn obstacles(&self) -> Vec<String> {
         let Some((node, cluster)) = self.broker().and_then(|broker| Some((broker.node, broker.cluster.as_ref()?)))

@@ -18,6 +18,24 @@ const RELAPSE: Duration = Duration::from_secs(300);
 const MARGIN_FRACTION: u64 = 50;
 const MARGIN_BYTES_MAX: u64 = 256 << 20;
 
+/// Kept data ([`crate::metadata::undo`]) leaves this part of the device free, up to a maximum: enough for the records that
+/// arrive while it is erased.
+const KEPT_MARGIN_FRACTION: u64 = 5;
+const KEPT_MARGIN_BYTES_MAX: u64 = 2 << 30;
+/// Kept data of more than a hundredth of the device leaves this much of it free, so that it causes no alert.
+const KEPT_FREE_PERCENT: u64 = 15;
+
+/// The free space below which all kept data may be erased. `reserved_bytes` is the space that the engine does not use.
+pub fn free_bytes_needed(total: u64, reserved_bytes: u64) -> u64 {
+    reserved_bytes.saturating_add(KEPT_MARGIN_BYTES_MAX.min(total / KEPT_MARGIN_FRACTION))
+}
+
+/// How many of the kept bytes a device needs back.
+pub fn kept_bytes_to_erase(kept: u64, (total, free): (u64, u64), reserved_bytes: u64) -> u64 {
+    let for_alerts = (total / 100 * KEPT_FREE_PERCENT).saturating_sub(free).min(kept.saturating_sub(total / 100));
+    free_bytes_needed(total, reserved_bytes).saturating_sub(free).max(for_alerts)
+}
+
 /// The room for records, as far as refusals and samples show.
 #[derive(Clone, Debug)]
 pub struct Room {
@@ -90,6 +108,15 @@ mod tests {
         }
         room.measured(at(21), Some((1000 * MIB, 36 * MIB)));
         assert!(!room.is_full());
+    }
+
+    #[test]
+    fn kept_data_makes_room_early_unless_it_is_too_small_to_matter() {
+        const GIB: u64 = 1 << 30;
+        let erased = |kept, free| kept_bytes_to_erase(kept * GIB, (1000 * GIB, free * GIB), GIB) / GIB;
+        assert_eq!([erased(500, 150), erased(500, 100), erased(30, 100)], [0, 50, 20]);
+        assert_eq!([erased(5, 100), erased(5, 3), erased(5, 1)], [0, 0, 2]);
+        assert_eq!(kept_bytes_to_erase(MIB, (100 * MIB, 30 * MIB), 16 * MIB), 6 * MIB);
     }
 
     #[test]

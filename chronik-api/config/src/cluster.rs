@@ -32,6 +32,23 @@ section! {
         replace_after_ms: Millis = Millis::seconds(300), 1_000..=I32_MAX;
         /// How often a broker sends a heartbeat to the controller.
         heartbeat_ms: Millis = Millis(250), 20..=60_000;
+        /// What the controller balances by itself. The configuration `chronik.rebalance` of all brokers takes precedence.
+        rebalance: Rebalance = Rebalance::Leaders;
+        /// How often the controller looks at the disks and the traffic of all nodes. The waiting times of the balancer are
+        /// multiples of it.
+        rebalance_interval_ms: Millis = Millis::seconds(30), 50..=3_600_000;
+    }
+}
+
+choice! {
+    /// What the controller balances by itself.
+    pub enum Rebalance {
+        /// Nothing.
+        Off = "off",
+        /// Leaders, by their traffic. Moves of replicas are only recommended in the log.
+        Leaders = "leaders",
+        /// Leaders, and replicas by racks and disks.
+        Auto = "auto",
     }
 }
 

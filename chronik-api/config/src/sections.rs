@@ -239,6 +239,9 @@ section! {
         segment_bytes: ByteSize = ByteSize::gib(1), ByteSize::KIB..=I32_MAX;
         /// `segment.ms`: the age at which a log begins a new segment. Kafka's default.
         segment_ms: Millis = Millis::hours(168), 1..=I64_MAX;
+        /// `chronik.undo.ms`: for how long a deleted topic, or records that a lower retention has removed, can be restored.
+        /// With 0, both are erased at once.
+        undo_ms: Millis = Millis::hours(24), 0..=I64_MAX;
         /// How often the broker looks for records to delete. Kafka's default.
         retention_check_interval_ms: Millis = Millis::minutes(5), 1..=I64_MAX;
     }

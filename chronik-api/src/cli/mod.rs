@@ -6,6 +6,7 @@
 //! - [`dev`], [`cluster`]: runs a local cluster; shows and changes clusters, and creates certificates.
 //! - [`broker`], [`topic`], [`group`], [`transaction`], [`acl`], [`quota`], [`user`], [`produce`], [`consume`]: small clients over
 //!   [`crate::client`].
+//! - [`backup`]: creates, checks and restores backups.
 //! - [`dump`]: reads a log's files.
 //! - [`plugin`]: creates and checks storage plug-ins.
 //! - [`completions`]: completions for shells, and manual pages.
@@ -14,6 +15,7 @@
 //! standard error. Exit codes: 0 success, 1 failure, 2 invalid arguments or configuration. Errors contain a hint.
 
 mod acl;
+mod backup;
 mod bench;
 mod broker;
 mod broker_user;
@@ -96,6 +98,9 @@ enum Command {
     /// List, add and remove the rules for what clients may do
     #[command(subcommand)]
     Acl(acl::AclCommand),
+    /// Copy a running cluster to a directory, check the copy, or restore a broker from it
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
     /// Write lines to a topic
     Produce(produce::ProduceArgs),
     /// Print a topic's records
@@ -317,6 +322,7 @@ pub fn main() -> ExitCode {
         Some(Command::Quota(command)) => quota::run(command),
         Some(Command::User(command)) => user::run(command),
         Some(Command::Acl(command)) => acl::run(command),
+        Some(Command::Backup(command)) => backup::run(command),
         Some(Command::Produce(args)) => produce::run(args),
         Some(Command::Consume(args)) => consume::run(args),
         Some(Command::Log(command)) => dump::run(command),

@@ -1,14 +1,16 @@
 //! `chronik topic create|list|describe|compact|delete`. [`change`]: `configure|add-partitions|delete-records`.
-//! [`engines`]: `shadow|move-storage`. [`replicas`]: `replicas`.
+//! [`engines`]: `shadow|move-storage`. [`replicas`]: `replicas`. [`undo`]: `restore|erase`.
 
 mod change;
 mod engines;
 mod replicas;
+mod undo;
 
 use super::client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
 use super::configs::{self, ChangeArgs, Owner, name_and_value, shown};
 use super::output::{Failure, Table, or_dash, print_json};
 use super::{ClientArgs, acl};
+use chronik_core::ids::TopicId;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use chronik_proto_kafka::api::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use chronik_proto_kafka::api::describe_configs::DescribeConfigsResourceResult;
@@ -43,6 +45,9 @@ pub(super) enum TopicCommand {
         /// Also those that the broker keeps for itself
         #[arg(long)]
         internal: bool,
+        /// List what can be restored instead: deleted topics, and records that a lower retention has removed
+        #[arg(long, conflicts_with = "internal")]
+        deleted: bool,
         #[command(flatten)]
         client: ClientArgs,
     },
@@ -97,15 +102,27 @@ pub(super) enum TopicCommand {
     /// --confirm. Until then, the former engine as ENGINE moves the topic back. The command can be interrupted and repeated.
     MoveStorage(engines::MoveArgs),
     /// Delete topics with all their records
+    ///
+    /// `chronik topic restore` undoes this for a time: chronik.undo.ms, 24 hours by default, or less if a disk needs the room.
     Delete {
         #[arg(required = true)]
         names: Vec<String>,
         /// Succeed if one does not exist
         #[arg(long)]
         if_exists: bool,
+        /// Erase them at once, so that they cannot be restored
+        #[arg(long)]
+        now: bool,
         #[command(flatten)]
         client: ClientArgs,
     },
+    /// Restore a deleted topic, or the records that a lower retention has removed
+    ///
+    /// A deleted topic returns with its records, configurations and group offsets. After a lower retention, the records return
+    /// together with the former limits.
+    Restore(undo::RestoreArgs),
+    /// Erase what could be restored of a topic, and free its space
+    Erase(undo::EraseArgs),
 }
 
 pub(super) fn run(command: TopicCommand) -> Result<(), Failure> {
@@ -123,7 +140,8 @@ pub(super) fn run(command: TopicCommand) -> Result<(), Failure> {
             };
             create(topic, if_not_exists, &client)
         }
-        TopicCommand::List { internal, client } => list(internal, &client),
+        TopicCommand::List { deleted: true, client, .. } => undo::list(&client),
+        TopicCommand::List { internal, client, .. } => list(internal, &client),
         TopicCommand::Describe { name, client } => describe(&name, &client),
         TopicCommand::Configure { name, changes, client } => configs::configure(Owner::Topic(&name), &changes, &client),
         TopicCommand::AddPartitions { name, total, client } => change::add_partitions(&name, total, &client),
@@ -132,7 +150,9 @@ pub(super) fn run(command: TopicCommand) -> Result<(), Failure> {
         TopicCommand::Compact { name, client } => compact(&name, &client),
         TopicCommand::Shadow(args) => engines::shadow(&args),
         TopicCommand::MoveStorage(args) => engines::move_storage(&args),
-        TopicCommand::Delete { names, if_exists, client } => delete(&names, if_exists, &client),
+        TopicCommand::Delete { names, if_exists, now, client } => delete(&names, if_exists, now, &client),
+        TopicCommand::Restore(args) => undo::restore(&args),
+        TopicCommand::Erase(args) => undo::erase(&args),
     }
 }
 
@@ -311,7 +331,7 @@ fn compact(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn delete(names: &[String], if_exists: bool, args: &ClientArgs) -> Result<(), Failure> {
+fn delete(names: &[String], if_exists: bool, now: bool, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let state = |name: &String| DeleteTopicState { name: Some(name.as_str().into()), ..Default::default() };
     let request = DeleteTopicsRequest {
@@ -331,6 +351,10 @@ fn delete(names: &[String], if_exists: bool, args: &ClientArgs) -> Result<(), Fa
         match done {
             Err(_) if if_exists && missing => {}
             Err(why) => failed.push(why.to_string()),
+            Ok(()) if now => {
+                let erased = undo::erase_deleted(&mut client, &name, TopicId(result.topic_id.0));
+                failed.extend(erased.err().map(|why| why.to_string()));
+            }
             Ok(()) => {}
         }
         if !args.json && deleted {

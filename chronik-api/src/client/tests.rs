@@ -203,3 +203,25 @@ fn the_hint_for_too_many_replicas_holds_for_any_number_of_nodes() {
     let hint = explain(ErrorCode::INVALID_REPLICATION_FACTOR, None);
     assert_eq!(hint.trim(), "Ask for at most one replica per node, or leave it to the broker.");
 }
+
+#[test]
+fn a_request_for_a_dead_controller_goes_to_its_successor() {
+    let successor = with_metadata(|_, _, _| MetadataResponse { controller_id: 7, ..Default::default() });
+    let dead = SocketAddr::from(([127, 0, 0, 1], chronik_ports::free_port().expect("a free port")));
+    let address = with_metadata(move |earlier, _, _| {
+        let node = |(node_id, at): (i32, SocketAddr)| MetadataResponseBroker {
+            node_id,
+            host: "127.0.0.1".into(),
+            port: at.port().into(),
+            ..Default::default()
+        };
+        let brokers = [(1, dead), (2, successor)].map(node).into();
+        MetadataResponse { brokers, controller_id: if earlier < 2 { 1 } else { 2 }, ..Default::default() }
+    });
+    let mut client = Client::connect(&address.to_string(), TIMEOUT).expect("connected");
+    let answer = client.retry(|client| {
+        let to = client.controller()?;
+        client.ask(to, &MetadataRequest::default())
+    });
+    assert_eq!(answer.expect("the successor answers").controller_id, 7);
+}

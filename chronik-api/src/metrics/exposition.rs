@@ -233,6 +233,11 @@ impl Scrape {
         let of_engine = [
             ("chronik_storage_logs", "Logs the engine keeps", Some(usage.logs)),
             ("chronik_storage_bytes", "Bytes the logs occupy", Some(usage.bytes)),
+            (
+                "chronik_storage_kept_bytes",
+                "Bytes kept so that deletions can be undone",
+                Some(self.snapshot.kept_bytes),
+            ),
             ("chronik_storage_memory_bytes", "Memory held for logs", Some(usage.memory_bytes)),
             ("chronik_storage_device_bytes", "Size of the device", usage.device_total_bytes),
             ("chronik_storage_device_free_bytes", "Room left on the device", usage.device_free_bytes),

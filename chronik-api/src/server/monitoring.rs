@@ -67,7 +67,7 @@ impl Monitoring {
         let observed = Observed::new(config.node.id, quorum_monitor.clone());
         let readiness = observed.readiness().with_notes({
             let observed = observed.clone();
-            move || observed.obstacles()
+            move || observed.unchecked_logs().into_iter().chain(observed.obstacles()).collect()
         });
         let page = listeners.first().zip(address).map(|(listener, admin)| {
             Page::new(config, options, observed.clone(), readiness.clone(), metrics.clone(), listener.address, admin)

@@ -94,6 +94,7 @@ pub async fn open(
             clean: joined.cluster.clean,
             listeners: registered,
             replication_address: Some(joined.replication.advertised.clone()),
+            features: chronik_core::metadata::controller::supported_features(),
         });
     }
     let begin = start::begin(start::Parts {

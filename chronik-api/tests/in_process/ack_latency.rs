@@ -201,6 +201,7 @@ impl Three {
                 is_replaceable: false,
                 may_create: true,
                 is_only_copy: false,
+                marks: Default::default(),
             };
             let failures = nodes[&id.0].0.assign(vec![assignment]).await;
             assert!(failures.is_empty(), "it opens: {failures:?}");

@@ -1,4 +1,4 @@
-//! Stored data in each format: of the first release (`f49a3e8`) in format 1, and in format 2.
+//! Stored data in each format: of the first release (`f49a3e8`) in format 1, in format 2, and with the records of undo.
 
 use crate::broker::{Client, batch, run, sealed};
 use chronik_api::config::{Config, Engine};
@@ -12,13 +12,16 @@ const COMPACTED: &[u8] = include_bytes!("first_release_compacted.zst");
 /// The data directory of a broker that was killed. Its topic `medium` has 150 batches, each with one record of 9,000 bytes that
 /// begins with its offset. An index file covers the first 100.
 const FORMAT_2: &[u8] = include_bytes!("format_2.zst");
+/// A data directory with two topics of the records "0" to "9". `deleted` was deleted, and a lower retention has removed the records
+/// of `shortened`. Both can be restored for a century.
+pub const UNDO: &[u8] = include_bytes!("undo.zst");
 const MEDIUM_BYTES: usize = 9_000;
 const KEYS: i64 = 50;
 const RECORDS: i64 = 2_000;
 /// No step takes this long, unless the test fails.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn unpack(packed: &[u8], into: &Path) {
+pub fn unpack(packed: &[u8], into: &Path) {
     let all = zstd::decode_all(packed).expect("zstd");
     let mut rest = &all[..];
     while let Some(line_end) = rest.iter().position(|byte| *byte == b'\n') {
@@ -38,7 +41,7 @@ async fn consume(client: &mut Client) -> Vec<(i64, String, String)> {
     all.into_iter().map(|(offset, key, value)| (offset, key.expect("a key"), value.expect("a value"))).collect()
 }
 
-fn config_of(directory: &Path) -> Config {
+pub fn config_of(directory: &Path) -> Config {
     let mut config = Config::default();
     config.storage.engine = Engine::Segment;
     config.node.data_dir = directory.to_owned();

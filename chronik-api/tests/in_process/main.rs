@@ -40,4 +40,5 @@ mod storage_engines;
 mod tls;
 mod transaction_changes;
 mod transactions;
+mod undo;
 mod versions;

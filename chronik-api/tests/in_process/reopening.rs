@@ -141,6 +141,7 @@ async fn a_partition_recovers_from_a_sync_that_failed_on_a_full_disk() {
     let metadata = MetadataLog::open(metadata_engine, options, table.runtime().clone()).await.expect("it opens");
     metadata.register(None, Vec::new(), false, Vec::new()).await.expect("registered");
     let follow = ReplicaManager {
+        is_alone: true,
         node: me,
         replica_lag_max: Duration::from_secs(30),
         partitions: table.clone(),

@@ -2,6 +2,7 @@
 //! replaces the transport and the metadata.
 
 mod files;
+mod opening;
 
 use bytes::Bytes;
 use chronik_api::assemble::engines::Engines;
@@ -163,44 +164,43 @@ impl Cluster {
         self.version += 1;
         let mut failures = Vec::new();
         for node in nodes.iter().copied().map(NodeId) {
-            let membership = Membership {
-                replicas: self.nodes.keys().copied().collect(),
-                in_sync: facts.in_sync.iter().copied().map(NodeId).collect(),
-                in_sync_min: facts.in_sync_min,
-                partition_epoch: self.version,
-            };
-            let part = if NodeId(facts.leader) == node {
-                Part::Lead { membership, lag_max: Duration::from_secs(600) }
-            } else {
-                Part::Follow { leader: Some(NodeId(facts.leader)), unclean_epoch: None }
-            };
-            let is_in_sync = facts.in_sync.contains(&node.0) && facts.leader != node.0;
-            let throttled = self.throttled.contains(&node.0) && !is_in_sync;
-            let role_change = RoleChange {
-                epoch: LeaderEpoch(facts.epoch),
-                durability: self.durability.0,
-                flush: self.durability.1,
-                throttled,
-                part,
-            };
-            let assignment = Assignment {
-                id: LOG,
-                topic: "t".into(),
-                storage: "segment".into(),
-                second_engine: None,
-                metrics: Metrics::default().topic("t"),
-                role_change,
-                segment_bytes: 1 << 20,
-                is_replaceable: NodeId(facts.leader) != node && !facts.in_sync.contains(&node.0),
-                may_create: true,
-                is_only_copy: false,
-            };
+            let assignment = self.assignment(node, facts);
             let table = &self.nodes[&node];
             // The controller knows this from the node's heartbeats.
             table.set_known_offline(table.offline());
             failures.extend(table.assign(vec![assignment]).await);
         }
         failures
+    }
+
+    fn assignment(&self, node: NodeId, facts: Facts<'_>) -> Assignment {
+        let membership = Membership {
+            replicas: self.nodes.keys().copied().collect(),
+            in_sync: facts.in_sync.iter().copied().map(NodeId).collect(),
+            in_sync_min: facts.in_sync_min,
+            partition_epoch: self.version,
+        };
+        let part = if NodeId(facts.leader) == node {
+            Part::Lead { membership, lag_max: Duration::from_secs(600) }
+        } else {
+            Part::Follow { leader: Some(NodeId(facts.leader)), unclean_epoch: None }
+        };
+        let is_in_sync = facts.in_sync.contains(&node.0) && facts.leader != node.0;
+        let throttled = self.throttled.contains(&node.0) && !is_in_sync;
+        let (durability, flush) = self.durability;
+        Assignment {
+            id: LOG,
+            topic: "t".into(),
+            storage: "segment".into(),
+            second_engine: None,
+            metrics: Metrics::default().topic("t"),
+            role_change: RoleChange { epoch: LeaderEpoch(facts.epoch), durability, flush, throttled, part },
+            segment_bytes: 1 << 20,
+            is_replaceable: NodeId(facts.leader) != node && !facts.in_sync.contains(&node.0),
+            may_create: true,
+            is_only_copy: false,
+            marks: Default::default(),
+        }
     }
 
     fn replica(&self, node: i32) -> Arc<Partition> {

@@ -70,6 +70,7 @@ async fn logs_in_memory_are_reported_as_lost_at_every_start() {
         observer: None,
     };
     let follow = ReplicaManager {
+        is_alone: true,
         node: NodeId(1),
         replica_lag_max: Duration::from_secs(30),
         partitions: Arc::new(PartitionTable::new(engines.clone(), context)),

@@ -15,6 +15,7 @@ use chronik_core::metadata::controller::Lost;
 use chronik_core::metadata::dynamic_broker_config::DynamicBrokerConfig;
 use chronik_core::metadata::features::LOG_FORMAT;
 use chronik_core::metadata::names;
+use chronik_core::metadata::undo::Undo;
 use chronik_core::metadata::{Change, Delta, Image, Topic};
 use chronik_core::partition::leader::Durability;
 use chronik_core::partition::replicas::Membership;
@@ -26,6 +27,8 @@ use std::time::Duration;
 /// Applies the metadata to the replicas of this broker: opens logs, assigns roles and deletes logs.
 pub struct ReplicaManager {
     pub node: NodeId,
+    /// This is a single broker.
+    pub is_alone: bool,
     /// How long an in-sync replica may lag behind (`replica.lag.time.max.ms`).
     pub replica_lag_max: Duration,
     pub partitions: Arc<PartitionTable>,
@@ -37,9 +40,17 @@ pub struct ReplicaManager {
     pub share_states: OnceLock<Arc<ShareStates>>,
 }
 
+/// How long a single broker waits for all its logs before it serves those that are checked. Most starts take less, and their
+/// clients see no errors.
+const SERVE_AFTER: Duration = Duration::from_millis(500);
+
 /// Whether the leaders of the topic's partitions are coordinators.
 fn has_coordinators(topic: &Topic) -> bool {
     names::is_internal(&topic.name)
+}
+
+fn logs(topic: &Topic) -> impl Iterator<Item = LogId> {
+    (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition })
 }
 
 impl ReplicaManager {
@@ -76,7 +87,8 @@ impl ReplicaManager {
             topic: topic.name.to_string(),
             storage: topic.config.storage.clone(),
             second_engine: topic.config.second_engine.clone(),
-            metrics: self.metrics.topic(&topic.name),
+            // Another topic may have the name of a deleted one.
+            metrics: if topic.undo.deleted.is_some() { Arc::default() } else { self.metrics.topic(&topic.name) },
             role_change: RoleChange {
                 epoch: facts.leader_epoch,
                 durability,
@@ -88,21 +100,64 @@ impl ReplicaManager {
             is_replaceable: facts.leader.is_some_and(|leader| leader != self.node) && !facts.depends_on(self.node),
             may_create: true,
             is_only_copy: facts.is_only_copy(self.node),
+            marks: topic.undo.marks_of(partition),
         })
     }
 
-    /// Opens all replicas that the image assigns to this node.
-    async fn open_all(&self, image: &Image) {
-        let of = |topic: &Arc<Topic>| {
-            let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-            (0..count).filter_map(|partition| self.assignment(image, topic, partition)).collect::<Vec<_>>()
-        };
-        self.assign(image.topics().flat_map(of).collect()).await;
+    fn assignments<'a>(&self, image: &Image, topics: impl Iterator<Item = &'a Arc<Topic>>) -> Vec<Assignment> {
+        topics.flat_map(|topic| logs(topic).filter_map(|log| self.assignment(image, topic, log.partition))).collect()
     }
 
-    /// Opens all replicas of this node without a role, and returns the logs that are missing or have lost data. Roles
-    /// are assigned after this process is registered. Missing logs are also created only then: if they were created
-    /// earlier and the process was killed, the next process would find an empty log instead of a missing one.
+    fn has_log(&self, log: LogId) -> bool {
+        self.partitions.is_assigned(log) || self.partitions.kept.contains(log)
+    }
+
+    /// Closes the logs of a deleted topic that can be restored.
+    async fn keep(&self, image: &Image, topic: &Topic) {
+        let (mut kept, mut moved) = (Vec::new(), Vec::new());
+        for log in logs(topic) {
+            match self.assignment(image, topic, log.partition) {
+                Some(replica) => kept.push(Assignment { may_create: false, ..replica }),
+                None => moved.extend(Some(log).filter(|log| self.has_log(*log))),
+            }
+        }
+        self.partitions.keep(kept, self.is_alone).await;
+        self.delete_logs(topic, moved).await;
+    }
+
+    /// Deletes the logs of a topic whose deletion is final, and what the coordinators know of it.
+    async fn delete(&self, image: &Image, topic: &Topic) {
+        self.delete_logs(topic, logs(topic).collect()).await;
+        if let Some(groups) = self.groups.get() {
+            if topic.undo.deleted.is_none() {
+                groups.topic_deleted(&topic.name, topic.id);
+            }
+            if *topic.undo != Undo::default() {
+                groups.follow_topic(image, topic.id);
+            }
+        }
+        if let Some(transactions) = self.transactions.get() {
+            transactions.topic_deleted(&topic.name, topic.id);
+        }
+        if let Some(share_states) = self.share_states.get() {
+            share_states.topic_deleted(&topic.name, topic.id);
+        }
+    }
+
+    async fn delete_logs(&self, topic: &Topic, logs: Vec<LogId>) {
+        if let Err(failure) = self.partitions.delete(&topic.config.storage, logs).await {
+            tracing::error!(
+                topic = &*topic.name,
+                error = &failure as &dyn std::error::Error,
+                "a deleted topic's log could not be removed: its space is not freed"
+            );
+        }
+    }
+
+    /// Opens all replicas of this node without a role, also those of deleted topics that are kept, and returns the logs that
+    /// are missing or have lost data. Roles are assigned after this process is registered. Missing logs are also created only
+    /// then: if they were created earlier and the process was killed, the next process would find an empty log instead of a
+    /// missing one.
     pub async fn open_without_role(&self, image: &Image) -> Lost {
         let without_role = |mut assignment: Assignment| {
             assignment.role_change.epoch = LeaderEpoch(-1);
@@ -111,14 +166,8 @@ impl ReplicaManager {
             assignment.may_create = false;
             assignment
         };
-        let of = |topic: &Arc<Topic>| {
-            let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-            (0..count)
-                .filter_map(|partition| self.assignment(image, topic, partition))
-                .map(without_role)
-                .collect::<Vec<_>>()
-        };
-        let all: Vec<_> = image.topics().flat_map(of).collect();
+        let all = self.assignments(image, image.topics().chain(image.kept_topics()));
+        let all: Vec<_> = all.into_iter().map(without_role).collect();
         let is_volatile = |assignment: &&Assignment| {
             let stored = self.partitions.engines().stored(&assignment.storage);
             stored.is_some_and(|stored| stored.survives == Survives::Nothing)
@@ -145,10 +194,7 @@ impl ReplicaManager {
     }
 
     async fn assign(&self, assignments: Vec<Assignment>) {
-        for failure in self.partitions.assign(assignments).await {
-            // The other partitions are served. Clients of this one get a storage error until the cause is fixed.
-            tracing::error!(error = &failure as &dyn std::error::Error, "a partition is offline");
-        }
+        self.partitions.assign_within(assignments, None).await;
     }
 
     /// Starts and stops coordinators according to the image.
@@ -180,7 +226,13 @@ impl MetadataListener for ReplicaManager {
         self.set_throttles(image);
         self.set_log_format(image);
         self.set_known_offline(image);
-        self.open_all(image).await;
+        // The coordinators start with their logs.
+        self.assign(self.assignments(image, image.topics().filter(|topic| has_coordinators(topic)))).await;
+        for topic in image.kept_topics() {
+            self.keep(image, topic).await;
+        }
+        let others = self.assignments(image, image.topics().filter(|topic| !has_coordinators(topic)));
+        self.partitions.assign_within(others, self.is_alone.then_some(SERVE_AFTER)).await;
     }
 
     async fn applied(&self, image: &Arc<Image>, delta: &Delta) {
@@ -221,6 +273,7 @@ impl MetadataListener for ReplicaManager {
                 }
                 Change::Features => self.set_log_format(image),
                 Change::TopicCreated(_)
+                | Change::TopicErased(_)
                 | Change::Cluster
                 | Change::BrokerConfig
                 | Change::GroupConfig
@@ -238,33 +291,27 @@ impl MetadataListener for ReplicaManager {
     }
 
     async fn published(&self, image: &Arc<Image>, delta: &Delta) {
-        let mut coordinators_left = false;
+        let (mut coordinators_left, mut restored) = (false, Vec::new());
         for change in &delta.changes {
             match change {
-                Change::TopicDeleted(topic) => {
-                    let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-                    let logs = (0..count).map(|partition| LogId { topic: topic.id, partition });
-                    if let Err(failure) = self.partitions.delete(&topic.config.storage, logs).await {
-                        tracing::error!(
-                            topic = &*topic.name,
-                            error = &failure as &dyn std::error::Error,
-                            "a deleted topic's log could not be removed: its space is not freed"
-                        );
+                // Updates may have been merged, so only the image tells what has become of the topic.
+                Change::TopicDeleted(topic) | Change::TopicErased(topic) => match image.existing_or_kept(topic.id) {
+                    Some(is) if is.undo.deleted.is_some() => {
+                        self.keep(image, is).await;
+                        self.groups.get().into_iter().for_each(|groups| groups.follow_topic(image, topic.id));
                     }
-                    if let Some(groups) = self.groups.get() {
-                        groups.topic_deleted(&topic.name, topic.id);
-                    }
-                    if let Some(transactions) = self.transactions.get() {
-                        transactions.topic_deleted(&topic.name, topic.id);
-                    }
-                    if let Some(share_states) = self.share_states.get() {
-                        share_states.topic_deleted(&topic.name, topic.id);
-                    }
+                    Some(_) => {}
+                    None => self.delete(image, topic).await,
+                },
+                Change::TopicCreated(id)
+                    if image.topic_by_id(*id).is_some_and(|topic| !topic.undo.marks.is_empty()) =>
+                {
+                    restored.push(*id);
                 }
-                Change::PartitionChanged { topic, partition } => {
+                Change::PartitionAdded { topic, partition } | Change::PartitionChanged { topic, partition } => {
                     let Some(of) = image.topic_by_id(*topic) else { continue };
                     let log = LogId { topic: *topic, partition: *partition };
-                    if !self.partitions.is_assigned(log) || self.assignment(image, of, *partition).is_some() {
+                    if !self.has_log(log) || self.assignment(image, of, *partition).is_some() {
                         continue;
                     }
                     coordinators_left |= has_coordinators(of);
@@ -279,6 +326,10 @@ impl MetadataListener for ReplicaManager {
                 }
                 _ => {}
             }
+        }
+        // After the deletions: the offsets of a replaced topic must make room.
+        if let Some(groups) = self.groups.get() {
+            restored.into_iter().for_each(|id| groups.follow_topic(image, id));
         }
         if coordinators_left {
             self.update_coordinators(image);

@@ -5,7 +5,7 @@ use chronik_core::driver::AppendError;
 use chronik_core::group::GroupError;
 use chronik_core::metadata::controller::{
     AlterAclsError, AlterConfigError, AlterQuotaError, AlterScramError, CreatePartitionsError, CreateTopicError,
-    DeleteTopicError, ElectLeaderError, LevelTooLow, ProducerIdsExhausted, ReassignError, TokenError,
+    DeleteTopicError, ElectLeaderError, LevelTooLow, ProducerIdsExhausted, ReassignError, TokenError, UndoError,
     UpdateFeaturesError,
 };
 use chronik_core::partition::{leader, producers};
@@ -98,6 +98,20 @@ impl KafkaError for DeleteTopicError {
     }
 }
 
+impl KafkaError for UndoError {
+    /// None of them is retriable: the operator must decide.
+    fn code(&self) -> ErrorCode {
+        match self {
+            UndoError::NotKept(_) => ErrorCode::RESOURCE_NOT_FOUND,
+            UndoError::NameTaken(_) => ErrorCode::TOPIC_ALREADY_EXISTS,
+            UndoError::Collides { .. } => ErrorCode::INVALID_TOPIC_EXCEPTION,
+            UndoError::TooManyPartitions(_) => ErrorCode::POLICY_VIOLATION,
+            UndoError::WouldLose { .. } | UndoError::NoReplicas(_) => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
+            UndoError::Config(why) => why.code(),
+        }
+    }
+}
+
 impl KafkaError for CreatePartitionsError {
     fn code(&self) -> ErrorCode {
         match self {
@@ -119,7 +133,7 @@ impl KafkaError for AlterConfigError {
             AlterConfigError::UnknownTopic(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             AlterConfigError::BadTopicName(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
             AlterConfigError::UnknownBroker(_) => ErrorCode::BROKER_ID_NOT_REGISTERED,
-            AlterConfigError::SuperUsersNeedAlter | AlterConfigError::DrainNeedsAlter => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            AlterConfigError::SuperUsersNeedAlter | AlterConfigError::MovesNeedAlter(_) => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
             AlterConfigError::Invalid(_)
             | AlterConfigError::NotAList { .. }
             | AlterConfigError::OneBrokerOnly { .. }

@@ -9,7 +9,7 @@
 //! 3. [`metrics`]: counters and collected values. [`audit`]: records decisions about access.
 //! 4. [`engines`]: the storage engines by name, and the logs in them.
 //! 5. [`metadata`]: the cluster's metadata.
-//! 6. [`error_codes`]: Kafka's error codes for errors.
+//! 6. [`error_codes`]: Kafka's error codes for errors. [`restore`]: writes a broker's data from a backup.
 //! 7. [`partitions`]: the replicas on this broker.
 //! 8. [`cluster`]: the Raft group of the metadata, the controller, and requests to it. [`sasl`]: authentication of clients.
 //! 9. [`coordinators`]: runs the coordinators of groups, transactions and share partitions.
@@ -34,6 +34,7 @@ pub mod metadata;
 pub mod metrics;
 pub mod observer;
 pub mod partitions;
+pub mod restore;
 pub mod runtime;
 pub mod sasl;
 pub mod share_states;

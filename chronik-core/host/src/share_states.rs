@@ -102,7 +102,7 @@ impl ShareStates {
         loop {
             self.runtime.sleep(every).await;
             self.coordinators.with_current_image(|image, states| {
-                states.forget_topics(|topic| image.topic_by_id(topic).is_none());
+                states.forget_topics(|topic| image.existing_or_kept(topic).is_none());
             });
         }
     }

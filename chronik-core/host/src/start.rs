@@ -5,6 +5,7 @@
 
 use crate::audit::AuditLog;
 use crate::broker::ReplicaManager;
+use crate::cluster::balancing::Balancing;
 use crate::cluster::heartbeat::{self, HeartbeatTask, RegistrationError};
 use crate::cluster::obstacles::watch_room;
 use crate::cluster::{ProducerIds, TopicCreator, alter_partition};
@@ -17,12 +18,13 @@ use crate::kafka::broker::{Broker, ClusterHandles};
 use crate::kafka::fetch_sessions::FetchSessions;
 use crate::kafka::quotas::Quotas;
 use crate::kafka::shares::Shares;
+use crate::kafka::undo;
 use crate::metadata::MetadataLog;
 use crate::metrics::Metrics;
 use crate::observer::Observer;
 use crate::partitions::ack_latency::Sampling;
 use crate::partitions::partition::PartitionContext;
-use crate::partitions::table::reopening;
+use crate::partitions::table::{kept, reopening};
 use crate::partitions::throttle::Throttling;
 use crate::partitions::{PartitionTable, compaction, maintenance};
 use crate::runtime::memory_budget::MemoryBudget;
@@ -34,9 +36,11 @@ use chronik_config::{Config, Engine};
 use chronik_core::coordinator::snapshot;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::Listener;
-use chronik_core::metadata::controller::{self, Registration};
+use chronik_core::metadata::controller::Registration;
 use chronik_core::replication::ReplicationChannel;
 use chronik_core::room::Room;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Notify, Semaphore, oneshot};
 
@@ -68,6 +72,8 @@ pub struct ClusterParts {
     pub listeners: Vec<Listener>,
     /// The address for other brokers.
     pub replication_address: Option<String>,
+    /// The feature levels that this release supports.
+    pub features: BTreeMap<String, RangeInclusive<i16>>,
 }
 
 /// Why a broker cannot start.
@@ -129,6 +135,7 @@ pub async fn begin(parts: Parts) -> Result<Begun, StartError> {
     partitions.second_logs.leave_room(config.storage.segment.free_bytes_min.as_u64());
     let replicas = Arc::new(ReplicaManager {
         node,
+        is_alone: cluster.is_none(),
         replica_lag_max: config.replication.replica_lag_max_ms.duration(),
         partitions: partitions.clone(),
         metrics: metrics.clone(),
@@ -151,7 +158,7 @@ pub async fn begin(parts: Parts) -> Result<Begun, StartError> {
                 clean: cluster.clean,
                 lost: lost.clone(),
                 replication_address: cluster.replication_address.clone(),
-                features: controller::supported_features(),
+                features: cluster.features.clone(),
                 after: metadata.image().broker(node).map(|before| before.epoch),
             };
             let controller_client = &cluster.handles.controller_client;
@@ -236,6 +243,11 @@ impl Begun {
         let quotas = Quotas::new(runtime.clone(), metrics.clone());
         // Fails only if the metadata log has stopped, which ends the broker.
         let _ = metadata.listen(quotas.clone()).await;
+        let balancing =
+            controller_client.clone().map(|it| Balancing::new(&config, metadata.clone(), partitions.clone(), it));
+        if let Some(balancing) = &balancing {
+            let _ = metadata.listen(balancing.memory()).await;
+        }
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let broker = Arc::new(Broker {
             node,
@@ -247,11 +259,13 @@ impl Begun {
             ),
             creation,
             cluster,
+            balancing: balancing.clone(),
             metadata: metadata.clone(),
             partitions: partitions.clone(),
             compactions: replicas.compactions.clone(),
             groups: groups.clone(),
             transactions: transactions.clone(),
+            commit_hold: Default::default(),
             share_states: share_states.clone(),
             shares: Shares::new(&config.groups.share, metadata.clone()),
             sessions,
@@ -271,7 +285,7 @@ impl Begun {
             let (broker, partitions) = (broker.clone(), partitions.clone());
             let retention_every = config.topics.retention_check_interval_ms.duration();
             async move {
-                let (settings, rules) = (|| broker.maintenance_settings(), |topic| broker.maintenance_rules(topic));
+                let (settings, rules) = (|| broker.maintenance_settings(), |log| broker.maintenance_rules(log));
                 maintenance::run(partitions, retention_every, settings, rules).await;
             }
         }));
@@ -284,11 +298,14 @@ impl Begun {
         }));
         let alone = broker_epoch.is_none().then(|| metadata.clone());
         tasks.push(runtime.spawn_abortable(reopening::run(partitions.clone(), alone)));
+        tasks.push(runtime.spawn_abortable(kept::run(partitions.clone())));
+        tasks.push(runtime.spawn_abortable(undo::task::run(broker.clone())));
         let expiry_every = config.groups.offsets_retention_check_interval_ms.duration();
         tasks.push(runtime.spawn_abortable(groups.run_expiry(expiry_every, metrics.clone())));
         tasks.push(runtime.spawn_abortable(transactions.run_expiry()));
         tasks.push(runtime.spawn_abortable(share_states.run_cleanup(expiry_every)));
         tasks.push(runtime.spawn_abortable(expiry::run(broker.clone())));
+        tasks.extend(balancing.map(|balancing| runtime.spawn_abortable(balancing.run())));
         let (wants_shutdown, wanted) = watch::channel(false);
         let (allow, may_stop) = watch::channel(false);
         let mut replaced = None;

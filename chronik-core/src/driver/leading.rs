@@ -13,7 +13,7 @@ use super::files::{Next, Sending};
 use super::{AppendError, Completion, Found, HostEffect, PartitionDriver, Placed, Role};
 use crate::batch::{self, Batch, CheckedBatch};
 use crate::compaction::gaps::begin_at;
-use crate::ids::{NodeId, Offset};
+use crate::ids::{LeaderEpoch, NodeId, Offset};
 use crate::partition::leader::{Acks, Admitted, Effect, Leader};
 use crate::partition::producers::MarkerRequest;
 use crate::partition::stream::LogBounds;
@@ -60,6 +60,16 @@ impl<K> PartitionDriver<K> {
     pub fn append_marker(&mut self, request: &MarkerRequest, key: Option<K>, now: Now) -> Result<Placed, AppendError> {
         let admitted = self.working_leader()?.admit_marker(request, now.wall)?;
         self.place(admitted, Acks::All, key, now)
+    }
+
+    /// Appends the markers of [`Leader::admit_abort_after_restore`]. Returns their number.
+    pub fn abort_after_restore(&mut self, restored: LeaderEpoch, now: Now) -> Result<usize, AppendError> {
+        let mut aborted = 0;
+        while let Some(admitted) = self.working_leader()?.admit_abort_after_restore(restored, now.wall) {
+            self.place(admitted, Acks::None, None, now)?;
+            aborted += 1;
+        }
+        Ok(aborted)
     }
 
     /// See [`Leader::verify`].

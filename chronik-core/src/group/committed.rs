@@ -1,5 +1,6 @@
 //! The committed offsets of a group, by topic and partition.
 
+use super::kept_offsets::kept_name;
 use super::records::CommittedOffset;
 use crate::ids::TopicId;
 use std::collections::BTreeMap;
@@ -25,10 +26,12 @@ impl Offsets {
         self.by_topic.get(topic)?.get(&partition)
     }
 
-    /// Like [`Offsets::get`], but `None` if the offset was committed for a deleted topic with the same name.
+    /// Like [`Offsets::get`], but `None` if the offset was committed for a deleted topic with the same name. The
+    /// offsets of a restored topic are also found before they have got their name back.
     pub fn get_of(&self, topic: &str, id: TopicId, partition: i32) -> Option<&CommittedOffset> {
         self.get(topic, partition)
             .filter(|committed| committed.topic == TopicId::NONE || id == TopicId::NONE || committed.topic == id)
+            .or_else(|| self.get(&kept_name(id), partition))
     }
 
     /// Sets an offset and returns the previous one.

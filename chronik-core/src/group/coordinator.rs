@@ -193,11 +193,16 @@ impl<K> Coordinator<K> {
     }
 
     pub fn group(&self, id: &str) -> Option<&Group<K>> {
-        self.groups.get(id).map(|group| &**group)
+        self.groups.get(id).map(|group| &**group).filter(|group| !group.is_only_kept())
     }
 
-    pub fn groups(&self) -> impl ExactSizeIterator<Item = (&str, &Group<K>)> {
-        self.groups.iter().map(|(id, group)| (id.as_str(), &**group))
+    pub fn groups(&self) -> impl Iterator<Item = (&str, &Group<K>)> {
+        self.groups.iter().map(|(id, group)| (id.as_str(), &**group)).filter(|(_, group)| !group.is_only_kept())
+    }
+
+    /// The number of groups, including those that only have offsets of deleted topics.
+    pub fn groups_count(&self) -> usize {
+        self.groups.len()
     }
 
     /// Calls `work` with a group and mutable access to the rest of the coordinator.

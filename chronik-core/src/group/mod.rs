@@ -18,6 +18,7 @@ pub mod committed;
 pub mod consumer;
 pub mod coordinator;
 pub mod joining;
+pub mod kept_offsets;
 pub mod members;
 pub mod membership;
 pub mod offsets;

@@ -1,6 +1,7 @@
 //! Commits, deletes and expires offsets, and deletes groups.
 
 use super::coordinator::{Coordinator, GroupError, Reply};
+use super::kept_offsets::kept_id;
 use super::membership::{check_member, touch};
 use super::records::{Change, CommittedOffset};
 use super::roster::records::Current;
@@ -335,7 +336,7 @@ fn expired_offsets<K>(group: &Group<K>, horizon: Timestamp, now: Timestamp) -> V
         Some(expires) => expires <= now,
         None => committed.committed.max(empty_since) <= horizon,
     };
-    let topics = group.offsets.topics().filter(|(topic, _)| !subscribed.contains(*topic));
+    let topics = group.offsets.topics().filter(|(topic, _)| !subscribed.contains(*topic) && kept_id(topic).is_none());
     let old = topics.flat_map(|(topic, partitions)| {
         let old = partitions.iter().filter(|(_, committed)| is_old(committed));
         old.map(|(partition, _)| (topic.to_owned(), *partition))

@@ -6,6 +6,7 @@
 use super::features::check_known;
 use super::image::{Broker, ConfigResource, Image, Listener, Partition, Topic};
 use super::moves::{DRAIN, drained_nodes};
+use super::rebalancing::{PLAN, Plan};
 use super::records::{
     BrokerStateRecord, BrokerUnregisteredRecord, ConfigRecord, Facts, FeatureLevelRecord, FeatureRangeRecord,
     ListenerRecord, LogRecord, METADATA_VERSION, PartitionRecord, Record, RegisterBrokerRecord, RequestRecord,
@@ -97,6 +98,7 @@ pub enum Change {
     BrokerState(NodeId),
     /// With its previous state.
     BrokerUnregistered(Arc<Broker>),
+    /// Also if it was restored.
     TopicCreated(TopicId),
     PartitionAdded {
         topic: TopicId,
@@ -107,9 +109,11 @@ pub enum Change {
         topic: TopicId,
         partition: i32,
     },
-    /// With its previous state.
+    /// With its previous state. It may be kept, so that it can be restored.
     TopicDeleted(Arc<Topic>),
-    /// The effective configuration of a topic has changed.
+    /// A deleted topic is not kept any more.
+    TopicErased(Arc<Topic>),
+    /// The effective configuration of a topic has changed, or its undo state.
     TopicConfig(TopicId),
     BrokerConfig,
     GroupConfig,
@@ -214,6 +218,11 @@ impl Image {
             Record::Partition(partition) => self.apply_partition(partition, delta)?,
             Record::TopicDeleted(deleted) => {
                 let id = topic_id(&deleted.topic_id)?;
+                if let Some(topic) = self.kept_topic(id).cloned() {
+                    Arc::make_mut(&mut self.kept).remove(&id);
+                    delta.changes.push(Change::TopicErased(topic));
+                    return Ok(());
+                }
                 let topic = Arc::make_mut(&mut self.topics).remove(&id).ok_or_else(|| no_such(id))?;
                 Arc::make_mut(&mut self.topic_ids).remove(&topic.name);
                 let resource = ConfigResource::Topic(topic.name.to_string());
@@ -222,6 +231,7 @@ impl Image {
                 }
                 delta.changes.push(Change::TopicDeleted(topic));
             }
+            Record::Undo(undo) => self.apply_undo(topic_id(&undo.topic_id)?, undo, delta)?,
             Record::Config(config) => self.apply_config(config, delta)?,
             Record::ClusterSecret(secret) => self.apply_secret(secret)?,
             Record::ScramCredential(credential) => self.apply_scram(credential)?,
@@ -356,7 +366,7 @@ impl Image {
 
     fn apply_topic(&mut self, record: &TopicRecord, delta: &mut Delta) -> Result<(), ApplyError> {
         let id = topic_id(&record.topic_id)?;
-        if self.topic(&record.name).is_some() || self.topic_by_id(id).is_some() {
+        if self.topic(&record.name).is_some() || self.existing_or_kept(id).is_some() {
             return Err(ApplyError::TopicExists(record.name.clone()));
         }
         let topic = self.new_topic(id, &record.name);
@@ -387,7 +397,11 @@ impl Image {
         check_sets(&partition)?;
         // Changes the topic in place if there is no other reference to it, for example while a topic with many
         // partitions is being created.
-        let topic = Arc::make_mut(&mut self.topics).get_mut(&id).ok_or_else(|| no_such(id))?;
+        let topic = match self.kept.contains_key(&id) {
+            true => Arc::make_mut(&mut self.kept).get_mut(&id).map(|kept| &mut kept.topic),
+            false => Arc::make_mut(&mut self.topics).get_mut(&id),
+        };
+        let topic = topic.ok_or_else(|| no_such(id))?;
         let name = topic.name.clone();
         let fell = |was, is| ApplyError::EpochFell { topic: name.to_string(), partition: number, was, is };
         let added = topic.partitions.len();
@@ -437,6 +451,9 @@ impl Image {
         if resource == ConfigResource::AllBrokers && record.name == DRAIN {
             self.drained = Arc::new(drained_nodes(record.value.as_deref()));
         }
+        if resource == ConfigResource::AllBrokers && record.name == PLAN {
+            self.rebalancing = Arc::new(record.value.as_deref().and_then(Plan::parse).unwrap_or_default());
+        }
         match &resource {
             ConfigResource::Topic(name) => {
                 let topic = self.topic(name).cloned();
@@ -447,6 +464,7 @@ impl Image {
             ConfigResource::Broker(_) | ConfigResource::AllBrokers => {
                 delta.changes.push(Change::BrokerConfig);
                 self.refresh_configs(self.topics().cloned().collect(), delta);
+                self.refresh_kept_configs();
             }
         }
         Ok(())

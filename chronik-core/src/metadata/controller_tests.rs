@@ -11,6 +11,7 @@ use super::features::LOG_FORMAT;
 use super::image::{ClusterDefaults, Image, Listener};
 use super::names::BadTopicName;
 use super::records::{METADATA_VERSION_LATEST, Record};
+use super::undo::UNDO;
 use super::{ApplyError, Change, Delta};
 use crate::ids::{LeaderEpoch, NodeId, Offset, TopicId};
 use std::collections::BTreeMap;
@@ -33,9 +34,12 @@ impl Cluster {
         Self::starting_with(brokers, |_| true)
     }
 
-    /// A cluster whose logs have format 1, so that its features can be lowered.
+    /// A cluster whose logs have format 1 and that keeps no deleted topics, so that its features can be lowered.
     fn with_format_1(brokers: &[i32]) -> Self {
-        Self::starting_with(brokers, |record| !matches!(record, Record::FeatureLevel(it) if it.name == LOG_FORMAT))
+        Self::starting_with(
+            brokers,
+            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO].contains(&&*it.name)),
+        )
     }
 
     fn starting_with(brokers: &[i32], keeps: impl Fn(&Record) -> bool) -> Self {
@@ -122,7 +126,7 @@ fn bootstrapping_happens_only_once() {
     let again = bootstrap(&cluster.image, FirstStart { cluster_id: [1; 16] });
     assert_eq!(again.records, []);
     cluster.start_broker(1);
-    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(7)));
+    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(8)));
 }
 
 #[test]

@@ -50,6 +50,12 @@ pub struct ConfigEntry {
 }
 
 impl ConfigEntry {
+    /// A text that the broker reports. Its source is the default, so that tools which copy all other settings ignore it.
+    pub fn read_only(name: &'static str, value: String, documentation: &'static str) -> Self {
+        let (name, value, source) = (name.into(), Some(value), ConfigSource::Default);
+        Self { name, value, source, read_only: true, kind: Kind::String, documentation, synonyms: Vec::new() }
+    }
+
     /// Whether the value is a secret.
     pub fn is_sensitive(&self) -> bool {
         self.kind == Kind::Password

@@ -13,6 +13,7 @@
 //! default.
 
 use super::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE};
+use super::rebalancing::{MODE, MODES, PLAN};
 use super::topic_config::{InvalidConfig, Kind, Valid, Value, parse};
 use super::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT};
 use crate::security::SUPER_USERS;
@@ -35,7 +36,8 @@ impl DynamicBrokerConfigDef {
 
     /// Whether all brokers must have the same value.
     pub fn is_cluster_wide(&self) -> bool {
-        [SUPER_USERS, RAFT_TRANSPORT, REPLICATION_TRANSPORT, DRAIN, MOVE_RATE, DEFAULT_REPLICAS].contains(&self.name)
+        [SUPER_USERS, RAFT_TRANSPORT, REPLICATION_TRANSPORT, DRAIN, MOVE_RATE, DEFAULT_REPLICAS, MODE, PLAN]
+            .contains(&self.name)
     }
 }
 
@@ -78,7 +80,8 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
         default: "104857600",
         valid: Valid::AtLeast(1),
         documentation: "How many bytes a second each broker sends, and how many it receives, for the copies of \
-                        `chronik cluster drain` and `chronik topic replicas`. For all brokers only.",
+                        `chronik cluster drain`, `chronik cluster rebalance` and `chronik topic replicas`. The controller \
+                        raises the limit to twice of what producers write to the moving partitions. For all brokers only.",
     },
     DynamicBrokerConfigDef {
         name: RAFT_TRANSPORT,
@@ -87,6 +90,22 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
         valid: Valid::TransportRules,
         documentation: "The transport for metadata between nodes, instead of raft.transport, such as quic or \
                         tcp,between-racks=quic. `chronik cluster transport` sets it. For all brokers only.",
+    },
+    DynamicBrokerConfigDef {
+        name: MODE,
+        kind: Kind::String,
+        default: "leaders",
+        valid: Valid::OneOf(MODES),
+        documentation: "What the controller balances by itself, instead of cluster.rebalance: off, leaders or auto. For all \
+                        brokers only.",
+    },
+    DynamicBrokerConfigDef {
+        name: PLAN,
+        kind: Kind::String,
+        default: "",
+        valid: Valid::Any,
+        documentation: "The steps of the running rebalance. `chronik cluster rebalance --execute` and the controller set it, \
+                        and the controller removes it. For all brokers only.",
     },
     DynamicBrokerConfigDef {
         name: REPLICATION_TRANSPORT,

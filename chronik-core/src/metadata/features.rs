@@ -10,6 +10,7 @@ use super::records::{
     METADATA_VERSION, METADATA_VERSION_LATEST, METADATA_VERSION_MIN, TRANSACTION_VERSION, TRANSACTION_VERSION_LATEST,
     TRANSACTIONS_SINCE,
 };
+use super::undo::UNDO;
 use std::ops::RangeInclusive;
 
 /// The feature that enables the new consumer group protocol (KIP-848). At level 0, its records are not written.
@@ -80,6 +81,13 @@ pub const FEATURES: &[Feature] = &[
         latest: 2,
         requires: GROUPS_SINCE,
         enables: "faster reads of batches of 8 to 128 KiB",
+    },
+    Feature {
+        name: UNDO,
+        min: 0,
+        latest: 1,
+        requires: GROUPS_SINCE,
+        enables: "restoring deleted topics, and records after a lower retention",
     },
 ];
 

@@ -17,6 +17,7 @@ use super::group_config::GroupDefaults;
 use super::names;
 use super::obstacles::Obstacles;
 use super::topic_config::{self, Durability, InvalidConfig, TOPIC_CONFIGS, TopicConfig, TopicConfigDef, Unit};
+use super::undo::{KeptTopic, Undo};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -178,6 +179,7 @@ pub struct Topic {
     pub partitions: Vec<Partition>,
     /// The effective configuration on this node: overrides and defaults.
     pub config: Arc<TopicConfig>,
+    pub undo: Arc<Undo>,
 }
 
 impl Topic {
@@ -307,8 +309,12 @@ pub struct Image {
     pub(super) topics: Arc<BTreeMap<TopicId, Arc<Topic>>>,
     pub(super) topic_ids: Arc<BTreeMap<Arc<str>, TopicId>>,
     pub(super) configs: Arc<BTreeMap<ConfigResource, Configs>>,
+    /// Deleted topics that can be restored. They are in none of the other maps.
+    pub(super) kept: Arc<BTreeMap<TopicId, KeptTopic>>,
     /// The parsed value of [`super::moves::DRAIN`].
     pub(super) drained: Arc<BTreeSet<NodeId>>,
+    /// The parsed value of [`super::rebalancing::PLAN`].
+    pub(super) rebalancing: Arc<super::rebalancing::Plan>,
     pub(super) client_quotas: Arc<ClientQuotas>,
     pub(super) next_producer_id: i64,
     pub(super) credentials: Credentials,
@@ -331,7 +337,9 @@ impl Image {
             topics: Arc::default(),
             topic_ids: Arc::default(),
             configs: Arc::default(),
+            kept: Arc::default(),
             drained: Arc::default(),
+            rebalancing: Arc::default(),
             client_quotas: Arc::default(),
             next_producer_id: 0,
             credentials: Credentials::default(),
@@ -484,6 +492,7 @@ impl Image {
             internal: names::is_internal(name),
             partitions: Vec::new(),
             config: Arc::new(config),
+            undo: Arc::default(),
         }
     }
 }

@@ -10,6 +10,7 @@
 
 pub mod access;
 pub mod apply;
+pub mod backup;
 pub mod broker_config;
 pub mod client_quotas;
 pub mod config_advice;
@@ -26,12 +27,14 @@ pub mod moves;
 pub mod names;
 pub mod obstacles;
 pub mod raft;
+pub mod rebalancing;
 pub mod records;
 pub mod requests;
 pub mod second_engine;
 pub mod snapshot;
 pub mod topic_config;
 pub mod transport_rules;
+pub mod undo;
 
 #[cfg(test)]
 mod cluster_tests;

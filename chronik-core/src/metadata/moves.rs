@@ -4,13 +4,17 @@
 //! |---|---|---|
 //! | [`DRAIN`] | all brokers | The nodes to empty. The controller removes a node from the list when it has left the cluster. |
 //! | [`REPLICAS`] | a topic | The number of replicas to reach. The controller removes it when all partitions have them. |
+//! | [`super::rebalancing::PLAN`] | all brokers | The steps of a rebalance. The controller removes it when they are done. |
+//! | [`super::rebalancing::DONE`] | all brokers | The steps of recent rebalances, whose partitions rest. |
 //! | [`MOVE_RATE`] | all brokers | The limit for the copies. |
+//! | [`MOVE_RATE_NEEDED`] | all brokers | A higher limit, which only the controller sets, while producers are too fast for the other. |
 //!
 //! These and the partitions are the whole state, so a new controller continues where the last one has stopped. Earlier
 //! releases store configurations that they do not know, and ignore them.
 
 use super::dynamic_broker_config::definition;
 use super::image::{ConfigResource, Image, Partition, Topic};
+use super::rebalancing;
 use super::topic_config::split_list;
 use crate::ids::NodeId;
 use std::collections::BTreeSet;
@@ -18,9 +22,13 @@ use std::collections::BTreeSet;
 pub const DRAIN: &str = "chronik.drain";
 pub const REPLICAS: &str = "chronik.replicas";
 pub const MOVE_RATE: &str = "chronik.move.rate";
+pub const MOVE_RATE_NEEDED: &str = "chronik.move.rate.needed";
 pub const DEFAULT_REPLICAS: &str = "default.replication.factor";
 /// The read-only entry of DescribeConfigs for all brokers that reports on the moves, as JSON.
 pub const REPORT: &str = "chronik.move.report";
+
+/// The configurations that need the same right as reassignments do.
+pub const NEED_ALTER: [&str; 3] = [DRAIN, rebalancing::MODE, rebalancing::PLAN];
 
 /// The nodes in a value of [`DRAIN`].
 pub(super) fn drained_nodes(text: Option<&str>) -> BTreeSet<NodeId> {
@@ -52,25 +60,36 @@ impl Image {
         self.cluster_replication_factor().unwrap_or(self.defaults().replication_factor)
     }
 
-    /// The value of [`MOVE_RATE`], in bytes per second.
+    pub fn needed_move_rate(&self) -> Option<u64> {
+        self.overrides(&ConfigResource::AllBrokers).get(MOVE_RATE_NEEDED)?.parse().ok()
+    }
+
+    /// The limit for the copies, in bytes per second.
     pub fn move_rate(&self) -> Option<u64> {
         let def = definition(MOVE_RATE)?;
         let set = self.overrides(&ConfigResource::AllBrokers).get(MOVE_RATE);
         let value = set.and_then(|text| def.parse(text).ok()).or_else(|| def.parse(def.default).ok())?;
-        u64::try_from(value.as_i64()).ok()
+        u64::try_from(value.as_i64()).ok().max(self.needed_move_rate())
     }
 
-    /// The limits of a broker for throttled replicas, as a leader and as a follower. [`MOVE_RATE`] applies only while a
-    /// node is drained or a topic gets more replicas.
+    /// Whether a node is drained, a topic gets more replicas, or a rebalance runs.
+    pub fn has_moves(&self) -> bool {
+        let grows = || self.topics.values().any(|topic| topic.config.replicas.is_some());
+        !self.drained.is_empty() || !self.rebalancing.is_empty() || grows()
+    }
+
+    /// The limits of a broker for throttled replicas, as a leader and as a follower. [`MOVE_RATE`] applies only while
+    /// [`Self::has_moves`].
     pub fn throttled_rates(&self, broker: NodeId) -> [Option<u64>; 2] {
-        let moves = !self.drained.is_empty() || self.topics.values().any(|topic| topic.config.replicas.is_some());
-        let (config, of_moves) = (self.broker_config(broker), self.move_rate().filter(|_| moves));
+        let (config, of_moves) = (self.broker_config(broker), self.move_rate().filter(|_| self.has_moves()));
         [config.leader_throttled_rate, config.follower_throttled_rate].map(|own| own.into_iter().chain(of_moves).min())
     }
 
     /// Whether the replicas that are being added to this partition are limited by [`MOVE_RATE`].
     pub fn throttles_move(&self, topic: &Topic, partition: &Partition) -> bool {
         let drains = || partition.removing.iter().any(|node| self.is_drained(*node));
-        !partition.adding.is_empty() && (topic.config.replicas.is_some() || drains())
+        let rebalances =
+            || self.rebalancing.0.iter().any(|(log, step)| log.topic == topic.id && step.is_running(partition));
+        !partition.adding.is_empty() && (topic.config.replicas.is_some() || drains() || rebalances())
     }
 }

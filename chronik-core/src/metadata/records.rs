@@ -17,6 +17,7 @@ pub use super::credentials::{
     ScramCredentialRecord, ScramCredentialRemovedRecord,
 };
 use super::features;
+pub use super::undo::UndoRecord;
 use prost::Message;
 
 /// The highest level that this release supports. Up to 33 (4.4-IV2), the levels have Kafka's numbers.
@@ -219,7 +220,7 @@ pub struct PartitionRecord {
     pub unsynced: bool,
 }
 
-/// A topic was deleted, with its partitions and its configuration.
+/// A topic was deleted for good, with its partitions and its configuration. It may have been kept before ([`UndoRecord`]).
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct TopicDeletedRecord {
     #[prost(bytes = "vec", tag = "1")]
@@ -310,11 +311,13 @@ pub enum Record {
     AclRemoved(AclRecord),
     #[prost(message, tag = "20")]
     OldScramCredential(OldScramCredentialRecord),
+    #[prost(message, tag = "21")]
+    Undo(UndoRecord),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Envelope {
-    #[prost(oneof = "Record", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20")]
+    #[prost(oneof = "Record", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21")]
     record: Option<Record>,
 }
 
@@ -391,6 +394,7 @@ impl Record {
             | Record::ClusterSecret(_) => 31,
             Record::Acl(_) | Record::AclRemoved(_) => ACLS_SINCE,
             Record::OldScramCredential(_) => OLD_PASSWORDS_SINCE,
+            Record::Undo(_) => features::GROUPS_SINCE,
         }
     }
 

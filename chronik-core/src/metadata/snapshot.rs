@@ -5,11 +5,12 @@
 //! epochs and the epoch of the features.
 
 use super::apply::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use super::image::{Broker, ConfigResource, Image, Listener, Partition, Position};
+use super::image::{Broker, ConfigResource, Image, Listener, Partition, Position, Topic};
 use super::records::{
     BrokerStateRecord, ClusterRecord, ConfigRecord, FeatureLevelRecord, FeatureRangeRecord, ListenerRecord, LogRecord,
     METADATA_VERSION, PartitionRecord, ProducerIdsRecord, Record, RegisterBrokerRecord, TopicRecord,
 };
+use super::undo::Undo;
 use crate::ids::{LogId, NodeId, TopicId};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -37,10 +38,12 @@ impl Image {
                 records.push(broker_state_record(broker));
             }
         }
+        // Each deleted topic frees its name before the next topic needs it.
+        for kept in self.kept.values() {
+            push_topic(&mut records, &kept.topic, &kept.configs);
+        }
         for topic in self.topics() {
-            records.push(topic_record(topic.id, &topic.name));
-            records
-                .extend((0..).zip(&topic.partitions).map(|(number, state)| partition_record(topic.id, number, state)));
+            push_topic(&mut records, topic, &BTreeMap::new());
         }
         for (resource, values) in self.configs.iter() {
             records.extend(values.iter().map(|(name, value)| config_record(resource, name, Some(value.clone()))));
@@ -62,6 +65,17 @@ impl Image {
     /// Whether two images have the same content, ignoring their positions.
     pub fn has_same_content(&self, other: &Image) -> bool {
         self.clone().at(Position::default()) == other.clone().at(Position::default())
+    }
+}
+
+/// Adds a topic with its partitions, these configurations, and its undo state.
+fn push_topic(records: &mut Vec<Record>, topic: &Topic, configs: &BTreeMap<String, String>) {
+    records.push(topic_record(topic.id, &topic.name));
+    records.extend((0..).zip(&topic.partitions).map(|(number, state)| partition_record(topic.id, number, state)));
+    let resource = || ConfigResource::Topic(topic.name.to_string());
+    records.extend(configs.iter().map(|(name, value)| config_record(&resource(), name, Some(value.clone()))));
+    if *topic.undo != Undo::default() {
+        records.push(topic.undo.to_record(topic.id));
     }
 }
 

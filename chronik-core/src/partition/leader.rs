@@ -270,6 +270,17 @@ impl<K> Leader<K> {
         Ok(Admitted::Append(self.stamp(request.marker.to_batch(request.producer, request.epoch, now))))
     }
 
+    /// The marker that aborts a transaction which has been open since a leader epoch before `restored`, if there is one. The
+    /// topic was deleted then, so its coordinator may have skipped this partition. The marker does not wait for enough in-sync
+    /// replicas: a later marker of the producer must not come first.
+    pub fn admit_abort_after_restore(&self, restored: LeaderEpoch, now: Timestamp) -> Option<Admitted> {
+        let (first, id) = self.producers.transactions().open().next()?;
+        self.epochs.at(first.max(self.log_start)).filter(|epoch| *epoch < restored)?;
+        let (_, producer) = self.producers.iter().find(|(known, _)| *known == id)?;
+        let marker = EndMarker { commits: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
+        Some(Admitted::Append(self.stamp(marker.to_batch(id, producer.epoch, now))))
+    }
+
     fn check_in_sync(&self, acks: Acks) -> Result<(), Refused> {
         match self.replicas.check_min_in_sync() {
             Err((in_sync, wanted)) if acks == Acks::All => Err(Refused::TooFewInSync { in_sync, wanted }),

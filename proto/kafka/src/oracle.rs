@@ -191,7 +191,7 @@ where
 {
     // Here the oracle differs from Kafka: it accepts null in all versions of a field that may be null in some, and it
     // accepts only two markers for a nullable struct, where Kafka checks the sign.
-    const NULLS_DIFFER: [&str; 9] = [
+    const NULLS_DIFFER: [&str; 10] = [
         "MetadataRequest",
         "MetadataResponse",
         "OffsetFetchRequest",
@@ -201,6 +201,7 @@ where
         "DescribeTopicPartitionsResponse",
         "ConsumerGroupHeartbeatResponse",
         "ShareGroupHeartbeatResponse",
+        "ShareFetchResponse",
     ];
     // These have tagged fields that Kafka does not know, so the oracle does not check their content.
     const HAVE_OWN_FIELDS: [&str; 2] = ["AlterUserScramCredentialsRequest", "DescribeUserScramCredentialsResponse"];

@@ -1,6 +1,6 @@
 //! librdkafka with settings for maximum speed, and a count of delivered records.
 
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::Consumer;
@@ -197,10 +197,15 @@ pub fn create_topic(bootstrap: &str, name: &str, partitions: i32, replicas: i32)
     Ok(leaders)
 }
 
+/// Makes the deletion of a topic final. Syncing and keeping its logs would affect the next measurement. Other brokers refuse it.
+pub const NO_UNDO: (&str, &str) = ("chronik.undo.ms", "0");
+
 /// Deletes a topic.
 pub fn delete_topic(bootstrap: &str, name: &str) -> Result<(), KafkaError> {
     let admin: AdminClient<DefaultClientContext> = config(bootstrap).create()?;
     let options = AdminOptions::new().operation_timeout(Some(Duration::from_secs(30)));
+    let no_undo = AlterConfig::new(ResourceSpecifier::Topic(name)).set(NO_UNDO.0, NO_UNDO.1);
+    let _may_be_refused = wait(admin.alter_configs([&no_undo], &options));
     for result in wait(admin.delete_topics(&[name], &options))? {
         result.map_err(|(_, code)| KafkaError::AdminOp(code))?;
     }

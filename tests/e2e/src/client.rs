@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// Much longer than any command or event takes, so that only a program that hangs exceeds it.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
@@ -215,6 +215,8 @@ struct ProgramOutput {
 #[derive(Default)]
 struct Lines {
     events: Vec<Value>,
+    /// When each event was read.
+    times: Vec<Instant>,
     other_output: String,
     ended: bool,
 }
@@ -231,7 +233,10 @@ impl ProgramOutput {
                 let line = String::from_utf8_lossy(&line).into_owned();
                 let mut state = self.state.lock().expect("the mutex is not poisoned");
                 match serde_json::from_str(&line) {
-                    Ok(event) if is_output => state.events.push(translate(event)),
+                    Ok(event) if is_output => {
+                        state.events.push(translate(event));
+                        state.times.push(Instant::now());
+                    }
                     _ => state.other_output.push_str(&(line + "\n")),
                 }
                 self.more.notify_all();
@@ -304,6 +309,23 @@ impl Running {
             state =
                 self.output.more.wait_timeout(state, Duration::from_millis(200)).expect("the mutex is not poisoned").0;
         }
+    }
+
+    /// Waits for a further event of this kind from each partition; a record must have been written after this call. Returns the
+    /// times and partitions of all events of the kind.
+    pub fn wait_for_each_partition(&self, kind: &str, partitions: i32) -> Vec<(Instant, i32)> {
+        let partition =
+            |event: &Value| i32::try_from(event["partition"].as_i64().filter(|_| event["event"] == kind)?).ok();
+        let (mut looked_at, mut missing) = (self.read_events(<[Value]>::len), (0..partitions).collect::<BTreeSet<_>>());
+        let now = SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis();
+        let is_new = |event: &&Value| event["timestamp"].as_u64().is_none_or(|written| u128::from(written) >= now);
+        self.wait_for("an event from each partition", |events| {
+            events[looked_at..].iter().filter(is_new).filter_map(partition).for_each(|one| _ = missing.remove(&one));
+            looked_at = events.len();
+            missing.is_empty().then_some(())
+        });
+        let state = self.output.state.lock().expect("the mutex is not poisoned");
+        state.times.iter().zip(&state.events).filter_map(|(at, event)| Some((*at, partition(event)?))).collect()
     }
 
     pub fn events(&self) -> Vec<Value> {

@@ -85,10 +85,20 @@ impl Cluster {
 
     /// Starts one broker without `cluster.voters`, and waits until it is ready. See [`Cluster::name_voters`].
     pub fn start_alone() -> Self {
+        Self::start_alone_with(None, &[])
+    }
+
+    /// As [`Cluster::start_alone`], with settings. `archive` has the content of the data directory, packed with `tar -z`.
+    pub fn start_alone_with(archive: Option<&Path>, settings: &[&str]) -> Self {
+        let node = Node::new(settings.iter().map(ToString::to_string).collect());
         let home = tempfile::Builder::new().prefix("chronik-e2e-").tempdir().expect("a temporary directory");
-        let mut cluster =
-            Self { voters: 0, nodes: vec![Node::new(Vec::new())], network: None, disks: Vec::new(), home };
+        let mut cluster = Self { voters: 0, nodes: vec![node], network: None, disks: Vec::new(), home };
         make_certs(&cluster.certs(), "1");
+        if let Some(archive) = archive {
+            fs::create_dir(cluster.data(1)).expect("a new directory");
+            let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(cluster.data(1)).status();
+            assert!(unpacked.expect("tar runs").success());
+        }
         cluster.configure(1);
         cluster.spawn(1, &[]);
         cluster.wait("the broker serves", |cluster| cluster.is_ready(1));

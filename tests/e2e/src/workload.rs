@@ -3,6 +3,7 @@
 //! - [`writer`]: librdkafka in this process. Each acknowledgement is recorded.
 //! - [`client_writers`]: client programs in other languages.
 //! - [`readers`]: a consumer group that reads the values.
+//! - [`clients`]: all of these together.
 //! - [`replicas`]: compares the data of all nodes at the end.
 //!
 //! Each writer has a name. It writes numbered values `name:number` to the partitions in turn, with acks=all and
@@ -12,6 +13,7 @@
 //! log twice. The values of each key are in the order in which they were written.
 
 pub mod client_writers;
+pub mod clients;
 pub mod readers;
 pub mod replicas;
 pub mod writer;
@@ -52,6 +54,20 @@ pub struct Written {
 /// The partition that a value is written to.
 pub fn partition_of(value: u64) -> i32 {
     (value % KEYS) as i32 % PARTITIONS
+}
+
+/// For each partition, the longest time since `from` without one of these events.
+fn gaps(from: Instant, mut events: Vec<(Instant, i32)>) -> BTreeMap<i32, Duration> {
+    events.retain(|(at, _)| *at >= from);
+    events.sort_unstable();
+    let mut last: BTreeMap<i32, (Instant, Duration)> =
+        (0..PARTITIONS).map(|one| (one, (from, Duration::ZERO))).collect();
+    for (at, partition) in events {
+        let (before, longest) = last.entry(partition).or_insert((from, Duration::ZERO));
+        *longest = at.saturating_duration_since(*before).max(*longest);
+        *before = at;
+    }
+    last.into_iter().map(|(partition, (_, longest))| (partition, longest)).collect()
 }
 
 /// The common configuration of all clients.

@@ -39,6 +39,13 @@ fn must(cluster: &Cluster, words: &str) -> String {
 fn wait_until_clean(cluster: &Cluster) {
     cluster.wait("the shadow is clean", |cluster| {
         let (ok, said) = topic(cluster, &format!("shadow {TOPIC}"));
+        // The shadow has a low priority, and is given up if a busy machine delays it too much. All other failures count.
+        let causes: Vec<&str> = said.lines().filter(|line| line.starts_with("broker ")).collect();
+        if !ok && !causes.is_empty() && causes.iter().all(|cause| cause.contains("has not answered a call within")) {
+            eprintln!("{said}");
+            must(cluster, &format!("shadow {TOPIC} --restart"));
+            return false;
+        }
         assert!(ok, "{said}");
         said.contains("No differences")
     });

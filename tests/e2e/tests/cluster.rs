@@ -23,6 +23,8 @@ fn three_blank_nodes_form_a_cluster_and_writes_resume_after_each_kill() {
         cluster.restart(id);
         cluster.wait("the node is back and in sync", Cluster::is_whole);
     }
+    let logs: String = cluster.ids().map(|id| cluster.log(id)).collect();
+    assert!(logs.contains("was, and does not answer"), "no new controller knew that its predecessor was down");
     check(&cluster, &[writer.finish()]);
     replicas_are_the_same(&mut cluster);
 }

@@ -1,11 +1,13 @@
 //! Operations on a cluster with Kafka's own tools: describe the quorum, move replicas, remove a broker. Also a consumer
-//! that reads from the replica in its own rack.
+//! that reads from the replica in its own rack, and the undoing of a deletion.
 
 use chronik_e2e::client::{self, Output, is_missing};
 use chronik_e2e::cluster::Cluster;
-use rdkafka::ClientConfig;
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use chronik_e2e::workload::writer::Writer;
+use chronik_e2e::workload::{self, TOPIC};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use std::time::{Duration, Instant};
 
 const TOPICS: &str = "org.apache.kafka.tools.TopicCommand";
@@ -312,4 +314,96 @@ fn the_quorum_leader_is_removed_and_added_as_a_voter_during_writes() {
         tool(&cluster, QUORUM, &["--command-config", &controller_file(&cluster, &elsewhere), "add-controller"]);
     assert!(!elsewhere.ok && elsewhere.stderr.contains("is reached at"), "{}", elsewhere.stderr);
     assert_eq!(read(&cluster, "kept", "anywhere", 1_000).len(), 1_000);
+}
+
+/// Runs `chronik topic …`, which must succeed.
+fn topic_command(cluster: &Cluster, words: &str) -> String {
+    let bootstrap = cluster.bootstrap();
+    let words: Vec<&str> = ["topic"].into_iter().chain(words.split(' ')).chain(["--bootstrap", &bootstrap]).collect();
+    let (ok, said) = cluster.run(&words);
+    assert!(ok, "{words:?}: {said}");
+    said
+}
+
+/// The kept bytes of the running nodes.
+fn kept_bytes(cluster: &Cluster) -> Vec<u64> {
+    let of = |metrics: String| {
+        metrics.lines().find_map(|line| line.strip_prefix("chronik_storage_kept_bytes ")?.parse().ok())
+    };
+    cluster.ids().filter_map(|id| of(cluster.http(id, "/metrics")?)).collect()
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_deletion_and_a_lower_retention_are_undone_although_nodes_fail() {
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.wait("the features are finalized", |cluster| {
+        let is_final = |status: serde_json::Value| status["upgrade"]["unfinalized"] == serde_json::json!([]);
+        cluster.ids().all(|id| cluster.status(id).is_some_and(is_final))
+    });
+    workload::create_topic(&cluster);
+    let writer = Writer::start(&cluster);
+    writer.goes_on("before the deletion");
+    let written = writer.finish();
+    let reader = |cluster: &Cluster| -> BaseConsumer {
+        workload::client(cluster).set("group.id", "billing").create().expect("a consumer")
+    };
+    let mut place = TopicPartitionList::new();
+    place.add_partition_offset(TOPIC, 0, Offset::Offset(1)).expect("an offset");
+    cluster.wait("the offset is committed", |cluster| reader(cluster).commit(&place, CommitMode::Sync).is_ok());
+    let is_committed = |cluster: &Cluster, offset| {
+        let mut asked = TopicPartitionList::new();
+        asked.add_partition(TOPIC, 0);
+        let answer = reader(cluster).committed_offsets(asked, Duration::from_secs(5));
+        answer.is_ok_and(|answer| answer.elements()[0].offset() == offset)
+    };
+    let starts_at_zero = |cluster: &Cluster, partition| {
+        let offsets = reader(cluster).fetch_watermarks(TOPIC, partition, Duration::from_secs(2));
+        offsets.ok().filter(|(_, end)| *end > 0).map(|(start, _)| start == 0)
+    };
+    let all_start_at_zero = |cluster: &Cluster, is_so| {
+        (0..workload::PARTITIONS).all(|partition| starts_at_zero(cluster, partition) == Some(is_so))
+    };
+
+    // Node 1 loses its disk while the topic is deleted, and node 2 is down at the restore.
+    cluster.wait("all replicas are in sync", Cluster::is_whole);
+    topic_command(&cluster, "delete t");
+    cluster.wait("the offset is gone", |cluster| is_committed(cluster, Offset::Invalid));
+    cluster.wait("all nodes keep the logs", |cluster| kept_bytes(cluster).iter().all(|bytes| *bytes > 0));
+    cluster.kill(1);
+    std::fs::remove_dir_all(cluster.data(1)).expect("the disk is lost");
+    cluster.restart(1);
+    cluster.wait("node 1 is back", Cluster::is_whole);
+    cluster.kill(2);
+    assert!(topic_command(&cluster, "list --deleted").contains("topic"));
+    assert!(topic_command(&cluster, "restore t").contains("partitions: 12, replicas: 3"));
+    cluster.wait("the offset is back", |cluster| is_committed(cluster, Offset::Offset(1)));
+    cluster.wait("all partitions are served", |cluster| all_start_at_zero(cluster, true));
+    workload::check(&cluster, std::slice::from_ref(&written));
+    assert!(topic_command(&cluster, "describe t").contains("min.insync.replicas = 2"));
+
+    // Node 2 misses the lower retention, and leads afterwards.
+    topic_command(&cluster, "configure t retention.ms=1");
+    cluster.wait("the records are gone", |cluster| all_start_at_zero(cluster, false));
+    topic_command(&cluster, "configure t --reset retention.ms");
+    cluster.restart(2);
+    cluster.wait("node 2 is back", Cluster::is_whole);
+    cluster.terminate(3);
+    cluster.wait("the records are still gone", |cluster| all_start_at_zero(cluster, false));
+    assert!(topic_command(&cluster, "restore t").contains("lower retention"));
+    cluster.wait("the records are back", |cluster| all_start_at_zero(cluster, true));
+    workload::check(&cluster, &[written]);
+
+    cluster.restart(3);
+    cluster.wait("node 3 is back", Cluster::is_whole);
+    let described: serde_json::Value =
+        serde_json::from_str(&topic_command(&cluster, "describe t --json")).expect("JSON");
+    assert_eq!(described["configs"]["retention.ms"], serde_json::Value::Null);
+    let logs = |cluster: &Cluster| -> usize {
+        cluster.ids().map(|id| std::fs::read_dir(cluster.data(id).join("logs")).expect("its logs").count()).sum()
+    };
+    let before = logs(&cluster);
+    topic_command(&cluster, "delete t --now");
+    assert_eq!(topic_command(&cluster, "list --deleted --json").trim(), "[]");
+    cluster.wait("all logs are deleted", |cluster| logs(cluster) == before - 36);
 }

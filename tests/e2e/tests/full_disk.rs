@@ -1,5 +1,5 @@
 //! A full disk: the broker refuses records with a reason and still serves reads. When there is room again, it accepts
-//! writes without a restart. No acknowledged record is lost.
+//! writes without a restart. No acknowledged record is lost. A rebalance empties a disk before it is full.
 
 use bytes::Bytes;
 use chronik_core::batch::{Builder, RecordOut};
@@ -238,8 +238,14 @@ fn a_lower_limit_makes_room_on_a_disk_that_one_segment_has_filled() {
     let Some(disk) = Disk::mounted() else { return };
     let broker = Broker::in_directory(&[], Some(&disk.path.join("data")));
     create_topics(&broker, &["large"]);
-    let written = produce(&broker, "large", 0, 2_000);
+    let mut written = produce(&broker, "large", 0, 2_000);
     assert!(written.len() < 1_800, "the disk did not fill up");
+    // On a busy machine, records expire before the disk is full. With room left, the broker would keep them for undo.
+    for next in (2_000..10_000).step_by(200) {
+        if free_bytes(&disk.path) > DISK_BYTES / 4 {
+            written.extend(produce(&broker, "large", next, next + 200));
+        }
+    }
     let before = free_bytes(&disk.path);
     let limit = format!("retention.bytes={}", 100 * RECORD_BYTES);
     let configure = ["topic", "configure", "large", &limit, "--bootstrap", &broker.bootstrap()];
@@ -315,4 +321,67 @@ fn a_cluster_node_continues_while_another_process_fills_its_disk() {
     cluster.wait("node 2 leads again", leads);
     writer.goes_on("when there is free space again");
     check(&cluster, &[writer.finish()]);
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_rebalance_levels_the_disks_on_request_and_by_itself() {
+    let Some(disks) = (0..3).map(|_| Disk::mounted()).collect::<Option<Vec<_>>>() else { return };
+    let cluster = Cluster::start_with(3, |id| {
+        let data = disks[id - 1].path.join("data");
+        vec![format!("node.data_dir={}", data.display()), "cluster.rebalance_interval_ms=200".into()]
+    });
+    let bootstrap = cluster.bootstrap();
+    let run = |line: &str| {
+        let (ok, said) = cluster.run(&line.split(' ').chain(["--bootstrap", &bootstrap]).collect::<Vec<_>>());
+        assert!(ok, "{line}: {said}");
+        said
+    };
+    let spread = || {
+        let free = || disks.iter().map(|disk| free_bytes(&disk.path));
+        (free().max().expect("disks") - free().min().expect("disks")) as f64 * 100.0 / DISK_BYTES as f64
+    };
+    // 30 partitions of 1 MiB on one node.
+    let admin: AdminClient<DefaultClientContext> = workload::client(&cluster).create().expect("a client");
+    let producer: BaseProducer = workload::client(&cluster).create().expect("a producer");
+    let fill = |topic: &str, node: i32| {
+        let replicas = [node];
+        let replicas = [&replicas[..]; 30];
+        let new = NewTopic::new(topic, 30, TopicReplication::Variable(&replicas));
+        let created = futures::executor::block_on(admin.create_topics([&new], &AdminOptions::new()));
+        assert!(created.expect("an answer").iter().all(Result::is_ok));
+        for number in 0..480 {
+            let payload = format!("{number:04}").repeat(RECORD_BYTES / 4);
+            producer.send(BaseRecord::<(), str>::to(topic).payload(&payload).partition(number % 30)).expect("queued");
+        }
+        producer.flush(TIMEOUT).expect("each is acknowledged");
+    };
+    fill("first", 1);
+    cluster.wait("the log recommends a rebalance", |cluster| {
+        cluster.ids().any(|id| cluster.log(id).contains("the disks or racks are not balanced"))
+    });
+    let plan = run("cluster rebalance");
+    assert!(plan.contains("first-") && plan.contains("Nothing was changed") && spread() > 25.0, "{plan}");
+    create_topic(&cluster);
+    let writer = Writer::start_with_pause(&cluster, Duration::from_millis(20));
+    run("cluster rebalance --execute --rate 1KiB --no-wait");
+    assert!(run("cluster rebalance").contains("A rebalance is running"));
+    run("cluster rebalance --cancel");
+    assert!(run("cluster rebalance").contains("Nothing was changed"), "a new plan has the remaining steps");
+    let said = run("cluster rebalance --execute --rate 100MiB");
+    assert!(said.contains("The rebalance has ended."), "{said}");
+    cluster.wait("the disks are level", |_| spread() <= 5.0);
+
+    fill("second", 2);
+    assert!(spread() > 25.0);
+    run("broker configure chronik.rebalance=auto");
+    cluster.wait("the cluster has levelled the disks", |_| spread() <= 5.0);
+    check(&cluster, &[writer.finish()]);
+    for topic in ["first", "second"] {
+        let read = run(&format!("consume {topic} --from-beginning --exit-at-end"));
+        let records = read.lines().filter(|line| line.len() == RECORD_BYTES);
+        let mut numbers: Vec<usize> = records.map(|line| line[..4].parse().expect("a number")).collect();
+        numbers.sort_unstable();
+        assert_eq!(numbers, (0..480).collect::<Vec<_>>(), "{topic}");
+    }
 }

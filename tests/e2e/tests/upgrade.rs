@@ -6,63 +6,15 @@ use chronik_e2e::broker::{binary, free_port};
 use chronik_e2e::client;
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::securing::{self, restart_all};
-use chronik_e2e::workload::client_writers::{self, ClientWriter};
-use chronik_e2e::workload::readers::{Protocol, Readers};
+use chronik_e2e::workload::clients::Clients;
+use chronik_e2e::workload::readers::Protocol;
 use chronik_e2e::workload::replicas::replicas_are_the_same;
-use chronik_e2e::workload::writer::Writer;
-use chronik_e2e::workload::{PARTITIONS, TOPIC, check, create_topic};
+use chronik_e2e::workload::{TOPIC, create_topic};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-/// The pause of the writer in this process after each round over its keys.
-const WRITER_PAUSE: Duration = Duration::from_millis(20);
 const TOKENS: &str = "org.apache.kafka.tools.DelegationTokenCommand";
 const CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 const FEATURES: &str = "org.apache.kafka.tools.FeatureCommand";
-
-/// Writers in three languages, and consumer groups.
-struct Clients {
-    writer: Writer,
-    others: Vec<ClientWriter>,
-    /// A group with one member that has the classic protocol all the time.
-    classic: Readers,
-    /// A group that gets members of the new protocol as soon as the cluster serves it.
-    migrating: Readers,
-}
-
-impl Clients {
-    fn start(cluster: &Cluster) -> Self {
-        create_topic(cluster);
-        let writer = Writer::start_with_pause(cluster, WRITER_PAUSE);
-        let others = client_writers::start(cluster);
-        let [classic, migrating] = [("readers", "java"), ("migrants", "librdkafka")].map(|(group, client)| {
-            let mut readers = Readers::new(cluster, group);
-            readers.join(client, Protocol::Classic("range"));
-            readers
-        });
-        let clients = Self { writer, others, classic, migrating };
-        clients.go_on("before the upgrade");
-        clients
-    }
-
-    /// Waits until the writer has new acknowledgements from all partitions, and the groups new records.
-    fn go_on(&self, what: &str) {
-        self.writer.goes_on(what);
-        self.classic.go_on(what, PARTITIONS as usize);
-        self.migrating.go_on(what, PARTITIONS as usize);
-    }
-
-    /// Ends all clients. The writers and the classic group may have had no error that their retries did not cover, and the
-    /// groups must have read everything.
-    fn finish(self, cluster: &Cluster) {
-        let mut written = vec![self.writer.finish()];
-        written.extend(self.others.into_iter().map(ClientWriter::finish));
-        check(cluster, &written);
-        let warnings = self.classic.finish(&written);
-        assert!(warnings.is_empty(), "{warnings:?}");
-        self.migrating.finish(&written);
-    }
-}
 
 fn replace(cluster: &mut Cluster, clients: &Clients, id: usize, program: &Path) {
     cluster.terminate(id);
@@ -234,6 +186,7 @@ fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
     let earlier = std::env::var_os("CHRONIK_EARLIER_BIN").expect("tests/e2e/upgrade sets CHRONIK_EARLIER_BIN");
     let (earlier, present) = (PathBuf::from(earlier), binary());
     let mut cluster = Cluster::start_release(3, &earlier);
+    create_topic(&cluster);
     let mut clients = Clients::start(&cluster);
     replace(&mut cluster, &clients, 1, &present);
     replace(&mut cluster, &clients, 2, &present);
@@ -255,7 +208,7 @@ fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
     }
     enable_new_groups(&cluster);
     enable_log_format_2(&cluster);
-    clients.migrating.join("java", Protocol::Consumer);
+    clients.librdkafka.join("java", Protocol::Consumer);
     clients.go_on("with the new metadata format and both protocols");
 
     eprintln!("node 2 cannot return to the earlier release");
@@ -276,7 +229,8 @@ fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
     for id in [1, 3] {
         replace(&mut cluster, &clients, id, &present);
     }
-    clients.finish(&cluster);
+    let warnings = clients.finish(&cluster);
+    assert!(warnings.is_empty(), "{warnings:?}");
 
     eprintln!("security is switched on");
     let client = client::client("franz-go").expect("this test needs franz-go");

@@ -12,7 +12,7 @@ use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{
     self, AlterOp, AlterResource, Decision, ElectionKind, FeatureUpdate, MorePartitions, NewTopic, Reassignment,
-    ResourceAlteration, SuperUsers, TopicRef, UpdateKind,
+    ResourceAlteration, SuperUsers, UpdateKind,
 };
 use chronik_core::metadata::features::GROUP_VERSION;
 use chronik_core::metadata::names::CONSUMER_OFFSETS;
@@ -38,16 +38,18 @@ impl Simulation {
             self.sim.spawn(SIMULATION, self.clone().find_coordinator());
         }
         let mut names = 0;
-        let first = self.sim.roll(|rng| rng.between(1, 3));
+        // A rebalance needs several partitions to choose from.
+        let first = self.sim.roll(|rng| rng.between(1, 3)).max(if self.scenario.procedures.rebalances { 3 } else { 1 });
         while names < first {
             self.sim.sleep(SIMULATION, Duration::from_millis(300)).await;
             let is_up = self.image().is_some_and(|image| {
-                image.brokers().values().filter(|broker| broker.is_active()).count() >= self.ids().len()
+                image.brokers().values().filter(|broker| broker.is_active()).count() >= self.present().len()
             });
-            if is_up && self.new_disks_vote() && self.create(names) {
+            if is_up && (self.scenario.procedures.grows || self.new_disks_vote()) && self.create(names) {
                 names += 1;
             }
         }
+        self.begin_procedures();
         if self.scenario.members > 0 {
             self.create_kept(KEPT, 1, &[]).await;
             if self.scenario.protocols != Protocols::Classic && self.sim.roll(|rng| rng.once_in(3)) {
@@ -113,6 +115,12 @@ impl Simulation {
         });
     }
 
+    /// The number of replicas of new topics: three, or as many as a growing cluster has nodes.
+    fn replication_factor(&self) -> i16 {
+        let brokers = self.image().filter(|_| self.scenario.procedures.grows).map(|image| image.brokers().len());
+        brokers.and_then(|brokers| i16::try_from(brokers).ok()).map_or(3, |brokers| brokers.min(3))
+    }
+
     fn any_topic(&self, names: u64) -> String {
         format!("topic-{}", self.sim.roll(|rng| rng.below(names)))
     }
@@ -134,7 +142,12 @@ impl Simulation {
             if let Some(node) = self.controller() {
                 let mut ids = self.sim.roll(crate::rng::Rng::fork);
                 let configs = configs.iter().map(|(name, value)| (name.to_string(), Some(value.to_string()))).collect();
-                let topic = NewTopic { partitions, replication_factor: 3, configs, ..NewTopic::with_defaults(name) };
+                let topic = NewTopic {
+                    partitions,
+                    replication_factor: self.replication_factor(),
+                    configs,
+                    ..NewTopic::with_defaults(name)
+                };
                 let create =
                     move |image: &Image| controller::create_topics(image, &[topic], || TopicId(ids.identity()));
                 self.decide(&node, create, |_| {});
@@ -231,7 +244,7 @@ impl Simulation {
         let is_single = self.scenario.singles && self.sim.roll(|rng| rng.once_in(2));
         let topic = NewTopic {
             partitions: i32::try_from(partitions).unwrap_or(1),
-            replication_factor: if is_single { 1 } else { 3 },
+            replication_factor: if is_single { 1 } else { self.replication_factor() },
             configs,
             ..NewTopic::with_defaults(format!("topic-{number}"))
         };
@@ -261,13 +274,14 @@ impl Simulation {
     }
 
     fn delete_any(self: &Rc<Self>, names: u64) {
-        let Some(node) = self.controller() else { return };
+        if self.controller().is_none() {
+            return;
+        }
         let number = self.sim.roll(|rng| rng.below(names));
         let name = format!("topic-{number}");
         self.sim.log(|| format!("delete {name}"));
         self.rules.borrow_mut().count("topic deletion requested");
-        let wanted = [TopicRef { name: Some(name), id: TopicId::NONE }];
-        self.decide(&node, move |image| controller::delete_topics(image, &wanted), |_| {});
+        self.delete_with_undo(name);
         // Many applications create the topic again, and their consumers keep their positions.
         if self.sim.roll(|rng| rng.once_in(2)) {
             let span = self.sim.roll(|rng| rng.span(Duration::from_millis(50), Duration::from_secs(1)));
@@ -317,7 +331,7 @@ impl Simulation {
     fn reassign_any(&self, names: u64) {
         let Some(node) = self.controller() else { return };
         let name = self.any_topic_at_all(names);
-        let mut replicas = self.ids();
+        let mut replicas = self.present();
         // The same number of replicas in any order; with five nodes also on other nodes.
         let count = 3.min(replicas.len());
         self.sim.roll(|rng| {
@@ -326,7 +340,7 @@ impl Simulation {
             }
         });
         let fewer = self.sim.roll(|rng| rng.once_in(4));
-        replicas.truncate(if fewer { count - 1 } else { count });
+        replicas.truncate(if fewer && count == 3 { count - 1 } else { count });
         self.sim.log(|| format!("reassign {name} to {replicas:?}"));
         self.rules.borrow_mut().count("reassignment requested");
         let wanted = [Reassignment { topic: name, partition: 0, replicas: Some(replicas) }];

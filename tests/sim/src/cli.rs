@@ -13,6 +13,7 @@ use crate::trace::TraceOutput;
 use chronik_core::causes::with_causes;
 use chronik_host::runtime::lock;
 use clap::Parser;
+use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::process::ExitCode;
@@ -81,9 +82,11 @@ struct Arguments {
 const TAIL_LINES: usize = 60;
 /// Interval of the checks for runs that do not end.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A run that is still active after this number of checks does not end; most take less than a second. Checks are
-/// counted instead of time, because this process may have been stopped.
-const LOOKS_MAX: u32 = 300;
+/// A run that has had this much processor time does not end; most take a few seconds. The time of the clock does not count,
+/// because this process may have been stopped, or may have a low priority on a busy machine.
+const RUN_MAX: Duration = Duration::from_secs(300);
+/// What each check counts at least, so that a run is also found if it blocks.
+const LOOK_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 struct Sum {
@@ -255,7 +258,8 @@ fn many(arguments: &Arguments, first: u64, engine: Option<&OwnEngine>) -> (Sum, 
     let sum = Mutex::new(Sum::default());
     let (told, speaker) = (Mutex::new(Instant::now()), Mutex::new(()));
     let limit = arguments.seconds.map(Duration::from_secs);
-    let told_now: Mutex<BTreeMap<u64, u32>> = Mutex::default();
+    // The seeds of the active runs, with their processor time.
+    let active: Mutex<BTreeMap<u64, Duration>> = Mutex::default();
     let work = || {
         loop {
             let place = next.fetch_add(1, Ordering::Relaxed);
@@ -264,7 +268,7 @@ fn many(arguments: &Arguments, first: u64, engine: Option<&OwnEngine>) -> (Sum, 
                 return;
             }
             let seed = first + place;
-            lock(&told_now).insert(seed, 0);
+            lock(&active).insert(seed, Duration::ZERO);
             let mut outcome = attempt(seed, TraceOutput::Silent, &left_out, engine);
             if arguments.twice {
                 let again = attempt(seed, TraceOutput::Silent, &left_out, engine);
@@ -275,7 +279,7 @@ fn many(arguments: &Arguments, first: u64, engine: Option<&OwnEngine>) -> (Sum, 
                     });
                 }
             }
-            lock(&told_now).remove(&seed);
+            lock(&active).remove(&seed);
             if outcome.violation.is_some() && arguments.terse.is_none() {
                 // Repeat the run to get its trace, and reduce it. Other threads continue meanwhile.
                 let _one_at_a_time = lock(&speaker);
@@ -310,10 +314,13 @@ fn many(arguments: &Arguments, first: u64, engine: Option<&OwnEngine>) -> (Sum, 
             });
         }
         drop(at_work);
+        let mut used = processor_time();
         while all_done.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
-            let endless = lock(&told_now).iter_mut().find_map(|(seed, looks)| {
-                *looks += 1;
-                (*looks > LOOKS_MAX).then_some(*seed)
+            let (before, mut active) = (std::mem::replace(&mut used, processor_time()), lock(&active));
+            let share = LOOK_MIN.max((used - before) / active.len().max(1) as u32);
+            let endless = active.iter_mut().find_map(|(seed, time)| {
+                *time += share;
+                (*time > RUN_MAX).then_some(*seed)
             });
             if let Some(seed) = endless {
                 // The run's thread cannot be stopped, and the others would have to wait for it.
@@ -326,6 +333,10 @@ fn many(arguments: &Arguments, first: u64, engine: Option<&OwnEngine>) -> (Sum, 
         }
     });
     (sum.into_inner().unwrap_or_else(PoisonError::into_inner), began.elapsed())
+}
+
+fn processor_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
 /// This process's current or maximum memory, if the system reports it.

@@ -9,6 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+/// The term in the events of a single broker, which has no Raft group.
+pub const ALONE: u64 = 0;
+
 /// The events that the rules have not seen yet, in order.
 #[derive(Clone, Debug, Default)]
 pub struct FactQueue(Arc<Queued>);

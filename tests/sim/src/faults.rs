@@ -26,7 +26,7 @@ impl Simulation {
             if self.is_ending() {
                 return;
             }
-            let (fault, nodes) = (self.sim.roll(|rng| rng.pick(&self.scenario.faults).copied()), self.ids());
+            let (fault, nodes) = (self.sim.roll(|rng| rng.pick(&self.scenario.faults).copied()), self.present());
             let (Some(fault), Some(node)) = (fault, self.sim.roll(|rng| rng.pick(&nodes).copied())) else { return };
             if matches!(fault, Fault::PowerCut | Fault::PowerCutAll) && self.sim.roll(|rng| rng.once_in(2)) {
                 self.until_metadata_is_on_its_way().await;
@@ -43,7 +43,7 @@ impl Simulation {
     /// Waits until a node that is not the controller writes metadata. This takes milliseconds and happens a few times
     /// per second, so a random power failure would rarely occur while a promise depends on data that is not durable
     /// yet.
-    async fn until_metadata_is_on_its_way(&self) {
+    pub(crate) async fn until_metadata_is_on_its_way(&self) {
         for _ in 0..MOMENT_LOOKS {
             if self.running().iter().any(|node| node.is_persisting() && !node.controls()) {
                 break;
@@ -268,7 +268,7 @@ impl Simulation {
         self.facts.push(Fact::Spoiled { node, log: log.to_owned() });
     }
 
-    fn end_for(self: &Rc<Self>, node: NodeId, span: Duration, power: bool) {
+    pub(crate) fn end_for(self: &Rc<Self>, node: NodeId, span: Duration, power: bool) {
         self.end(node, power, false, true);
         self.later(span, move |simulation| simulation.start(node));
     }

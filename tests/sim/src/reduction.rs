@@ -35,6 +35,13 @@ pub enum Part {
     Moves,
     /// No sessions are replaced while they work.
     Sessions,
+    /// The cluster does not grow from one broker.
+    Growth,
+    Drains,
+    Upgrades,
+    Rebalances,
+    /// No power cuts at the steps of these procedures.
+    StepCuts,
     /// No network faults on links.
     LinkConditions,
     /// One producer with one batch in flight, and one consumer.
@@ -77,6 +84,11 @@ impl Reduction {
                 Part::Rights => scenario.node.authorizes = false,
                 Part::Moves => scenario.node.moves = false,
                 Part::Sessions => scenario.replaces_sessions = false,
+                Part::Growth => scenario.procedures.grows = false,
+                Part::Drains => scenario.procedures.drains = false,
+                Part::Upgrades => scenario.procedures.upgrades = false,
+                Part::Rebalances => scenario.procedures.rebalances = false,
+                Part::StepCuts => scenario.procedures.cuts_power = false,
                 Part::LinkConditions => scenario.link_conditions = crate::net::LinkConditions::fair(),
                 Part::Clients => (scenario.producers, scenario.consumers, scenario.in_flight) = (1, 1, 1),
                 Part::Rests => scenario.rests = false,
@@ -101,6 +113,11 @@ impl fmt::Display for Reduction {
             Part::Rights => "rights".into(),
             Part::Moves => "moves".into(),
             Part::Sessions => "sessions".into(),
+            Part::Growth => "growth".into(),
+            Part::Drains => "drains".into(),
+            Part::Upgrades => "upgrades".into(),
+            Part::Rebalances => "rebalances".into(),
+            Part::StepCuts => "power-cuts-at-steps".into(),
             Part::LinkConditions => "link-faults".into(),
             Part::Clients => "clients".into(),
             Part::Rests => "rests".into(),
@@ -129,6 +146,11 @@ impl FromStr for Reduction {
                 "link-faults" | "weather" => Part::LinkConditions,
                 "moves" => Part::Moves,
                 "sessions" => Part::Sessions,
+                "growth" => Part::Growth,
+                "drains" => Part::Drains,
+                "upgrades" => Part::Upgrades,
+                "rebalances" => Part::Rebalances,
+                "power-cuts-at-steps" => Part::StepCuts,
                 "clients" => Part::Clients,
                 "rests" => Part::Rests,
                 "drift" => Part::Drift,
@@ -169,6 +191,11 @@ pub fn reduce(
     let ended = |outcome: &Outcome| whole_millis(outcome.simulated) + Duration::from_millis(1);
     let faults = Fault::ALL.into_iter().filter(|fault| whole.faults.contains_key(fault.name())).map(Part::Fault);
     let others = [
+        Part::Growth,
+        Part::Drains,
+        Part::Upgrades,
+        Part::Rebalances,
+        Part::StepCuts,
         Part::Group,
         Part::Shares,
         Part::Administration,

@@ -5,8 +5,10 @@
 
 use crate::net::LinkConditions;
 use crate::node::NodeSettings;
+use crate::procedures::Procedures;
 use crate::rng::Rng;
 use chronik_config::Durability;
+use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::Settings;
 use chronik_core::wal::Survives;
 use chronik_host::partitions::compaction::Timing;
@@ -115,6 +117,9 @@ const DISK_FAULTS: [Fault; 11] = [
     Fault::Misdirect,
 ];
 
+/// Faults that lose records of one node.
+const LOSS_FAULTS: [Fault; 5] = [Fault::Wipe, Fault::Replace, Fault::Shorten, Fault::Rot, Fault::Misdirect];
+
 /// The protocols of the group's members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocols {
@@ -143,6 +148,7 @@ pub const REST_EVERY: Duration = Duration::from_secs(10);
 /// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Scenario {
+    /// The number of voters.
     pub nodes: i32,
     pub node: NodeSettings,
     pub link_conditions: LinkConditions,
@@ -186,6 +192,7 @@ pub struct Scenario {
     pub rests: bool,
     /// Sessions between nodes are replaced while they work.
     pub replaces_sessions: bool,
+    pub procedures: Procedures,
     /// No faults occur before this time.
     pub quiet_until: Duration,
 }
@@ -208,9 +215,7 @@ impl Scenario {
         if administers || may_lose || unsynced || faults.contains(&Fault::Wipe) || faults.contains(&Fault::Replace) {
             faults.retain(|fault| !of_one.contains(fault));
         }
-        let loses_disks = faults.contains(&Fault::Wipe)
-            || faults.contains(&Fault::Replace)
-            || faults.iter().any(|fault| of_one.contains(fault));
+        let loses_disks = faults.iter().any(|fault| LOSS_FAULTS.contains(fault));
         let singles = !may_lose && !unsynced && !loses_disks && rng.once_in(3);
         let snapshots_often = rng.once_in(2);
         let raft = Settings {
@@ -241,6 +246,7 @@ impl Scenario {
             // Chosen last.
             authorizes: false,
             moves: false,
+            disk_sizes: None,
         };
         let stormy = rng.once_in(2);
         let link_conditions = LinkConditions {
@@ -280,6 +286,7 @@ impl Scenario {
             compacts: rng.once_in(2),
             rests: rng.once_in(3),
             replaces_sessions: false,
+            procedures: Procedures::default(),
             quiet_until: Duration::ZERO,
         };
         scenario.node.authorizes = rng.once_in(3);
@@ -301,13 +308,33 @@ impl Scenario {
         scenario.node.engine.table_from_bytes = rng.pick(&[u32::MAX, 1, 150]).copied().unwrap_or(1);
         // With the first value, followers receive only batches; with the last, they also receive the larger segments as files.
         scenario.node.engine.transfer_from_bytes = rng.pick(&[u64::MAX, 1, 1, 1_000]).copied().unwrap_or(1);
+        scenario.procedures = Procedures::of(&mut rng);
         scenario
+    }
+
+    /// Leaves out what cannot be combined with the procedures that remain after a reduction.
+    pub fn fit_procedures(&mut self) {
+        if self.procedures.grows {
+            // As for other topics with one replica, the rules allow no loss.
+            (self.nodes, self.may_lose, self.unsynced) = (3, false, false);
+        }
+        self.node.disk_sizes = self.procedures.rebalances.then(Default::default);
+        if self.procedures.drains || self.procedures.rebalances {
+            // These faults need voters that have all replicas, and a dead node has lost its data already.
+            self.faults.retain(|fault| !LOSS_FAULTS.contains(fault));
+        }
+    }
+
+    /// The first voters, or those of the grown cluster.
+    pub fn voters(&self) -> Vec<NodeId> {
+        (1..=self.nodes).map(NodeId).collect()
     }
 
     /// Leaves out what another storage engine cannot take part in: its files are not simulated.
     pub fn use_engine(&mut self, survives: Survives, replaces_segments: bool) {
         self.compacts &= replaces_segments;
         self.node.moves = false;
+        self.procedures = Procedures::default();
         let is_simulated = |fault: &Fault| {
             *fault == Fault::SlowDisk
                 || !DISK_FAULTS.contains(fault) && !matches!(fault, Fault::PowerCut | Fault::PowerCutAll)
@@ -330,7 +357,7 @@ impl Scenario {
     pub fn describe(&self) -> String {
         let faults: Vec<_> = self.faults.iter().map(|fault| fault.name()).collect();
         format!(
-            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}{}{}{}",
+            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}{}{}{}{}",
             self.nodes,
             self.span,
             if faults.is_empty() { "no faults".into() } else { faults.join(", ") },
@@ -355,6 +382,7 @@ impl Scenario {
             if self.node.authorizes { "; rights and quotas change" } else { "" },
             if self.replaces_sessions { "; sessions are replaced" } else { "" },
             if self.node.moves { "; topics move between storage engines" } else { "" },
+            self.procedures.describe(),
         )
     }
 }

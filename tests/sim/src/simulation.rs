@@ -8,8 +8,9 @@ use crate::clients::transactions::Ledger;
 use crate::facts::{Fact, FactQueue};
 use crate::net::{LinkConditions, Net};
 use crate::node::observed::Reporter;
-use crate::node::{self, Disks, Node, ProcessContext};
+use crate::node::{self, Disks, Launch, Node, ProcessContext};
 use crate::own_engine::OwnEngine;
+use crate::procedures::PlannedCopy;
 use crate::reduction::Reduction;
 use crate::replaced_nodes::ReplacedProcess;
 use crate::rng::Rng;
@@ -47,6 +48,11 @@ pub struct Slot {
     pub replaces: bool,
     /// The number of machines that the node has had.
     pub machine: u32,
+    /// Its `cluster.voters`; empty for a single broker.
+    pub voters: Vec<NodeId>,
+    /// It was not added to the cluster yet, or was taken out. Nothing starts it.
+    pub is_absent: bool,
+    pub has_earlier_release: bool,
 }
 
 /// The simulated cluster.
@@ -71,6 +77,7 @@ pub struct Simulation {
     pub letters_read: Cell<Option<Offset>>,
     /// See [`crate::replaced_nodes`].
     pub replaced_processes: RefCell<Vec<ReplacedProcess>>,
+    pub planned_copies: RefCell<BTreeMap<LogId, PlannedCopy>>,
 }
 
 /// The result of a run.
@@ -94,17 +101,23 @@ impl Simulation {
         if let Some(engine) = engine {
             scenario.use_engine(engine.survives(), engine.replaces_segments());
         }
+        scenario.fit_procedures();
         let sim = Sim::new(rng.fork(), Trace::new(trace_output));
         let net = Net::new(sim.clone(), scenario.link_conditions);
+        let (voters, procedures) = (scenario.voters(), scenario.procedures);
         let slot = |id: i32| {
+            let is_first = if procedures.grows { id == 1 } else { voters.contains(&NodeId(id)) };
             let slot = Slot {
                 disks: blank(engine, &scenario),
-                begins: true,
+                begins: is_first && !procedures.grows,
                 node: None,
                 is_held: false,
                 is_new: false,
                 replaces: false,
                 machine: node::FIRST_MACHINE,
+                voters: if is_first && procedures.grows { Vec::new() } else { voters.clone() },
+                is_absent: !is_first,
+                has_earlier_release: is_first && procedures.upgrades,
             };
             (NodeId(id), slot)
         };
@@ -115,7 +128,7 @@ impl Simulation {
             engine: engine.cloned(),
             facts: FactQueue::default(),
             taken_facts: RefCell::default(),
-            slots: RefCell::new((1..=scenario.nodes).map(slot).collect()),
+            slots: RefCell::new((1..=scenario.nodes + procedures.spare_nodes()).map(slot).collect()),
             scenario,
             lives: Cell::new(0),
             clients: Cell::new(0),
@@ -125,15 +138,22 @@ impl Simulation {
             ledger: RefCell::default(),
             letters_read: Cell::new(None),
             replaced_processes: RefCell::default(),
+            planned_copies: RefCell::default(),
         });
         simulation.rules.borrow_mut().cluster.is_volatile =
             engine.is_some_and(|engine| engine.survives() == Survives::Nothing);
+        simulation.rules.borrow_mut().cluster.is_reassigned = simulation.scenario.administers;
         simulation.sim.log(|| format!("seed {seed}: {}", simulation.scenario.describe()));
         simulation
     }
 
     pub fn ids(&self) -> Vec<NodeId> {
         self.slots.borrow().keys().copied().collect()
+    }
+
+    /// The nodes that are not absent.
+    pub fn present(&self) -> Vec<NodeId> {
+        self.slots.borrow().iter().filter(|(_, slot)| !slot.is_absent).map(|(id, _)| *id).collect()
     }
 
     pub fn next_client(&self) -> u64 {
@@ -159,9 +179,8 @@ impl Simulation {
 
     /// Starts a node's process, if none is running.
     pub fn start(&self, id: NodeId) {
-        let peers = self.ids();
         let mut slots = self.slots.borrow_mut();
-        let Some(slot) = slots.get_mut(&id).filter(|slot| slot.node.is_none()) else { return };
+        let Some(slot) = slots.get_mut(&id).filter(|slot| slot.node.is_none() && !slot.is_absent) else { return };
         slot.is_held = false;
         self.lives.set(self.lives.get() + 1);
         let process = Process(self.lives.get());
@@ -189,7 +208,11 @@ impl Simulation {
         };
         self.sim.log(|| format!("n{id} starts (life {})", process.0));
         let settings = self.scenario.node.clone();
-        slot.node = Some(Node::start(context, slot.disks.clone(), settings, slot.begins, slot.replaces, peers));
+        // A blank disk needs other nodes to ask.
+        let voters = if slot.is_new { self.scenario.voters() } else { slot.voters.clone() };
+        let Slot { begins, replaces, has_earlier_release, .. } = *slot;
+        let launch = Launch { voters, begins, replaces, has_earlier_release };
+        slot.node = Some(Node::start(context, slot.disks.clone(), settings, launch));
     }
 
     /// Ends a node's process. With `power`, unsynced data may be lost; with `wipe`, all data is.
@@ -409,6 +432,9 @@ impl Simulation {
     /// Describes what is not recovered yet.
     fn what_is_wrong(&self) -> Option<String> {
         let Some(image) = self.image() else { return Some("there is no metadata".into()) };
+        if let Some(lacking) = self.procedures_lack(&image) {
+            return Some(lacking);
+        }
         for node in self.running() {
             let behind = node.image().is_none_or(|applied| applied.position() != image.position());
             if behind {

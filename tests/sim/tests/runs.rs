@@ -1,7 +1,10 @@
 //! Tests of the simulator itself, and a few runs. `chronik-sim` does thousands.
 
 use chronik_sim::own_engine::OwnEngine;
+use chronik_sim::procedures::Procedures;
 use chronik_sim::reduction::{Part, Reduction};
+use chronik_sim::rng::Rng;
+use chronik_sim::scenario::Scenario;
 use chronik_sim::simulation::{Outcome, run, run_reduced};
 use chronik_sim::trace::TraceOutput;
 
@@ -40,6 +43,33 @@ fn a_share_group_finishes_committed_records_and_writes_dead_letters() {
     for event in ["records delivered again", "acknowledgements confirmed", "dead letter read", "transaction aborted"] {
         assert!(outcome.seen.contains_key(event), "{event}: {:?}", outcome.seen);
     }
+}
+
+#[test]
+fn each_procedure_ends_despite_power_cuts_at_its_steps() {
+    /// Not every run has time for all steps before its faults end.
+    const RUNS_MAX: usize = 10;
+    let check = |has: fn(Procedures) -> bool, events: [&str; 2]| {
+        let short = Reduction(vec![Part::Shares, Part::Group, Part::Transactions, Part::Clients]);
+        let mut missing = events.to_vec();
+        let seeds = (1..).filter(|seed| {
+            let procedures = Scenario::of(&mut Rng::new(*seed)).procedures;
+            has(procedures) && procedures.cuts_power
+        });
+        for seed in seeds.take(RUNS_MAX) {
+            let outcome = run_reduced(seed, TraceOutput::Silent, &short, None);
+            assert_eq!(outcome.violation, None, "seed {seed}: {}", outcome.described);
+            missing.retain(|event| !outcome.seen.contains_key(event) && !outcome.faults.contains_key(event));
+            if missing.is_empty() {
+                return;
+            }
+        }
+        panic!("no run has {missing:?}");
+    };
+    check(|it| it.grows, ["replicas requested", "power cut while a broker becomes a cluster"]);
+    check(|it| it.drains, ["drained node has left", "power cut when a copy begins"]);
+    check(|it| it.rebalances, ["replica moved for balance", "power cut when a rebalance begins or ends"]);
+    check(|it| it.upgrades, ["features finalized", "power cut when features are finalized"]);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! `chronik cluster drain`: empties a node.
 
 use crate::cli::configs::{self, Operation, Owner};
-use crate::cli::moves::{Left, Look, MoveArgs, PartitionState, Progress, about, counted, follow, size};
-use crate::cli::output::{Failure, print_json};
+use crate::cli::moves::{Left, Look, MoveArgs, PartitionState, Progress, about, conclude, counted, follow, size};
+use crate::cli::output::Failure;
 use crate::client::Client;
 use chronik_core::metadata::moves::{DRAIN, MOVE_RATE};
 use clap::Args;
@@ -35,7 +35,7 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
         if !look.voters.contains(&node) {
             text.push_str(&format!(" It has no vote; `chronik cluster add-voter {node}` gives it one."));
         }
-        return conclude(args, "cancelled", None, &text);
+        return conclude(&moves.client, json!({ "node": node, "plan": null }), "cancelled", &text);
     }
     let set_rate = rate.iter().map(|rate| (MOVE_RATE, Operation::Set(rate)));
     let changes: Vec<_> = set_rate.chain([(DRAIN, Operation::Append(&id))]).collect();
@@ -52,12 +52,17 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
             about(left.time(rate))
         )?;
     }
-    let plan = Some((left, rate));
+    let result = json!({ "node": node, "plan": left.to_json(rate) });
     if moves.dry_run {
-        return conclude(args, "planned", plan, "Nothing was changed, because of --dry-run.");
+        return conclude(&moves.client, result, "planned", "Nothing was changed, because of --dry-run.");
     }
     if moves.no_wait {
-        return conclude(args, "draining", plan, "The cluster drains it. Run the command again to watch it.");
+        return conclude(
+            &moves.client,
+            result,
+            "draining",
+            "The cluster drains it. Run the command again to watch it.",
+        );
     }
     let look = follow(&mut client, |client, look| progress(client, look, node))?;
     if look.voters.len() < 3 {
@@ -68,8 +73,13 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
         )?;
     }
     match look.drained.contains(&node) {
-        true => conclude(args, "empty", plan, &format!("Node {node} is empty. Stop it: it then leaves the cluster.")),
-        false => conclude(args, "removed", plan, &format!("Node {node} is empty and has left the cluster.")),
+        true => conclude(
+            &moves.client,
+            result,
+            "empty",
+            &format!("Node {node} is empty. Stop it: it then leaves the cluster."),
+        ),
+        false => conclude(&moves.client, result, "removed", &format!("Node {node} is empty and has left the cluster.")),
     }
 }
 
@@ -93,14 +103,4 @@ fn progress(client: &mut Client, look: &Look, node: i32) -> Progress {
         is_withdrawn: !is_drained,
         note: format!("; leaders: {}{vote}", leaders(look, node)),
     }
-}
-
-/// `plan`: what was left at the beginning, and the rate.
-fn conclude(args: &DrainArgs, state: &str, plan: Option<(Left, u64)>, text: &str) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
-    if args.moves.client.json {
-        let plan = plan.map(|(left, rate)| left.to_json(rate));
-        return Ok(print_json(&mut out, &json!({ "node": args.node, "state": state, "plan": plan }))?);
-    }
-    Ok(writeln!(out, "{text}")?)
 }

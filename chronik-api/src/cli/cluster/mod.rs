@@ -1,10 +1,11 @@
-//! `chronik cluster certs|status|transport|check-links|drain|upgrade|add-voter|remove-voter|unregister`.
+//! `chronik cluster certs|status|transport|check-links|drain|rebalance|upgrade|add-voter|remove-voter|unregister`.
 
 mod admin;
 mod both_ports;
 pub(super) mod certs;
 mod check_links;
 mod drain;
+mod rebalance;
 mod status;
 mod transport;
 mod upgrade;
@@ -35,6 +36,14 @@ pub(super) enum ClusterCommand {
     /// knows the cause, and otherwise after 2 minutes. It needs the rights to describe and alter the cluster and its
     /// configurations, and to describe all topics.
     Drain(Box<drain::DrainArgs>),
+    /// Show a plan that balances racks, disks and the traffic of leaders, or execute it
+    ///
+    /// The plan spreads each partition over the racks, brings the disks within 5 points of each other, and changes leaders if
+    /// a node has 1.25 times the mean traffic. It changes each partition at most once, and fills no disk beyond 75 %.
+    ///
+    /// The cluster continues if the command is interrupted; run it again with --execute to watch. It needs the same rights as
+    /// `chronik cluster drain`. `chronik broker configure chronik.rebalance=auto` makes the cluster do this by itself.
+    Rebalance(Box<rebalance::RebalanceArgs>),
     /// Show each node's release and the features that are not finalized, or finalize them
     ///
     /// Until an upgrade is finalized, the nodes use only what the earlier release knows, and each can return to it.
@@ -54,6 +63,7 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Transport(args) => transport::run(&args),
         ClusterCommand::CheckLinks(args) => check_links::run(&args),
         ClusterCommand::Drain(args) => drain::run(&args),
+        ClusterCommand::Rebalance(args) => rebalance::run(&args),
         ClusterCommand::Upgrade(args) => upgrade::run(&args),
         ClusterCommand::AddVoter(args) => voters::add(&args),
         ClusterCommand::RemoveVoter(args) => voters::remove(&args),

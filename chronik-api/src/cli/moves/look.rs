@@ -3,6 +3,7 @@
 use crate::cli::configs::{self, Owner};
 use crate::cli::output::Failure;
 use crate::client::{Client, ClientError, To, check};
+use chronik_core::ids::TopicId;
 use chronik_core::metadata::moves::REPORT;
 use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
@@ -16,6 +17,7 @@ const SECONDS_PER_REPLICA: f64 = 0.05;
 
 pub(in crate::cli) struct PartitionState {
     pub topic: Str,
+    pub topic_id: TopicId,
     pub number: i32,
     pub leader: i32,
     /// Includes `adding`.
@@ -35,6 +37,8 @@ pub(in crate::cli) struct Look {
     pub growing_topics: u64,
     pub default_replicas: u64,
     pub rate: u64,
+    /// The partitions that the running rebalance has still to copy, as `TOPIC-ID/NUMBER`; `None` if there is no rebalance.
+    pub rebalancing: Option<BTreeSet<String>>,
     pub hindrances: Vec<String>,
     pub partitions: Vec<PartitionState>,
 }
@@ -45,7 +49,7 @@ pub(in crate::cli) struct Left {
     pub replicas: usize,
     pub bytes: u64,
     /// The number of nodes that send, or that receive, whichever is lower.
-    lanes: usize,
+    pub lanes: usize,
 }
 
 impl Left {
@@ -89,6 +93,7 @@ impl Look {
             partitions.extend(topic.partitions.into_iter().map(|it| PartitionState {
                 adding: adding.remove(&(name.clone(), it.partition_index)).unwrap_or_default(),
                 topic: name.clone(),
+                topic_id: TopicId(topic.topic_id.0),
                 number: it.partition_index,
                 leader: it.leader_id,
                 replicas: it.replica_nodes,
@@ -106,6 +111,7 @@ impl Look {
             growing_topics: number("growing_topics"),
             default_replicas: number("default_replicas"),
             rate: number("rate"),
+            rebalancing: serde_json::from_value(report["rebalance"]["copies"].clone()).ok(),
             hindrances: list("hindrances").filter_map(|why| Some(why.as_str()?.to_owned())).collect(),
             partitions,
         }))

@@ -1,15 +1,16 @@
-//! What `chronik cluster drain` and `chronik topic replicas` share. Both only change configurations, and then watch the
-//! controller move the replicas. So they can be interrupted and repeated at any time.
+//! What `chronik cluster drain`, `chronik cluster rebalance` and `chronik topic replicas` share. They only change configurations,
+//! and then watch the controller move the replicas. So they can be interrupted and repeated at any time.
 
 mod look;
 
 pub(super) use look::{Left, Look, PartitionState};
 
 use super::ClientArgs;
-use super::output::{Failure, printable};
+use super::output::{Failure, print_json, printable};
 use crate::client::Client;
 use chronik_config::ByteSize;
 use clap::Args;
+use serde_json::Value;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
@@ -41,7 +42,7 @@ pub(super) struct MoveArgs {
     pub client: ClientArgs,
 }
 
-fn rate(text: &str) -> Result<u64, String> {
+pub(super) fn rate(text: &str) -> Result<u64, String> {
     let bytes = ByteSize::parse(text).ok().and_then(|size| u64::try_from(size.0).ok()).filter(|bytes| *bytes > 0);
     bytes.ok_or_else(|| "write a number of bytes above 0, like 1048576 or 200MiB".into())
 }
@@ -109,6 +110,16 @@ pub(super) fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) 
         // A look at a large cluster is work for the controller.
         std::thread::sleep(LOOK_EVERY.max(4 * looked_at.elapsed()).min(HINDERED_MAX));
     }
+}
+
+/// Ends a command: prints `result` with the `state` as JSON, or else the `text`.
+pub(super) fn conclude(client: &ClientArgs, mut result: Value, state: &str, text: &str) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    if client.json {
+        result["state"] = state.into();
+        return Ok(print_json(&mut out, &result)?);
+    }
+    Ok(writeln!(out, "{text}")?)
 }
 
 /// The seconds that are left, from the planned ones at the beginning and now.

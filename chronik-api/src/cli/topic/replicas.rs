@@ -1,8 +1,8 @@
 //! `chronik topic replicas`: adds replicas to topics.
 
 use crate::cli::configs::{self, Operation, Owner};
-use crate::cli::moves::{Left, Look, MoveArgs, PartitionState, Progress, about, counted, follow, size};
-use crate::cli::output::{Failure, Table, print_json};
+use crate::cli::moves::{Left, Look, MoveArgs, PartitionState, Progress, about, conclude, counted, follow, size};
+use crate::cli::output::{Failure, Table};
 use crate::client::Client;
 use chronik_core::metadata::moves::{DEFAULT_REPLICAS, MOVE_RATE, REPLICAS};
 use chronik_proto_kafka::Str;
@@ -60,7 +60,7 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
         let changes = [(REPLICAS, Operation::Delete)];
         configs::alter_at_controller(&mut client, &topics, &changes, false, "taking the request back")?;
         let text = "No more replicas are added on request. Those that are complete stay.";
-        return conclude(args, json!({}), "cancelled", text);
+        return conclude(&moves.client, json!({}), "cancelled", text);
     };
     let (number, rate) = (wanted.to_string(), moves.rate.map(|rate| rate.to_string()));
     let doing = format!("asking for {wanted} replicas");
@@ -87,17 +87,22 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
     let listed: Vec<Value> = topics.iter().map(topic).collect();
     let result = json!({ "replicas": wanted, "new_topics": of_new, "plan": left.to_json(rate), "topics": listed });
     if moves.dry_run {
-        return conclude(args, result, "planned", "Nothing was changed, because of --dry-run.");
+        return conclude(&moves.client, result, "planned", "Nothing was changed, because of --dry-run.");
     }
     configs::alter_at_controller(&mut client, &owners, &changes, false, &doing)?;
     if moves.no_wait && left.replicas > 0 {
-        return conclude(args, result, "copying", "The cluster adds the replicas. Run the command again to watch it.");
+        return conclude(
+            &moves.client,
+            result,
+            "copying",
+            "The cluster adds the replicas. Run the command again to watch it.",
+        );
     }
     follow(&mut client, |client, look| {
         let (left, _) = lacking(client, look, wanted, |partition| topics.contains_key(&partition.topic));
         Progress { left, is_done: left.replicas == 0, is_withdrawn: look.growing_topics == 0, note: String::new() }
     })?;
-    conclude(args, result, "done", &format!("Each partition has at least {}.", counted(wanted, "replica")))
+    conclude(&moves.client, result, "done", &format!("Each partition has at least {}.", counted(wanted, "replica")))
 }
 
 /// What the partitions lack. Replicas on nodes that are no longer registered do not count.
@@ -126,13 +131,4 @@ fn print_plan(left: Left, topics: &BTreeMap<Str, Left>, rate: u64, of_new: Optio
         writeln!(out, "{topics}, {bytes} to copy, {time}. Producers continue.")?;
     }
     of_new.map_or(Ok(()), |count| writeln!(out, "New topics get {}.", counted(count as usize, "replica")))
-}
-
-fn conclude(args: &ReplicasArgs, mut result: Value, state: &str, text: &str) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
-    if args.moves.client.json {
-        result["state"] = state.into();
-        return Ok(print_json(&mut out, &result)?);
-    }
-    Ok(writeln!(out, "{text}")?)
 }

@@ -8,17 +8,20 @@
 //! - [`controller_client`]: sends requests to the controller; [`heartbeat`]: registration and heartbeats;
 //!   [`alter_partition`]: changes of in-sync sets.
 //! - [`obstacles`]: why this broker should not lead partitions.
+//! - [`load`]: the sizes and the traffic of this broker's replicas. [`balancing`]: collects them, and starts rebalances.
 //! - [`forward`]: forwards clients' requests to the controller.
 //! - [`topic_creator`]: creates topics on behalf of the broker. [`producer_ids`]: ids for idempotent producers, from durably
 //!   reserved blocks. A single broker does both without a controller.
 
 pub mod alter_partition;
+pub mod balancing;
 pub mod bootstrap;
 pub mod controller_client;
 pub mod disk;
 pub mod forward;
 pub mod growth;
 pub mod heartbeat;
+pub mod load;
 pub mod network;
 pub mod node;
 pub mod obstacles;

@@ -2,7 +2,7 @@
 //!
 //! - [`controller`]: the controller, on the node that leads the group.
 //! - [`members`]: the members of the group and their addresses.
-//! - [`moves`]: drains, and topics that get more replicas.
+//! - [`moves`]: drains, topics that get more replicas, and rebalances.
 //! - [`sole_voter`]: a group with one voter.
 //!
 //! The node has its own thread, so that serving clients does not delay Raft's heartbeats, and it never blocks: a task
@@ -173,7 +173,7 @@ pub struct Node {
     /// The result of the last proposal, which Raft reports immediately.
     proposed: Option<(u64, Result<Mark, RaftError>)>,
     next_number: u64,
-    /// When the last message of each node arrived.
+    /// When the last message of each node arrived, unless its process has exited since.
     heard: BTreeMap<NodeId, Monotonic>,
     last_leader: Option<NodeId>,
     /// The leader counts as lost after this time without a message.
@@ -443,6 +443,8 @@ impl Node {
                 if let Some(state) = &mut self.controller {
                     state.process_exited(now, peer);
                 }
+                // If it was the controller, its successor does not wait for its heartbeats.
+                self.heard.remove(&peer);
                 self.raft.handle(now, Input::Gone { node: peer });
             }
             Event::Gone { .. } => {}

@@ -126,6 +126,8 @@ pub fn difference(before: &Image, after: &Image) -> Delta {
             changes.push(Change::TopicDeleted(topic.clone()));
         }
     }
+    let erased = before.kept_topics().filter(|topic| after.existing_or_kept(topic.id).is_none());
+    changes.extend(erased.map(|topic| Change::TopicErased(topic.clone())));
     for (id, topic) in &new {
         let known = old.get(id).map_or(0, |known| known.partitions.len());
         if known == 0 {

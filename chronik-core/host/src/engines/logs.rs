@@ -173,6 +173,12 @@ impl Engines {
         }
     }
 
+    /// Frees the memory of a replica's log that was closed.
+    pub fn release(&self, id: LogId) {
+        let replica = lock(&self.replicas).get(&id).cloned();
+        replica.into_iter().for_each(|replica| drop(lock(&replica.open).take_if(|open| open.is_retired())));
+    }
+
     /// Removes the logs of a replica from its topic's engine and from all others.
     pub async fn delete(&self, name: &str, id: LogId) -> Result<(), LogError> {
         self.remove(name, id, false).await?;

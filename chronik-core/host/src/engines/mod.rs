@@ -223,6 +223,12 @@ impl Engines {
         )
     }
 
+    /// The size and the free space of an engine's device, if it reports them.
+    pub fn device(&self, name: &str) -> Option<(u64, u64)> {
+        let usage = self.engine(name).ok()?.usage();
+        usage.device_total_bytes.zip(usage.device_free_bytes)
+    }
+
     /// Closes all engines, even if one fails. The built-in engine is closed last, since it contains the metadata.
     pub async fn close(&self) -> Result<(), EngineError> {
         let mut closed = Ok(());

@@ -18,6 +18,7 @@ use chronik_config::{Config, ConsumerGroups as ConsumerGroupsConfig, MigrationPo
 use chronik_core::coordinator::snapshot;
 use chronik_core::group::consumer::assignor::Assignor;
 use chronik_core::group::consumer::{self, Migration};
+use chronik_core::group::kept_offsets::{is_kept, kept_id};
 use chronik_core::group::records::CommittedOffset;
 use chronik_core::group::{Coordinator, Reply, Settings};
 use chronik_core::ids::{NodeId, TopicId};
@@ -53,14 +54,17 @@ impl Kind for ConsumerGroups {
     }
 
     /// Deletes the offsets of topics that were deleted after the commit, even if another topic has their name now. The
-    /// metadata must not be older than the log of the groups, which holds if both are on the same node.
+    /// metadata must not be older than the log of the groups, which holds if both are on the same node. Offsets of
+    /// topics that can be restored are kept.
     fn loaded(&self, machine: &mut Self::Machine, now: Now) {
         let image = self.metadata.image();
         machine.set_image(&image);
         machine.loaded(now, |name: &str, committed: &CommittedOffset| match image.topic(name) {
+            _ if is_kept(&image, name, committed) => false,
             Some(topic) => committed.topic != TopicId::NONE && committed.topic != topic.id,
             None => true,
         });
+        machine.follow_topics(&image);
     }
 
     fn act(&self, _: &Arc<Shard<Self>>, action: Infallible) {
@@ -199,6 +203,18 @@ impl Groups {
         }
     }
 
+    /// Moves or deletes the committed offsets of a topic that is kept, was restored, or was erased.
+    pub fn follow_topic(&self, image: &Image, id: TopicId) {
+        for shard in self.shards() {
+            shard.if_loaded(|coordinator, _| {
+                coordinator.follow_topic(image, id);
+                if image.existing_or_kept(id).is_none() {
+                    coordinator.forget_shared_topics(|topic| topic == id);
+                }
+            });
+        }
+    }
+
     /// Deletes expired offsets. Returns their number.
     pub fn expire(&self) -> usize {
         let expire = |shard: &Arc<GroupShard>| shard.if_loaded(|coordinator, now| coordinator.expire_offsets(now.wall));
@@ -224,6 +240,7 @@ impl Groups {
                         partitions: group
                             .offsets
                             .iter()
+                            .filter(|(topic, ..)| kept_id(topic).is_none())
                             .map(|(topic, partition, committed)| PartitionLag {
                                 topic: topic.to_owned(),
                                 partition,
@@ -261,7 +278,8 @@ impl Groups {
         loop {
             timer.tick().await;
             self.coordinators.with_current_image(|image, groups| {
-                groups.forget_shared_topics(|topic| image.topic_by_id(topic).is_none());
+                groups.forget_shared_topics(|topic| image.existing_or_kept(topic).is_none());
+                groups.follow_topics(image);
             });
             metrics.groups_expired_offsets.add(self.expire() as u64);
         }

@@ -22,6 +22,9 @@ pub trait Authorizer: Send + Sync {
     /// Whether the client may carry out an operation on any resource of this kind.
     fn allows_somewhere(&self, context: &RequestContext, operation: Operation, kind: ResourceKind) -> bool;
 
+    /// Whether the client is a super user, or there is no authorization.
+    fn allows_everything(&self, context: &RequestContext) -> bool;
+
     /// Whether ACLs have an effect.
     fn uses_acls(&self) -> bool;
 
@@ -43,6 +46,10 @@ impl Authorizer for AllowAll {
     }
 
     fn allows_somewhere(&self, _: &RequestContext, _: Operation, _: ResourceKind) -> bool {
+        true
+    }
+
+    fn allows_everything(&self, _: &RequestContext) -> bool {
         true
     }
 
@@ -107,6 +114,10 @@ impl Authorizer for AclAuthorizer {
         let image = self.images.borrow();
         self.is_super_user(context, &image)
             || image.access().acls().authorized_somewhere(client(context), operation, kind, self.without)
+    }
+
+    fn allows_everything(&self, context: &RequestContext) -> bool {
+        self.is_super_user(context, &self.images.borrow())
     }
 
     fn uses_acls(&self) -> bool {

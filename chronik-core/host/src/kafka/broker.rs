@@ -1,12 +1,14 @@
 //! The state that all request handlers share.
 
 use crate::audit::AuditLog;
+use crate::cluster::balancing::Balancing;
 use crate::cluster::controller_client::ControllerClient;
 use crate::cluster::node::QuorumStatus;
 use crate::cluster::obstacles::OwnObstacles;
 use crate::cluster::{ProducerIds, TopicCreator};
 use crate::groups::Groups;
 use crate::kafka::authorizer::Authorizer;
+use crate::kafka::commit_hold::CommitHold;
 use crate::kafka::fetch_sessions::FetchSessions;
 use crate::kafka::quotas::Quotas;
 use crate::kafka::shares::Shares;
@@ -20,9 +22,9 @@ use crate::sasl::Authentication;
 use crate::share_states::ShareStates;
 use crate::transactions::Transactions;
 use chronik_config::Config;
-use chronik_core::ids::{NodeId, TopicId};
-use chronik_core::metadata::Image;
-use chronik_core::partition::retention::{Retention, Rolling};
+use chronik_core::ids::{LogId, NodeId, TopicId};
+use chronik_core::metadata::{Image, Topic};
+use chronik_core::partition::retention::Rolling;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -43,6 +45,7 @@ pub struct Broker {
     pub creation: TopicCreator,
     pub groups: Arc<Groups>,
     pub transactions: Arc<Transactions>,
+    pub commit_hold: CommitHold,
     pub share_states: Arc<ShareStates>,
     pub shares: Arc<Shares>,
     pub sessions: Arc<FetchSessions>,
@@ -53,6 +56,8 @@ pub struct Broker {
     pub authentication: Arc<Authentication>,
     /// The additional parts of a broker in a cluster.
     pub cluster: Option<ClusterHandles>,
+    /// `None` for a single broker.
+    pub balancing: Option<Arc<Balancing>>,
     /// Memory for fetch responses until they are sent.
     pub answer_memory: MemoryBudget,
     /// Permits for long computations: one per processor, since file reads need the same threads.
@@ -136,19 +141,21 @@ impl Broker {
         })
     }
 
-    /// The maintenance settings of a topic; `None` if it does not exist.
-    pub fn maintenance_rules(&self, topic: TopicId) -> Option<maintenance::Rules> {
+    /// The maintenance settings of a partition; `None` if its topic does not exist.
+    pub fn maintenance_rules(&self, log: LogId) -> Option<maintenance::Rules> {
         let image = self.metadata.image();
-        let config = &image.topic_by_id(topic)?.config;
+        let Topic { config, undo, .. } = &**image.topic_by_id(log.topic)?;
         // Only sealed segments are compacted.
         let segment_ms = match config.cleanup_policy.compact {
             true => config.segment_ms.min(config.max_compaction_lag_ms),
             false => config.segment_ms,
         };
         Some(maintenance::Rules {
-            retention: Retention { age_ms_max: config.retention_ms, bytes_max: config.retention_bytes },
+            retention: config.retention(),
             rolling: Rolling { segment_ms, jitter_ms: config.segment_jitter_ms },
             deletes: config.cleanup_policy.delete,
+            lowered: undo.lowered,
+            hidden: undo.marks_of(log.partition).hidden,
         })
     }
 
@@ -189,6 +196,7 @@ impl Broker {
             shares: self.shares.samples(),
             transactions: self.transactions.sample(),
             storage: Some(self.partitions.engines().usage()),
+            kept_bytes: self.partitions.kept_bytes().values().flat_map(|topics| topics.values()).sum(),
             second_logs: self.partitions.second_logs.phases(),
             throttles: self.partitions.throttling().samples().to_vec(),
             cluster: None,

@@ -146,7 +146,7 @@ pub fn with_room(
         return Ok(shard);
     }
     let groups_max = call.broker.config.groups.max_groups as usize;
-    let count = |shard: &Arc<GroupShard>| shard.read(|coordinator| coordinator.groups().len());
+    let count = |shard: &Arc<GroupShard>| shard.read(|coordinator| coordinator.groups_count());
     let exists = shard.read(|coordinator| coordinator.group(group).is_some());
     if exists || call.broker.groups.shards().iter().map(count).sum::<usize>() < groups_max {
         return Ok(shard);

@@ -4,6 +4,7 @@ use super::answer::{Answer, Dispatch};
 use super::context::{ConnectionContext, ListenerContext};
 use super::dispatch::Dispatcher;
 use super::{file_parts, handlers};
+use crate::cluster::load;
 use crate::cluster::node::Forwarded;
 use crate::identity::{AuthenticationMethod, Identity};
 use crate::kafka::broker::Broker;
@@ -20,7 +21,8 @@ use std::sync::Arc;
 /// by the node that receives them.
 pub fn is_for_controller(frame: &[u8]) -> bool {
     let key = frame.first_chunk().copied().map(i16::from_be_bytes);
-    frame != shares::REQUEST && key.and_then(handlers::find).is_none_or(|api| api.by_controller)
+    ![shares::REQUEST, load::REQUEST].contains(&frame)
+        && key.and_then(handlers::find).is_none_or(|api| api.by_controller)
 }
 
 /// Who has sent a request, and from where. `None` if the client has authenticated in a way that this release does not know.
@@ -50,9 +52,14 @@ impl Forwarded for Serve {
         client: Option<ForwardedClient>,
         frame: Bytes,
     ) -> Pin<Box<dyn Future<Output = Option<Bytes>> + Send>> {
-        if listener.is_empty() && client.is_none() && frame == shares::REQUEST {
+        if listener.is_empty() && client.is_none() {
             let broker = self.broker.clone();
-            return Box::pin(async move { shares::encode(broker.shares.samples()) });
+            if frame == shares::REQUEST {
+                return Box::pin(async move { shares::encode(broker.shares.samples()) });
+            }
+            if frame == load::REQUEST {
+                return Box::pin(async move { load::encode(broker.balancing.as_ref()?.own_load()) });
+            }
         }
         let sender = sender(&listener, client);
         // The listener's name may not exist on this broker.

@@ -10,6 +10,7 @@
 //!   [`last_topic`]: remembers decisions. [`quotas`]: slows down clients that exceed their quotas.
 //! - [`resolve`]: looks up topics and partitions. [`fetch_sessions`], [`recode`]: parts of Fetch and Produce. [`coordination`],
 //!   [`committing`]: parts of the group APIs. [`transactional`]: parts of the APIs of transactions.
+//!   [`commit_hold`]: delays commits for a backup.
 //! - [`shares`]: the share partitions that this broker leads. [`own_requests`]: requests of this broker itself.
 
 pub mod answer;
@@ -18,6 +19,7 @@ pub mod authentication;
 pub mod authorized;
 pub mod authorizer;
 pub mod broker;
+pub mod commit_hold;
 pub mod committing;
 pub mod connection;
 pub mod context;
@@ -45,3 +47,4 @@ pub mod shares;
 pub mod stream;
 pub mod tls;
 pub mod transactional;
+pub mod undo;

@@ -142,6 +142,7 @@ pub static RIGHTS: &[(i16, &[Right])] = &[
             when(DescribeConfigs, Topic, "for topics"),
             when(DescribeConfigs, Cluster, "for brokers, loggers and client metrics"),
             when(DescribeConfigs, Group, "for groups"),
+            when(Describe, Topic, "to list what can be restored of a topic"),
         ],
     ),
     (
@@ -149,7 +150,7 @@ pub static RIGHTS: &[(i16, &[Right])] = &[
         &[
             when(AlterConfigs, Topic, "for topics"),
             when(AlterConfigs, Cluster, "for brokers and client metrics"),
-            when(Alter, Cluster, "to change super.users or chronik.drain"),
+            when(Alter, Cluster, "to change super.users, chronik.drain or chronik.rebalance and its plan"),
             when(AlterConfigs, Group, "for groups"),
         ],
     ),
@@ -172,10 +173,15 @@ pub static RIGHTS: &[(i16, &[Right])] = &[
     (
         IncrementalAlterConfigsRequest::KEY,
         &[
-            when(AlterConfigs, Topic, "for topics"),
+            when(AlterConfigs, Topic, "for topics, and to undo a lower retention"),
             when(AlterConfigs, Cluster, "for brokers, loggers and client metrics"),
-            when(Alter, Cluster, "to change super.users or chronik.drain"),
+            when(Alter, Cluster, "to change super.users, chronik.drain or chronik.rebalance and its plan"),
             when(AlterConfigs, Group, "for groups"),
+            when(Create, Cluster, "to restore a deleted topic"),
+            when(Create, Topic, "instead of the right on the cluster"),
+            when(Delete, Cluster, "to erase what is kept of a topic, or to replace a topic by a restored one"),
+            when(Delete, Topic, "instead of the right on the cluster"),
+            when(ClusterAction, Cluster, "for nodes, to hide the records that a lower retention removes"),
         ],
     ),
     (AlterPartitionReassignmentsRequest::KEY, &[to(Alter, Cluster)]),

@@ -64,7 +64,12 @@ pub enum OpenError {
     #[error("the metadata log cannot be opened")]
     Engine(#[from] EngineError),
     #[error("the metadata log is damaged or from a later release; nothing was changed")]
-    Replay(#[from] ReplayError),
+    Replay(#[source] ReplayError),
+    #[error(
+        "the data directory has only a part of a backup, because its restore has not finished: run `chronik backup restore` again, or \
+         delete the directory"
+    )]
+    Restoring,
     #[error("the metadata log cannot be read or written")]
     Log(#[from] WalError),
     #[error(
@@ -81,6 +86,17 @@ pub enum OpenError {
     Bootstrap(String),
     #[error(transparent)]
     NoSuperUser(#[from] NoSuperUser),
+}
+
+impl From<ReplayError> for OpenError {
+    fn from(why: ReplayError) -> Self {
+        if matches!(why, ReplayError::Restoring) { Self::Restoring } else { Self::Replay(why) }
+    }
+}
+
+pub(super) async fn store_directory_id(wal: &dyn Wal, id: [u8; 16]) -> Result<(), WalError> {
+    let entry = vec![(DIRECTORY_ID.to_owned(), Some(Bytes::copy_from_slice(&id)))];
+    Pending::start(|done| wal.meta_put(entry, done)).await
 }
 
 /// The id of the data directory, if it was stored with this log.
@@ -192,8 +208,7 @@ impl MetadataLog {
             Some(known) => known,
             None => {
                 let id = runtime.identity();
-                let entry = vec![(DIRECTORY_ID.to_owned(), Some(Bytes::copy_from_slice(&id)))];
-                Pending::start(|done| wal.meta_put(entry, done)).await?;
+                store_directory_id(&*wal, id).await?;
                 id
             }
         };

@@ -4,11 +4,13 @@
 //! - [`writer`]: the task that decides proposals, writes and syncs their records, applies them, calls the listeners,
 //!   and takes snapshots.
 //! - [`outage`]: how long failed writes are retried.
-//! - [`runs`]: the format of the log. [`single`]: that log while its broker does not run.
+//! - [`runs`]: the format of the log. [`single`]: that log while its broker does not run. `restoring`: that log during a
+//!   restore.
 //! - [`settings`]: the configuration file under Kafka's names. [`super_users`]: whether there are any.
 
 pub mod log;
 pub(crate) mod outage;
+pub(crate) mod restoring;
 mod runs;
 pub mod settings;
 pub mod single;

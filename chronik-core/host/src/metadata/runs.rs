@@ -8,6 +8,8 @@
 //!
 //! A record with the key `moved-to-cluster` ends the log: the broker has grown into a cluster, whose Raft log continues
 //! the metadata. Earlier releases refuse that key, so they do not serve the outdated metadata.
+//!
+//! A record with the key `restoring` begins the log until a restore is complete. All releases refuse it.
 
 use bytes::Bytes;
 use chronik_core::batch::{self, Builder, RecordOut, Records};
@@ -28,6 +30,7 @@ const BEGIN: &[u8] = b"snapshot-begin";
 const PART: &[u8] = b"snapshot";
 const END: &[u8] = b"snapshot-end";
 const MOVED: &[u8] = b"moved-to-cluster";
+const RESTORING: &[u8] = b"restoring";
 
 /// Why the log cannot be replayed.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +45,8 @@ pub enum ReplayError {
     Apply { offset: Offset, source: ApplyError },
     #[error("it begins at offset {0}, and what came before is not there")]
     NoBeginning(Offset),
+    #[error("a restore has not finished")]
+    Restoring,
 }
 
 /// Encodes metadata records as one run.
@@ -75,9 +80,17 @@ pub fn snapshot(image: &Image, now: Timestamp) -> Vec<Run> {
 
 /// Encodes the record that ends the log of this image.
 pub fn moved(image: &Image, now: Timestamp) -> Run {
-    let Position { next, epoch } = image.position();
+    mark(MOVED, image.position(), now)
+}
+
+/// Encodes the record that begins the log of an unfinished restore.
+pub fn restoring(now: Timestamp) -> Run {
+    mark(RESTORING, Position::default(), now)
+}
+
+fn mark(key: &[u8], Position { next, epoch }: Position, now: Timestamp) -> Run {
     let mut builder = Builder::new(now);
-    builder.push(&RecordOut { key: Some(MOVED), value: Some(&[]), ..RecordOut::default() });
+    builder.push(&RecordOut { key: Some(key), value: Some(&[]), ..RecordOut::default() });
     run(next, epoch, now, builder)
 }
 
@@ -192,6 +205,7 @@ impl Replay {
                 self.has_moved = true;
                 Ok(())
             }
+            Some(RESTORING) => Err(ReplayError::Restoring),
             Some(other) => Err(ReplayError::NotABatch {
                 offset,
                 why: format!("its key {:?} is not known to this release", String::from_utf8_lossy(other)),

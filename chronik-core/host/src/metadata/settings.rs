@@ -57,6 +57,7 @@ pub fn cluster_defaults(config: &Config, engines: &Engines) -> ClusterDefaults {
     let segment = if topics.segment_bytes.0 < SEGMENT_BYTES_MIN { "internal.segment.bytes" } else { "segment.bytes" };
     set(segment, &topics.segment_bytes.0, &standard.segment_bytes.0);
     set("segment.ms", &topics.segment_ms.0, &standard.segment_ms.0);
+    set("chronik.undo.ms", &topics.undo_ms.0, &standard.undo_ms.0);
     defaults
 }
 

@@ -3,6 +3,8 @@
 //! Each counter is exact, but a reader may see one counter of a request before another.
 
 use super::stages::AckStages;
+use chronik_proto_kafka::Request;
+use chronik_proto_kafka::api::chronik_backup::ChronikBackupRequest;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
@@ -261,7 +263,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// The metrics of an API. Unknown keys share the last entry.
+    /// The metrics of an API. The last entry is for ChronikBackup, whose key is beyond those of Kafka.
     pub fn api(&self, key: i16) -> &ApiMetrics {
         let place = usize::try_from(key).map_or(API_KEYS - 1, |key| key.min(API_KEYS - 1));
         &self.apis[place]
@@ -269,7 +271,10 @@ impl Metrics {
 
     /// The APIs that have received requests.
     pub fn apis(&self) -> impl Iterator<Item = (i16, &ApiMetrics)> {
-        (0i16..).zip(self.apis.iter()).filter(|(_, api)| api.requests.get() > 0)
+        (0..API_KEYS as i16 - 1)
+            .chain([ChronikBackupRequest::KEY])
+            .zip(self.apis.iter())
+            .filter(|(_, api)| api.requests.get() > 0)
     }
 
     /// The counters of a topic, to be kept by the caller. Above the limit, the shared counters of all other topics.
@@ -348,7 +353,7 @@ mod tests {
         }
         assert_eq!(
             metrics.apis().map(|(key, api)| (key, api.requests.get())).collect::<Vec<_>>(),
-            [(0, 1), (18, 1), (127, 3)]
+            [(0, 1), (18, 1), (ChronikBackupRequest::KEY, 3)]
         );
     }
 }

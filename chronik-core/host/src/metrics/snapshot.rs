@@ -22,6 +22,8 @@ pub struct Snapshot {
     pub shares: Vec<ShareSample>,
     pub transactions: TransactionSample,
     pub storage: Option<Usage>,
+    /// The logs of deleted topics, and hidden records.
+    pub kept_bytes: u64,
     /// The number of shadows and copies of moves in each phase.
     pub second_logs: Vec<(&'static str, usize)>,
     pub throttles: Vec<ThrottleSample>,

@@ -5,12 +5,15 @@
 //! after they were written. It also runs within a second when a topic's limits change. The other tasks have their own, shorter
 //! intervals.
 
+use super::table::kept::Kept;
 use super::{Partition, PartitionTable};
-use chronik_core::ids::{LogId, Offset, TopicId};
+use chronik_core::driver::ReplicaStatus;
+use chronik_core::ids::{LogId, Offset};
+use chronik_core::metadata::undo::{Hidden, Lowered};
 use chronik_core::partition::retention::{AppendTimes, Retention, Rolling, drop_old, is_outgrown, keep_newest};
 use chronik_core::pending::Pending;
 use chronik_core::time::Timestamp;
-use chronik_core::wal::{SegmentInfo, SegmentTimes, WalError};
+use chronik_core::wal::{SegmentInfo, SegmentTimes, Segmented, WalError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,13 +30,16 @@ const FIRST_RETENTION_WITHIN: Duration = Duration::from_secs(5 * 60);
 /// Longer intervals have no practical effect, and timers cannot represent all of them.
 const RETENTION_EVERY_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// The relevant configuration of a topic.
+/// The relevant metadata of a partition. All parts are from the same image.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
     pub retention: Retention,
     pub rolling: Rolling,
     /// `cleanup.policy` contains `delete`. Otherwise neither age nor size deletes records.
     pub deletes: bool,
+    /// The former limits, while they can be restored.
+    pub lowered: Option<Lowered>,
+    pub hidden: Option<Hidden>,
 }
 
 /// How long producer state is kept, and for how many producers.
@@ -50,7 +56,7 @@ struct Known {
     last_segment: Option<(Offset, Timestamp)>,
     appends: AppendTimes,
     /// The limits of the last run of retention, or those that the log had at first.
-    limits: Option<(Retention, bool)>,
+    limits: Option<(Retention, bool, Option<Lowered>)>,
     /// The limits have changed since the last successful run of retention.
     is_outdated: bool,
 }
@@ -58,7 +64,7 @@ struct Known {
 impl Known {
     /// Notes the topic's limits.
     fn note_limits(&mut self, rules: &Rules) {
-        let limits = (rules.retention, rules.deletes);
+        let limits = (rules.retention, rules.deletes, rules.lowered);
         self.is_outdated |= self.limits.replace(limits).is_some_and(|before| before != limits);
     }
 }
@@ -71,13 +77,13 @@ enum Due {
     Rest,
 }
 
-/// Maintains all partitions, forever. `rules` returns a topic's configuration, or `None` if the topic was deleted.
+/// Maintains all partitions, forever. `rules` returns `None` if the topic was deleted.
 /// `settings` may change.
 pub async fn run(
     table: Arc<PartitionTable>,
     retention_every: Duration,
     settings: impl Fn() -> Settings,
-    rules: impl Fn(TopicId) -> Option<Rules>,
+    rules: impl Fn(LogId) -> Option<Rules>,
 ) {
     let retention_every = retention_every.min(RETENTION_EVERY_MAX);
     let (runtime, now) = (table.runtime().clone(), table.runtime().monotonic());
@@ -95,18 +101,22 @@ pub async fn run(
         let partitions = table.all();
         logs.retain(|id, _| partitions.binary_search_by_key(id, |partition| partition.id()).is_ok());
         for partition in partitions {
-            let Some(rules) = rules(partition.id().topic) else { continue };
+            let Some(rules) = rules(partition.id()) else { continue };
             if partition.is_closed() || partition.has_failed() {
                 continue;
             }
             let known = logs.entry(partition.id()).or_default();
             let now = runtime.wall();
+            let replica = (&partition, &table.kept);
             let done = match due {
-                Due::Retention => retain(&partition, &rules, known, now).await,
+                Due::Retention => retain(replica, &rules, known, now).await,
                 Due::Rolling => {
                     roll_if_due(&partition, &rules.rolling, known, now).await;
                     known.note_limits(&rules);
-                    let done = if known.is_outdated { retain(&partition, &rules, known, now).await } else { Ok(()) };
+                    // A full disk may have refused the markers.
+                    partition.abort_after_restore();
+                    known.is_outdated |= has_erased_records(&partition, &rules);
+                    let done = if known.is_outdated { retain(replica, &rules, known, now).await } else { Ok(()) };
                     // A full disk may have room in a moment.
                     known.is_outdated = done.is_err();
                     done
@@ -130,36 +140,32 @@ pub async fn run(
 }
 
 /// Deletes the records that have expired. Only on the leader: followers delete what their leader has deleted, if they have
-/// rolled their last segment, too.
-async fn retain(partition: &Arc<Partition>, rules: &Rules, known: &mut Known, now: Timestamp) -> Result<(), WalError> {
-    if !rules.deletes {
-        return Ok(());
-    }
-    let log = partition.log();
-    if log.segmented().is_some_and(|segmented| is_outgrown(&segmented.segments(), &rules.retention)) {
+/// rolled their last segment, too. While a lower retention can be undone, the records that only it removes are hidden instead.
+async fn retain(
+    (partition, kept): (&Arc<Partition>, &Kept),
+    rules: &Rules,
+    known: &mut Known,
+    now: Timestamp,
+) -> Result<(), WalError> {
+    let is_outgrown = |segmented: &dyn Segmented| is_outgrown(&segmented.segments(), &rules.retention);
+    if rules.deletes && partition.log().segmented().is_some_and(is_outgrown) {
         partition.roll().await;
     }
-    let status = partition.status();
+    let status = partition.stored_status();
     if !status.leads {
         return Ok(());
     }
-    let Some(segmented) = log.segmented() else {
-        return trim_by_age(partition, &rules.retention, known, now).await;
-    };
-    let mut segments = segmented.segments();
-    if rules.retention.age_ms_max.is_some() {
-        set_append_times(partition, &mut segments, known, now).await;
+    let shown = partition.start_after(rules.hidden, &status);
+    let mut start = shown;
+    if rules.deletes {
+        start = start.max(expired_below(partition, &status, &rules.retention, known, now).await?);
     }
-    let whole = drop_old(&segments, status.high_watermark, &rules.retention, now);
-    if whole.is_some_and(|trim| trim.rolls) {
-        partition.roll().await;
-    }
-    let mut start = whole.map_or(status.log_start, |trim| trim.start);
-    if let Some(bytes) = keep_newest(&segments, start, &rules.retention) {
-        let log = log.clone();
-        let find = move || log.segmented().and_then(|segmented| segmented.start_of_last(bytes));
-        let newest = partition.runtime().blocking(find).await;
-        start = start.max(newest.unwrap_or(start).min(status.high_watermark));
+    if let Some(lowered) = rules.lowered {
+        let deleted = start.min(expired_below(partition, &status, &lowered.limits(), known, now).await?);
+        if start > shown.max(deleted) {
+            kept.hide(partition.id(), Hidden { epoch: status.epoch, below: start });
+        }
+        start = deleted;
     }
     if start > status.log_start {
         partition.trim(start).await?;
@@ -171,6 +177,44 @@ async fn retain(partition: &Arc<Partition>, rules: &Rules, known: &mut Known, no
         );
     }
     Ok(())
+}
+
+/// The offset below which records exceed these limits.
+async fn expired_below(
+    partition: &Arc<Partition>,
+    status: &ReplicaStatus,
+    retention: &Retention,
+    known: &mut Known,
+    now: Timestamp,
+) -> Result<Offset, WalError> {
+    let log = partition.log();
+    let Some(segmented) = log.segmented() else {
+        return Ok(expired_by_age(partition, retention, known, now).await?.min(status.high_watermark));
+    };
+    let mut segments = segmented.segments();
+    if retention.age_ms_max.is_some() {
+        set_append_times(partition, &mut segments, known, now).await;
+    }
+    let whole = drop_old(&segments, status.high_watermark, retention, now);
+    if whole.is_some_and(|trim| trim.rolls) {
+        partition.roll().await;
+    }
+    let mut start = whole.map_or(status.log_start, |trim| trim.start);
+    if let Some(bytes) = keep_newest(&segments, start, retention) {
+        let log = log.clone();
+        let find = move || log.segmented().and_then(|segmented| segmented.start_of_last(bytes));
+        let newest = partition.runtime().blocking(find).await;
+        start = start.max(newest.unwrap_or(start).min(status.high_watermark));
+    }
+    Ok(start)
+}
+
+/// Whether the leader still stores hidden records that cannot be restored any more.
+fn has_erased_records(partition: &Partition, rules: &Rules) -> bool {
+    rules.hidden.is_some() && rules.lowered.is_none() && {
+        let status = partition.stored_status();
+        status.leads && partition.start_after(rules.hidden, &status) > status.log_start
+    }
 }
 
 /// Segments whose records have no timestamps are as old as their last append, as in Kafka.
@@ -188,27 +232,21 @@ async fn set_append_times(partition: &Partition, segments: &mut [SegmentInfo], k
 
 /// Retention in a log without segments, by age only: the size of single batches is unknown. A broker with such an
 /// engine does not start if a size limit is configured.
-async fn trim_by_age(
+async fn expired_by_age(
     partition: &Arc<Partition>,
     retention: &Retention,
     known: &mut Known,
     now: Timestamp,
-) -> Result<(), WalError> {
+) -> Result<Offset, WalError> {
     let state = partition.log().state();
-    let Some(age_ms_max) = retention.age_ms_max else { return Ok(()) };
+    let Some(age_ms_max) = retention.age_ms_max else { return Ok(state.start) };
     let horizon = Timestamp(now.0.saturating_sub(age_ms_max));
-    let start = if state.max_timestamp == Timestamp::NONE {
+    if state.max_timestamp == Timestamp::NONE {
         known.appends.note(now, state.end);
-        known.appends.end_before(horizon).unwrap_or(state.start)
-    } else {
-        let young = Pending::start(|done| partition.log().offset_for_timestamp(horizon, done)).await?;
-        young.unwrap_or(state.end)
-    };
-    let start = start.min(partition.status().high_watermark);
-    if start > state.start {
-        partition.trim(start).await?;
+        return Ok(known.appends.end_before(horizon).unwrap_or(state.start));
     }
-    Ok(())
+    let young = Pending::start(|done| partition.log().offset_for_timestamp(horizon, done)).await?;
+    Ok(young.unwrap_or(state.end))
 }
 
 async fn save_state(partition: &Arc<Partition>, settings: &Settings, now: Timestamp) -> Result<(), WalError> {

@@ -15,19 +15,21 @@
 //! - [`completions`]: the queue of the log's completions.
 //! - [`receiving`]: sealed segments that a follower receives as files.
 //! - [`truncation`]: truncating, trimming and rolling the log, and checkpoints.
+//! - [`undo`]: hidden records, and closing the log of a deleted topic.
 
 mod compacting;
 mod completions;
 mod receiving;
 mod truncation;
 pub mod turns;
+mod undo;
 
 use self::completions::{Completions, DurableInbox, ReadInbox, WRITING, WrittenInbox};
 use self::turns::Turns;
 use super::ack_latency::{AckSampleSlot, AckSampler, AppendedBatch, Sampling};
 use super::throttle::Throttling;
 use super::timer::Timer;
-use crate::metrics::TopicMetrics;
+use crate::metrics::{Count, TopicMetrics};
 use crate::observer::{Observer, ReplicaObserver};
 use crate::runtime::{Runtime, lock};
 use chronik_core::batch::CheckedBatch;
@@ -36,6 +38,7 @@ use chronik_core::driver::{
     AppendError, Environment, Found, HostEffect, Inboxes, PartitionDriver, Placed, ReplicaStatus, RoleChange,
 };
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
+use chronik_core::metadata::undo::Marks;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::follower::Phase;
@@ -94,6 +97,8 @@ pub struct Partition {
     id: LogId,
     topic: String,
     metrics: Arc<TopicMetrics>,
+    /// The bytes that producers have written, and that consumers have read.
+    traffic: [Count; 2],
     ack_sampler: Arc<AckSampler>,
     log: Arc<dyn Wal>,
     driver: Mutex<PartitionDriver<Waiter>>,
@@ -121,6 +126,11 @@ pub struct Partition {
     /// Bytes appended since the last checkpoint.
     uncheckpointed_bytes: AtomicU64,
     truncations: AtomicU64,
+    marks: Mutex<Marks>,
+    /// `marks` hides records. Readable without a lock.
+    hides: AtomicBool,
+    /// The log has refused records because there is no room.
+    has_refused: AtomicBool,
 }
 
 impl Partition {
@@ -158,6 +168,7 @@ impl Partition {
             id,
             topic,
             metrics,
+            traffic: Default::default(),
             ack_sampler,
             log,
             driver: Mutex::new(driver),
@@ -174,6 +185,9 @@ impl Partition {
             incoming: tokio::sync::Mutex::new(None),
             uncheckpointed_bytes: AtomicU64::new(0),
             truncations: AtomicU64::new(0),
+            marks: Mutex::default(),
+            hides: AtomicBool::new(false),
+            has_refused: AtomicBool::new(false),
         });
         partition.note_durability(durability, flush);
         // Completions that arrived earlier are still in the queue.
@@ -201,6 +215,17 @@ impl Partition {
         &self.metrics
     }
 
+    /// Counts bytes that are sent to a consumer.
+    pub fn fetched(&self, bytes: usize) {
+        self.metrics.fetched_bytes.add(bytes as u64);
+        self.traffic[1].add(bytes as u64);
+    }
+
+    /// The bytes that producers have written and that consumers have read since the replica was opened.
+    pub fn traffic(&self) -> [u64; 2] {
+        self.traffic.each_ref().map(Count::get)
+    }
+
     pub fn index(&self) -> i32 {
         self.id.partition
     }
@@ -209,8 +234,14 @@ impl Partition {
         &self.log
     }
 
-    /// The offsets and the role of the replica.
+    /// The offsets and the role of the replica, as clients see them.
     pub fn status(&self) -> ReplicaStatus {
+        let stored = self.stored_status();
+        if self.hides.load(Ordering::Acquire) { self.without_hidden(stored) } else { stored }
+    }
+
+    /// The same with the records that a lower retention has hidden.
+    pub fn stored_status(&self) -> ReplicaStatus {
         lock(&self.driver).status()
     }
 
@@ -451,6 +482,7 @@ impl Partition {
             self.uncheckpointed_bytes.fetch_add(bytes, Ordering::Relaxed);
             self.metrics.produced_batches.one();
             self.metrics.produced_bytes.add(bytes);
+            self.traffic[0].add(bytes);
             self.metrics.produced_records.add(records);
         }
         self.run_effects(outward);
@@ -484,9 +516,14 @@ impl Partition {
     /// The reason for the caller whose append was refused.
     fn refusal(&self, why: AppendError) -> AppendError {
         if let AppendError::Log(Refused::Full) = why {
-            self.context.no_room.notify_one();
+            self.report_no_room();
         }
         if self.is_closed() { AppendError::NotLeader } else { why }
+    }
+
+    fn report_no_room(&self) {
+        self.has_refused.store(true, Ordering::Relaxed);
+        self.context.no_room.notify_one();
     }
 
     /// The aborted transactions with records in this range, for consumers of committed records.
@@ -548,7 +585,7 @@ impl Partition {
                 HostEffect::Acknowledge { key } => drop(key.send(Ok(()))),
                 HostEffect::Abandon { key, why } => drop(key.send(Err(why))),
                 HostEffect::WatermarkAdvanced { .. } => wake = true,
-                HostEffect::NoRoom => self.context.no_room.notify_one(),
+                HostEffect::NoRoom => self.report_no_room(),
                 // Sent by [`Self::send`].
                 HostEffect::Send { .. } => {}
                 HostEffect::Cut(cut) => {

@@ -3,36 +3,37 @@
 //! The metadata defines the replicas and their roles; [`PartitionTable::assign`] and [`PartitionTable::delete`] apply
 //! it. Logs that the metadata does not contain are not deleted: deletion needs a committed decision.
 //!
-//! Failed logs, and logs that could not be opened, are reopened automatically: see [`reopening`].
+//! Failed logs, and logs that could not be opened, are reopened automatically: see [`reopening`]. Those of deleted
+//! topics stay for some time: see [`kept`].
 //!
 //! **Sessions.** Each replica knows all sessions with other nodes from its creation: replicas are added and sessions
 //! are reported under the same lock.
 
+pub mod kept;
+mod opening;
 pub mod reopening;
 
 use super::Partition;
 use super::partition::PartitionContext;
-use super::recovery::{self, RecoverError};
 use super::second_logs::SecondLogs;
 use super::throttle::Throttling;
-use crate::engines::{Engines, LogError, Unsynced};
+use crate::engines::{Engines, LogError};
 use crate::metrics::TopicMetrics;
 use crate::runtime::{Runtime, lock};
 use chronik_core::batch;
-use chronik_core::driver::reopening::OfflineUntil;
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::second_engine::SecondEngine;
-use chronik_core::partition::flush::Flush;
-use chronik_core::partition::leader::Durability;
-use chronik_core::partition::recovery::Recovered;
+use chronik_core::metadata::undo::Marks;
 use chronik_core::replication::Event;
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Wal, WalError};
+use chronik_core::wal::{EngineError, WalError};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use reopening::{Reopen, Retries};
+use kept::Kept;
+use opening::{Opened, Opening, open_log};
+use reopening::Retries;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -59,6 +60,7 @@ pub struct Assignment {
     pub may_create: bool,
     /// The partition has no other replica.
     pub is_only_copy: bool,
+    pub marks: Marks,
 }
 
 /// Why a partition could not be opened.
@@ -96,6 +98,7 @@ impl OpenError {
 pub struct PartitionTable {
     engines: Arc<Engines>,
     pub second_logs: Arc<SecondLogs>,
+    pub kept: Kept,
     context: PartitionContext,
     replicas: RwLock<BTreeMap<LogId, Arc<Partition>>>,
     /// Logs that were opened without records that had been committed.
@@ -111,6 +114,10 @@ pub struct PartitionTable {
     retries: Mutex<Retries>,
     /// Held while replicas are opened and get their roles, so that no log is opened twice.
     assigning: tokio::sync::Mutex<()>,
+    /// [`Self::assign_within`] has returned, and continues in the background.
+    is_checking: AtomicBool,
+    /// No further log is opened.
+    is_stopping: AtomicBool,
     /// Other nodes and the broker epochs of their sessions.
     sessions: Mutex<BTreeMap<NodeId, Offset>>,
 }
@@ -120,6 +127,7 @@ impl PartitionTable {
         Self {
             second_logs: SecondLogs::new(engines.clone(), context.runtime.clone()),
             engines,
+            kept: Kept::default(),
             context,
             replicas: RwLock::default(),
             damaged: Mutex::default(),
@@ -129,6 +137,8 @@ impl PartitionTable {
             known_offline: Mutex::default(),
             retries: Mutex::default(),
             assigning: tokio::sync::Mutex::default(),
+            is_checking: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
             sessions: Mutex::default(),
         }
     }
@@ -156,6 +166,14 @@ impl PartitionTable {
         self.assigning.try_lock().is_err() || self.all().iter().any(|partition| partition.is_catching_up())
     }
 
+    /// The number of logs that [`Self::assign_within`] has yet to check in the background. `None` if it has ended.
+    pub fn unchecked(&self) -> Option<usize> {
+        self.is_checking.load(Ordering::Relaxed).then(|| {
+            let (open, failed) = (self.len(), lock(&self.unopened).len());
+            lock(&self.wanted).len().saturating_sub(open + failed)
+        })
+    }
+
     /// The rate limits of throttled replicas.
     pub fn throttling(&self) -> &Throttling {
         &self.context.throttling
@@ -178,6 +196,10 @@ impl PartitionTable {
     /// were opened stay open. Only the last assignment of a replica counts, since two replicas must not use the same
     /// log.
     pub async fn assign(&self, assignments: Vec<Assignment>) -> Vec<OpenError> {
+        // Changes of the metadata that concern no replica do not wait for the logs that are being opened.
+        if assignments.is_empty() {
+            return Vec::new();
+        }
         let _guard = self.assigning.lock().await;
         let mut waiting = Vec::new();
         let latest: BTreeMap<LogId, Assignment> = assignments.into_iter().map(|wanted| (wanted.id, wanted)).collect();
@@ -189,12 +211,37 @@ impl PartitionTable {
                 }
                 Some(open) => {
                     self.second_logs.assign(&wanted, &open);
+                    open.set_marks(wanted.marks);
                     apply_assignment(&open, wanted.role_change);
+                    open.abort_after_restore();
                 }
                 None => waiting.push((wanted, Opening::Existing)),
             }
         }
         self.open(waiting).await
+    }
+
+    /// Like [`Self::assign`], but logs the failures, and returns after `wait` if there are more logs than are opened at a
+    /// time. Each of the remaining replicas is then served as soon as its log is checked.
+    pub async fn assign_within(self: &Arc<Self>, assignments: Vec<Assignment>, wait: Option<Duration>) {
+        let (table, wait) = (self.clone(), wait.filter(|_| assignments.len() > OPENING_MAX));
+        let mut assigning = Box::pin(async move {
+            for failure in table.assign(assignments).await {
+                // The other partitions are served. Clients of this one get a storage error until the cause is fixed.
+                tracing::error!(error = &failure as &dyn std::error::Error, "a partition is offline");
+            }
+        });
+        let Some(wait) = wait else { return assigning.await };
+        if self.runtime().timeout(wait, &mut assigning).await.is_err() {
+            self.is_checking.store(true, Ordering::Relaxed);
+            let (table, logs) = (self.clone(), self.unchecked());
+            tracing::info!(logs, "some logs are still being checked; their partitions are served one after the other");
+            self.runtime().spawn(async move {
+                assigning.await;
+                table.is_checking.store(false, Ordering::Relaxed);
+                tracing::info!("the check of the logs has ended");
+            });
+        }
     }
 
     /// Opens these logs, a few at a time. The caller holds `assigning`.
@@ -204,6 +251,9 @@ impl PartitionTable {
         let all = waiting.len();
         let mut next_message = self.context.runtime.monotonic() + PROGRESS_EVERY;
         loop {
+            if self.is_stopping.load(Ordering::Relaxed) {
+                waiting.clear();
+            }
             while opening.len() < OPENING_MAX
                 && let Some((wanted, how)) = waiting.pop()
             {
@@ -212,7 +262,8 @@ impl PartitionTable {
                     self.remove(id);
                 }
                 let (may_lack_records, now) = (self.may_lack_records(&wanted), self.context.runtime.wall());
-                let open = async move { (id, open_log(engines, wanted, how, may_lack_records, now).await) };
+                let kept = self.kept.get(id);
+                let open = async move { (id, open_log(engines, wanted, how, kept, may_lack_records, now).await) };
                 opening.push(self.context.runtime.spawn_with_result(open));
             }
             let now = self.context.runtime.monotonic();
@@ -245,6 +296,7 @@ impl PartitionTable {
         let Opened { wanted, log, recovered, offline_until } = opened;
         lock(&self.unopened).remove(&id);
         lock(&self.retries).forget(id);
+        self.kept.forget(id);
         if recovered.is_damaged() {
             tracing::error!(
                 topic = wanted.topic,
@@ -262,10 +314,12 @@ impl PartitionTable {
         let mut replicas = self.replicas.write().unwrap_or_else(PoisonError::into_inner);
         let topic = (topic, storage, metrics);
         let partition = Partition::open(id, topic, log, recovered, role_change, known, context);
+        partition.set_marks(wanted.marks);
         offline_until.into_iter().for_each(|until| partition.stay_offline(until));
         let previous = replicas.insert(id, partition.clone());
         drop(replicas);
         drop(sessions);
+        partition.abort_after_restore();
         self.second_logs.assign(&wanted, &partition);
         if let Some(previous) = previous {
             previous.close();
@@ -361,13 +415,22 @@ impl PartitionTable {
         let _guard = self.assigning.lock().await;
         for id in ids {
             self.remove(id);
-            lock(&self.unopened).remove(&id);
-            lock(&self.wanted).remove(&id);
-            lock(&self.retries).forget(id);
-            self.second_logs.forget(id);
-            self.engines.delete(storage, id).await?;
+            self.unassign(id);
+            if let Some(kept) = self.kept.get(id) {
+                kept.abandon().await;
+            }
+            let deleted = self.engines.delete(storage, id).await;
+            self.kept.forget(id);
+            deleted?;
         }
         Ok(())
+    }
+
+    fn unassign(&self, id: LogId) {
+        lock(&self.unopened).remove(&id);
+        lock(&self.wanted).remove(&id);
+        lock(&self.retries).forget(id);
+        self.second_logs.forget(id);
     }
 
     fn remove(&self, id: LogId) {
@@ -379,6 +442,9 @@ impl PartitionTable {
 
     /// Saves checkpoints, which shorten the recovery at the next start, and closes the engines.
     pub async fn shut_down(&self) -> Result<(), EngineError> {
+        // Logs that are being opened must not be changed after the engines have closed.
+        self.is_stopping.store(true, Ordering::Relaxed);
+        let _guard = self.assigning.lock().await;
         self.second_logs.forget_all();
         for partition in self.all() {
             if partition.uncheckpointed_bytes() > 0
@@ -408,91 +474,5 @@ fn apply_assignment(partition: &Arc<Partition>, wanted: RoleChange) {
     partition.set_throttled(epoch, throttled);
     if let Some((epoch, membership)) = membership {
         partition.applied(epoch, membership);
-    }
-}
-
-/// How a log is opened.
-enum Opening {
-    Existing,
-    /// The log is damaged: it is moved aside and replaced by an empty one.
-    Replace,
-    /// The log has failed in this process and is reopened.
-    Reopen(Reopen),
-}
-
-/// An open log with its recovered state.
-struct Opened {
-    wanted: Assignment,
-    log: Arc<dyn Wal>,
-    recovered: Recovered,
-    offline_until: Option<OfflineUntil>,
-}
-
-/// Opens a log. A damaged log is moved aside and replaced by an empty one if the assignment allows it.
-async fn open_log(
-    engines: Arc<Engines>,
-    wanted: Assignment,
-    how: Opening,
-    may_lack_records: bool,
-    now: Timestamp,
-) -> Result<Opened, OpenError> {
-    let (id, topic) = (wanted.id, wanted.topic.clone());
-    let found = match how {
-        Opening::Replace => None,
-        Opening::Reopen(reopen) => return reopen.open(&engines, wanted, now).await,
-        Opening::Existing => Some(open_existing(&engines, wanted.clone(), now).await),
-    };
-    if let Some(found) = found {
-        let found = match found {
-            Ok(opened) if opened.recovered.is_damaged() && !may_lack_records => {
-                Err(OpenError::Lost { topic: topic.clone(), index: id.partition })
-            }
-            outcome => outcome,
-        };
-        let failure = match found {
-            Err(failure) if failure.is_damage() && wanted.is_replaceable => failure,
-            outcome => return outcome,
-        };
-        tracing::error!(error = &failure as &dyn std::error::Error, "the log is damaged");
-    }
-    if let Err(source) = engines.set_aside(&wanted.storage, id).await {
-        return Err(OpenError::Engine { topic, index: id.partition, source });
-    }
-    tracing::warn!(
-        topic,
-        partition = id.partition,
-        log = %id,
-        storage = wanted.storage,
-        "the damaged log was set aside, and is filled anew by its leader: its files have the same name with .damaged behind it, \
-         or are where its storage plug-in has put them"
-    );
-    // The leader may still expect the records of the damaged log.
-    let opened = open_existing(&engines, wanted, now).await?;
-    Ok(Opened { offline_until: Some(OfflineUntil::Attached), ..opened })
-}
-
-async fn open_existing(engines: &Engines, wanted: Assignment, now: Timestamp) -> Result<Opened, OpenError> {
-    let (topic, index) = (wanted.topic.clone(), wanted.id.partition);
-    let mode = if wanted.may_create { OpenMode::CreateIfMissing } else { OpenMode::Existing };
-    let options = OpenOptions { mode, segment_bytes: wanted.segment_bytes };
-    let other = match &wanted.second_engine {
-        Some(SecondEngine::Move(moves)) => Some(moves.other_than(&wanted.storage)),
-        _ => None,
-    };
-    // Where the high watermark waits for syncs, it would be lower than before the crash until the first one.
-    let RoleChange { durability, flush, .. } = wanted.role_change;
-    let waits_for_syncs = durability == Durability::Fsync || flush != Flush::default();
-    let unsynced = if waits_for_syncs { Unsynced::BeforeOpening } else { Unsynced::Later };
-    let log = match engines.open(&wanted.storage, other, wanted.id, options, unsynced).await {
-        Ok(log) => log,
-        Err(LogError::Engine(EngineError::NotFound(_))) if !wanted.may_create => {
-            return Err(OpenError::Missing { topic, index });
-        }
-        Err(source) => return Err(OpenError::Engine { topic, index, source }),
-    };
-    match recovery::recover(&log).await {
-        Ok(recovering) => Ok(Opened { wanted, log, recovered: recovering.finish(now), offline_until: None }),
-        Err(RecoverError::Log(source)) => Err(OpenError::Log { topic, index, source }),
-        Err(RecoverError::NotBatches(what)) => Err(OpenError::NotBatches { topic, index, what }),
     }
 }

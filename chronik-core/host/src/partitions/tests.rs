@@ -72,6 +72,7 @@ pub(super) fn assignment() -> Assignment {
         is_replaceable: false,
         may_create: true,
         is_only_copy: true,
+        marks: Default::default(),
     }
 }
 
@@ -127,6 +128,8 @@ async fn wait_until(condition: impl Fn() -> bool) {
 
 fn rules(age_ms_max: i64) -> maintenance::Rules {
     maintenance::Rules {
+        lowered: None,
+        hidden: None,
         retention: Retention { age_ms_max: Some(age_ms_max), bytes_max: None },
         rolling: Rolling { segment_ms: i64::MAX, jitter_ms: 0 },
         deletes: true,

@@ -4,6 +4,7 @@
 mod apis;
 mod broker;
 mod share_and_streams;
+mod undo;
 
 use apis::{Need, Row};
 use broker::TestBroker;
@@ -22,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 async fn every_api_needs_exactly_the_rights_in_its_rows() {
     let broker = TestBroker::start(false).await;
     let t = chronik_proto_kafka::Uuid(broker.broker.metadata.image().topic("t").expect("created").id.0);
-    for row in apis::rows().into_iter().chain(share_and_streams::rows(t)) {
+    for row in apis::rows().into_iter().chain(share_and_streams::rows(t)).chain(undo::rows()) {
         let Row { name, needs, done, ask } = &row;
         let all: Vec<_> = needs.iter().map(|need| (true, need.operation, need.resource)).collect();
         for (at, Need { operation, resource, refused }) in needs.iter().enumerate() {
@@ -48,7 +49,9 @@ async fn every_api_needs_exactly_the_rights_in_its_rows() {
 fn every_documented_right_has_a_row() {
     type Rights = BTreeSet<(Operation, ResourceKind)>;
     let mut tested: BTreeMap<i16, Rights> = BTreeMap::new();
-    for Row { name, needs, .. } in apis::rows().into_iter().chain(share_and_streams::rows(Default::default())) {
+    for Row { name, needs, .. } in
+        apis::rows().into_iter().chain(share_and_streams::rows(Default::default())).chain(undo::rows())
+    {
         let rights = needs.iter().map(|need| (need.operation, need.resource.kind()));
         let api = chronik_host::kafka::handlers::APIS.iter().find(|api| api.name == name).expect("served");
         tested.entry(api.key).or_default().extend(rights);

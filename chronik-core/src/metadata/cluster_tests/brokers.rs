@@ -114,9 +114,12 @@ fn brokers_are_fenced_without_heartbeats_and_unfenced_when_caught_up() {
 }
 
 #[test]
-fn the_previous_controller_is_fenced_immediately() {
+fn the_session_of_the_previous_controller_counts_from_its_last_message() {
     let cluster = Cluster::of(&[1, 2]);
-    let mut liveness = Liveness::new(ms(5), SESSION_DEFAULT, &cluster.image, Some(NodeId(1)), Default::default());
+    let after =
+        |silence| Liveness::new(ms(5), SESSION_DEFAULT, &cluster.image, Some((NodeId(1), silence)), Default::default());
+    assert_eq!(after(SESSION_DEFAULT - Duration::from_millis(100)).deadline(&cluster.image), Some(ms(105)));
+    let mut liveness = after(Duration::MAX);
     assert_eq!(liveness.verdict(ms(5), &cluster.image).fence, [cluster.at(1)]);
     let (node, broker_epoch) = cluster.at(1);
     let heartbeat = Heartbeat { broker_epoch, ..Heartbeat::default() };

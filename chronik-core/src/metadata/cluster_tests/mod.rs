@@ -1,5 +1,7 @@
 //! Decisions of the controller for several brokers: a test for each rule, and a randomised [`simulation`].
 
+mod balance;
+mod balance_fixture;
 mod brokers;
 mod in_sync;
 mod moves;
@@ -7,6 +9,7 @@ mod obstacles;
 mod placement;
 mod random_moves;
 mod simulation;
+mod undo;
 
 use super::controller::*;
 use super::image::{ClusterDefaults, Image, Partition, Topic};

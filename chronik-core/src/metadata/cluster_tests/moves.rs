@@ -63,11 +63,11 @@ impl Cluster {
         panic!("the moves do not end");
     }
 
-    fn hindrances(&self) -> String {
+    pub(super) fn hindrances(&self) -> String {
         hindrances(&self.image, &BTreeSet::new()).join("\n")
     }
 
-    fn in_racks(racks: &[&str]) -> Self {
+    pub(super) fn in_racks(racks: &[&str]) -> Self {
         let mut cluster = Cluster::of(&[]);
         (1..).zip(racks).for_each(|(id, rack)| cluster.up(id, Start { rack: Some((*rack).into()), ..CLEAN }));
         cluster
@@ -134,7 +134,7 @@ fn a_drain_needs_the_right_to_alter_the_cluster_and_survives_replaced_configurat
     let resource = AlterResource { kind: 4, name: String::new() };
     let asked = [ResourceAlteration { resource: resource.clone(), configs: vec![(DRAIN.into(), set(1))] }];
     let reply = alter_configs(&cluster.image, &asked, SuperUsers::Unchanged).reply;
-    assert_eq!(reply[0].1, Err(AlterConfigError::DrainNeedsAlter));
+    assert_eq!(reply[0].1, Err(AlterConfigError::MovesNeedAlter(DRAIN.into())));
     cluster.drain(1).expect("one node remains");
     let nothing = [ResourceAlteration { resource, configs: Vec::new() }];
     cluster.carry_out(replace_configs(&cluster.image, &nothing, SuperUsers::Any));
@@ -172,8 +172,37 @@ fn replicas_are_added_evenly_and_within_the_limits() {
     cluster.settle();
     let on = |id| cluster.logs().into_iter().filter(|log| cluster.state(*log).replicas.contains(&NodeId(id))).count();
     assert_eq!([2, 3, 4, 5].map(on), [10; 4]);
+    let prefer = |id| cluster.logs().into_iter().filter(|log| cluster.state(*log).replicas[0] == NodeId(id)).count();
+    assert_eq!([1, 2, 3, 4, 5].map(prefer), [5, 4, 4, 4, 4]);
     assert_eq!(cluster.state(other).replicas.len(), 1);
     assert_eq!(cluster.image.topic("t").expect("there").config.replicas, None, "the request is removed");
+}
+
+#[test]
+fn the_leaders_of_each_topic_are_spread_when_replicas_are_added() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let topics = [("large", 30), ("small", 3), ("a", 1), ("b", 1), ("c", 1)];
+    for (name, partitions) in topics {
+        cluster.topic(name, &vec![&[1][..]; partitions], &[]);
+        cluster.configure(name, REPLICAS, "3");
+    }
+    cluster.settle();
+    let preferred = |name| {
+        let partitions = &cluster.image.topic(name).expect("there").partitions;
+        [1, 2, 3].map(|id| partitions.iter().filter(|partition| partition.replicas[0] == NodeId(id)).count())
+    };
+    assert_eq!(["large", "small"].map(preferred), [[10; 3], [1; 3]]);
+    assert_ne!(["a", "b", "c"].map(preferred), [[1, 0, 0]; 3], "topics of one partition are spread, too");
+}
+
+#[test]
+fn even_leaders_stay_when_replicas_are_added() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    cluster.topic("t", &[&[1], &[2], &[3], &[1]], &[]);
+    cluster.configure("t", REPLICAS, "3");
+    cluster.settle();
+    let preferred: Vec<_> = cluster.logs().into_iter().map(|log| cluster.state(log).replicas[0].0).collect();
+    assert_eq!(preferred, [1, 2, 3, 1]);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! configuration file. They are refused with the key that sets them, because a change would have no effect. Groups accept those
 //! in [`group_config`], whether they exist or not.
 //!
-//! `super.users` gives all rights. [`SuperUsers`] says who may change it, and `chronik.drain`.
+//! `super.users` gives all rights. [`SuperUsers`] says who may change it, and the configurations that move replicas.
 
 use super::draft::Draft;
 use super::level::{LevelTooLow, require_level};
@@ -17,7 +17,7 @@ use crate::metadata::apply::config_resource;
 use crate::metadata::engines::STORAGE;
 use crate::metadata::features::GROUPS_SINCE;
 use crate::metadata::image::{ConfigResource, Image, Partition};
-use crate::metadata::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE, REPLICAS};
+use crate::metadata::moves::{DEFAULT_REPLICAS, MOVE_RATE, MOVE_RATE_NEEDED, NEED_ALTER, REPLICAS};
 use crate::metadata::names::{self, BadTopicName};
 use crate::metadata::records::Record;
 use crate::metadata::second_engine::{self, Refusal};
@@ -96,10 +96,8 @@ pub enum AlterConfigError {
         "super.users gives all rights. Changing it needs the right to alter the cluster, as changing ACLs does: ask a super user."
     )]
     SuperUsersNeedAlter,
-    #[error(
-        "chronik.drain removes nodes and their votes. Changing it needs the right to alter the cluster: ask a super user."
-    )]
-    DrainNeedsAlter,
+    #[error("{0} moves replicas between nodes. Changing it needs the right to alter the cluster: ask a super user.")]
+    MovesNeedAlter(String),
     #[error("super.users would be empty, and no user could administer the cluster: name another super user first.")]
     LastSuperUser,
     #[error("Unknown broker config name: {0}{advice}", advice = config_advice::for_broker(.0))]
@@ -129,7 +127,7 @@ pub enum AlterConfigError {
 /// changing ACLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SuperUsers {
-    /// The client has only the right to alter configurations. It cannot change `chronik.drain` either.
+    /// The client has only the right to alter configurations. It cannot change [`NEED_ALTER`] either.
     Unchanged,
     /// One must remain, because authorization depends on the metadata.
     NotEmpty,
@@ -143,9 +141,16 @@ impl SuperUsers {
             Record::Config(config) if config.name == SUPER_USERS => Some(config.value.as_deref().unwrap_or_default()),
             _ => None,
         });
-        let drains = records.iter().any(|record| matches!(record, Record::Config(config) if config.name == DRAIN));
+        let moves = records.iter().find_map(|record| match record {
+            Record::Config(config) if self == Self::Unchanged && NEED_ALTER.contains(&&*config.name) => {
+                Some(&config.name)
+            }
+            _ => None,
+        });
+        if let Some(name) = moves {
+            return Err(AlterConfigError::MovesNeedAlter(name.clone()));
+        }
         match (self, changed) {
-            (Self::Unchanged, None) if drains => Err(AlterConfigError::DrainNeedsAlter),
             (Self::Unchanged, Some(_)) => Err(AlterConfigError::SuperUsersNeedAlter),
             (Self::NotEmpty, Some(text)) if parse_super_users(text).next().is_none() => {
                 Err(AlterConfigError::LastSuperUser)
@@ -231,8 +236,13 @@ pub fn replace_configs(
         refuse_nulls(configs.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name))?;
         let before = image.overrides(&resource);
         let mut after = topic_config::fixed(before);
-        let kept = [SUPER_USERS, DRAIN, REPLICAS, MOVE_RATE, DEFAULT_REPLICAS];
-        after.extend(kept.into_iter().filter_map(|name| Some((name.to_owned(), before.get(name)?.clone()))));
+        let kept = [SUPER_USERS, REPLICAS, MOVE_RATE, MOVE_RATE_NEEDED, DEFAULT_REPLICAS];
+        after.extend(
+            kept.into_iter().chain(NEED_ALTER).filter_map(|name| Some((name.to_owned(), before.get(name)?.clone()))),
+        );
+        if resource == ConfigResource::AllBrokers {
+            after.extend(image.done_plans().map(|(name, text)| (name.clone(), text.clone())));
+        }
         for (name, text) in configs {
             let text = text.clone().unwrap_or_default();
             editable(image, &resource, name)?.check(name, &text)?;

@@ -54,7 +54,7 @@ fn other_features(level: i16) -> impl Iterator<Item = &'static Feature> {
     FEATURES.iter().filter(move |feature| feature.name != METADATA_VERSION && feature.requires <= level)
 }
 
-pub(super) fn feature_level(name: &str, level: i16) -> Record {
+pub(in crate::metadata) fn feature_level(name: &str, level: i16) -> Record {
     Record::FeatureLevel(FeatureLevelRecord { name: name.into(), level: i32::from(level), features_epoch: None })
 }
 

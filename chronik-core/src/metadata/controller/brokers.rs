@@ -81,6 +81,19 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
         let loss = (loss.whole || !same_directory || unsynced || damaged).then_some(loss);
         draft.update(log, loss, Lead::Keep);
     }
+    // The same for deleted topics that can be restored. Their missing logs always count as lost: nothing is offline meanwhile,
+    // and the operator decides at the restore.
+    let (damaged, missing): (BTreeSet<_>, BTreeSet<_>) =
+        (registration.lost.damaged.iter().collect(), registration.lost.missing.iter().collect());
+    for topic in image.kept_topics() {
+        for (partition, state) in (0..).zip(&topic.partitions).filter(|(_, state)| state.replicas.contains(&node)) {
+            let log = LogId { topic: topic.id, partition };
+            let whole = missing.contains(&log) || !same_directory && directory.is_some();
+            if whole || !same_directory || damaged.contains(&log) || !registration.clean && state.unsynced {
+                draft.update_from(log, state.clone(), Some(Loss { node, whole }), Lead::Keep);
+            }
+        }
+    }
     Ok(draft.decide(()))
 }
 

@@ -101,7 +101,9 @@ pub fn create_topics(
                 return Err(CreateTopicError::Collides { name: topic.name.clone(), existing: existing.clone() });
             }
             let id = std::iter::repeat_with(&mut new_id)
-                .find(|&id| names::is_usable_topic_id(id) && image.topic_by_id(id).is_none() && !made.contains(&id))
+                .find(|&id| {
+                    names::is_usable_topic_id(id) && image.existing_or_kept(id).is_none() && !made.contains(&id)
+                })
                 .expect("the iterator never ends");
             let placed = placement_of(image, topic, id, partitions_left)?;
             let states = placement::all_fresh(image, 0, placed)?;

@@ -2,7 +2,7 @@
 //!
 //! Heartbeats are not written as records. Only the current controller knows them, and a new controller starts without
 //! any. So it gives each broker a full session from the time at which it takes over. The exception is the previous
-//! controller if it was replaced because it did not respond: waiting for it again would only delay its partitions.
+//! controller if it was replaced because it did not respond: its session counts from its last message.
 //!
 //! If the controller's process was paused, it has received no heartbeats during that time, so the pause does not count
 //! for any session.
@@ -128,13 +128,13 @@ pub struct Liveness {
 
 impl Liveness {
     /// Starts tracking when a node becomes the controller. `silent` is the previous controller if it did not respond in
-    /// time. `obstacles` are the last ones that the previous controller has sent. They hold until the brokers report
-    /// others, so that leaders do not move back and forth.
+    /// time, with the time since its last message. `obstacles` are the last ones that the previous controller has sent.
+    /// They hold until the brokers report others, so that leaders do not move back and forth.
     pub fn new(
         now: Monotonic,
         session: Duration,
         image: &Image,
-        silent: Option<NodeId>,
+        silent: Option<(NodeId, Duration)>,
         obstacles: Arc<Obstacles>,
     ) -> Self {
         let mut liveness = Liveness {
@@ -148,8 +148,10 @@ impl Liveness {
             obstacles,
         };
         liveness.follow(now, image);
-        if let Some(former) = silent.and_then(|node| liveness.sessions.get_mut(&node)) {
-            former.until = now;
+        if let Some((node, silence)) = silent
+            && let Some(former) = liveness.sessions.get_mut(&node)
+        {
+            former.until = now + session.saturating_sub(silence);
         }
         liveness
     }

@@ -10,6 +10,7 @@ mod acls;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partitions;
+pub mod balance;
 mod bootstrap;
 mod brokers;
 mod create_partitions;
@@ -27,6 +28,7 @@ mod partition_state;
 mod placement;
 mod reassign;
 mod scram_credentials;
+mod undo;
 mod unfinalized;
 mod update_features;
 
@@ -39,6 +41,7 @@ pub use alter_configs::{
 pub use alter_partitions::{
     AlterPartitionError, AlterPartitions, AlterPartitionsReply, AlteredPartition, WantedInSync, alter_partitions,
 };
+pub(super) use bootstrap::feature_level;
 pub use bootstrap::{
     FirstStart, Lost, PRODUCER_ID_BLOCK, ProducerIdBlock, ProducerIdsExhausted, Registration, bootstrap,
     bootstrap_cluster, first_level, register_broker, reserve_producer_ids, start_leader_epochs, supported_features,
@@ -61,13 +64,17 @@ pub use liveness::{
     Verdict,
 };
 pub use moves::{
-    CoordinatorReplicas, MOVES_IN_MAX, MOVES_MAX, MOVES_OUT_MAX, Planned, VoteMove, hindrances, next_vote_move,
-    plan_moves, remove_drained,
+    CoordinatorReplicas, MOVES_IN_MAX, MOVES_MAX, MOVES_OUT_MAX, NoRebalance, Planned, VoteMove, check_rebalance,
+    hindrances, next_vote_move, plan_moves, remove_drained,
 };
 pub use placement::{BadAssignment, BadReplication};
 pub use reassign::{ReassignError, ReassignReply, Reassigning, Reassignment, reassign_partitions, reassignments};
 pub use scram_credentials::{
     AlterScramError, AlterScramReply, OLD_PASSWORD_MAX, ScramAlteration, alter_scram_credentials, remove_old_passwords,
+};
+pub use undo::{
+    KEPT_CONFIG_BYTES_MAX, KEPT_PARTITIONS_MAX, UndoError, erase_expired, keep_deleted_topics, keep_removed_records,
+    undo,
 };
 pub use unfinalized::{Unfinalized, unfinalized};
 pub use update_features::{FeatureUpdate, UpdateFeaturesError, UpdateKind, update_features};

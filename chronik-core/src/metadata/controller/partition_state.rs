@@ -58,10 +58,12 @@ pub(super) fn next_state(
     loss: Option<Loss>,
     lead: Lead,
 ) -> Option<Partition> {
-    let topic = image.topic_by_id(log.topic)?;
+    let topic = image.existing_or_kept(log.topic)?;
     let was = topic.partition(log.partition)?;
     let config = &topic.config;
-    let serves = |node: &NodeId| image.broker(*node).is_some_and(|broker| broker.serves(log));
+    // No broker serves a deleted topic.
+    let serves =
+        |node: &NodeId| topic.undo.deleted.is_none() && image.broker(*node).is_some_and(|broker| broker.serves(log));
     let active = |node: &NodeId| serves(node) && image.is_active(*node);
     let is_complete = |node: &NodeId| loss.is_none_or(|loss| loss.node != *node);
     let has_log = |node: &NodeId| is_complete(node) || loss.is_some_and(|loss| !loss.whole);

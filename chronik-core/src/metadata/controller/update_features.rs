@@ -10,6 +10,7 @@ use crate::metadata::features::{FEATURES, Feature, LOG_FORMAT, feature};
 use crate::metadata::image::Image;
 use crate::metadata::names::TRANSACTION_STATE;
 use crate::metadata::records::{METADATA_VERSION, Record, TRANSACTIONS_SINCE};
+use crate::metadata::undo::UNDO;
 use std::collections::BTreeSet;
 
 /// The type of an update.
@@ -75,6 +76,11 @@ pub enum UpdateFeaturesError {
              which earlier releases cannot read. To use such a release, copy the records to a new cluster."
     )]
     HasLogFormat { level: i16, was: i16 },
+    #[error(
+        "Invalid update version 0 for feature {UNDO}. Topics are kept or were restored, or have had a lower retention. To keep \
+         nothing from now on, set chronik.undo.ms=0 for all brokers."
+    )]
+    HasUndo,
 }
 
 /// Decides all updates. `members` are the nodes of the metadata's Raft group; empty for a single broker. For
@@ -103,6 +109,9 @@ pub fn update_features(
         }
         if level < was && feature(&name).is_some_and(|feature| feature.is_permanent(was)) {
             return Err(UpdateFeaturesError::HasLogFormat { level, was });
+        }
+        if name == UNDO && level < was && image.has_undo_records() {
+            return Err(UpdateFeaturesError::HasUndo);
         }
         // The levels of other features are checked below.
         let is_other = |record: &Record| !matches!(record, Record::FeatureLevel(_));

@@ -137,7 +137,7 @@ pub enum Input {
     },
     /// The node's process has probably ended. This only shortens the time until an election: if the node was the
     /// leader, all nodes that get this input behave as if it had not responded for one election time-out, and may vote.
-    /// If the process is still running, the cost is one election.
+    /// The voters campaign in the order of their Raft ids. If the process is still running, the cost is one election.
     Gone {
         node: NodeId,
     },

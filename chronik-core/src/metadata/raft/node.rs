@@ -378,6 +378,8 @@ impl MetadataRaft {
         let raft = &mut self.raft.raft;
         if led {
             raft.election_elapsed = raft.election_elapsed.max(raft.election_timeout());
+            let voters = raft.prs().conf().voters().ids();
+            self.timeouts.take_turn(voters.iter().filter(|id| *id < raft.id && *id != raft.leader_id).count());
         }
     }
 

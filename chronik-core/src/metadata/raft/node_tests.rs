@@ -501,9 +501,7 @@ fn the_election_starts_earlier_if_the_leader_has_exited() {
         }
         test.now.0 - began.0
     };
-    let settings = Settings::default();
-    let election = settings.tick * u32::try_from(settings.election_ticks).expect("few");
-    assert_eq!(ticks_to_campaign(None) - ticks_to_campaign(Some(2)), election, "one election time-out earlier");
+    assert_eq!(ticks_to_campaign(Some(2)), Settings::default().tick * 2, "the first voter does not wait for others");
     assert_eq!(ticks_to_campaign(Some(3)), ticks_to_campaign(None), "only the leader's exit matters");
 }
 

@@ -97,6 +97,8 @@ pub struct TopicConfig {
     /// The name of the storage engine.
     pub storage: String,
     pub unclean_leader_election_enable: bool,
+    /// For how long a deletion or a lower retention can be undone.
+    pub undo_ms: i64,
     pub validation: Validation,
 }
 
@@ -153,6 +155,7 @@ impl TopicConfig {
             segment_ms: number("segment.ms"),
             storage: read(STORAGE).as_text().to_owned(),
             unclean_leader_election_enable: read("unclean.leader.election.enable").as_bool(),
+            undo_ms: number("chronik.undo.ms"),
             validation: match read("chronik.validation").as_text() {
                 "header" => Validation::Header,
                 "full" => Validation::Full,

@@ -186,6 +186,18 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
             "The storage engine that receives a copy of the topic's records for a test. `chronik topic shadow` sets it.",
         )
     },
+    TopicConfigDef {
+        cluster_wide: true,
+        ..def(
+            "chronik.undo.ms",
+            Kind::Long,
+            "86400000",
+            Valid::AtLeast(0),
+            &[same("chronik.undo.ms")],
+            "For how long `chronik topic restore` can undo the deletion of the topic, or a lower retention. A disk that needs the \
+             room ends this earlier. With 0, both are final at once.",
+        )
+    },
     def(
         "chronik.validation",
         Kind::String,

@@ -2,9 +2,13 @@
 
 use super::exchange::{Exchange, invalid};
 use super::tls::Tls;
+use crate::client::NO_UNDO;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreateTopicsRequest};
 use chronik_proto_kafka::api::delete_topics::DeleteTopicsRequest;
+use chronik_proto_kafka::api::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use chronik_proto_kafka::api::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use std::collections::BTreeMap;
@@ -101,6 +105,12 @@ impl Cluster<'_> {
     }
 
     pub fn delete(&self, topic: Topic) -> io::Result<()> {
+        let configs =
+            vec![AlterableConfig { name: NO_UNDO.0.into(), config_operation: 0, value: Some(NO_UNDO.1.into()) }];
+        let resources =
+            vec![AlterConfigsResource { resource_type: 2, resource_name: topic.name.as_str().into(), configs }];
+        let no_undo = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        self.connect()?.ask(1, &no_undo, |_may_be_refused| Ok(()))?;
         let timeout_ms = SERVED_WITHIN.as_millis() as i32;
         let request =
             DeleteTopicsRequest { topic_names: vec![topic.name.as_str().into()], timeout_ms, ..Default::default() };

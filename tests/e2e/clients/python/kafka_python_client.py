@@ -92,7 +92,7 @@ def group(o):
         group_instance_id=o.get("instance"),
         auto_offset_reset="earliest",
         enable_auto_commit=False,
-        session_timeout_ms=6000,
+        session_timeout_ms=int(o.get("session-ms", 6000)),
         heartbeat_interval_ms=300,
         max_poll_records=5000,
         partition_assignment_strategy=[ASSIGNORS[o.get("strategy", "range")]],

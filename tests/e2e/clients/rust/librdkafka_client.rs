@@ -358,7 +358,7 @@ fn group(o: &Options) {
         config.set("group.protocol", "consumer").set("group.remote.assignor", o.find("strategy").unwrap_or("uniform"));
     } else {
         config
-            .set("session.timeout.ms", "6000")
+            .set("session.timeout.ms", o.find("session-ms").unwrap_or("6000"))
             .set("heartbeat.interval.ms", "300")
             .set("partition.assignment.strategy", o.find("strategy").unwrap_or("range"));
     }

@@ -39,6 +39,10 @@ pub fn start(cluster: &Cluster) -> Vec<ClientWriter> {
 }
 
 impl ClientWriter {
+    pub fn running(&self) -> &Running {
+        &self.running
+    }
+
     /// Stops writing and waits until every value is acknowledged or refused.
     pub fn finish(self) -> Written {
         let events = self.running.leave();

@@ -59,8 +59,10 @@ fn is_of_coordinators<T>(log: &OsStr, all: &BTreeMap<OsString, T>) -> bool {
 /// A batch from the output of the command, with its offset, and without its position in the file: replicas start new segments at
 /// different offsets.
 fn batch(line: &str) -> Option<(i64, String)> {
-    let mut shown: serde_json::Value = serde_json::from_str(line).expect("JSON");
+    // The records are compared as text: parsing a million of them takes long.
+    let (head, records) = line.strip_suffix('}').map(|line| line.split_once(",\"records\":").unwrap_or((line, "")))?;
+    let mut shown: serde_json::Value = serde_json::from_str(&format!("{head}}}")).expect("JSON");
     let fields = shown.as_object_mut()?;
     fields.remove("position")?;
-    Some((shown["base_offset"].as_i64()?, shown.to_string()))
+    Some((shown["base_offset"].as_i64()?, shown.to_string() + records))
 }

@@ -132,21 +132,10 @@ impl Writer {
 
     /// For each partition, the longest time without an acknowledgement since `from`.
     pub fn gaps(&self, from: Instant) -> BTreeMap<i32, Duration> {
-        let mut deliveries: Vec<(Instant, i32)> = Vec::new();
-        for ((partition, _), at) in self.deliveries.acknowledged.lock().expect("no callback panics").values() {
-            if *at >= from {
-                deliveries.push((*at, *partition));
-            }
-        }
-        deliveries.sort_unstable();
-        let mut last: BTreeMap<i32, (Instant, Duration)> =
-            (0..PARTITIONS).map(|one| (one, (from, Duration::ZERO))).collect();
-        for (at, partition) in deliveries {
-            let (before, longest) = last.entry(partition).or_insert((from, Duration::ZERO));
-            *longest = at.saturating_duration_since(*before).max(*longest);
-            *before = at;
-        }
-        last.into_iter().map(|(partition, (_, longest))| (partition, longest)).collect()
+        let deliveries = self.deliveries.acknowledged.lock().expect("no callback panics");
+        let events = deliveries.values().map(|((partition, _), at)| (*at, *partition)).collect();
+        drop(deliveries);
+        super::gaps(from, events)
     }
 
     /// Waits until every partition has acknowledged a value that was written after this call. Returns the time that

@@ -6,6 +6,7 @@ use chronik_e2e::broker::binary;
 use chronik_e2e::client;
 use chronik_e2e::cluster::{Cluster, make_certs};
 use chronik_e2e::securing;
+use chronik_e2e::workload::clients::{Clients, WRITER_PAUSE};
 use chronik_e2e::workload::replicas::replicas_are_the_same;
 use chronik_e2e::workload::writer::Writer;
 use chronik_e2e::workload::{check, create_topic};
@@ -180,7 +181,7 @@ fn topics_get_replicas_and_a_running_and_a_dead_node_are_drained() {
     const TOPICS: &[&str] = &["t", "single", "later", "__consumer_offsets"];
     let mut cluster = Cluster::start(3, SETTINGS);
     create_topic(&cluster);
-    let (writer, began) = (Writer::start(&cluster), Instant::now());
+    let writer = Writer::start_with_pause(&cluster, WRITER_PAUSE);
     let lines: String = (0..1_000).map(|number| format!("{number:01000}\n")).collect();
     must(&cluster, "topic create single --partitions 1");
     // A throttle does not split a batch, so there must be several.
@@ -203,6 +204,9 @@ fn topics_get_replicas_and_a_running_and_a_dead_node_are_drained() {
     must(&cluster, "topic create later");
     only(&cluster, [1, 2, 3], TOPICS);
 
+    // The offsets of their groups would have changed the size in the plan.
+    let (clients, began) = (Clients::beside(&cluster, writer), Instant::now());
+
     // Three nodes become four, and the first is drained: taken back, and then with a change of the controller.
     let fourth = cluster.add(SETTINGS);
     cluster.start_node(fourth, &[]);
@@ -221,8 +225,7 @@ fn topics_get_replicas_and_a_running_and_a_dead_node_are_drained() {
     assert!(said.contains("Node 1 is empty. Stop it"), "{said}");
     cluster.terminate(1);
     only(&cluster, [2, 3, 4], TOPICS);
-    writer.goes_on("without node 1");
-    eprintln!("longest pause with running nodes: {:?}", writer.gaps(began).into_values().max());
+    clients.print_pauses("while a running node was drained", began);
 
     let fifth = cluster.add(SETTINGS);
     cluster.start_node(fifth, &[]);
@@ -232,16 +235,17 @@ fn topics_get_replicas_and_a_running_and_a_dead_node_are_drained() {
     cluster.wait("the node is fenced", |cluster| {
         cluster.status(3).is_some_and(|status| status["nodes"][0]["fenced"] == true)
     });
+    clients.print_pauses("when a node died", killed);
+    let began = Instant::now();
     let said = must(&cluster, "cluster drain 2");
     assert!(said.contains("Node 2 is empty and has left the cluster"), "{said}");
     only(&cluster, [3, 4, 5], TOPICS);
-    writer.goes_on("without node 2");
-    eprintln!("longest pause with a dead node: {:?}", writer.gaps(killed).into_values().max());
+    clients.print_pauses("while the dead node was drained", began);
 
     // Only nodes that were added have the records and the votes now.
     cluster.kill(3);
-    writer.goes_on("without node 3");
-    check(&cluster, &[writer.finish()]);
+    clients.go_on("without node 3");
+    clients.finish(&cluster);
     assert!(must(&cluster, "consume single --from-beginning --exit-at-end") == lines, "records of `single` are lost");
 }
 

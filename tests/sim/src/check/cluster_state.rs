@@ -119,6 +119,8 @@ pub struct ClusterState {
     pub is_healed: bool,
     /// Logs do not survive a restart. The metadata cannot tell which replicas have received records again.
     pub is_volatile: bool,
+    /// An operator reassigns partitions.
+    pub is_reassigned: bool,
     /// The range that was committed by the last event.
     pub just_committed: Option<(Offset, Offset)>,
     /// The group's last acknowledged offsets.

@@ -3,7 +3,7 @@
 
 use super::cluster_state::ClusterState;
 use super::{Rule, Violation, violation};
-use crate::facts::Fact;
+use crate::facts::{ALONE, Fact};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,10 +157,11 @@ impl Rule for CommittedOffsets {
     }
 }
 
-/// `__consumer_offsets` has as many replicas as configured from its creation on.
+/// `__consumer_offsets` has as many replicas as configured from its creation on, unless the cluster grows from one broker.
 #[derive(Default)]
 pub struct EnoughReplicas {
-    is_created: bool,
+    /// There is nothing to check any more.
+    is_settled: bool,
 }
 
 /// The configured number, in the simulation.
@@ -168,10 +169,11 @@ const OFFSETS_REPLICAS: usize = 3;
 
 impl Rule for EnoughReplicas {
     fn observe(&mut self, fact: &Fact, _: &ClusterState) -> Result<(), Violation> {
-        let Fact::Applied { image, .. } = fact else { return Ok(()) };
-        let Some(topic) = image.topic(CONSUMER_OFFSETS).filter(|_| !self.is_created) else { return Ok(()) };
+        let Fact::Applied { image, term, .. } = fact else { return Ok(()) };
+        self.is_settled |= *term == ALONE;
+        let Some(topic) = image.topic(CONSUMER_OFFSETS).filter(|_| !self.is_settled) else { return Ok(()) };
         // Later an operator may reassign its partitions.
-        self.is_created = true;
+        self.is_settled = true;
         let few = topic.partitions.iter().find(|partition| partition.replicas.len() < OFFSETS_REPLICAS);
         match few {
             Some(few) => {

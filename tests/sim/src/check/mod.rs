@@ -11,6 +11,7 @@ pub mod compaction;
 pub mod groups;
 pub mod leaders;
 pub mod metadata;
+pub mod procedures;
 pub mod shares;
 
 use crate::facts::Fact;
@@ -67,6 +68,9 @@ impl Default for Rules {
                 Box::new(groups::OneReader::default()),
                 Box::new(groups::EnoughReplicas::default()),
                 Box::new(groups::CommittedOffsets::default()),
+                Box::new(procedures::NoFork::default()),
+                Box::new(procedures::Levels),
+                Box::new(procedures::Moves::default()),
                 Box::new(metadata::SameMetadata::default()),
                 Box::new(metadata::OneController::default()),
             ],

@@ -24,6 +24,7 @@ use crate::simulation::Simulation;
 use bytes::Bytes;
 use chronik_core::batch::{Batch, Builder, Compression, RecordOut};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, ProducerId};
+use chronik_core::metadata::Image;
 use chronik_core::time::Timestamp;
 use chronik_host::compression::deflate;
 use chronik_host::kafka::broker::Broker;
@@ -75,6 +76,11 @@ pub struct KnownLeader {
 fn epoch_on(broker: &Broker, log: LogId) -> LeaderEpoch {
     let partition = broker.partitions.get(log.topic, log.partition);
     partition.map_or(LeaderEpoch(-1), |partition| partition.status().epoch)
+}
+
+/// Whether all other replicas of the partition are being added. They do not count for `min.insync.replicas` yet.
+fn has_one_complete_replica(image: &Image, log: LogId) -> bool {
+    image.partition(log.topic, log.partition).is_some_and(|it| it.replicas.len() == it.adding.len() + 1)
 }
 
 fn any_key(rng: &mut Rng) -> [u8; 1] {
@@ -295,10 +301,18 @@ impl Simulation {
             let response = client.call(to, PRODUCE, &request, PATIENCE).await;
             return self.answer(response.as_ref());
         }
-        let facts = self.facts.clone();
+        let (facts, rules) = (self.facts.clone(), self.rules.clone());
         let look = move |broker: &Broker| -> Box<dyn FnOnce(ProduceResponse)> {
-            let epoch = epoch_on(broker, log);
+            let (epoch, was_alone) = (epoch_on(broker, log), has_one_complete_replica(&broker.metadata.image(), log));
             Box::new(move |response| {
+                let is_refused = outcome(&response).is_some_and(|(code, _)| code == ErrorCode::NOT_ENOUGH_REPLICAS.0);
+                let is_alone =
+                    || rules.borrow().cluster.image.as_ref().is_some_and(|it| has_one_complete_replica(it, log));
+                if is_refused && was_alone && is_alone() {
+                    facts.push(Fact::WrongAnswer {
+                        what: format!("{log} refuses acks=all while it gets more replicas"),
+                    });
+                }
                 let Some((0, base_offset)) = outcome(&response) else { return };
                 let (producer, sequence) = (header.producer_id.0, header.base_sequence);
                 let base = chronik_core::ids::Offset(base_offset);

@@ -3,6 +3,8 @@
 use super::{SimDisk, State};
 use crate::rng::Rng;
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The kind of an operation, which determines the faults that may occur.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +74,28 @@ impl Failures {
             return Ok(());
         }
         Err(self.lacks.error())
+    }
+}
+
+/// Power that lasts for a number of calls that change a disk. Afterwards these calls fail without an effect, until the
+/// process is ended. Clones share the number.
+#[derive(Clone, Debug)]
+pub struct Power(Arc<AtomicI64>);
+
+impl Power {
+    pub fn for_calls(calls: u64) -> Self {
+        Self(Arc::new(AtomicI64::new(i64::try_from(calls).unwrap_or(i64::MAX))))
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.0.load(Ordering::Relaxed) < 0
+    }
+
+    pub(super) fn fail_if_due(&self, operation: Operation) -> io::Result<()> {
+        if matches!(operation, Operation::Open | Operation::Look) || self.0.fetch_sub(1, Ordering::Relaxed) > 0 {
+            return Ok(());
+        }
+        Err(io::Error::other("the power is off"))
     }
 }
 

@@ -8,7 +8,7 @@
 mod failures;
 mod inode;
 
-pub use failures::{Cause, Failures};
+pub use failures::{Cause, Failures, Power};
 
 use crate::rng::Rng;
 use chronik_storage_segment::disk::{Disk, DiskEntry, DiskFile, DiskSpace, FileTimes, Wait};
@@ -42,6 +42,7 @@ struct State {
     /// Calls that need more space fail.
     is_full: bool,
     failures: Option<Failures>,
+    power: Option<Power>,
     /// The next write to an index of this log goes to this file and position instead.
     misdirected: Option<(String, u64, usize)>,
 }
@@ -76,6 +77,20 @@ impl SimDisk {
         self.state().failures = failures;
     }
 
+    pub fn set_power(&self, power: Option<Power>) {
+        self.state().power = power;
+    }
+
+    /// The name of a log whose file `control` marks it as format 2.
+    pub fn log_in_format_2(&self) -> Option<String> {
+        let state = self.state();
+        let is_marked = |files: &BTreeMap<String, u64>| {
+            let (control, mut magic) = (files.get("control").and_then(|number| state.inodes.get(number)), [0; 4]);
+            control.is_some_and(|inode| inode.read(&mut magic, 0) > 0) && magic == *b"cRc2"
+        };
+        state.now.iter().find(|(_, files)| is_marked(files)).map(|(log, _)| log.clone())
+    }
+
     pub fn set_full(&self, is_full: bool) {
         self.state().is_full = is_full;
     }
@@ -86,6 +101,7 @@ impl SimDisk {
         state.fails_syncs = false;
         state.is_full = false;
         state.misdirected = None;
+        state.power = None;
         let names = state.now.values().chain(state.durable.values());
         let known: BTreeSet<u64> = names.flat_map(|names| names.values().copied()).collect();
         state.inodes.retain(|number, _| known.contains(number));
@@ -111,10 +127,16 @@ impl SimDisk {
 impl State {
     /// Fails the operation if a fault applies.
     fn fail_if_due(&mut self, operation: Operation) -> io::Result<()> {
+        self.power.iter().try_for_each(|power| power.fail_if_due(operation))?;
         if matches!(operation, Operation::Sync | Operation::SyncNames) && self.fails_syncs {
             return Err(io::Error::other("the device has failed"));
         }
         self.failures.as_mut().map_or(Ok(()), |failures| failures.fail_if_due(operation))
+    }
+
+    /// Whether the power has ended. A sync that fails for this reason loses nothing by itself.
+    fn is_off(&self) -> bool {
+        self.power.as_ref().is_some_and(Power::has_ended)
     }
 
     /// A name was created or removed, or refers to another file now.
@@ -271,7 +293,9 @@ impl Disk for SimDisk {
     fn sync_filesystem(&self) -> io::Result<()> {
         let mut state = self.state();
         if let Err(failed) = state.fail_if_due(Operation::Sync) {
-            state.inodes.values_mut().for_each(Inode::fail_sync);
+            if !state.is_off() {
+                state.inodes.values_mut().for_each(Inode::fail_sync);
+            }
             return Err(failed);
         }
         state.durable = state.now.clone();
@@ -351,6 +375,9 @@ impl DiskFile for SimFile {
     fn sync_data(&self) -> io::Result<()> {
         let mut state = self.disk.state();
         let outcome = state.fail_if_due(Operation::Sync);
+        if state.is_off() {
+            return outcome;
+        }
         let inode = state.inodes.get_mut(&self.number).ok_or_else(missing)?;
         if outcome.is_ok() {
             inode.sync()

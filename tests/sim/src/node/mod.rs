@@ -1,28 +1,34 @@
 //! A node: the broker's host on simulated disks, clocks and connections.
 //!
 //! - [`observed`], [`replacement`]: report what happens in it to the rules. [`network`]: its connections.
+//! - [`alone`]: its metadata as a single broker. [`sized`]: the size of its disk.
 
+mod alone;
 pub mod network;
 pub mod new_segments;
 pub mod observed;
+pub mod sized;
 
 use crate::check::Rules;
 use crate::clients::connection::ELEMENTS_MAX;
 use crate::clients::rights;
-use crate::disk::SimDisk;
+use crate::disk::{Power, SimDisk};
 use crate::net::Net;
 use crate::own_engine::EngineDirectory;
 use crate::rt::{Process, Sim};
-use chronik_config::{Config, Durability, Millis, Principals, Voter, Voters};
+use alone::Directory;
+use chronik_config::{ByteSize, Config, Durability, Millis, Principals, Voter, Voters};
 use chronik_core::coordinator::snapshot;
 use chronik_core::ids::{NodeId, Offset};
+use chronik_core::metadata::controller::supported_features;
 use chronik_core::metadata::raft::{Member, Settings};
 use chronik_core::metadata::{Image, Listener};
+use chronik_core::replication::ReplicationChannel;
 use chronik_core::security::Principal;
 use chronik_core::wal::WalEngine;
 use chronik_host::audit::NoAudit;
 use chronik_host::cluster::disk::{Disk, NoReserve};
-use chronik_host::cluster::node::QuorumStatus;
+use chronik_host::cluster::node::{Forwarded, QuorumStatus};
 use chronik_host::cluster::opening::{self, EVENTS_MAX, Opening};
 use chronik_host::engines::Engines;
 use chronik_host::kafka::authorizer;
@@ -32,12 +38,14 @@ use chronik_host::kafka::forwarded::{Serve, is_for_controller};
 use chronik_host::metadata::MetadataLog;
 use chronik_host::metadata::settings::cluster_defaults;
 use chronik_host::metrics::Metrics;
+use chronik_host::partitions::NoPeers;
 use chronik_host::partitions::compaction::Timing;
 use chronik_host::runtime::{Runtime, watch};
 use chronik_host::start::{self, ClusterParts, Parts};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use network::{SimChannel, SimNetwork};
 use observed::{NodeObserver, ObservedLogs, RecordsObserver, Reporter};
+use sized::{DiskSizes, SizedEngine};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -60,6 +68,8 @@ const ASSIGNMENT_INTERVAL: Millis = Millis(200);
 /// How long a worker of the share group has a record, and how often a record is delivered at most.
 pub const LOCK: Duration = Duration::from_secs(1);
 pub const DELIVERIES_MAX: i16 = 4;
+/// `cluster.rebalance_interval_ms` if disks are balanced. Short, so that a run has several plans.
+pub const REBALANCE_INTERVAL: Duration = Duration::from_millis(300);
 /// Time after which an unreachable data directory may be replaced. Shorter than in production, because runs are short.
 const REPLACE_AFTER: Millis = Millis(3_000);
 
@@ -102,6 +112,8 @@ pub struct NodeSettings {
     pub authorizes: bool,
     /// Topics move between two storage engines.
     pub moves: bool,
+    /// Set if disks are balanced.
+    pub disk_sizes: Option<DiskSizes>,
 }
 
 /// The disks of a node, for metadata and for records.
@@ -121,9 +133,17 @@ impl Disks {
         std::iter::once(&self.records).chain(&self.second)
     }
 
+    pub fn all(&self) -> impl Iterator<Item = &SimDisk> {
+        self.of_records().chain([&self.metadata])
+    }
+
+    pub fn set_power(&self, power: Option<Power>) {
+        self.all().for_each(|disk| disk.set_power(power.clone()));
+    }
+
     /// Ends all faults.
     pub fn mend(&self) {
-        for disk in self.of_records().chain([&self.metadata]) {
+        for disk in self.all() {
             disk.set_fails_syncs(false);
             disk.set_full(false);
             disk.set_failures(None);
@@ -145,6 +165,10 @@ pub fn listener(node: NodeId) -> Arc<ListenerContext> {
     Arc::new(ListenerContext { config, advertised_host: format!("n{node}"), advertised_port: 9092 })
 }
 
+fn registered_listener(node: NodeId) -> Listener {
+    Listener { name: listener(node).config.name.clone(), host: format!("n{node}"), port: 9092 }
+}
+
 fn config(node: NodeId, settings: &NodeSettings, nodes: &[NodeId]) -> Config {
     let millis = |span: Duration| Millis(i64::try_from(span.as_millis()).unwrap_or(i64::MAX));
     let mut config = Config::default();
@@ -154,6 +178,10 @@ fn config(node: NodeId, settings: &NodeSettings, nodes: &[NodeId]) -> Config {
     config.cluster.session_timeout_ms = millis(settings.session);
     config.cluster.heartbeat_ms = millis(settings.heartbeat);
     config.cluster.replace_after_ms = REPLACE_AFTER;
+    if settings.disk_sizes.is_some() {
+        config.cluster.rebalance_interval_ms = millis(REBALANCE_INTERVAL);
+        config.storage.segment.free_bytes_min = ByteSize(0);
+    }
     config.replication.replica_lag_max_ms = millis(settings.lag_max);
     config.groups.offsets_partitions = 2;
     config.transactions.state_partitions = 2;
@@ -177,6 +205,25 @@ fn config(node: NodeId, settings: &NodeSettings, nodes: &[NodeId]) -> Config {
     config
 }
 
+/// How an operator starts a process.
+#[derive(Clone, Debug)]
+pub struct Launch {
+    /// `cluster.voters`; empty for a single broker.
+    pub voters: Vec<NodeId>,
+    /// `--bootstrap`: it creates the cluster with these voters.
+    pub begins: bool,
+    /// `--replace`.
+    pub replaces: bool,
+    /// It supports only the lowest feature levels.
+    pub has_earlier_release: bool,
+}
+
+/// A node that takes part in its cluster.
+struct Joined {
+    parts: ClusterParts,
+    forwarded: watch::Sender<Option<Arc<dyn Forwarded>>>,
+}
+
 /// What a process has started so far.
 #[derive(Clone, Default)]
 struct Started {
@@ -194,16 +241,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a process with the content of the disks. `nodes` are the voters of the cluster, which it creates with them if
-    /// `begins` is set.
-    pub fn start(
-        context: ProcessContext,
-        disks: Disks,
-        settings: NodeSettings,
-        begins: bool,
-        replaces: bool,
-        nodes: Vec<NodeId>,
-    ) -> Rc<Self> {
+    /// Starts a process with the content of the disks.
+    pub fn start(context: ProcessContext, disks: Disks, settings: NodeSettings, launch: Launch) -> Rc<Self> {
         let observer = Arc::new(NodeObserver {
             reporter: context.reporter.clone(),
             logs: Arc::<ObservedLogs>::default(),
@@ -213,7 +252,7 @@ impl Node {
         let (sim, process) = (node.context.sim.clone(), node.context.process);
         let starting = node.clone();
         sim.spawn(process, async move {
-            if let Err(why) = starting.clone().run(disks, settings, begins, replaces, nodes).await {
+            if let Err(why) = starting.clone().run(disks, settings, launch).await {
                 starting.context.give_up(&text(&*why));
             }
         });
@@ -238,8 +277,10 @@ impl Node {
         self.started.borrow().cluster.as_ref().map(|cluster| cluster.status.borrow().clone())
     }
 
+    /// Whether it is the controller, or a single broker that has started.
     pub fn controls(&self) -> bool {
-        self.started.borrow().cluster.as_ref().is_some_and(|cluster| cluster.controller_client.is_controller())
+        let Started { cluster, broker, .. } = &*self.started.borrow();
+        cluster.as_ref().map_or(broker.is_some(), |cluster| cluster.controller_client.is_controller())
     }
 
     /// Whether a write of the metadata is in progress.
@@ -263,32 +304,16 @@ impl Node {
         logs.map(|(id, log)| (id.to_string(), log.checkpointed_watermark())).collect()
     }
 
-    async fn run(
-        self: Rc<Self>,
-        disks: Disks,
-        settings: NodeSettings,
-        begins: bool,
-        replaces: bool,
-        nodes: Vec<NodeId>,
-    ) -> Result<(), Box<dyn Error>> {
-        let context = self.context.clone();
-        let (sim, node, process) = (context.sim.clone(), context.node, context.process);
-        let runtime = Runtime::new(sim.platform(process));
-        let config = config(node, &settings, &nodes);
-        let lanes = sim.lanes(process);
-        let raft_engine = SegmentEngine::over(Arc::new(disks.metadata), lanes.clone(), settings.engine.clone())?;
-        let (disk, start) = Disk::open(runtime.clone(), Arc::new(raft_engine), Arc::new(NoReserve), node).await?;
-        let (directory_id, clean) = (start.directory_id, start.clean);
-        let at = address(node, context.machine);
-        let own = Member::new(node, directory_id, at.clone()).ok_or("no member")?;
-        let reachable = context.net.reachable();
-        let network = SimNetwork::new(context.reporter.clone(), reachable.clone(), runtime.clone(), own.clone());
-        self.started.borrow_mut().network = Some(network.clone());
-        let (sender, events) = mpsc::channel(EVENTS_MAX);
-        context.net.join((node, directory_id, at), process, Rc::new(move |event| drop(sender.try_send(event))));
-
+    /// Starts the storage engines for records.
+    async fn engines(&self, disks: Disks, settings: &NodeSettings) -> Result<Engines, Box<dyn Error>> {
+        let (context, sim) = (&self.context, &self.context.sim);
+        let lanes = sim.lanes(context.process);
         let records = SegmentEngine::over(Arc::new(disks.records), lanes.clone(), settings.engine.clone())?;
-        let mut engines = Engines::only(ENGINE, Arc::new(records));
+        let mut records: Arc<dyn WalEngine> = Arc::new(records);
+        if let Some(sizes) = settings.disk_sizes.clone() {
+            records = Arc::new(SizedEngine { inner: records, node: context.node, sizes });
+        }
+        let mut engines = Engines::only(ENGINE, records);
         engines.observer = Some(Box::new(RecordsObserver {
             reporter: context.reporter.clone(),
             logs: self.observer.logs.clone(),
@@ -297,7 +322,7 @@ impl Node {
             rng: Mutex::new(sim.roll(crate::rng::Rng::fork)),
         }));
         if let Some(disk) = disks.second {
-            let second = SegmentEngine::over(Arc::new(disk), lanes.clone(), settings.engine)?;
+            let second = SegmentEngine::over(Arc::new(disk), lanes.clone(), settings.engine.clone())?;
             engines.set_found(SECOND_ENGINE, second.list().await?);
             engines.set_found(ENGINE, engines.for_metadata().list().await?);
             engines.add(SECOND_ENGINE, SECOND_ENGINE.to_owned(), Arc::new(second));
@@ -307,16 +332,36 @@ impl Node {
             engines.add(OWN_ENGINE, OWN_ENGINE.to_owned(), own.start(lanes.clone())?);
             engines.set_default(OWN_ENGINE);
         }
-        let engines = Arc::new(engines);
-        // The images of all nodes are compared.
-        let mut defaults = cluster_defaults(&config, &engines);
-        defaults.node = None;
-        let metrics = Arc::new(Metrics::default());
+        Ok(engines)
+    }
+
+    /// Starts the node's member of the Raft group. Returns when it is in its cluster.
+    async fn join(
+        &self,
+        directory: Directory,
+        config: &Config,
+        settings: &NodeSettings,
+        launch: &Launch,
+        metrics: &Arc<Metrics>,
+    ) -> Result<(MetadataLog, Joined), Box<dyn Error>> {
+        let context = self.context.clone();
+        let (sim, process) = (context.sim.clone(), context.process);
+        directory.grow(context.machine, &settings.raft).await?;
+        let Directory { runtime, node, defaults, raft, .. } = directory;
+        let (disk, start) = Disk::open(runtime.clone(), raft, Arc::new(NoReserve), node).await?;
+        let (directory_id, clean) = (start.directory_id, start.clean);
+        let at = address(node, context.machine);
+        let own = Member::new(node, directory_id, at.clone()).ok_or("no member")?;
+        let reachable = context.net.reachable();
+        let network = SimNetwork::new(context.reporter.clone(), reachable, runtime.clone(), own.clone());
+        self.started.borrow_mut().network = Some(network.clone());
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
+        context.net.join((node, directory_id, at), process, Rc::new(move |event| drop(sender.try_send(event))));
         let (channels, handle) = opening::channels();
         let opening = Opening {
             runtime: runtime.clone(),
             serving: runtime.clone(),
-            settings: settings.raft,
+            settings: settings.raft.clone(),
             config: config.clone(),
             defaults,
             disk,
@@ -325,9 +370,9 @@ impl Node {
             network,
             events,
             channels,
-            bootstrap: begins,
+            bootstrap: launch.begins,
             first_user: None,
-            replace: replaces,
+            replace: launch.replaces,
             is_for_controller,
             metrics: metrics.clone(),
             observer: Some(self.observer.clone()),
@@ -348,11 +393,42 @@ impl Node {
             status: handle.status,
             obstacles: Arc::default(),
         };
-        {
-            let mut started = self.started.borrow_mut();
-            started.metadata = Some(metadata.clone());
-            started.cluster = Some(handles.clone());
-        }
+        self.started.borrow_mut().cluster = Some(handles.clone());
+        let parts = ClusterParts {
+            handles,
+            directory_id,
+            clean,
+            listeners: vec![registered_listener(node)],
+            replication_address: Some(format!("n{node}:9192")),
+            features: if launch.has_earlier_release { BTreeMap::new() } else { supported_features() },
+        };
+        Ok((metadata, Joined { parts, forwarded: handle.forwarded }))
+    }
+
+    async fn run(self: Rc<Self>, disks: Disks, settings: NodeSettings, launch: Launch) -> Result<(), Box<dyn Error>> {
+        let context = self.context.clone();
+        let (sim, node, process) = (context.sim.clone(), context.node, context.process);
+        let runtime = Runtime::new(sim.platform(process));
+        let config = config(node, &settings, &launch.voters);
+        let raft = SegmentEngine::over(Arc::new(disks.metadata.clone()), sim.lanes(process), settings.engine.clone())?;
+        let engines = Arc::new(self.engines(disks, &settings).await?);
+        // The images of all nodes are compared.
+        let mut defaults = cluster_defaults(&config, &engines);
+        defaults.node = None;
+        let records = engines.for_metadata().clone();
+        let directory = Directory { runtime: runtime.clone(), node, defaults, records, raft: Arc::new(raft) };
+        let metrics = Arc::new(Metrics::default());
+        let (mut cluster, mut forwarded, mut channel): (_, _, Arc<dyn ReplicationChannel>) =
+            (None, None, Arc::new(NoPeers));
+        let metadata = if launch.voters.is_empty() {
+            directory.open_alone(context.reporter.clone()).await?
+        } else {
+            let (metadata, joined) = self.join(directory, &config, &settings, &launch, &metrics).await?;
+            (cluster, forwarded) = (Some(joined.parts), Some(joined.forwarded));
+            channel = Arc::new(SimChannel { reporter: context.reporter.clone(), reachable: context.net.reachable() });
+            metadata
+        };
+        self.started.borrow_mut().metadata = Some(metadata.clone());
         let authorizer = authorizer::of(&config.authorization, &metadata);
         let begun = start::begin(Parts {
             config,
@@ -360,39 +436,34 @@ impl Node {
             engines,
             metadata: metadata.clone(),
             metrics,
-            channel: Arc::new(SimChannel { reporter: context.reporter.clone(), reachable }),
+            channel,
             authorizer,
             audit: Arc::new(NoAudit),
-            cluster: Some(ClusterParts {
-                handles,
-                directory_id,
-                clean,
-                listeners: vec![Listener {
-                    name: listener(node).config.name.clone(),
-                    host: format!("n{node}"),
-                    port: 9092,
-                }],
-                replication_address: Some(format!("n{node}:9192")),
-            }),
+            cluster,
             observer: Some(self.observer.clone()),
             // Small, so that there are several snapshots in a run.
             coordinator_snapshots: snapshot::Settings { log_bytes_min: 6 << 10, part_bytes: 1 << 10 },
             compaction: settings.compaction,
         })
         .await?;
-        let broker_epoch = begun.broker_epoch.ok_or("it is not registered")?;
-        sim.log(|| format!("n{node} is registered in epoch {broker_epoch}"));
-        let admits =
-            Rc::new(move |peer, epoch| metadata.image().broker(peer).is_some_and(|broker| broker.epoch == epoch));
-        let partitions = begun.partitions.clone();
-        context.net.replicate(node, broker_epoch, admits, Rc::new(move |event| partitions.handle(event)));
+        if let Some(broker_epoch) = begun.broker_epoch {
+            sim.log(|| format!("n{node} is registered in epoch {broker_epoch}"));
+            let admits =
+                Rc::new(move |peer, epoch| metadata.image().broker(peer).is_some_and(|broker| broker.epoch == epoch));
+            let partitions = begun.partitions.clone();
+            context.net.replicate(node, broker_epoch, admits, Rc::new(move |event| partitions.handle(event)));
+        }
         let mut running = begun.finish().await;
         let broker = running.broker.clone();
         self.started.borrow_mut().broker = Some(broker.clone());
         let listener = listener(node);
         let listeners = BTreeMap::from([(listener.config.name.clone(), listener)]);
         let serve = Serve { broker: broker.clone(), listeners, elements_max: ELEMENTS_MAX };
-        handle.forwarded.send_replace(Some(Arc::new(serve)));
+        if let Some(forwarded) = &forwarded {
+            forwarded.send_replace(Some(Arc::new(serve)));
+        }
+        let (failing, metadata) = (context.clone(), broker.metadata.clone());
+        sim.spawn(process, async move { failing.give_up(&metadata.failed().await) });
         let replaced = context.clone();
         sim.spawn(process, async move {
             let why = running.replaced().await;

@@ -10,7 +10,7 @@ use chronik_core::replication::{self, ReplicationChannel};
 use chronik_host::cluster::network::RaftNetwork;
 use chronik_host::runtime::{Runtime, lock};
 use chronik_link::handshake::{PROTOCOL_REVISION, Replaced};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ pub struct SimNetwork {
     own: Member,
     places: Mutex<Places>,
     replaced: Mutex<Option<Replaced>>,
+    is_removed: AtomicBool,
     cluster_id: Mutex<String>,
 }
 
@@ -37,6 +38,7 @@ impl SimNetwork {
             own,
             places: Mutex::default(),
             replaced: Mutex::default(),
+            is_removed: AtomicBool::new(false),
             cluster_id: Mutex::default(),
         })
     }
@@ -53,7 +55,9 @@ impl SimNetwork {
     /// Receives what another node knows about this node's data directory.
     pub fn inform(&self, from: NodeId, known: &Places) -> bool {
         let (node, directory) = (self.own.node(), self.own.directory_id());
-        let replaced = self.places().replaced_by(node, directory, &known.told(node));
+        let (places, told) = (self.places(), known.told(node));
+        self.is_removed.fetch_or(places.is_removed(&told), Ordering::Relaxed);
+        let replaced = places.replaced_by(node, directory, &told);
         if let Some(directory_id) = replaced {
             lock(&self.replaced).get_or_insert(Replaced { directory_id, reported_by: from });
         }
@@ -108,7 +112,7 @@ impl RaftNetwork for SimNetwork {
     }
 
     fn is_removed(&self) -> bool {
-        false
+        self.is_removed.load(Ordering::Relaxed)
     }
 }
 

@@ -91,16 +91,15 @@ impl Node {
         }
         if role.is_leader && role.applied_own_term && self.controller.is_none() {
             // If the previous leader was heard from until now, it has handed over leadership or lost an election.
-            let silent = self.last_leader.filter(|former| {
-                let heard = self.heard.get(former).copied().unwrap_or_default();
-                *former != self.raft.own().node() && now.0.saturating_sub(heard.0) > self.session / 2
-            });
-            let why = match (self.last_leader, silent) {
-                (_, Some(former)) => format!("node {former} was, and does not answer"),
-                (Some(former), None) if former != self.raft.own().node() => {
+            let silence = |former| self.heard.get(&former).map_or(Duration::MAX, |heard| now.0.saturating_sub(heard.0));
+            let former = self.last_leader.filter(|former| *former != self.raft.own().node());
+            let silent = former.map(|node| (node, silence(node))).filter(|(_, silence)| *silence > self.session / 2);
+            let why = match (former, silent) {
+                (_, Some((former, _))) => format!("node {former} was, and does not answer"),
+                (Some(former), None) => {
                     format!("node {former} was, and has handed over or lost its majority")
                 }
-                _ => "no other node was".into(),
+                (None, None) => "no other node was".into(),
             };
             tracing::info!(term = role.term, "this node is the controller: {why}");
             if let Some(observer) = &self.observer {
@@ -122,7 +121,8 @@ impl Node {
                 is_new: self.image.topics_count() == 0,
             });
         }
-        if let Some(leader) = role.leader {
+        // A new leader needs its predecessor until it is the controller.
+        if let Some(leader) = role.leader.filter(|_| !role.is_leader || self.controller.is_some()) {
             if !role.is_leader && self.last_leader != Some(leader) {
                 tracing::info!(term = role.term, "node {leader} is the controller");
             }

@@ -39,6 +39,14 @@ impl MoveRounds {
         for topic in &planned.completed {
             tracing::info!("topic {topic} has the requested number of replicas");
         }
+        if planned.cuts_rebalance {
+            tracing::warn!(
+                "the rebalance ends early: other moves have begun, or a node that was to get replicas is full or gone"
+            );
+        }
+        if planned.ends_rebalance {
+            tracing::info!("the rebalance has ended");
+        }
         if !planned.topics.is_empty() {
             self.topics = planned.topics;
         }
@@ -46,7 +54,7 @@ impl MoveRounds {
 }
 
 impl Node {
-    /// Takes the next step of drains, and of topics that get more replicas.
+    /// Takes the next step of drains, of topics that get more replicas, and of rebalances.
     pub(super) fn move_replicas(&mut self) {
         let now = self.now();
         let Some(state) = &mut self.controller else { return };

@@ -11,7 +11,7 @@ use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{
     self, AlterConfigError, AlterConfigsReply, AlterResource, ConfigChange, Decision, ResourceAlteration, SuperUsers,
 };
-use chronik_core::metadata::moves::DRAIN;
+use chronik_core::metadata::moves::NEED_ALTER;
 use chronik_core::security::{Operation, Resource, SUPER_USERS};
 use chronik_proto_kafka::api::alter_configs::*;
 use chronik_proto_kafka::{ErrorCode, Str};
@@ -66,19 +66,20 @@ pub async fn alter<T: Send + 'static>(
     }
     let names = |config: &str| allowed.iter().any(|it| it.configs.iter().any(|(name, _)| name == config));
     let names_super_users = names(SUPER_USERS);
-    let super_users = match names_super_users || names(DRAIN) {
+    let super_users = match names_super_users || NEED_ALTER.into_iter().any(names) {
         true if !call.shows(Operation::Alter, Resource::Cluster) => SuperUsers::Unchanged,
         _ if call.broker.authorizer.depends_on_metadata() => SuperUsers::NotEmpty,
         _ => SuperUsers::Any,
     };
     let resources: Vec<AlterResource> = allowed.iter().map(|alteration| alteration.resource.clone()).collect();
+    let now = call.broker.runtime.wall();
     let decided = call.broker.metadata.propose_infallible::<_, Infallible>(move |image| {
         let Decision { mut records, reply } = decide(image, &allowed, super_users);
         if validate_only {
             records.clear();
         }
         let changes = controller::config_changes(image, &records);
-        Decision::new(records, (reply, changes))
+        controller::keep_removed_records(image, Decision::new(records, (reply, changes)), now)
     });
     let mut decided = decided.await.map(|(reply, changes)| {
         record(call, &reply, changes);
@@ -99,7 +100,7 @@ pub async fn alter<T: Send + 'static>(
 fn record(call: &Call, reply: &AlterConfigsReply, changes: Vec<ConfigChange>) {
     let log = &*call.broker.audit;
     if reply.iter().any(|(_, outcome)| {
-        matches!(outcome, Err(AlterConfigError::SuperUsersNeedAlter | AlterConfigError::DrainNeedsAlter))
+        matches!(outcome, Err(AlterConfigError::SuperUsersNeedAlter | AlterConfigError::MovesNeedAlter(_)))
     }) {
         audited::authorized(log, &call.context, Operation::Alter, Resource::Cluster, false);
     }

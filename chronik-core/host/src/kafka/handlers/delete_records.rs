@@ -57,7 +57,8 @@ async fn delete(call: &Call, topic: &str, requested: &DeleteRecordsPartition) ->
         offset if offset < 0 || offset > position.high_watermark.0 => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
         offset => Offset(offset),
     };
-    if upto <= position.log_start {
+    // Records that a lower retention has hidden are deleted for good as well.
+    if upto <= partition.stored_status().log_start {
         return Ok(position.log_start);
     }
     // A task of its own, since the partition is locked meanwhile: a connection does not run its requests while its client
@@ -67,7 +68,9 @@ async fn delete(call: &Call, topic: &str, requested: &DeleteRecordsPartition) ->
         call.broker.runtime.spawn_with_result(async move { partition.trim(upto).await })
     };
     match trimmed.await {
-        Ok(trimmed) => trimmed.map_err(|failure| read_error(&call.broker, &partition, failure)),
+        Ok(trimmed) => trimmed
+            .map(|start| start.max(position.log_start))
+            .map_err(|failure| read_error(&call.broker, &partition, failure)),
         // The runtime is stopping.
         Err(_) => std::future::pending().await,
     }

@@ -1,5 +1,5 @@
 //! DeleteTopics (20): by name up to version 5, by name or id from version 6. When the response is sent, the logs are
-//! deleted and waiting fetch requests have been woken.
+//! deleted or kept for a restore, and waiting fetch requests have been woken.
 
 pub use chronik_proto_kafka::api::delete_topics::DeleteTopicsRequest;
 
@@ -7,10 +7,12 @@ use crate::error_codes::{KafkaError, code_and_message};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::quotas::decide_within;
 use crate::kafka::resolve;
+use crate::metadata::ProposeError;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{self, DeletedTopic, TopicRef};
 use chronik_core::security::{Operation, Resource};
+use chronik_core::wal::Refused;
 use chronik_proto_kafka::api::delete_topics::*;
 use chronik_proto_kafka::{ErrorCode, Str};
 use std::convert::Infallible;
@@ -45,14 +47,22 @@ async fn delete(requested: Vec<DeleteTopicState>, call: &Call) -> Vec<DeletableT
         .iter()
         .map(|topic| TopicRef { name: topic.name.as_ref().map(|name| name.to_string()), id: TopicId(topic.topic_id.0) })
         .collect();
-    let quota = call.mutation_quota(QUOTA_ERROR_SINCE);
-    let decide = move |image: &Image| {
-        let partitions = |_: &TopicRef, deleted: &DeletedTopic| {
-            image.topic_by_id(deleted.id).map_or(0, |topic| topic.partitions.len())
-        };
-        decide_within(quota.as_ref(), &named, |named| controller::delete_topics(image, named), partitions)
+    let propose = |keeps: bool| {
+        let (quota, named, now) = (call.mutation_quota(QUOTA_ERROR_SINCE), named.clone(), call.broker.runtime.wall());
+        call.broker.metadata.propose_infallible::<_, Infallible>(move |image: &Image| {
+            let partitions = |_: &TopicRef, deleted: &DeletedTopic| {
+                image.topic_by_id(deleted.id).map_or(0, |topic| topic.partitions.len())
+            };
+            let decision =
+                decide_within(quota.as_ref(), &named, |named| controller::delete_topics(image, named), partitions);
+            if keeps { controller::keep_deleted_topics(image, decision, now) } else { decision }
+        })
     };
-    let decided = call.broker.metadata.propose_infallible::<_, Infallible>(decide).await;
+    let mut decided = propose(true).await;
+    // A full disk could not keep the topics, and may still have room for the shorter records of a final deletion.
+    if matches!(decided, Err(ProposeError::Unavailable(Refused::Full))) {
+        decided = propose(false).await;
+    }
     let result = |topic: DeleteTopicState, (error_code, error_message): (i16, Option<Str>)| DeletableTopicResult {
         name: topic.name,
         topic_id: topic.topic_id,

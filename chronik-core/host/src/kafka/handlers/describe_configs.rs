@@ -9,12 +9,13 @@ pub use chronik_proto_kafka::api::describe_configs::DescribeConfigsRequest;
 use crate::engines::Stored;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::loggers::{self, BROKER_LOGGER, check_own_id};
-use crate::kafka::{move_report, resolve};
+use crate::kafka::{move_report, resolve, undo};
 use crate::metadata::settings;
 use chronik_core::metadata::broker_config::{self, BrokerSettings};
-use chronik_core::metadata::describe_config::{self, ConfigEntry, ConfigSource};
+use chronik_core::metadata::describe_config::{self, ConfigEntry};
+use chronik_core::metadata::rebalancing::PROPOSAL;
 use chronik_core::metadata::second_engine::REPORT;
-use chronik_core::metadata::topic_config::Kind;
+use chronik_core::metadata::undo::UNDO;
 use chronik_core::metadata::{ConfigResource, Image, moves, names};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::describe_configs::*;
@@ -33,41 +34,56 @@ const CLIENT_METRICS: i8 = 16;
 const GROUP: i8 = 32;
 
 impl Handler for DescribeConfigsRequest {
-    fn handle(mut self, call: Call) -> Reply<DescribeConfigsResponse> {
-        let resources = std::mem::take(&mut self.resources);
-        let resources = resolve::without_duplicates(resources, |requested| {
-            (requested.resource_type, requested.resource_name.clone())
-        });
-        let image = call.broker.metadata.image();
-        let results = resources.iter().map(|resource| {
-            let (entries, error_code, error_message) = match entries(&call, &image, resource) {
-                Ok(entries) => (entries, ErrorCode::NONE, None),
-                Err((code, words)) => (Vec::new(), code, Some(words.into())),
-            };
-            // A missing or empty list of names selects all.
-            let names = resource.configuration_keys.as_ref().filter(|names| !names.is_empty());
-            let wanted = |entry: &str| names.is_none_or(|names| names.iter().any(|name| **name == *entry));
-            let mut configs: Vec<_> =
-                entries.into_iter().filter(|entry| wanted(&entry.name)).map(|entry| row(entry, &self)).collect();
-            if resource.resource_type == BROKER_LOGGER && error_code == ErrorCode::NONE {
-                configs.extend(loggers::describe().into_iter().filter(|row| wanted(&row.name)));
-            }
-            DescribeConfigsResult {
-                error_code: error_code.0,
-                error_message,
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name.clone(),
-                configs,
-            }
-        });
-        Reply::Now(DescribeConfigsResponse { throttle_time_ms: 0, results: results.collect() })
+    fn handle(self, call: Call) -> Reply<DescribeConfigsResponse> {
+        let wants_proposal = |requested: &DescribeConfigsResource| {
+            let is_for_all = requested.resource_type == BROKER && requested.resource_name.is_empty();
+            is_for_all && requested.configuration_keys.iter().flatten().any(|key| **key == *PROPOSAL)
+        };
+        if self.resources.iter().any(wants_proposal) && call.shows(Operation::DescribeConfigs, Resource::Cluster) {
+            return Reply::in_turn(async move {
+                let proposal = move_report::proposal(&call).await;
+                describe(self, &call, &proposal)
+            });
+        }
+        Reply::Now(describe(self, &call, &[]))
     }
+}
+
+/// `proposal`: further entries for all brokers.
+fn describe(mut request: DescribeConfigsRequest, call: &Call, proposal: &[ConfigEntry]) -> DescribeConfigsResponse {
+    let resources = std::mem::take(&mut request.resources);
+    let resources =
+        resolve::without_duplicates(resources, |requested| (requested.resource_type, requested.resource_name.clone()));
+    let image = call.broker.metadata.image();
+    let results = resources.iter().map(|resource| {
+        let (entries, error_code, error_message) = match entries(call, &image, resource, proposal) {
+            Ok(entries) => (entries, ErrorCode::NONE, None),
+            Err((code, words)) => (Vec::new(), code, Some(words.into())),
+        };
+        // A missing or empty list of names selects all.
+        let names = resource.configuration_keys.as_ref().filter(|names| !names.is_empty());
+        let wanted = |entry: &str| names.is_none_or(|names| names.iter().any(|name| **name == *entry));
+        let mut configs: Vec<_> =
+            entries.into_iter().filter(|entry| wanted(&entry.name)).map(|entry| row(entry, &request)).collect();
+        if resource.resource_type == BROKER_LOGGER && error_code == ErrorCode::NONE {
+            configs.extend(loggers::describe().into_iter().filter(|row| wanted(&row.name)));
+        }
+        DescribeConfigsResult {
+            error_code: error_code.0,
+            error_message,
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+            configs,
+        }
+    });
+    DescribeConfigsResponse { throttle_time_ms: 0, results: results.collect() }
 }
 
 fn entries(
     call: &Call,
     image: &Image,
     requested: &DescribeConfigsResource,
+    proposal: &[ConfigEntry],
 ) -> Result<Vec<ConfigEntry>, (ErrorCode, String)> {
     let invalid = |words: String| (ErrorCode::INVALID_REQUEST, words);
     let allowed = |resource| call.allows(Operation::DescribeConfigs, resource);
@@ -87,27 +103,18 @@ fn entries(
         // This cannot be set for a topic, but it matters to users who check the topic's durability.
         let engine = image.topic(name).map_or("", |topic| &topic.config.storage);
         let survives = call.broker.partitions.engines().stored(engine).map_or(UNKNOWN, Stored::survives);
-        entries.extend(broker_config::definition(STORAGE_SURVIVES).map(|def| ConfigEntry {
-            name: def.name.into(),
-            value: Some(survives.to_owned()),
-            // Tools that copy all non-default settings then ignore it.
-            source: ConfigSource::Default,
-            read_only: true,
-            kind: def.kind,
-            documentation: def.documentation,
-            synonyms: Vec::new(),
-        }));
-        entries.extend(image.topic(name).filter(|_| is_named(REPORT)).map(|topic| ConfigEntry {
-            name: REPORT.into(),
-            value: Some(call.broker.partitions.second_logs.report(topic.id).to_string()),
-            source: ConfigSource::Default,
-            read_only: true,
-            kind: Kind::String,
-            documentation: "The state of the topic's shadow or move on this broker, as JSON.",
-            synonyms: Vec::new(),
+        let def = broker_config::definition(STORAGE_SURVIVES);
+        entries.extend(def.map(|def| ConfigEntry::read_only(def.name, survives.to_owned(), def.documentation)));
+        entries.extend(image.topic(name).filter(|_| is_named(REPORT)).map(|topic| {
+            let report = call.broker.partitions.second_logs.report(topic.id).to_string();
+            ConfigEntry::read_only(REPORT, report, "The state of the topic's shadow or move on this broker, as JSON.")
         }));
         entries.sort_by(|one, other| one.name.cmp(&other.name));
         return Ok(entries);
+    }
+    let only_key = requested.configuration_keys.as_deref().and_then(|keys| keys.first().filter(|_| keys.len() == 1));
+    if requested.resource_type == BROKER && name.is_empty() && only_key.is_some_and(|key| **key == *UNDO) {
+        return Ok(undo::list(call, image));
     }
     if requested.resource_type == GROUP && !allowed(Resource::Group(name)) {
         return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, "Group authorization failed.".into()));
@@ -118,7 +125,11 @@ fn entries(
     match requested.resource_type {
         BROKER if name.is_empty() => {
             let report = is_named(moves::REPORT).then(|| move_report::entry(&call.broker, image));
-            Ok(describe_config::all_brokers_entries(image).into_iter().chain(report).collect())
+            Ok(describe_config::all_brokers_entries(image)
+                .into_iter()
+                .chain(report)
+                .chain(proposal.iter().cloned())
+                .collect())
         }
         BROKER => {
             check_own_id(call, name, " or empty string,")?;

@@ -34,6 +34,9 @@ impl Handler for EndTxnRequest {
 async fn end(call: &Call, request: &EndTxnRequest) -> Result<Identity, ErrorCode> {
     let id = &request.transactional_id;
     check_id(call, id)?;
+    if request.committed {
+        call.broker.commit_hold.pass(&call.broker.runtime).await;
+    }
     let shard = call.broker.transactions.find(id)?;
     let client_version = if call.version() >= V2_SINCE { EPOCH_PER_TRANSACTION } else { 0 };
     let is_needed =

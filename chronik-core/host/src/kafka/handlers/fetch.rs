@@ -350,7 +350,7 @@ async fn read(
     let aborted = |next: Offset| if parameters.read_committed { aborted(&partition, from, next) } else { Vec::new() };
     let available = |bytes: usize, next: Offset| if next < range.upto { bytes.max(limit) } else { bytes };
     if let Some((records, next)) = in_files(&partition, range, parameters) {
-        partition.metrics().fetched_bytes.add(records.len() as u64);
+        partition.fetched(records.len());
         outcome.available = available(records.len(), next);
         outcome.records = records;
         outcome.aborted = aborted(next);
@@ -363,7 +363,7 @@ async fn read(
     match partition.read(range).await {
         Ok(chunk) => {
             if !chunk.bytes.is_empty() {
-                partition.metrics().fetched_bytes.add(chunk.bytes.len() as u64);
+                partition.fetched(chunk.bytes.len());
             }
             outcome.available = available(chunk.bytes.len(), chunk.next_offset);
             outcome.records = with_permit(chunk.bytes, permit);

@@ -1,10 +1,12 @@
-//! IncrementalAlterConfigs (44, KIP-339): sets, removes, appends to and subtracts from single configurations.
+//! IncrementalAlterConfigs (44, KIP-339): sets, removes, appends to and subtracts from single configurations. It also
+//! carries the commands of [`undo`].
 
 pub use chronik_proto_kafka::api::incremental_alter_configs::IncrementalAlterConfigsRequest;
 
 use super::alter_configs::{Outcome, alter};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::loggers::{self, BROKER_LOGGER};
+use crate::kafka::undo;
 use chronik_core::metadata::controller::{self, AlterOp, AlterResource, ResourceAlteration};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
@@ -23,6 +25,8 @@ impl Handler for IncrementalAlterConfigsRequest {
                 self.resources.into_iter().partition(|resource| resource.resource_type == BROKER_LOGGER);
             let of_loggers = loggers.into_iter().map(|resource| alter_loggers(&call, resource, self.validate_only));
             let mut outcomes: Vec<Outcome> = of_loggers.collect();
+            let (commands, others): (Vec<_>, Vec<_>) = others.into_iter().partition(undo::is_command);
+            outcomes.extend(undo::carry_out(&call, commands, self.validate_only).await);
             if !others.is_empty() {
                 let asked = others.into_iter().map(alteration).collect();
                 outcomes.extend(alter(&call, asked, self.validate_only, controller::alter_configs).await);

@@ -255,7 +255,7 @@ async fn by_time(
     time: Timestamp,
 ) -> Result<Option<Found>, ErrorCode> {
     let (log, failed) = (partition.log(), |failure| read_error(&call.broker, partition, failure));
-    let mut from = partition.log_state().start;
+    let mut from = partition.log_state().start.max(partition.status().log_start);
     // The batch usually contains such a record. If the record was deleted from it, or if the timestamp in its header is
     // too high, the search continues after it.
     loop {

@@ -9,6 +9,7 @@ pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
 pub mod api_versions;
+pub mod chronik_backup;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
 pub mod create_partitions;
@@ -142,9 +143,13 @@ pub static APIS: &[Api] = &[
     api::<share_group_offsets::DeleteShareGroupOffsetsRequest>(),
 ];
 
+/// The one API that Kafka does not have. It is not advertised, since only `chronik backup` uses it.
+pub static BACKUP: Api = api::<chronik_backup::ChronikBackupRequest>();
+
 /// Finds the API with this key.
 pub fn find(key: i16) -> Option<&'static Api> {
-    APIS.binary_search_by_key(&key, |api| api.key).ok().map(|at| &APIS[at])
+    let of_kafka = APIS.binary_search_by_key(&key, |api| api.key).ok().map(|at| &APIS[at]);
+    of_kafka.or_else(|| (key == BACKUP.key).then_some(&BACKUP))
 }
 
 #[cfg(test)]

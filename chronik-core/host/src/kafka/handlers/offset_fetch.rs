@@ -15,13 +15,14 @@ use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::resolve;
 use chronik_core::group::Reply as GroupReply;
 use chronik_core::group::committed::Offsets;
+use chronik_core::group::kept_offsets::kept_id;
 use chronik_core::group::records::CommittedOffset;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::Image;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::offset_fetch::*;
 use chronik_proto_kafka::{ErrorCode, Str, Uuid};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::oneshot;
 
 pub use chronik_proto_kafka::api::offset_fetch::OffsetFetchRequest;
@@ -206,17 +207,28 @@ fn requested_topic(
     }
 }
 
-fn all_topics(call: &Call, image: &Image, committed: Committed<'_>, by_id: bool) -> Vec<OffsetFetchResponseTopics> {
+fn all_topics<'a>(
+    call: &Call,
+    image: &'a Image,
+    committed: Committed<'a>,
+    by_id: bool,
+) -> Vec<OffsetFetchResponseTopics> {
     let Committed { offsets, is_unstable } = committed;
     let mut topics = Vec::new();
     let is_shown = |name: &str| call.shows(Operation::Describe, Resource::Topic(name));
-    for (name, partitions) in offsets.topics().filter(|(name, _)| is_shown(name)) {
+    // The offsets of a topic that was just restored may not have their name back yet.
+    let name_of = |stored: &'a str| kept_id(stored).map_or(Some(stored), |id| Some(&*image.topic_by_id(id)?.name));
+    let mut indexes = BTreeMap::<&str, BTreeSet<i32>>::new();
+    for (name, partitions) in offsets.topics().filter_map(|(stored, partitions)| Some((name_of(stored)?, partitions))) {
+        indexes.entry(name).or_default().extend(partitions.keys());
+    }
+    for (name, partitions) in indexes.into_iter().filter(|(name, _)| is_shown(name)) {
         let id = image.topic(name).map_or(TopicId::NONE, |topic| topic.id);
         // A deleted topic has no id.
         if by_id && id == TopicId::NONE {
             continue;
         }
-        let of_topic = partitions.keys().filter_map(|index| Some((*index, offsets.get_of(name, id, *index)?)));
+        let of_topic = partitions.iter().filter_map(|index| Some((*index, offsets.get_of(name, id, *index)?)));
         let one = |(index, committed)| match is_unstable(name, index) {
             true => unstable(index),
             false => partition(index, Some(committed)),

@@ -119,7 +119,7 @@ fn acquire(
         let acquired = led.change(|it| it.acquire(&wanted.member, offsets, left, now, &wanted.config.limits))?;
         left -= acquired.iter().map(|it| it.offsets.end - it.offsets.start).sum::<i64>();
         (!acquired.is_empty()).then(|| {
-            led.replica.metrics().fetched_bytes.add(records.len() as u64);
+            led.replica.fetched(records.len());
             (led.key.log, Ok(Fetched { records, acquired }))
         })
     })

@@ -252,7 +252,7 @@ impl Compactions {
             }
         };
         let Some(segmented) = partition.log().segmented() else { return Ok(None) };
-        let (segments, status, now) = (segmented.segments(), partition.status(), partition.runtime().now());
+        let (segments, status, now) = (segmented.segments(), partition.stored_status(), partition.runtime().now());
         let committed_end = status.high_watermark.min(status.last_stable_offset);
         let extent = Extent::of(&segments, status.log_start, committed_end, progress.upto, rules.min_lag_ms, now.wall);
         let may_try = self.with(id, |state| {
@@ -338,7 +338,7 @@ impl Compactions {
         }
         let unreadable = match why {
             CompactError::Unreadable(unreadable) => Some(unreadable.at),
-            CompactError::NotBatches(_) => Some(partition.status().log_start),
+            CompactError::NotBatches(_) => Some(partition.stored_status().log_start),
             CompactError::Log(WalError::Corrupt { offset }) => {
                 partition.found_damaged(*offset);
                 None

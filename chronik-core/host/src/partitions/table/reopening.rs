@@ -7,7 +7,8 @@
 //! A damaged log is not retried. It is replaced when another replica is the leader and this one is neither in sync nor
 //! eligible.
 
-use super::{Assignment, OpenError, Opened, Opening, PartitionTable, open_existing};
+use super::opening::{Opened, Opening, open_existing};
+use super::{Assignment, OpenError, PartitionTable};
 use crate::engines::{Engines, LogError};
 use crate::metadata::MetadataLog;
 use crate::runtime::lock;

@@ -1,7 +1,8 @@
-//! Why drains and requests for replicas cannot finish, in words for operators.
+//! Why drains, requests for replicas and rebalances cannot finish, in words for operators.
 
 use super::leaving::{VoteMove, next_vote_move};
 use super::planner::{Planner, can_receive, incomplete};
+use super::rebalance::{NoRebalance, check_undisturbed};
 use super::{Need, is_on_drained};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::image::{Image, Partition};
@@ -29,10 +30,12 @@ pub fn hindrances(image: &Image, voters: &BTreeSet<NodeId>) -> Vec<String> {
     for topic in image.topics() {
         let wanted = topic.config.replicas;
         for (number, partition) in (0..).zip(&topic.partitions) {
-            if wanted.is_none() && !is_on_drained(image, partition) {
+            let log = LogId { topic: topic.id, partition: number };
+            let step = image.rebalancing().0.get(&log);
+            let is_planned = step.is_some_and(|step| step.is_running(partition) || step.is_waiting(partition));
+            if wanted.is_none() && !is_on_drained(image, partition) && !is_planned {
                 continue;
             }
-            let log = LogId { topic: topic.id, partition: number };
             if let Some((cause, culprits)) = cause(image, &planner, log, partition, wanted) {
                 let (partitions, nodes) = found.entry(cause).or_default();
                 partitions.push(format!("{}-{number}", topic.name));
@@ -41,7 +44,13 @@ pub fn hindrances(image: &Image, voters: &BTreeSet<NodeId>) -> Vec<String> {
         }
     }
     let texts = found.iter().map(|(cause, (partitions, nodes))| describe(*cause, partitions, nodes));
-    texts.chain(of_vote(image, voters)).collect()
+    texts.chain(of_vote(image, voters)).chain(of_rebalance(image)).collect()
+}
+
+fn of_rebalance(image: &Image) -> Option<String> {
+    image.rebalancing().steps(image).find(|(_, step, state)| step.is_waiting(state))?;
+    let why = check_undisturbed(image).err()?;
+    matches!(why, NoRebalance::Down(_) | NoRebalance::ReleasesDiffer).then(|| format!("The rebalance waits: {why}."))
 }
 
 /// The cause, with the nodes that it is about.
@@ -53,7 +62,10 @@ fn cause(
     wanted: Option<usize>,
 ) -> Option<(Cause, Vec<NodeId>)> {
     let has_need = Need::of(image, partition, wanted).is_some();
-    if !has_need && !partition.is_reassigning() {
+    if !has_need
+        && !partition.is_reassigning()
+        && (partition.leader.is_some() || !image.rebalancing().0.contains_key(&log))
+    {
         return None;
     }
     let Some(leader) = partition.leader else {

@@ -1,5 +1,5 @@
-//! Moves of replicas that the controller makes by itself: it empties drained nodes, and adds replicas to topics that
-//! have too few ([`crate::metadata::moves`]).
+//! Moves of replicas that the controller makes by itself: it empties drained nodes, adds replicas to topics that
+//! have too few, and carries out rebalances ([`crate::metadata::moves`]).
 //!
 //! [`plan_moves`] is called after each change of the metadata, and returns the next step. It keeps no state. This module
 //! decides which partitions change; [`planner`] decides where their replicas go, and how many move at a time.
@@ -10,11 +10,15 @@
 mod hindrances;
 mod leaving;
 mod planner;
+mod rebalance;
 mod requests;
 
 pub use hindrances::hindrances;
 pub use leaving::{VoteMove, next_vote_move, remove_drained};
+pub(super) use planner::can_receive;
 pub use planner::{MOVES_IN_MAX, MOVES_MAX, MOVES_OUT_MAX};
+pub use rebalance::{NoRebalance, check_rebalance};
+pub(super) use rebalance::{plan_record, without_waiting};
 pub(super) use requests::{cancel_withdrawn, check_cluster_change, check_replicas};
 
 use super::draft::Draft;
@@ -66,10 +70,16 @@ pub struct Planned {
     pub topics: BTreeSet<Arc<str>>,
     /// Topics that have the requested number of replicas now.
     pub completed: Vec<Arc<str>>,
+    /// The number of steps of a rebalance that begin.
+    pub steps: usize,
+    /// The rebalance has no steps left.
+    pub ends_rebalance: bool,
+    /// The waiting steps of the rebalance are given up.
+    pub cuts_rebalance: bool,
 }
 
 /// Decides the next step. Leaders leave drained nodes first, because that copies nothing. Then replicas leave them. Then
-/// topics get more replicas, those of the coordinators first.
+/// topics get more replicas, those of the coordinators first. A rebalance comes last.
 pub fn plan_moves(image: &Image, coordinators: &[CoordinatorReplicas]) -> Decision<Planned> {
     let handed_over = hand_over_drained(image);
     if handed_over.reply.leaders > 0 {
@@ -108,7 +118,7 @@ pub fn plan_moves(image: &Image, coordinators: &[CoordinatorReplicas]) -> Decisi
         draft.push(config_record(&ConfigResource::Topic(topic.name.to_string()), REPLICAS, None));
         planned.completed.push(topic.name.clone());
     }
-    draft.decide(planned)
+    if planned == Planned::default() { rebalance::continue_plan(image) } else { draft.decide(planned) }
 }
 
 fn hand_over_drained(image: &Image) -> Decision<Planned> {

@@ -5,6 +5,9 @@
 //! replicas of its topic, and then to the one with the fewest replicas. Running moves count as finished. If that broker is
 //! busy, the partition waits for it. So the result does not depend on which copies are fast.
 //!
+//! **Leaders.** If a partition gains replicas, a new one becomes its preferred leader if that spreads the leaders more evenly.
+//! Otherwise the first broker of a grown cluster would lead all partitions, and its clients would not learn of the others.
+//!
 //! **Limits.** The limits include reassignments that an operator has started. They exclude reassignments whose target is down
 //! or full, or that have no leader, so that such a node does not stop the moves between the others.
 
@@ -37,10 +40,13 @@ pub(super) struct Planner<'a> {
     /// The replicas of each broker, in total and by topic. They are counted when they are first needed.
     replicas: Option<Counts>,
     replicas_of_topics: BTreeMap<TopicId, Counts>,
+    /// The partitions that prefer each broker as their leader, counted in the same way.
+    preferred: Option<Counts>,
+    preferred_of_topics: BTreeMap<TopicId, Counts>,
 }
 
 /// Whether the broker runs and has room for records.
-pub(super) fn can_receive(image: &Image, node: NodeId) -> bool {
+pub fn can_receive(image: &Image, node: NodeId) -> bool {
     let obstacles = image.obstacles().brokers.get(&node);
     image.is_active(node) && !obstacles.is_some_and(|obstacles| obstacles.contains_key(&Obstacle::NoRoom))
 }
@@ -50,10 +56,28 @@ pub(super) fn incomplete(partition: &Partition) -> impl Iterator<Item = NodeId> 
     partition.adding.iter().copied().filter(|node| !partition.isr.contains(node))
 }
 
-fn count<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Counts {
+/// Counts the first `places` replicas of each partition. The first one is its preferred leader.
+fn count<'a>(topics: impl IntoIterator<Item = &'a Topic>, places: usize) -> Counts {
     let mut counts = Counts::new();
-    partitions.flat_map(Partition::staying).for_each(|node| add(&mut counts, node));
+    let partitions = topics.into_iter().flat_map(|topic| &topic.partitions);
+    partitions.flat_map(|partition| partition.staying().take(places)).for_each(|node| add(&mut counts, node));
     counts
+}
+
+/// Puts one of the `new` replicas first, if that spreads the preferred leaders of the topic more evenly. If it makes no
+/// difference for the topic, the leaders of all topics decide.
+fn prefer_idle(of_topic: &mut Counts, total: &mut Counts, replicas: &mut [NodeId], new: &[NodeId]) {
+    let leads = |node: NodeId, more: usize| (of(of_topic, node) + more, of(total, node) + more);
+    let candidates = replicas.iter().copied().enumerate().filter(|(_, node)| new.contains(node));
+    let Some((at, idle)) = candidates.min_by_key(|(_, node)| leads(*node, 0)) else { return };
+    let busy = replicas[0];
+    if leads(idle, 1) < leads(busy, 0) {
+        for counts in [of_topic, total] {
+            add(counts, idle);
+            counts.entry(busy).and_modify(|count| *count -= 1);
+        }
+        replicas[..=at].rotate_right(1);
+    }
 }
 
 fn add(counts: &mut Counts, node: NodeId) {
@@ -80,6 +104,8 @@ impl<'a> Planner<'a> {
             busy_targets: 0,
             replicas: None,
             replicas_of_topics: BTreeMap::new(),
+            preferred: None,
+            preferred_of_topics: BTreeMap::new(),
         };
         for partition in image.topics().flat_map(|topic| &topic.partitions) {
             let Some(leader) = partition.leader.filter(|_| planner.is_copying(partition)) else { continue };
@@ -104,6 +130,20 @@ impl<'a> Planner<'a> {
         self.targets.len() - partition.replicas.iter().filter(|node| self.targets.contains_key(node)).count()
     }
 
+    /// The state in which the partition begins to move a replica to a given broker. `None` if it cannot begin now.
+    pub fn move_replica(&mut self, partition: &Partition, from: NodeId, to: NodeId) -> Option<Partition> {
+        let leader = partition.leader.filter(|leader| of(&self.outgoing, *leader) < MOVES_OUT_MAX)?;
+        if self.moves >= MOVES_MAX || !self.targets.contains_key(&to) || of(&self.incoming, to) >= MOVES_IN_MAX {
+            return None;
+        }
+        let goal = partition.staying().map(|node| if node == from { to } else { node });
+        let target = moving(partition, goal.collect()).ok()?;
+        self.moves += 1;
+        add(&mut self.outgoing, leader);
+        add(&mut self.incoming, to);
+        Some(target)
+    }
+
     /// The state in which the partition begins to replace the replicas `leaving`, and to add `more`. If there are too few
     /// targets, it does a part of this. `None` if it cannot begin now.
     ///
@@ -121,8 +161,9 @@ impl<'a> Planner<'a> {
         if needed == 0 || !is_counted && of(&self.outgoing, leader) >= MOVES_OUT_MAX {
             return None;
         }
-        let total = self.replicas.get_or_insert_with(|| count(image.topics().flat_map(|topic| &topic.partitions)));
-        let of_topic = self.replicas_of_topics.entry(topic.id).or_insert_with(|| count(topic.partitions.iter()));
+        let all = || image.topics().map(|topic| &**topic);
+        let total = self.replicas.get_or_insert_with(|| count(all(), usize::MAX));
+        let of_topic = self.replicas_of_topics.entry(topic.id).or_insert_with(|| count([topic], usize::MAX));
         let kept = partition.staying().filter(|node| !leaving.contains(node));
         let mut racks: Vec<Option<&str>> = kept.map(|node| rack(image, node)).collect();
         let mut chosen: Vec<NodeId> = Vec::new();
@@ -142,6 +183,11 @@ impl<'a> Planner<'a> {
         let replaced = |node| if leaving.contains(&node) { new.next().unwrap_or(node) } else { node };
         let mut goal: Vec<NodeId> = partition.staying().map(replaced).collect();
         goal.extend(new);
+        if leaving.is_empty() {
+            let total = self.preferred.get_or_insert_with(|| count(all(), 1));
+            let of_topic = self.preferred_of_topics.entry(topic.id).or_insert_with(|| count([topic], 1));
+            prefer_idle(of_topic, total, &mut goal, &chosen);
+        }
         let target = moving(partition, goal).ok()?;
         for node in chosen {
             for counts in [&mut *total, &mut *of_topic, &mut self.incoming] {

@@ -1,11 +1,13 @@
-//! Checks requests to drain nodes and to add replicas, and ends the moves of requests that are taken back.
+//! Checks requests to drain nodes, to add replicas and to rebalance, and ends the moves of requests that are taken back.
 
 use super::super::draft::Draft;
 use super::super::partition_state::Lead;
 use super::super::reassign::{moving, original};
+use super::rebalance::{check_rebalance, note_done};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::image::{Image, Partition, Topic};
 use crate::metadata::moves::{DEFAULT_REPLICAS, DRAIN, REPLICAS, drained_nodes};
+use crate::metadata::rebalancing::{PLAN, Plan, STEPS_MAX};
 use crate::metadata::topic_config::InvalidConfig;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +45,19 @@ pub fn check_cluster_change(image: &Image, before: &Configs, after: &Configs) ->
             return Err(InvalidConfig::Conflict(format!("node {node} cannot be drained: {why}")));
         }
     }
-    Ok(())
+    match after.get(PLAN) {
+        Some(text) if before.get(PLAN) != Some(text) => check_plan(image, text).map_err(InvalidConfig::Conflict),
+        _ => Ok(()),
+    }
+}
+
+fn check_plan(image: &Image, text: &str) -> Result<(), String> {
+    if Plan::parse(text).is_none_or(|plan| plan.is_empty()) {
+        return Err(format!(
+            "{PLAN} must have 1 to {STEPS_MAX} steps for different partitions. `chronik cluster rebalance --execute` sets it"
+        ));
+    }
+    check_rebalance(image).map_err(|why| format!("a rebalance cannot begin: {why}"))
 }
 
 fn remaining(image: &Image, drained: &BTreeSet<NodeId>) -> usize {
@@ -93,6 +107,18 @@ fn refusal(image: &Image, node: NodeId, drained: &BTreeSet<NodeId>, default: usi
 /// Cancels the running moves whose reason the draft has removed. They would continue without their throttle.
 pub fn cancel_withdrawn(before: &Image, draft: &mut Draft) {
     let undrained: Vec<NodeId> = before.drained().difference(draft.image().drained()).copied().collect();
+    let stops_rebalance = draft.image().rebalancing().is_empty();
+    for (log, step, state) in before.rebalancing().steps(before) {
+        if stops_rebalance
+            && step.is_running(state)
+            && let Ok(target) = moving(state, original(state))
+        {
+            draft.update_from(log, target, None, Lead::Keep);
+        }
+    }
+    if stops_rebalance {
+        note_done(before.rebalancing(), draft);
+    }
     for was in before.topics() {
         let is_requested = draft.image().topic_by_id(was.id).is_some_and(|is| is.config.replicas.is_some());
         let stops_growing = was.config.replicas.is_some() && !is_requested;

@@ -167,12 +167,16 @@ func group(o common.Options) {
 			common.EmitPartitions("revoked", with)
 		}
 	}
+	session := 6 * time.Second
+	if o["session-ms"] != "" {
+		session = time.Duration(o.Int("session-ms")) * time.Millisecond
+	}
 	options := []kgo.Opt{
 		kgo.ConsumerGroup(o["group"]),
 		kgo.ConsumeTopics(o.Topics()...),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.Balancers(balancer),
-		kgo.SessionTimeout(6 * time.Second),
+		kgo.SessionTimeout(session),
 		kgo.HeartbeatInterval(300 * time.Millisecond),
 		kgo.DisableAutoCommit(),
 		kgo.FetchMaxWait(200 * time.Millisecond),

@@ -121,7 +121,7 @@ public final class JavaClient {
             settings.put("group.protocol", "consumer");
             settings.put("group.remote.assignor", options.get("strategy", "uniform"));
         } else {
-            settings.putAll(Map.of("session.timeout.ms", 6000, "heartbeat.interval.ms", 300));
+            settings.putAll(Map.of("session.timeout.ms", options.get("session-ms", "6000"), "heartbeat.interval.ms", 300));
             settings.put("partition.assignment.strategy", "org.apache.kafka.clients.consumer." + switch (options.get("strategy", "range")) {
                 case "cooperative-sticky" -> "CooperativeStickyAssignor";
                 case "roundrobin" -> "RoundRobinAssignor";

@@ -1,0 +1,197 @@
+//! Brings the copy of one partition in line with its leader's log, one response at a time.
+//!
+//! | The leader's log | The copy |
+//! |---|---|
+//! | has more batches | gets them |
+//! | has a later start | loses the files below it; all files, if it ends below that start |
+//! | differs from some offset on, after an unclean election | loses the files that end above that offset |
+//! | lacks records in the range that is new since an earlier run | begins again, since it may lack a tombstone or a marker |
+
+use super::BackupError;
+use super::manifest::{LogCopy, Part, Stored};
+use super::source::{Led, not_now};
+use super::store::{self, Store};
+use crate::client::check;
+use chronik_core::batch::{Batch, Header};
+use chronik_core::compaction::gaps;
+use chronik_core::crc32c::crc32c_append;
+use chronik_core::ids::Offset;
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::fetch::PartitionData;
+
+/// A file is not continued beyond this size. The space of deleted records is freed by whole files.
+const PART_BYTES: u64 = 64 << 20;
+/// The copy of a compacted partition begins again when it has doubled, and grown by this much. It would otherwise keep all
+/// records that are copied before they are compacted.
+const COMPACTED_GROWTH_MIN: u64 = 16 << 20;
+
+/// The files of a run.
+pub struct Files<'a> {
+    pub store: &'a Store,
+    /// Files with lower numbers belong to earlier runs, and must not change.
+    pub first_new: u64,
+    pub next: u64,
+    pub written_bytes: u64,
+}
+
+/// The copy of a partition during a run.
+#[derive(Debug)]
+pub struct Copy {
+    pub log: LogCopy,
+    /// It ends where an earlier run has ended, or has not reached the leader's end since.
+    is_behind_since_earlier_run: bool,
+    /// This run has copied it from its start.
+    is_whole: bool,
+}
+
+/// What a response has shown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Taken {
+    /// The copy is equal to the leader's log up to the wanted end.
+    pub is_complete: bool,
+    pub has_changed: bool,
+    /// The leader has compacted records that the copy lacks. Records after the wanted end may have replaced them.
+    pub met_compaction: bool,
+    /// The leader has deleted records that the copy lacks.
+    pub met_deletion: bool,
+}
+
+fn lacks_records(header: &Header) -> bool {
+    i64::from(header.records_count) <= i64::from(header.last_offset_delta)
+}
+
+impl Copy {
+    pub fn new(partition: &Led) -> Self {
+        let (topic, topic_id) = (partition.topic.to_string(), partition.id.topic);
+        let log = LogCopy { topic, topic_id, partition: partition.id.partition, ..LogCopy::default() };
+        Self { log, is_behind_since_earlier_run: false, is_whole: true }
+    }
+
+    /// Continues the copy of an earlier run, as far as its files are there.
+    pub fn continued(mut log: LogCopy, store: &Store, is_compacted: bool) -> Self {
+        let id = log.id();
+        let is_there = |part: &&Part| {
+            std::fs::metadata(store.part_path(id, &part.file)).is_ok_and(|found| found.len() == part.file.bytes)
+        };
+        log.parts.truncate(log.parts.iter().take_while(is_there).count());
+        let growth = log.bytes().saturating_sub(log.whole_bytes);
+        let mut copy = Self { log, is_behind_since_earlier_run: true, is_whole: false };
+        if is_compacted && growth > copy.log.whole_bytes.max(COMPACTED_GROWTH_MIN) {
+            copy.begin_again(copy.log.start);
+        }
+        copy
+    }
+
+    fn begin_again(&mut self, start: i64) {
+        self.log.parts.clear();
+        (self.log.start, self.is_behind_since_earlier_run, self.is_whole) = (start, false, true);
+    }
+
+    /// The leader's log begins here. Another leader may have an earlier start.
+    pub fn set_start(&mut self, start: i64) {
+        self.log.start = start;
+        self.log.parts.retain(|part| part.end > start);
+        if self.log.parts.first().is_none_or(|first| first.base > start) {
+            self.begin_again(start);
+        }
+    }
+
+    /// The leader epoch of the last batch; −1 if there is none.
+    pub fn last_epoch(&self) -> i32 {
+        self.log.parts.last().map_or(-1, |part| part.last_epoch)
+    }
+
+    /// Takes the response to a fetch from the end of the copy. Batches from `end` on are left out.
+    pub fn take(
+        &mut self,
+        led: &Led,
+        data: PartitionData,
+        end: i64,
+        files: &mut Files<'_>,
+    ) -> Result<Taken, BackupError> {
+        let from = self.log.end();
+        let changed = Taken { has_changed: true, ..Taken::default() };
+        let unusable = |why: String| not_now(format!("reading {led}"), why);
+        if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
+            if data.log_start_offset < 0 || (data.log_start_offset == from && self.log.parts.is_empty()) {
+                return Err(unusable(format!("offset {from} was deleted meanwhile")).into());
+            }
+            self.begin_again(data.log_start_offset);
+            return Ok(Taken { met_deletion: true, ..changed });
+        }
+        check(data.error_code, None, || format!("reading {led}"))?;
+        let common = data.diverging_epoch;
+        if common.end_offset >= 0 {
+            let is_common = |part: &&Part| part.end <= common.end_offset && part.last_epoch <= common.epoch;
+            self.log.parts.truncate(self.log.parts.iter().take_while(is_common).count());
+            return Ok(Taken { has_changed: self.log.end() != from, ..Taken::default() });
+        }
+        let mut bytes = data.records.map(|records| records.to_bytes()).unwrap_or_default();
+        let (mut batches, mut next) = (Vec::new(), Offset(from));
+        while next.0 < end && !bytes.is_empty() {
+            let batch = Batch::split_from(&mut bytes).map_err(|why| unusable(why.to_string()))?;
+            if !batch.is_intact() {
+                let why = format!("the batch at offset {} has a wrong checksum", batch.header.base_offset);
+                return Err(unusable(why).into());
+            }
+            // Replicas compact independently, so a batch without records may begin inside the copy.
+            let batch = gaps::begin_at(batch, next);
+            let Header { base_offset, leader_epoch, .. } = batch.header;
+            // The log's start may be inside its first batch.
+            let may_begin_earlier = self.log.parts.is_empty() && batches.is_empty();
+            if batch.header.next_offset() <= next || (base_offset < next && !may_begin_earlier) {
+                return Err(unusable(format!("a batch begins at offset {base_offset} instead of {next}")).into());
+            }
+            // Followers of the restored broker need a batch for every offset.
+            while next < base_offset {
+                let filler = gaps::filler(next, base_offset, leader_epoch);
+                next = filler.header.next_offset();
+                batches.push(filler);
+            }
+            next = batch.header.next_offset();
+            batches.push(batch);
+        }
+        let met_compaction = batches.iter().any(|batch| lacks_records(&batch.header));
+        if met_compaction && self.is_behind_since_earlier_run {
+            self.begin_again(self.log.start);
+            return Ok(Taken { met_compaction, ..changed });
+        }
+        self.append(&batches, files)?;
+        let is_complete = next.0 >= end;
+        self.is_behind_since_earlier_run &= !is_complete;
+        Ok(Taken { is_complete, has_changed: !batches.is_empty(), met_compaction, met_deletion: false })
+    }
+
+    fn append(&mut self, batches: &[Batch], files: &mut Files<'_>) -> Result<(), BackupError> {
+        let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Ok(()) };
+        let mut bytes = Vec::with_capacity(batches.iter().map(|batch| batch.header.size_bytes()).sum());
+        for batch in batches {
+            bytes.extend_from_slice(&batch.header.to_bytes());
+            bytes.extend_from_slice(&batch.records);
+        }
+        let is_open = |part: &mut Part| part.file.number >= files.first_new && part.file.bytes < PART_BYTES;
+        let mut part = self.log.parts.pop_if(is_open).unwrap_or_else(|| {
+            let file = Stored { number: files.next, ..Stored::default() };
+            files.next += 1;
+            Part { base: first.header.base_offset.0, file, ..Part::default() }
+        });
+        store::append(&files.store.part_path(self.log.id(), &part.file), part.file.bytes == 0, &bytes)?;
+        part.file.bytes += bytes.len() as u64;
+        part.file.crc32c = crc32c_append(part.file.crc32c, &bytes);
+        (part.end, part.last_epoch) = (last.header.next_offset().0, last.header.leader_epoch.0);
+        self.log.parts.push(part);
+        files.written_bytes += bytes.len() as u64;
+        Ok(())
+    }
+
+    /// The entry for the manifest.
+    pub fn finish(mut self) -> LogCopy {
+        if self.is_whole {
+            self.log.whole_bytes = self.log.bytes();
+        }
+        self.log
+    }
+}
+
+#[cfg(test)]
+mod tests;

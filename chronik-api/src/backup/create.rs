@@ -1,0 +1,195 @@
+//! Creates a backup, or brings it up to date.
+//!
+//! A run first copies up to the current ends, which may take hours. Then it chooses a consistent [`Cut`] and copies the little
+//! that was written meanwhile. If anything interferes, it repeats both steps, and keeps what it has copied.
+
+use super::copying::{Copy, Files};
+use super::cut::Cut;
+use super::manifest::{Manifest, Stored};
+use super::source::{self, Led, Position, View, not_now};
+use super::store::{self, Store};
+use super::{BackupError, Progress, Report};
+use crate::client::Client;
+use chronik_core::crc32c::crc32c;
+use chronik_core::ids::LogId;
+use chronik_core::metadata::backup::is_backed_up;
+use chronik_core::metadata::names::is_internal;
+use chronik_host::runtime::clock::Clock;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+/// The pause after a failure. Delayed commits get through meanwhile.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The result of a run.
+pub struct Created {
+    pub manifest: Manifest,
+    pub written_bytes: u64,
+}
+
+/// Creates the backup in this directory, or adds what is new to it.
+pub fn create(client: &mut Client, directory: &Path, report: Report<'_>) -> Result<Created, BackupError> {
+    // A client without the right creates no directory.
+    let mut retries = Retries::within(client.timeout());
+    let view = loop {
+        match View::take(client) {
+            Ok(view) => break view,
+            Err(why) => retries.after(why, 0, report)?,
+        }
+    };
+    let store = Store::for_writing(directory)?;
+    let previous = store.manifest()?.unwrap_or_default();
+    if !previous.cluster_id.is_empty() && previous.cluster_id != view.image.cluster_id() {
+        return Err(BackupError::Refused(format!(
+            "{} has the backup of cluster {}, and this is cluster {}: name another directory. A restored broker is a new cluster",
+            directory.display(),
+            previous.cluster_id,
+            view.image.cluster_id()
+        )));
+    }
+    store.remove_unused()?;
+    let is_compacted = |id: LogId| view.image.topic_by_id(id.topic).is_some_and(|it| it.config.cleanup_policy.compact);
+    let copies = previous.logs.into_iter().map(|log| {
+        let id = log.id();
+        (id, Copy::continued(log, &store, is_compacted(id)))
+    });
+    let files = Files { store: &store, first_new: previous.next_file, next: previous.next_file, written_bytes: 0 };
+    let cluster_id = view.image.cluster_id().to_owned();
+    let created =
+        Run { client, cluster_id, copies: copies.collect(), files, completed: BTreeSet::new(), advance: 0, report }
+            .finish();
+    // This also frees the space of a failed run.
+    let removed = store.remove_unused();
+    created.and_then(|created| removed.map(|()| created))
+}
+
+/// Decides whether a failure ends the run. It counts failures instead of time, since an attempt may copy for hours.
+struct Retries {
+    failures_max: u32,
+    failures: u32,
+    /// The run's advance at the last failure.
+    advance: u64,
+}
+
+impl Retries {
+    fn within(timeout: Duration) -> Self {
+        Self { failures_max: timeout.div_duration_f32(RETRY_PAUSE) as u32, failures: 0, advance: 0 }
+    }
+
+    /// Pauses after a transient failure. Returns the failure if it is final.
+    fn after(&mut self, why: BackupError, advance: u64, report: Report<'_>) -> Result<(), BackupError> {
+        self.failures = if advance == self.advance { self.failures + 1 } else { 1 };
+        self.advance = advance;
+        if !matches!(&why, BackupError::Client(why) if why.is_transient()) || self.failures > self.failures_max {
+            return Err(why);
+        }
+        report(Progress::Retrying(&why));
+        std::thread::sleep(RETRY_PAUSE);
+        Ok(())
+    }
+}
+
+struct Run<'a> {
+    client: &'a mut Client,
+    cluster_id: String,
+    copies: BTreeMap<LogId, Copy>,
+    files: Files<'a>,
+    /// The partitions that have reached their leader's end in this run.
+    completed: BTreeSet<LogId>,
+    /// The bytes copied from the other partitions. New records of complete ones do not count, or a busy cluster with one
+    /// unreadable partition would keep the run going for ever.
+    advance: u64,
+    report: Report<'a>,
+}
+
+impl Run<'_> {
+    fn finish(mut self) -> Result<Created, BackupError> {
+        let mut retries = Retries::within(self.client.timeout());
+        let (cut, taken_ms) = loop {
+            match self.attempt() {
+                Ok(done) => break done,
+                Err(why) => retries.after(why, self.advance, self.report)?,
+            }
+        };
+        let Self { files, mut copies, cluster_id, .. } = self;
+        let bytes = &cut.view.metadata;
+        let metadata = Stored { number: files.next, bytes: bytes.len() as u64, crc32c: crc32c(bytes) };
+        store::append(&files.store.metadata_path(&metadata), true, bytes)?;
+        // Deleted topics are left out.
+        let logs = cut.view.partitions.iter().filter_map(|partition| copies.remove(&partition.id)).map(Copy::finish);
+        let manifest = Manifest { cluster_id, taken_ms, next_file: files.next + 1, metadata, logs: logs.collect() };
+        files.store.publish(&manifest, files.first_new)?;
+        Ok(Created { manifest, written_bytes: files.written_bytes })
+    }
+
+    /// Returns the cut up to which all partitions are copied, and its time.
+    fn attempt(&mut self) -> Result<(Cut, i64), BackupError> {
+        let view = self.view()?;
+        let cut = Cut::anywhere(self.client, view)?;
+        self.copy(&cut)?;
+        let view = self.view()?;
+        let cut = Cut::consistent(self.client, &view)?;
+        let taken_ms = Clock::start().wall().0;
+        match self.copy(&cut)? {
+            None => Ok((cut, taken_ms)),
+            Some(partition) => {
+                let why = "its last records were compacted or replaced before they were copied";
+                Err(not_now(format!("reading {partition}"), why).into())
+            }
+        }
+    }
+
+    fn view(&mut self) -> Result<View, BackupError> {
+        let view = View::take(self.client)?;
+        if view.image.cluster_id() != self.cluster_id {
+            return Err(BackupError::Refused("another cluster answers now: check the addresses in --bootstrap".into()));
+        }
+        Ok(view)
+    }
+
+    /// Copies all partitions up to the cut. Returns one whose copy may not have the state of the cut, if there is one.
+    fn copy(&mut self, cut: &Cut) -> Result<Option<Led>, BackupError> {
+        let partitions = cut.view.of(is_backed_up);
+        for partition in &partitions {
+            let copy = self.copies.entry(partition.id).or_insert_with(|| Copy::new(partition));
+            copy.set_start(cut.starts[&partition.id]);
+        }
+        let (mut partitions_left, mut disturbed) = (partitions.len(), None);
+        for mut left in source::by_leader(&partitions).into_values() {
+            // Each partition is fetched at least once, which shows whether the leader still has the same records.
+            while let Some(first) = left.first().copied() {
+                let positions = left.iter().map(|partition| {
+                    let copy = &self.copies[&partition.id];
+                    Position { partition, offset: copy.log.end(), last_epoch: copy.last_epoch() }
+                });
+                let fetched = source::fetch(self.client, positions)?;
+                let (mut complete, mut has_changed) = (BTreeSet::new(), fetched.is_empty());
+                for (partition, data) in fetched {
+                    let Some(copy) = self.copies.get_mut(&partition.id) else { continue };
+                    let (end, written_bytes) = (cut.ends[&partition.id], self.files.written_bytes);
+                    let taken = copy.take(partition, data, end, &mut self.files)?;
+                    if !self.completed.contains(&partition.id) {
+                        self.advance += self.files.written_bytes - written_bytes;
+                    }
+                    // The coordinators delete records that they have written again, perhaps after the cut. What retention
+                    // deletes is not missed.
+                    let lacks_state = taken.met_compaction || (taken.met_deletion && is_internal(&partition.topic));
+                    if lacks_state || (!copy.log.parts.is_empty() && copy.log.end() > end) {
+                        disturbed = Some(partition.clone());
+                    }
+                    has_changed |= taken.has_changed || taken.is_complete;
+                    complete.extend(taken.is_complete.then_some(partition.id));
+                }
+                if !has_changed {
+                    return Err(not_now(format!("reading {first}"), "the broker sends no records").into());
+                }
+                partitions_left -= complete.len();
+                left.retain(|partition| !complete.contains(&partition.id));
+                self.completed.append(&mut complete);
+                (self.report)(Progress::Working { bytes: self.files.written_bytes, partitions_left });
+            }
+        }
+        Ok(disturbed)
+    }
+}

@@ -1,0 +1,167 @@
+//! Chooses the offsets at which a backup ends.
+//!
+//! **Transactions.** The ends are read while no commit is under way. Each transaction then either has its commit markers below
+//! the ends of all its partitions, or has none there, and a restore aborts it. The coordinators store a commit before they
+//! write its first marker, and its completion after the last one. So `__transaction_state` proves that there was no commit:
+//! none is incomplete before the ends are read, and none was stored afterwards. The brokers delay commits meanwhile, or a busy
+//! cluster would never have such a moment.
+//!
+//! **Groups.** The ends of their topics are read first. So no group has an offset beyond the end of its partition, or has
+//! passed records whose results the backup lacks.
+//!
+//! **Metadata.** It is read before and after the ends, and must have the same partitions and leaders both times.
+
+use super::BackupError;
+use super::source::{self, Led, Offsets, Position, View, not_now};
+use crate::client::{Client, ClientError, EARLIEST, LATEST, check, printable};
+use chronik_core::batch::{Batch, Records};
+use chronik_core::ids::LogId;
+use chronik_core::metadata::backup::is_backed_up;
+use chronik_core::metadata::names::{TRANSACTION_STATE, is_internal};
+use chronik_core::txn::{State, records};
+use chronik_host::kafka::commit_hold::HOLD_MAX;
+use chronik_proto_kafka::ErrorCode;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// How long commits are delayed in the hope that those under way end. They usually take milliseconds.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+const LOOK_EVERY: Duration = Duration::from_millis(2);
+
+/// The offsets of all partitions of a backup, and their metadata.
+pub struct Cut {
+    pub view: View,
+    pub starts: Offsets,
+    pub ends: Offsets,
+}
+
+impl Cut {
+    /// The current offsets, which need not be consistent.
+    pub fn anywhere(client: &mut Client, view: View) -> Result<Self, BackupError> {
+        let partitions = view.of(is_backed_up);
+        let starts = source::offsets(client, &partitions, EARLIEST)?;
+        let ends = source::offsets(client, &partitions, LATEST)?;
+        Ok(Self { view, starts, ends })
+    }
+
+    /// Consistent offsets. Fails with a transient error if something has interfered.
+    pub fn consistent(client: &mut Client, before: &View) -> Result<Self, BackupError> {
+        let starts = source::offsets(client, &before.of(is_backed_up), EARLIEST)?;
+        let mut commits = Commits::new(client, before.of(|topic| topic == TRANSACTION_STATE))?;
+        // Most of it is read before commits wait.
+        commits.catch_up(client)?;
+        let coordinators: BTreeSet<i32> = commits.partitions.iter().map(|partition| partition.leader).collect();
+        let held = coordinators.iter().try_for_each(|node| source::hold_commits(client, *node, HOLD_MAX));
+        let ends = held.and_then(|()| ends_between_commits(client, before, &mut commits));
+        for node in coordinators {
+            let _ends_by_itself = source::hold_commits(client, node, Duration::ZERO);
+        }
+        let (ends, view) = (ends?, View::take(client)?);
+        if view.partitions != before.partitions {
+            return Err(interfered("topics or leaders have changed meanwhile".into()).into());
+        }
+        Ok(Self { view, starts, ends })
+    }
+}
+
+fn interfered(why: String) -> ClientError {
+    not_now("reading the ends of all partitions".into(), why)
+}
+
+fn ends_between_commits(client: &mut Client, view: &View, commits: &mut Commits<'_>) -> Result<Offsets, ClientError> {
+    let began = Instant::now();
+    let mut ends = None;
+    loop {
+        let has_new = commits.catch_up(client)?;
+        if let Some(ends) = ends.take().filter(|_| !has_new) {
+            return Ok(ends);
+        }
+        let incomplete = commits.incomplete.first();
+        if began.elapsed() >= WAIT_MAX && (has_new || incomplete.is_some()) {
+            return Err(interfered(match incomplete {
+                Some(id) => format!(
+                    "the commit of transactional id {} does not end. `chronik transaction describe` shows its partitions",
+                    printable(id)
+                ),
+                None => "transactions were committed meanwhile".into(),
+            }));
+        }
+        if incomplete.is_some() {
+            std::thread::sleep(LOOK_EVERY);
+            continue;
+        }
+        let mut all = source::offsets(client, &view.of(|topic| is_backed_up(topic) && is_internal(topic)), LATEST)?;
+        all.extend(source::offsets(client, &view.of(|topic| !is_internal(topic)), LATEST)?);
+        ends = Some(all);
+    }
+}
+
+/// Follows `__transaction_state`.
+struct Commits<'a> {
+    partitions: Vec<&'a Led>,
+    positions: BTreeMap<LogId, i64>,
+    /// The transactional ids whose commit is stored and not complete.
+    incomplete: BTreeSet<String>,
+}
+
+impl<'a> Commits<'a> {
+    fn new(client: &mut Client, partitions: Vec<&'a Led>) -> Result<Self, ClientError> {
+        let positions = source::offsets(client, &partitions, EARLIEST)?;
+        Ok(Self { partitions, positions, incomplete: BTreeSet::new() })
+    }
+
+    /// Reads at least up to the current ends. Returns whether there was a commit.
+    fn catch_up(&mut self, client: &mut Client) -> Result<bool, ClientError> {
+        let ends = source::offsets(client, &self.partitions, LATEST)?;
+        let mut has_commits = false;
+        for mut left in source::by_leader(&self.partitions).into_values() {
+            loop {
+                left.retain(|partition| self.positions[&partition.id] < ends[&partition.id]);
+                let Some(first) = left.first().copied() else { break };
+                let from = self.positions[&first.id];
+                let at =
+                    |partition: &&'a Led| Position { partition, offset: self.positions[&partition.id], last_epoch: -1 };
+                let fetched = source::fetch(client, left.iter().map(at))?;
+                let is_throttled = fetched.is_empty();
+                for (partition, data) in fetched {
+                    let unreadable = |why: String| not_now(format!("reading {partition}"), why);
+                    if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
+                        return Err(unreadable("its records were replaced meanwhile".into()));
+                    }
+                    check(data.error_code, None, || format!("reading {partition}"))?;
+                    let mut bytes = data.records.map(|records| records.to_bytes()).unwrap_or_default();
+                    while !bytes.is_empty() {
+                        let batch = Batch::split_from(&mut bytes).map_err(|why| unreadable(why.to_string()))?;
+                        has_commits |= self.note(&batch).map_err(unreadable)?;
+                        self.positions.insert(partition.id, batch.header.next_offset().0);
+                    }
+                }
+                if !is_throttled && self.positions[&first.id] <= from {
+                    return Err(not_now(format!("reading {first}"), "the broker sends no records"));
+                }
+            }
+        }
+        Ok(has_commits)
+    }
+
+    /// Returns whether the batch has a commit.
+    fn note(&mut self, batch: &Batch) -> Result<bool, String> {
+        if !batch.is_intact() {
+            return Err("a batch has a wrong checksum".into());
+        }
+        let mut has_commits = false;
+        for record in Records::new(&batch.records) {
+            let record = record.map_err(|why| why.to_string())?;
+            let shared = |bytes| batch.records.slice_ref(bytes);
+            let decoded = records::decode(record.key.map(shared).unwrap_or_default(), record.value.map(shared));
+            let (id, transaction) = decoded.map_err(|why| why.to_string())?;
+            if transaction.is_some_and(|transaction| transaction.state == State::PrepareCommit) {
+                self.incomplete.insert(id);
+                has_commits = true;
+            } else {
+                self.incomplete.remove(&id);
+            }
+        }
+        Ok(has_commits)
+    }
+}

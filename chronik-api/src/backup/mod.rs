@@ -1,0 +1,59 @@
+//! Backups of a running cluster in a directory.
+//!
+//! - [`create`]: copies what is new, up to a [`cut`] at which no transaction is partly committed. [`source`]: its requests to the
+//!   cluster. [`copying`]: what it does with their responses.
+//! - [`manifest`]: what a backup consists of. [`store`]: its directory. [`part`]: its files of batches.
+//! - [`reading`]: checks a backup, and restores a single broker from it.
+//!
+//! **Invariant.** Files that the manifest names never change, and the manifest is replaced in one step when all its files are
+//! durable. So a run that is interrupted leaves the backup of the previous run.
+
+mod copying;
+pub mod create;
+mod cut;
+pub mod manifest;
+mod part;
+pub mod reading;
+mod source;
+mod store;
+
+use crate::client::ClientError;
+use chronik_core::metadata::backup::NotABackup;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Why a backup cannot be created, read or restored.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("{}: {why}", path.display())]
+    Io { path: PathBuf, why: io::Error },
+    #[error("{} is damaged: {why}", path.display())]
+    Damaged { path: PathBuf, why: String },
+    #[error("this release cannot use the metadata of the cluster: {0}\n  Run this command with the cluster's release.")]
+    Metadata(#[from] NotABackup),
+    /// The text has the cause and the remedy.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl BackupError {
+    fn io(path: &Path) -> impl Fn(io::Error) -> Self {
+        |why| Self::Io { path: path.to_owned(), why }
+    }
+
+    fn damaged(path: &Path, why: impl ToString) -> Self {
+        Self::Damaged { path: path.to_owned(), why: why.to_string() }
+    }
+}
+
+/// How far a command has come.
+#[derive(Clone, Copy, Debug)]
+pub enum Progress<'a> {
+    Working { bytes: u64, partitions_left: usize },
+    Retrying(&'a BackupError),
+}
+
+/// Is called often, with the current progress.
+pub type Report<'a> = &'a mut dyn FnMut(Progress<'_>);

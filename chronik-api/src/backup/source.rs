@@ -1,0 +1,188 @@
+//! The requests of a backup to its cluster. Each names the leader epoch that it expects, so that no other leader answers it.
+
+use super::BackupError;
+use crate::client::{Client, ClientError, To, check};
+use bytes::Bytes;
+use chronik_core::ids::{LogId, TopicId};
+use chronik_core::metadata::Image;
+use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
+use chronik_proto_kafka::api::chronik_backup::ChronikBackupRequest;
+use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use chronik_proto_kafka::{ErrorCode, Request, Uuid};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The limits of a fetch: large enough that round trips matter little, and small beside a broker's memory for responses.
+const FETCH_BYTES: i32 = 16 << 20;
+const FETCH_PARTITIONS: usize = 256;
+
+/// An offset of each partition.
+pub type Offsets = BTreeMap<LogId, i64>;
+
+/// A partition with its leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Led {
+    pub id: LogId,
+    pub topic: Arc<str>,
+    pub leader: i32,
+    pub epoch: i32,
+}
+
+impl fmt::Display for Led {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} partition {}", self.topic, self.id.partition)
+    }
+}
+
+/// The metadata of the cluster at one moment.
+pub struct View {
+    /// As it is stored in the backup.
+    pub metadata: Bytes,
+    pub image: Image,
+    /// All partitions, by topic.
+    pub partitions: Vec<Led>,
+}
+
+/// Where a fetch of a partition begins.
+pub struct Position<'a> {
+    pub partition: &'a Led,
+    pub offset: i64,
+    /// The leader epoch of the batch before the offset; −1 if it is unknown.
+    pub last_epoch: i32,
+}
+
+/// A condition that may pass, with its cause.
+pub fn not_now(doing: String, why: impl Into<String>) -> ClientError {
+    ClientError::Refused { doing, code: ErrorCode::LEADER_NOT_AVAILABLE, message: Some(why.into()) }
+}
+
+fn ask_for_backup(client: &mut Client, to: To, request: &ChronikBackupRequest) -> Result<Bytes, ClientError> {
+    let mut answer = client.ask(to, request);
+    if matches!(answer, Err(ClientError::Closed { .. })) {
+        // The broker has stopped, or it does not know the request.
+        let versions = ApiVersionsRequest::default();
+        client.ask_waiting(to, &versions, 0, Duration::ZERO)?;
+        answer = client.ask(to, request);
+    }
+    let answer = answer.map_err(|why| match why {
+        ClientError::Closed { address, .. } => ClientError::NotServed { address, api: ChronikBackupRequest::NAME },
+        why => why,
+    })?;
+    let why = (ErrorCode(answer.error_code) == ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+        .then(|| "only super users may make backups, which contain the hashes of passwords".into());
+    check(answer.error_code, why.as_ref(), || "reading the metadata".into())?;
+    Ok(answer.metadata.0)
+}
+
+/// Lets a node delay commits of transactions for this time. Zero ends the delay.
+pub fn hold_commits(client: &mut Client, node: i32, span: Duration) -> Result<(), ClientError> {
+    let hold_commits_ms = i32::try_from(span.as_millis()).unwrap_or(i32::MAX);
+    ask_for_backup(client, To::Node(node), &ChronikBackupRequest { hold_commits_ms, include_metadata: false }).map(drop)
+}
+
+impl View {
+    /// Asks the controller, which has the latest metadata. Fails if a partition has no leader.
+    pub fn take(client: &mut Client) -> Result<Self, BackupError> {
+        let controller = client.controller()?;
+        let request = ChronikBackupRequest { include_metadata: true, ..Default::default() };
+        let metadata = ask_for_backup(client, controller, &request)?;
+        let image = Image::from_backup(&metadata)?;
+        let mut partitions = Vec::new();
+        for topic in image.topics() {
+            for (partition, state) in (0..).zip(&topic.partitions) {
+                let (id, leader) = (LogId { topic: topic.id, partition }, state.leader.map_or(-1, |node| node.0));
+                let led = Led { id, topic: topic.name.clone(), leader, epoch: state.leader_epoch.0 };
+                if leader < 0 {
+                    let why = "it has no leader. `chronik cluster status` shows which nodes are missing";
+                    return Err(not_now(format!("reading {led}"), why).into());
+                }
+                partitions.push(led);
+            }
+        }
+        Ok(Self { metadata, image, partitions })
+    }
+
+    /// The partitions of the topics with such a name.
+    pub fn of(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<&Led> {
+        self.partitions.iter().filter(|partition| is_wanted(&partition.topic)).collect()
+    }
+}
+
+/// The partitions by their leaders, in the same order.
+pub fn by_leader<'a>(partitions: &[&'a Led]) -> BTreeMap<i32, Vec<&'a Led>> {
+    let mut by_leader: BTreeMap<i32, Vec<&Led>> = BTreeMap::new();
+    for partition in partitions {
+        by_leader.entry(partition.leader).or_default().push(partition);
+    }
+    by_leader
+}
+
+/// The starts or the high watermarks of partitions, with one request to each leader.
+pub fn offsets(client: &mut Client, partitions: &[&Led], timestamp: i64) -> Result<Offsets, ClientError> {
+    let mut offsets = Offsets::new();
+    for (leader, partitions) in by_leader(partitions) {
+        let wanted = |led: &&Led| ListOffsetsPartition {
+            partition_index: led.id.partition,
+            current_leader_epoch: led.epoch,
+            timestamp,
+        };
+        let topics = partitions.chunk_by(|one, other| one.id.topic == other.id.topic).map(|of_topic| {
+            ListOffsetsTopic { name: (&*of_topic[0].topic).into(), partitions: of_topic.iter().map(wanted).collect() }
+        });
+        let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
+        let answer = client.ask(To::Node(leader), &request)?;
+        let found = answer.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|at| ((&*topic.name, at.partition_index), (at.error_code, at.offset)))
+        });
+        let found: BTreeMap<(&str, i32), _> = found.collect();
+        for led in partitions {
+            let missing = (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0, -1);
+            let (code, offset) = found.get(&(&*led.topic, led.id.partition)).copied().unwrap_or(missing);
+            check(code, None, || format!("asking for the offsets of {led}"))?;
+            offsets.insert(led.id, offset);
+        }
+    }
+    Ok(offsets)
+}
+
+/// Fetches from the first of these partitions of one leader. Returns nothing after it has waited for a quota. Otherwise the
+/// first partition that has batches returns at least one.
+pub fn fetch<'a>(
+    client: &mut Client,
+    positions: impl Iterator<Item = Position<'a>>,
+) -> Result<Vec<(&'a Led, PartitionData)>, ClientError> {
+    let positions: Vec<Position<'_>> = positions.take(FETCH_PARTITIONS).collect();
+    let Some(first) = positions.first().map(|position| position.partition) else { return Ok(Vec::new()) };
+    let wanted = |position: &Position<'_>| FetchPartition {
+        partition: position.partition.id.partition,
+        current_leader_epoch: position.partition.epoch,
+        fetch_offset: position.offset,
+        last_fetched_epoch: position.last_epoch,
+        partition_max_bytes: FETCH_BYTES,
+        ..Default::default()
+    };
+    let topics = positions.chunk_by(|one, other| one.partition.id.topic == other.partition.id.topic).map(|of_topic| {
+        let (topic_id, partitions) = (Uuid(of_topic[0].partition.id.topic.0), of_topic.iter().map(wanted).collect());
+        FetchTopic { topic_id, partitions, ..Default::default() }
+    });
+    let request = FetchRequest { max_bytes: FETCH_BYTES, topics: topics.collect(), ..Default::default() };
+    let answer = client.ask(To::Node(first.leader), &request)?;
+    check(answer.error_code, None, || format!("reading {first}"))?;
+    std::thread::sleep(Duration::from_millis(answer.throttle_time_ms.try_into().unwrap_or(0)));
+    if answer.responses.is_empty() && answer.throttle_time_ms > 0 {
+        return Ok(Vec::new());
+    }
+    let mut found = BTreeMap::new();
+    for topic in answer.responses {
+        let id = |data: &PartitionData| LogId { topic: TopicId(topic.topic_id.0), partition: data.partition_index };
+        found.extend(topic.partitions.into_iter().map(|data| (id(&data), data)));
+    }
+    let with_data = |Position { partition, .. }: Position<'a>| {
+        let missing = || not_now(format!("reading {partition}"), "the response lacks it");
+        found.remove(&partition.id).map(|data| (partition, data)).ok_or_else(missing)
+    };
+    positions.into_iter().map(with_data).collect()
+}

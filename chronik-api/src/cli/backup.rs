@@ -1,0 +1,235 @@
+//! `chronik backup create|verify|restore`.
+
+use super::ClientArgs;
+use super::moves::{counted, size};
+use super::output::{Failure, print_json, printable};
+use crate::backup::create::{self, Created};
+use crate::backup::manifest::Manifest;
+use crate::backup::reading::{Backup, RestoredBroker, Target, Verified};
+use crate::backup::{BackupError, Progress};
+use crate::client::ClientError;
+use chronik_core::ids::NodeId;
+use chronik_core::metadata::ConfigResource;
+use chronik_core::metadata::names::is_internal;
+use clap::Subcommand;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+const PRINT_EVERY: Duration = Duration::from_secs(2);
+/// Longer lists are complete only with --json.
+const NAMED_MAX: usize = 10;
+const REPAIR: &str = "While the cluster runs, delete each such file and run `chronik backup create` again.";
+
+#[derive(Debug, Subcommand)]
+pub(super) enum BackupCommand {
+    /// Copy topics, configurations, users, rights and the offsets of groups to a directory, while the cluster runs
+    ///
+    /// A backup that the directory already has is brought up to date: only new records are copied, and deleted topics and
+    /// records are removed from it. It stays usable until the new one is complete.
+    ///
+    /// The backup contains all records and the hashes of passwords. Only a super user may create it.
+    Create {
+        /// A new or empty directory, or that of an earlier backup of this cluster
+        directory: PathBuf,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Read a backup and check every batch
+    Verify {
+        /// The directory of the backup
+        directory: PathBuf,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Write the data directory of a single broker from a backup
+    ///
+    /// Offsets stay as they were. Transactions that were open are aborted. The broker can then grow into a cluster.
+    Restore {
+        /// The directory of the backup
+        directory: PathBuf,
+        /// The new or empty directory that becomes the broker's node.data_dir
+        #[arg(long, value_name = "DIRECTORY")]
+        data_dir: PathBuf,
+        /// The node.id of the broker
+        #[arg(long, value_name = "ID", default_value_t = 1, value_parser = clap::value_parser!(i32).range(0..))]
+        node: i32,
+        /// Set retention.ms and retention.bytes of all topics to -1, so that the broker does not delete old records
+        #[arg(long)]
+        no_retention: bool,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+pub(super) fn run(command: BackupCommand) -> Result<(), Failure> {
+    match command {
+        BackupCommand::Create { directory, client } => create(&directory, &client),
+        BackupCommand::Verify { directory, json } => verify(&directory, json),
+        BackupCommand::Restore { directory, data_dir, node, no_retention, json } => {
+            let target = Target { data_directory: data_dir, node: NodeId(node), keeps_all_records: no_retention };
+            restore(&directory, &target, json)
+        }
+    }
+}
+
+impl From<BackupError> for Failure {
+    fn from(why: BackupError) -> Self {
+        match why {
+            BackupError::Client(why @ ClientError::NotServed { .. }) => {
+                Failure::failed(format!("{why}\n  Backups need a release of chronik that has them, on all nodes."))
+            }
+            BackupError::Client(why) => why.into(),
+            why => Failure::failed(why.to_string()),
+        }
+    }
+}
+
+/// Prints progress now and then. `total_bytes` is unknown while a backup is created.
+fn reporter(done: &'static str, total_bytes: Option<u64>) -> impl FnMut(Progress<'_>) {
+    let mut printed_at = Instant::now();
+    move |progress| {
+        if printed_at.elapsed() < PRINT_EVERY {
+            return;
+        }
+        printed_at = Instant::now();
+        let line = match progress {
+            Progress::Working { bytes, partitions_left } => {
+                let total = total_bytes.map(|total| format!(" of {}", size(total))).unwrap_or_default();
+                format!("{}{total} {done}, {} left", size(bytes), counted(partitions_left, "partition"))
+            }
+            Progress::Retrying(why) => format!("Trying again: {why}"),
+        };
+        // The work goes on without a reader.
+        let _ = writeln!(io::stderr(), "{line}");
+    }
+}
+
+/// What a backup contains, as a sentence and as JSON.
+fn summary(manifest: &Manifest) -> (String, Value) {
+    let logs = || manifest.logs.iter().filter(|log| !is_internal(&log.topic));
+    let (topics, partitions) = (logs().map(|log| log.topic_id).collect::<BTreeSet<_>>().len(), logs().count());
+    let at = time::OffsetDateTime::from_unix_timestamp(manifest.taken_ms / 1_000);
+    let at = at.unwrap_or(time::OffsetDateTime::UNIX_EPOCH);
+    let text = format!(
+        "{}, {}, {}, as of {} {:02}:{:02}:{:02} UTC",
+        counted(topics, "topic"),
+        counted(partitions, "partition"),
+        size(manifest.bytes()),
+        at.date(),
+        at.hour(),
+        at.minute(),
+        at.second()
+    );
+    let json = json!({
+        "cluster_id": manifest.cluster_id,
+        "taken_ms": manifest.taken_ms,
+        "topics": topics,
+        "partitions": partitions,
+        "bytes": manifest.bytes(),
+    });
+    (text, json)
+}
+
+fn some_of(items: &[String], separator: &str) -> String {
+    let more = (items.len() > NAMED_MAX).then(|| format!("and {} more", items.len() - NAMED_MAX));
+    items.iter().take(NAMED_MAX).map(|item| printable(item)).chain(more).collect::<Vec<_>>().join(separator)
+}
+
+fn create(directory: &Path, args: &ClientArgs) -> Result<(), Failure> {
+    let created = create::create(&mut args.connect()?, directory, &mut reporter("copied", None));
+    let Created { manifest, written_bytes } = created.map_err(|why| {
+        let hint = match &why {
+            BackupError::Client(why) if why.is_transient() => "Run the command again, or with a longer --timeout.",
+            BackupError::Io { .. } => "Run the command again when the directory can be written.",
+            _ => return why.into(),
+        };
+        Failure::failed(format!("{why}\n  If the directory had a backup, that is still complete. {hint}"))
+    })?;
+    let (text, mut json) = summary(&manifest);
+    if args.json {
+        json["copied_bytes"] = written_bytes.into();
+        return Ok(print_json(&mut io::stdout(), &json)?);
+    }
+    writeln!(io::stdout(), "{} has {text}. {} were copied.", directory.display(), size(written_bytes))?;
+    Ok(writeln!(io::stderr(), "It contains all records and the hashes of passwords, unencrypted. Keep it private.")?)
+}
+
+fn verify(directory: &Path, as_json: bool) -> Result<(), Failure> {
+    let backup = Backup::open(directory)?;
+    let Verified { batches, damage } = backup.verify(&mut reporter("checked", Some(backup.manifest.bytes())));
+    let damage: Vec<String> = damage.iter().map(ToString::to_string).collect();
+    let (text, mut json) = summary(&backup.manifest);
+    let printed = if as_json {
+        (json["batches"], json["damage"]) = (batches.into(), damage.clone().into());
+        print_json(&mut io::stdout(), &json)
+    } else if damage.is_empty() {
+        writeln!(io::stdout(), "{} is intact: {text}. Batches checked: {batches}.", directory.display())
+    } else {
+        Ok(())
+    };
+    if damage.is_empty() {
+        return Ok(printed?);
+    }
+    Err(Failure::failed(format!("this backup cannot be restored:\n  {}\n  {REPAIR}", some_of(&damage, "\n  "))))
+}
+
+fn restore(directory: &Path, target: &Target, as_json: bool) -> Result<(), Failure> {
+    let backup = Backup::open(directory)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    let runtime = runtime.map_err(|why| Failure::failed(format!("cannot start: {why}")))?;
+    let restored = runtime.block_on(backup.restore(target, &mut reporter("restored", Some(backup.manifest.bytes()))));
+    let data = target.data_directory.display();
+    let RestoredBroker { cluster_id, abort_markers, configs_left_out, expired } = restored.map_err(|why| match &why {
+        BackupError::Damaged { path, .. } | BackupError::Io { path, .. } if path.starts_with(directory) => {
+            Failure::failed(format!(
+                "{why}\n  No broker starts from {data} until a restore to it has finished. Restore another copy of the backup. \
+                 `chronik backup verify` lists all damaged files."
+            ))
+        }
+        _ => why.into(),
+    })?;
+    let left_out = configs_left_out.iter().map(|(resource, name)| match resource {
+        ConfigResource::Topic(topic) => format!("{name} of topic {topic}"),
+        ConfigResource::Group(group) => format!("{name} of group {group}"),
+        ConfigResource::Broker(node) => format!("{name} of broker {node}"),
+        ConfigResource::AllBrokers => format!("{name} of all brokers"),
+    });
+    let (left_out, expired): (Vec<String>, Vec<String>) = (left_out.collect(), expired.into_iter().collect());
+    let (text, mut json) = summary(&backup.manifest);
+    let mut out = io::stdout();
+    if as_json {
+        (json["new_cluster_id"], json["abort_markers"]) = (cluster_id.into(), abort_markers.into());
+        (json["configs_left_out"], json["topics_with_expired_records"]) = (left_out.into(), expired.into());
+        return Ok(print_json(&mut out, &json)?);
+    }
+    writeln!(out, "Restored {text}.")?;
+    if abort_markers > 0 {
+        writeln!(out, "Transactions that were open are aborted, with {}.", counted(abort_markers, "marker"))?;
+    }
+    if !left_out.is_empty() {
+        writeln!(
+            out,
+            "Left out, because they are about other nodes or storage engines: {}.",
+            some_of(&left_out, ", ")
+        )?;
+    }
+    if !expired.is_empty() {
+        writeln!(
+            out,
+            "Warning: the broker will delete records that are older than their retention, in {}. To keep them, delete {data} \
+             and restore with --no-retention.",
+            some_of(&expired, ", ")
+        )?;
+    }
+    Ok(writeln!(
+        out,
+        "Start the broker with node.id = {} and node.data_dir = \"{data}\". Listeners, TLS, logins and [authorization] come from \
+         its configuration file, not from the backup.",
+        target.node
+    )?)
+}

@@ -1,0 +1,205 @@
+//! Erases what is kept for undo when its time has passed or a disk needs the room, and lets the controller hide records.
+//!
+//! Only the controller erases, and it does so on all nodes. So a topic that is listed has all its logs.
+
+use super::{SET, TOPIC, is_gone};
+use crate::cluster::forward;
+use crate::coordinators::lookup;
+use crate::kafka::broker::Broker;
+use crate::metadata::ProposeError;
+use chronik_config::Engine;
+use chronik_core::ids::TopicId;
+use chronik_core::metadata::undo::{Command, Restorable, UNDO};
+use chronik_core::metadata::{Image, controller};
+use chronik_core::room;
+use chronik_core::wal::Refused;
+use chronik_proto_kafka::api::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use chronik_proto_kafka::{ErrorCode, decode_response};
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause between two checks. It is shorter if records at [`FILL_BYTES_PER_SECOND`] would use up the room before.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const FILL_BYTES_PER_SECOND: f64 = (1 << 30) as f64;
+/// Partitions whose records one request hides. A longer command would not fit into a string of the protocol.
+const HIDDEN_PER_REQUEST_MAX: usize = 500;
+const VERSION: i16 = 1;
+
+/// Runs forever, on every node.
+pub async fn run(broker: Arc<Broker>) {
+    let mut has_kept = false;
+    loop {
+        hide(&broker).await;
+        let image = broker.metadata.image();
+        let had_kept = std::mem::replace(&mut has_kept, image.restorable().next().is_some());
+        let mut pause = PAUSE_MAX;
+        if has_kept {
+            let refused = refusing_engines(&broker, &image);
+            // Refusals from before anything was kept may be old. If the lack of room lasts, clients repeat their requests.
+            pause = make_room(&broker, &image, if had_kept { refused } else { BTreeSet::new() }).await;
+            erase_expired(&broker, &image).await;
+            erase_missing(&broker, &image).await;
+        }
+        drop(image);
+        broker.runtime.sleep(PAUSE_MIN).await;
+        let _is_due = broker.runtime.timeout(pause - PAUSE_MIN, broker.partitions.kept.changed.notified()).await;
+    }
+}
+
+/// Lets the controller carry out commands. Returns whether it has. The caller tries again otherwise.
+async fn send(broker: &Broker, commands: Vec<(String, Command)>) -> bool {
+    let sent = match broker.cluster.as_ref().filter(|cluster| !cluster.controller_client.is_controller()) {
+        None => {
+            let propose = || {
+                let (asked, now) = (commands.clone(), broker.runtime.wall());
+                broker.metadata.propose_infallible::<_, Infallible>(move |image| controller::undo(image, &asked, now))
+            };
+            let mut decided = propose().await;
+            if broker.cluster.is_none() && matches!(decided, Err(ProposeError::Unavailable(Refused::Full))) {
+                delete_first(broker, commands.clone()).await;
+                // At once, before producers have used the room.
+                decided = propose().await;
+            }
+            decided.map(drop).map_err(|why| why.to_string())
+        }
+        Some(cluster) => {
+            let resource = |(name, command): (String, Command)| {
+                let value = Some(command.to_string().into());
+                let configs = vec![AlterableConfig { name: UNDO.into(), config_operation: SET, value }];
+                AlterConfigsResource { resource_type: TOPIC, resource_name: name.into(), configs }
+            };
+            let resources = commands.into_iter().map(resource).collect();
+            let frame = lookup::frame(&IncrementalAlterConfigsRequest { resources, validate_only: false }, VERSION);
+            let answer = forward::to_controller(&cluster.controller_client, "", None, frame).await;
+            answer.map_err(|why| why.to_string()).and_then(|frame| {
+                let decoded = decode_response::<IncrementalAlterConfigsRequest>(frame, VERSION);
+                let refused =
+                    decoded.map_err(|why| why.to_string())?.1.responses.into_iter().find(|it| it.error_code != 0);
+                refused.map_or(Ok(()), |refused| Err(ErrorCode(refused.error_code).to_string()))
+            })
+        }
+    };
+    if let Err(why) = &sent {
+        tracing::warn!(why, "retention, or erasing kept data, waits for the controller; retrying");
+        broker.runtime.sleep(PAUSE_MAX).await;
+    }
+    sent.is_ok()
+}
+
+/// Deletes what these commands would erase or hide. The metadata of a single broker has no reserve, so on a full disk this must
+/// come before the commands.
+async fn delete_first(broker: &Broker, commands: Vec<(String, Command)>) {
+    let table = &broker.partitions;
+    let mut trims = Vec::new();
+    for (_, command) in commands {
+        match command {
+            Command::Erase(id) => table.discard_kept(id).await,
+            Command::EraseRecords(id) => {
+                let of_topic = table.all().into_iter().filter(|partition| partition.id().topic == id);
+                trims.extend(of_topic.map(|partition| (partition.status().log_start, partition)));
+            }
+            Command::Hide(id, hidden) => {
+                let replicas = hidden.into_iter().filter_map(|(index, hidden)| Some((hidden, table.get(id, index)?)));
+                let current = replicas.filter(|(hidden, partition)| partition.status().epoch == hidden.epoch);
+                trims.extend(current.map(|(hidden, partition)| (hidden.below, partition)));
+            }
+            Command::Restore(..) | Command::RestoreRecords(_) => {}
+        }
+    }
+    for (start, partition) in trims {
+        let _is_tried_again = partition.trim(start).await;
+    }
+}
+
+async fn hide(broker: &Broker) {
+    loop {
+        let (wanted, image) = (broker.partitions.kept.to_hide(HIDDEN_PER_REQUEST_MAX), broker.metadata.image());
+        let mut by_topic = BTreeMap::<TopicId, Vec<_>>::new();
+        wanted.iter().for_each(|(log, hidden)| by_topic.entry(log.topic).or_default().push((log.partition, *hidden)));
+        let command = |(id, hidden)| Some((image.topic_by_id(id)?.name.to_string(), Command::Hide(id, hidden)));
+        let commands: Vec<_> = by_topic.into_iter().filter_map(command).collect();
+        if wanted.is_empty() || !commands.is_empty() && !send(broker, commands).await {
+            return;
+        }
+        broker.partitions.kept.hidden(&wanted);
+    }
+}
+
+/// The storage engines that have refused records since the last call.
+fn refusing_engines<'a>(broker: &Broker, image: &'a Image) -> BTreeSet<&'a str> {
+    let refusing = broker.partitions.all().into_iter().filter(|partition| partition.take_refusal());
+    refusing.filter_map(|partition| Some(image.topic_by_id(partition.id().topic)?.config.storage.as_str())).collect()
+}
+
+/// Erases the oldest kept data of each storage engine that lacks room. Returns the time until the next check.
+async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<&str>) -> Duration {
+    let (mut pause, mut erased) = (PAUSE_MAX, Vec::new());
+    for (engine, bytes) in broker.partitions.kept_bytes() {
+        let mut needed = 0;
+        let mut kept: Vec<Restorable<'_>> =
+            image.restorable().filter(|kept| bytes.get(&kept.topic.id).is_some_and(|bytes| *bytes > 0)).collect();
+        if let Some((total, free)) = broker.partitions.engines().device(&engine) {
+            let is_built_in = engine == Engine::Segment.word();
+            let reserved = if is_built_in { broker.config.storage.segment.free_bytes_min.as_u64() } else { 0 };
+            let kept_bytes: u64 = kept.iter().map(|kept| bytes[&kept.topic.id]).sum();
+            // The rest is erased already, and about to be deleted.
+            let free = free.saturating_add(bytes.values().sum::<u64>() - kept_bytes);
+            needed = room::kept_bytes_to_erase(kept_bytes, (total, free), reserved);
+            let left = free.saturating_sub(room::free_bytes_needed(total, reserved));
+            pause = pause.min(Duration::from_secs_f64(left as f64 / FILL_BYTES_PER_SECOND));
+        }
+        needed = needed.max(u64::from(refusing.contains(engine.as_str())));
+        kept.sort_by_key(|kept| std::cmp::Reverse(kept.since));
+        while needed > 0
+            && let Some(oldest) = kept.pop()
+        {
+            needed = needed.saturating_sub(bytes[&oldest.topic.id]);
+            erased.push(oldest);
+        }
+    }
+    if erase(broker, &erased, "this node needs the room").await {
+        // Engines may free the space a little later. Refusals until then are no reason to erase more.
+        broker.runtime.sleep(PAUSE_MAX / 2).await;
+        refusing_engines(broker, image);
+    }
+    pause.max(PAUSE_MIN)
+}
+
+/// Returns whether anything was erased.
+async fn erase(broker: &Broker, kept: &[Restorable<'_>], reason: &str) -> bool {
+    let commands = kept.iter().map(|kept| (kept.topic.name.to_string(), kept.erase())).collect();
+    let Some(first) = kept.first() else { return false };
+    let is_erased = send(broker, commands).await;
+    if is_erased {
+        let (topic, others) = (&*first.topic.name, kept.len() - 1);
+        tracing::warn!(topic, others, "deleted topics or removed records cannot be restored any more: {reason}");
+    }
+    is_erased
+}
+
+async fn erase_expired(broker: &Broker, image: &Image) {
+    let now = broker.runtime.wall();
+    let is_controller = broker.cluster.as_ref().is_none_or(|cluster| cluster.controller_client.is_controller());
+    if !is_controller || image.restorable().all(|kept| now < kept.until()) {
+        return;
+    }
+    match broker.metadata.propose_infallible::<_, Infallible>(move |image| controller::erase_expired(image, now)).await
+    {
+        Ok(names) => {
+            let (topic, others) = (names.first(), names.len().saturating_sub(1));
+            tracing::info!(topic, others, "deleted topics or removed records were erased: chronik.undo.ms has passed");
+        }
+        Err(why) => tracing::warn!(%why, "kept data whose time has passed cannot be erased now; retrying"),
+    }
+}
+
+/// Erases the deleted topics of a single broker that have no logs, as after a restart with the memory engine.
+async fn erase_missing(broker: &Broker, image: &Image) {
+    let gone: Vec<_> = image.restorable().filter(|kept| is_gone(broker, kept)).collect();
+    erase(broker, &gone, "their logs are missing").await;
+}

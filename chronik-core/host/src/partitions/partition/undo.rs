@@ -1,0 +1,108 @@
+//! What a replica does so that a deletion or a lower retention can be undone ([`chronik_core::metadata::undo`]).
+
+use super::Partition;
+use crate::runtime::lock;
+use bytes::Bytes;
+use chronik_core::driver::ReplicaStatus;
+use chronik_core::ids::Offset;
+use chronik_core::metadata::undo::{Hidden, Marks};
+use chronik_core::partition::checkpoint::{Checkpoint, META_KEY};
+use chronik_core::pending::Pending;
+use chronik_core::wal::WalError;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+impl Partition {
+    pub fn set_marks(&self, marks: Marks) {
+        let before = std::mem::replace(&mut *lock(&self.marks), marks);
+        self.hides.store(marks.hidden.is_some(), Ordering::Release);
+        if before.hidden != marks.hidden {
+            self.wake_watchers();
+        }
+    }
+
+    /// The status for clients: the log starts after the hidden records.
+    pub(super) fn without_hidden(&self, stored: ReplicaStatus) -> ReplicaStatus {
+        let hidden = lock(&self.marks).hidden;
+        let log_start = self.start_after(hidden, &stored);
+        ReplicaStatus { log_start, last_stable_offset: stored.last_stable_offset.max(log_start), ..stored }
+    }
+
+    /// The first offset that is stored and not hidden.
+    pub(in crate::partitions) fn start_after(&self, hidden: Option<Hidden>, stored: &ReplicaStatus) -> Offset {
+        let Some(hidden) = hidden.filter(|hidden| hidden.below > stored.log_start) else { return stored.log_start };
+        let later =
+            self.with_epochs(|epochs, _| epochs.starts().iter().find(|(epoch, _)| *epoch > hidden.epoch).copied());
+        let below = later.map_or(hidden.below, |(_, start)| start.min(hidden.below));
+        below.min(stored.high_watermark).max(stored.log_start)
+    }
+
+    /// An estimate of the space that the hidden records use.
+    pub fn hidden_bytes(&self) -> u64 {
+        if !self.hides.load(Ordering::Acquire) {
+            return 0;
+        }
+        let (shown, log) = (self.status().log_start, self.log_state());
+        let part = |bytes: u64, from: Offset, end: Offset| {
+            let share = shown.min(end).since(from) as f64 / end.since(from).max(1) as f64;
+            (bytes as f64 * share).ceil() as u64
+        };
+        match self.log.segmented() {
+            Some(log_in_segments) => {
+                log_in_segments.segments().iter().map(|it| part(it.bytes, it.base.max(log.start), it.end)).sum()
+            }
+            None => part(log.bytes, log.start, log.end),
+        }
+    }
+
+    /// On the leader, aborts the transactions that were open when the topic was deleted. Call it until it has succeeded.
+    pub fn abort_after_restore(self: &Arc<Self>) {
+        let Some(restored) = lock(&self.marks).restored else { return };
+        if self.with_leader(|leader| leader.producers().transactions().any_open()) != Some(true) {
+            return;
+        }
+        let aborted = self.change(|driver, now| driver.abort_after_restore(restored, now));
+        self.write();
+        if let Ok(transactions @ 1..) = aborted {
+            let (topic, partition) = (self.topic(), self.index());
+            tracing::warn!(
+                topic,
+                partition,
+                transactions,
+                "aborted transactions that were open when the topic was deleted"
+            );
+        }
+    }
+
+    /// Whether the log has refused records for lack of room since the last call.
+    pub fn take_refusal(&self) -> bool {
+        self.has_refused.swap(false, Ordering::Relaxed)
+    }
+
+    /// Like [`Partition::close`], if the log stays. Returns the checkpoint for [`Partition::close_log`], and the offset below
+    /// which other replicas rely on this one.
+    pub(in crate::partitions) fn close_to_keep(self: &Arc<Self>) -> (Option<Checkpoint>, Offset) {
+        self.closed.store(true, Ordering::Release);
+        let last = self.change(|driver, now| {
+            let checkpoint = (self.uncheckpointed_bytes() > 0).then(|| driver.checkpoint()).flatten();
+            let promised = driver.promised().end;
+            driver.close(now);
+            (checkpoint, promised)
+        });
+        self.wake_watchers();
+        last
+    }
+
+    /// Syncs and closes the log of a closed replica.
+    pub(in crate::partitions) async fn close_log(&self, checkpoint: Option<Checkpoint>) -> Result<(), WalError> {
+        let _guard = self.saving.lock().await;
+        if let Some(checkpoint) = checkpoint
+            && Pending::start(|done| self.log.sync(checkpoint.upto, done)).await.is_ok()
+        {
+            let entries = vec![(META_KEY.to_owned(), Some(Bytes::from(checkpoint.encode())))];
+            // Without it, the next opening only takes longer.
+            let _ = Pending::start(|done| self.log.meta_put(entries, done)).await;
+        }
+        Pending::start(|done| self.log.close(done)).await
+    }
+}

@@ -1,0 +1,106 @@
+//! Opens one log and recovers its state. A damaged log is replaced if the metadata allows it.
+
+use super::kept::KeptLog;
+use super::reopening::Reopen;
+use super::{Assignment, OpenError};
+use crate::engines::{Engines, LogError, Unsynced};
+use crate::partitions::recovery::{self, RecoverError};
+use chronik_core::driver::RoleChange;
+use chronik_core::driver::reopening::OfflineUntil;
+use chronik_core::metadata::second_engine::SecondEngine;
+use chronik_core::partition::flush::Flush;
+use chronik_core::partition::leader::Durability;
+use chronik_core::partition::recovery::Recovered;
+use chronik_core::time::Timestamp;
+use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Wal};
+use std::sync::Arc;
+
+/// How a log is opened.
+pub(super) enum Opening {
+    Existing,
+    /// The log is damaged: it is moved aside and replaced by an empty one.
+    Replace,
+    /// The log has failed in this process and is reopened.
+    Reopen(Reopen),
+}
+
+/// An open log with its recovered state.
+pub(super) struct Opened {
+    pub wanted: Assignment,
+    pub log: Arc<dyn Wal>,
+    pub recovered: Recovered,
+    pub offline_until: Option<OfflineUntil>,
+}
+
+/// Opens a log. A damaged log is moved aside and replaced by an empty one if the assignment allows it.
+pub(super) async fn open_log(
+    engines: Arc<Engines>,
+    wanted: Assignment,
+    how: Opening,
+    kept: Option<Arc<KeptLog>>,
+    may_lack_records: bool,
+    now: Timestamp,
+) -> Result<Opened, OpenError> {
+    let (id, topic) = (wanted.id, wanted.topic.clone());
+    let found = match how {
+        Opening::Replace => None,
+        Opening::Reopen(reopen) => return reopen.open(&engines, wanted, now).await,
+        Opening::Existing => Some(match kept {
+            Some(kept) => kept.open(&engines, wanted.clone(), now).await,
+            None => open_existing(&engines, wanted.clone(), now).await,
+        }),
+    };
+    if let Some(found) = found {
+        let found = match found {
+            Ok(opened) if opened.recovered.is_damaged() && !may_lack_records => {
+                Err(OpenError::Lost { topic: topic.clone(), index: id.partition })
+            }
+            outcome => outcome,
+        };
+        let failure = match found {
+            Err(failure) if failure.is_damage() && wanted.is_replaceable => failure,
+            outcome => return outcome,
+        };
+        tracing::error!(error = &failure as &dyn std::error::Error, "the log is damaged");
+    }
+    if let Err(source) = engines.set_aside(&wanted.storage, id).await {
+        return Err(OpenError::Engine { topic, index: id.partition, source });
+    }
+    tracing::warn!(
+        topic,
+        partition = id.partition,
+        log = %id,
+        storage = wanted.storage,
+        "the damaged log was set aside, and is filled anew by its leader: its files have the same name with .damaged behind it, \
+         or are where its storage plug-in has put them"
+    );
+    // The leader may still expect the records of the damaged log.
+    let opened = open_existing(&engines, wanted, now).await?;
+    Ok(Opened { offline_until: Some(OfflineUntil::Attached), ..opened })
+}
+
+pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Timestamp) -> Result<Opened, OpenError> {
+    let (topic, index) = (wanted.topic.clone(), wanted.id.partition);
+    let mode = if wanted.may_create { OpenMode::CreateIfMissing } else { OpenMode::Existing };
+    let options = OpenOptions { mode, segment_bytes: wanted.segment_bytes };
+    let other = match &wanted.second_engine {
+        Some(SecondEngine::Move(moves)) => Some(moves.other_than(&wanted.storage)),
+        _ => None,
+    };
+    // Where the high watermark waits for syncs, it would be lower than before the crash until the first one.
+    let RoleChange { durability, flush, .. } = wanted.role_change;
+    let waits_for_syncs = durability == Durability::Fsync || flush != Flush::default();
+    let unsynced = if waits_for_syncs { Unsynced::BeforeOpening } else { Unsynced::Later };
+    let log = match engines.open(&wanted.storage, other, wanted.id, options, unsynced).await {
+        Ok(log) => log,
+        Err(LogError::Engine(EngineError::NotFound(_))) if !wanted.may_create => {
+            return Err(OpenError::Missing { topic, index });
+        }
+        Err(source) => return Err(OpenError::Engine { topic, index, source }),
+    };
+    match recovery::recover(&log).await {
+        Ok(recovering) => Ok(Opened { wanted, log, recovered: recovering.finish(now), offline_until: None }),
+        Err(RecoverError::Log(source)) => Err(OpenError::Log { topic, index, source }),
+        Err(RecoverError::NotBatches(what)) => Err(OpenError::NotBatches { topic, index, what }),
+    }
+}

@@ -1,0 +1,111 @@
+//! Writes the data of a single broker from a backup, while no broker runs. [`crate::metadata::restoring`] keeps brokers from
+//! starting with a part of it.
+//!
+//! Batches are stored unchanged, so offsets, leader epochs and producers stay. A backup ends where no transaction is partly
+//! committed. So each transaction that is open at the end of a log is aborted here, with a marker.
+
+pub use crate::metadata::restoring::{RestoreError, check_is_free};
+
+use crate::metadata::restoring::{RestoringLog, append, sync};
+use bytes::Bytes;
+use chronik_core::batch::{Batch, EndMarker};
+use chronik_core::ids::{LogId, Offset};
+use chronik_core::metadata::Image;
+use chronik_core::partition::checkpoint::{Checkpoint, META_KEY};
+use chronik_core::pending::Pending;
+use chronik_core::time::Timestamp;
+use chronik_core::wal::{OpenMode, OpenOptions, Run, Wal, WalEngine};
+use std::sync::Arc;
+
+/// Batches are collected up to this size for one write.
+const WRITE_BYTES: usize = 1 << 20;
+
+/// A restore that has begun. If it is dropped, it can only be begun again.
+pub struct Restore<'a> {
+    engine: &'a dyn WalEngine,
+    metadata: RestoringLog,
+    now: Timestamp,
+}
+
+impl<'a> Restore<'a> {
+    pub async fn begin(engine: &'a dyn WalEngine, now: Timestamp) -> Result<Self, RestoreError> {
+        Ok(Self { engine, metadata: RestoringLog::begin(engine, now).await?, now })
+    }
+
+    /// Creates the log of a partition, whose records begin at `start`.
+    pub async fn log(&self, id: LogId, start: Offset, segment_bytes: u64) -> Result<RestoredLog, RestoreError> {
+        let log = self.engine.open(id, OpenOptions { mode: OpenMode::CreateNew, segment_bytes }).await?;
+        Ok(RestoredLog { log, start, state: Checkpoint::default(), unwritten_bytes: 0, now: self.now })
+    }
+
+    /// Lets a broker with this metadata start. The logs of all its partitions must be finished.
+    pub async fn finish(self, image: &Image, directory_id: [u8; 16]) -> Result<(), RestoreError> {
+        self.metadata.finish(image, directory_id, self.now).await
+    }
+}
+
+/// The log of a partition that is being written.
+pub struct RestoredLog {
+    log: Arc<dyn Wal>,
+    start: Offset,
+    /// Stored at the end, so that the first start need not read the log.
+    state: Checkpoint,
+    unwritten_bytes: usize,
+    now: Timestamp,
+}
+
+impl RestoredLog {
+    /// Appends the next batch, whose checksum was verified. Batches below the start are skipped.
+    pub async fn append(&mut self, batch: &Batch) -> Result<(), RestoreError> {
+        let header = &batch.header;
+        let (base, next_offset) = (header.base_offset, header.next_offset());
+        if next_offset <= self.start {
+            return Ok(());
+        }
+        self.begin_at(base.min(self.start)).await?;
+        let (epoch, max_timestamp) = (header.leader_epoch, header.max_timestamp);
+        append(&*self.log, Run { base, next_offset, epoch, max_timestamp, bytes: batch.to_verified_payload() }).await?;
+        self.state.producers.note(header, EndMarker::of(batch), self.now, next_offset);
+        self.state.epochs.note(epoch, base);
+        self.unwritten_bytes += header.size_bytes();
+        if self.unwritten_bytes >= WRITE_BYTES {
+            self.unwritten_bytes = 0;
+            self.log.write_queued();
+        }
+        Ok(())
+    }
+
+    /// Moves the start of a log without records.
+    async fn begin_at(&self, start: Offset) -> Result<(), RestoreError> {
+        if self.state.epochs.latest().is_none() && start > Offset::ZERO {
+            Pending::start(|done| self.log.reset(start, done)).await?;
+        }
+        Ok(())
+    }
+
+    /// Aborts the open transactions, makes the log durable and closes it. Returns the number of these transactions.
+    pub async fn finish(mut self) -> Result<usize, RestoreError> {
+        self.begin_at(self.start).await?;
+        let open = self.state.producers.iter().filter(|(_, producer)| producer.open.is_some());
+        let abort = |(id, producer): (_, &chronik_core::partition::producers::Producer)| {
+            let marker = EndMarker { commits: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
+            marker.to_batch(id, producer.epoch, self.now)
+        };
+        let mut markers: Vec<Batch> = open.map(abort).collect();
+        for marker in &mut markers {
+            let state = self.log.state();
+            (marker.header.base_offset, marker.header.leader_epoch) = (state.end, state.last_epoch);
+            self.append(marker).await?;
+        }
+        let Self { log, start, mut state, .. } = self;
+        sync(&*log).await?;
+        if start > log.state().start {
+            Pending::start(|done| log.truncate_prefix(start, done)).await?;
+        }
+        (state.upto, state.high_watermark) = (log.state().end, log.state().end);
+        let checkpoint = vec![(META_KEY.to_owned(), Some(Bytes::from(state.encode())))];
+        Pending::start(|done| log.meta_put(checkpoint, done)).await?;
+        Pending::start(|done| log.close(done)).await?;
+        Ok(markers.len())
+    }
+}

@@ -1,0 +1,255 @@
+//! The metadata in a backup, and that of the single broker that is restored from it.
+//!
+//! A backup has no brokers. The restored broker is a new cluster, so that no node of the old one can join it. Its topics keep
+//! their ids, which the records of groups contain.
+
+use super::apply::{ApplyError, Delta};
+use super::controller::{self, Lost, Registration};
+use super::engines::STORAGE;
+use super::image::{ClusterDefaults, ConfigResource, Image, Partition};
+use super::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE_NEEDED, REPLICAS};
+use super::names::{self, TRANSACTION_STATE};
+use super::rebalancing::{DONE, PLAN};
+use super::records::{ClusterRecord, Facts, METADATA_VERSION, NotARecord, ProducerIdsRecord, Record};
+use super::second_engine::{MOVE, SHADOW};
+use super::snapshot::{config_record, partition_record, topic_record};
+use super::topic_config::{self, table_default};
+use super::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT};
+use crate::ids::{LeaderEpoch, NodeId, Offset};
+
+/// Clients of the old cluster may know leader epochs from after the backup, and ignore leaders with lower ones. So the
+/// restored partitions skip more epochs than a cluster uses up between two backups.
+const EPOCHS_SKIPPED: i32 = 10_000;
+/// Likewise, producers may have ids from after the backup. No other producer must get them.
+const PRODUCER_IDS_SKIPPED: i64 = 1 << 32;
+
+const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
+/// Topic configurations about other nodes and other storage engines.
+const TOPIC_CONFIGS_LEFT_OUT: [&str; 6] = [
+    REPLICAS,
+    STORAGE,
+    MOVE,
+    SHADOW,
+    "follower.replication.throttled.replicas",
+    "leader.replication.throttled.replicas",
+];
+/// Configurations of all brokers that are about other nodes.
+const CLUSTER_CONFIGS_LEFT_OUT: [&str; 6] =
+    [DRAIN, PLAN, MOVE_RATE_NEEDED, DEFAULT_REPLICAS, RAFT_TRANSPORT, REPLICATION_TRANSPORT];
+
+/// Why the metadata of a backup cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotABackup {
+    #[error("a record is not supported: {0}")]
+    Record(#[from] NotARecord),
+    #[error(transparent)]
+    Apply(#[from] ApplyError),
+}
+
+/// The broker that is restored.
+#[derive(Clone, Copy, Debug)]
+pub struct NewBroker {
+    pub node: NodeId,
+    /// Random.
+    pub cluster_id: [u8; 16],
+    /// Random.
+    pub directory_id: [u8; 16],
+    /// Its topics delete no records, however old they are.
+    pub keeps_all_records: bool,
+}
+
+/// The metadata of a restored broker.
+#[derive(Clone, Debug)]
+pub struct Restored {
+    pub image: Image,
+    /// The configurations that it does not have.
+    pub left_out: Vec<(ConfigResource, String)>,
+}
+
+/// Whether a backup has the records of this topic. A restore ends all transactions, so their coordinators begin anew. That
+/// also fences the producers of the old cluster.
+pub fn is_backed_up(topic: &str) -> bool {
+    topic != TRANSACTION_STATE
+}
+
+fn applied(records: impl IntoIterator<Item = Record>) -> Result<Image, ApplyError> {
+    let mut image = Image::empty(ClusterDefaults::default());
+    for (offset, record) in (0..).zip(records) {
+        image.apply(Offset(offset), LeaderEpoch(0), &record, &mut Delta::default())?;
+    }
+    Ok(image)
+}
+
+impl Image {
+    /// The metadata for a backup. It contains the hashes of passwords and the secret of the delegation tokens.
+    pub fn to_backup(&self) -> Vec<u8> {
+        let mut records = vec![Record::Cluster(ClusterRecord { cluster_id: self.cluster_id.to_string() })];
+        records.extend(self.settings_and_access(self.next_producer_id));
+        for topic in self.topics() {
+            records.push(topic_record(topic.id, &topic.name));
+            records
+                .extend((0..).zip(&topic.partitions).map(|(number, state)| partition_record(topic.id, number, state)));
+        }
+        for (resource, values) in self.configs.iter() {
+            records.extend(values.iter().map(|(name, value)| config_record(resource, name, Some(value.clone()))));
+        }
+        // A restored broker with another configuration file would otherwise delete records that this cluster keeps.
+        for def in RETENTION.into_iter().chain(["cleanup.policy"]).filter_map(topic_config::definition) {
+            let value = self.topic_default(def);
+            let is_set = |name: &&str| self.overrides(&ConfigResource::AllBrokers).contains_key(*name);
+            if let Some(name) = def.synonym().filter(|name| !is_set(name) && value != table_default(def)) {
+                records.push(config_record(&ConfigResource::AllBrokers, name, Some(value)));
+            }
+        }
+        Facts { term: 0, records }.to_bytes()
+    }
+
+    /// Reads the result of [`Image::to_backup`].
+    pub fn from_backup(bytes: &[u8]) -> Result<Image, NotABackup> {
+        Ok(applied(Facts::from_bytes(bytes)?.records)?)
+    }
+
+    /// The records of features, quotas, producer ids, users and rights.
+    fn settings_and_access(&self, next_producer_id: i64) -> Vec<Record> {
+        // The level that all other records depend on comes first.
+        let (gate, others): (Vec<_>, Vec<_>) = self.features.iter().partition(|(name, _)| *name == METADATA_VERSION);
+        let features = gate.into_iter().chain(others).map(|(name, level)| controller::feature_level(name, *level));
+        let mut records: Vec<Record> = features.collect();
+        records.extend(self.client_quotas.to_records());
+        records.push(Record::ProducerIds(ProducerIdsRecord { next: next_producer_id }));
+        records.extend(self.credentials.to_records());
+        records.extend(self.access.to_records());
+        records
+    }
+
+    /// The metadata of a single broker that has the only replica of each partition of this backup.
+    pub fn restored(&self, broker: &NewBroker) -> Result<Restored, ApplyError> {
+        let node = broker.node;
+        let mut records =
+            vec![Record::Cluster(ClusterRecord { cluster_id: names::cluster_id_text(broker.cluster_id) })];
+        records.extend(self.settings_and_access(self.next_producer_id.saturating_add(PRODUCER_IDS_SKIPPED)));
+        // With it, the data directory belongs to this node, and the broker can grow before it has ever run alone.
+        let registration = Registration {
+            node,
+            incarnation: broker.directory_id,
+            directory_id: broker.directory_id,
+            rack: None,
+            listeners: Vec::new(),
+            clean: true,
+            lost: Lost::NOTHING,
+            replication_address: None,
+            features: controller::supported_features(),
+            after: None,
+        };
+        records.extend(controller::register_broker(&registration).records);
+        let topics = || self.topics().filter(|topic| is_backed_up(&topic.name));
+        for topic in topics() {
+            records.push(topic_record(topic.id, &topic.name));
+            records.extend((0..).zip(&topic.partitions).map(|(number, was)| {
+                let leader_epoch = LeaderEpoch(was.leader_epoch.0.saturating_add(EPOCHS_SKIPPED));
+                let (replicas, isr) = (vec![node], vec![node]);
+                let alone = Partition { leader: Some(node), leader_epoch, replicas, isr, ..Partition::default() };
+                partition_record(topic.id, number, &alone)
+            }));
+        }
+        let mut left_out = Vec::new();
+        for (resource, values) in self.configs.iter() {
+            for (name, value) in values.iter() {
+                let is_left_out = match resource {
+                    ConfigResource::Topic(topic) if !is_backed_up(topic) => continue,
+                    ConfigResource::Topic(_) => TOPIC_CONFIGS_LEFT_OUT.contains(&name.as_str()),
+                    ConfigResource::AllBrokers if name.starts_with(DONE) => continue,
+                    ConfigResource::AllBrokers => CLUSTER_CONFIGS_LEFT_OUT.contains(&name.as_str()),
+                    ConfigResource::Broker(id) => *id != node,
+                    ConfigResource::Group(_) => false,
+                };
+                if is_left_out {
+                    left_out.push((resource.clone(), name.clone()));
+                } else {
+                    records.push(config_record(resource, name, Some(value.clone())));
+                }
+            }
+        }
+        for topic in topics().filter(|topic| broker.keeps_all_records && !topic.internal) {
+            let resource = ConfigResource::Topic(topic.name.to_string());
+            records.extend(RETENTION.map(|name| config_record(&resource, name, Some("-1".into()))));
+        }
+        Ok(Restored { image: applied(records)?, left_out })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::TopicId;
+    use crate::metadata::controller::FirstStart;
+    use crate::metadata::records::METADATA_VERSION_LATEST;
+
+    const BROKER: NewBroker =
+        NewBroker { node: NodeId(2), cluster_id: [2; 16], directory_id: [3; 16], keeps_all_records: false };
+
+    fn topic(name: &str) -> ConfigResource {
+        ConfigResource::Topic(name.into())
+    }
+
+    /// The backup of a cluster in the middle of a drain, whose configuration file keeps records for ever.
+    fn backup() -> Image {
+        let mut defaults = ClusterDefaults::default();
+        defaults.set("retention.ms", "-1").expect("valid");
+        let mut image = Image::empty(defaults);
+        let mut records = controller::bootstrap(&image, FirstStart { cluster_id: [1; 16] }).records;
+        let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect();
+        let moving = Partition {
+            leader: Some(NodeId(3)),
+            leader_epoch: LeaderEpoch(7),
+            replicas: nodes(&[4, 3, 1]),
+            isr: nodes(&[3, 1]),
+            adding: nodes(&[4]),
+            removing: nodes(&[1]),
+            ..Partition::default()
+        };
+        for (id, name) in [(TopicId([5; 16]), "t"), (TopicId([6; 16]), TRANSACTION_STATE)] {
+            records.extend([topic_record(id, name), partition_record(id, 0, &moving)]);
+        }
+        let configs = [
+            (topic("t"), "min.insync.replicas", "2"),
+            (topic("t"), STORAGE, "plugin"),
+            (topic(TRANSACTION_STATE), "min.insync.replicas", "2"),
+            (ConfigResource::Broker(NodeId(1)), "max.connections", "1"),
+            (ConfigResource::Broker(NodeId(2)), "max.connections", "2"),
+            (ConfigResource::AllBrokers, DRAIN, "1"),
+            (ConfigResource::AllBrokers, DEFAULT_REPLICAS, "3"),
+        ];
+        records.extend(configs.map(|(resource, name, value)| config_record(&resource, name, Some(value.into()))));
+        records.push(Record::ProducerIds(ProducerIdsRecord { next: 3_000 }));
+        image.apply_entry(Offset(0), LeaderEpoch(1), &records, &mut Delta::default()).expect("consistent");
+        Image::from_backup(&image.to_backup()).expect("it is read")
+    }
+
+    #[test]
+    fn a_restored_broker_is_a_new_cluster_of_one_node() {
+        let backup = backup();
+        let Restored { image, left_out } = backup.restored(&BROKER).expect("consistent");
+        assert_ne!(image.cluster_id(), backup.cluster_id());
+        assert_eq!((image.metadata_version(), image.features()), (METADATA_VERSION_LATEST, backup.features()));
+        assert_eq!(image.broker(NodeId(2)).map(|broker| broker.directory_id), Some([3; 16]));
+        assert_eq!(image.next_producer_id(), 3_000 + PRODUCER_IDS_SKIPPED);
+        assert_eq!(image.topics_count(), 1, "without the state of transactions");
+        let topic = image.topic_by_id(TopicId([5; 16])).expect("it has kept its id");
+        let (partition, config) = (&topic.partitions[0], &topic.config);
+        assert_eq!((partition.leader, &partition.replicas[..]), (Some(NodeId(2)), &[NodeId(2)][..]));
+        assert_eq!((partition.leader_epoch.0, partition.is_reassigning()), (7 + EPOCHS_SKIPPED, false));
+        assert_eq!((config.min_insync_replicas, partition.in_sync_min(config)), (2, 1));
+        assert_eq!((config.storage.as_str(), config.retention_ms), ("segment", None));
+        assert_eq!((image.drained().len(), image.default_replication_factor()), (0, 1));
+        assert_eq!(image.broker_config(NodeId(2)).connections_max, Some(2));
+        let names: Vec<_> = left_out.iter().map(|(_, name)| name.as_str()).collect();
+        assert_eq!(names, [STORAGE, "max.connections", DRAIN, DEFAULT_REPLICAS]);
+    }
+
+    #[test]
+    fn retention_can_be_switched_off() {
+        let image = backup().restored(&NewBroker { keeps_all_records: true, ..BROKER }).expect("consistent").image;
+        assert!(RETENTION.iter().all(|name| image.overrides(&topic("t"))[*name] == "-1"));
+    }
+}

@@ -1,0 +1,213 @@
+//! Deleted topics and lower retentions that are undone.
+
+use super::*;
+use crate::metadata::features::GROUPS_SINCE;
+use crate::metadata::image::ConfigResource;
+use crate::metadata::records::METADATA_VERSION;
+use crate::metadata::undo::{Command, Hidden, Restore, UNDO};
+use crate::time::Timestamp;
+
+const DAY: i64 = 24 * 3_600_000;
+const PLAIN: Restore = Restore { replaces: false, allows_loss: false };
+const WITH_LOSS: Restore = Restore { allows_loss: true, ..PLAIN };
+
+impl Cluster {
+    fn with_undo(ids: &[i32]) -> Self {
+        let mut cluster = Cluster::of(ids);
+        cluster.set_level(METADATA_VERSION, GROUPS_SINCE, UpdateKind::Upgrade).expect("supported");
+        cluster.set_level(UNDO, 1, UpdateKind::Upgrade).expect("supported");
+        cluster
+    }
+
+    fn set_level(&mut self, name: &str, level: i16, kind: UpdateKind) -> Result<(), UpdateFeaturesError> {
+        let update = FeatureUpdate { name: name.into(), level, kind };
+        self.carry_out(update_features(&self.image, &BTreeSet::new(), &[update])?);
+        Ok(())
+    }
+
+    /// Also checks that a snapshot has everything.
+    fn carry_out_and_compare<R>(&mut self, decision: Decision<R>) -> R {
+        let reply = self.carry_out(decision);
+        self.check_replay(Some((&self.image, self.entries.len())));
+        reply
+    }
+
+    fn delete(&mut self, name: &str, at: i64) {
+        let deletion = delete_topics(&self.image, &[TopicRef { name: Some(name.into()), id: TopicId::NONE }]);
+        let reply = self.carry_out_and_compare(keep_deleted_topics(&self.image, deletion, Timestamp(at)));
+        assert!(reply[0].is_ok() && self.image.topic(name).is_none());
+    }
+
+    fn command(&mut self, name: &str, command: Command) -> Result<(), UndoError> {
+        let decision = crate::metadata::controller::undo(&self.image, &[(name.into(), command)], Timestamp(50));
+        self.carry_out_and_compare(decision).remove(0)
+    }
+
+    /// Changes a topic, or the default if the name is empty.
+    fn alter_at(&mut self, topic: &str, name: &str, value: &str, at: i64) {
+        let resource = AlterResource { kind: if topic.is_empty() { 4 } else { 2 }, name: topic.into() };
+        let alteration =
+            ResourceAlteration { resource, configs: vec![(name.into(), AlterOp::Set(Some(value.into())))] };
+        let decision = alter_configs(&self.image, &[alteration], SuperUsers::Any);
+        assert_eq!(self.carry_out_and_compare(keep_removed_records(&self.image, decision, Timestamp(at)))[0].1, Ok(()));
+    }
+
+    fn restorable(&self) -> BTreeSet<TopicId> {
+        self.image.restorable().map(|kept| kept.topic.id).collect()
+    }
+
+    fn own_configs(&self, topic: &str) -> Vec<String> {
+        let own = self.image.overrides(&ConfigResource::Topic(topic.into()));
+        own.iter().map(|(name, value)| format!("{name}={value}")).collect()
+    }
+}
+
+#[test]
+fn a_restored_topic_has_its_configuration_and_replicas_in_a_later_epoch() {
+    let mut cluster = Cluster::with_undo(&[1, 2, 3]);
+    let log = cluster.one(&[2, 3, 1], MIN_2);
+    cluster.in_sync(log, &[2, 3]);
+    let before = cluster.state(log).clone();
+    cluster.delete("t0", 0);
+    assert!(cluster.own_configs("t0").is_empty() && cluster.image.partitions_count() == 0);
+    let restore = Command::Restore(log.topic, PLAIN);
+    assert_eq!(cluster.command("other", restore.clone()), Err(UndoError::NotKept("other".into())));
+    for _repeated in 0..2 {
+        assert_eq!(cluster.command("t0", restore.clone()), Ok(()));
+    }
+    let after = cluster.state(log);
+    assert_eq!((after.leader, &after.isr, after.unclean_epoch), (before.leader, &before.isr, None));
+    let restored = cluster.image.topic("t0").expect("restored").undo.marks_of(0).restored.expect("marked");
+    assert!(before.leader_epoch < restored && restored <= after.leader_epoch);
+    assert_eq!(cluster.own_configs("t0"), ["min.insync.replicas=2"]);
+    assert_eq!(cluster.set_level(UNDO, 0, UpdateKind::SafeDowngrade), Err(UpdateFeaturesError::HasUndo));
+}
+
+#[test]
+fn a_deletion_is_final_without_the_feature_or_the_time_and_for_internal_topics() {
+    let mut cluster = Cluster::of(&[1]);
+    cluster.one(&[1], &[]);
+    cluster.alter_at("t0", "retention.ms", "1", 0);
+    cluster.delete("t0", 0);
+    assert!(cluster.entries.iter().flatten().all(|record| !matches!(record, Record::Undo(_))));
+    let mut cluster = Cluster::with_undo(&[1]);
+    cluster.topic("__consumer_offsets", &[&[1]], &[]);
+    cluster.topic("secret", &[&[1]], &[("chronik.undo.ms", "0")]);
+    for name in ["__consumer_offsets", "secret"] {
+        cluster.alter_at(name, "retention.ms", "1", 0);
+        assert!(cluster.restorable().is_empty());
+        cluster.delete(name, 0);
+    }
+    assert!(cluster.restorable().is_empty());
+}
+
+#[test]
+fn a_name_can_be_deleted_several_times_and_is_only_taken_on_request() {
+    let mut cluster = Cluster::with_undo(&[1]);
+    let first = cluster.topic("a.b", &[&[1]], &[("segment.ms", "5")]);
+    cluster.delete("a.b", 10);
+    let second = cluster.topic("a.b", &[&[1], &[1]], &[]);
+    assert!(cluster.own_configs("a.b").is_empty());
+    assert_eq!(cluster.command("a.b", Command::Restore(first, PLAIN)), Err(UndoError::NameTaken("a.b".into())));
+    assert_eq!(cluster.command("a.b", Command::Restore(first, Restore { replaces: true, ..PLAIN })), Ok(()));
+    assert_eq!((cluster.own_configs("a.b"), cluster.restorable()), (vec!["segment.ms=5".into()], [second].into()));
+    assert_eq!(cluster.command("a.b", Command::Erase(first)), Ok(()));
+    assert!(cluster.image.topic("a.b").is_some(), "only deleted topics are erased");
+    cluster.delete("a.b", 60);
+    cluster.topic("a_b", &[&[1]], &[]);
+    assert!(matches!(cluster.command("a.b", Command::Restore(first, PLAIN)), Err(UndoError::Collides { .. })));
+    for (now, left) in [(DAY + 49, vec![first, second]), (DAY + 50, vec![first])] {
+        cluster.carry_out_and_compare(erase_expired(&cluster.image, Timestamp(now)));
+        assert_eq!(cluster.restorable(), left.into_iter().collect());
+    }
+    cluster.alter_at("", "chronik.undo.ms", "0", 0);
+    cluster.carry_out_and_compare(erase_expired(&cluster.image, Timestamp(60)));
+    assert!(cluster.restorable().is_empty(), "a lower default applies to deleted topics");
+}
+
+#[test]
+fn replicas_that_have_lost_records_meanwhile_are_not_elected() {
+    for loss in 0..4 {
+        let mut cluster = Cluster::with_undo(&[1, 2, 3]);
+        let log = cluster.one(&[1, 2, 3], &[("chronik.durability", "replicated")]);
+        cluster.in_sync(log, &[1, 2]);
+        cluster.delete("t0", 0);
+        cluster.fence(&[1, 2]);
+        let start = match loss {
+            0 => Start { directory: 9, ..CLEAN },
+            1 => Start { lost: Lost { missing: vec![log], ..Lost::NOTHING }, ..CLEAN },
+            2 => Start { lost: Lost { damaged: vec![log], ..Lost::NOTHING }, ..CLEAN },
+            _ => CRASHED,
+        };
+        cluster.up(1, start);
+        let refused = cluster.command("t0", Command::Restore(log.topic, PLAIN)).expect_err("node 2 is down");
+        assert!(refused.to_string().contains("Start node 2,"), "{refused}");
+        assert!(cluster.image.topic("t0").is_none());
+        cluster.up(2, CLEAN);
+        assert_eq!(cluster.command("t0", Command::Restore(log.topic, PLAIN)), Ok(()));
+        let state = cluster.state(log);
+        assert_eq!((state.leader, &state.isr, state.unclean_epoch), (Some(NodeId(2)), &nodes(&[2]), None), "{loss}");
+    }
+}
+
+#[test]
+fn a_restore_that_loses_records_must_be_allowed_and_is_an_unclean_election() {
+    let mut cluster = Cluster::with_undo(&[1, 2, 3]);
+    let (alone, shared) = (cluster.one(&[1], &[]), cluster.one(&[2, 3], &[("unclean.leader.election.enable", "true")]));
+    let gone = cluster.one(&[2], &[]);
+    cluster.in_sync(shared, &[2]);
+    ["t0", "t1", "t2"].into_iter().for_each(|name| cluster.delete(name, 0));
+    cluster.up(1, Start { lost: Lost { missing: vec![alone], ..Lost::NOTHING }, ..CLEAN });
+    cluster.carry_out(unregister_broker(&cluster.image, NodeId(2)).expect("registered"));
+    for (name, log, replica) in [("t0", alone, 1), ("t1", shared, 3)] {
+        assert!(matches!(cluster.command(name, Command::Restore(log.topic, PLAIN)), Err(UndoError::WouldLose { .. })));
+        assert_eq!(cluster.command(name, Command::Restore(log.topic, WITH_LOSS)), Ok(()));
+        let state = cluster.state(log);
+        assert_eq!((&state.replicas, state.unclean_epoch), (&nodes(&[replica]), Some(state.leader_epoch)));
+    }
+    assert_eq!(cluster.command("t2", Command::Restore(gone.topic, WITH_LOSS)), Err(UndoError::NoReplicas(0)));
+}
+
+#[test]
+fn the_oldest_topics_are_erased_beyond_the_limit() {
+    let mut cluster = Cluster::with_undo(&[1]);
+    let half: Vec<&[i32]> = vec![&[1]; KEPT_PARTITIONS_MAX / 2];
+    let ids = [("a", &half[..1]), ("b", &half[..]), ("c", &half[..])].map(|(name, of)| cluster.topic(name, of, &[]));
+    cluster.delete("a", 1);
+    cluster.delete("b", 2);
+    assert_eq!(cluster.restorable(), [ids[0], ids[1]].into());
+    cluster.delete("c", 3);
+    assert_eq!(cluster.restorable(), [ids[1], ids[2]].into());
+}
+
+#[test]
+fn a_lower_retention_is_undone_up_to_the_highest_former_limits() {
+    let mut cluster = Cluster::with_undo(&[1]);
+    let id = cluster.topic("t", &[&[1]], &[("cleanup.policy", "compact"), ("retention.bytes", "900")]);
+    cluster.alter_at("t", "retention.bytes", "800", 0);
+    assert!(cluster.restorable().is_empty(), "the limit has no effect");
+    cluster.alter_at("t", "cleanup.policy", "delete", 1);
+    cluster.alter_at("t", "retention.ms", "1000", 2);
+    cluster.alter_at("t", "retention.bytes", "5000", 3);
+    assert_eq!(cluster.image.restorable().map(|kept| kept.until().0).collect::<Vec<_>>(), [DAY + 2]);
+    let hidden = |below| Hidden { epoch: LeaderEpoch(0), below: Offset(below) };
+    let hidden_now = |cluster: &Cluster| cluster.image.topic("t").expect("it exists").undo.marks_of(0).hidden;
+    for below in [40, 30] {
+        assert_eq!(cluster.command("t", Command::Hide(id, vec![(0, hidden(below)), (7, hidden(1))])), Ok(()));
+        assert_eq!(hidden_now(&cluster), Some(hidden(40)), "the start never decreases");
+    }
+    assert_eq!(cluster.command("t", Command::RestoreRecords(id)), Ok(()));
+    assert_eq!(cluster.own_configs("t"), ["cleanup.policy=compact", "retention.bytes=5000"]);
+    assert_eq!(cluster.command("t", Command::Hide(id, vec![(0, hidden(50))])), Ok(()));
+    assert_eq!(hidden_now(&cluster), None, "a late request hides nothing");
+
+    cluster.alter_at("t", "cleanup.policy", "delete", 4);
+    assert_eq!(cluster.command("t", Command::Hide(id, vec![(0, hidden(60))])), Ok(()));
+    assert_eq!(cluster.command("t", Command::EraseRecords(id)), Ok(()));
+    assert_eq!(cluster.command("t", Command::RestoreRecords(id)), Err(UndoError::NotKept("t".into())));
+    assert_eq!(hidden_now(&cluster), Some(hidden(60)), "erased records stay hidden");
+
+    cluster.alter_at("", "log.retention.ms", "1000", 5);
+    assert_eq!(cluster.command("t", Command::RestoreRecords(id)), Ok(()));
+    assert!(cluster.own_configs("t").contains(&"retention.ms=604800000".to_owned()), "the default is too low now");
+}

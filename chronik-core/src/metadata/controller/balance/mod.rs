@@ -1,0 +1,160 @@
+//! Plans moves that balance the racks, the disks and the traffic of leaders, in this order.
+//!
+//! [`propose`] is a function of the metadata and of each node's [`Load`]. It changes each partition at most once, and none
+//! that an earlier plan has changed in the same way and that still rests ([`Image::resting`]).
+//! [`Balancer`] decides when the controller starts a plan by itself: after the configuration `chronik.rebalance` or the key
+//! `cluster.rebalance`. All its waiting times are multiples of `cluster.rebalance_interval_ms`, so tests shorten that key.
+//!
+//! - [`model`]: the cluster as the planned steps leave it.
+//! - [`disks`]: copies, for racks and disks. [`leaders`]: changes of preferred leaders, which copy nothing.
+//! - [`schedule`]: the [`Balancer`].
+
+mod disks;
+mod leaders;
+mod model;
+mod schedule;
+
+pub use schedule::{Action, Balancer, ON_REQUEST, start_plan};
+
+use super::moves::NoRebalance;
+use crate::ids::{LogId, NodeId};
+use crate::metadata::image::Image;
+use crate::metadata::rebalancing::{Plan, STEPS_MAX, Step};
+use model::Model;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The maximum number of steps of a proposal. It limits the time for planning.
+const PROPOSED_MAX: usize = 10_000;
+
+/// What a node reports.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Load {
+    pub release: String,
+    /// `None` if the default storage engine has no device.
+    pub device: Option<Device>,
+    /// Without empty and idle replicas.
+    pub replicas: Vec<ReplicaLoad>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Device {
+    pub total: u64,
+    pub used: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaLoad {
+    pub log: LogId,
+    /// The bytes on the [`Device`].
+    pub bytes: u64,
+    /// Average bytes per second that producers write to this replica as the leader. The average fades after the leadership
+    /// has moved, so the sum over all replicas is that of the partition.
+    pub written: u64,
+    /// The same for consumers.
+    pub read: u64,
+}
+
+pub type Loads = BTreeMap<NodeId, Load>;
+
+/// Which imbalances a proposal corrects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Scope {
+    /// The difference between disks, in percentage points, above which replicas move. `None`: no copies at all.
+    pub spread_above: Option<u64>,
+    /// Leaders change if a node has this many bytes per second more than the mean, and 1.25 times the mean. `None`: never.
+    pub traffic_above: Option<u64>,
+}
+
+/// Why a step is proposed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    Racks,
+    FullDisk,
+    Disks,
+    Traffic,
+}
+
+impl Reason {
+    pub fn name(self) -> &'static str {
+        match self {
+            Reason::Racks => "racks",
+            Reason::FullDisk => "full disk",
+            Reason::Disks => "disks",
+            Reason::Traffic => "traffic",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Proposed {
+    pub log: LogId,
+    pub step: Step,
+    /// The node that gives up the replica or the leadership.
+    pub from: NodeId,
+    /// The bytes to copy.
+    pub bytes: u64,
+    /// The bytes per second that go to another leader.
+    pub traffic: u64,
+    pub reason: Reason,
+}
+
+/// A node's share, before or after a plan.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Share {
+    pub device: Option<Device>,
+    /// Bytes per second of the partitions whose preferred leader it is.
+    pub traffic: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Proposal {
+    /// The most urgent first.
+    pub steps: Vec<Proposed>,
+    /// Each node before and after all steps.
+    pub nodes: BTreeMap<NodeId, [Share; 2]>,
+    /// What the steps cannot correct, with remedies.
+    pub advice: Vec<String>,
+    /// Whether the traffic is above [`Scope::traffic_above`] before any step.
+    pub is_traffic_skewed: bool,
+}
+
+impl Proposal {
+    /// The first steps, as many as a running plan can have.
+    pub fn plan(&self) -> Plan {
+        Plan(self.steps.iter().take(STEPS_MAX).map(|proposed| (proposed.log, proposed.step)).collect())
+    }
+}
+
+/// Checks that all nodes have reported, with the same release.
+pub fn check_loads(image: &Image, loads: &Loads) -> Result<(), NoRebalance> {
+    let silent: BTreeSet<NodeId> = image.brokers().keys().copied().filter(|node| !loads.contains_key(node)).collect();
+    if !silent.is_empty() {
+        return Err(NoRebalance::NoLoad(silent));
+    }
+    match loads.values().zip(loads.values().skip(1)).all(|(one, next)| one.release == next.release) {
+        true => Ok(()),
+        false => Err(NoRebalance::ReleasesDiffer),
+    }
+}
+
+/// Proposes steps for a cluster in which no replicas move.
+pub fn propose(image: &Image, loads: &Loads, scope: &Scope) -> Proposal {
+    let mut model = Model::new(image, loads);
+    let (before, mut advice) = (model.shares(), Vec::new());
+    let is_skewed = |model: &Model<'_>| scope.traffic_above.is_some_and(|above| leaders::is_skewed(model, above));
+    let is_traffic_skewed = is_skewed(&model);
+    if let Some(spread_above) = scope.spread_above {
+        disks::spread_over_racks(&mut model);
+        disks::level(&mut model, spread_above);
+        advice.extend(disks::advice(&model));
+    }
+    if is_skewed(&model) {
+        leaders::level(&mut model);
+    }
+    if is_skewed(&model) {
+        advice.push(leaders::advice(&model));
+    }
+    let shares = before.into_iter().zip(model.shares());
+    let nodes = model.nodes.iter().zip(shares).map(|(node, (before, after))| (node.id, [before, after])).collect();
+    Proposal { steps: model.steps, nodes, advice, is_traffic_skewed }
+}

@@ -1,0 +1,99 @@
+//! Keeps deleted topics and removed records, restores them, and erases them ([`crate::metadata::undo`]).
+//!
+//! - [`topics`]: deleted topics.
+//! - [`retention`]: records that a lower retention has removed.
+
+mod retention;
+mod topics;
+
+pub use retention::keep_removed_records;
+pub use topics::{KEPT_CONFIG_BYTES_MAX, KEPT_PARTITIONS_MAX, keep_deleted_topics};
+
+use super::draft::Draft;
+use super::{AlterConfigError, Decision};
+use crate::metadata::image::{Image, Topic};
+use crate::metadata::records::{Record, TopicDeletedRecord};
+use crate::metadata::undo::{Command, UNDO, Undo};
+use crate::time::Timestamp;
+
+/// Why a command was refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UndoError {
+    #[error("Nothing is kept of topic '{0}' with this id. `chronik topic list --deleted` shows what can be restored.")]
+    NotKept(String),
+    #[error(
+        "Another topic has the name '{0}' now, perhaps because a client has created it automatically. With --replace it is \
+         deleted, and can be restored in turn."
+    )]
+    NameTaken(String),
+    #[error("Topic '{name}' collides with the existing topic '{existing}'. Delete that one first.")]
+    Collides { name: String, existing: String },
+    #[error("{0}")]
+    TooManyPartitions(String),
+    #[error(
+        "{partitions} no running replica that is known to have all records. {remedy} With --allow-loss the topic is restored \
+         now, with the records of the running replicas."
+    )]
+    WouldLose { partitions: String, remedy: String },
+    #[error(
+        "All nodes that had partition {0} have left the cluster. The topic can be restored if one of them returns."
+    )]
+    NoReplicas(i32),
+    #[error("The former retention cannot be set: {0}")]
+    Config(#[from] AlterConfigError),
+}
+
+/// Carries out commands, each for the topic with this name. Returns their results in order.
+pub fn undo(image: &Image, commands: &[(String, Command)], now: Timestamp) -> Decision<Vec<Result<(), UndoError>>> {
+    let mut draft = Draft::new(image);
+    let mut reply = Vec::with_capacity(commands.len());
+    for (name, command) in commands {
+        let records = decide(draft.image(), name, command, now);
+        reply.push(records.map(|records| records.into_iter().for_each(|record| draft.push(record))));
+    }
+    draft.decide(reply)
+}
+
+/// A command may be repeated, so one whose result holds already succeeds.
+fn decide(image: &Image, name: &str, command: &Command, now: Timestamp) -> Result<Vec<Record>, UndoError> {
+    // The client's rights were checked for the name.
+    let topic = image.existing_or_kept(command.topic()).filter(|topic| *topic.name == *name);
+    let deleted = topic.filter(|topic| topic.undo.deleted.is_some());
+    let lowered = topic.filter(|_| deleted.is_none()).and_then(|topic| Some((topic, topic.undo.lowered?)));
+    let not_kept = || UndoError::NotKept(name.to_owned());
+    match command {
+        Command::Restore(_, how) => match deleted {
+            Some(topic) => topics::restore(image, topic, *how, now),
+            None => topic.map(|_| Vec::new()).ok_or_else(not_kept),
+        },
+        Command::RestoreRecords(_) => {
+            let (topic, lowered) = lowered.ok_or_else(not_kept)?;
+            retention::restore(image, topic, lowered)
+        }
+        Command::Erase(_) => Ok(deleted.map(|topic| erase(topic)).into_iter().collect()),
+        Command::EraseRecords(_) => Ok(lowered.map(|(topic, _)| erase(topic)).into_iter().collect()),
+        Command::Hide(_, hidden) => {
+            Ok(lowered.and_then(|(topic, _)| retention::hide(topic, hidden)).into_iter().collect())
+        }
+    }
+}
+
+/// The record that makes a topic's deletion final, or else its lower retention. The leaders then delete the hidden records.
+fn erase(topic: &Topic) -> Record {
+    match topic.undo.deleted {
+        Some(_) => Record::TopicDeleted(TopicDeletedRecord { topic_id: topic.id.0.to_vec() }),
+        None => Undo { lowered: None, ..Undo::clone(&topic.undo) }.to_record(topic.id),
+    }
+}
+
+/// Erases what was kept for its whole time. Replies with the names of the topics.
+pub fn erase_expired(image: &Image, now: Timestamp) -> Decision<Vec<String>> {
+    let expired = image.restorable().filter(|kept| kept.until() <= now).take(KEPT_PARTITIONS_MAX);
+    let (records, names) = expired.map(|kept| (erase(kept.topic), kept.topic.name.to_string())).unzip();
+    Decision::new(records, names)
+}
+
+/// Whether anything is kept of this topic. Coordinators could not use an earlier state of their topics.
+fn has_undo(image: &Image, topic: &Topic) -> bool {
+    image.feature_level(UNDO) > 0 && topic.config.undo_ms > 0 && !topic.internal
+}

@@ -1,0 +1,143 @@
+//! Keeps deleted topics, and restores them.
+//!
+//! The partitions of a deleted topic are like those whose brokers have all stopped: they have no leader, and the replicas
+//! with all committed records are eligible. A broker that registers with a lost log loses this place. So a restore elects by
+//! the usual rules, in a later leader epoch.
+
+use super::{UndoError, erase, has_undo};
+use crate::ids::{LogId, NodeId, TopicId};
+use crate::metadata::controller::draft::Draft;
+use crate::metadata::controller::partition_state::Lead;
+use crate::metadata::controller::{Decision, PARTITIONS_PER_REQUEST_MAX, no_room};
+use crate::metadata::image::{ConfigResource, Image, Partition, Topic};
+use crate::metadata::names;
+use crate::metadata::records::{Record, TopicDeletedRecord};
+use crate::metadata::topic_config::Durability;
+use crate::metadata::undo::{Restore, Undo};
+use crate::problems::words;
+use crate::time::Timestamp;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The partitions of all deleted topics that are kept. As many as one request can create or restore. A node of a cluster
+/// checks their logs at each start.
+pub const KEPT_PARTITIONS_MAX: usize = PARTITIONS_PER_REQUEST_MAX;
+/// The size of their configurations, which are part of each snapshot of the metadata.
+pub const KEPT_CONFIG_BYTES_MAX: usize = 1 << 20;
+
+/// What deleted topics use of the limits.
+#[derive(Default)]
+struct Used {
+    partitions: usize,
+    config_bytes: usize,
+}
+
+impl Used {
+    /// Adds a topic if it is within the limits then.
+    fn add(&mut self, topic: &Topic, configs: &BTreeMap<String, String>) -> bool {
+        let bytes: usize = configs.iter().map(|(name, value)| topic.name.len() + name.len() + value.len()).sum();
+        let sum =
+            Self { partitions: self.partitions + topic.partitions.len(), config_bytes: self.config_bytes + bytes };
+        let fits = sum.partitions <= KEPT_PARTITIONS_MAX && sum.config_bytes <= KEPT_CONFIG_BYTES_MAX;
+        if fits {
+            *self = sum;
+        }
+        fits
+    }
+}
+
+/// Changes a decision of [`crate::metadata::controller::delete_topics`], so that the topics can be restored. Beyond the limits,
+/// those that were deleted first are erased.
+pub fn keep_deleted_topics<R>(image: &Image, decision: Decision<R>, now: Timestamp) -> Decision<R> {
+    let (mut draft, mut used) = (Draft::new(image), Used::default());
+    for record in decision.records {
+        let topic = match &record {
+            Record::TopicDeleted(deleted) => deleted.topic_id[..].try_into().ok().map(TopicId),
+            _ => None,
+        };
+        let topic = topic.and_then(|id| image.topic_by_id(id)).filter(|topic| {
+            has_undo(image, topic) && used.add(topic, image.overrides(&ConfigResource::Topic(topic.name.to_string())))
+        });
+        let Some(topic) = topic else {
+            draft.push(record);
+            continue;
+        };
+        draft.push(Undo { deleted: Some(now), ..Undo::clone(&topic.undo) }.to_record(topic.id));
+        for (partition, state) in (0..).zip(&topic.partitions) {
+            // The default durability may change before the restore.
+            let target = Partition { unsynced: state.is_unsynced(&topic.config), ..state.clone() };
+            draft.update_from(LogId { topic: topic.id, partition }, target, None, Lead::Keep);
+        }
+    }
+    let mut earlier: Vec<_> = image.kept.values().filter(|_| used.partitions > 0).collect();
+    earlier.sort_by_key(|kept| std::cmp::Reverse(kept.topic.undo.deleted));
+    let beyond = earlier.into_iter().skip_while(|kept| used.add(&kept.topic, &kept.configs));
+    beyond.for_each(|kept| draft.push(erase(&kept.topic)));
+    draft.decide(decision.reply)
+}
+
+pub(super) fn restore(image: &Image, topic: &Topic, how: Restore, now: Timestamp) -> Result<Vec<Record>, UndoError> {
+    let name = topic.name.to_string();
+    let key = names::collision_key(&name);
+    let collides = |other: &str| *other != *name && other.len() == name.len() && names::collision_key(other) == key;
+    if let Some(other) = image.topics().find(|other| collides(&other.name)) {
+        return Err(UndoError::Collides { name, existing: other.name.to_string() });
+    }
+    let mut draft = Draft::new(image);
+    if let Some(present) = image.topic(&name) {
+        if !how.replaces {
+            return Err(UndoError::NameTaken(name));
+        }
+        // The restored topic makes room for the replaced one.
+        let mut others = Draft::new(image);
+        others.push(erase(topic));
+        let deletion = Record::TopicDeleted(TopicDeletedRecord { topic_id: present.id.0.to_vec() });
+        let replaced = keep_deleted_topics(others.image(), Decision::new(vec![deletion], ()), now);
+        replaced.records.into_iter().for_each(|record| draft.push(record));
+    }
+    if topic.partitions.len() > draft.image().partitions_left() {
+        return Err(UndoError::TooManyPartitions(no_room(draft.image())));
+    }
+    let mut undo = Undo { deleted: None, ..Undo::clone(&topic.undo) };
+    for (partition, state) in (0..).zip(&topic.partitions) {
+        undo.marks.entry(partition).or_default().restored = Some(state.leader_epoch);
+    }
+    draft.push(undo.to_record(topic.id));
+    let (mut incomplete, mut awaited) = (Vec::new(), BTreeSet::new());
+    for (partition, was) in (0..).zip(&topic.partitions) {
+        let target = with_present_replicas(image, topic, was).ok_or(UndoError::NoReplicas(partition))?;
+        let lead = if how.allows_loss { Lead::AnyReplica } else { Lead::Keep };
+        draft.update_from(LogId { topic: topic.id, partition }, target, None, lead);
+        let is = draft.image().partition(topic.id, partition);
+        if !is.is_some_and(|is| is.leader.is_some() && is.unclean_epoch == was.unclean_epoch) {
+            incomplete.push(format!("{name}-{partition}"));
+            awaited.extend(&was.elr);
+        }
+    }
+    if incomplete.is_empty() || how.allows_loss {
+        return Ok(draft.decide(()).records);
+    }
+    let remedy = match awaited.is_empty() {
+        true => "All replicas may have lost records.".to_owned(),
+        false => format!("Start {}, and repeat the command.", words::nodes(&awaited)),
+    };
+    Err(UndoError::WouldLose { partitions: words::have(&incomplete), remedy })
+}
+
+/// The state that a restored partition starts from: without the nodes that have left the cluster, and with all eligible
+/// replicas in sync, since nothing was committed without them. `None` if no replica is left.
+fn with_present_replicas(image: &Image, topic: &Topic, was: &Partition) -> Option<Partition> {
+    let present = |nodes: &[NodeId]| nodes.iter().copied().filter(|node| image.broker(*node).is_some()).collect();
+    let mut is = Partition {
+        replicas: present(&was.replicas),
+        isr: present(&was.elr),
+        adding: present(&was.adding),
+        removing: present(&was.removing),
+        unsynced: was.unsynced && topic.config.durability == Durability::Fsync,
+        ..was.clone()
+    };
+    if is.replicas != was.replicas {
+        // A reassignment could otherwise end with fewer replicas than it began with.
+        is.removing.clear();
+    }
+    is.replicas.iter().any(|node| !is.adding.contains(node)).then_some(is)
+}

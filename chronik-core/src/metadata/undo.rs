@@ -1,0 +1,270 @@
+//! What is kept so that the deletion of a topic, or a lower retention, can be undone.
+//!
+//! **A deleted topic** leaves the topics of the image and becomes a [`KeptTopic`]. No broker serves its partitions, but
+//! the controller still tracks which replicas have all their records.
+//!
+//! **A lower retention** is noted with the former limits ([`Lowered`]). Records that only the new limits remove stay in the
+//! logs, and clients see a log that starts after them ([`Hidden`]). This offset is in the metadata, so that all replicas
+//! agree on it.
+//!
+//! The decisions are in [`super::controller`].
+
+mod command;
+
+pub use command::{Command, NotACommand, Restore};
+
+use super::apply::{ApplyError, Change, Delta};
+use super::image::{ConfigResource, Image, Topic};
+use super::records::Record;
+use super::topic_config::{CleanupPolicy, TopicConfig};
+use crate::ids::{LeaderEpoch, Offset, TopicId};
+use crate::partition::retention::Retention;
+use crate::time::Timestamp;
+use prost::Message;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The feature without which nothing is kept. Also the name under which IncrementalAlterConfigs takes a [`Command`], and
+/// DescribeConfigs lists what can be restored.
+pub const UNDO: &str = "chronik.undo";
+
+/// The undo state of a topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Undo {
+    pub deleted: Option<Timestamp>,
+    pub lowered: Option<Lowered>,
+    /// By partition. Has no empty values.
+    pub marks: BTreeMap<i32, Marks>,
+}
+
+/// The limits that a topic had before they were lowered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lowered {
+    /// The last time that they were lowered.
+    pub at: Timestamp,
+    pub retention: Retention,
+    pub policy: CleanupPolicy,
+}
+
+impl Lowered {
+    /// The limits beyond which records are not kept either.
+    pub fn limits(&self) -> Retention {
+        if self.policy.delete { self.retention } else { Retention::default() }
+    }
+}
+
+/// What the replicas of one partition must know.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Marks {
+    pub hidden: Option<Hidden>,
+    /// All records of earlier leader epochs were written before the topic was deleted. Transactions that are open since
+    /// then have missed their markers, so the leader aborts them.
+    pub restored: Option<LeaderEpoch>,
+}
+
+/// The records of a partition that clients do not see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Hidden {
+    /// Records of later leader epochs are not hidden. They have offsets below `below` only if the log has lost records.
+    pub epoch: LeaderEpoch,
+    pub below: Offset,
+}
+
+/// A deleted topic that can be restored.
+#[derive(Clone, Debug, PartialEq)]
+pub struct KeptTopic {
+    pub topic: Arc<Topic>,
+    /// The configurations that were set for it.
+    pub configs: Arc<BTreeMap<String, String>>,
+}
+
+/// A deleted topic, or the records that a lower retention has removed from a topic.
+#[derive(Clone, Copy, Debug)]
+pub struct Restorable<'a> {
+    pub topic: &'a Arc<Topic>,
+    pub since: Timestamp,
+}
+
+impl Restorable<'_> {
+    pub fn is_topic(&self) -> bool {
+        self.topic.undo.deleted.is_some()
+    }
+
+    /// When it is erased at the latest.
+    pub fn until(&self) -> Timestamp {
+        Timestamp(self.since.0.saturating_add(self.topic.config.undo_ms))
+    }
+
+    /// The command that erases it.
+    pub fn erase(&self) -> Command {
+        if self.is_topic() { Command::Erase(self.topic.id) } else { Command::EraseRecords(self.topic.id) }
+    }
+}
+
+/// The complete [`Undo`] of a topic. With `deleted_ms` it deletes an existing topic, and without it restores a deleted one.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct UndoRecord {
+    #[prost(bytes = "vec", tag = "1")]
+    pub topic_id: Vec<u8>,
+    #[prost(int64, optional, tag = "2")]
+    pub deleted_ms: Option<i64>,
+    #[prost(message, optional, tag = "3")]
+    pub lowered: Option<LoweredRecord>,
+    #[prost(message, repeated, tag = "4")]
+    pub marks: Vec<MarksRecord>,
+}
+
+/// See [`Lowered`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct LoweredRecord {
+    #[prost(int64, tag = "1")]
+    pub at_ms: i64,
+    #[prost(int64, optional, tag = "2")]
+    pub retention_ms: Option<i64>,
+    #[prost(uint64, optional, tag = "3")]
+    pub retention_bytes: Option<u64>,
+    #[prost(bool, tag = "4")]
+    pub deletes: bool,
+    #[prost(bool, tag = "5")]
+    pub compacts: bool,
+}
+
+/// See [`Marks`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct MarksRecord {
+    #[prost(int32, tag = "1")]
+    pub partition: i32,
+    #[prost(int64, optional, tag = "2")]
+    pub hidden_below: Option<i64>,
+    #[prost(int32, tag = "3")]
+    pub hidden_epoch: i32,
+    #[prost(int32, optional, tag = "4")]
+    pub restored_epoch: Option<i32>,
+}
+
+impl Undo {
+    pub fn marks_of(&self, partition: i32) -> Marks {
+        self.marks.get(&partition).copied().unwrap_or_default()
+    }
+
+    pub(super) fn to_record(&self, topic: TopicId) -> Record {
+        let lowered = self.lowered.map(|Lowered { at, retention, policy }| LoweredRecord {
+            at_ms: at.0,
+            retention_ms: retention.age_ms_max,
+            retention_bytes: retention.bytes_max,
+            deletes: policy.delete,
+            compacts: policy.compact,
+        });
+        let marks = self.marks.iter().filter(|(_, marks)| **marks != Marks::default());
+        let marks = marks.map(|(partition, marks)| MarksRecord {
+            partition: *partition,
+            hidden_below: marks.hidden.map(|hidden| hidden.below.0),
+            hidden_epoch: marks.hidden.map_or(0, |hidden| hidden.epoch.0),
+            restored_epoch: marks.restored.map(|epoch| epoch.0),
+        });
+        let deleted_ms = self.deleted.map(|at| at.0);
+        Record::Undo(UndoRecord { topic_id: topic.0.to_vec(), deleted_ms, lowered, marks: marks.collect() })
+    }
+
+    fn of_record(record: &UndoRecord) -> Self {
+        let lowered = record.lowered.as_ref().map(|lowered| Lowered {
+            at: Timestamp(lowered.at_ms),
+            retention: Retention { age_ms_max: lowered.retention_ms, bytes_max: lowered.retention_bytes },
+            policy: CleanupPolicy { delete: lowered.deletes, compact: lowered.compacts },
+        });
+        let marks = record.marks.iter().map(|marks| {
+            let epoch = LeaderEpoch(marks.hidden_epoch);
+            let hidden = marks.hidden_below.map(|below| Hidden { epoch, below: Offset(below) });
+            (marks.partition, Marks { hidden, restored: marks.restored_epoch.map(LeaderEpoch) })
+        });
+        Self { deleted: record.deleted_ms.map(Timestamp), lowered, marks: marks.collect() }
+    }
+}
+
+impl TopicConfig {
+    /// `retention.ms` and `retention.bytes`, whatever the cleanup policy is.
+    pub fn retention(&self) -> Retention {
+        Retention { age_ms_max: self.retention_ms, bytes_max: self.retention_bytes }
+    }
+}
+
+impl Image {
+    /// The deleted topics that can be restored.
+    pub fn kept_topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.kept.values().map(|kept| &kept.topic)
+    }
+
+    pub fn kept_topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
+        self.kept.get(&id).map(|kept| &kept.topic)
+    }
+
+    /// A topic that exists or can be restored.
+    pub fn existing_or_kept(&self, id: TopicId) -> Option<&Arc<Topic>> {
+        self.topic_by_id(id).or_else(|| self.kept_topic(id))
+    }
+
+    /// Everything that can be restored, in no particular order.
+    pub fn restorable(&self) -> impl Iterator<Item = Restorable<'_>> {
+        self.kept_topics().chain(self.topics.values()).filter_map(|topic| {
+            let since = topic.undo.deleted.or(topic.undo.lowered.map(|lowered| lowered.at))?;
+            Some(Restorable { topic, since })
+        })
+    }
+
+    /// Whether the metadata has records that need the feature [`UNDO`].
+    pub(super) fn has_undo_records(&self) -> bool {
+        self.kept_topics().chain(self.topics.values()).any(|topic| *topic.undo != Undo::default())
+    }
+
+    pub(super) fn apply_undo(&mut self, id: TopicId, record: &UndoRecord, delta: &mut Delta) -> Result<(), ApplyError> {
+        if self.feature_level(UNDO) == 0 {
+            return Err(ApplyError::Malformed("the undo state of a topic, while chronik.undo is not finalized"));
+        }
+        let was = self.existing_or_kept(id).ok_or_else(|| ApplyError::NoSuchTopic(id.to_string()))?.clone();
+        let topic = Arc::new(Topic { undo: Arc::new(Undo::of_record(record)), ..Topic::clone(&was) });
+        let resource = ConfigResource::Topic(topic.name.to_string());
+        match (was.undo.deleted, topic.undo.deleted) {
+            (None, None) => {
+                Arc::make_mut(&mut self.topics).insert(id, topic);
+                delta.changes.push(Change::TopicConfig(id));
+            }
+            (None, Some(_)) => {
+                Arc::make_mut(&mut self.topics).remove(&id);
+                Arc::make_mut(&mut self.topic_ids).remove(&topic.name);
+                let configs = Arc::make_mut(&mut self.configs).remove(&resource).unwrap_or_default();
+                Arc::make_mut(&mut self.kept).insert(id, KeptTopic { topic, configs });
+                delta.changes.push(Change::TopicDeleted(was));
+            }
+            (Some(_), None) => {
+                if self.topic_ids.contains_key(&topic.name) {
+                    return Err(ApplyError::TopicExists(topic.name.to_string()));
+                }
+                let kept = Arc::make_mut(&mut self.kept).remove(&id);
+                if let Some(kept) = kept.filter(|kept| !kept.configs.is_empty()) {
+                    Arc::make_mut(&mut self.configs).insert(resource, kept.configs);
+                }
+                delta.changes.push(Change::TopicCreated(id));
+                let added = (0..).zip(&topic.partitions).map(|(partition, _)| partition);
+                delta.changes.extend(added.map(|partition| Change::PartitionAdded { topic: id, partition }));
+                delta.changes.push(Change::TopicConfig(id));
+                Arc::make_mut(&mut self.topic_ids).insert(topic.name.clone(), id);
+                Arc::make_mut(&mut self.topics).insert(id, topic);
+            }
+            (Some(_), Some(_)) => return Err(ApplyError::NoSuchTopic(topic.name.to_string())),
+        }
+        Ok(())
+    }
+
+    /// Resolves the configurations of the deleted topics again, after a default has changed.
+    pub(super) fn refresh_kept_configs(&mut self) {
+        let changed = self.kept.values().filter_map(|kept| {
+            let config = Some(self.effective_config(&kept.configs)).filter(|config| *config != *kept.topic.config)?;
+            let topic = Arc::new(Topic { config: Arc::new(config), ..Topic::clone(&kept.topic) });
+            Some((topic.id, KeptTopic { topic, configs: kept.configs.clone() }))
+        });
+        let changed: Vec<_> = changed.collect();
+        if !changed.is_empty() {
+            Arc::make_mut(&mut self.kept).extend(changed);
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Writers and consumer groups in several languages, which work during a procedure of an operator.
+
+use super::client_writers::{self, ClientWriter};
+use super::readers::{Protocol, Readers};
+use super::writer::Writer;
+use super::{PARTITIONS, check};
+use crate::client::Running;
+use crate::cluster::Cluster;
+use serde_json::Value;
+use std::time::{Duration, Instant};
+
+/// The pause of the writer in this process after each round over its keys. The groups print each record.
+pub const WRITER_PAUSE: Duration = Duration::from_millis(20);
+
+/// Running clients.
+pub struct Clients {
+    writer: Writer,
+    others: Vec<ClientWriter>,
+    /// The groups, by the client of their first member, which has the classic protocol.
+    java: Readers,
+    pub librdkafka: Readers,
+}
+
+impl Clients {
+    /// Starts all clients. The topic must exist.
+    pub fn start(cluster: &Cluster) -> Self {
+        Self::beside(cluster, Writer::start_with_pause(cluster, WRITER_PAUSE))
+    }
+
+    /// Starts the other clients beside a writer that runs.
+    pub fn beside(cluster: &Cluster, writer: Writer) -> Self {
+        let [java, librdkafka] =
+            [("java-readers", "java"), ("librdkafka-readers", "librdkafka")].map(|(group, client)| {
+                let mut readers = Readers::new(cluster, group);
+                readers.join(client, Protocol::Classic("range"));
+                readers
+            });
+        let clients = Self { writer, others: client_writers::start(cluster), java, librdkafka };
+        clients.go_on("at the start");
+        // A member that catches up reads one partition after the other, which would look like pauses.
+        clients.members().for_each(|member| drop(member.wait_for_each_partition("record", PARTITIONS)));
+        clients
+    }
+
+    fn members(&self) -> impl Iterator<Item = &Running> {
+        self.java.members().chain(self.librdkafka.members())
+    }
+
+    /// Waits until the writer has new acknowledgements from all partitions, and the groups new records.
+    pub fn go_on(&self, what: &str) {
+        self.writer.goes_on(what);
+        self.java.go_on(what, PARTITIONS as usize);
+        self.librdkafka.go_on(what, PARTITIONS as usize);
+    }
+
+    /// Waits until all clients go on. Prints the longest time since `from` in which each of them had no acknowledgement or
+    /// no record of a partition.
+    pub fn print_pauses(&self, what: &str, from: Instant) {
+        self.go_on(what);
+        let writers = self.others.iter().map(|writer| (writer.running(), "acknowledged"));
+        let readers = self.members().map(|member| (member, "record"));
+        let mut pauses = vec![("librdkafka writer", self.writer.gaps(from))];
+        for (program, event) in writers.chain(readers) {
+            pauses.push((&program.name, super::gaps(from, program.wait_for_each_partition(event, PARTITIONS))));
+        }
+        let longest = pauses
+            .into_iter()
+            .map(|(name, gaps)| format!("{name} {} ms", gaps.into_values().max().unwrap_or_default().as_millis()));
+        eprintln!("longest pauses {what}: {}", longest.collect::<Vec<_>>().join(", "));
+    }
+
+    /// Ends all clients. The writers may have had no error that their retries did not cover, and the groups must have read
+    /// everything. Returns the warnings of the Java group.
+    pub fn finish(self, cluster: &Cluster) -> Vec<Value> {
+        let mut written = vec![self.writer.finish()];
+        written.extend(self.others.into_iter().map(ClientWriter::finish));
+        check(cluster, &written);
+        self.librdkafka.finish(&written);
+        self.java.finish(&written)
+    }
+}

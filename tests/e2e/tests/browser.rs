@@ -52,6 +52,11 @@ fn write(bootstrap: &str, topic: &str, key: &str, values: &[&[u8]]) {
     producer.flush(TIMEOUT).expect("all is acknowledged");
 }
 
+/// A broker without problems. Its logs are in memory, because the page reports it if the machine's disk is nearly full.
+fn healthy_broker() -> Broker {
+    Broker::with(&["storage.engine=memory"])
+}
+
 /// Gives a broker markup in names and records, and a group that has a lag.
 fn with_markup(broker: Broker) -> Broker {
     write(&broker.bootstrap(), "orders", HOSTILE, &[b"\x00\x01\xff", b"{\"id\":1}", b""]);
@@ -69,7 +74,7 @@ fn names_and_records_are_shown_as_text_on_every_screen() {
     if is_missing("browser") {
         return;
     }
-    let broker = with_markup(Broker::start());
+    let broker = with_markup(healthy_broker());
     run_scenario("records", || broker.log(), &broker.bootstrap());
 }
 
@@ -79,7 +84,7 @@ fn the_page_can_be_used_with_the_keyboard() {
     if is_missing("browser") {
         return;
     }
-    let broker = with_markup(Broker::start());
+    let broker = with_markup(healthy_broker());
     run_scenario("keyboard", || broker.log(), &broker.bootstrap());
 }
 

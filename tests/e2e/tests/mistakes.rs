@@ -96,7 +96,8 @@ fn a_node_reports_a_lost_majority_and_recovers() {
         [Some(1); 2]
     );
     let pending = |cluster: &Cluster| alerts::pending(&cluster.http(3, "/metrics").unwrap_or_default());
-    cluster.wait("no alert is pending", |cluster| pending(cluster).is_empty());
+    // The free space is that of the machine, which the test does not control.
+    cluster.wait("no alert is pending", |cluster| pending(cluster).iter().all(|it| *it == "ChronikDiskNearlyFull"));
     cluster.kill(1);
     cluster.kill(2);
     cluster.wait("node 3 is not ready", |cluster| !cluster.is_ready(3));

@@ -2,7 +2,7 @@
 //! join and leave, topics change, and committed offsets are kept.
 
 use chronik_e2e::broker::{Broker, SHORT_GROUP_TIMES};
-use chronik_e2e::client::{Client, Running, TIMEOUT, client};
+use chronik_e2e::client::{Client, Running, TIMEOUT, chronik, client};
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
@@ -216,13 +216,15 @@ fn static_membership(name: &'static str) {
     let Some(client) = client(name) else { return };
     let broker = broker();
     fill(&broker);
-    let one = join(&client, &broker, "fixed", "range", &[("instance", "one")]);
-    let two = join(&client, &broker, "fixed", "range", &[("instance", "two")]);
+    // The session must outlast the start of a program on a busy machine.
+    let member =
+        |instance| join(&client, &broker, "fixed", "range", &[("instance", instance), ("session-ms", "120000")]);
+    let (one, two) = (member("one"), member("two"));
     wait_until_distributed(&[&one, &two], 2);
     let held = one.partitions();
     let rebalances = two.events().iter().filter(|event| event["event"] == "assigned").count();
     one.kill();
-    let one = join(&client, &broker, "fixed", "range", &[("instance", "one")]);
+    let one = member("one");
     assert_eq!(one.wait_for_partitions(2), held, "{name}: the same partitions as before");
     let since = two.events().iter().filter(|event| event["event"] == "assigned").count();
     assert_eq!(since, rebalances, "{name}: no rebalance for the other member");
@@ -256,13 +258,19 @@ fn a_static_member_of_kafka_python_returns() {
 /// keeps its own, and reads on.
 fn static_member_of_the_new_protocol(name: &'static str) {
     let Some(client) = client(name) else { return };
-    let broker = broker();
+    let broker = broker_with(&["groups.consumer.max_session_timeout_ms=120000"]);
     fill(&broker);
+    let configure =
+        |words: &[&str]| chronik(&broker.bootstrap(), &[&["group", "configure", "fixed"], words].concat(), "");
+    // The session must outlast the start of a program on a busy machine.
+    configure(&["consumer.session.timeout.ms=120000"]);
     let member = |instance| join(&client, &broker, "fixed", "broker:uniform", &[("instance", instance)]);
     let (one, two) = (member("one"), member("two"));
     wait_until_distributed(&[&one, &two], 2);
     let (held, of_two) = (one.partitions(), two.partitions());
     one.leave();
+    // The running session keeps its end. The next one is short.
+    configure(&["--reset", "consumer.session.timeout.ms"]);
     let one = member("one");
     assert_eq!(one.wait_for_partitions(2), held, "{name}: the same partitions as before");
     assert_eq!(two.partitions(), of_two, "{name}: the other member keeps its partitions");

@@ -18,8 +18,8 @@ use std::sync::Arc;
 /// The producers of a log at the beginning of a compaction.
 #[derive(Clone, Debug, Default)]
 pub struct ProducerHistory {
-    /// The last offsets of each producer's last batch and last marker.
-    last: BTreeSet<Offset>,
+    /// The last offsets of the batches and markers that are kept for their producers.
+    kept: BTreeSet<Offset>,
     aborted: AbortedTransactions,
 }
 
@@ -31,13 +31,19 @@ impl ProducerHistory {
                 last.map(|last| last.last_offset)
             })
         };
-        Self { last: last_of(false).chain(last_of(true)).collect(), aborted: producers.transactions().aborted.clone() }
+        // A producer that has ended a transaction does not retry its batches.
+        let retriable = producers
+            .iter()
+            .flat_map(|(_, producer)| producer.batches.iter().rev().take_while(|batch| batch.marker.is_none()));
+        let kept = last_of(false).chain(last_of(true)).chain(retriable.map(|batch| batch.last_offset));
+        Self { kept: kept.collect(), aborted: producers.transactions().aborted.clone() }
     }
 
-    /// Whether this is the last batch or marker of a producer. It is kept, the batch without its records, because a
-    /// replica that reads the log from its start needs the producer's epoch and last sequence number.
-    pub fn is_last(&self, header: &Header) -> bool {
-        header.is_idempotent() && self.last.contains(&header.last_offset())
+    /// Whether this is a producer's last batch or marker, or a batch that it may still retry. It is kept, a batch without its
+    /// records. A replica that reads the log needs them for the producer's epoch and last sequence number, and to recognise
+    /// retries.
+    pub fn is_kept(&self, header: &Header) -> bool {
+        header.is_idempotent() && self.kept.contains(&header.last_offset())
     }
 
     /// Whether the batch belongs to an aborted transaction.
@@ -73,6 +79,6 @@ impl Markers {
             return false;
         }
         let has_batches = self.with_batches.remove(&header.producer_id);
-        !has_batches && !self.history.is_last(header) && EndMarker::of(batch).is_some()
+        !has_batches && !self.history.is_kept(header) && EndMarker::of(batch).is_some()
     }
 }

@@ -112,7 +112,7 @@ impl Rewriter {
                 let records = codecs.deflate(codec, records.into()).map_err(unreadable)?;
                 Batch { header, records: Bytes::new() }.with_records(codec, records)
             }
-            Remains::Nothing if history.is_last(header) => {
+            Remains::Nothing if history.is_kept(header) => {
                 self.removes |= header.records_count > 0;
                 emptied(&batch)
             }

@@ -5,7 +5,7 @@ use super::{Filter, KeyMap, ProducerHistory};
 use crate::batch::{Attributes, Batch, Builder, Compression, EndMarker, RecordOut, Records};
 use crate::ids::{LeaderEpoch, Offset, ProducerId};
 use crate::partition::epochs::Epochs;
-use crate::partition::producers::Producers;
+use crate::partition::producers::{Producers, Verdict};
 use crate::rng::{Rng, Seed};
 use crate::time::Timestamp;
 use bytes::Bytes;
@@ -175,11 +175,12 @@ fn compaction_keeps_the_last_value_of_each_key_and_all_offsets_epochs_and_produc
         let _seed = Seed(seed);
         let mut rng = Rng(seed);
         let (mut log, mut producers, mut cleaned) = (Log::new(), Producers::default(), Offset(0));
-        let (mut now, mut epoch) = (0, 0);
+        let (mut now, mut epoch, mut written) = (0, 0, Vec::new());
         for _ in 0..8 {
             for _ in 0..rng.below(30) {
                 epoch += i32::from(rng.one_in(20));
                 append(&mut log, &mut producers, epoch, &mut rng);
+                written.extend(log.last().map(|batch| batch.header));
             }
             let Some(upto) = log.get(rng.below(log.len().max(1) as u64) as usize) else { continue };
             let upto = upto.header.next_offset();
@@ -215,6 +216,13 @@ fn compaction_keeps_the_last_value_of_each_key_and_all_offsets_epochs_and_produc
                 producers.iter().map(of).collect::<Vec<_>>()
             };
             assert_eq!(last(&again), last(&producers), "the last sequence number of each producer");
+            for producer in [1, 2].map(ProducerId) {
+                let in_flight = written.iter().rev().filter(|header| header.producer_id == producer).take(5);
+                for retry in in_flight {
+                    let verdict = again.check_sequence(retry);
+                    assert!(matches!(verdict, Ok(Verdict::Duplicate(_))), "a retry of {retry:?} is {verdict:?}");
+                }
+            }
             (log, cleaned) = (left, end);
             now += 70;
         }

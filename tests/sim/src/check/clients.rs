@@ -93,7 +93,7 @@ enum Lost {
     Nothing,
     /// A producer without remaining batches may continue with any sequence number.
     Records,
-    /// Of each producer, a compaction keeps only the last batch. If that was discarded, no replica may know the producer, so
+    /// Of each producer, a compaction keeps only the last batches. If these were discarded, no replica may know the producer, so
     /// it may continue with any sequence number, too.
     WithCompaction,
 }

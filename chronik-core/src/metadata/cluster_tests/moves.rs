@@ -279,6 +279,20 @@ fn each_cause_that_stops_a_drain_is_named() {
 }
 
 #[test]
+fn a_move_to_a_drained_node_keeps_the_replica_that_it_would_remove() {
+    for brokers in [&[1, 2, 3, 4][..], &[1, 2, 3, 4, 5]] {
+        let mut cluster = Cluster::of(brokers);
+        let log = cluster.one(&[1, 2, 4], &[]);
+        let onto_three = Reassignment { topic: "t0".into(), partition: 0, replicas: Some(nodes(&[1, 2, 3])) };
+        cluster.carry_out(reassign_partitions(&cluster.image, &[onto_three], false));
+        cluster.fence(&[3]);
+        cluster.drain(3).expect("accepted");
+        cluster.settle();
+        assert_eq!((cluster.state(log).replicas.clone(), cluster.hindrances()), (nodes(&[1, 2, 4]), String::new()));
+    }
+}
+
+#[test]
 fn the_only_copy_on_a_dead_node_is_not_given_up() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     let (only, replicated) = (cluster.one(&[1], &[]), cluster.one(&[1, 2], &[]));

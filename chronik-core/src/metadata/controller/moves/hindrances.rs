@@ -73,7 +73,7 @@ fn cause(
         return Some((Cause::NoLeader, holders.copied().collect()));
     };
     if has_need {
-        let unable = || image.staying_brokers().filter(|node| !partition.replicas.contains(node)).collect();
+        let unable = || image.staying_brokers().filter(|node| !partition.staying().any(|it| it == *node)).collect();
         return (planner.targets_for(partition) == 0).then(|| (Cause::NoTarget, unable()));
     }
     if incomplete(partition).next().is_none() {

@@ -3,7 +3,8 @@
 //!
 //! **Targets.** A replica goes to the rack with the fewest replicas of its partition, there to the broker with the fewest
 //! replicas of its topic, and then to the one with the fewest replicas. Running moves count as finished. If that broker is
-//! busy, the partition waits for it. So the result does not depend on which copies are fast.
+//! busy, the partition waits for it. So the result does not depend on which copies are fast. Within the rack, a replica that a
+//! running move would remove comes first, since keeping it copies nothing.
 //!
 //! **Leaders.** If a partition gains replicas, a new one becomes its preferred leader if that spreads the leaders more evenly.
 //! Otherwise the first broker of a grown cluster would lead all partitions, and its clients would not learn of the others.
@@ -125,9 +126,9 @@ impl<'a> Planner<'a> {
         self.moves >= MOVES_MAX || self.busy_targets >= BUSY_TARGETS_PER_ROUND
     }
 
-    /// The number of brokers that could get a replica of the partition.
+    /// The number of brokers that could get a replica of the partition, or keep one that a running move would remove.
     pub fn targets_for(&self, partition: &Partition) -> usize {
-        self.targets.len() - partition.replicas.iter().filter(|node| self.targets.contains_key(node)).count()
+        self.targets.len() - partition.staying().filter(|node| self.targets.contains_key(node)).count()
     }
 
     /// The state in which the partition begins to move a replica to a given broker. `None` if it cannot begin now.
@@ -168,9 +169,11 @@ impl<'a> Planner<'a> {
         let mut racks: Vec<Option<&str>> = kept.map(|node| rack(image, node)).collect();
         let mut chosen: Vec<NodeId> = Vec::new();
         while chosen.len() < needed {
-            let others = self.targets.iter().filter(|(id, _)| !partition.replicas.contains(id) && !chosen.contains(id));
-            let (node, rack) = others.min_by_key(|(node, rack)| {
-                (racks.iter().filter(|has| has == rack).count(), of(of_topic, **node), of(total, **node))
+            let is_free = |id: &NodeId| !partition.staying().any(|node| node == *id) && !chosen.contains(id);
+            let (node, rack) = self.targets.iter().filter(|(id, _)| is_free(id)).min_by_key(|(node, rack)| {
+                let (in_rack, needs_copy) =
+                    (racks.iter().filter(|has| has == rack), !partition.removing.contains(node));
+                (in_rack.count(), needs_copy, of(of_topic, **node), of(total, **node))
             })?;
             if of(&self.incoming, *node) >= MOVES_IN_MAX {
                 self.busy_targets += 1;

@@ -9,7 +9,7 @@
 //! | `TOPIC-ID/3:1>4` | The replica of partition 3 on node 1 moves to node 4. |
 //! | `TOPIC-ID/3:>4` | Node 4, which has a replica, becomes the preferred leader. |
 //!
-//! When a plan ends, its finished steps become another configuration of all brokers: [`DONE`] and a number. Their partitions
+//! When a plan ends, its steps that no longer wait become another configuration of all brokers: [`DONE`] and a number. Their partitions
 //! rest until the controller removes it.
 
 use super::image::{ConfigResource, Image, Partition};

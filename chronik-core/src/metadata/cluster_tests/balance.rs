@@ -212,6 +212,19 @@ fn a_plan_ends_early_for_other_moves_and_full_targets() {
 }
 
 #[test]
+fn a_partition_rests_also_if_an_operator_has_changed_it_during_the_plan() {
+    let mut world = begun();
+    let cluster = &mut world.cluster;
+    let log = running(cluster)[0];
+    assert!(cluster.catch_up(log));
+    let replicas = [NodeId(1)].into_iter().chain(cluster.state(log).replicas.clone()).collect();
+    let back = Reassignment { topic: "t0".into(), partition: log.partition, replicas: Some(replicas) };
+    assert_eq!(cluster.carry_out(reassign_partitions(&cluster.image, &[back], true))[0].2, Ok(()));
+    cluster.settle();
+    assert!(cluster.image.rebalancing().is_empty() && cluster.image.resting().contains(&(log, true)));
+}
+
+#[test]
 fn a_cancelled_plan_takes_its_copies_back() {
     let mut world = begun();
     let before = world.percents();

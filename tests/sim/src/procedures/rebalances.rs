@@ -57,13 +57,18 @@ impl Simulation {
                 self.see_copy(*log, *step);
             }
             self.planned_copies.borrow_mut().retain(|log, copy| {
-                let is_done = image.partition(log.topic, log.partition).is_some_and(|state| copy.step.is_done(state));
+                let state = image.partition(log.topic, log.partition);
+                let is_done = state.is_some_and(|state| copy.step.is_done(state));
                 if is_done && copy.done_at.is_none() {
                     copy.done_at = Some(self.sim.elapsed());
                     self.rules.borrow_mut().count("replica moved for balance");
                 }
+                if copy.done_at.is_some() {
+                    // After an operator has taken a step back, the controller cannot tell it from one that has not begun.
+                    return !(self.scenario.administers && state.is_some_and(|state| copy.step.is_waiting(state)));
+                }
                 // A plan may end early.
-                copy.done_at.is_some() || image.rebalancing().0.contains_key(log)
+                image.rebalancing().0.contains_key(log)
             });
         }
     }

@@ -154,7 +154,7 @@ fn spare_full_targets(image: &Image, loads: &Loads) -> Option<Action> {
     let node = waiting.map(|(_, step, _)| step.target()).find(is_full)?;
     let why =
         format!("the rebalance ends early: the disk of node {node}, which was to receive replicas, is above {FULL} %");
-    Some(Action::Adjust(vec![plan_record(&without_waiting(image))], why))
+    Some(Action::Adjust(vec![plan_record(&without_waiting(image.rebalancing(), image))], why))
 }
 
 /// Raises the limit of copies to twice of what producers write to the moving partitions of a node. Below that rate itself, a

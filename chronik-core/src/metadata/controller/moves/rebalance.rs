@@ -69,17 +69,18 @@ pub(in crate::metadata::controller) fn plan_record(plan: &Plan) -> Record {
     config_record(&ConfigResource::AllBrokers, PLAN, (!plan.is_empty()).then(|| plan.to_string()))
 }
 
-/// Removes the waiting steps from the running plan. Finished ones stay, so that their partitions are not moved again soon.
-pub(in crate::metadata::controller) fn without_waiting(image: &Image) -> Plan {
-    let kept = image.rebalancing().steps(image).filter(|(_, step, state)| !step.is_waiting(state));
-    Plan(kept.map(|(log, step, _)| (log, step)).collect())
+/// The steps that are not waiting: those that run or have finished, and those whose partitions an operator has reassigned or
+/// deleted since. None of these partitions is moved again soon.
+pub(in crate::metadata::controller) fn without_waiting(plan: &Plan, image: &Image) -> Plan {
+    let waits =
+        |log: &LogId, step: &Step| image.partition(log.topic, log.partition).is_some_and(|it| step.is_waiting(it));
+    Plan(plan.0.iter().filter(|(log, step)| !waits(log, step)).map(|(log, step)| (*log, *step)).collect())
 }
 
-/// Lets the partitions rest that a plan has changed. The plan ends in this draft.
+/// Lets the partitions rest that have changed during a plan. The plan ends in this draft.
 pub(super) fn note_done(plan: &Plan, draft: &mut Draft) {
     let image = draft.image();
-    let done = plan.steps(image).filter(|(_, step, state)| step.is_done(state) || step.is_running(state));
-    let done = Plan(done.map(|(log, step, _)| (log, step)).collect());
+    let done = without_waiting(plan, image);
     if done.is_empty() {
         return;
     }
@@ -114,7 +115,7 @@ pub(super) fn continue_plan(image: &Image) -> Decision<Planned> {
         note_done(plan, &mut draft);
         planned.ends_rebalance = true;
     } else if is_outdated {
-        let mut rest = without_waiting(image);
+        let mut rest = without_waiting(plan, image);
         for (log, _, state) in steps(Step::is_running).filter(|(_, step, _)| is_lost(*step)) {
             if let Ok(target) = moving(state, original(state)) {
                 draft.update_from(log, target, None, Lead::Keep);

@@ -54,6 +54,9 @@ pub(crate) enum ClientError {
          Check what that broker advertises (kafka.advertise)."
     )]
     UnreachableNode { bootstrap: String, node: i32, address: String, why: io::Error },
+    /// The metadata does not list the node, so the request was not sent.
+    #[error("node {node} is down or does not exist: `chronik cluster status` shows the nodes")]
+    NodeDown { node: i32 },
     #[error("{address} closed the connection during {api}{}", at_once(api))]
     Closed { address: String, api: &'static str },
     #[error("{address} did not answer {api} in time")]
@@ -156,7 +159,7 @@ impl ClientError {
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Refused { code, .. } => code.is_retriable(),
-            Self::Unreachable { .. } | Self::UnreachableNode { .. } => true,
+            Self::Unreachable { .. } | Self::UnreachableNode { .. } | Self::NodeDown { .. } => true,
             Self::Closed { .. } | Self::TimedOut { .. } | Self::Broken { .. } => true,
             _ => false,
         }
@@ -182,6 +185,8 @@ pub(crate) struct Client {
     security: Security,
     /// A request was answered, so the brokers accept this client.
     is_accepted: bool,
+    /// All requests go to the first broker, whatever their destination.
+    is_of_one_broker: bool,
     /// The addresses of the nodes from the metadata.
     nodes: BTreeMap<i32, String>,
     connections: BTreeMap<String, Connection>,
@@ -214,6 +219,7 @@ impl Client {
             timeout,
             security,
             is_accepted: false,
+            is_of_one_broker: false,
             nodes: BTreeMap::new(),
             connections: BTreeMap::new(),
             bootstrapped_at: String::new(),
@@ -221,6 +227,11 @@ impl Client {
         };
         client.connect_to_bootstrap()?;
         Ok(client)
+    }
+
+    /// A client whose requests all go to this address, also if the broker advertises another one.
+    pub fn of_broker(address: &str, timeout: Duration) -> Result<Self, ClientError> {
+        Ok(Self { is_of_one_broker: true, ..Self::connect(address, timeout)? })
     }
 
     /// A client for one node of the cluster that this process belongs to. All requests go to this node.
@@ -233,6 +244,7 @@ impl Client {
             timeout,
             security,
             is_accepted: false,
+            is_of_one_broker: true,
             nodes: BTreeMap::new(),
             connections: BTreeMap::from([(address.clone(), connection)]),
             bootstrapped_at: address,
@@ -260,10 +272,18 @@ impl Client {
         }))
     }
 
+    /// The address of a node. No other broker answers in its place, since some responses describe the broker itself.
+    fn address_of(&mut self, node: i32) -> Result<String, ClientError> {
+        if !self.nodes.contains_key(&node) {
+            self.metadata(Some(&[]), false)?;
+        }
+        self.nodes.get(&node).cloned().ok_or(ClientError::NodeDown { node })
+    }
+
     fn connection(&mut self, to: To) -> Result<&mut Connection, ClientError> {
         let address = match to {
-            To::Any => self.bootstrapped_at.clone(),
-            To::Node(node) => self.nodes.get(&node).cloned().unwrap_or_else(|| self.bootstrapped_at.clone()),
+            To::Node(node) if !self.is_of_one_broker => self.address_of(node)?,
+            _ => self.bootstrapped_at.clone(),
         };
         if !self.connections.contains_key(&address) {
             let opened = if to == To::Any {
@@ -348,6 +368,7 @@ impl Client {
     pub fn retry<T>(&mut self, attempt: impl FnMut(&mut Self) -> Result<T, ClientError>) -> Result<T, ClientError> {
         let may_pass = |client: &Self, why: &ClientError| match why {
             ClientError::UnreachableNode { .. } => client.nodes.len() > 1,
+            ClientError::NodeDown { .. } => true,
             _ => why.code().is_some_and(|code| code.is_retriable()),
         };
         self.retry_if(may_pass, attempt)

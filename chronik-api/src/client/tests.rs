@@ -137,6 +137,15 @@ fn the_client_waits_for_a_topic_that_is_being_created() {
 }
 
 #[test]
+fn no_other_broker_answers_for_a_node_that_is_down() {
+    let address = with_metadata(|_, _, _| MetadataResponse::default());
+    let why = client(address).ask(To::Node(2), &MetadataRequest::default()).expect_err("it is not listed");
+    assert!(why.is_transient() && why.to_string().contains("node 2 is down"), "{why}");
+    let mut of_one = Client::of_broker(&address.to_string(), TIMEOUT).expect("it listens");
+    of_one.ask(To::Node(2), &MetadataRequest::default()).expect("the caller has chosen the broker");
+}
+
+#[test]
 fn an_advertised_address_that_does_not_answer_is_explained() {
     let gone = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port, free again");
     let address = with_metadata(move |_, _, _| MetadataResponse {

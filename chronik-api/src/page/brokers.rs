@@ -104,7 +104,7 @@ impl Brokers {
             };
             let connect = move || match requests {
                 Some(requests) => Client::of_node(NodeStream::new(requests, node, CLIENT_TIMEOUT)),
-                None => Client::connect(&address, CLIENT_TIMEOUT),
+                None => Client::of_broker(&address, CLIENT_TIMEOUT),
             };
             // The thread continues after a timeout, and keeps its permit until it ends.
             let result = tokio::task::spawn_blocking(move || {

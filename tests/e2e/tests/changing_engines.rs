@@ -78,9 +78,11 @@ fn a_topic_is_shadowed_moved_and_moved_back_while_nodes_are_killed() {
 
     // Node 1 misses a whole move back, and node 2 dies in the middle of it.
     cluster.kill(1);
-    let (ok, said) = topic(&cluster, &format!("move-storage {TOPIC} --confirm"));
-    assert!(!ok && said.contains("not all replicas have moved"), "{said}");
-    writer.goes_on("without node 1");
+    for when in ["just after the kill of node 1", "when node 1 is fenced"] {
+        let (ok, said) = topic(&cluster, &format!("move-storage {TOPIC} --confirm"));
+        assert!(!ok && said.contains("not all replicas have moved"), "{when}: {said}");
+        writer.goes_on(when);
+    }
     must(&cluster, &format!("configure {TOPIC} chronik.storage=segment"));
     Rng::of(7).sleep_up_to(200);
     cluster.kill(2);

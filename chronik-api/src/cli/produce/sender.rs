@@ -323,7 +323,11 @@ impl<'c> Sender<'c> {
         }
         let answer = match self.client.ask_waiting(To::Node(leader), &request, i16::MAX, self.timeout) {
             Ok(answer) => answer,
-            Err(why @ (ClientError::Unreachable { .. } | ClientError::UnreachableNode { .. })) => {
+            Err(
+                why @ (ClientError::Unreachable { .. }
+                | ClientError::UnreachableNode { .. }
+                | ClientError::NodeDown { .. }),
+            ) => {
                 return vec![(partitions.to_vec(), why)];
             }
             Err(why @ (ClientError::Closed { .. } | ClientError::TimedOut { .. } | ClientError::Broken { .. }))

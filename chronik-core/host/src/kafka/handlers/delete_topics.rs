@@ -62,6 +62,11 @@ async fn delete(requested: Vec<DeleteTopicState>, call: &Call) -> Vec<DeletableT
     // A full disk could not keep the topics, and may still have room for the shorter records of a final deletion.
     if matches!(decided, Err(ProposeError::Unavailable(Refused::Full))) {
         decided = propose(false).await;
+        let mut deleted = decided.iter().flatten().flatten();
+        if let Some(first) = deleted.next() {
+            let (topic, others) = (&*first.name, deleted.count());
+            tracing::warn!(topic, others, "deleted topics cannot be restored: the disk of the metadata is full");
+        }
     }
     let result = |topic: DeleteTopicState, (error_code, error_message): (i16, Option<Str>)| DeletableTopicResult {
         name: topic.name,

@@ -7,6 +7,7 @@
 //! - [`publisher`]: passes metadata changes from the Raft thread to their listeners.
 //! - [`controller_client`]: sends requests to the controller; [`heartbeat`]: registration and heartbeats;
 //!   [`alter_partition`]: changes of in-sync sets.
+//! - [`failover`]: delays Metadata responses until a lost node is fenced.
 //! - [`obstacles`]: why this broker should not lead partitions.
 //! - [`load`]: the sizes and the traffic of this broker's replicas. [`balancing`]: collects them, and starts rebalances.
 //! - [`forward`]: forwards clients' requests to the controller.
@@ -18,6 +19,7 @@ pub mod balancing;
 pub mod bootstrap;
 pub mod controller_client;
 pub mod disk;
+pub mod failover;
 pub mod forward;
 pub mod growth;
 pub mod heartbeat;

@@ -18,6 +18,7 @@ use self::members::{ASK_THE_LEADER, AddressProbes};
 use super::alter_partition;
 use super::controller_client::ControllerClient;
 use super::disk::{Disk, DiskError};
+use super::failover::LostNodes;
 use super::network::RaftNetwork;
 use super::publisher::{Publisher, Update};
 use crate::metadata::writer::Command;
@@ -82,6 +83,7 @@ pub struct QuorumStatus {
     pub refusal: Option<String>,
     /// The position up to which all active brokers have applied the metadata. Only the controller knows it.
     pub applied_by_all: Option<Offset>,
+    pub lost: LostNodes,
 }
 
 /// A request of this node's own broker to the controller on this node.
@@ -175,6 +177,7 @@ pub struct Node {
     next_number: u64,
     /// When the last message of each node arrived, unless its process has exited since.
     heard: BTreeMap<NodeId, Monotonic>,
+    lost: LostNodes,
     last_leader: Option<NodeId>,
     /// The leader counts as lost after this time without a message.
     silence_max: Duration,
@@ -232,6 +235,7 @@ impl Node {
             proposed: None,
             next_number: 1,
             heard: BTreeMap::new(),
+            lost: LostNodes::default(),
             last_leader: None,
             silence_max,
             silent_since: Some(now),
@@ -437,6 +441,9 @@ impl Node {
             Event::Unreachable { peer } => {
                 self.controller_client.session_lost(peer);
                 self.raft.handle(now, Input::Unreachable { node: peer });
+                if self.lost.add(now, peer) {
+                    self.publish();
+                }
             }
             // Ignored if there is a new session already.
             Event::Gone { peer } if !self.transport.is_up(peer) => {
@@ -545,6 +552,7 @@ impl Node {
         if !self.joining {
             self.refusal = None;
         }
+        self.lost.retain(|node| self.image.broker(node).is_some() && !self.transport.is_up(node));
         self.publish();
         Ok(())
     }
@@ -575,6 +583,7 @@ impl Node {
             silent_since: self.silent_since,
             refusal: self.refusal.clone(),
             applied_by_all: self.applied_by_all(),
+            lost: self.lost.clone(),
         });
     }
 }

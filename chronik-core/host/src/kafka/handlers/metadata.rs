@@ -2,11 +2,13 @@
 //!
 //! - In version 0 an empty list selects all topics. Later versions use null for that, and an empty list selects none.
 //! - Missing topics are created if that is allowed. Their logs are open when the response is sent.
+//! - Just after the loss of a node, the response waits for the new leaders ([`failover`]).
 //! - The addresses are those of the listener that received the request.
 //! - Authorized operations are determined only on request.
 //! - A topic that the client may not describe is omitted from the list of all topics. If it is named, the answer does not
 //!   tell whether it exists.
 
+use crate::cluster::failover;
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::{authorized, nodes, resolve};
@@ -55,11 +57,12 @@ impl Handler for MetadataRequest {
             }
             _ => Vec::new(),
         };
-        if missing.is_empty() {
+        if missing.is_empty() && failover::expected_until(&call.broker).is_none() {
             return Reply::Now(respond(&self, &call, &described, &[]));
         }
         Reply::exclusive(async move {
-            let refused = create_missing(&call, missing).await;
+            let refused = if missing.is_empty() { Vec::new() } else { create_missing(&call, missing).await };
+            failover::finished(&call.broker).await;
             respond(&self, &call, &described, &refused)
         })
     }

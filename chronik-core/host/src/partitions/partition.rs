@@ -10,6 +10,8 @@
 //! **Lock order.** No two locks are held at the same time, except the driver's and then one of these: the watchers',
 //! that of a lane's queue, or that of the [`AckSampler`]. The lock of [`turns`] is taken before the driver's.
 //!
+//! - [`appending`]: batches and markers for the log of a leader.
+//! - [`effects`]: the effects of the driver.
 //! - [`compacting`]: what compaction needs.
 //! - [`turns`]: the order of transactional batches while their transaction is being verified.
 //! - [`completions`]: the queue of the log's completions.
@@ -17,41 +19,40 @@
 //! - [`truncation`]: truncating, trimming and rolling the log, and checkpoints.
 //! - [`undo`]: hidden records, and closing the log of a deleted topic.
 
+mod appending;
 mod compacting;
 mod completions;
+mod effects;
 mod receiving;
 mod truncation;
 pub mod turns;
 mod undo;
 
-use self::completions::{Completions, DurableInbox, ReadInbox, WRITING, WrittenInbox};
+pub use self::appending::AppendOptions;
+
+use self::completions::{Completions, DurableInbox, ReadInbox, WrittenInbox};
 use self::turns::Turns;
-use super::ack_latency::{AckSampleSlot, AckSampler, AppendedBatch, Sampling};
+use super::ack_latency::{AckSampler, Sampling};
 use super::throttle::Throttling;
 use super::timer::Timer;
 use crate::metrics::{Count, TopicMetrics};
 use crate::observer::{Observer, ReplicaObserver};
 use crate::runtime::{Runtime, lock};
-use chronik_core::batch::CheckedBatch;
 use chronik_core::driver::reopening::{ConfirmedState, OfflineUntil};
-use chronik_core::driver::{
-    AppendError, Environment, Found, HostEffect, Inboxes, PartitionDriver, Placed, ReplicaStatus, RoleChange,
-};
+use chronik_core::driver::{Environment, Inboxes, PartitionDriver, ReplicaStatus, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::undo::Marks;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::follower::Phase;
-use chronik_core::partition::leader::{Abandoned, Acks, Durability, Leader};
-use chronik_core::partition::producers::MarkerRequest;
+use chronik_core::partition::leader::{Abandoned, Durability, Leader};
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::partition::replicas::{InSyncRequest, Membership};
 use chronik_core::partition::transactions::AbortedTransaction;
-use chronik_core::partition::verification::VerificationToken;
 use chronik_core::pending::Pending;
 use chronik_core::replication::{Message, ReplicationChannel};
 use chronik_core::time::{Monotonic, Now, Timestamp};
-use chronik_core::wal::{Chunk, ChunkInFiles, LogState, ReadRange, Refused, Wal, WalError};
+use chronik_core::wal::{Chunk, ChunkInFiles, LogState, ReadRange, Wal, WalError};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -74,22 +75,6 @@ pub struct PartitionContext {
     pub no_room: Arc<Notify>,
     /// Observes the replicas, in the simulator.
     pub observer: Option<Arc<dyn Observer>>,
-}
-
-/// How a batch is appended.
-#[derive(Clone, Copy, Debug)]
-pub struct AppendOptions {
-    pub acks: Acks,
-    /// Proves that the first batch of a transaction belongs to it.
-    pub verified: Option<VerificationToken>,
-    /// The batch is refused if the partition has another leader epoch now.
-    pub epoch: Option<LeaderEpoch>,
-}
-
-impl From<Acks> for AppendOptions {
-    fn from(acks: Acks) -> Self {
-        Self { acks, verified: None, epoch: None }
-    }
 }
 
 /// A replica of a partition on this broker. It is the leader or a follower.
@@ -425,128 +410,9 @@ impl Partition {
         self.change(|driver, now| driver.in_sync_request_refused(request, now));
     }
 
-    /// Appends a batch to the log. Unless the acks are [`Acks::None`], the receiver gets the result when the batch is
-    /// stored as requested.
-    ///
-    /// The batch is only queued. Call [`Partition::write`] afterwards, once for each partition of a request.
-    pub fn append(
-        self: &Arc<Self>,
-        batch: CheckedBatch,
-        options: impl Into<AppendOptions>,
-        now: Now,
-    ) -> Result<(Placed, Option<AckReceiver>), AppendError> {
-        self.append_measured(&AckSampleSlot::default(), batch, options, now)
-    }
-
-    /// Like [`Partition::append`]. May measure the request.
-    pub fn append_measured(
-        self: &Arc<Self>,
-        slot: &AckSampleSlot,
-        batch: CheckedBatch,
-        options: impl Into<AppendOptions>,
-        now: Now,
-    ) -> Result<(Placed, Option<AckReceiver>), AppendError> {
-        let AppendOptions { acks, verified, epoch } = options.into();
-        let is_sampled = acks != Acks::None && self.ack_sampler.is_due(now.monotonic);
-        let request = if is_sampled { slot.arrival() } else { None }.map(|arrival| (arrival, Instant::now()));
-        let bytes = batch.header().size_bytes() as u64;
-        let records = u64::from(batch.header().records_count.unsigned_abs());
-        let (key, receiver) = match acks {
-            Acks::None => (None, None),
-            _ => {
-                let (sender, receiver) = oneshot::channel();
-                (Some(sender), Some(receiver))
-            }
-        };
-        let (placed, ack_sample, outward, sync_deadline) = {
-            let mut driver = lock(&self.driver);
-            let is_outdated = epoch.is_some_and(|epoch| epoch != driver.status().epoch);
-            let placed = match is_outdated {
-                true => Err(AppendError::NotLeader),
-                false => driver.append_verified(batch, acks, verified, key, now),
-            };
-            let placed = placed.map_err(|why| self.refusal(why))?;
-            let ack_sample = match (request, driver.leader()) {
-                (Some((arrival, checked)), Some(leader)) if placed.found == Found::New => {
-                    let Placed { base_offset: base, next_offset, .. } = placed;
-                    let appended = AppendedBatch { arrival, checked, base, next_offset, acks };
-                    self.ack_sampler.begin(now.monotonic, appended, leader, self.context.node)
-                }
-                _ => None,
-            };
-            self.observe(&driver);
-            let sync_deadline = driver.leader().and_then(Leader::sync_deadline);
-            (placed, ack_sample, self.send(driver.take_host_effects()), sync_deadline)
-        };
-        if placed.found == Found::New {
-            self.uncheckpointed_bytes.fetch_add(bytes, Ordering::Relaxed);
-            self.metrics.produced_batches.one();
-            self.metrics.produced_bytes.add(bytes);
-            self.traffic[0].add(bytes);
-            self.metrics.produced_records.add(records);
-        }
-        self.run_effects(outward);
-        // An engine that writes synchronously reports no completion, which would set the timer.
-        self.set_timer(sync_deadline);
-        if let Some(ack_sample) = ack_sample {
-            slot.put(ack_sample);
-        }
-        Ok((placed, receiver))
-    }
-
-    /// Ends a producer's transaction. The receiver gets the result when the marker is committed. Call [`Partition::write`]
-    /// afterwards. `epoch`: see [`AppendOptions::epoch`].
-    pub fn append_marker(
-        self: &Arc<Self>,
-        request: &MarkerRequest,
-        epoch: Option<LeaderEpoch>,
-        now: Now,
-    ) -> Result<(Placed, Option<AckReceiver>), AppendError> {
-        let (sender, receiver) = oneshot::channel();
-        let placed = self.change_at(now, |driver, now| {
-            if epoch.is_some_and(|epoch| epoch != driver.status().epoch) {
-                return Err(AppendError::NotLeader);
-            }
-            driver.append_marker(request, Some(sender), now)
-        });
-        let placed = placed.map_err(|why| self.refusal(why))?;
-        Ok((placed, Some(receiver)))
-    }
-
-    /// The reason for the caller whose append was refused.
-    fn refusal(&self, why: AppendError) -> AppendError {
-        if let AppendError::Log(Refused::Full) = why {
-            self.report_no_room();
-        }
-        if self.is_closed() { AppendError::NotLeader } else { why }
-    }
-
-    fn report_no_room(&self) {
-        self.has_refused.store(true, Ordering::Relaxed);
-        self.context.no_room.notify_one();
-    }
-
     /// The aborted transactions with records in this range, for consumers of committed records.
     pub fn aborted(&self, from: Offset, upto: Offset) -> Vec<AbortedTransaction> {
         lock(&self.driver).producers().transactions().aborted.overlapping(from, upto)
-    }
-
-    /// Completes when the leader's own log has stored everything appended so far, as the topic's durability requires.
-    /// The sender is dropped if this broker is not the leader.
-    pub fn await_local_sync(self: &Arc<Self>) -> AckReceiver {
-        let (sender, receiver) = oneshot::channel();
-        self.change(|driver, now| driver.await_local_sync(sender, now));
-        receiver
-    }
-
-    /// Writes the queued batches in this thread, unless another thread is writing them. Then processes the log's
-    /// completions.
-    pub fn write(self: &Arc<Self>) {
-        self.ack_sampler.write_started();
-        WRITING.with(|writing| writing.set(true));
-        self.context.runtime.write(|| self.log.write_queued());
-        WRITING.with(|writing| writing.set(false));
-        self.drain();
     }
 
     /// Processes the log's completions until the queue is empty.
@@ -560,85 +426,6 @@ impl Partition {
             self.change(|driver, now| {
                 completions.into_iter().for_each(|completion| driver.complete(completion, now));
             });
-        }
-    }
-
-    /// Queues messages for other nodes and returns the other effects. Called under the driver's lock, so that messages
-    /// of successive changes keep their order.
-    fn send(&self, mut outward: Vec<HostEffect<Waiter>>) -> Vec<HostEffect<Waiter>> {
-        for effect in outward.extract_if(.., |effect| matches!(effect, HostEffect::Send { .. })) {
-            if let HostEffect::Send { to, message } = effect {
-                if let Message::Records(records) = &message {
-                    self.ack_sampler.sent(&records.batches);
-                }
-                self.context.channel.send(to, self.id, message);
-            }
-        }
-        outward
-    }
-
-    fn run_effects(self: &Arc<Self>, outward: Vec<HostEffect<Waiter>>) {
-        let mut wake = false;
-        for effect in outward {
-            match effect {
-                // The receiver is dropped if the client has disconnected.
-                HostEffect::Acknowledge { key } => drop(key.send(Ok(()))),
-                HostEffect::Abandon { key, why } => drop(key.send(Err(why))),
-                HostEffect::WatermarkAdvanced { .. } => wake = true,
-                HostEffect::NoRoom => self.report_no_room(),
-                // Sent by [`Self::send`].
-                HostEffect::Send { .. } => {}
-                HostEffect::Cut(cut) => {
-                    let partition = self.clone();
-                    self.context.runtime.spawn(async move { partition.cut(cut).await });
-                }
-                HostEffect::FileSteps => {
-                    let partition = self.clone();
-                    self.context.runtime.spawn(async move { partition.run_file_steps().await });
-                }
-                HostEffect::Trim { upto } => {
-                    let partition = self.clone();
-                    self.context.runtime.spawn(async move {
-                        if let Err(cause) = partition.trim(upto).await {
-                            partition.warn(&cause, "failed to delete records that the leader has deleted");
-                        }
-                    });
-                }
-                HostEffect::Failed { cause } => {
-                    wake = true;
-                    let is_damaged = matches!(cause, WalError::Corrupt { .. });
-                    if is_damaged {
-                        self.set_damaged();
-                    }
-                    self.may_be_offline.store(true, Ordering::Release);
-                    let message = match is_damaged {
-                        true => "the partition's log is damaged: this replica is offline",
-                        false => {
-                            "the partition's log failed: it takes no records until it has been checked and opened again"
-                        }
-                    };
-                    tracing::error!(
-                        topic = self.topic,
-                        partition = self.id.partition,
-                        error = &cause as &dyn std::error::Error,
-                        "{message}"
-                    );
-                }
-                // The topic was deleted, or the replica was moved to another broker.
-                HostEffect::Offline(_) if self.is_closed() => wake = true,
-                HostEffect::Offline(why) => {
-                    wake = true;
-                    tracing::error!(
-                        topic = self.topic,
-                        partition = self.id.partition,
-                        reason = %why,
-                        "this replica cannot follow its leader"
-                    );
-                }
-            }
-        }
-        if wake {
-            self.wake_watchers();
         }
     }
 
@@ -675,7 +462,7 @@ impl Partition {
         }
     }
 
-    fn wake_watchers(&self) {
+    pub(super) fn wake_watchers(&self) {
         for poll in std::mem::take(&mut *lock(&self.watchers)) {
             poll.notify_one();
         }

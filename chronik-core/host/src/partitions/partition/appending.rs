@@ -1,0 +1,150 @@
+//! Appends batches and markers to the log of a leader.
+
+use super::completions::WRITING;
+use super::{AckReceiver, Partition};
+use crate::partitions::ack_latency::{AckSampleSlot, AppendedBatch};
+use crate::runtime::lock;
+use chronik_core::batch::CheckedBatch;
+use chronik_core::driver::{AppendError, Found, Placed};
+use chronik_core::ids::LeaderEpoch;
+use chronik_core::partition::leader::{Acks, Leader};
+use chronik_core::partition::producers::MarkerRequest;
+use chronik_core::partition::verification::VerificationToken;
+use chronik_core::time::Now;
+use chronik_core::wal::Refused;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+use tokio::sync::oneshot;
+
+/// How a batch is appended.
+#[derive(Clone, Copy, Debug)]
+pub struct AppendOptions {
+    pub acks: Acks,
+    /// Proves that the first batch of a transaction belongs to it.
+    pub verified: Option<VerificationToken>,
+    /// The batch is refused if the partition has another leader epoch now.
+    pub epoch: Option<LeaderEpoch>,
+}
+
+impl From<Acks> for AppendOptions {
+    fn from(acks: Acks) -> Self {
+        Self { acks, verified: None, epoch: None }
+    }
+}
+
+impl Partition {
+    /// Appends a batch to the log. Unless the acks are [`Acks::None`], the receiver gets the result when the batch is
+    /// stored as requested.
+    ///
+    /// The batch is only queued. Call [`Partition::write`] afterwards, once for each partition of a request.
+    pub fn append(
+        self: &Arc<Self>,
+        batch: CheckedBatch,
+        options: impl Into<AppendOptions>,
+        now: Now,
+    ) -> Result<(Placed, Option<AckReceiver>), AppendError> {
+        self.append_measured(&AckSampleSlot::default(), batch, options, now)
+    }
+
+    /// Like [`Partition::append`]. May measure the request.
+    pub fn append_measured(
+        self: &Arc<Self>,
+        slot: &AckSampleSlot,
+        batch: CheckedBatch,
+        options: impl Into<AppendOptions>,
+        now: Now,
+    ) -> Result<(Placed, Option<AckReceiver>), AppendError> {
+        let AppendOptions { acks, verified, epoch } = options.into();
+        let is_sampled = acks != Acks::None && self.ack_sampler.is_due(now.monotonic);
+        let request = if is_sampled { slot.arrival() } else { None }.map(|arrival| (arrival, Instant::now()));
+        let bytes = batch.header().size_bytes() as u64;
+        let records = u64::from(batch.header().records_count.unsigned_abs());
+        let (key, receiver) = match acks {
+            Acks::None => (None, None),
+            _ => {
+                let (sender, receiver) = oneshot::channel();
+                (Some(sender), Some(receiver))
+            }
+        };
+        let (placed, ack_sample, outward, sync_deadline) = {
+            let mut driver = lock(&self.driver);
+            let is_outdated = epoch.is_some_and(|epoch| epoch != driver.status().epoch);
+            let placed = match is_outdated {
+                true => Err(AppendError::NotLeader),
+                false => driver.append_verified(batch, acks, verified, key, now),
+            };
+            let placed = placed.map_err(|why| self.refusal(why))?;
+            let ack_sample = match (request, driver.leader()) {
+                (Some((arrival, checked)), Some(leader)) if placed.found == Found::New => {
+                    let Placed { base_offset: base, next_offset, .. } = placed;
+                    let appended = AppendedBatch { arrival, checked, base, next_offset, acks };
+                    self.ack_sampler.begin(now.monotonic, appended, leader, self.context.node)
+                }
+                _ => None,
+            };
+            self.observe(&driver);
+            let sync_deadline = driver.leader().and_then(Leader::sync_deadline);
+            (placed, ack_sample, self.send(driver.take_host_effects()), sync_deadline)
+        };
+        if placed.found == Found::New {
+            self.uncheckpointed_bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.metrics.produced_batches.one();
+            self.metrics.produced_bytes.add(bytes);
+            self.traffic[0].add(bytes);
+            self.metrics.produced_records.add(records);
+        }
+        self.run_effects(outward);
+        // An engine that writes synchronously reports no completion, which would set the timer.
+        self.set_timer(sync_deadline);
+        if let Some(ack_sample) = ack_sample {
+            slot.put(ack_sample);
+        }
+        Ok((placed, receiver))
+    }
+
+    /// Ends a producer's transaction. The receiver gets the result when the marker is committed. Call [`Partition::write`]
+    /// afterwards. `epoch`: see [`AppendOptions::epoch`].
+    pub fn append_marker(
+        self: &Arc<Self>,
+        request: &MarkerRequest,
+        epoch: Option<LeaderEpoch>,
+        now: Now,
+    ) -> Result<(Placed, Option<AckReceiver>), AppendError> {
+        let (sender, receiver) = oneshot::channel();
+        let placed = self.change_at(now, |driver, now| {
+            if epoch.is_some_and(|epoch| epoch != driver.status().epoch) {
+                return Err(AppendError::NotLeader);
+            }
+            driver.append_marker(request, Some(sender), now)
+        });
+        let placed = placed.map_err(|why| self.refusal(why))?;
+        Ok((placed, Some(receiver)))
+    }
+
+    /// The reason for the caller whose append was refused.
+    fn refusal(&self, why: AppendError) -> AppendError {
+        if let AppendError::Log(Refused::Full) = why {
+            self.report_no_room();
+        }
+        if self.is_closed() { AppendError::NotLeader } else { why }
+    }
+
+    /// Completes when the leader's own log has stored everything appended so far, as the topic's durability requires.
+    /// The sender is dropped if this broker is not the leader.
+    pub fn await_local_sync(self: &Arc<Self>) -> AckReceiver {
+        let (sender, receiver) = oneshot::channel();
+        self.change(|driver, now| driver.await_local_sync(sender, now));
+        receiver
+    }
+
+    /// Writes the queued batches in this thread, unless another thread is writing them. Then processes the log's
+    /// completions.
+    pub fn write(self: &Arc<Self>) {
+        self.ack_sampler.write_started();
+        WRITING.with(|writing| writing.set(true));
+        self.context.runtime.write(|| self.log.write_queued());
+        WRITING.with(|writing| writing.set(false));
+        self.drain();
+    }
+}

@@ -1,0 +1,94 @@
+//! Carries out the effects of the driver.
+
+use super::{Partition, Waiter};
+use chronik_core::driver::HostEffect;
+use chronik_core::replication::Message;
+use chronik_core::wal::WalError;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+impl Partition {
+    /// Queues messages for other nodes and returns the other effects. Called under the driver's lock, so that messages
+    /// of successive changes keep their order.
+    pub(super) fn send(&self, mut outward: Vec<HostEffect<Waiter>>) -> Vec<HostEffect<Waiter>> {
+        for effect in outward.extract_if(.., |effect| matches!(effect, HostEffect::Send { .. })) {
+            if let HostEffect::Send { to, message } = effect {
+                if let Message::Records(records) = &message {
+                    self.ack_sampler.sent(&records.batches);
+                }
+                self.context.channel.send(to, self.id, message);
+            }
+        }
+        outward
+    }
+
+    pub(super) fn run_effects(self: &Arc<Self>, outward: Vec<HostEffect<Waiter>>) {
+        let mut wake = false;
+        for effect in outward {
+            match effect {
+                // The receiver is dropped if the client has disconnected.
+                HostEffect::Acknowledge { key } => drop(key.send(Ok(()))),
+                HostEffect::Abandon { key, why } => drop(key.send(Err(why))),
+                HostEffect::WatermarkAdvanced { .. } => wake = true,
+                HostEffect::NoRoom => self.report_no_room(),
+                // Sent by [`Self::send`].
+                HostEffect::Send { .. } => {}
+                HostEffect::Cut(cut) => {
+                    let partition = self.clone();
+                    self.context.runtime.spawn(async move { partition.cut(cut).await });
+                }
+                HostEffect::FileSteps => {
+                    let partition = self.clone();
+                    self.context.runtime.spawn(async move { partition.run_file_steps().await });
+                }
+                HostEffect::Trim { upto } => {
+                    let partition = self.clone();
+                    self.context.runtime.spawn(async move {
+                        if let Err(cause) = partition.trim(upto).await {
+                            partition.warn(&cause, "failed to delete records that the leader has deleted");
+                        }
+                    });
+                }
+                HostEffect::Failed { cause } => {
+                    wake = true;
+                    let is_damaged = matches!(cause, WalError::Corrupt { .. });
+                    if is_damaged {
+                        self.set_damaged();
+                    }
+                    self.may_be_offline.store(true, Ordering::Release);
+                    let message = match is_damaged {
+                        true => "the partition's log is damaged: this replica is offline",
+                        false => {
+                            "the partition's log failed: it takes no records until it has been checked and opened again"
+                        }
+                    };
+                    tracing::error!(
+                        topic = self.topic,
+                        partition = self.id.partition,
+                        error = &cause as &dyn std::error::Error,
+                        "{message}"
+                    );
+                }
+                // The topic was deleted, or the replica was moved to another broker.
+                HostEffect::Offline(_) if self.is_closed() => wake = true,
+                HostEffect::Offline(why) => {
+                    wake = true;
+                    tracing::error!(
+                        topic = self.topic,
+                        partition = self.id.partition,
+                        reason = %why,
+                        "this replica cannot follow its leader"
+                    );
+                }
+            }
+        }
+        if wake {
+            self.wake_watchers();
+        }
+    }
+
+    pub(super) fn report_no_room(&self) {
+        self.has_refused.store(true, Ordering::Relaxed);
+        self.context.no_room.notify_one();
+    }
+}

@@ -119,6 +119,7 @@ pub async fn run(
     if is_clean {
         opened.hand_over().await;
     }
+    opened.running.broker.partitions.end_fetch_waits();
     serving.close(&config, &mut bound).await;
     opened.close(is_clean).await?;
     bound.close().await;

@@ -458,6 +458,22 @@ async fn a_waiting_fetch_delays_only_its_own_connection() {
     broker.stop().await;
 }
 
+#[tokio::test]
+async fn a_stopping_broker_answers_waiting_fetches() {
+    let broker = start(|_| {}).await;
+    let mut parked = Client::to(&broker).await;
+    parked.create_topic("t", 1, &[]).await;
+    parked.create_topic("other", 1, &[]).await;
+    parked.send(NAMED_FETCH, 1, &fetch_from("t", 0, 300_000)).await;
+    // When the next request has taken effect, the fetch has begun.
+    parked.send(NAMED_PRODUCE, 2, &produce_to("other", -1, sealed(batch(&["behind it"])))).await;
+    assert_eq!(Client::to(&broker).await.fetch("other", 0, 60_000).await.high_watermark, 1);
+    broker.stop().await;
+    let (id, answer) = parked.receive::<fetch::FetchRequest>(NAMED_FETCH).await;
+    assert_eq!((id, answer.responses[0].partitions[0].error_code), (1, 0));
+    assert_eq!(parked.receive::<produce::ProduceRequest>(NAMED_PRODUCE).await.0, 2);
+}
+
 /// Checks the memory budget directly.
 #[tokio::test]
 async fn memory_is_reserved_as_bytes_arrive_and_released_at_the_end() {

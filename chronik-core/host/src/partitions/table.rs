@@ -118,6 +118,8 @@ pub struct PartitionTable {
     is_checking: AtomicBool,
     /// No further log is opened.
     is_stopping: AtomicBool,
+    /// See [`Self::end_fetch_waits`].
+    may_fetches_wait: AtomicBool,
     /// Other nodes and the broker epochs of their sessions.
     sessions: Mutex<BTreeMap<NodeId, Offset>>,
 }
@@ -139,6 +141,7 @@ impl PartitionTable {
             assigning: tokio::sync::Mutex::default(),
             is_checking: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
+            may_fetches_wait: AtomicBool::new(true),
             sessions: Mutex::default(),
         }
     }
@@ -438,6 +441,17 @@ impl PartitionTable {
         if let Some(partition) = gone {
             partition.close();
         }
+    }
+
+    /// Lets all fetch requests answer at once. A stopping broker accepts no connections while it waits for their responses.
+    pub fn end_fetch_waits(&self) {
+        self.may_fetches_wait.store(false, Ordering::Release);
+        self.all().iter().for_each(|partition| partition.wake_watchers());
+    }
+
+    /// Call [`Partition::wake_on_change`] first, so that [`Self::end_fetch_waits`] is not missed.
+    pub fn may_fetches_wait(&self) -> bool {
+        self.may_fetches_wait.load(Ordering::Acquire)
     }
 
     /// Saves checkpoints, which shorten the recovery at the next start, and closes the engines.

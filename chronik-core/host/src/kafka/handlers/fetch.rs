@@ -222,7 +222,8 @@ async fn collect(call: &Call, fetch: &Fetch, parameters: &Parameters) -> Vec<Out
         let outcomes = read_all(call, fetch, parameters).await;
         let bytes = outcomes.iter().fold(0, |sum: usize, outcome| sum.saturating_add(outcome.available));
         let must_send = outcomes.iter().any(Outcome::must_send_now);
-        let expired = call.broker.runtime.monotonic() >= parameters.deadline;
+        let expired =
+            call.broker.runtime.monotonic() >= parameters.deadline || !call.broker.partitions.may_fetches_wait();
         if must_send || bytes >= parameters.min_bytes || expired || fetch.targets.is_empty() {
             return outcomes;
         }

@@ -89,7 +89,8 @@ pub async fn fetch(call: &Call, wanted: &Wanted) -> BTreeMap<LogId, Result<Fetch
                 Err(code) => drop(results.insert(*log, Err(code))),
             }
         }
-        let is_due = !results.is_empty() || runtime.monotonic() >= wanted.deadline;
+        let is_due =
+            !results.is_empty() || runtime.monotonic() >= wanted.deadline || !call.broker.partitions.may_fetches_wait();
         let bytes: usize = reads.iter().map(|read| read.records.len()).sum();
         let is_enough = bytes >= wanted.min_bytes.max(1) || room.records <= 0 || reads.iter().any(|read| read.has_more);
         if !is_due && !is_enough {

@@ -7,7 +7,7 @@
 //! - [`publisher`]: passes metadata changes from the Raft thread to their listeners.
 //! - [`controller_client`]: sends requests to the controller; [`heartbeat`]: registration and heartbeats;
 //!   [`alter_partition`]: changes of in-sync sets.
-//! - [`failover`]: delays Metadata responses until a lost node is fenced.
+//! - [`lost_nodes`]: the nodes to which this one has no session.
 //! - [`obstacles`]: why this broker should not lead partitions.
 //! - [`load`]: the sizes and the traffic of this broker's replicas. [`balancing`]: collects them, and starts rebalances.
 //! - [`forward`]: forwards clients' requests to the controller.
@@ -19,11 +19,11 @@ pub mod balancing;
 pub mod bootstrap;
 pub mod controller_client;
 pub mod disk;
-pub mod failover;
 pub mod forward;
 pub mod growth;
 pub mod heartbeat;
 pub mod load;
+pub mod lost_nodes;
 pub mod network;
 pub mod node;
 pub mod obstacles;

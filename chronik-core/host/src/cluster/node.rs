@@ -18,7 +18,7 @@ use self::members::{ASK_THE_LEADER, AddressProbes};
 use super::alter_partition;
 use super::controller_client::ControllerClient;
 use super::disk::{Disk, DiskError};
-use super::failover::LostNodes;
+use super::lost_nodes::LostNodes;
 use super::network::RaftNetwork;
 use super::publisher::{Publisher, Update};
 use crate::metadata::writer::Command;

@@ -10,7 +10,7 @@
 //!   [`last_topic`]: remembers decisions. [`quotas`]: slows down clients that exceed their quotas.
 //! - [`resolve`]: looks up topics and partitions. [`fetch_sessions`], [`recode`]: parts of Fetch and Produce. [`coordination`],
 //!   [`committing`]: parts of the group APIs. [`transactional`]: parts of the APIs of transactions.
-//!   [`commit_hold`]: delays commits for a backup.
+//!   [`commit_hold`]: delays commits for a backup. [`failover`]: delays Metadata responses until a lost node is fenced.
 //! - [`shares`]: the share partitions that this broker leads. [`own_requests`]: requests of this broker itself.
 
 pub mod answer;
@@ -25,6 +25,7 @@ pub mod connection;
 pub mod context;
 pub mod coordination;
 pub mod dispatch;
+mod failover;
 pub mod fetch_sessions;
 pub mod file_parts;
 pub mod forwarded;

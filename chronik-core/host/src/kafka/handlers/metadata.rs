@@ -8,10 +8,9 @@
 //! - A topic that the client may not describe is omitted from the list of all topics. If it is named, the answer does not
 //!   tell whether it exists.
 
-use crate::cluster::failover;
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::{authorized, nodes, resolve};
+use crate::kafka::{authorized, failover, nodes, resolve};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::controller::NewTopic;
 use chronik_core::metadata::{Image, Partition, Topic, names};

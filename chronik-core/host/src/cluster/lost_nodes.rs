@@ -1,10 +1,5 @@
-//! Delays Metadata responses while the partitions of a lost node get new leaders.
-//!
-//! A client asks for leaders as soon as its connection to one of them ends. That is before the controller has fenced the
-//! node, so an immediate response would name the dead leader again. librdkafka would then ask again only after a second.
+//! The nodes that this node has lost, and how long Metadata responses wait for them to be fenced.
 
-use crate::kafka::broker::Broker;
-use crate::runtime::watch::Closed;
 use chronik_core::ids::NodeId;
 use chronik_core::time::Monotonic;
 use std::collections::BTreeMap;
@@ -31,34 +26,10 @@ impl LostNodes {
     }
 
     /// Until when responses wait at most, or `None` if they do not wait.
-    fn wait_until(&self, now: Monotonic, is_active: impl Fn(NodeId) -> bool) -> Option<Monotonic> {
+    pub fn wait_until(&self, now: Monotonic, is_active: impl Fn(NodeId) -> bool) -> Option<Monotonic> {
         let ends = self.0.iter().filter(|(node, _)| is_active(**node)).map(|(_, since)| *since + WAIT_MAX);
         ends.max().filter(|end| *end > now)
     }
-}
-
-/// The latest end of the wait for new leaders, or `None` if none are expected.
-pub fn expected_until(broker: &Broker) -> Option<Monotonic> {
-    let image = broker.metadata.image();
-    broker.cluster.as_ref()?.status.borrow().lost.wait_until(broker.runtime.monotonic(), |node| image.is_active(node))
-}
-
-/// Waits until the lost nodes are fenced or back, for [`WAIT_MAX`] at most.
-pub async fn finished(broker: &Broker) {
-    let Some(cluster) = &broker.cluster else { return };
-    let (mut images, mut status) = (broker.metadata.subscribe(), cluster.status.clone());
-    let Some(end) = expected_until(broker) else { return };
-    let settled = async {
-        while expected_until(broker).is_some() {
-            tokio::select! {
-                biased;
-                changed = images.changed() => changed?,
-                changed = status.changed() => changed?,
-            }
-        }
-        Ok::<_, Closed>(())
-    };
-    let _ = broker.runtime.timeout_at(end, settled).await;
 }
 
 #[cfg(test)]

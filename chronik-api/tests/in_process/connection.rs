@@ -469,7 +469,8 @@ async fn a_stopping_broker_answers_waiting_fetches() {
     parked.send(NAMED_PRODUCE, 2, &produce_to("other", -1, sealed(batch(&["behind it"])))).await;
     assert_eq!(Client::to(&broker).await.fetch("other", 0, 60_000).await.high_watermark, 1);
     broker.stop().await;
-    let (id, answer) = parked.receive::<fetch::FetchRequest>(NAMED_FETCH).await;
+    let answered = tokio::time::timeout(Duration::from_secs(60), parked.receive::<fetch::FetchRequest>(NAMED_FETCH));
+    let (id, answer) = answered.await.expect("the fetch does not wait for records");
     assert_eq!((id, answer.responses[0].partitions[0].error_code), (1, 0));
     assert_eq!(parked.receive::<produce::ProduceRequest>(NAMED_PRODUCE).await.0, 2);
 }

@@ -440,17 +440,23 @@ async fn waiting_fetches_and_joins_end_when_their_client_disconnects() {
     broker.stop().await;
 }
 
-#[tokio::test]
-async fn a_waiting_fetch_delays_only_its_own_connection() {
-    let broker = start(|_| {}).await;
-    let mut parked = Client::to(&broker).await;
+/// A client with a waiting fetch of topic "t" and a produce request behind it, and a second client.
+async fn with_waiting_fetch(broker: &Running) -> (Client, Client) {
+    let mut parked = Client::to(broker).await;
     parked.create_topic("t", 1, &[]).await;
     parked.create_topic("other", 1, &[]).await;
     parked.send(NAMED_FETCH, 1, &fetch_from("t", 0, 300_000)).await;
     parked.send(NAMED_PRODUCE, 2, &produce_to("other", -1, sealed(batch(&["behind it"])))).await;
     // The next request has taken effect, which another connection can see without a delay.
-    let mut other = Client::to(&broker).await;
+    let mut other = Client::to(broker).await;
     assert_eq!(other.fetch("other", 0, 60_000).await.high_watermark, 1);
+    (parked, other)
+}
+
+#[tokio::test]
+async fn a_waiting_fetch_delays_only_its_own_connection() {
+    let broker = start(|_| {}).await;
+    let (mut parked, mut other) = with_waiting_fetch(&broker).await;
     assert_eq!(parked.0.try_read(&mut [0; 1]).ok(), None, "its response waits for that of the fetch");
     assert_eq!(other.produce("t", -1, sealed(batch(&["news"]))).await.error_code, 0);
     assert_eq!(parked.receive::<fetch::FetchRequest>(NAMED_FETCH).await.0, 1);
@@ -461,13 +467,7 @@ async fn a_waiting_fetch_delays_only_its_own_connection() {
 #[tokio::test]
 async fn a_stopping_broker_answers_waiting_fetches() {
     let broker = start(|_| {}).await;
-    let mut parked = Client::to(&broker).await;
-    parked.create_topic("t", 1, &[]).await;
-    parked.create_topic("other", 1, &[]).await;
-    parked.send(NAMED_FETCH, 1, &fetch_from("t", 0, 300_000)).await;
-    // When the next request has taken effect, the fetch has begun.
-    parked.send(NAMED_PRODUCE, 2, &produce_to("other", -1, sealed(batch(&["behind it"])))).await;
-    assert_eq!(Client::to(&broker).await.fetch("other", 0, 60_000).await.high_watermark, 1);
+    let (mut parked, _) = with_waiting_fetch(&broker).await;
     broker.stop().await;
     let answered = tokio::time::timeout(Duration::from_secs(60), parked.receive::<fetch::FetchRequest>(NAMED_FETCH));
     let (id, answer) = answered.await.expect("the fetch does not wait for records");

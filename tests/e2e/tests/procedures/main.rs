@@ -204,11 +204,13 @@ fn topics_get_replicas_and_a_running_and_a_dead_node_are_drained() {
     must(&cluster, "topic create later");
     only(&cluster, [1, 2, 3], TOPICS);
 
+    // The first three nodes all stop within seconds. franz-go learns of another node in that time only if the node leads
+    // one of its partitions, so the clients get the address of the fourth, as the manual says.
+    let fourth = cluster.add(SETTINGS);
     // The offsets of their groups would have changed the size in the plan.
     let (clients, began) = (Clients::beside(&cluster, writer), Instant::now());
 
     // Three nodes become four, and the first is drained: taken back, and then with a change of the controller.
-    let fourth = cluster.add(SETTINGS);
     cluster.start_node(fourth, &[]);
     cluster.wait("the new node serves", |cluster| cluster.is_ready(fourth));
     let waits = throttle_waits(&cluster);

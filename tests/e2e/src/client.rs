@@ -217,6 +217,8 @@ struct Lines {
     events: Vec<Value>,
     /// When each event was read.
     times: Vec<Instant>,
+    /// A member's partitions after these events.
+    held: Option<BTreeSet<(String, i64)>>,
     other_output: String,
     ended: bool,
 }
@@ -231,13 +233,15 @@ impl ProgramOutput {
         std::thread::spawn(move || {
             for line in BufReader::new(stream).split(b'\n').map_while(Result::ok) {
                 let line = String::from_utf8_lossy(&line).into_owned();
+                let event = serde_json::from_str(&line).ok().filter(|_| is_output).map(&mut translate);
                 let mut state = self.state.lock().expect("the mutex is not poisoned");
-                match serde_json::from_str(&line) {
-                    Ok(event) if is_output => {
-                        state.events.push(translate(event));
+                match event {
+                    Some(event) => {
+                        update_assignment(&mut state.held, &event);
+                        state.events.push(event);
                         state.times.push(Instant::now());
                     }
-                    _ => state.other_output.push_str(&(line + "\n")),
+                    None => state.other_output.push_str(&(line + "\n")),
                 }
                 self.more.notify_all();
             }
@@ -293,10 +297,22 @@ impl Running {
 
     /// Waits until `look` finds something in the program's output so far, and returns it.
     pub fn wait_for<T>(&self, what: &str, mut look: impl FnMut(&[Value]) -> Option<T>) -> T {
+        self.wait_for_lines(what, |lines| look(&lines.events))
+    }
+
+    /// Like [`Running::wait_for`], but `look` gets each event once. The program's output is not read while `look` runs, so
+    /// repeated searches of many events would slow the program down.
+    fn wait_for_event(&self, what: &str, mut from: usize, mut look: impl FnMut(&Value) -> bool) {
+        self.wait_for(what, |events| {
+            events[std::mem::replace(&mut from, events.len())..].iter().any(&mut look).then_some(())
+        });
+    }
+
+    fn wait_for_lines<T>(&self, what: &str, mut look: impl FnMut(&Lines) -> Option<T>) -> T {
         let end = Instant::now() + TIMEOUT;
         let mut state = self.output.state.lock().expect("the mutex is not poisoned");
         loop {
-            if let Some(found) = look(&state.events) {
+            if let Some(found) = look(&state) {
                 return found;
             }
             if state.ended || Instant::now() > end {
@@ -316,13 +332,11 @@ impl Running {
     pub fn wait_for_each_partition(&self, kind: &str, partitions: i32) -> Vec<(Instant, i32)> {
         let partition =
             |event: &Value| i32::try_from(event["partition"].as_i64().filter(|_| event["event"] == kind)?).ok();
-        let (mut looked_at, mut missing) = (self.read_events(<[Value]>::len), (0..partitions).collect::<BTreeSet<_>>());
+        let (from, mut missing) = (self.read_events(<[Value]>::len), (0..partitions).collect::<BTreeSet<_>>());
         let now = SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis();
-        let is_new = |event: &&Value| event["timestamp"].as_u64().is_none_or(|written| u128::from(written) >= now);
-        self.wait_for("an event from each partition", |events| {
-            events[looked_at..].iter().filter(is_new).filter_map(partition).for_each(|one| _ = missing.remove(&one));
-            looked_at = events.len();
-            missing.is_empty().then_some(())
+        let is_new = |event: &Value| event["timestamp"].as_u64().is_none_or(|written| u128::from(written) >= now);
+        self.wait_for_event("an event from each partition", from, |event| {
+            is_new(event) && partition(event).is_some_and(|one| missing.remove(&one)) && missing.is_empty()
         });
         let state = self.output.state.lock().expect("the mutex is not poisoned");
         state.times.iter().zip(&state.events).filter_map(|(at, event)| Some((*at, partition(event)?))).collect()
@@ -339,15 +353,14 @@ impl Running {
 
     /// Waits until the member's newest assignment has this many partitions, and returns them.
     pub fn wait_for_partitions(&self, count: usize) -> BTreeSet<(String, i64)> {
-        self.wait_for(&format!("{count} partitions"), |events| {
-            let held = assignment(events)?;
-            (held.len() == count).then_some(held)
+        self.wait_for_lines(&format!("{count} partitions"), |lines| {
+            lines.held.clone().filter(|held| held.len() == count)
         })
     }
 
     /// The member's current partitions.
     pub fn partitions(&self) -> BTreeSet<(String, i64)> {
-        self.read_events(assignment).unwrap_or_default()
+        self.output.state.lock().expect("the mutex is not poisoned").held.clone().unwrap_or_default()
     }
 
     /// Makes a group member leave, and waits until it has left.
@@ -355,14 +368,14 @@ impl Running {
         let mut input = self.input.take().expect("leave is sent once");
         let _ = input.write_all(b"leave\n");
         drop(input);
-        self.wait_for("the member to leave", |events| events.iter().any(|e| e["event"] == "left").then_some(()));
+        self.wait_for_event("the member to leave", 0, |event| event["event"] == "left");
         self.end(false)
     }
 
     /// Waits until the program ends by itself.
     pub fn finish(mut self) -> Vec<Value> {
         self.input = None;
-        self.wait_for("the end", |events| events.iter().any(|e| e["event"] == "produced").then_some(()));
+        self.wait_for_event("the end", 0, |event| event["event"] == "produced");
         self.end(false)
     }
 
@@ -396,18 +409,14 @@ impl Drop for Running {
     }
 }
 
-/// The member's partitions after these events. An "assigned" event lists the complete assignment. A "revoked" event
-/// removes partitions, and not every client sends another "assigned" event after it.
-fn assignment(events: &[Value]) -> Option<BTreeSet<(String, i64)>> {
-    let mut held: Option<BTreeSet<(String, i64)>> = None;
-    for event in events {
-        let pairs = event["partitions"].as_array().into_iter().flatten();
-        let named = pairs.filter_map(|pair| Some((pair[0].as_str()?.to_string(), pair[1].as_i64()?)));
-        match (event["event"].as_str(), &mut held) {
-            (Some("assigned"), _) => held = Some(named.collect()),
-            (Some("revoked"), Some(held)) => named.for_each(|one| _ = held.remove(&one)),
-            _ => {}
-        }
+/// Updates a member's partitions. An "assigned" event lists the complete assignment. A "revoked" event removes partitions,
+/// and not every client sends another "assigned" event after it.
+fn update_assignment(held: &mut Option<BTreeSet<(String, i64)>>, event: &Value) {
+    let pairs = event["partitions"].as_array().into_iter().flatten();
+    let named = pairs.filter_map(|pair| Some((pair[0].as_str()?.to_string(), pair[1].as_i64()?)));
+    match (event["event"].as_str(), held) {
+        (Some("assigned"), held) => *held = Some(named.collect()),
+        (Some("revoked"), Some(held)) => named.for_each(|one| _ = held.remove(&one)),
+        _ => {}
     }
-    held
 }

@@ -12,6 +12,7 @@ use chronik_e2e::relay::{PLANES, Plane, Rule};
 use chronik_e2e::workload::replicas::replicas_are_the_same;
 use chronik_e2e::workload::writer::Writer;
 use chronik_e2e::workload::{Rng, check, client_writers, create_topic, number};
+use std::time::Duration;
 use std::time::Instant;
 
 /// The faults, and whether every partition still accepts writes during the fault. If so, some rounds wait for an
@@ -108,7 +109,7 @@ fn acknowledged_records_survive_kills_pauses_and_network_faults() {
     let mut cluster = Cluster::start_on_relays(3, &[]);
     create_topic(&cluster);
     let writer = Writer::start(&cluster);
-    let others = client_writers::start(&cluster);
+    let others = client_writers::start(&cluster, Duration::from_millis(20));
     let began = Instant::now();
     for round in 0..rounds {
         writer.goes_on("between rounds");

@@ -30,7 +30,7 @@
                                             sets configurations of a share group. Then prints the sum of its start offsets until
                                             "leave" arrives: {"event":"finished","count":..}
     lines    --topic T --codec C --file F   every line of F as a value, idempotent, acks=all; {"event":"progress"}
-    sequence --topic T --name N --keys K --partitions P     (Java and franz-go)
+    sequence --topic T --name N --keys K --partitions P [--pause-ms 20]    (Java and franz-go; they pause after ten values)
                                             numbered values "N:0", "N:1", … until "leave" arrives, idempotent, acks=all, with
                                             the keys "N-0" to "N-(K-1)" in turn, key k in partition k modulo P:
                                             {"event":"acknowledged","value":..,"partition":..,"offset":..} or

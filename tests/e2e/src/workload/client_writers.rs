@@ -4,6 +4,7 @@ use super::{KEYS, PARTITIONS, TOPIC, Written};
 use crate::client::{self, Running};
 use crate::cluster::Cluster;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// The client programs that have this command.
 pub const NAMES: [&str; 2] = ["java", "franz-go"];
@@ -17,10 +18,13 @@ pub struct ClientWriter {
 /// Starts all client programs that this machine has, and waits until each has an acknowledgement from every partition.
 /// Until then its order is not protected, as in Kafka: a leader accepts any sequence number from a producer that it does not
 /// know. If the leader changes while the first batch is on its way, a later one can overtake it.
-pub fn start(cluster: &Cluster) -> Vec<ClientWriter> {
-    let (keys, partitions) = (KEYS.to_string(), PARTITIONS.to_string());
+///
+/// Each pauses this long after ten values.
+pub fn start(cluster: &Cluster, pause: Duration) -> Vec<ClientWriter> {
+    let (keys, partitions, pause) = (KEYS.to_string(), PARTITIONS.to_string(), pause.as_millis().to_string());
     let begin = |name: &'static str| {
-        let mut options = vec![("topic", TOPIC), ("name", name), ("keys", &keys), ("partitions", &partitions)];
+        let mut options =
+            vec![("topic", TOPIC), ("name", name), ("keys", &keys), ("partitions", &partitions), ("pause-ms", &pause)];
         if name == "java" {
             // The same timeout as for the other clients: a paused node does not respond.
             options.extend([("idempotent", "true"), ("request-timeout-ms", "10000")]);

@@ -9,8 +9,9 @@ use crate::cluster::Cluster;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-/// The pause of the writer in this process after each round over its keys. The groups print each record.
-pub const WRITER_PAUSE: Duration = Duration::from_millis(20);
+/// The pause of each writer after a round of records: together they write about 700 a second. The groups print each record, and
+/// this process parses it. On a slow, busy machine they manage about twice that rate; at a higher one they never catch up.
+pub const WRITER_PAUSE: Duration = Duration::from_millis(60);
 
 /// Running clients.
 pub struct Clients {
@@ -35,7 +36,7 @@ impl Clients {
                 readers.join(client, Protocol::Classic("range"));
                 readers
             });
-        let clients = Self { writer, others: client_writers::start(cluster), java, librdkafka };
+        let clients = Self { writer, others: client_writers::start(cluster, WRITER_PAUSE), java, librdkafka };
         clients.go_on("at the start");
         // A member that catches up reads one partition after the other, which would look like pauses.
         clients.members().for_each(|member| drop(member.wait_for_each_partition("record", PARTITIONS)));

@@ -90,15 +90,17 @@ impl Readers {
 
     /// Waits until each of so many partitions has one member, the members have equal shares, and each has read further records.
     pub fn go_on(&self, what: &str, partitions: usize) {
-        let count = |member: &Running| member.read_events(|events| records(events).count());
-        let before: Vec<usize> = self.members().map(count).collect();
+        let before: Vec<usize> = self.members().map(|member| member.read_events(<[Value]>::len)).collect();
+        let has_read = |(member, before): (&Running, &usize)| {
+            member.read_events(|events| records(&events[*before..]).next().is_some())
+        };
         let began = Instant::now();
         while !self.members.is_empty() {
             let held: Vec<_> = self.members().map(Running::partitions).collect();
             let is_distributed = held.iter().flatten().collect::<BTreeSet<_>>().len() == partitions
                 && held.iter().map(BTreeSet::len).sum::<usize>() == partitions
                 && held.iter().all(|one| one.len() >= partitions / held.len());
-            if is_distributed && self.members().zip(&before).all(|(member, before)| count(member) > *before) {
+            if is_distributed && self.members().zip(&before).all(has_read) {
                 return eprintln!("{}, {what}: reads after {:.1?}", self.group, began.elapsed());
             }
             let names = self.members.keys();
@@ -117,7 +119,11 @@ impl Readers {
         };
         self.ended.iter().for_each(|(_, events)| _ = note(events));
         let began = Instant::now();
-        while let Some(value) = self.members().map(|member| member.read_events(&mut note)).last().flatten() {
+        let mut noted = vec![0; self.members.len()];
+        let mut note_new = |(member, noted): (&Running, &mut usize)| {
+            member.read_events(|events| note(&events[std::mem::replace(noted, events.len())..]))
+        };
+        while let Some(value) = self.members().zip(&mut noted).map(&mut note_new).last().flatten() {
             assert!(began.elapsed() < TIMEOUT, "the group {} has not read {value}", self.group);
             std::thread::sleep(Duration::from_millis(200));
         }

@@ -241,7 +241,11 @@ func lines(o common.Options) {
 func sequence(o common.Options) {
 	client := open(o, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(5*time.Millisecond), kgo.RequestTimeoutOverhead(10*time.Second))
 	leave, keys, partitions := common.Leave(), o.Int("keys"), o.Int("partitions")
-	pace := time.NewTicker(20 * time.Millisecond)
+	pause := 20
+	if o["pause-ms"] != "" {
+		pause = o.Int("pause-ms")
+	}
+	pace := time.NewTicker(time.Duration(pause) * time.Millisecond)
 	value := 0
 	for stopped := false; !stopped; {
 		select {

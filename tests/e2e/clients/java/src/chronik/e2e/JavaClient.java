@@ -204,6 +204,7 @@ public final class JavaClient {
 
     private static void sequence(Options options) throws Exception {
         Callable<Boolean> leave = Options.leave();
+        int pause = Integer.parseInt(options.get("pause-ms", "20"));
         int keys = options.number("keys");
         int partitions = options.number("partitions");
         String name = options.get("name");
@@ -221,7 +222,7 @@ public final class JavaClient {
                     }
                 });
                 if (value % 10 == 9) {
-                    Thread.sleep(20);
+                    Thread.sleep(pause);
                 }
             }
             producer.flush();

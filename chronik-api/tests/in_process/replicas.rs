@@ -320,7 +320,8 @@ async fn an_in_sync_replica_is_required_to_commit_and_catches_up_later() {
     cluster.append(1, "c", Acks::All).await.expect("only in-sync replicas are required");
     cluster.connect_all();
     cluster.reaches(2, 3).await;
-    let asked = cluster.replica(1).next_in_sync_request(&Default::default()).expect("it has everything again");
+    let asked =
+        cluster.replica(1).next_in_sync_request(&Default::default(), |_| true).expect("it has everything again");
     assert_eq!(asked.in_sync, BTreeSet::from([NodeId(1), NodeId(2)]));
 }
 

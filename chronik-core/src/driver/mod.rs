@@ -516,10 +516,15 @@ impl<K> PartitionDriver<K> {
     }
 
     /// Returns a request to the controller if the in-sync set should change. From then on, the high watermark waits for
-    /// both sets. `hindered`: followers that cannot replicate at present.
-    pub fn next_in_sync_request(&mut self, now: Now, hindered: &BTreeSet<NodeId>) -> Option<InSyncRequest> {
+    /// both sets. `hindered`: followers that cannot replicate at present. `may_join`: whether the controller would accept one.
+    pub fn next_in_sync_request(
+        &mut self,
+        now: Now,
+        hindered: &BTreeSet<NodeId>,
+        may_join: impl Fn(NodeId) -> bool,
+    ) -> Option<InSyncRequest> {
         let Role::Leader(leader) = &mut self.role else { return None };
-        let wanted = leader.wanted_in_sync(now.monotonic, hindered)?;
+        let wanted = leader.wanted_in_sync(now.monotonic, hindered, may_join)?;
         let request = leader.ask(wanted, hindered);
         // Followers in the requested set are no longer throttled.
         self.run(now);

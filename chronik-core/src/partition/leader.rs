@@ -525,7 +525,12 @@ impl<K> Leader<K> {
     }
 
     /// The in-sync set to request from the controller, if it differs from the current one.
-    pub fn wanted_in_sync(&mut self, now: Monotonic, hindered: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
+    pub fn wanted_in_sync(
+        &mut self,
+        now: Monotonic,
+        hindered: &BTreeSet<NodeId>,
+        may_join: impl Fn(NodeId) -> bool,
+    ) -> Option<BTreeSet<NodeId>> {
         if self.failed {
             return None;
         }
@@ -536,7 +541,7 @@ impl<K> Leader<K> {
             end: self.log_end,
             high_watermark: self.high_watermark,
         };
-        self.replicas.wanted_in_sync(now, log, self.durability, hindered)
+        self.replicas.wanted_in_sync(now, log, self.durability, hindered, may_join)
     }
 
     /// Creates the request for a new in-sync set. From now on the high watermark waits for both sets.

@@ -20,6 +20,9 @@
 //! **Hindered followers leave earlier,** after [`LAG_MAX_IF_HINDERED`], and do not join: those that are known to have no
 //! room for records, or no connection to the leader. Acknowledgements would wait for them in vain.
 //!
+//! **The leader requests only followers that the controller would accept** (KIP-841). A fenced broker may still replicate. The
+//! controller refuses each set with it, so no other follower could join or leave either.
+//!
 //! **`min.insync.replicas`.** The high watermark does not advance while the applied in-sync set is smaller.
 
 use super::checkpoint::Checkpoint;
@@ -374,13 +377,14 @@ impl Replicas {
 
     /// The in-sync set to request from the controller. `None` if it equals the current one or a request is open. It
     /// excludes replicas that have lacked records for too long, and includes those that have all committed records and
-    /// have reached the start of this leader epoch. `hindered`: see the module documentation.
+    /// have reached the start of this leader epoch. `hindered` and `may_join`: see the module documentation.
     pub fn wanted_in_sync(
         &mut self,
         now: Monotonic,
         log: LeaderLog<'_>,
         durability: Durability,
         hindered: &BTreeSet<NodeId>,
+        may_join: impl Fn(NodeId) -> bool,
     ) -> Option<BTreeSet<NodeId>> {
         self.update_caught_up(now, log.end);
         if self.asked.is_some() {
@@ -393,7 +397,7 @@ impl Replicas {
                 now.0.saturating_sub(replica.caught_up_at.0) <= lag_max
             } else {
                 let is_complete = replica.end(durability) >= log.high_watermark.max(self.epoch_start);
-                replica.stream.is_some() && is_complete && !is_hindered
+                replica.stream.is_some() && is_complete && !is_hindered && may_join(*node)
             }
         };
         let mut wanted: BTreeSet<NodeId> =

@@ -503,7 +503,9 @@ impl Simulation {
         let (end, epochs) = (node.end(), node.epochs());
         let Role::Leader(lead) = &mut node.role else { return };
         let log = leader_log(&epochs, end, lead.high_watermark);
-        let Some(wanted) = lead.replicas.wanted_in_sync(now.monotonic, log, Durability::Fsync, &BTreeSet::new()) else {
+        let Some(wanted) =
+            lead.replicas.wanted_in_sync(now.monotonic, log, Durability::Fsync, &BTreeSet::new(), |_| true)
+        else {
             return;
         };
         lead.replicas.ask(wanted.clone(), &BTreeSet::new());

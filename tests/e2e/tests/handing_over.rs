@@ -7,6 +7,7 @@ use chronik_e2e::relay::{Plane, Rule};
 use chronik_e2e::securing::restart_all;
 use chronik_e2e::workload::writer::Writer;
 use chronik_e2e::workload::{check, create_topic, leaders};
+use std::time::Duration;
 
 /// The number of partitions that the node leads, according to the cluster's metadata.
 fn leads(cluster: &Cluster, id: usize) -> usize {
@@ -68,4 +69,27 @@ fn a_node_with_a_certificate_for_another_host_hands_over_until_it_has_the_right_
     }
     issue(2, "127.0.0.1");
     cluster.wait("node 2 leads again", |cluster| leads(cluster, 2) > 0);
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_replica_rejoins_while_a_fenced_node_still_replicates() {
+    let mut cluster = Cluster::start_on_relays(3, &[]);
+    create_topic(&cluster);
+    let writer = Writer::start_with_pause(&cluster, Duration::from_millis(20));
+    writer.goes_on("at the start");
+    let cut = Rule { cut: true, ..Rule::default() };
+    cluster.network().set_outbound(&[Plane::Raft], 1, cut);
+    cluster.network().set_inbound(&[Plane::Raft], 1, cut);
+    cluster.wait("node 1 is fenced", |cluster| {
+        cluster.status(3).is_some_and(|status| status["nodes"][0]["fenced"] == true)
+    });
+    // Node 3 keeps its partitions and their leader epochs, so node 1 keeps following it. Writes need node 2 in sync.
+    cluster.kill(2);
+    cluster.restart(2);
+    cluster.wait("node 2 is back", |cluster| cluster.is_ready(2));
+    writer.goes_on("with nodes 2 and 3");
+    cluster.network().heal();
+    cluster.wait("all replicas are in sync again", Cluster::is_whole);
+    check(&cluster, &[writer.finish()]);
 }

@@ -12,9 +12,9 @@ use crate::metadata::MetadataLog;
 use crate::metrics::Metrics;
 use crate::partitions::PartitionTable;
 use chronik_core::ids::{LogId, NodeId, Offset, TopicId};
-use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{AlterPartitions, WantedInSync};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
+use chronik_core::metadata::{Broker, Image};
 use chronik_core::partition::in_sync::{InSyncCause, InSyncMove};
 use chronik_core::partition::replicas::InSyncRequest;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,12 +44,19 @@ pub async fn run(
         partitions.runtime().sleep(CHECK_INTERVAL).await;
         let mut requested: BTreeMap<LogId, InSyncRequest> = BTreeMap::new();
         let hindered = controller_client.obstacles().hindered_followers(node);
+        let image = metadata.image();
+        // Determined here, because `may_join` runs under the lock of a partition.
+        let is_current = |broker: &Broker| partitions.session(broker.id).is_none_or(|epoch| epoch == broker.epoch);
+        let eligible: BTreeMap<_, _> =
+            image.brokers().iter().filter(|(_, it)| it.is_active() && is_current(it)).collect();
         for partition in partitions.all() {
             if requested.len() >= PARTITIONS_PER_REQUEST {
                 break;
             }
-            if let Some(in_sync_request) = partition.next_in_sync_request(&hindered) {
-                requested.insert(partition.id(), in_sync_request);
+            let log = partition.id();
+            let may_join = |follower| eligible.get(&follower).is_some_and(|broker| broker.serves(log));
+            if let Some(in_sync_request) = partition.next_in_sync_request(&hindered, may_join) {
+                requested.insert(log, in_sync_request);
             }
         }
         if requested.is_empty() {

@@ -401,8 +401,12 @@ impl Partition {
     }
 
     /// The in-sync set to request from the controller now; see [`PartitionDriver::next_in_sync_request`].
-    pub fn next_in_sync_request(self: &Arc<Self>, hindered: &BTreeSet<NodeId>) -> Option<InSyncRequest> {
-        self.change(|driver, now| driver.next_in_sync_request(now, hindered))
+    pub fn next_in_sync_request(
+        self: &Arc<Self>,
+        hindered: &BTreeSet<NodeId>,
+        may_join: impl Fn(NodeId) -> bool,
+    ) -> Option<InSyncRequest> {
+        self.change(|driver, now| driver.next_in_sync_request(now, hindered, may_join))
     }
 
     /// The controller has refused the requested in-sync set.

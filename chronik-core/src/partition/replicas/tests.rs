@@ -95,7 +95,7 @@ fn the_high_watermark_waits_for_current_and_requested_in_sync_sets() {
     let committed = |replicas: &Replicas, durability| replicas.committed(durability, Offset(20)).map(|end| end.0);
     assert_eq!(committed(&replicas, Durability::Fsync), Some(19));
     assert_eq!(committed(&replicas, Durability::Replicated), Some(20));
-    let wanted = replicas.wanted_in_sync(at(0), log(&epochs), Durability::Fsync, &set(&[]));
+    let wanted = replicas.wanted_in_sync(at(0), log(&epochs), Durability::Fsync, &set(&[]), |_| true);
     assert_eq!(wanted, Some(set(&[ME, B, C])), "C has all committed records and has reached this epoch");
     replicas.ask(set(&[ME, B, C]), &set(&[]));
     assert_eq!(
@@ -104,7 +104,7 @@ fn the_high_watermark_waits_for_current_and_requested_in_sync_sets() {
         "C may be elected as soon as the request is accepted"
     );
     assert_eq!(
-        replicas.wanted_in_sync(at(0), log(&epochs), Durability::Fsync, &set(&[])),
+        replicas.wanted_in_sync(at(0), log(&epochs), Durability::Fsync, &set(&[]), |_| true),
         None,
         "one request at a time"
     );
@@ -149,7 +149,7 @@ fn first_request_with(
     let hindered = set(hindered);
     let epochs = epochs();
     let log = LeaderLog { end: Offset(log_end), ..log(&epochs) };
-    let check = |ms| Some((ms, replicas.wanted_in_sync(at(ms), log, Durability::Fsync, &hindered)?));
+    let check = |ms| Some((ms, replicas.wanted_in_sync(at(ms), log, Durability::Fsync, &hindered, |_| true)?));
     (from_ms..=upto_ms).step_by(50).find_map(check)
 }
 
@@ -188,6 +188,19 @@ fn a_hindered_follower_leaves_soon_after_it_lacks_records_and_returns_later() {
     replicas.progress(at(60_600), C, progress(21, 21), Offset(21));
     assert_eq!(first_request_with(&mut replicas, &[C], 60_650, 90_000, 21), None, "C is still hindered");
     assert_eq!(first_request(&mut replicas, 90_050, 90_050, 21), Some((90_050, set(&[ME, B, C]))));
+}
+
+#[test]
+fn a_follower_that_may_not_join_is_left_out_of_requests() {
+    let epochs = epochs();
+    let wanted = |in_sync: &[NodeId]| {
+        let mut replicas = with_followers([20, 20]);
+        replicas.applied(versioned(in_sync, 2, 2), at(0));
+        replicas.wanted_in_sync(at(0), log(&epochs), Durability::Fsync, &set(&[]), |node| node != C)
+    };
+    assert_eq!(wanted(&[ME]), Some(set(&[ME, B])));
+    assert_eq!(wanted(&[ME, B]), None);
+    assert_eq!(wanted(&[ME, B, C]), None, "only the controller removes a replica for this reason");
 }
 
 #[test]
@@ -230,13 +243,13 @@ fn a_follower_joins_only_after_reaching_the_epoch_start() {
     replicas.attach(at(0), B, attach(9, Some(1)), log);
     replicas.progress(at(0), B, progress(9, 9), Offset(20));
     assert_eq!(
-        replicas.wanted_in_sync(at(0), log, Durability::Fsync, &set(&[])),
+        replicas.wanted_in_sync(at(0), log, Durability::Fsync, &set(&[]), |_| true),
         None,
         "past the high watermark, but before the epoch start"
     );
     replicas.sent(at(0), B, Offset(10), 50, source(20, LogBounds::default()));
     replicas.progress(at(0), B, progress(10, 10), Offset(20));
-    assert_eq!(replicas.wanted_in_sync(at(0), log, Durability::Fsync, &set(&[])), Some(set(&[ME, B])));
+    assert_eq!(replicas.wanted_in_sync(at(0), log, Durability::Fsync, &set(&[]), |_| true), Some(set(&[ME, B])));
 }
 
 #[test]

@@ -408,7 +408,7 @@ impl Target for Replication {
                     node.driver.become_role(next, node.now);
                 }
                 ASK_IN_SYNC => {
-                    if let Some(request) = node.driver.next_in_sync_request(node.now, &BTreeSet::new()) {
+                    if let Some(request) = node.driver.next_in_sync_request(node.now, &BTreeSet::new(), |_| true) {
                         node.driver.in_sync_request_refused(&request, node.now);
                     }
                 }

@@ -357,6 +357,19 @@ fn a_rebalance_levels_the_disks_on_request_and_by_itself() {
         producer.flush(TIMEOUT).expect("each is acknowledged");
     };
     fill("first", 1);
+    // The other two disks have room for these partitions, until other files use three quarters of each.
+    let warnings = || {
+        ["cluster drain 1 --dry-run", "topic replicas first 2 --dry-run"]
+            .map(|line| run(line).contains("Warning: the copies need 30."))
+    };
+    assert_eq!(warnings(), [false; 2]);
+    let fillers = [1, 2].map(|at| disks[at].path.join("filler"));
+    for (filler, disk) in fillers.iter().zip(&disks[1..]) {
+        std::fs::write(filler, vec![1; free_bytes(&disk.path) as usize - DISK_BYTES as usize / 4]).expect("written");
+    }
+    cluster.wait("both plans warn", |_| warnings() == [true; 2]);
+    fillers.iter().for_each(|filler| std::fs::remove_file(filler).expect("removed"));
+    cluster.wait("no plan warns", |_| warnings() == [false; 2]);
     cluster.wait("the log recommends a rebalance", |cluster| {
         cluster.ids().any(|id| cluster.log(id).contains("the disks or racks are not balanced"))
     });

@@ -1,7 +1,9 @@
 //! `chronik cluster drain`: empties a node.
 
 use crate::cli::configs::{self, Operation, Owner};
-use crate::cli::moves::{Left, Look, MoveArgs, PartitionState, Progress, about, conclude, counted, follow, size};
+use crate::cli::moves::{
+    Left, Look, MoveArgs, PartitionState, Progress, about, conclude, counted, follow, size, warn_of_room,
+};
 use crate::cli::output::Failure;
 use crate::client::Client;
 use chronik_core::metadata::moves::{DRAIN, MOVE_RATE};
@@ -52,6 +54,7 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
             about(left.time(rate))
         )?;
     }
+    warn_of_room(left)?;
     let result = json!({ "node": node, "plan": left.to_json(rate) });
     if moves.dry_run {
         return conclude(&moves.client, result, "planned", "Nothing was changed, because of --dry-run.");

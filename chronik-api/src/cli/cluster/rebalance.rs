@@ -151,7 +151,7 @@ fn proposal(client: &mut Client, rate: u64) -> Result<(Value, String), Failure> 
     let bytes = copies().filter_map(|step| step["bytes"].as_u64()).fold(0, u64::saturating_add);
     // The leaders send, which need not be the nodes that give up replicas.
     proposal["copies"] =
-        Left { replicas: copies().count(), bytes, lanes: nodes("from").min(nodes("to")) }.to_json(rate);
+        Left { replicas: copies().count(), bytes, lanes: nodes("from").min(nodes("to")), room: None }.to_json(rate);
     Ok((proposal, plan))
 }
 

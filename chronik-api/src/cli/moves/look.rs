@@ -6,7 +6,9 @@ use crate::client::{Client, ClientError, To, check};
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::moves::REPORT;
 use chronik_proto_kafka::Str;
-use chronik_proto_kafka::api::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use chronik_proto_kafka::api::describe_log_dirs::{
+    DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResult,
+};
 use chronik_proto_kafka::api::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use chronik_proto_kafka::api::metadata::MetadataRequest;
 use serde_json::{Value, json};
@@ -14,6 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The time that a replica takes besides its bytes: the controller begins a few moves per node in each round.
 const SECONDS_PER_REPLICA: f64 = 0.05;
+/// Copies should not fill a disk beyond this, so that room remains for new records.
+pub(super) const FILLED_PERCENT_MAX: u64 = 85;
 
 pub(in crate::cli) struct PartitionState {
     pub topic: Str,
@@ -50,6 +54,17 @@ pub(in crate::cli) struct Left {
     pub bytes: u64,
     /// The number of nodes that send, or that receive, whichever is lower.
     pub lanes: usize,
+    /// The bytes that the receiving nodes can take together, up to [`FILLED_PERCENT_MAX`]. `None` if that is not known.
+    pub room: Option<u64>,
+}
+
+/// What the nodes report of their disks.
+#[derive(Default)]
+struct Disks {
+    /// The bytes of each replica, by topic, partition and node.
+    sizes: BTreeMap<(Str, i32, i32), u64>,
+    /// The bytes up to [`FILLED_PERCENT_MAX`], for each node that has a device.
+    rooms: BTreeMap<i32, u64>,
 }
 
 impl Left {
@@ -126,7 +141,7 @@ impl Look {
         copies: impl Fn(&PartitionState) -> usize,
     ) -> (Left, BTreeMap<Str, Left>) {
         let lacking: Vec<&PartitionState> = self.partitions.iter().filter(|partition| copies(partition) > 0).collect();
-        let sizes = self.sizes(client, &lacking);
+        let Disks { sizes, rooms } = self.disks(client, &lacking);
         let (mut total, mut topics) = (Left::default(), BTreeMap::<Str, Left>::new());
         let (mut senders, mut complete) = (BTreeSet::new(), BTreeMap::<i32, usize>::new());
         for partition in &lacking {
@@ -146,30 +161,40 @@ impl Look {
             }
         }
         let receives = |node: &&i32| complete.get(node).copied().unwrap_or(0) < lacking.len();
-        total.lanes = senders.len().min(self.running.difference(&self.drained).filter(receives).count());
+        let receivers: Vec<&i32> = self.running.difference(&self.drained).filter(receives).collect();
+        total.lanes = senders.len().min(receivers.len());
+        let room = receivers.iter().try_fold(0u64, |sum, node| Some(sum.saturating_add(*rooms.get(node)?)));
+        total.room = room.filter(|_| !receivers.is_empty());
         (total, topics)
     }
 
-    /// The bytes of each replica of these partitions. Nodes that do not answer are left out.
-    fn sizes(&self, client: &mut Client, partitions: &[&PartitionState]) -> BTreeMap<(Str, i32, i32), u64> {
-        let mut by_node: BTreeMap<i32, BTreeMap<Str, Vec<i32>>> = BTreeMap::new();
+    /// The disks of the running nodes, with the replicas of these partitions. Nodes that do not answer are left out.
+    fn disks(&self, client: &mut Client, partitions: &[&PartitionState]) -> Disks {
+        let mut by_node: BTreeMap<i32, BTreeMap<Str, Vec<i32>>> =
+            self.running.iter().map(|node| (*node, BTreeMap::new())).collect();
         for partition in partitions {
             for node in partition.replicas.iter().filter(|node| self.running.contains(node)) {
                 by_node.entry(*node).or_default().entry(partition.topic.clone()).or_default().push(partition.number);
             }
         }
-        let mut sizes = BTreeMap::new();
+        let mut disks = Disks::default();
         for (node, topics) in by_node {
             let topics = topics.into_iter().map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
             let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
             let Ok(answer) = client.ask(To::Node(node), &request) else { continue };
+            disks.rooms.extend(answer.results.first().and_then(room).map(|room| (node, room)));
             for topic in answer.results.into_iter().flat_map(|directory| directory.topics) {
                 for log in &topic.partitions {
                     let bytes = u64::try_from(log.partition_size).unwrap_or(0);
-                    sizes.insert((topic.name.clone(), log.partition_index, node), bytes);
+                    disks.sizes.insert((topic.name.clone(), log.partition_index, node), bytes);
                 }
             }
         }
-        sizes
+        disks
     }
+}
+
+fn room(directory: &DescribeLogDirsResult) -> Option<u64> {
+    let (total, free) = (u64::try_from(directory.total_bytes).ok()?, u64::try_from(directory.usable_bytes).ok()?);
+    Some(free.saturating_sub(total / 100 * (100 - FILLED_PERCENT_MAX)))
 }

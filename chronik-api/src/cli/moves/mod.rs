@@ -57,6 +57,19 @@ pub(super) struct Progress {
     pub note: String,
 }
 
+/// Warns if the copies of a plan do not fit. It is no error: the copies wait at a full disk, and retention may make room.
+pub(super) fn warn_of_room(left: Left) -> io::Result<()> {
+    let Some(room) = left.room.filter(|room| *room < left.bytes) else { return Ok(()) };
+    writeln!(
+        io::stderr(),
+        "Warning: the copies need {}, but the receiving nodes have only {} until their disks are {} % full. A full disk \
+         refuses writes. Add a node or make room; --cancel stops the copies.",
+        size(left.bytes),
+        size(room),
+        look::FILLED_PERCENT_MAX
+    )
+}
+
 /// Prints the progress until the request is done, and returns the last look. Fails if there is no progress.
 pub(super) fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) -> Progress) -> Result<Look, Failure> {
     const CONTINUES: &str = "The cluster keeps trying. Run the command again to watch it, or with --cancel to stop it.";

@@ -1,7 +1,9 @@
 //! `chronik topic replicas`: adds replicas to topics.
 
 use crate::cli::configs::{self, Operation, Owner};
-use crate::cli::moves::{Left, Look, MoveArgs, PartitionState, Progress, about, conclude, counted, follow, size};
+use crate::cli::moves::{
+    Left, Look, MoveArgs, PartitionState, Progress, about, conclude, counted, follow, size, warn_of_room,
+};
 use crate::cli::output::{Failure, Table};
 use crate::client::Client;
 use chronik_core::metadata::moves::{DEFAULT_REPLICAS, MOVE_RATE, REPLICAS};
@@ -82,6 +84,7 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
     if !moves.client.json {
         print_plan(left, &topics, rate, of_new)?;
     }
+    warn_of_room(left)?;
     let topic =
         |(name, left): (&Str, &Left)| json!({ "topic": &**name, "replicas": left.replicas, "bytes": left.bytes });
     let listed: Vec<Value> = topics.iter().map(topic).collect();

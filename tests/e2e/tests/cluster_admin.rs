@@ -336,8 +336,7 @@ fn kept_bytes(cluster: &Cluster) -> Vec<u64> {
 #[test]
 #[ignore = "run by tests/run"]
 fn a_deletion_and_a_lower_retention_are_undone_although_nodes_fail() {
-    // A leader that is opened or elected within a second of a change of the retention applies it only at its next check.
-    let mut cluster = Cluster::start(3, &["topics.retention_check_interval_ms=5000"]);
+    let mut cluster = Cluster::start(3, &[]);
     cluster.wait("the features are finalized", |cluster| {
         let is_final = |status: serde_json::Value| status["upgrade"]["unfinalized"] == serde_json::json!([]);
         cluster.ids().all(|id| cluster.status(id).is_some_and(is_final))

@@ -2,8 +2,8 @@
 //!
 //! [`chronik_core::partition::retention`] decides what to do; this module contains the timers and carries it out.
 //! Retention runs at the configured interval, so that records with old timestamps can be read for at least that long
-//! after they were written. It also runs within a second when a topic's limits change. The other tasks have their own, shorter
-//! intervals.
+//! after they were written. It also runs within a second when a topic's limits change, and when a follower is elected after
+//! such a change. The other tasks have their own, shorter intervals.
 
 use super::table::kept::Kept;
 use super::{Partition, PartitionTable};
@@ -59,13 +59,15 @@ struct Known {
     limits: Option<(Retention, bool, Option<Lowered>)>,
     /// The limits have changed since the last successful run of retention.
     is_outdated: bool,
+    /// That run was a follower's. The leader may have failed before it applied the limits.
+    is_outdated_as_leader: bool,
 }
 
 impl Known {
-    /// Notes the topic's limits.
+    /// Notes the topic's limits. A change before the first call is visible only while it can be undone.
     fn note_limits(&mut self, rules: &Rules) {
         let limits = (rules.retention, rules.deletes, rules.lowered);
-        self.is_outdated |= self.limits.replace(limits).is_some_and(|before| before != limits);
+        self.is_outdated |= self.limits.replace(limits).map_or(rules.lowered.is_some(), |before| before != limits);
     }
 }
 
@@ -112,14 +114,9 @@ pub async fn run(
                 Due::Retention => retain(replica, &rules, known, now).await,
                 Due::Rolling => {
                     roll_if_due(&partition, &rules.rolling, known, now).await;
-                    known.note_limits(&rules);
                     // A full disk may have refused the markers.
                     partition.abort_after_restore();
-                    known.is_outdated |= has_erased_records(&partition, &rules);
-                    let done = if known.is_outdated { retain(replica, &rules, known, now).await } else { Ok(()) };
-                    // A full disk may have room in a moment.
-                    known.is_outdated = done.is_err();
-                    done
+                    retain_if_outdated(replica, &rules, known, now).await
                 }
                 Due::Rest => save_state(&partition, &settings(), now).await,
             };
@@ -137,6 +134,25 @@ pub async fn run(
             }
         }
     }
+}
+
+/// Applies changed limits without waiting for the interval.
+async fn retain_if_outdated(
+    replica @ (partition, _): (&Arc<Partition>, &Kept),
+    rules: &Rules,
+    known: &mut Known,
+    now: Timestamp,
+) -> Result<(), WalError> {
+    known.note_limits(rules);
+    known.is_outdated |= known.is_outdated_as_leader && partition.stored_status().leads;
+    known.is_outdated |= has_erased_records(partition, rules);
+    if known.is_outdated {
+        known.is_outdated_as_leader = !partition.stored_status().leads;
+        // The next call retries after an error: a full disk may have room in a moment.
+        retain(replica, rules, known, now).await?;
+        known.is_outdated = false;
+    }
+    Ok(())
 }
 
 /// Deletes the records that have expired. Only on the leader: followers delete what their leader has deleted, if they have

@@ -12,6 +12,8 @@ use crate::runtime::clock::Clock;
 use chronik_core::batch::{Builder, CheckedBatch, RecordOut};
 use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
+use chronik_core::metadata::topic_config::CleanupPolicy;
+use chronik_core::metadata::undo::Lowered;
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::leader::{Acks, Durability};
 use chronik_core::partition::recovery::Recovered;
@@ -108,13 +110,26 @@ async fn maintained_in(
     retention_every: Duration,
     rules: impl Fn() -> maintenance::Rules + Send + Sync + 'static,
 ) -> Arc<Partition> {
+    let (table, partition) = assigned(engine, clock).await;
+    maintain(table, retention_every, rules);
+    partition
+}
+
+async fn assigned(engine: Arc<dyn WalEngine>, clock: Clock) -> (Arc<PartitionTable>, Arc<Partition>) {
     let engines = Arc::new(Engines::only("memory", engine));
     let table = Arc::new(PartitionTable::new(engines, context(clock)));
     assert!(table.assign(vec![assignment()]).await.is_empty());
     let partition = table.get(LogId::default().topic, 0).expect("the partition exists");
+    (table, partition)
+}
+
+fn maintain(
+    table: Arc<PartitionTable>,
+    retention_every: Duration,
+    rules: impl Fn() -> maintenance::Rules + Send + Sync + 'static,
+) {
     let settings = || maintenance::Settings { producer_expiration_ms: 1, producers_per_partition_max: 1 };
     tokio::spawn(async move { maintenance::run(table, retention_every, settings, |_| Some(rules())).await });
-    partition
 }
 
 async fn wait_until(condition: impl Fn() -> bool) {
@@ -200,6 +215,39 @@ async fn changed_limits_apply_as_soon_as_a_full_disk_has_room() {
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(partition.status().log_start, Offset(0));
     engine.failures.writes_of_values.store(false, Ordering::Relaxed);
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(partition.status().log_start, Offset(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_applies_changed_limits_when_it_is_elected() {
+    let (clock, limits) = (Clock::start(), Arc::new(std::sync::Mutex::new(Retention::default())));
+    let current = limits.clone();
+    let rules = move || maintenance::Rules { retention: *current.lock().expect("no panic"), ..rules(0) };
+    let partition = maintained_by(clock, Duration::from_secs(300), rules).await;
+    append(&partition, clock, Timestamp(clock.wall().0 - 3_600_000)).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let part = Part::Follow { leader: None, unclean_epoch: None };
+    partition.become_role(RoleChange { epoch: LeaderEpoch(1), part, ..single_replica() });
+    *limits.lock().expect("no panic") = Retention { age_ms_max: Some(1_000), bytes_max: None };
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(partition.status().log_start, Offset(0));
+    partition.become_role(RoleChange { epoch: LeaderEpoch(2), ..single_replica() });
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(partition.status().log_start, Offset(1));
+    append(&partition, clock, Timestamp(clock.wall().0 - 3_600_000)).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(partition.status().log_start, Offset(1), "further runs wait for the interval");
+}
+
+#[tokio::test(start_paused = true)]
+async fn limits_that_were_lowered_before_the_first_check_apply_at_once() {
+    let clock = Clock::start();
+    let (table, partition) = assigned(Arc::new(MemoryEngine::new(1 << 20)), clock).await;
+    append(&partition, clock, Timestamp(clock.wall().0 - 3_600_000)).await;
+    let policy = CleanupPolicy { delete: true, compact: false };
+    let lowered = Some(Lowered { at: clock.wall(), retention: rules(60_000).retention, policy });
+    maintain(table, Duration::from_secs(300), move || maintenance::Rules { lowered, ..rules(1_000) });
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(partition.status().log_start, Offset(1));
 }

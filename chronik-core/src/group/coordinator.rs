@@ -185,7 +185,7 @@ impl<K> Coordinator<K> {
         }
     }
 
-    /// Updates the metadata that assignments are based on.
+    /// Updates the metadata that assignments and commits are based on.
     pub fn set_image(&mut self, image: &Arc<Image>) {
         if image.position().next > self.image.position().next {
             self.image = image.clone();

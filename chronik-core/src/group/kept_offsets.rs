@@ -4,6 +4,7 @@
 //! Clients do not see them, and they do not expire. They get their name back when the topic is restored.
 
 use super::coordinator::Coordinator;
+use super::offsets::{Commit, OffsetToCommit};
 use super::records::{Change, CommittedOffset};
 use super::state::Group;
 use super::writes::OnCommit;
@@ -51,8 +52,31 @@ impl<K> Coordinator<K> {
     pub fn follow_topic(&mut self, image: &Image, id: TopicId) {
         match image.kept_topic(id) {
             Some(topic) => self.keep_offsets(topic, true),
-            None => self.release_offsets(id, image.topic_by_id(id).map(|topic| &*topic.name)),
+            None => {
+                let name = image.topic_by_id(id).map(|topic| &*topic.name);
+                name.into_iter().for_each(|name| self.free_name(image, name));
+                self.release_offsets(id, name);
+            }
         }
+    }
+
+    /// Moves the offsets of deleted topics that this commit would replace.
+    pub(super) fn free_names_for(&mut self, commit: &Commit) {
+        if self.image.kept_topics().next().is_none() {
+            return;
+        }
+        for OffsetToCommit { topic, topic_id, partition, .. } in &commit.offsets {
+            let present = self.groups.get(&commit.group).and_then(|group| group.offsets.get(topic, *partition));
+            if present.is_some_and(|it| it.topic != *topic_id && self.image.kept_topic(it.topic).is_some()) {
+                self.free_name(&self.image.clone(), topic);
+            }
+        }
+    }
+
+    /// Moves the offsets of deleted topics that still have this name. The move at their deletion may have failed, or may
+    /// not have begun yet.
+    fn free_name(&mut self, image: &Image, name: &str) {
+        image.kept_topics().filter(|topic| *topic.name == *name).for_each(|topic| self.keep_offsets(topic, false));
     }
 
     /// The same for all topics. It is needed for changes while no coordinator was running, and after failed writes.

@@ -49,6 +49,7 @@ impl<K> Coordinator<K> {
         if let Err(error) = self.check_commit(now, &commit) {
             return Err((error, key));
         }
+        self.free_names_for(&commit);
         let expires = commit.retention_ms.map(|ms| Timestamp(now.wall.0.saturating_add(ms)));
         let mut refused = Vec::with_capacity(commit.offsets.len());
         let mut changes = Vec::with_capacity(commit.offsets.len());

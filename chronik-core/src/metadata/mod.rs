@@ -37,7 +37,7 @@ pub mod transport_rules;
 pub mod undo;
 
 #[cfg(test)]
-mod cluster_tests;
+pub(crate) mod cluster_tests;
 #[cfg(test)]
 mod controller_tests;
 #[cfg(test)]

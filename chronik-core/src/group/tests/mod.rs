@@ -1,5 +1,6 @@
 //! Tests of the group coordinator with a simulated log and clock.
 
+mod kept_offsets;
 mod offsets;
 mod random;
 mod rebalances;

@@ -9,7 +9,7 @@ mod obstacles;
 mod placement;
 mod random_moves;
 mod simulation;
-mod undo;
+pub(crate) mod undo;
 
 use super::controller::*;
 use super::image::{ClusterDefaults, Image, Partition, Topic};

@@ -6,6 +6,7 @@ use crate::metadata::image::ConfigResource;
 use crate::metadata::records::METADATA_VERSION;
 use crate::metadata::undo::{Command, Hidden, Restore, UNDO};
 use crate::time::Timestamp;
+use std::sync::Arc;
 
 const DAY: i64 = 24 * 3_600_000;
 const PLAIN: Restore = Restore { replaces: false, allows_loss: false };
@@ -60,6 +61,18 @@ impl Cluster {
         let own = self.image.overrides(&ConfigResource::Topic(topic.into()));
         own.iter().map(|(name, value)| format!("{name}={value}")).collect()
     }
+}
+
+/// The images after a topic was created, after it was deleted and created again, and after the first one was restored.
+pub(crate) fn replaced_and_restored(name: &str) -> [Arc<Image>; 3] {
+    let mut cluster = Cluster::with_undo(&[1]);
+    let id = cluster.topic(name, &[&[1]], &[]);
+    let first = cluster.image.clone();
+    cluster.delete(name, 0);
+    cluster.topic(name, &[&[1]], &[]);
+    let replaced = cluster.image.clone();
+    assert_eq!(cluster.command(name, Command::Restore(id, Restore { replaces: true, ..PLAIN })), Ok(()));
+    [first, replaced, cluster.image].map(Arc::new)
 }
 
 #[test]

@@ -58,7 +58,9 @@ impl Handler for OffsetCommitRequest {
             other => other.code(),
         };
         let mut outcome = Ok(Vec::new());
+        let image = call.broker.metadata.image();
         let answer = shard.request(|coordinator, now, key| {
+            coordinator.set_image(&image);
             outcome = coordinator.commit(now, commit, key).map_err(|(error, _)| code(error));
         });
         match outcome {

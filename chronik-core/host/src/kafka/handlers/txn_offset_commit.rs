@@ -120,7 +120,9 @@ async fn commit(
     let mut outcome = Ok(Vec::new());
     // Found only now, since a coordinator that is held cannot stop.
     let shard = with_room(call, loaded(call, &request.group_id)?, &request.group_id, commit.generation < 0)?;
+    let image = call.broker.metadata.image();
     let answer = shard.request(|coordinator, now, key| {
+        coordinator.set_image(&image);
         outcome = coordinator.commit(now, commit, key).map_err(|(error, _)| code(error));
     });
     drop(shard);

@@ -117,7 +117,8 @@ impl Member {
         self.epoch = joined.generation_id;
         let leads = joined.leader == joined.member_id;
         let members: Vec<String> = joined.members.iter().map(|member| member.member_id.to_string()).collect();
-        let all = self.simulation.to_be_read().into_iter().map(|(name, log)| (name, log.partition)).collect();
+        let assigned_from = self.simulation.to_be_read();
+        let all = assigned_from.iter().map(|(name, log)| (name.clone(), log.partition)).collect();
         let shares = if leads { share_out(&members, &all) } else { BTreeMap::new() };
         let share = match self.sync(shares).await {
             Some(Ok(share)) => share,
@@ -125,6 +126,8 @@ impl Member {
             _ => return true,
         };
         self.simulation.rules.borrow_mut().count("member given its share");
+        // The share may lack a topic that was deleted meanwhile. The member must rejoin even if that topic is restored.
+        let known_topics = Some(known_topics).filter(|it| *it == assigned_from && *it == self.simulation.to_be_read());
         self.own(share);
         while !self.find_positions().await {
             if self.simulation.sim.roll(|rng| rng.once_in(4)) {
@@ -132,10 +135,10 @@ impl Member {
             }
             self.simulation.sim.sleep(SIMULATION, Duration::from_millis(100)).await;
         }
-        self.read_and_commit(&known_topics).await
+        self.read_and_commit(known_topics).await
     }
 
-    async fn read_and_commit(&mut self, known_topics: &[(String, LogId)]) -> bool {
+    async fn read_and_commit(&mut self, known_topics: Option<Vec<(String, LogId)>>) -> bool {
         let (simulation, sim) = (self.simulation.clone(), self.simulation.sim.clone());
         loop {
             // At the end, what is left must be read in time.
@@ -162,7 +165,9 @@ impl Member {
             match answer {
                 Some(ErrorCode::NONE) if !may_stay => return true,
                 // As a client that finds a different number of partitions.
-                Some(ErrorCode::NONE | ErrorCode::UNKNOWN_TOPIC_ID) if simulation.to_be_read() != *known_topics => {
+                Some(ErrorCode::NONE | ErrorCode::UNKNOWN_TOPIC_ID)
+                    if Some(simulation.to_be_read()) != known_topics =>
+                {
                     return true;
                 }
                 None

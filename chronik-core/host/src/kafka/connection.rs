@@ -3,25 +3,20 @@
 //! **Order.** See [`super::requests`]. A waiting fetch or join delays only the responses of its own connection, and is
 //! dropped when the client disconnects.
 //!
-//! **Memory.** The length of a frame alone allocates no memory. The buffer grows in steps as bytes arrive, and each
-//! step is reserved from the broker's budget first. Nothing is read while the budget is exhausted, and this wait does not
-//! count as the client's delay. Nor does a pause because of a quota. Requests that wait while they hold memory could block each other for ever: one of them at a
-//! time is read without a reservation, so that the broker uses at most one request more than the budget.
+//! **Time limits.** A wait for memory does not count as the client's delay. Nor does a pause because of a quota.
 //!
-//! **Copies.** A large frame is read into its own buffer, and records are slices of it. A small frame is copied out of
-//! the connection's read buffer (at most [`READ_BUFFER_BYTES`]), so that a record in memory does not keep the whole
-//! buffer. [`super::send`] sends responses.
+//! **Bytes.** [`super::frames`] reads requests, and [`super::send`] sends responses.
 //!
 //! **Encryption.** [`super::stream`] hides whether the connection uses TLS.
 
 use super::answer::{Close, Dispatch};
+use super::frames::FrameReader;
 use super::requests::{PendingLimits, Requests};
 use super::stream::ClientStream;
 use crate::metrics::Metrics;
 use crate::partitions::ack_latency::{AckSample, Arrival};
-use crate::runtime::memory_budget::{MemoryBudget, MemoryPermit};
-use crate::sasl::newcomers::{self, Newcomer};
-use bytes::{Buf, Bytes, BytesMut};
+use crate::runtime::memory_budget::MemoryBudget;
+use crate::sasl::newcomers::Newcomer;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -30,12 +25,6 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-/// The size of a read between large frames, and the maximum size of a copied frame.
-const READ_BUFFER_BYTES: usize = 16 * 1024;
-/// The first buffer of a large frame, until the connection has sent a complete large frame. Later buffers are four
-/// times the bytes that have arrived. After a complete large frame, the first buffer has its size, so that the frames
-/// of a typical producer are never moved.
-const FRAME_STEP_BYTES: usize = 64 * 1024;
 /// The limits of one connection.
 #[derive(Clone, Debug)]
 pub struct Limits {
@@ -140,7 +129,7 @@ async fn run(
             if let Err(close) = requests.dispatch(dispatch, frame, permit) {
                 return close.into();
             }
-            reader.update_limits(dispatch, &limits, &memory);
+            reader.update_limits(dispatch, limits.request_bytes_max, &memory);
         }
         if let Some(claimed) = reader.bad_length() {
             return Ended::FrameLength(claimed, reader.frame_bytes_max);
@@ -149,7 +138,7 @@ async fn run(
             // The rest of the buffer is the start of another frame.
             frame_began = Instant::now();
         }
-        reader.update_limits(dispatch, &limits, &memory);
+        reader.update_limits(dispatch, limits.request_bytes_max, &memory);
         let inside_frame = reader.is_inside_frame();
         // Send the responses that are ready, in order.
         let answers = requests.take_answers();
@@ -200,7 +189,7 @@ async fn run(
                     return close.into();
                 }
             }
-            read = reader.proceed(stream, wait_for) => match read {
+            read = proceed(&mut reader, stream, wait_for) => match read {
                 Ok(None) => {}
                 Ok(Some(0)) => return Ended::ByClient,
                 Ok(Some(bytes)) => {
@@ -222,6 +211,24 @@ async fn run(
             frame_began += since.elapsed();
             last_byte += since.elapsed();
         }
+    }
+}
+
+/// Reads once, or waits for memory, which gives `None`. If nothing is read, detects clients that disconnect while
+/// their requests are processed, so that the requests are dropped. Cancellation safe.
+async fn proceed(
+    reader: &mut FrameReader,
+    stream: &mut ClientStream,
+    wait_for: WaitFor,
+) -> Result<Option<usize>, Ended> {
+    match wait_for {
+        WaitFor::Bytes => Ok(Some(reader.read(stream).await?)),
+        WaitFor::Memory => tokio::select! {
+            biased;
+            () = reader.wait_for_memory() => Ok(None),
+            gone = disconnected(stream.socket()) => Err(gone),
+        },
+        WaitFor::End => Err(disconnected(stream.socket()).await),
     }
 }
 
@@ -277,213 +284,3 @@ trait NowOrPending: Future + Sized {
 }
 
 impl<F: Future> NowOrPending for F {}
-
-/// Splits the byte stream into frames.
-struct FrameReader {
-    /// The client has not authenticated.
-    is_unauthenticated: bool,
-    frame_bytes_max: usize,
-    memory: MemoryBudget,
-    /// Unprocessed bytes: small frames, or the start of a large one.
-    buffer: BytesMut,
-    large: Option<LargeFrame>,
-    /// The size of the largest complete frame so far.
-    large_frame_bytes: usize,
-    bad_length: Option<i32>,
-}
-
-/// A frame with its own buffer.
-struct LargeFrame {
-    length: usize,
-    bytes: BytesMut,
-    /// Reserved bytes, at least the capacity of `bytes`.
-    reserved_bytes: usize,
-    memory: Option<MemoryPermit>,
-}
-
-impl FrameReader {
-    fn new(frame_bytes_max: usize, memory: MemoryBudget) -> Self {
-        Self {
-            is_unauthenticated: false,
-            frame_bytes_max,
-            memory,
-            buffer: BytesMut::new(),
-            large: None,
-            large_frame_bytes: FRAME_STEP_BYTES,
-            bad_length: None,
-        }
-    }
-
-    /// Applies the limits of a client that has not authenticated.
-    fn restrict(&mut self, newcomer: &Newcomer) {
-        self.is_unauthenticated = true;
-        self.frame_bytes_max = self.frame_bytes_max.min(newcomers::REQUEST_BYTES_MAX);
-        self.memory = newcomer.memory().clone();
-    }
-
-    /// Lifts these limits when the client has authenticated.
-    fn update_limits(&mut self, dispatch: &mut dyn Dispatch, limits: &Limits, memory: &MemoryBudget) {
-        // The memory of a frame belongs to one budget.
-        if self.is_unauthenticated && self.large.is_none() && !matches!(dispatch.newcomer(), Ok(Some(_))) {
-            self.is_unauthenticated = false;
-            self.frame_bytes_max = limits.request_bytes_max;
-            self.memory = memory.clone();
-        }
-    }
-
-    /// An invalid frame length that was read. The rest of the stream cannot be parsed.
-    fn bad_length(&self) -> Option<i32> {
-        self.bad_length
-    }
-
-    /// The length prefix at the start of the buffer, if it is complete and valid.
-    fn length(&mut self) -> Option<usize> {
-        let prefix = i32::from_be_bytes(*self.buffer.first_chunk::<4>()?);
-        match usize::try_from(prefix) {
-            Ok(length) if length <= self.frame_bytes_max => Some(length),
-            _ => {
-                self.bad_length = Some(prefix);
-                None
-            }
-        }
-    }
-
-    fn has_frame(&mut self) -> bool {
-        match &self.large {
-            Some(large) => large.bytes.len() == large.length,
-            None => self.length().is_some_and(|length| self.buffer.len() - 4 >= length),
-        }
-    }
-
-    /// The known size of the current frame.
-    fn frame_bytes(&self) -> u64 {
-        self.large.as_ref().map_or(self.buffer.len(), |large| large.length) as u64
-    }
-
-    /// Whether memory is reserved for the current frame. It is then read and dispatched even during a pause, since
-    /// other connections may wait for the memory.
-    fn holds_memory(&self) -> bool {
-        self.large.is_some()
-    }
-
-    fn is_inside_frame(&self) -> bool {
-        self.large.is_some() || !self.buffer.is_empty()
-    }
-
-    /// The next complete frame, with its memory permit.
-    fn next_frame(&mut self) -> Option<(Bytes, Option<MemoryPermit>)> {
-        if !self.has_frame() {
-            return None;
-        }
-        if let Some(large) = self.large.take() {
-            self.large_frame_bytes = self.large_frame_bytes.max(large.length);
-            return Some((large.bytes.freeze(), large.memory));
-        }
-        let length = self.length()?;
-        self.buffer.advance(4);
-        let frame = Bytes::copy_from_slice(&self.buffer[..length]);
-        self.buffer.advance(length);
-        if self.buffer.is_empty() {
-            // Idle connections keep no buffer.
-            self.buffer = BytesMut::new();
-        }
-        Some((frame, None))
-    }
-
-    /// Reserves the memory that the current frame needs for the next read. Returns `false` if it is not available now.
-    fn try_reserve(&mut self) -> bool {
-        if self.large.is_none() {
-            // A frame larger than the read buffer gets its own buffer.
-            let Some(length) = self.length().filter(|length| *length > READ_BUFFER_BYTES - 4) else { return true };
-            self.buffer.advance(4);
-            let have = self.buffer.len().min(length);
-            let bytes = BytesMut::from(&self.buffer[..have]);
-            self.buffer.advance(have);
-            self.large = Some(LargeFrame { length, bytes, reserved_bytes: 0, memory: None });
-        }
-        let first_step = self.large_frame_bytes;
-        let Some(large) = self.large.as_mut().filter(|large| large.bytes.len() >= large.reserved_bytes) else {
-            return true;
-        };
-        let step = large.next_step(first_step);
-        let permit = self.memory.try_take(step - large.reserved_bytes);
-        permit.map(|permit| large.grow(step, permit)).is_some()
-    }
-
-    /// Waits until the memory for the next step of the current frame is reserved. Cancellation safe.
-    async fn wait_for_memory(&mut self) {
-        let first_step = self.large_frame_bytes;
-        let Some(large) = &mut self.large else { return };
-        let step = large.next_step(first_step);
-        let (step, permit) = tokio::select! {
-            biased;
-            permit = self.memory.take(step - large.reserved_bytes) => (step, permit),
-            permit = self.memory.overdraw(), if large.memory.is_some() => (large.length, permit),
-        };
-        if let Some(permit) = permit {
-            large.grow(step, permit);
-        }
-    }
-
-    /// Reads once, or waits for memory, which gives `None`. If nothing is read, detects clients that disconnect while
-    /// their requests are processed, so that the requests are dropped. Cancellation safe.
-    async fn proceed(&mut self, stream: &mut ClientStream, wait_for: WaitFor) -> Result<Option<usize>, Ended> {
-        match wait_for {
-            WaitFor::Bytes => Ok(Some(self.read(stream).await?)),
-            WaitFor::Memory => tokio::select! {
-                biased;
-                () = self.wait_for_memory() => Ok(None),
-                gone = disconnected(stream.socket()) => Err(gone),
-            },
-            WaitFor::End => Err(disconnected(stream.socket()).await),
-        }
-    }
-
-    /// Reads once. The memory for a large frame is reserved before.
-    async fn read(&mut self, stream: &mut ClientStream) -> io::Result<usize> {
-        let Some(large) = &mut self.large else {
-            if self.buffer.capacity() - self.buffer.len() < READ_BUFFER_BYTES / 4 {
-                // Wait for bytes before allocating, so that idle connections need no buffer.
-                if self.buffer.is_empty() {
-                    stream.readable().await?;
-                }
-                self.buffer.reserve(READ_BUFFER_BYTES);
-            }
-            return stream.read_buf(&mut self.buffer).await;
-        };
-        let room = large.reserved_bytes - large.bytes.len();
-        let mut limited = bytes::BufMut::limit(&mut large.bytes, room);
-        stream.read_buf(&mut limited).await
-    }
-}
-
-impl LargeFrame {
-    /// The size of the buffer after the next reservation.
-    fn next_step(&self, first_step: usize) -> usize {
-        self.length.min((self.reserved_bytes * 4).max(first_step))
-    }
-
-    fn grow(&mut self, step: usize, permit: MemoryPermit) {
-        match &mut self.memory {
-            Some(held) => held.merge(permit),
-            none => *none = Some(permit),
-        }
-        self.reserved_bytes = step;
-        self.bytes.reserve_exact_to(step);
-    }
-}
-
-/// `BytesMut` reserves more than requested unless it is new. The first buffer of a frame has its exact size.
-trait ReserveExactTo {
-    fn reserve_exact_to(&mut self, capacity: usize);
-}
-
-impl ReserveExactTo for BytesMut {
-    fn reserve_exact_to(&mut self, capacity: usize) {
-        if self.capacity() < capacity {
-            let mut grown = BytesMut::with_capacity(capacity);
-            grown.extend_from_slice(self);
-            *self = grown;
-        }
-    }
-}

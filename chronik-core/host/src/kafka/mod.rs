@@ -1,6 +1,6 @@
 //! Kafka requests.
 //!
-//! - [`connection`] reads requests, [`requests`] keeps their responses in order, and [`send`] sends them. [`stream`]: plain
+//! - [`connection`] reads requests (`frames`), [`requests`] keeps their responses in order, and [`send`] sends them. [`stream`]: plain
 //!   connections and those with [`tls`]. [`pipe`], [`file_parts`]: parts of responses in log files.
 //! - [`dispatch`] decodes a request and finds its handler. [`answer`]: the results of requests.
 //! - [`forwarded`]: serves requests that other brokers have forwarded.
@@ -29,6 +29,7 @@ mod failover;
 pub mod fetch_sessions;
 pub mod file_parts;
 pub mod forwarded;
+mod frames;
 pub mod handler;
 pub mod handlers;
 mod last_topic;

@@ -79,7 +79,8 @@ impl<K> Coordinator<K> {
         image.kept_topics().filter(|topic| *topic.name == *name).for_each(|topic| self.keep_offsets(topic, false));
     }
 
-    /// The same for all topics. It is needed for changes while no coordinator was running, and after failed writes.
+    /// [`Coordinator::follow_topic`] for all topics. It is needed for changes while no coordinator was running, and after
+    /// failed writes.
     pub fn follow_topics(&mut self, image: &Image) {
         let offsets = self.groups.values().flat_map(|group| group.offsets.iter());
         let mut misplaced: Vec<(bool, TopicId)> = offsets

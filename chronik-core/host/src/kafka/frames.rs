@@ -1,9 +1,9 @@
 //! Splits the bytes of a client connection into frames.
 //!
 //! **Memory.** The length of a frame alone allocates no memory. The buffer grows in steps as bytes arrive, and each
-//! step is reserved from the broker's budget first. Nothing is read while the budget is exhausted. Requests that wait while
-//! they hold memory could block each other for ever: one of them at a time is read without a reservation, so that the broker
-//! uses at most one request more than the budget.
+//! step is reserved from the broker's budget first. A large frame waits while the budget is exhausted. Requests that wait
+//! while they hold memory could block each other for ever, so one of them at a time is read without a reservation. Frames that
+//! are complete in the read buffer never wait: only the connection's limits for pending requests bound them.
 //!
 //! **Copies.** A large frame is read into its own buffer, and records are slices of it. A frame that is complete in the
 //! connection's read buffer (at most [`READ_BYTES_MAX`]) is copied, so that a record in memory does not keep the whole buffer.
@@ -33,7 +33,7 @@ pub(super) struct FrameReader {
     is_unauthenticated: bool,
     pub frame_bytes_max: usize,
     memory: MemoryBudget,
-    /// Unprocessed bytes: small frames, or the start of a large one.
+    /// Unprocessed bytes: complete frames, and the start of the next one.
     buffer: BytesMut,
     /// The size of the next such buffer.
     read_bytes: usize,

@@ -275,8 +275,10 @@ async fn kept_data_is_erased_although_the_metadata_has_no_room_either() {
     until("the topic is erased", async || {
         let is_erased = listed(&mut client).await.is_empty();
         for bytes in [200_000, 20_000, 2_000, 200, 0] {
-            while client.produce("t", -1, sealed(batch(&[&"x".repeat(bytes)]))).await.error_code == 0 {
-                written += bytes;
+            // The room may appear at any of these sizes, so the headers count, too.
+            let records = sealed(batch(&[&"x".repeat(bytes)]));
+            while client.produce("t", -1, records.clone()).await.error_code == 0 {
+                written += records.len();
             }
         }
         is_erased && written > (2 << 20) - 300_000

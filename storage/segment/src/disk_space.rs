@@ -47,8 +47,9 @@ impl SpaceBudget {
         self.unwritten_bytes.load(Ordering::Relaxed)
     }
 
-    /// Reserves space for a frame that is about to be ordered.
-    pub fn take(&self, frame_bytes: u64) -> Result<(), NoSpace> {
+    /// Reserves space for a frame that is about to be ordered. The metadata may use half of `free_bytes_min`: deletions and
+    /// uploads must be recorded there before they free the disk.
+    pub fn take(&self, frame_bytes: u64, is_metadata: bool) -> Result<(), NoSpace> {
         if self.is_full.load(Ordering::Relaxed) {
             return Err(NoSpace::Device);
         }
@@ -59,7 +60,8 @@ impl SpaceBudget {
             return Err(NoSpace::Memory);
         }
         let bytes = i64::try_from(frame_bytes).unwrap_or(i64::MAX);
-        if self.left_bytes.fetch_sub(bytes, Ordering::Relaxed) < bytes {
+        let reserve = if is_metadata { (self.free_bytes_min / 2).cast_signed() } else { 0 };
+        if self.left_bytes.fetch_sub(bytes, Ordering::Relaxed) < bytes - reserve {
             self.left_bytes.fetch_add(bytes, Ordering::Relaxed);
             self.unwritten_bytes.fetch_sub(frame_bytes, Ordering::Relaxed);
             return Err(NoSpace::Device);
@@ -89,12 +91,17 @@ impl SpaceBudget {
     /// by its writes.
     pub fn sample(&self, disk: &dyn Disk) {
         self.since_sample_bytes.store(0, Ordering::Relaxed);
-        self.left_bytes.store(i64::try_from(self.left(disk)).unwrap_or(i64::MAX), Ordering::Relaxed);
+        self.left_bytes.store(self.balance(disk), Ordering::Relaxed);
     }
 
     /// The free space now, without the reserved space and that of the runs that wait to be written.
     pub fn left(&self, disk: &dyn Disk) -> u64 {
-        let free = disk.space().map_or(u64::MAX, |space| space.free);
-        free.saturating_sub(self.free_bytes_min).saturating_sub(self.unwritten_bytes())
+        self.balance(disk).max(0).cast_unsigned()
+    }
+
+    /// Like [`Self::left`], but negative if a part of the reserved space is used.
+    fn balance(&self, disk: &dyn Disk) -> i64 {
+        let free = disk.space().map_or(i64::MAX, |space| i64::try_from(space.free).unwrap_or(i64::MAX));
+        free.saturating_sub_unsigned(self.free_bytes_min).saturating_sub_unsigned(self.unwritten_bytes())
     }
 }

@@ -7,6 +7,7 @@ use crate::extent::TABLE_RUN_BYTES_MAX;
 use crate::frame::HEADER_BYTES;
 use crate::segment::{RunInfo, Segment, SegmentFile};
 use crate::tail::TailRun;
+use chronik_core::ids::TopicId;
 use chronik_core::pending::Done;
 use chronik_core::wal::{Appended, Refused, Rejected, Run};
 use std::sync::Arc;
@@ -38,7 +39,7 @@ impl SegmentLog {
         } else if run.bytes.len() > run_bytes_max {
             Some(Refused::TooLarge { max: run_bytes_max })
         } else {
-            match self.shared.space_budget.take(frame_bytes) {
+            match self.shared.space_budget.take(frame_bytes, self.id.topic == TopicId::METADATA) {
                 Ok(()) => None,
                 Err(NoSpace::Memory) => Some(Refused::Busy),
                 Err(NoSpace::Device) => {

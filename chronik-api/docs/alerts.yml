@@ -144,6 +144,20 @@ groups:
         annotations:
           summary: "partition {{ $labels.partition }} of {{ $labels.topic }} has waited for its compaction on {{ $labels.instance }} for {{ $value }} seconds"
           action: "raise limits.compaction_bytes_per_second, or look at the load of the disk; see the manual's section on compaction"
+      - alert: ChronikRemoteFails
+        expr: chronik_remote_failing_seconds > 60
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "tiered storage has failed on {{ $labels.instance }} for {{ $value }} seconds: consumers of old records wait, and the disk fills"
+          action: "`chronik remote status` shows the cause; see the manual's page on tiered storage"
+      - alert: ChronikUploadsLate
+        expr: chronik_remote_copy_lag_seconds > 900
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "segments on {{ $labels.instance }} have waited {{ $value }} seconds for their upload"
+          action: "raise remote.upload_bytes_per_second or remote.memory_bytes, or check the network to the object store"
       - alert: ChronikTransactionStaysOpen
         # The default of transactions.max_timeout_ms: if you have changed that, change this number, too.
         expr: chronik_open_transaction_age_max_seconds > 900

@@ -3,6 +3,7 @@
 pub mod descriptors;
 pub mod engines;
 pub mod plugin;
+pub mod remote;
 
 use crate::config::Transport;
 use crate::config::{ByteSize, Config, Congestion, Raft, Replication, SyncFilesystem as Wanted};

@@ -42,6 +42,8 @@ pub enum ServeError {
     Listen { name: String, address: String, source: std::io::Error },
     #[error("the storage engine does not start")]
     Engine(#[from] assemble::StorageError),
+    #[error(transparent)]
+    Remote(#[from] chronik_storage_remote::OpenError),
     #[error("the data directory cannot be used")]
     Directory(#[from] DirectoryError),
     #[error("the metadata cannot be opened")]

@@ -21,6 +21,7 @@
 //! - [`raft_transport`]: messages between nodes about metadata.
 //! - [`replication`]: messages between partition leaders and followers.
 //! - [`compaction`]: removes records that have a later record with the same key.
+//! - [`remote`]: older records in an object store.
 //! - [`problems`]: what is wrong with the cluster, and what to do.
 //! - [`room`]: whether a broker has room for records.
 //! - [`throttle`]: rate limits for replicas that catch up. [`quota`]: rate limits for clients.
@@ -48,6 +49,7 @@ pub mod problems;
 pub mod quota;
 pub mod raft_transport;
 pub mod record_fields;
+pub mod remote;
 pub mod replication;
 #[cfg(test)]
 mod rng;

@@ -7,7 +7,7 @@
 //! unavailable. Therefore text that is too long for its length field is truncated at a character boundary.
 
 use crate::coordinator::NotARecord;
-use crate::ids::{ProducerId, TopicId};
+use crate::ids::{LeaderEpoch, Offset, ProducerId, TopicId};
 use crate::time::Timestamp;
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::BTreeSet;
@@ -172,7 +172,7 @@ macro_rules! numbers {
     )*};
 }
 
-numbers!(i8, i16, u16, i32, i64, u128);
+numbers!(i8, i16, u16, i32, u32, i64, u64, u128);
 
 macro_rules! newtypes {
     ($($type:ident($inner:ty) = $to:expr, $from:expr;)*) => {$(
@@ -190,6 +190,8 @@ macro_rules! newtypes {
 
 newtypes! {
     Timestamp(i64) = |time: &Timestamp| time.0, Timestamp;
+    Offset(i64) = |offset: &Offset| offset.0, Offset;
+    LeaderEpoch(i32) = |epoch: &LeaderEpoch| epoch.0, LeaderEpoch;
     ProducerId(i64) = |id: &ProducerId| id.0, ProducerId;
     TopicId(u128) = |id: &TopicId| u128::from_be_bytes(id.0), |id: u128| TopicId(id.to_be_bytes());
 }
@@ -226,6 +228,17 @@ impl Field for Bytes {
     fn take(input: &mut Reader) -> Result<Self, NotARecord> {
         let len = input.length(true)?.ok_or(NotARecord::Null)?;
         input.bytes(len)
+    }
+}
+
+impl<A: Field, B: Field> Field for (A, B) {
+    fn put(&self, out: &mut Writer) {
+        self.0.put(out);
+        self.1.put(out);
+    }
+
+    fn take(input: &mut Reader) -> Result<Self, NotARecord> {
+        Ok((A::take(input)?, B::take(input)?))
     }
 }
 

@@ -37,7 +37,7 @@ const PLAIN_KEY: Equivalent =
 const USERS: Equivalent = Nothing("`chronik user` and `kafka-configs.sh --entity-type users` manage the users");
 const NO_SASL_CLASS: Equivalent = Nothing("authentication has no plug-ins in this version");
 const NO_KERBEROS: Equivalent = Nothing("there is no Kerberos (GSSAPI) in this version");
-const NO_TIERS: Equivalent = Nothing("there is no tiered storage in this version");
+const BUILT_IN_TIERS: Equivalent = Nothing("tiered storage is built in; remote.url names its store");
 const METRICS: Equivalent = Nothing("metrics are served for Prometheus at /metrics of admin.listen");
 const NO_ZOOKEEPER: Equivalent =
     Nothing("there is no ZooKeeper; cluster.voters names the nodes that keep the metadata");
@@ -205,7 +205,8 @@ fn exact(name: &str) -> Option<Equivalent> {
         "allow.everyone.if.no.acl.found" => Key("authorization.allow_everyone_if_no_acl_found"),
         "early.start.listeners" => NOT_NEEDED,
         "client.quota.callback.class" => Nothing("quotas belong to users, client ids and addresses only"),
-        "follower.fetch.last.tiered.offset.enable" => NO_TIERS,
+        "follower.fetch.last.tiered.offset.enable" => Nothing("new replicas copy the local log of their leader"),
+        "remote.log.manager.copy.max.bytes.per.second" => Key("remote.upload_bytes_per_second"),
         "group.coordinator.rebalance.protocols" => {
             Nothing("`kafka-features.sh upgrade --feature group.version=1` enables the new protocol of consumer groups")
         }
@@ -238,11 +239,11 @@ fn family(name: &str) -> Option<Equivalent> {
         ("group.streams.", NOT_NEEDED),
         ("kafka.metrics.", METRICS),
         ("log.cleaner.", NOT_NEEDED),
-        ("log.local.", NO_TIERS),
-        ("log.remote.", NO_TIERS),
         ("metrics.", METRICS),
         ("quota.", NOT_NEEDED),
-        ("remote.", NO_TIERS),
+        ("remote.fetch.", BUILT_IN_TIERS),
+        ("remote.list.", BUILT_IN_TIERS),
+        ("remote.log.", BUILT_IN_TIERS),
         ("replica.", NOT_NEEDED),
         ("sasl.kerberos.", NO_KERBEROS),
         ("sasl.", NO_SASL_CLASS),

@@ -7,7 +7,7 @@ pub(super) fn sentence(key: &str) -> Option<&'static str> {
         ("admin", "sasl") => "asks for SASL, which the admin endpoint does not have",
         ("tls", _) => "is no section: TLS for clients is [kafka.tls], TLS between nodes [cluster.tls]",
         ("acl" | "authorizer", _) => "is no section: what clients may do is in [authorization]",
-        ("tiering" | "tiered" | "remote", _) => "asks for tiered storage, which this version does not have",
+        ("tiering" | "tiered", _) => "is no section: tiered storage is [remote]",
         _ => return None,
     })
 }

@@ -13,7 +13,7 @@ struct Limit {
 }
 
 /// At most four fifths of the memory in total. The rest is for connections, partitions and the program itself.
-const LIMITS: [Limit; 8] = [
+const LIMITS: [Limit; 9] = [
     // Half of the memory for all requests, which is an eighth.
     Limit { key: "limits.request_bytes", part: 16, of: |config| &mut config.limits.request_bytes },
     Limit { key: "limits.fetch_bytes", part: 16, of: |config| &mut config.limits.fetch_bytes },
@@ -28,6 +28,7 @@ const LIMITS: [Limit; 8] = [
         part: 32,
         of: |config| &mut config.storage.segment.tail_cache_bytes,
     },
+    Limit { key: "remote.memory_bytes", part: 8, of: |config| &mut config.remote.memory_bytes },
     Limit { key: "storage.memory.bytes", part: 4, of: |config| &mut config.storage.memory.bytes },
 ];
 

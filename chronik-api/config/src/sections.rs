@@ -6,6 +6,7 @@ use super::authorization::Authorization;
 use super::cluster::{Cluster, Raft, Replication};
 use super::consumer_groups::ConsumerGroups;
 use super::delegation_tokens::DelegationTokens;
+use super::remote::Remote;
 use super::sasl::Sasl;
 use super::setting::{choice, section};
 use super::share_groups::{ShareGroups, StreamsGroups};
@@ -37,6 +38,8 @@ section! {
         replication: Replication = Replication::default();
         /// The storage engines.
         storage: Storage = Storage::default();
+        /// Tiered storage.
+        remote: Remote = Remote::default();
         /// Topics: automatic creation, and the defaults of topic configurations.
         topics: Topics = Topics::default();
         /// Consumer groups and their offsets.

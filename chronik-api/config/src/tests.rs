@@ -126,6 +126,25 @@ fn keys_with_too_many_parts_are_refused_from_every_source() {
 }
 
 #[test]
+fn an_object_store_needs_a_valid_url_and_named_credentials() {
+    for (keys, wrong) in [
+        ("url = 'bucket'", "url"),
+        ("url = 'file://relative'", "url"),
+        ("url = 's3://id:secret@bucket'", "url"),
+        ("url = 's3://b/p'\nregion = 'r'", "credentials_file"),
+        ("url = 's3://b'\ncredentials = 'environment'", "region"),
+        ("url = 'az://c'\ncredentials_file = 'f'", "account"),
+        ("url = 'gs://b'\ncredentials = 'instance'\ncredentials_file = 'f'", "credentials_file"),
+        ("url = 'file:///d'\nendpoint = 'http://h'", "endpoint"),
+        ("region = 'r'", "region"),
+    ] {
+        let found: Vec<_> =
+            refused(&format!("[remote]\n{keys}\n"), &[]).into_iter().map(|problem| problem.key).collect();
+        assert_eq!(found, [format!("remote.{wrong}")], "{keys}");
+    }
+}
+
+#[test]
 fn planned_features_are_refused_with_an_explanation() {
     let problems = refused("[tiering]\nbucket = 'b'\n[tls]\ncert = 'c'\n", &[]);
     let messages: Vec<_> = problems.iter().map(|p| (p.key.as_str(), p.what.as_str())).collect();

@@ -3,11 +3,13 @@
 //! - [`create`]: copies what is new, up to a [`cut`] at which no transaction is partly committed. [`source`]: its requests to the
 //!   cluster. [`copying`]: what it does with their responses.
 //! - [`manifest`]: what a backup consists of. [`store`]: its directory. [`part`]: its files of batches.
-//! - [`reading`]: checks a backup, and restores a single broker from it.
+//! - [`reading`]: checks a backup, and restores a single broker from it. [`bucket`]: the same for the object store of tiered
+//!   storage. [`target`]: the data directory that they write.
 //!
 //! **Invariant.** Files that the manifest names never change, and the manifest is replaced in one step when all its files are
 //! durable. So a run that is interrupted leaves the backup of the previous run.
 
+pub mod bucket;
 mod copying;
 pub mod create;
 mod cut;
@@ -16,6 +18,7 @@ mod part;
 pub mod reading;
 mod source;
 mod store;
+pub mod target;
 
 use crate::client::ClientError;
 use chronik_core::metadata::backup::NotABackup;
@@ -33,6 +36,8 @@ pub enum BackupError {
     Damaged { path: PathBuf, why: String },
     #[error("this release cannot use the metadata of the cluster: {0}\n  Run this command with the cluster's release.")]
     Metadata(#[from] NotABackup),
+    #[error("{0}\n  Run the command again when the store works.")]
+    Remote(#[from] chronik_host::remote::RemoteError),
     /// The text has the cause and the remedy.
     #[error("{0}")]
     Refused(String),

@@ -2,23 +2,17 @@
 
 use super::manifest::Manifest;
 use super::part::PartReader;
-use super::store::{self, Store};
+use super::store::Store;
+use super::target::Target;
 use super::{BackupError, Progress, Report};
-use crate::assemble::{LOGS_DIRECTORY, Purpose, segment_engine};
-use chronik_core::causes::with_causes;
-use chronik_core::ids::{LogId, NodeId, Offset};
-use chronik_core::metadata::backup::{NewBroker, NotABackup, Restored, is_backed_up};
+use chronik_core::ids::{LogId, Offset};
+use chronik_core::metadata::backup::{NotABackup, Restored, is_backed_up};
 use chronik_core::metadata::{ConfigResource, Image};
 use chronik_core::time::Timestamp;
-use chronik_core::wal::WalEngine;
-use chronik_host::restore::{self, Restore, RestoreError};
+use chronik_host::restore::Restore;
 use chronik_host::runtime::clock::Clock;
-use chronik_host::runtime::random;
-use chronik_storage_segment::SegmentOptions;
 use std::collections::BTreeSet;
-use std::os::unix::fs::{MetadataExt, lchown};
-use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::path::Path;
 
 /// A backup whose manifest and metadata are intact.
 pub struct Backup {
@@ -33,13 +27,6 @@ pub struct Verified {
     pub batches: u64,
     /// One error for each file that is missing, unreadable or damaged.
     pub damage: Vec<BackupError>,
-}
-
-/// The broker to restore.
-pub struct Target {
-    pub data_directory: PathBuf,
-    pub node: NodeId,
-    pub keeps_all_records: bool,
 }
 
 /// The result of a restore.
@@ -99,54 +86,22 @@ impl Backup {
         verified
     }
 
-    /// Writes the data directory of a single broker. It must have no data of a broker, apart from an unfinished restore.
+    /// Writes the data directory of a single broker.
     pub async fn restore(&self, target: &Target, report: Report<'_>) -> Result<RestoredBroker, BackupError> {
-        let directory = &target.data_directory;
-        let failed = |why: RestoreError| {
-            let remedy = match why {
-                RestoreError::Occupied => "name a new or empty directory",
-                _ => "run the command again when its disk has room and is in order",
-            };
-            BackupError::Refused(format!("cannot restore to {}: {}: {remedy}", directory.display(), with_causes(&why)))
-        };
-        let start = |purpose| {
-            let engine = segment_engine(directory.join(LOGS_DIRECTORY), SegmentOptions::default(), purpose);
-            engine.map_err(|why| BackupError::Refused(with_causes(&why)))
-        };
-        let found = store::names(directory)?;
-        // Files do no harm. A start that was refused may have left one, such as the audit log.
-        if let Some(other) = found.iter().find(|name| *name != LOGS_DIRECTORY && directory.join(name).is_dir()) {
-            let directory = directory.display();
-            let why = format!("cannot restore to {directory}: it contains {other}: name a new or empty directory");
-            return Err(BackupError::Refused(why));
-        }
-        if found.iter().any(|name| name == LOGS_DIRECTORY) {
-            // Starting the engine itself would repair the files of a broker that has crashed.
-            restore::check_is_free(&start(Purpose::Trial)?).await.map_err(failed)?;
-        }
-        store::create_private(directory)?;
-        let engine = start(Purpose::Serve)?;
-        let restored = self.write(&engine, target, report, &failed).await;
-        let closed = engine.close().await.map_err(|why| failed(why.into()));
-        let handed_over = hand_over(directory).map_err(BackupError::io(directory));
-        restored.and_then(|restored| closed.and(handed_over).map(|()| restored))
+        target.write(async |restore| self.write(restore, target, report).await).await
     }
 
     async fn write(
         &self,
-        engine: &dyn WalEngine,
+        restore: Restore<'_>,
         target: &Target,
         report: Report<'_>,
-        failed: &impl Fn(RestoreError) -> BackupError,
     ) -> Result<RestoredBroker, BackupError> {
-        let (node, keeps_all_records) = (target.node, target.keeps_all_records);
-        let broker =
-            NewBroker { node, cluster_id: random::identity(), directory_id: random::identity(), keeps_all_records };
+        let (broker, failed) = (target.new_broker(), |why| target.failed(why));
         let Restored { image, left_out } = self.image.restored(&broker).map_err(NotABackup::from)?;
         let cluster_id = image.cluster_id().to_owned();
         let mut done = RestoredBroker { cluster_id, configs_left_out: left_out, ..RestoredBroker::default() };
         let now = Clock::start().wall();
-        let restore = Restore::begin(engine, now).await.map_err(failed)?;
         let (mut bytes, mut partitions_left) = (0, self.manifest.logs.len());
         for log in &self.manifest.logs {
             let Some(topic) = image.topic_by_id(log.topic_id) else { continue };
@@ -172,19 +127,4 @@ impl Backup {
         restore.finish(&image, broker.directory_id).await.map_err(failed)?;
         Ok(done)
     }
-}
-
-/// If root restores to the directory of another user, gives the new files to that user, so that the broker can use them.
-fn hand_over(data_directory: &Path) -> io::Result<()> {
-    fn give(path: &Path, owner: &fs::Metadata) -> io::Result<()> {
-        if fs::symlink_metadata(path)?.is_dir() {
-            fs::read_dir(path)?.try_for_each(|entry| give(&entry?.path(), owner))?;
-        }
-        lchown(path, Some(owner.uid()), Some(owner.gid()))
-    }
-    let owner = fs::metadata(data_directory)?;
-    if !rustix::process::geteuid().is_root() || owner.uid() == 0 {
-        return Ok(());
-    }
-    give(&data_directory.join(LOGS_DIRECTORY), &owner)
 }

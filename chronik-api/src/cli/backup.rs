@@ -5,7 +5,8 @@ use super::moves::{counted, size};
 use super::output::{Failure, print_json, printable};
 use crate::backup::create::{self, Created};
 use crate::backup::manifest::Manifest;
-use crate::backup::reading::{Backup, RestoredBroker, Target, Verified};
+use crate::backup::reading::{Backup, RestoredBroker, Verified};
+use crate::backup::target::Target;
 use crate::backup::{BackupError, Progress};
 use crate::client::ClientError;
 use chronik_core::ids::NodeId;
@@ -90,7 +91,7 @@ impl From<BackupError> for Failure {
 }
 
 /// Prints progress now and then. `total_bytes` is unknown while a backup is created.
-fn reporter(done: &'static str, total_bytes: Option<u64>) -> impl FnMut(Progress<'_>) {
+pub(super) fn reporter(done: &'static str, total_bytes: Option<u64>) -> impl FnMut(Progress<'_>) {
     let mut printed_at = Instant::now();
     move |progress| {
         if printed_at.elapsed() < PRINT_EVERY {
@@ -135,9 +136,24 @@ fn summary(manifest: &Manifest) -> (String, Value) {
     (text, json)
 }
 
-fn some_of(items: &[String], separator: &str) -> String {
+pub(super) fn some_of(items: &[String], separator: &str) -> String {
     let more = (items.len() > NAMED_MAX).then(|| format!("and {} more", items.len() - NAMED_MAX));
     items.iter().take(NAMED_MAX).map(|item| printable(item)).chain(more).collect::<Vec<_>>().join(separator)
+}
+
+pub(super) fn left_out(configs: &[(ConfigResource, String)]) -> Vec<String> {
+    let named = configs.iter().map(|(resource, name)| match resource {
+        ConfigResource::Topic(topic) => format!("{name} of topic {topic}"),
+        ConfigResource::Group(group) => format!("{name} of group {group}"),
+        ConfigResource::Broker(node) => format!("{name} of broker {node}"),
+        ConfigResource::AllBrokers => format!("{name} of all brokers"),
+    });
+    named.collect()
+}
+
+pub(super) fn block_on<T>(work: impl Future<Output = T>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    Ok(runtime.map_err(|why| Failure::failed(format!("cannot start: {why}")))?.block_on(work))
 }
 
 fn create(directory: &Path, args: &ClientArgs) -> Result<(), Failure> {
@@ -180,9 +196,7 @@ fn verify(directory: &Path, as_json: bool) -> Result<(), Failure> {
 
 fn restore(directory: &Path, target: &Target, as_json: bool) -> Result<(), Failure> {
     let backup = Backup::open(directory)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().build();
-    let runtime = runtime.map_err(|why| Failure::failed(format!("cannot start: {why}")))?;
-    let restored = runtime.block_on(backup.restore(target, &mut reporter("restored", Some(backup.manifest.bytes()))));
+    let restored = block_on(backup.restore(target, &mut reporter("restored", Some(backup.manifest.bytes()))))?;
     let data = target.data_directory.display();
     let RestoredBroker { cluster_id, abort_markers, configs_left_out, expired } = restored.map_err(|why| match &why {
         BackupError::Damaged { path, .. } | BackupError::Io { path, .. } if path.starts_with(directory) => {
@@ -193,13 +207,7 @@ fn restore(directory: &Path, target: &Target, as_json: bool) -> Result<(), Failu
         }
         _ => why.into(),
     })?;
-    let left_out = configs_left_out.iter().map(|(resource, name)| match resource {
-        ConfigResource::Topic(topic) => format!("{name} of topic {topic}"),
-        ConfigResource::Group(group) => format!("{name} of group {group}"),
-        ConfigResource::Broker(node) => format!("{name} of broker {node}"),
-        ConfigResource::AllBrokers => format!("{name} of all brokers"),
-    });
-    let (left_out, expired): (Vec<String>, Vec<String>) = (left_out.collect(), expired.into_iter().collect());
+    let (left_out, expired): (Vec<String>, Vec<String>) = (left_out(&configs_left_out), expired.into_iter().collect());
     let (text, mut json) = summary(&backup.manifest);
     let mut out = io::stdout();
     if as_json {

@@ -35,6 +35,7 @@ mod plugin;
 mod produce;
 mod quota;
 mod reload;
+mod remote;
 mod security;
 mod serve;
 mod signals;
@@ -101,6 +102,9 @@ enum Command {
     /// Copy a running cluster to a directory, check the copy, or restore a broker from it
     #[command(subcommand)]
     Backup(backup::BackupCommand),
+    /// Show and check tiered storage, or restore a broker from its object store
+    #[command(subcommand)]
+    Remote(remote::RemoteCommand),
     /// Write lines to a topic
     Produce(produce::ProduceArgs),
     /// Print a topic's records
@@ -271,6 +275,9 @@ impl LeadingOptions {
             Command::Config(
                 config::ConfigCommand::Check { source, .. } | config::ConfigCommand::Print { source, .. },
             ) => (Some(&mut source.config), Some(&mut source.set)),
+            Command::Remote(
+                remote::RemoteCommand::Verify { store, .. } | remote::RemoteCommand::Restore { store, .. },
+            ) => (Some(&mut store.source.config), Some(&mut store.source.set)),
             Command::Dev(args) => (None, Some(&mut args.set)),
             _ => (None, None),
         };
@@ -322,6 +329,7 @@ pub fn main() -> ExitCode {
         Some(Command::Quota(command)) => quota::run(command),
         Some(Command::User(command)) => user::run(command),
         Some(Command::Acl(command)) => acl::run(command),
+        Some(Command::Remote(command)) => remote::run(command),
         Some(Command::Backup(command)) => backup::run(command),
         Some(Command::Produce(args)) => produce::run(args),
         Some(Command::Consume(args)) => consume::run(args),

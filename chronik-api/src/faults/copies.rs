@@ -119,6 +119,7 @@ impl Copies {
         config.kafka = Kafka { listen, advertise: Some(advertise), ..Kafka::default() };
         config.admin.enabled = false;
         config.audit = Default::default();
+        config.remote = Default::default();
         config.topics.create = Default::default();
         config.limits.shutdown_ms = Millis(0);
         let idle = wanted.idle_ms.map_or(IDLE, Duration::from_millis);

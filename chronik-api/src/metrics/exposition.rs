@@ -1,5 +1,6 @@
 //! Formats all metrics as text for Prometheus.
 
+mod remote;
 mod shares;
 
 use super::formats::{Format, to_text};
@@ -104,6 +105,7 @@ impl Collector for Scrape {
         self.cluster(&mut families)?;
         self.certificates(&mut families)?;
         self.groups(&mut families)?;
+        self.snapshot.remote.iter().try_for_each(|sample| remote::encode(sample, &mut families))?;
         shares::encode(&self.snapshot.shares, &mut families)?;
         self.transactions(&mut families)
     }

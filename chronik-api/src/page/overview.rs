@@ -9,6 +9,7 @@ use crate::client::offsets::Progress;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{ConfigResource, Topic};
 use chronik_core::problems::Problem;
+use chronik_core::remote::Pointer;
 use serde_json::{Value, json};
 
 /// The maximum number of topics in a response, in the order of their names. More would be megabytes every two seconds.
@@ -62,9 +63,10 @@ impl Snapshots<'_> {
         let count = (now.end - now.start).max(1) as f64;
         // If records were deleted in the meantime, the size does not show how much was written. Estimate it from the
         // mean size of a record.
-        let bytes = match now.start == then.start {
-            true => (now.bytes - then.bytes).max(0) as f64,
-            false => now.bytes as f64 / count * records,
+        let bytes = match self.now.image.pointer(id).filter(|pointer| pointer.has_records()) {
+            Some(Pointer { head, .. }) => head.bytes as f64 / head.end.since(head.start) as f64 * records,
+            None if now.start == then.start => (now.bytes - then.bytes).max(0) as f64,
+            None => now.bytes as f64 / count * records,
         };
         Some(Rate { records: records / seconds, bytes: bytes / seconds })
     }
@@ -225,6 +227,7 @@ fn not_in_sync(snapshot: &ClusterSnapshot) -> Vec<Value> {
 
 fn topic_summary(snapshots: &Snapshots<'_>, topic: &Topic) -> Value {
     let totals = snapshots.totals(topic);
+    let tiers = (0..).zip(&topic.partitions).filter_map(|(partition, _)| snapshots.now.image.tier(topic, partition));
     json!({
         "topic": &*topic.name,
         "internal": topic.internal,
@@ -232,6 +235,7 @@ fn topic_summary(snapshots: &Snapshots<'_>, topic: &Topic) -> Value {
         "replicas": topic.replication_factor(),
         "records": totals.records,
         "bytes": totals.bytes,
+        "remote_bytes": tiers.map(|tier| tier.head.bytes).reduce(|sum, bytes| sum + bytes),
         "records_per_second": totals.rate.map(|rate| rate.records),
         "bytes_per_second": totals.rate.map(|rate| rate.bytes),
         "missing": totals.missing,
@@ -256,6 +260,7 @@ pub(super) fn topic(snapshots: &Snapshots<'_>, name: &str) -> Option<Value> {
             "start": log.map(|log| log.start),
             "end": log.map(|log| log.end),
             "bytes": log.map(|log| log.bytes),
+            "remote_bytes": snapshot.image.tier(topic, partition).map(|tier| tier.head.bytes),
             "records_per_second": rate.map(|rate| rate.records),
             "why": error,
         })

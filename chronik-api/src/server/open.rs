@@ -60,6 +60,7 @@ pub async fn open(
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Opened>, ServeError> {
     let (engines, defaults, growth) = open_engines(config, &options, bound).await?;
+    let remote_store = crate::assemble::remote::store(config, Purpose::Serve)?;
     options.node_certificates.load(config)?;
     watch_certificates(config, &options, bound);
     let registered: Vec<_> = bound.listeners.iter().map(BoundListener::registered).collect();
@@ -101,6 +102,7 @@ pub async fn open(
         config: config.clone(),
         runtime: bound.runtime.clone(),
         engines,
+        remote_store,
         metadata: metadata.clone(),
         metrics: bound.metrics.clone(),
         channel,

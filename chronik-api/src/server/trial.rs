@@ -30,6 +30,9 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use tokio::net::TcpSocket;
 
+/// How long the object store may take to answer.
+const REMOTE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// What a start would report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
@@ -57,6 +60,7 @@ pub async fn run(config: &Config) -> Vec<Finding> {
     trial.listeners(config).await;
     trial.admin_endpoint(config).await;
     trial.nodes(config).await;
+    trial.remote(config).await;
     if let Err(why) = Audit::check(&config.audit) {
         trial.unusable("audit.file", &why);
     }
@@ -83,6 +87,19 @@ impl Trial {
 
     fn unusable(&mut self, key: &str, why: &dyn Error) {
         self.add(key, format!("cannot be used: {}", with_causes(why)), true);
+    }
+
+    /// A broker starts without its store, so a failed request is only a warning.
+    async fn remote(&mut self, config: &Config) {
+        match assemble::remote::store(config, Purpose::Trial) {
+            Ok(None) => {}
+            Ok(Some(store)) => match tokio::time::timeout(REMOTE_TIMEOUT, store.list("check", None)).await {
+                Ok(Ok(_)) => {}
+                Ok(Err(why)) => self.add("remote.url", format!("cannot be listed: {why}"), false),
+                Err(_) => self.add("remote.url", "cannot be listed: the store does not answer".into(), false),
+            },
+            Err(unusable) => self.add(unusable.key, format!("cannot be used: {}", unusable.why), true),
+        }
     }
 
     async fn listeners(&mut self, config: &Config) {

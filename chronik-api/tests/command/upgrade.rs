@@ -6,7 +6,6 @@ use crate::records_by_command::{Done, chronik};
 use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use serde_json::{Value, json};
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 const METRIC: &str = "chronik_upgrade_unfinalized_seconds ";
 const DAY_MS: i64 = 86_400_000;
@@ -40,14 +39,6 @@ async fn seconds(broker: &Running) -> i64 {
     broker.metrics().await.lines().find_map(|line| line.strip_prefix(METRIC)?.parse().ok()).expect("the metric")
 }
 
-async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let end = Instant::now() + Duration::from_secs(30);
-    while !is_so() {
-        assert!(Instant::now() < end, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_is_shown_with_its_age_until_the_command_finalizes_it() {
     let (dir, other_dir) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
@@ -70,7 +61,7 @@ async fn an_upgrade_is_shown_with_its_age_until_the_command_finalizes_it() {
         ["less than a day ago", "group.version 0 1 group.protocol=consumer", "share.version 0 2", "ends the way back"];
     assert_has(&shown(&broker, &[]), &left);
     assert!(!broker.get("/cluster").await.contains("upgrade_not_finalized"));
-    until("the time is noted", || note().is_some()).await;
+    until("the time is noted", async || note().is_some()).await;
     broker.stop().await;
 
     // Twelve days later, a restart has finalized nothing and knows the time.
@@ -86,7 +77,7 @@ async fn an_upgrade_is_shown_with_its_age_until_the_command_finalizes_it() {
     let Done(code, _, why) = upgrade(&broker, &other, &["--finalize"]);
     assert!(code == Some(2) && why.contains("different clusters"), "{why}");
     assert_has(&shown(&broker, &["--finalize"]), &["Finalized: group.version 1, share.version 2.", "are finalized."]);
-    until("the note is removed", || !file.exists()).await;
+    until("the note is removed", async || !file.exists()).await;
     assert_eq!(seconds(&broker).await, 0);
     let json: Value = serde_json::from_str(&shown(&broker, &["--json"])).expect("JSON");
     assert_eq!([&json["unfinalized"], &json["since_ms"]], [&json!([]), &Value::Null]);

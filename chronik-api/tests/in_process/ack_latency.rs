@@ -181,7 +181,7 @@ impl Three {
             let membership =
                 Membership { replicas: ids().collect(), in_sync: ids().collect(), in_sync_min: 2, partition_epoch: 1 };
             let part = match id.0 {
-                1 => Part::Lead { membership, lag_max: Duration::from_secs(600) },
+                1 => Part::Lead { membership, lag_max: Duration::from_secs(600), floor: Default::default() },
                 _ => Part::Follow { leader: Some(NodeId(1)), unclean_epoch: None },
             };
             let assignment = Assignment {
@@ -202,6 +202,7 @@ impl Three {
                 may_create: true,
                 is_only_copy: false,
                 marks: Default::default(),
+                tier: None,
             };
             let failures = nodes[&id.0].0.assign(vec![assignment]).await;
             assert!(failures.is_empty(), "it opens: {failures:?}");

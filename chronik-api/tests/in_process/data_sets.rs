@@ -1,4 +1,5 @@
-//! Stored data in each format: of the first release (`f49a3e8`) in format 1, in format 2, and with the records of undo.
+//! Stored data in each format: of the first release (`f49a3e8`) in format 1, in format 2, with the records of undo, and in an
+//! object store.
 
 use crate::broker::{Client, batch, run, sealed};
 use chronik_api::config::{Config, Engine};
@@ -15,6 +16,8 @@ const FORMAT_2: &[u8] = include_bytes!("format_2.zst");
 /// A data directory with two topics of the records "0" to "9". `deleted` was deleted, and a lower retention has removed the records
 /// of `shortened`. Both can be restored for a century.
 pub const UNDO: &[u8] = include_bytes!("undo.zst");
+/// The directories `data` and `store`. Topic `t` has 40 uploaded records, each with its offset in 10,000 digits.
+pub const TIERS: &[u8] = include_bytes!("tiers.zst");
 const MEDIUM_BYTES: usize = 9_000;
 const KEYS: i64 = 50;
 const RECORDS: i64 = 2_000;

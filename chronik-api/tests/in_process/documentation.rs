@@ -137,6 +137,8 @@ fn alert_rules_match_problems() {
         format!("process_open_fds / process_max_fds > {}", problems::DESCRIPTORS_SHARE_MAX),
         format!("chronik_certificate_days_left < {}", problems::CERTIFICATE_DAYS_MIN),
         format!("chronik_compaction_due_seconds > {}", problems::COMPACTION_DUE_MAX.as_secs()),
+        format!("chronik_remote_failing_seconds > {}", problems::REMOTE_FAILING_MAX.as_secs()),
+        format!("chronik_remote_copy_lag_seconds > {}", problems::UPLOAD_LAG_MAX.as_secs()),
         format!("chronik_upgrade_unfinalized_seconds > {}", problems::UNFINALIZED_MAX.as_secs()),
     ] {
         assert!(alerts.contains(&limit), "{limit} is not in alerts.yml");

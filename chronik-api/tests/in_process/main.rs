@@ -37,6 +37,7 @@ mod replicas;
 mod sasl;
 mod share_groups;
 mod storage_engines;
+mod tiers;
 mod tls;
 mod transaction_changes;
 mod transactions;

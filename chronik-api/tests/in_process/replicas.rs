@@ -181,7 +181,7 @@ impl Cluster {
             partition_epoch: self.version,
         };
         let part = if NodeId(facts.leader) == node {
-            Part::Lead { membership, lag_max: Duration::from_secs(600) }
+            Part::Lead { membership, lag_max: Duration::from_secs(600), floor: Default::default() }
         } else {
             Part::Follow { leader: Some(NodeId(facts.leader)), unclean_epoch: None }
         };
@@ -200,6 +200,7 @@ impl Cluster {
             may_create: true,
             is_only_copy: false,
             marks: Default::default(),
+            tier: None,
         }
     }
 

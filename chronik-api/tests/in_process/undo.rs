@@ -10,21 +10,21 @@ use chronik_core::metadata::undo::{Command, Restore, UNDO};
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{ErrorCode, Uuid};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const EARLIEST: i64 = -2;
 const MINUTE: i64 = 60_000;
 
-async fn delete(client: &mut Client, topic: &str) {
+pub async fn delete(client: &mut Client, topic: &str) {
     let request = delete_topics::DeleteTopicsRequest { topic_names: vec![topic.into()], ..Default::default() };
     assert_eq!(client.ask_in(5, request).await.responses[0].error_code, 0);
 }
 
-async fn send(client: &mut Client, topic: &str, command: Command) {
+pub async fn send(client: &mut Client, topic: &str, command: Command) {
     client.alter_topic(topic, UNDO, &command.to_string()).await;
 }
 
-async fn restore(client: &mut Client, topic: &str, id: Uuid) {
+pub async fn restore(client: &mut Client, topic: &str, id: Uuid) {
     send(client, topic, Command::Restore(TopicId(id.0), Restore { replaces: true, allows_loss: false })).await;
 }
 
@@ -49,14 +49,6 @@ async fn listed(client: &mut Client) -> Vec<String> {
 
 async fn write(client: &mut Client, topic: &str, age_ms: i64, value: &str) {
     assert_eq!(client.produce(topic, -1, sealed(batch_at(now_ms() - age_ms, &[value]))).await.error_code, 0);
-}
-
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
-    while !is_so().await {
-        assert!(Instant::now() < end, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 fn checks_often(adjust: impl FnOnce(&mut Config)) -> impl FnOnce(&mut Config) {

@@ -59,6 +59,7 @@ impl ReplicaManager {
         if !facts.replicas.contains(&self.node) {
             return None;
         }
+        let id = LogId { topic: topic.id, partition };
         let part = if facts.leader == Some(self.node) {
             let membership = Membership {
                 replicas: facts.replicas.iter().copied().collect(),
@@ -66,7 +67,7 @@ impl ReplicaManager {
                 in_sync_min: facts.in_sync_min(&topic.config),
                 partition_epoch: facts.partition_epoch,
             };
-            Part::Lead { membership, lag_max: self.replica_lag_max }
+            Part::Lead { membership, lag_max: self.replica_lag_max, floor: image.floor(id) }
         } else {
             Part::Follow { leader: facts.leader, unclean_epoch: facts.unclean_epoch }
         };
@@ -83,7 +84,7 @@ impl ReplicaManager {
             (is_listed || moves && facts.adding.contains(&self.node)) && !facts.isr.contains(&self.node)
         };
         Some(Assignment {
-            id: LogId { topic: topic.id, partition },
+            id,
             topic: topic.name.to_string(),
             storage: topic.config.storage.clone(),
             second_engine: topic.config.second_engine.clone(),
@@ -101,6 +102,7 @@ impl ReplicaManager {
             may_create: true,
             is_only_copy: facts.is_only_copy(self.node),
             marks: topic.undo.marks_of(partition),
+            tier: image.tier(topic, partition),
         })
     }
 
@@ -253,7 +255,9 @@ impl MetadataListener for ReplicaManager {
         let mut coordinators_moved = false;
         for change in &delta.changes {
             match change {
-                Change::PartitionAdded { topic, partition } | Change::PartitionChanged { topic, partition } => {
+                Change::PartitionAdded { topic, partition }
+                | Change::PartitionChanged { topic, partition }
+                | Change::Remote(LogId { topic, partition }) => {
                     let Some(of) = image.topic_by_id(*topic) else { continue };
                     coordinators_moved |= has_coordinators(of);
                     if let Some(assignment) = self.assignment(image, of, *partition) {

@@ -14,7 +14,7 @@
 //! 8. [`cluster`]: the Raft group of the metadata, the controller, and requests to it. [`sasl`]: authentication of clients.
 //! 9. [`coordinators`]: runs the coordinators of groups, transactions and share partitions.
 //! 10. [`groups`]: groups of all types. [`share_states`]: the stored states of share partitions.
-//! 11. [`transactions`]: the transactions of producers.
+//! 11. [`transactions`]: the transactions of producers. [`remote`]: older records in an object store.
 //! 12. [`broker`]: applies the metadata to partitions and coordinators.
 //! 13. [`kafka`]: the requests of clients, with one handler per API.
 //! 14. [`start`]: starts all of this in order.
@@ -34,6 +34,7 @@ pub mod metadata;
 pub mod metrics;
 pub mod observer;
 pub mod partitions;
+pub mod remote;
 pub mod restore;
 pub mod runtime;
 pub mod sasl;

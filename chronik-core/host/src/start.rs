@@ -27,6 +27,7 @@ use crate::partitions::partition::PartitionContext;
 use crate::partitions::table::{kept, reopening};
 use crate::partitions::throttle::Throttling;
 use crate::partitions::{PartitionTable, compaction, maintenance};
+use crate::remote::Remote;
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::runtime::{Runtime, TaskHandle, watch};
 use crate::sasl::Authentication;
@@ -37,6 +38,7 @@ use chronik_core::coordinator::snapshot;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::Listener;
 use chronik_core::metadata::controller::Registration;
+use chronik_core::remote::store::RemoteStore;
 use chronik_core::replication::ReplicationChannel;
 use chronik_core::room::Room;
 use std::collections::BTreeMap;
@@ -49,6 +51,8 @@ pub struct Parts {
     pub config: Config,
     pub runtime: Runtime,
     pub engines: Arc<Engines>,
+    /// The store of `remote.url`.
+    pub remote_store: Option<Arc<dyn RemoteStore>>,
     pub metadata: MetadataLog,
     pub metrics: Arc<Metrics>,
     pub channel: Arc<dyn ReplicationChannel>,
@@ -96,6 +100,7 @@ pub struct Begun {
     cluster: Option<ClusterHandles>,
     pub partitions: Arc<PartitionTable>,
     replicas: Arc<ReplicaManager>,
+    remote: Arc<Remote>,
     /// The registration of this process, in a cluster.
     pub broker_epoch: Option<Offset>,
     /// Notified when a log has refused records because there is no room.
@@ -110,6 +115,7 @@ pub async fn begin(parts: Parts) -> Result<Begun, StartError> {
         config,
         runtime,
         engines,
+        remote_store,
         metadata,
         metrics,
         channel,
@@ -176,6 +182,8 @@ pub async fn begin(parts: Parts) -> Result<Begun, StartError> {
     }
     metadata.listen(replicas.clone()).await.ok_or(StartError::MetadataStopped)?;
     let cluster = handles;
+    let controller_client = cluster.as_ref().map(|cluster| cluster.controller_client.clone());
+    let remote = Remote::new(&config, remote_store, metadata.clone(), controller_client, partitions.clone());
     Ok(Begun {
         config,
         runtime,
@@ -186,6 +194,7 @@ pub async fn begin(parts: Parts) -> Result<Begun, StartError> {
         cluster,
         partitions,
         replicas,
+        remote,
         broker_epoch,
         no_room,
         coordinator_snapshots,
@@ -206,6 +215,7 @@ impl Begun {
             cluster,
             partitions,
             replicas,
+            remote,
             broker_epoch,
             no_room,
             coordinator_snapshots,
@@ -263,6 +273,7 @@ impl Begun {
             metadata: metadata.clone(),
             partitions: partitions.clone(),
             compactions: replicas.compactions.clone(),
+            remote: remote.clone(),
             groups: groups.clone(),
             transactions: transactions.clone(),
             commit_hold: Default::default(),
@@ -285,8 +296,8 @@ impl Begun {
             let (broker, partitions) = (broker.clone(), partitions.clone());
             let retention_every = config.topics.retention_check_interval_ms.duration();
             async move {
-                let (settings, rules) = (|| broker.maintenance_settings(), |log| broker.maintenance_rules(log));
-                maintenance::run(partitions, retention_every, settings, rules).await;
+                let rules = |log| maintenance::Rules::of(&broker.metadata.image(), log);
+                maintenance::run(partitions, retention_every, || broker.maintenance_settings(), rules).await;
             }
         }));
         tasks.push(runtime.spawn_abortable({
@@ -300,6 +311,7 @@ impl Begun {
         tasks.push(runtime.spawn_abortable(reopening::run(partitions.clone(), alone)));
         tasks.push(runtime.spawn_abortable(kept::run(partitions.clone())));
         tasks.push(runtime.spawn_abortable(undo::task::run(broker.clone())));
+        tasks.push(runtime.spawn_abortable(remote.run(groups.clone())));
         let expiry_every = config.groups.offsets_retention_check_interval_ms.duration();
         tasks.push(runtime.spawn_abortable(groups.run_expiry(expiry_every, metrics.clone())));
         tasks.push(runtime.spawn_abortable(transactions.run_expiry()));

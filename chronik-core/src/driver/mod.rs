@@ -15,6 +15,7 @@ mod files;
 mod following;
 mod leading;
 pub mod reopening;
+mod repair;
 
 use crate::ids::{LeaderEpoch, NodeId, Offset};
 use crate::partition::checkpoint::Checkpoint;
@@ -27,6 +28,7 @@ use crate::partition::producers::Producers;
 use crate::partition::recovery::Recovered;
 use crate::partition::replicas::{InSyncRequest, Membership, Replicas};
 use crate::pending::Inbox;
+use crate::remote::Floor;
 use crate::replication::{Attached, Message};
 use crate::throttle::Throttles;
 use crate::time::{Monotonic, Now, Timestamp};
@@ -185,6 +187,7 @@ pub enum Part {
         membership: Membership,
         /// `replica.lag.time.max.ms`
         lag_max: Duration,
+        floor: Floor,
     },
     Follow {
         /// `None` while the partition has no leader.
@@ -241,7 +244,7 @@ pub struct PartitionDriver<K> {
     /// The number of truncations of the log, used as the token of appends and syncs. Completions of calls before the
     /// last truncation may refer to offsets that were truncated or used again.
     cuts: u64,
-    /// The next role, which starts when the log is truncated or has the received file.
+    /// The next role, which starts when the log is truncated or repaired, or has the received file.
     next: Option<RoleChange>,
 }
 
@@ -256,6 +259,7 @@ impl<K> PartitionDriver<K> {
     ) -> Self {
         let Environment { node: me, log, inboxes, throttles } = environment;
         let throttled = first.throttled;
+        let (first, next) = repair::defer(first, &recovered, LeaderEpoch(-1));
         let role = role(me, recovered, first, &sessions, now.monotonic);
         let mut driver = Self {
             me,
@@ -273,7 +277,7 @@ impl<K> PartitionDriver<K> {
             file_steps: VecDeque::new(),
             next_token: 0,
             cuts: 0,
-            next: None,
+            next,
         };
         driver.run(now);
         driver
@@ -355,6 +359,7 @@ impl<K> PartitionDriver<K> {
         self.run(now);
         self.forget_reads();
         self.throttled = next.throttled;
+        let epoch = self.status().epoch;
         // A placeholder while the old role is converted.
         let vacant = Follower::new(Recovered::empty(self.log.state()), next.epoch, next.durability, next.flush, None);
         let before = std::mem::replace(&mut self.role, Role::Follower(Box::new(vacant), None));
@@ -362,6 +367,8 @@ impl<K> PartitionDriver<K> {
             Role::Leader(leader) => leader.into_recovered(),
             Role::Follower(follower, _) => follower.into_recovered(),
         };
+        let (next, deferred) = repair::defer(next, &recovered, epoch);
+        self.next = deferred;
         self.role = role(self.me, recovered, next, &self.sessions, now.monotonic);
         if self.failed {
             self.fail_role();
@@ -679,7 +686,7 @@ fn role<K>(
 ) -> Role<K> {
     let RoleChange { epoch, durability, flush, throttled, part } = role_change;
     match part {
-        Part::Lead { membership, lag_max } => {
+        Part::Lead { membership, lag_max, .. } => {
             let replicas = Replicas::new(me, epoch, recovered.log.end, lag_max, membership, now);
             Role::Leader(Box::new(Leader::new(recovered, replicas, durability, flush)))
         }

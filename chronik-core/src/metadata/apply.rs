@@ -109,6 +109,8 @@ pub enum Change {
         topic: TopicId,
         partition: i32,
     },
+    /// The pointer to the remote tier has changed.
+    Remote(LogId),
     /// With its previous state. It may be kept, so that it can be restored.
     TopicDeleted(Arc<Topic>),
     /// A deleted topic is not kept any more.
@@ -232,6 +234,8 @@ impl Image {
                 delta.changes.push(Change::TopicDeleted(topic));
             }
             Record::Undo(undo) => self.apply_undo(topic_id(&undo.topic_id)?, undo, delta)?,
+            Record::Remote(pointer) => self.apply_remote(pointer, delta)?,
+            Record::RemotePurged(topic) => drop(Arc::make_mut(&mut self.remote).remove(&topic_id(&topic.topic_id)?)),
             Record::Config(config) => self.apply_config(config, delta)?,
             Record::ClusterSecret(secret) => self.apply_secret(secret)?,
             Record::ScramCredential(credential) => self.apply_scram(credential)?,
@@ -499,7 +503,7 @@ fn node_ids(ids: &[i32]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
-fn log_id(log: &LogRecord) -> Result<LogId, ApplyError> {
+pub(super) fn log_id(log: &LogRecord) -> Result<LogId, ApplyError> {
     Ok(LogId { topic: topic_id(&log.topic_id)?, partition: log.partition })
 }
 

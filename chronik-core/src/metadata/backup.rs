@@ -11,11 +11,14 @@ use super::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE_NEEDED, REPLICAS};
 use super::names::{self, TRANSACTION_STATE};
 use super::rebalancing::{DONE, PLAN};
 use super::records::{ClusterRecord, Facts, METADATA_VERSION, NotARecord, ProducerIdsRecord, Record};
+use super::remote::pointer_record;
 use super::second_engine::{MOVE, SHADOW};
 use super::snapshot::{config_record, partition_record, topic_record};
-use super::topic_config::{self, table_default};
+use super::topic_config::{self, REMOTE_ENABLE, table_default};
 use super::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT};
-use crate::ids::{LeaderEpoch, NodeId, Offset};
+use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
+use crate::remote::Pointer;
+use std::collections::BTreeMap;
 
 /// Clients of the old cluster may know leader epochs from after the backup, and ignore leaders with lower ones. So the
 /// restored partitions skip more epochs than a cluster uses up between two backups.
@@ -83,6 +86,16 @@ fn applied(records: impl IntoIterator<Item = Record>) -> Result<Image, ApplyErro
 impl Image {
     /// The metadata for a backup. It contains the hashes of passwords and the secret of the delegation tokens.
     pub fn to_backup(&self) -> Vec<u8> {
+        Facts { term: 0, records: self.backup_records() }.to_bytes()
+    }
+
+    /// Like [`Image::to_backup`], for the object store: with the pointers to its manifests.
+    pub fn to_remote_backup(&self) -> Vec<u8> {
+        let records = self.backup_records().into_iter().chain(self.pointers().map(pointer_record));
+        Facts { term: 0, records: records.collect() }.to_bytes()
+    }
+
+    fn backup_records(&self) -> Vec<Record> {
         let mut records = vec![Record::Cluster(ClusterRecord { cluster_id: self.cluster_id.to_string() })];
         records.extend(self.settings_and_access(self.next_producer_id));
         for topic in self.topics() {
@@ -101,7 +114,7 @@ impl Image {
                 records.push(config_record(&ConfigResource::AllBrokers, name, Some(value)));
             }
         }
-        Facts { term: 0, records }.to_bytes()
+        records
     }
 
     /// Reads the result of [`Image::to_backup`].
@@ -124,9 +137,19 @@ impl Image {
 
     /// The metadata of a single broker that has the only replica of each partition of this backup.
     pub fn restored(&self, broker: &NewBroker) -> Result<Restored, ApplyError> {
+        self.restored_with(broker, None)
+    }
+
+    /// With `pointers`, the broker takes over the objects of the old cluster, and therefore its id. Otherwise it has all records
+    /// itself, and no remote tier.
+    pub fn restored_with(
+        &self,
+        broker: &NewBroker,
+        pointers: Option<&BTreeMap<LogId, Pointer>>,
+    ) -> Result<Restored, ApplyError> {
         let node = broker.node;
-        let mut records =
-            vec![Record::Cluster(ClusterRecord { cluster_id: names::cluster_id_text(broker.cluster_id) })];
+        let cluster_id = pointers.map_or(names::cluster_id_text(broker.cluster_id), |_| self.cluster_id.to_string());
+        let mut records = vec![Record::Cluster(ClusterRecord { cluster_id })];
         records.extend(self.settings_and_access(self.next_producer_id.saturating_add(PRODUCER_IDS_SKIPPED)));
         // With it, the data directory belongs to this node, and the broker can grow before it has ever run alone.
         let registration = Registration {
@@ -146,17 +169,21 @@ impl Image {
         for topic in topics() {
             records.push(topic_record(topic.id, &topic.name));
             records.extend((0..).zip(&topic.partitions).map(|(number, was)| {
-                let leader_epoch = LeaderEpoch(was.leader_epoch.0.saturating_add(EPOCHS_SKIPPED));
+                let pointer = pointers.and_then(|pointers| pointers.get(&LogId { topic: topic.id, partition: number }));
+                let latest = pointer.map_or(was.leader_epoch, |pointer| pointer.head.stamp.epoch.max(was.leader_epoch));
+                let leader_epoch = LeaderEpoch(latest.0.saturating_add(EPOCHS_SKIPPED));
                 let (replicas, isr) = (vec![node], vec![node]);
                 let alone = Partition { leader: Some(node), leader_epoch, replicas, isr, ..Partition::default() };
                 partition_record(topic.id, number, &alone)
             }));
         }
+        records.extend(pointers.into_iter().flatten().map(|(log, pointer)| pointer_record((*log, *pointer))));
         let mut left_out = Vec::new();
         for (resource, values) in self.configs.iter() {
             for (name, value) in values.iter() {
                 let is_left_out = match resource {
                     ConfigResource::Topic(topic) if !is_backed_up(topic) => continue,
+                    ConfigResource::Topic(_) if name == REMOTE_ENABLE => pointers.is_none(),
                     ConfigResource::Topic(_) => TOPIC_CONFIGS_LEFT_OUT.contains(&name.as_str()),
                     ConfigResource::AllBrokers if name.starts_with(DONE) => continue,
                     ConfigResource::AllBrokers => CLUSTER_CONFIGS_LEFT_OUT.contains(&name.as_str()),

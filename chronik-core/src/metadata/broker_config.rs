@@ -478,6 +478,13 @@ pub static BROKER_CONFIGS: &[BrokerConfigDef] = &[
     fixed("quota.window.num", Kind::Int, "11", "How many samples the quotas of clients are averaged over."),
     fixed("quota.window.size.seconds", Kind::Int, "1", "The length of these samples in seconds."),
     def(
+        "remote.log.storage.system.enable",
+        Kind::Boolean,
+        Some("false"),
+        "remote.url",
+        "Whether this broker has an object store for topics with remote.storage.enable.",
+    ),
+    def(
         "replica.lag.time.max.ms",
         Kind::Long,
         Some("30000"),

@@ -40,7 +40,7 @@ const LISTENER_KEYS: &[(&str, &str)] = &[
 
 /// Prefixes of Kafka's names for features that this release does not have.
 const ABSENT: &[(&str, &str)] = &[
-    ("remote.", "there is no remote storage here"),
+    ("remote.", "[remote] in the configuration file has all settings of tiered storage"),
     ("sasl.kerberos.", "there is no Kerberos here"),
     ("sasl.", "kafka.sasl in the configuration file has all settings of SASL"),
     ("ssl.", "kafka.tls in the configuration file has all settings of TLS"),

@@ -5,12 +5,14 @@ mod configs;
 mod credentials;
 mod quotas;
 mod random;
+mod remote;
 
 use super::controller::*;
 use super::features::LOG_FORMAT;
 use super::image::{ClusterDefaults, Image, Listener};
 use super::names::BadTopicName;
 use super::records::{METADATA_VERSION_LATEST, Record};
+use super::remote::REMOTE;
 use super::undo::UNDO;
 use super::{ApplyError, Change, Delta};
 use crate::ids::{LeaderEpoch, NodeId, Offset, TopicId};
@@ -38,7 +40,7 @@ impl Cluster {
     fn with_format_1(brokers: &[i32]) -> Self {
         Self::starting_with(
             brokers,
-            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO].contains(&&*it.name)),
+            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE].contains(&&*it.name)),
         )
     }
 
@@ -126,7 +128,7 @@ fn bootstrapping_happens_only_once() {
     let again = bootstrap(&cluster.image, FirstStart { cluster_id: [1; 16] });
     assert_eq!(again.records, []);
     cluster.start_broker(1);
-    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(8)));
+    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(9)));
 }
 
 #[test]

@@ -8,7 +8,7 @@
 //! that time, is written as a configuration of the topic, unless it is [`BUILT_IN`]. So a later default does not assign a
 //! topic to an engine that does not have its records.
 
-use super::topic_config::{InvalidConfig, TopicConfigDef, definition};
+use super::topic_config::{InvalidConfig, REMOTE_ENABLE, TopicConfigDef, definition};
 use crate::wal::Survives;
 use std::collections::BTreeMap;
 
@@ -132,6 +132,16 @@ impl StorageEngines {
             let lack = if *segments { "cannot replace segments" } else { "keeps no segments" };
             let why = format!("the storage engine ({label}) {lack}, which compaction needs");
             return beyond("cleanup.policy=compact", &why, "cleanup.policy=delete");
+        }
+        if read(REMOTE_ENABLE)?.as_bool() {
+            if has("compact") {
+                let why = "the topic has remote.storage.enable=true, and uploaded records are not compacted";
+                return beyond("cleanup.policy=compact", why, "cleanup.policy=delete");
+            }
+            if !segments {
+                let why = format!("the storage engine ({label}) keeps no segments, which is what is uploaded");
+                return beyond("remote.storage.enable=true", &why, "a topic with chronik.storage=segment");
+            }
         }
         if has("delete") && !segments && read("retention.bytes")?.as_i64() >= 0 {
             let why = format!("the storage engine ({label}) keeps no segments, which is what is dropped by size");

@@ -10,6 +10,7 @@ use super::records::{
     METADATA_VERSION, METADATA_VERSION_LATEST, METADATA_VERSION_MIN, TRANSACTION_VERSION, TRANSACTION_VERSION_LATEST,
     TRANSACTIONS_SINCE,
 };
+use super::remote::REMOTE;
 use super::undo::UNDO;
 use std::ops::RangeInclusive;
 
@@ -89,6 +90,7 @@ pub const FEATURES: &[Feature] = &[
         requires: GROUPS_SINCE,
         enables: "restoring deleted topics, and records after a lower retention",
     },
+    Feature { name: REMOTE, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "tiered storage (KIP-405)" },
 ];
 
 impl Feature {

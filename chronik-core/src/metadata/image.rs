@@ -221,6 +221,8 @@ pub struct ClusterDefaults {
     pub partitions_max: usize,
     /// The configured storage engines.
     pub storage: StorageEngines,
+    /// `remote.url` is set.
+    pub has_remote_store: bool,
     pub groups: GroupDefaults,
     /// By the name of the topic configuration.
     topic: BTreeMap<String, String>,
@@ -234,6 +236,7 @@ impl Default for ClusterDefaults {
             replication_factor: 1,
             partitions_max: usize::MAX,
             storage: StorageEngines::default(),
+            has_remote_store: false,
             groups: GroupDefaults::default(),
             topic: BTreeMap::new(),
         }
@@ -311,6 +314,7 @@ pub struct Image {
     pub(super) configs: Arc<BTreeMap<ConfigResource, Configs>>,
     /// Deleted topics that can be restored. They are in none of the other maps.
     pub(super) kept: Arc<BTreeMap<TopicId, KeptTopic>>,
+    pub(super) remote: Arc<super::remote::Pointers>,
     /// The parsed value of [`super::moves::DRAIN`].
     pub(super) drained: Arc<BTreeSet<NodeId>>,
     /// The parsed value of [`super::rebalancing::PLAN`].
@@ -338,6 +342,7 @@ impl Image {
             topic_ids: Arc::default(),
             configs: Arc::default(),
             kept: Arc::default(),
+            remote: Arc::default(),
             drained: Arc::default(),
             rebalancing: Arc::default(),
             client_quotas: Arc::default(),

@@ -29,6 +29,7 @@ pub mod obstacles;
 pub mod raft;
 pub mod rebalancing;
 pub mod records;
+pub mod remote;
 pub mod requests;
 pub mod second_engine;
 pub mod snapshot;

@@ -17,6 +17,7 @@ pub use super::credentials::{
     ScramCredentialRecord, ScramCredentialRemovedRecord,
 };
 use super::features;
+pub use super::remote::RemoteRecord;
 pub use super::undo::UndoRecord;
 use prost::Message;
 
@@ -313,11 +314,19 @@ pub enum Record {
     OldScramCredential(OldScramCredentialRecord),
     #[prost(message, tag = "21")]
     Undo(UndoRecord),
+    #[prost(message, tag = "22")]
+    Remote(RemoteRecord),
+    /// All objects of an erased topic are deleted.
+    #[prost(message, tag = "23")]
+    RemotePurged(TopicDeletedRecord),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Envelope {
-    #[prost(oneof = "Record", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21")]
+    #[prost(
+        oneof = "Record",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
+    )]
     record: Option<Record>,
 }
 
@@ -394,7 +403,7 @@ impl Record {
             | Record::ClusterSecret(_) => 31,
             Record::Acl(_) | Record::AclRemoved(_) => ACLS_SINCE,
             Record::OldScramCredential(_) => OLD_PASSWORDS_SINCE,
-            Record::Undo(_) => features::GROUPS_SINCE,
+            Record::Undo(_) | Record::Remote(_) | Record::RemotePurged(_) => features::GROUPS_SINCE,
         }
     }
 

@@ -5,6 +5,7 @@
 //!
 //! - A registration is identified by its incarnation and by the previous registration.
 //! - A change of in-sync sets has a number.
+//! - A pointer to a remote tier has a version.
 //! - A heartbeat contains the complete state.
 //! - Producer ids that did not reach the broker are never used.
 //! - The next step of a voter change depends on the current configuration.
@@ -22,6 +23,7 @@ use super::controller::{
     AlterPartitions, AlterPartitionsReply, Heartbeat, HeartbeatAnswer, ProducerIdBlock, Registration,
 };
 use super::raft::{VoterChange, VoterStep};
+use super::remote::Commit;
 use crate::ids::{NodeId, Offset};
 use crate::security::Principal;
 use bytes::Bytes;
@@ -53,6 +55,8 @@ pub enum Request {
     },
     /// Adds or removes a voter for an operator. Repeated until the change is complete.
     Voter(VoterChange),
+    /// Sent by the leader of a partition with a remote tier.
+    Remote(Commit),
 }
 
 /// The client of a forwarded request, as the node that forwards it has authenticated it. The controller authorizes the
@@ -81,6 +85,8 @@ pub enum Answer {
         frame: Bytes,
     },
     Voter(VoterStep),
+    /// Whether the commit holds.
+    Remote(bool),
 }
 
 /// Why a request as a whole was refused.
@@ -191,6 +197,13 @@ mod tests {
             Request::Heartbeat(Heartbeat::default()),
             Request::AlterPartitions(AlterPartitions { broker_epoch: Offset(5), seq: 1, partitions: vec![wanted] }),
             Request::AllocateProducerIds { broker_epoch: Offset(0) },
+            Request::Remote(Commit { log: LOG, epoch: LeaderEpoch(2), start: Offset(7), head: None }),
+            Request::Remote(Commit {
+                log: LOG,
+                epoch: LeaderEpoch(0),
+                start: Offset(0),
+                head: Some(Default::default()),
+            }),
             Request::Forward { listener: "main".into(), frame: Bytes::from_static(b"\x00\x13"), client: None },
             forwarded(IpAddr::from([10, 0, 0, 1])),
             forwarded(IpAddr::from([1; 16])),
@@ -245,6 +258,8 @@ mod tests {
         };
         let others = [
             Answer::Registered { broker_epoch: Offset(0) },
+            Answer::Remote(true),
+            Answer::Remote(false),
             Answer::Heartbeat(HeartbeatAnswer::default()),
             Answer::Heartbeat(HeartbeatAnswer { fenced: true, may_stop: true, obstacles: Arc::default() }),
             Answer::Heartbeat(HeartbeatAnswer { obstacles: Arc::new(obstacles), ..HeartbeatAnswer::default() }),

@@ -10,6 +10,7 @@ use super::records::{
     BrokerStateRecord, ClusterRecord, ConfigRecord, FeatureLevelRecord, FeatureRangeRecord, ListenerRecord, LogRecord,
     METADATA_VERSION, PartitionRecord, ProducerIdsRecord, Record, RegisterBrokerRecord, TopicRecord,
 };
+use super::remote::pointer_record;
 use super::undo::Undo;
 use crate::ids::{LogId, NodeId, TopicId};
 use std::collections::BTreeMap;
@@ -48,6 +49,7 @@ impl Image {
         for (resource, values) in self.configs.iter() {
             records.extend(values.iter().map(|(name, value)| config_record(resource, name, Some(value.clone()))));
         }
+        records.extend(self.pointers().map(pointer_record));
         records.extend(self.client_quotas.to_records());
         if self.next_producer_id > 0 {
             records.push(Record::ProducerIds(ProducerIdsRecord { next: self.next_producer_id }));

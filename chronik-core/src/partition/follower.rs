@@ -551,6 +551,12 @@ impl Follower {
         }
     }
 
+    /// Removes all records, also committed ones. See [`Effect::Reset`].
+    pub fn reset(&mut self, start: Offset, known: Bytes) {
+        (self.phase, self.cut_at) = (Phase::Cutting, Some(self.log_start));
+        self.effects.push_back(Effect::Reset { start, known: Some(known) });
+    }
+
     /// The log was truncated, and its state recovered.
     pub fn cut(&mut self, recovered: Recovered) {
         // The agreed epoch is unchanged, because only uncommitted records were truncated.

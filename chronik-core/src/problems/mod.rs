@@ -6,12 +6,14 @@
 //! To report another problem, add a [`Kind`], what it is found from to [`Facts`], and a function that [`find`] calls.
 
 mod partitions;
+mod remote;
 #[cfg(test)]
 mod tests;
 mod transports;
 mod upgrade;
 pub(crate) mod words;
 
+pub use remote::{REMOTE_FAILING_MAX, RemoteFacts, UPLOAD_LAG_MAX};
 pub use transports::OtherTransport;
 pub use upgrade::{UNFINALIZED_MAX, upgrade_summary};
 
@@ -64,6 +66,8 @@ pub enum Kind {
     TransactionStaysOpen,
     CompactionBlocked,
     CompactionLate,
+    RemoteFails,
+    UploadsLate,
     FewDescriptorsLeft,
     CertificateExpires,
     CertificateForOtherHost,
@@ -72,7 +76,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 26] = [
         Self::NoController,
         Self::NotReady,
         Self::NoLeader,
@@ -92,6 +96,8 @@ impl Kind {
         Self::TransactionStaysOpen,
         Self::CompactionBlocked,
         Self::CompactionLate,
+        Self::RemoteFails,
+        Self::UploadsLate,
         Self::FewDescriptorsLeft,
         Self::CertificateExpires,
         Self::CertificateForOtherHost,
@@ -121,6 +127,8 @@ impl Kind {
             Self::TransactionStaysOpen => ("transaction_stays_open", Some("ChronikTransactionStaysOpen")),
             Self::CompactionBlocked => ("compaction_blocked", Some("ChronikCompactionBlocked")),
             Self::CompactionLate => ("compaction_late", Some("ChronikCompactionLate")),
+            Self::RemoteFails => ("remote_fails", Some("ChronikRemoteFails")),
+            Self::UploadsLate => ("uploads_late", Some("ChronikUploadsLate")),
             Self::FewDescriptorsLeft => ("few_descriptors_left", Some("ChronikFewDescriptorsLeft")),
             Self::CertificateExpires => ("certificate_expires", Some("ChronikCertificateExpires")),
             Self::CertificateForOtherHost => ("certificate_for_other_host", Some("ChronikCertificateForOtherHost")),
@@ -266,6 +274,7 @@ pub struct Facts<'a> {
     pub obstacles: Arc<Obstacles>,
     pub groups: Vec<GroupFacts>,
     pub compactions: Vec<CompactionFacts>,
+    pub remote: RemoteFacts,
     pub certificates: Vec<CertificateFacts>,
     /// The age of the oldest open transaction that this node coordinates, and the longest that one may take.
     pub oldest_transaction: Duration,
@@ -321,6 +330,7 @@ pub fn find(facts: &Facts<'_>) -> Vec<Problem> {
     quorum(facts, &mut found);
     groups(facts, &mut found);
     compactions(facts, &mut found);
+    remote::find(facts, &mut found);
     process(facts, &mut found);
     certificates(facts, &mut found);
     logins(facts, &mut found);

@@ -64,6 +64,7 @@ fn healthy(image: &Image) -> Facts<'_> {
         replication_transport: "quic",
         obstacles: Arc::default(),
         groups: Vec::new(),
+        remote: Default::default(),
         compactions: Vec::new(),
         certificates: Vec::new(),
         oldest_transaction: Duration::ZERO,
@@ -176,6 +177,15 @@ fn each_fact_has_its_problem() {
     assert_eq!(of(&compaction(60, false)), []);
     assert_eq!(of(&compaction(61, false)), [Kind::CompactionLate]);
     assert_eq!(of(&compaction(61, true)), [Kind::CompactionBlocked]);
+    let remote = |failing, lag| {
+        let failure = Some((Duration::from_secs(failing), String::new()));
+        let facts = Facts { remote: RemoteFacts { failure, upload_lag: Duration::from_secs(lag) }, ..healthy(&image) };
+        find(&facts).first().map(|problem| problem.kind)
+    };
+    assert_eq!(
+        [remote(60, 900), remote(60, 901), remote(61, 901)],
+        [None, Some(Kind::UploadsLate), Some(Kind::RemoteFails)]
+    );
     for (days_left, expected) in [(30, vec![]), (29, vec![false]), (-1, vec![true])] {
         let certificates = vec![CertificateFacts { days_left, ..CertificateFacts::default() }];
         let found = find(&Facts { certificates, ..healthy(&image) });

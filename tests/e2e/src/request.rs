@@ -7,12 +7,25 @@ use std::net::TcpStream;
 
 /// Sends a request on a new connection, and returns the response.
 pub fn ask<R: Request>(address: &str, version: i16, request: &R) -> R::Response {
-    let mut stream = TcpStream::connect(address).expect("it listens");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
-    stream.write_all(&encode_request(request, version, 1, Some("test")).concat()).expect("sent");
-    let mut length = [0; 4];
-    stream.read_exact(&mut length).expect("an answer");
-    let mut body = vec![0; i32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut body).expect("all of it");
-    decode_response::<R>(body.into(), version).expect("it can be read").1
+    Connection::to(address).ask(version, request)
+}
+
+/// A connection for one request after the other.
+pub struct Connection(TcpStream);
+
+impl Connection {
+    pub fn to(address: &str) -> Self {
+        let stream = TcpStream::connect(address).expect("it listens");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
+        Self(stream)
+    }
+
+    pub fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+        self.0.write_all(&encode_request(request, version, 1, Some("test")).concat()).expect("sent");
+        let mut length = [0; 4];
+        self.0.read_exact(&mut length).expect("an answer");
+        let mut body = vec![0; i32::from_be_bytes(length) as usize];
+        self.0.read_exact(&mut body).expect("all of it");
+        decode_response::<R>(body.into(), version).expect("it can be read").1
+    }
 }

@@ -184,6 +184,32 @@ fn free_bytes(path: &Path) -> u64 {
 
 #[test]
 #[ignore = "run by tests/run"]
+fn uploads_free_a_disk_that_has_filled_while_the_store_was_away() {
+    let Some(disk) = Disk::mounted() else { return };
+    let (store, other) = (disk.path.with_file_name("store"), disk.path.join("other"));
+    let url = format!("remote.url=file://{}", store.display());
+    let broker = Broker::in_directory(&[&url, "topics.segment_bytes=4MiB"], Some(&disk.path.join("data")));
+    let create = "topic create t --config remote.storage.enable=true --config local.retention.bytes=1";
+    chronik_e2e::client::chronik(&broker.bootstrap(), &create.split(' ').collect::<Vec<_>>(), "");
+    let mut written = BTreeSet::new();
+    for next in (0..10_000).step_by(200).take_while(|_| free_bytes(&disk.path) > DISK_BYTES / 3) {
+        written.extend(produce(&broker, "t", next, next + 200));
+    }
+    // Another file takes the rest, and a quarter of the reserve. The broker notices that with its next write.
+    std::fs::write(other, vec![0; free_bytes(&disk.path) as usize - (12 << 20)]).expect("written");
+    written.extend(produce(&broker, "t", 10_000, 10_001));
+    assert_eq!(produce(&broker, "t", 10_001, 10_002), BTreeSet::new(), "no record fits");
+    std::fs::create_dir(store).expect("created");
+    let began = Instant::now();
+    while free_bytes(&disk.path) < DISK_BYTES / 2 {
+        assert!(began.elapsed() < TIMEOUT, "the disk stays full");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert!(written.is_subset(&read(&broker, "t")));
+}
+
+#[test]
+#[ignore = "run by tests/run"]
 fn a_broker_with_a_full_disk_refuses_writes_serves_reads_and_recovers() {
     let Some(disk) = Disk::mounted() else { return };
     let mut broker = Broker::in_directory(&[], Some(&disk.path.join("data")));

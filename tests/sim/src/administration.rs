@@ -16,6 +16,7 @@ use chronik_core::metadata::controller::{
 };
 use chronik_core::metadata::features::GROUP_VERSION;
 use chronik_core::metadata::names::CONSUMER_OFFSETS;
+use chronik_core::metadata::remote::Commit;
 use chronik_core::partition::retention::{Retention, drop_old};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -86,6 +87,7 @@ impl Simulation {
                 // A topic of the same name may have been deleted.
                 0 => drop(self.create(self.sim.roll(|rng| rng.below(names)))),
                 1 => self.delete_any(names),
+                2 if self.scenario.node.tiers.is_on => self.switch_tier(self.any_topic(names)),
                 2..=3 => self.configure_any(names),
                 4..=6 => self.reassign_any(names),
                 7 => self.cancel_any(names),
@@ -141,7 +143,8 @@ impl Simulation {
             }
             if let Some(node) = self.controller() {
                 let mut ids = self.sim.roll(crate::rng::Rng::fork);
-                let configs = configs.iter().map(|(name, value)| (name.to_string(), Some(value.to_string()))).collect();
+                let configs = configs.iter().map(|(name, value)| (name.to_string(), Some(value.to_string())));
+                let configs = configs.chain(self.any_tiering(false)).collect();
                 let topic = NewTopic {
                     partitions,
                     replication_factor: self.replication_factor(),
@@ -216,7 +219,11 @@ impl Simulation {
             self.sim.log(|| format!("n{}: delete {} below {upto}", node.context.node, log.id()));
             self.rules.borrow_mut().count(if by_size { "retention" } else { "records deleted" });
             self.sim.spawn(node.context.process, async move {
-                let _tried_again_another_time = log.trim(upto).await;
+                let commit = Commit { log: log.id(), epoch: status.epoch, start: upto, head: None };
+                let _tried_again_another_time = match log.tier() {
+                    Some(_) => broker.remote.commit(commit).await.is_ok(),
+                    None => log.trim(upto).await.is_ok(),
+                };
             });
         }
     }
@@ -239,6 +246,8 @@ impl Simulation {
         if self.scenario.compacts && self.sim.roll(|rng| rng.once_in(2)) {
             let set = |(name, value): (&str, &str)| (name.to_owned(), Some(value.to_owned()));
             configs.extend(self.sim.roll(any_compaction).into_iter().map(set));
+        } else if self.scenario.node.tiers.is_on && (number == 0 || !self.sim.roll(|rng| rng.once_in(3))) {
+            configs.extend(self.any_tiering(true));
         }
         // A topic with one replica is available only while its node is, and its disk must not be replaced.
         let is_single = self.scenario.singles && self.sim.roll(|rng| rng.once_in(2));

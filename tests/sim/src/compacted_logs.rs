@@ -42,6 +42,8 @@ impl Simulation {
                     let what = format!("n{} cannot read {log}", node.context.node);
                     return Err(Violation { rule: "compacted logs can be read", what });
                 };
+                // A topic may get a remote tier after its compaction was turned off.
+                let records = [self.uploaded_records(log).unwrap_or_default(), records].concat();
                 let mut rules = self.rules.borrow_mut();
                 rules.count("compacted log read at the end");
                 check_values(&rules.cluster, node.context.node, log, records, keeps_tombstones)?;

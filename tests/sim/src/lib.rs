@@ -29,5 +29,6 @@ pub mod rng;
 pub mod rt;
 pub mod scenario;
 pub mod simulation;
+pub mod tiers;
 pub mod trace;
 mod undo;

@@ -33,6 +33,10 @@ pub enum Part {
     Rights,
     /// No moves between storage engines.
     Moves,
+    /// No tiered storage.
+    Tiers,
+    /// Tiered storage in every run.
+    Untiered,
     /// No sessions are replaced while they work.
     Sessions,
     /// The cluster does not grow from one broker.
@@ -83,6 +87,8 @@ impl Reduction {
                 Part::Compaction => scenario.compacts = false,
                 Part::Rights => scenario.node.authorizes = false,
                 Part::Moves => scenario.node.moves = false,
+                Part::Tiers => scenario.node.tiers.is_on = false,
+                Part::Untiered => scenario.node.tiers.is_on = true,
                 Part::Sessions => scenario.replaces_sessions = false,
                 Part::Growth => scenario.procedures.grows = false,
                 Part::Drains => scenario.procedures.drains = false,
@@ -112,6 +118,8 @@ impl fmt::Display for Reduction {
             Part::Compaction => "compaction".into(),
             Part::Rights => "rights".into(),
             Part::Moves => "moves".into(),
+            Part::Tiers => "tiers".into(),
+            Part::Untiered => "untiered-runs".into(),
             Part::Sessions => "sessions".into(),
             Part::Growth => "growth".into(),
             Part::Drains => "drains".into(),
@@ -145,6 +153,8 @@ impl FromStr for Reduction {
                 "rights" => Part::Rights,
                 "link-faults" | "weather" => Part::LinkConditions,
                 "moves" => Part::Moves,
+                "tiers" => Part::Tiers,
+                "untiered-runs" => Part::Untiered,
                 "sessions" => Part::Sessions,
                 "growth" => Part::Growth,
                 "drains" => Part::Drains,
@@ -203,6 +213,7 @@ pub fn reduce(
         Part::Compaction,
         Part::Rights,
         Part::Moves,
+        Part::Tiers,
         Part::Sessions,
         Part::LinkConditions,
         Part::Drift,

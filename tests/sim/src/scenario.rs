@@ -7,6 +7,7 @@ use crate::net::LinkConditions;
 use crate::node::NodeSettings;
 use crate::procedures::Procedures;
 use crate::rng::Rng;
+use crate::tiers::Tiers;
 use chronik_config::Durability;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::Settings;
@@ -247,6 +248,8 @@ impl Scenario {
             authorizes: false,
             moves: false,
             disk_sizes: None,
+            // Drawn from a copy, so that the rest of the scenario does not depend on it.
+            tiers: Tiers::of(&mut rng.clone().fork(), administers),
         };
         let stormy = rng.once_in(2);
         let link_conditions = LinkConditions {
@@ -333,7 +336,7 @@ impl Scenario {
     /// Leaves out what another storage engine cannot take part in: its files are not simulated.
     pub fn use_engine(&mut self, survives: Survives, replaces_segments: bool) {
         self.compacts &= replaces_segments;
-        self.node.moves = false;
+        (self.node.moves, self.node.tiers.is_on) = (false, false);
         self.procedures = Procedures::default();
         let is_simulated = |fault: &Fault| {
             *fault == Fault::SlowDisk
@@ -357,7 +360,7 @@ impl Scenario {
     pub fn describe(&self) -> String {
         let faults: Vec<_> = self.faults.iter().map(|fault| fault.name()).collect();
         format!(
-            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}{}{}{}{}",
+            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}",
             self.nodes,
             self.span,
             if faults.is_empty() { "no faults".into() } else { faults.join(", ") },
@@ -382,6 +385,7 @@ impl Scenario {
             if self.node.authorizes { "; rights and quotas change" } else { "" },
             if self.replaces_sessions { "; sessions are replaced" } else { "" },
             if self.node.moves { "; topics move between storage engines" } else { "" },
+            if self.node.tiers.is_on { "; tiered storage" } else { "" },
             self.procedures.describe(),
         )
     }

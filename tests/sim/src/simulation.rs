@@ -472,7 +472,7 @@ impl Simulation {
             return Some(format!("{} producers wait to have their batches stored", self.producing.get()));
         }
         let group_lacks = if self.scenario.members > 0 { self.group_lacks() } else { None };
-        let group_lacks = group_lacks.or_else(|| self.workers_lack());
+        let group_lacks = group_lacks.or_else(|| self.workers_lack()).or_else(|| self.uploads_lack());
         group_lacks.or_else(|| if self.scenario.transactions > 0 { self.transactions_lack() } else { None })
     }
 
@@ -578,6 +578,9 @@ pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, 
         simulation.sim.spawn(SIMULATION, simulation.clone().change_rights());
         simulation.sim.spawn(SIMULATION, simulation.clone().change_quotas());
     }
+    if simulation.scenario.node.tiers.is_on {
+        simulation.sim.spawn(SIMULATION, simulation.clone().run_store());
+    }
     let span = simulation.scenario.span;
     if !simulation.run_until(span) {
         return simulation.finish();
@@ -608,6 +611,9 @@ pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, 
         let mut checked = reading.read_compacted_logs().await;
         if checked.is_ok() && reading.scenario.members > 0 {
             checked = reading.rebuild_group().await;
+        }
+        if checked.is_ok() {
+            checked = reading.empty_store().await;
         }
         if let Err(violation) = checked {
             reading.rules.borrow_mut().violation = Some(violation);

@@ -11,8 +11,12 @@ const MORE = [
 ]
 const BYTES = { name: 'Bytes', number: true, wide: true, value: topic => topic.bytes_per_second, cell: topic => topic.bytes_per_second === null ? '–' : `${bytes(topic.bytes_per_second)}/s` }
 
+// With a remote tier, the size is shown in two columns.
+const REMOTE = { name: 'Remote', number: true, value: row => row.remote_bytes, cell: row => bytes(row.remote_bytes) }
+const sizes = (size, rows) => rows.some(row => row.remote_bytes !== null) ? [{ ...size, name: 'Local' }, { ...size, ...REMOTE }] : [size]
+
 const topicsTable = (caption, topics, isShort) =>
-  table(caption, isShort ? [TOPIC, SIZE, WRITES] : [TOPIC, ...MORE, SIZE, WRITES, BYTES], topics,
+  table(caption, isShort ? [TOPIC, SIZE, WRITES] : [TOPIC, ...MORE, ...sizes(SIZE, topics), WRITES, BYTES], topics,
     { key: topic => topic.topic, none: filter && !isShort ? 'No topic has such a name.' : 'There are no topics yet. `chronik topic create NAME` makes one.' })
 
 function topics(state) {
@@ -157,7 +161,7 @@ function topic(state, detail) {
     el('h1', { tabindex: -1 }, 'Topic ', untrusted(summary.topic)),
     facts([
       ['Partitions', number(summary.partitions)], ['Replicas', number(summary.replicas)], ['Records', number(summary.records)],
-      ['Size', bytes(summary.bytes)], ['Writes', perSecond(summary.records_per_second)],
+      ...sizes(SIZE, [summary]).map(size => [size.name, size.cell(summary)]), ['Writes', perSecond(summary.records_per_second)],
     ]),
     changeTopic(state, detail),
     records(detail),
@@ -168,7 +172,7 @@ function topic(state, detail) {
       { name: 'In sync', cell: at => at.in_sync.length < at.replicas.length ? mark('warn', `${at.in_sync.join(', ') || 'none'} of ${at.replicas.join(', ')}`) : at.in_sync.join(', ') },
       { name: 'Start', number: true, wide: true, cell: at => number(at.start) },
       { name: 'End', number: true, value: at => at.end, cell: at => number(at.end) },
-      { name: 'Size', number: true, wide: true, value: at => at.bytes, cell: at => bytes(at.bytes) },
+      ...sizes({ name: 'Size', number: true, wide: true, value: at => at.bytes, cell: at => bytes(at.bytes) }, partitions),
       { name: 'Writes', number: true, wide: true, value: at => at.records_per_second, cell: at => perSecond(at.records_per_second) },
     ], partitions, { key: at => at.partition }),
     el('h2', null, 'Groups that read it'),

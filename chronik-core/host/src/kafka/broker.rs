@@ -16,15 +16,15 @@ use crate::metadata::{MetadataLog, ProposeError};
 use crate::metrics::{Metrics, PartitionSample, Snapshot};
 use crate::partitions::compaction::{self, Compactions};
 use crate::partitions::{PartitionTable, maintenance};
+use crate::remote::Remote;
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::runtime::{Runtime, watch};
 use crate::sasl::Authentication;
 use crate::share_states::ShareStates;
 use crate::transactions::Transactions;
 use chronik_config::Config;
-use chronik_core::ids::{LogId, NodeId, TopicId};
-use chronik_core::metadata::{Image, Topic};
-use chronik_core::partition::retention::Rolling;
+use chronik_core::ids::{NodeId, TopicId};
+use chronik_core::metadata::Image;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -41,6 +41,7 @@ pub struct Broker {
     pub metadata: MetadataLog,
     pub partitions: Arc<PartitionTable>,
     pub compactions: Arc<Compactions>,
+    pub remote: Arc<Remote>,
     pub producer_ids: ProducerIds,
     pub creation: TopicCreator,
     pub groups: Arc<Groups>,
@@ -141,24 +142,6 @@ impl Broker {
         })
     }
 
-    /// The maintenance settings of a partition; `None` if its topic does not exist.
-    pub fn maintenance_rules(&self, log: LogId) -> Option<maintenance::Rules> {
-        let image = self.metadata.image();
-        let Topic { config, undo, .. } = &**image.topic_by_id(log.topic)?;
-        // Only sealed segments are compacted.
-        let segment_ms = match config.cleanup_policy.compact {
-            true => config.segment_ms.min(config.max_compaction_lag_ms),
-            false => config.segment_ms,
-        };
-        Some(maintenance::Rules {
-            retention: config.retention(),
-            rolling: Rolling { segment_ms, jitter_ms: config.segment_jitter_ms },
-            deletes: config.cleanup_policy.delete,
-            lowered: undo.lowered,
-            hidden: undo.marks_of(log.partition).hidden,
-        })
-    }
-
     /// Collects the values of partitions, groups, transactions and storage.
     pub fn snapshot(&self) -> Snapshot {
         self.metrics.fetch_sessions.set(i64::try_from(self.sessions.len()).unwrap_or(i64::MAX));
@@ -198,6 +181,7 @@ impl Broker {
             storage: Some(self.partitions.engines().usage()),
             kept_bytes: self.partitions.kept_bytes().values().flat_map(|topics| topics.values()).sum(),
             second_logs: self.partitions.second_logs.phases(),
+            remote: self.remote.sample(),
             throttles: self.partitions.throttling().samples().to_vec(),
             cluster: None,
             certificates: Vec::new(),

@@ -8,7 +8,7 @@
 //! - [`limits`]: names the limits behind errors. [`nodes`], [`authorized`]: parts of several responses.
 //! - [`context`]: the context of a request. [`authorizer`], [`rights`]: what clients may do.
 //!   [`last_topic`]: remembers decisions. [`quotas`]: slows down clients that exceed their quotas.
-//! - [`resolve`]: looks up topics and partitions. [`fetch_sessions`], [`recode`]: parts of Fetch and Produce. [`coordination`],
+//! - [`resolve`]: looks up topics and partitions. [`fetch_sessions`], [`reading`], [`recode`]: parts of Fetch and Produce. [`coordination`],
 //!   [`committing`]: parts of the group APIs. [`transactional`]: parts of the APIs of transactions.
 //!   [`commit_hold`]: delays commits for a backup. [`failover`]: delays Metadata responses until a lost node is fenced.
 //! - [`shares`]: the share partitions that this broker leads. [`own_requests`]: requests of this broker itself.
@@ -40,6 +40,7 @@ pub mod nodes;
 pub mod own_requests;
 mod pipe;
 pub mod quotas;
+pub mod reading;
 pub mod recode;
 pub mod requests;
 pub mod resolve;

@@ -25,6 +25,7 @@ pub fn cluster_defaults(config: &Config, engines: &Engines) -> ClusterDefaults {
     defaults.replication_factor = factor;
     defaults.partitions_max = config.limits.partitions as usize;
     defaults.storage = engines.traits();
+    defaults.has_remote_store = config.remote.url.is_some();
     defaults.groups = group_defaults(&config.groups);
     let standard = Config::default().topics;
     let mut set = |name: &str, value: &dyn Display, usual: &dyn Display| {
@@ -213,6 +214,7 @@ pub fn broker_settings(
     set("offsets.topic.segment.bytes", &groups.offsets_segment_bytes.0);
     set("process.roles", if votes || !config.is_cluster() { &"broker,controller" } else { &"broker" });
     set("producer.id.expiration.ms", &limits.producer_id_expiration_ms.0);
+    set("remote.log.storage.system.enable", &config.remote.url.is_some());
     set("socket.request.max.bytes", &limits.request_bytes.0);
     set("transaction.max.timeout.ms", &transactions.max_timeout_ms.0);
     set("transaction.state.log.min.isr", &transactions.state_min_insync_replicas);

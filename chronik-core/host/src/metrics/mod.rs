@@ -2,15 +2,18 @@
 //!
 //! - [`counting`]: counters for the request paths: plain atomics, without lookups per request.
 //! - [`snapshot`]: values that are only collected on request: partitions, groups, storage, the cluster.
+//! - [`remote`]: the values of tiered storage.
 //! - [`shares`]: how nodes tell each other the values of share groups.
 //! - [`stages`]: durations of the stages of acknowledged requests.
 
 pub mod counting;
+pub mod remote;
 pub mod shares;
 pub mod snapshot;
 pub mod stages;
 
 pub use counting::{ApiMetrics, Count, Gauge, Latency, Metrics, ThrottleCounts, Throttled, TopicMetrics};
+pub use remote::{RemoteFailure, RemotePartition, RemoteRequests, RemoteSample};
 pub use snapshot::{
     CertificateSample, ClusterSample, CompactionObstacle, CompactionSample, GroupSample, LinkSample, MetricsSource,
     PartitionLag, PartitionSample, ShareSample, Snapshot, ThrottleSample, TransactionSample,

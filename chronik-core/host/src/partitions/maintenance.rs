@@ -4,14 +4,19 @@
 //! Retention runs at the configured interval, so that records with old timestamps can be read for at least that long
 //! after they were written. It also runs within a second when a topic's limits change, and when a follower is elected after
 //! such a change. The other tasks have their own, shorter intervals.
+//!
+//! With a remote tier, only the local limits apply here, and also after each upload. [`crate::remote`] applies the others.
 
 use super::table::kept::Kept;
 use super::{Partition, PartitionTable};
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LogId, Offset};
+use chronik_core::metadata::Image;
+use chronik_core::metadata::topic_config::Tiering;
 use chronik_core::metadata::undo::{Hidden, Lowered};
 use chronik_core::partition::retention::{AppendTimes, Retention, Rolling, drop_old, is_outgrown, keep_newest};
 use chronik_core::pending::Pending;
+use chronik_core::remote::Pointer;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{SegmentInfo, SegmentTimes, Segmented, WalError};
 use std::collections::BTreeMap;
@@ -26,12 +31,12 @@ const CHECKPOINT_WITHIN: Duration = Duration::from_secs(10);
 const ROLL_WITHIN: Duration = Duration::from_secs(1);
 /// The first retention run after a start is not later than this, whatever the interval: otherwise a broker that is
 /// restarted often would never delete anything. Equal to Kafka's default interval.
-const FIRST_RETENTION_WITHIN: Duration = Duration::from_secs(5 * 60);
+pub(crate) const FIRST_RETENTION_WITHIN: Duration = Duration::from_secs(5 * 60);
 /// Longer intervals have no practical effect, and timers cannot represent all of them.
 const RETENTION_EVERY_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The relevant metadata of a partition. All parts are from the same image.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
     pub retention: Retention,
     pub rolling: Rolling,
@@ -40,6 +45,53 @@ pub struct Rules {
     /// The former limits, while they can be restored.
     pub lowered: Option<Lowered>,
     pub hidden: Option<Hidden>,
+    pub tiering: Option<Tiering>,
+    pub tier: Option<Pointer>,
+}
+
+impl Rules {
+    /// `None` if the topic does not exist.
+    pub fn of(image: &Image, log: LogId) -> Option<Self> {
+        let topic = image.topic_by_id(log.topic)?;
+        let config = &topic.config;
+        // Only sealed segments are compacted.
+        let segment_ms = match config.cleanup_policy.compact {
+            true => config.segment_ms.min(config.max_compaction_lag_ms),
+            false => config.segment_ms,
+        };
+        Some(Self {
+            retention: config.retention(),
+            rolling: Rolling { segment_ms, jitter_ms: config.segment_jitter_ms },
+            deletes: config.cleanup_policy.delete,
+            lowered: topic.undo.lowered,
+            hidden: topic.undo.marks_of(log.partition).hidden,
+            tiering: config.tiering,
+            tier: image.tier(topic, log.partition),
+        })
+    }
+
+    /// The limits that remove records, and the former ones. The default stands for none.
+    pub(crate) fn limits(&self) -> [Retention; 2] {
+        [self.deletes.then_some(self.retention), self.lowered.map(|lowered| lowered.limits())]
+            .map(Option::unwrap_or_default)
+    }
+
+    /// Returns the offset below which records are deleted, given those below which they exceed [`Rules::limits`]. While a lower
+    /// retention can be undone, the records that only it removes are hidden instead.
+    pub(crate) fn hide_or_delete(
+        &self,
+        (partition, kept): (&Arc<Partition>, &Kept),
+        status: &ReplicaStatus,
+        [expired, formerly_expired]: [Offset; 2],
+    ) -> Offset {
+        let shown = partition.start_after(self.hidden, status);
+        let start = shown.max(expired);
+        let deleted = if self.lowered.is_some() { start.min(formerly_expired) } else { start };
+        if start > shown.max(deleted) {
+            kept.hide(partition.id(), Hidden { epoch: status.epoch, below: start });
+        }
+        deleted
+    }
 }
 
 /// How long producer state is kept, and for how many producers.
@@ -56,7 +108,9 @@ struct Known {
     last_segment: Option<(Offset, Timestamp)>,
     appends: AppendTimes,
     /// The limits of the last run of retention, or those that the log had at first.
-    limits: Option<(Retention, bool, Option<Lowered>)>,
+    limits: Option<(Retention, bool, Option<Lowered>, Option<Tiering>)>,
+    /// The pointer by which the local log was last trimmed.
+    tier: Option<Pointer>,
     /// The limits have changed since the last successful run of retention.
     is_outdated: bool,
     /// That run was a follower's. The leader may have failed before it applied the limits.
@@ -66,7 +120,7 @@ struct Known {
 impl Known {
     /// Notes the topic's limits. A change before the first call is visible only while it can be undone.
     fn note_limits(&mut self, rules: &Rules) {
-        let limits = (rules.retention, rules.deletes, rules.lowered);
+        let limits = (rules.retention, rules.deletes, rules.lowered, rules.tiering);
         self.is_outdated |= self.limits.replace(limits).map_or(rules.lowered.is_some(), |before| before != limits);
     }
 }
@@ -151,47 +205,74 @@ async fn retain_if_outdated(
         // The next call retries after an error: a full disk may have room in a moment.
         retain(replica, rules, known, now).await?;
         known.is_outdated = false;
+    } else if let Some(pointer) = rules.tier.filter(|pointer| known.tier != Some(*pointer)) {
+        // Rolls nothing, or each upload could cause the next one.
+        let status = partition.stored_status();
+        let uploaded = ReplicaStatus { high_watermark: status.high_watermark.min(pointer.floor()), ..status };
+        trim_uploaded(partition, &uploaded, rules, pointer, known, now).await?;
     }
     Ok(())
 }
 
 /// Deletes the records that have expired. Only on the leader: followers delete what their leader has deleted, if they have
-/// rolled their last segment, too. While a lower retention can be undone, the records that only it removes are hidden instead.
+/// rolled their last segment, too.
 async fn retain(
     (partition, kept): (&Arc<Partition>, &Kept),
     rules: &Rules,
     known: &mut Known,
     now: Timestamp,
 ) -> Result<(), WalError> {
-    let is_outgrown = |segmented: &dyn Segmented| is_outgrown(&segmented.segments(), &rules.retention);
-    if rules.deletes && partition.log().segmented().is_some_and(is_outgrown) {
+    let local = rules.tiering.map_or(rules.limits()[0], |tiering| tiering.local);
+    let is_outgrown = |segmented: &dyn Segmented| is_outgrown(&segmented.segments(), &local);
+    if local.bytes_max.is_some() && partition.log().segmented().is_some_and(is_outgrown) {
         partition.roll().await;
     }
     let status = partition.stored_status();
+    if let Some(pointer) = rules.tier {
+        return trim_uploaded(partition, &status, rules, pointer, known, now).await;
+    }
     if !status.leads {
         return Ok(());
     }
-    let shown = partition.start_after(rules.hidden, &status);
-    let mut start = shown;
-    if rules.deletes {
-        start = start.max(expired_below(partition, &status, &rules.retention, known, now).await?);
-    }
-    if let Some(lowered) = rules.lowered {
-        let deleted = start.min(expired_below(partition, &status, &lowered.limits(), known, now).await?);
-        if start > shown.max(deleted) {
-            kept.hide(partition.id(), Hidden { epoch: status.epoch, below: start });
+    let mut expired = [Offset::ZERO; 2];
+    for (below, limits) in expired.iter_mut().zip(rules.limits()) {
+        if limits != Retention::default() {
+            *below = expired_below(partition, &status, &limits, known, now).await?;
         }
-        start = deleted;
     }
+    let start = rules.hide_or_delete((partition, kept), &status, expired);
     if start > status.log_start {
         partition.trim(start).await?;
-        tracing::info!(
-            topic = partition.topic(),
-            partition = partition.index(),
-            log_start = start.0,
-            "retention removed old records"
-        );
+        log_removal(partition, start);
     }
+    Ok(())
+}
+
+pub(crate) fn log_removal(partition: &Partition, start: Offset) {
+    let (topic, partition) = (partition.topic(), partition.index());
+    tracing::info!(topic, partition, log_start = start.0, "retention removed old records");
+}
+
+/// On the leader, deletes the local records below the log start, and the uploaded ones that exceed the local limits.
+async fn trim_uploaded(
+    partition: &Arc<Partition>,
+    status: &ReplicaStatus,
+    rules: &Rules,
+    pointer: Pointer,
+    known: &mut Known,
+    now: Timestamp,
+) -> Result<(), WalError> {
+    if !status.leads {
+        return Ok(());
+    }
+    let local = rules.tiering.map(|tiering| tiering.local).unwrap_or_default();
+    let expired = expired_below(partition, status, &local, known, now).await?;
+    let start = expired.clamp(pointer.start, pointer.floor()).min(status.high_watermark);
+    if start > status.log_start {
+        partition.trim(start).await?;
+    }
+    // The high watermark of a new leader may still be below the floor.
+    known.tier = Some(pointer).filter(|pointer| status.high_watermark >= pointer.floor());
     Ok(())
 }
 
@@ -227,7 +308,7 @@ async fn expired_below(
 
 /// Whether the leader still stores hidden records that cannot be restored any more.
 fn has_erased_records(partition: &Partition, rules: &Rules) -> bool {
-    rules.hidden.is_some() && rules.lowered.is_none() && {
+    rules.hidden.is_some() && rules.lowered.is_none() && rules.tier.is_none() && {
         let status = partition.stored_status();
         status.leads && partition.start_after(rules.hidden, &status) > status.log_start
     }
@@ -294,7 +375,7 @@ async fn roll_if_due(partition: &Partition, rolling: &Rolling, known: &mut Known
     }
 }
 
-pub(super) async fn times(partition: &Partition, base: Offset) -> SegmentTimes {
+pub(crate) async fn times(partition: &Partition, base: Offset) -> SegmentTimes {
     let log = partition.log().clone();
     let look = move || log.segmented().map_or_else(SegmentTimes::default, |segmented| segmented.times(base));
     partition.runtime().blocking(look).await

@@ -16,6 +16,7 @@
 //! - [`turns`]: the order of transactional batches while their transaction is being verified.
 //! - [`completions`]: the queue of the log's completions.
 //! - [`receiving`]: sealed segments that a follower receives as files.
+//! - [`tier`]: the records in an object store.
 //! - [`truncation`]: truncating, trimming and rolling the log, and checkpoints.
 //! - [`undo`]: hidden records, and closing the log of a deleted topic.
 
@@ -24,11 +25,13 @@ mod compacting;
 mod completions;
 mod effects;
 mod receiving;
+mod tier;
 mod truncation;
 pub mod turns;
 mod undo;
 
 pub use self::appending::AppendOptions;
+pub use self::tier::Source;
 
 use self::completions::{Completions, DurableInbox, ReadInbox, WrittenInbox};
 use self::turns::Turns;
@@ -50,6 +53,7 @@ use chronik_core::partition::recovery::Recovered;
 use chronik_core::partition::replicas::{InSyncRequest, Membership};
 use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::pending::Pending;
+use chronik_core::remote::Pointer;
 use chronik_core::replication::{Message, ReplicationChannel};
 use chronik_core::time::{Monotonic, Now, Timestamp};
 use chronik_core::wal::{Chunk, ChunkInFiles, LogState, ReadRange, Wal, WalError};
@@ -114,6 +118,8 @@ pub struct Partition {
     marks: Mutex<Marks>,
     /// `marks` hides records. Readable without a lock.
     hides: AtomicBool,
+    tier: Mutex<Option<Pointer>>,
+    is_tiered: AtomicBool,
     /// The log has refused records because there is no room.
     has_refused: AtomicBool,
 }
@@ -172,6 +178,8 @@ impl Partition {
             truncations: AtomicU64::new(0),
             marks: Mutex::default(),
             hides: AtomicBool::new(false),
+            tier: Mutex::default(),
+            is_tiered: AtomicBool::new(false),
             has_refused: AtomicBool::new(false),
         });
         partition.note_durability(durability, flush);
@@ -221,11 +229,11 @@ impl Partition {
 
     /// The offsets and the role of the replica, as clients see them.
     pub fn status(&self) -> ReplicaStatus {
-        let stored = self.stored_status();
+        let stored = self.whole_status();
         if self.hides.load(Ordering::Acquire) { self.without_hidden(stored) } else { stored }
     }
 
-    /// The same with the records that a lower retention has hidden.
+    /// Those of the local log, with the records that a lower retention has hidden.
     pub fn stored_status(&self) -> ReplicaStatus {
         lock(&self.driver).status()
     }
@@ -466,7 +474,7 @@ impl Partition {
         }
     }
 
-    pub(super) fn wake_watchers(&self) {
+    pub(crate) fn wake_watchers(&self) {
         for poll in std::mem::take(&mut *lock(&self.watchers)) {
             poll.notify_one();
         }

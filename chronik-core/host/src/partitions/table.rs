@@ -25,6 +25,7 @@ use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::second_engine::SecondEngine;
 use chronik_core::metadata::undo::Marks;
+use chronik_core::remote::Pointer;
 use chronik_core::replication::Event;
 use chronik_core::wal::{EngineError, WalError};
 use futures_util::StreamExt;
@@ -61,6 +62,7 @@ pub struct Assignment {
     /// The partition has no other replica.
     pub is_only_copy: bool,
     pub marks: Marks,
+    pub tier: Option<Pointer>,
 }
 
 /// Why a partition could not be opened.
@@ -215,6 +217,7 @@ impl PartitionTable {
                 Some(open) => {
                     self.second_logs.assign(&wanted, &open);
                     open.set_marks(wanted.marks);
+                    open.set_tier(wanted.tier);
                     apply_assignment(&open, wanted.role_change);
                     open.abort_after_restore();
                 }
@@ -318,6 +321,7 @@ impl PartitionTable {
         let topic = (topic, storage, metrics);
         let partition = Partition::open(id, topic, log, recovered, role_change, known, context);
         partition.set_marks(wanted.marks);
+        partition.set_tier(wanted.tier);
         offline_until.into_iter().for_each(|until| partition.stay_offline(until));
         let previous = replicas.insert(id, partition.clone());
         drop(replicas);

@@ -51,7 +51,7 @@ pub(super) fn single_replica() -> RoleChange {
         in_sync_min: 1,
         partition_epoch: 0,
     };
-    let part = Part::Lead { membership, lag_max: Duration::from_secs(1) };
+    let part = Part::Lead { membership, lag_max: Duration::from_secs(1), floor: Default::default() };
     RoleChange {
         epoch: LeaderEpoch(0),
         durability: Durability::Replicated,
@@ -75,6 +75,7 @@ pub(super) fn assignment() -> Assignment {
         may_create: true,
         is_only_copy: true,
         marks: Default::default(),
+        tier: None,
     }
 }
 
@@ -145,6 +146,8 @@ fn rules(age_ms_max: i64) -> maintenance::Rules {
     maintenance::Rules {
         lowered: None,
         hidden: None,
+        tiering: None,
+        tier: None,
         retention: Retention { age_ms_max: Some(age_ms_max), bytes_max: None },
         rolling: Rolling { segment_ms: i64::MAX, jitter_ms: 0 },
         deletes: true,

@@ -43,9 +43,7 @@ impl Background {
 }
 
 fn work(jobs: &Receiver<Job>, runtime: &Handle) {
-    // The whole broker may run with a lower priority already.
-    let nice = getpriority_process(Some(gettid())).map_or(NICE, |own| own.max(NICE));
-    lower_priority(nice);
+    lower_priority();
     let _entered = runtime.enter();
     for job in jobs {
         // The task that waits for the job notices a panic, because it gets no result.
@@ -54,7 +52,7 @@ fn work(jobs: &Receiver<Job>, runtime: &Handle) {
 }
 
 /// Sets the priority and the time slice of this thread. If the system refuses, the jobs have the usual ones.
-fn lower_priority(nice: i32) {
+pub fn lower_priority() {
     /// `struct sched_attr` of the kernel, in its first version.
     #[repr(C)]
     struct SchedAttr {
@@ -67,6 +65,8 @@ fn lower_priority(nice: i32) {
         deadline: u64,
         period: u64,
     }
+    // The whole broker may run with a lower priority already.
+    let nice = getpriority_process(Some(gettid())).map_or(NICE, |own| own.max(NICE));
     let attributes = SchedAttr {
         size: size_of::<SchedAttr>() as u32,
         policy: libc::SCHED_OTHER as u32,

@@ -16,6 +16,8 @@ pub mod random;
 mod stall;
 pub mod watch;
 
+pub use background::lower_priority;
+
 use background::Background;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::ClusterSecret;

@@ -79,6 +79,7 @@ impl TestBroker {
         let metadata = metadata.expect("the log opens");
         metadata.register(None, Vec::new(), true, Vec::new()).await.expect("registered");
         let begun = start::begin(start::Parts {
+            remote_store: None,
             authorizer: authorizer::of(&config.authorization, &metadata),
             config,
             runtime: runtime.clone(),

@@ -440,7 +440,7 @@ fn difference(
 ) -> Result<Vec<Record>, AlterConfigError> {
     let engines = &image.defaults().storage;
     match resource {
-        ConfigResource::Topic(_) => {
+        ConfigResource::Topic(name) => {
             let text_of =
                 |def: &TopicConfigDef| after.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));
             second_engine::check_change(image, before, after).map_err(|refusal| match refusal {
@@ -448,6 +448,7 @@ fn difference(
                 Refusal::Level(why) => why.into(),
             })?;
             topic_config::check_together(text_of)?;
+            topic_config::check_tiering(image, name, &image.effective_config(after))?;
             moves::check_replicas(image, before, after)?;
             let before =
                 |def: &TopicConfigDef| before.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));

@@ -220,6 +220,7 @@ fn check_configs(image: &Image, topic: &NewTopic) -> Result<BTreeMap<String, Str
         }
     }
     topic_config::check(&configs, |def| image.topic_default(def))?;
+    topic_config::check_tiering(image, &topic.name, &image.effective_config(&configs))?;
     second_engine::check_new(&configs)?;
     moves::check_replicas(image, &BTreeMap::new(), &configs)?;
     engines.check_is_there(configs.get(STORAGE).map_or(BUILT_IN, |name| name.trim()))?;

@@ -10,6 +10,7 @@ use crate::metadata::features::{FEATURES, Feature, LOG_FORMAT, feature};
 use crate::metadata::image::Image;
 use crate::metadata::names::TRANSACTION_STATE;
 use crate::metadata::records::{METADATA_VERSION, Record, TRANSACTIONS_SINCE};
+use crate::metadata::remote::REMOTE;
 use crate::metadata::undo::UNDO;
 use std::collections::BTreeSet;
 
@@ -81,6 +82,11 @@ pub enum UpdateFeaturesError {
          nothing from now on, set chronik.undo.ms=0 for all brokers."
     )]
     HasUndo,
+    #[error(
+        "Invalid update version 0 for feature {REMOTE}. Topics have or had a remote tier. Delete and erase them, and wait until \
+         their objects are deleted."
+    )]
+    HasRemote,
 }
 
 /// Decides all updates. `members` are the nodes of the metadata's Raft group; empty for a single broker. For
@@ -112,6 +118,9 @@ pub fn update_features(
         }
         if name == UNDO && level < was && image.has_undo_records() {
             return Err(UpdateFeaturesError::HasUndo);
+        }
+        if name == REMOTE && level < was && image.uses_remote() {
+            return Err(UpdateFeaturesError::HasRemote);
         }
         // The levels of other features are checked below.
         let is_other = |record: &Record| !matches!(record, Record::FeatureLevel(_));

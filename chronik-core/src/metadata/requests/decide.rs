@@ -9,6 +9,7 @@ use crate::metadata::controller::{
     self, AdmitError, AlterPartitionError, Decision, HeartbeatError, Registration, admit_broker, registered_epoch,
 };
 use crate::metadata::image::Image;
+use crate::metadata::remote;
 use std::cmp::Ordering;
 
 /// The answer to send when the records of the decision, and all earlier ones, are applied.
@@ -47,6 +48,10 @@ impl Request {
                 }))
             }
             Request::AllocateProducerIds { broker_epoch } => Some(allocate(image, from, *broker_epoch)),
+            Request::Remote(asked) => {
+                let Decision { records, reply } = remote::commit(image, from, asked);
+                Some(Ok(Decision::new(records, Outcome::Answer(Answer::Remote(reply)))))
+            }
             Request::Heartbeat(_) | Request::Forward { .. } | Request::Voter(_) => None,
         }
     }

@@ -11,7 +11,7 @@ use crate::metadata::controller::{
 use crate::metadata::image::Listener;
 use crate::metadata::obstacles::{BrokerObstacles, Obstacle, Obstacles};
 use crate::metadata::raft::{VoterChange, VoterChangeError, VoterDelay, VoterStep};
-use crate::metadata::records::{FeatureRangeRecord, ListenerRecord, LogRecord};
+use crate::metadata::records::{FeatureRangeRecord, ListenerRecord, LogRecord, RemoteRecord};
 use crate::metadata::snapshot::{feature_records, listener_records, log_record};
 use bytes::Bytes;
 use prost::Message;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct RequestEnvelope {
-    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7")]
     ask: Option<Ask>,
 }
 
@@ -39,6 +39,8 @@ enum Ask {
     Forward(ForwardAsk),
     #[prost(message, tag = "6")]
     Voter(VoterAsk),
+    #[prost(message, tag = "7")]
+    Remote(RemoteRecord),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -166,7 +168,7 @@ struct VoterAsk {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct AnswerEnvelope {
-    #[prost(oneof = "Said", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "Said", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     said: Option<Said>,
 }
 
@@ -186,6 +188,8 @@ enum Said {
     ProducerIds(ProducerIdsAnswer),
     #[prost(enumeration = "VoterCode", tag = "7")]
     Voter(i32),
+    #[prost(bool, tag = "8")]
+    Remote(bool),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -390,6 +394,7 @@ impl From<&Request> for RequestEnvelope {
                 seq: asked.seq,
                 partitions: asked.partitions.iter().map(WantedAsk::from).collect(),
             }),
+            Request::Remote(commit) => Ask::Remote(commit.into()),
             Request::AllocateProducerIds { broker_epoch } => Ask::AllocateProducerIds(broker_epoch.0),
             Request::Forward { listener, frame, client } => Ask::Forward(ForwardAsk {
                 listener: listener.clone(),
@@ -422,6 +427,7 @@ impl TryFrom<RequestEnvelope> for Request {
                 seq: asked.seq,
                 partitions: asked.partitions.into_iter().map(WantedInSync::try_from).collect::<Result<_, _>>()?,
             }),
+            Ask::Remote(record) => Request::Remote(record.to_commit(log_id(&record.log)?)),
             Ask::AllocateProducerIds(epoch) => Request::AllocateProducerIds { broker_epoch: Offset(epoch) },
             Ask::Forward(ForwardAsk { listener, frame, client }) => {
                 let client = client.map(ForwardedClient::try_from).transpose()?;
@@ -561,6 +567,7 @@ impl From<&Answer> for AnswerEnvelope {
                 Said::ProducerIds(ProducerIdsAnswer { first: block.first.0, count: block.count })
             }
             Answer::Forwarded { frame } => Said::Forwarded(frame.clone()),
+            Answer::Remote(holds) => Said::Remote(*holds),
             Answer::Voter(step) => Said::Voter(VoterCode::from(*step).into()),
         };
         AnswerEnvelope { said: Some(said) }
@@ -595,6 +602,7 @@ impl TryFrom<AnswerEnvelope> for Answer {
                     VoterCode::try_from(code).map_err(|_| NotARequest::BadField("the state of a voter change"))?;
                 Answer::Voter(code.into())
             }
+            Said::Remote(holds) => Answer::Remote(holds),
             Said::ProducerIds(ProducerIdsAnswer { first, count }) => {
                 Answer::ProducerIds(ProducerIdBlock { first: ProducerId(first), count })
             }

@@ -4,6 +4,7 @@ use super::super::engines::STORAGE;
 use super::super::moves::REPLICAS;
 use super::super::second_engine::{MOVE, SHADOW, SecondEngine};
 use super::table::{TopicConfigDef, definition};
+use super::tiering::Tiering;
 use super::value::Value;
 use crate::batch::{Compression, TimestampType, Validation};
 use crate::ids::NodeId;
@@ -66,6 +67,7 @@ pub struct TopicConfig {
     pub compact_request: i64,
     pub compression_type: CompressionPolicy,
     pub delete_retention_ms: i64,
+    pub deletes_remote_on_disable: bool,
     /// Whether share groups may write dead letters to the topic.
     pub takes_dead_letters: bool,
     pub durability: Durability,
@@ -96,6 +98,8 @@ pub struct TopicConfig {
     pub segment_ms: i64,
     /// The name of the storage engine.
     pub storage: String,
+    /// `None` without `remote.storage.enable`.
+    pub tiering: Option<Tiering>,
     pub unclean_leader_election_enable: bool,
     /// For how long a deletion or a lower retention can be undone.
     pub undo_ms: i64,
@@ -124,6 +128,7 @@ impl TopicConfig {
             compact_request: number("chronik.compact.request"),
             compression_type: compression(read("compression.type").as_text(), |name| number(name) as i32),
             delete_retention_ms: number("delete.retention.ms"),
+            deletes_remote_on_disable: read("remote.log.delete.on.disable").as_bool(),
             durability: match read("chronik.durability").as_text() {
                 "replicated" => Durability::Replicated,
                 _ => Durability::Fsync,
@@ -154,6 +159,7 @@ impl TopicConfig {
             segment_jitter_ms: number("segment.jitter.ms"),
             segment_ms: number("segment.ms"),
             storage: read(STORAGE).as_text().to_owned(),
+            tiering: Tiering::resolve(read),
             unclean_leader_election_enable: read("unclean.leader.election.enable").as_bool(),
             undo_ms: number("chronik.undo.ms"),
             validation: match read("chronik.validation").as_text() {

@@ -9,10 +9,12 @@
 
 mod effective;
 mod table;
+mod tiering;
 mod value;
 
 pub use effective::{CleanupPolicy, CompressionPolicy, Durability, ThrottledReplicas, TopicConfig};
 pub use table::{MIN_INSYNC_REPLICAS, Synonym, TOPIC_CONFIGS, TopicConfigDef, Unit, definition, definition_by_synonym};
+pub use tiering::{REMOTE_ENABLE, Tiering, check_tiering};
 pub use value::{Kind, Valid, Value, is_engine_name, normalised, split_list};
 
 use std::collections::BTreeMap;
@@ -77,8 +79,7 @@ pub fn check_one(name: &str, text: &str) -> Result<(), InvalidConfig> {
     def.parse(text).map(drop)
 }
 
-/// Checks the rules between configurations. They are Kafka's, except that tiered storage is always refused, as Kafka
-/// does if it is disabled.
+/// Checks the rules between configurations. They are Kafka's.
 pub fn check_together(text_of: impl Fn(&TopicConfigDef) -> String) -> Result<(), InvalidConfig> {
     let read = |name: &str| {
         let def = definition(name).expect("the names below are in the table, which a test proves");
@@ -89,17 +90,6 @@ pub fn check_together(text_of: impl Fn(&TopicConfigDef) -> String) -> Result<(),
         return Err(InvalidConfig::Conflict(format!(
             "conflict topic config setting min.compaction.lag.ms ({min_lag}) > max.compaction.lag.ms ({max_lag})"
         )));
-    }
-    if read("remote.storage.enable")?.as_bool() {
-        return Err(InvalidConfig::Conflict(
-            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage."
-                .into(),
-        ));
-    }
-    for flag in ["remote.log.delete.on.disable", "remote.log.copy.disable"] {
-        if read(flag)?.as_bool() {
-            return Err(InvalidConfig::Conflict(format!("{flag} needs remote.storage.enable, which is not available")));
-        }
     }
     Ok(())
 }

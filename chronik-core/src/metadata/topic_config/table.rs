@@ -337,8 +337,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "-2",
         Valid::AtLeast(-2),
         &[same("log.local.retention.bytes")],
-        "How many bytes a partition keeps on local disks while remote storage has its older segments. Has no effect: there is no \
-         remote storage, and retention.bytes applies.",
+        "How many bytes a partition with remote.storage.enable keeps on local disks. Only uploaded records are removed. -2 means \
+         retention.bytes.",
     ),
     def(
         "local.retention.ms",
@@ -346,8 +346,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "-2",
         Valid::AtLeast(-2),
         &[same("log.local.retention.ms")],
-        "How many milliseconds a partition keeps segments on local disks while remote storage has them, too. Has no effect: \
-         there is no remote storage, and retention.ms applies.",
+        "How many milliseconds a partition with remote.storage.enable keeps records on local disks. Only uploaded records are \
+         removed. -2 means retention.ms.",
     ),
     def(
         "max.compaction.lag.ms",
@@ -443,8 +443,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "-1",
         Valid::AtLeast(-1),
         &[same("log.remote.copy.lag.bytes")],
-        "How many bytes of a partition's newest segments are not copied to remote storage yet. Has no effect: there is no remote \
-         storage.",
+        "A sealed segment is uploaded when this many bytes follow it, or after remote.copy.lag.ms. -1 means \
+         local.retention.bytes.",
     ),
     def(
         "remote.copy.lag.ms",
@@ -452,7 +452,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "0",
         Valid::AtLeast(-1),
         &[same("log.remote.copy.lag.ms")],
-        "How many milliseconds a segment waits before it is copied to remote storage. Has no effect: there is no remote storage.",
+        "A sealed segment is uploaded when its newest record is this old, or after remote.copy.lag.bytes. -1 means \
+         local.retention.ms.",
     ),
     def(
         "remote.log.copy.disable",
@@ -460,7 +461,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "false",
         Valid::Any,
         &[],
-        "Whether segments are no longer copied to remote storage. Only 'false' is accepted: there is no remote storage.",
+        "Whether uploads are stopped. Uploaded records can still be read, and expire as before.",
     ),
     def(
         "remote.log.delete.on.disable",
@@ -468,8 +469,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "false",
         Valid::Any,
         &[],
-        "Whether segments in remote storage are deleted when remote storage is disabled for the topic. Only 'false' is accepted: \
-         there is no remote storage.",
+        "Whether remote.storage.enable may be turned off, which deletes the records that are only in the object store.",
     ),
     def(
         "remote.storage.enable",
@@ -477,7 +477,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "false",
         Valid::Any,
         &[],
-        "Whether older segments are copied to remote storage. Only 'false' is accepted: there is no remote storage.",
+        "Whether sealed segments are uploaded to the object store of remote.url. Clients read them as before.",
     ),
     def(
         "retention.bytes",
@@ -575,9 +575,7 @@ mod tests {
 
     #[test]
     fn settings_without_effect_are_documented_as_such() {
-        let without = "compression.lz4.level file.delete.delay.ms index.interval.bytes \
-             local.retention.bytes local.retention.ms preallocate remote.copy.lag.bytes remote.copy.lag.ms \
-             segment.index.bytes";
+        let without = "compression.lz4.level file.delete.delay.ms index.interval.bytes preallocate segment.index.bytes";
         let says = |def: &&TopicConfigDef| def.documentation.contains("Has no effect: ");
         let ours: Vec<_> = TOPIC_CONFIGS.iter().filter(says).map(|def| def.name).collect();
         assert_eq!(ours, without.split_whitespace().collect::<Vec<_>>());

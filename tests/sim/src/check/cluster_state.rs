@@ -6,6 +6,7 @@ use super::compaction::{CompactedForms, SentRecords};
 use crate::facts::{Fact, Placed, Replica};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
+use chronik_core::remote::Pointer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -233,7 +234,14 @@ impl ClusterState {
                     );
                     return Err(Violation { rule: "only committed records are deleted", what });
                 }
-                history.start = history.start.max((*start).min(history.end));
+                match self.image.as_ref().and_then(|image| image.pointer(replica.log)).filter(Pointer::has_records) {
+                    Some(pointer) if *start > pointer.floor() && *start > history.start && !unsettled => {
+                        let what = format!("n{} trims {} up to {start}, with {pointer:?}", replica.node, replica.log);
+                        return Err(Violation { rule: "only uploaded records leave the disks", what });
+                    }
+                    Some(_) => {}
+                    None => history.start = history.start.max((*start).min(history.end)),
+                }
             }
             Fact::Compacted { replica, from, upto, batches, .. } => {
                 if let Some(known) = self.replicas.get(&(replica.node, replica.log)) {
@@ -364,6 +372,13 @@ impl ClusterState {
                 }
             }
         }
+        for (log, pointer) in image.pointers().filter(|(log, pointer)| before.pointer(*log) != Some(*pointer)) {
+            // Without the remote tier, what any replica has trimmed may be gone.
+            let replicas = self.replicas.iter().filter(|((_, of), _)| *of == log && !pointer.has_records());
+            let start = replicas.map(|(_, known)| known.content.start).fold(pointer.start, Offset::max);
+            self.histories.entry(log).and_modify(|history| history.start = history.start.max(start.min(history.end)));
+            happened.push("remote tier changed");
+        }
         let fenced = |image: &Image| image.brokers().values().filter(|broker| broker.fenced).count();
         if fenced(image) > fenced(before) {
             happened.push("broker fenced");
@@ -390,7 +405,10 @@ impl ClusterState {
         if lost > 0 {
             self.happened.push("unclean election that lost records");
         }
-        let is_empty = known.content.start == known.content.end;
+        let floor = self.image.as_ref().map_or(Offset::ZERO, |image| image.floor(replica.log).offset);
+        let is_repaired = floor > Offset::ZERO && known.content.start == floor;
+        self.happened.extend(is_repaired.then_some("unclean leader begins after the remote tier"));
+        let is_empty = known.content.start == known.content.end && !is_repaired;
         // With `durability=replicated`, the last leader is elected whatever a power cut of all replicas has left of its log.
         if lost > 0 && is_empty && !known.is_cut_off && !history.any_may_lead && !self.is_volatile {
             let others = self.replicas.iter().filter(|((_, log), known)| *log == replica.log && known.is_open);

@@ -10,6 +10,7 @@ use crate::simulation::Simulation;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::payload::Payload;
 use chronik_host::kafka::broker::Broker;
+use chronik_host::partitions::partition::Source;
 use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData};
 use chronik_proto_kafka::api::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
@@ -279,6 +280,11 @@ impl Consumer {
             epoch.set(epoch_on(broker, log));
             let (began, readable) = (sim.elapsed(), readable_end(broker, log));
             let partition = broker.partitions.get(log.topic, log.partition);
+            // The object store has faults, and takes its time.
+            let (replica, was_local) =
+                (partition.clone(), partition.as_ref().is_none_or(|it| it.source(position) == Source::Local));
+            let is_local =
+                move || was_local && replica.is_none_or(|it| it.tier().is_none() || it.log_state().start <= position);
             // A response has records of one segment.
             let ends_segment = move |at| {
                 let segments = partition.and_then(|partition| Some(partition.log().segmented()?.segments()));
@@ -286,7 +292,7 @@ impl Consumer {
             };
             Box::new(move |response| {
                 let data = response.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
-                let Some(data) = data.filter(|_| is_healthy) else { return };
+                let Some(data) = data.filter(|_| is_healthy && is_local()) else { return };
                 if ErrorCode(data.error_code) == ErrorCode::KAFKA_STORAGE_ERROR {
                     facts.push(Fact::WrongAnswer {
                         what: format!("Fetch: a storage error of {log} without a storage fault"),
@@ -364,6 +370,7 @@ impl Simulation {
     /// the consumer keeps its position, like the Java client.
     pub async fn consume(self: Rc<Self>, log: LogId) {
         let mut consumer = Consumer::new(self.clone(), log, Offset::ZERO, None, true);
+        self.begin_late().await;
         while !self.is_deleted(consumer.log) || consumer.follow_name() {
             let pause = self.sim.roll(|rng| rng.span(Duration::ZERO, self.scenario.consume_every));
             self.sim.sleep(SIMULATION, pause).await;

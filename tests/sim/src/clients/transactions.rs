@@ -147,6 +147,7 @@ impl Simulation {
     ) {
         let client = Client::new(self.clone());
         let (mut position, mut leader) = (Offset::ZERO, None);
+        self.begin_late().await;
         loop {
             let pause = self.sim.roll(|rng| rng.span(Duration::ZERO, self.scenario.consume_every));
             self.sim.sleep(SIMULATION, pause).await;

@@ -16,6 +16,8 @@ use crate::disk::{Power, SimDisk};
 use crate::net::Net;
 use crate::own_engine::EngineDirectory;
 use crate::rt::{Process, Sim};
+use crate::tiers::Tiers;
+use crate::tiers::store::{self, SimStore};
 use alone::Directory;
 use chronik_config::{ByteSize, Config, Durability, Millis, Principals, Voter, Voters};
 use chronik_core::coordinator::snapshot;
@@ -114,6 +116,7 @@ pub struct NodeSettings {
     pub moves: bool,
     /// Set if disks are balanced.
     pub disk_sizes: Option<DiskSizes>,
+    pub tiers: Tiers,
 }
 
 /// The disks of a node, for metadata and for records.
@@ -181,6 +184,14 @@ fn config(node: NodeId, settings: &NodeSettings, nodes: &[NodeId]) -> Config {
     if settings.disk_sizes.is_some() {
         config.cluster.rebalance_interval_ms = millis(REBALANCE_INTERVAL);
         config.storage.segment.free_bytes_min = ByteSize(0);
+    }
+    if settings.tiers.is_on {
+        let remote = &mut config.remote;
+        (remote.url, remote.memory_bytes) = (Some("memory".into()), ByteSize(settings.tiers.memory_bytes));
+        (remote.request_timeout_ms, remote.delete_delay_ms) =
+            (millis(store::TIMEOUT), millis(settings.tiers.delete_delay));
+        // Records have the timestamp 1, so only their size makes them expire.
+        (config.topics.retention_ms, config.topics.retention_check_interval_ms) = (Millis(-1), Millis(3_000));
     }
     config.replication.replica_lag_max_ms = millis(settings.lag_max);
     config.groups.offsets_partitions = 2;
@@ -430,7 +441,9 @@ impl Node {
         };
         self.started.borrow_mut().metadata = Some(metadata.clone());
         let authorizer = authorizer::of(&config.authorization, &metadata);
+        let store = SimStore { model: settings.tiers.model.clone(), runtime: runtime.clone() };
         let begun = start::begin(Parts {
+            remote_store: settings.tiers.is_on.then(|| Arc::new(store) as _),
             config,
             runtime,
             engines,

@@ -318,7 +318,10 @@ impl Node {
                     self.publish();
                 }
             }
-            Request::Register(_) | Request::AlterPartitions(_) | Request::AllocateProducerIds { .. } => {
+            Request::Register(_)
+            | Request::AlterPartitions(_)
+            | Request::AllocateProducerIds { .. }
+            | Request::Remote(_) => {
                 self.decide(from, request, reply);
             }
             Request::Voter(requested) => {

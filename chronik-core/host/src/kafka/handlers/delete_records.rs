@@ -2,11 +2,13 @@
 
 pub use chronik_proto_kafka::api::delete_records::DeleteRecordsRequest;
 
-use super::fetch::read_error;
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::reading::read_error;
 use crate::kafka::resolve;
+use crate::remote::RemoteError;
 use chronik_core::ids::Offset;
+use chronik_core::metadata::remote::Commit;
 use chronik_core::security::Operation;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_records::*;
@@ -58,8 +60,17 @@ async fn delete(call: &Call, topic: &str, requested: &DeleteRecordsPartition) ->
         offset => Offset(offset),
     };
     // Records that a lower retention has hidden are deleted for good as well.
-    if upto <= partition.stored_status().log_start {
+    if upto <= partition.whole_status().log_start {
         return Ok(position.log_start);
+    }
+    if partition.tier().is_some() {
+        // The local log and the objects follow the new start.
+        let commit = Commit { log: partition.id(), epoch: position.epoch, start: upto, head: None };
+        return match call.broker.remote.commit(commit).await {
+            Ok(()) => Ok(upto.max(position.log_start)),
+            Err(RemoteError::Outdated) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            Err(_) => Err(ErrorCode::REQUEST_TIMED_OUT),
+        };
     }
     // A task of its own, since the partition is locked meanwhile: a connection does not run its requests while its client
     // is slow to receive, and drops them when it ends.

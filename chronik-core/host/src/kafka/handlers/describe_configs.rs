@@ -14,6 +14,7 @@ use crate::metadata::settings;
 use chronik_core::metadata::broker_config::{self, BrokerSettings};
 use chronik_core::metadata::describe_config::{self, ConfigEntry};
 use chronik_core::metadata::rebalancing::PROPOSAL;
+use chronik_core::metadata::remote::REMOTE;
 use chronik_core::metadata::second_engine::REPORT;
 use chronik_core::metadata::undo::UNDO;
 use chronik_core::metadata::{ConfigResource, Image, moves, names};
@@ -123,6 +124,11 @@ fn entries(
         return Err((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "Cluster authorization failed.".into()));
     }
     match requested.resource_type {
+        BROKER if name.is_empty() && only_key.is_some_and(|key| **key == *REMOTE) => {
+            let documentation = "The tiered storage of this broker, or of a partition that it leads, as JSON.";
+            let report = call.broker.remote.report().into_iter();
+            Ok(report.map(|value| ConfigEntry::read_only(REMOTE, value.to_string(), documentation)).collect())
+        }
         BROKER if name.is_empty() => {
             let report = is_named(moves::REPORT).then(|| move_report::entry(&call.broker, image));
             Ok(describe_config::all_brokers_entries(image)

@@ -9,6 +9,7 @@
 //!   ([`chronik_core::wal::InFile`]).
 //! - A fetch reserves memory before it reads. It waits for memory only while it holds none. Partitions for which no
 //!   memory is left are omitted until the next fetch. So no fetch waits for memory that a waiting fetch holds.
+//! - A partition whose records are being downloaded has none until then ([`crate::remote::reads`]).
 //! - A fetch that exceeds its client's quota returns no partitions (KIP-219).
 //! - With `read_committed`, the response ends at the last stable offset and lists the aborted transactions in it. The
 //!   consumer skips their records.
@@ -22,20 +23,20 @@ use crate::kafka::fetch_sessions::{
     Fetch, FetchPosition, PartitionResult, SessionError, SessionRequest, Target, TopicRef,
 };
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::reading::{self, sent_from_files, with_permit};
 use crate::kafka::{nodes, resolve};
 use crate::partitions::Partition;
-use crate::runtime::memory_budget::MemoryPermit;
-use bytes::Bytes;
+use crate::partitions::partition::Source;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LeaderEpoch, NodeId, Offset, TopicId};
 use chronik_core::metadata::names;
 use chronik_core::partition::leader::Leader;
-use chronik_core::payload::Payload;
+use chronik_core::partition::transactions;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::time::Monotonic;
-use chronik_core::wal::{self, ReadRange, WalError};
+use chronik_core::wal::ReadRange;
 use chronik_proto_kafka::api::fetch::*;
-use chronik_proto_kafka::{ErrorCode, InFile, Records, Str};
+use chronik_proto_kafka::{ErrorCode, Records, Str};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -49,6 +50,8 @@ const FOLLOWERS_SERVE_SINCE: i16 = 11;
 const READ_COMMITTED: i8 = 1;
 /// The replica id of a consumer.
 const CONSUMER: i32 = -1;
+/// A fetch without records waits at least this long for a download, whatever it has asked for. Kafka's default.
+const DOWNLOAD_WAIT: Duration = Duration::from_millis(500);
 
 /// The result for one partition.
 struct Outcome {
@@ -61,7 +64,8 @@ struct Outcome {
     nearer: Option<NodeId>,
     records: Records,
     /// The aborted transactions in `records`, for consumers of committed records.
-    aborted: Vec<AbortedTransaction>,
+    aborted: Vec<transactions::AbortedTransaction>,
+    is_downloading: bool,
     /// Bytes that count towards `min_bytes`: the size of `records`, or the partition's limit if the log has more.
     available: usize,
 }
@@ -77,6 +81,7 @@ impl Outcome {
             nearer: None,
             records: Records::default(),
             aborted: Vec::new(),
+            is_downloading: false,
             available: 0,
         }
     }
@@ -105,7 +110,8 @@ impl Outcome {
 struct Parameters {
     min_bytes: usize,
     max_bytes: usize,
-    deadline: Monotonic,
+    began: Monotonic,
+    wait: Duration,
     read_committed: bool,
     by_topic_id: bool,
     /// The consumer's rack; empty if it names none.
@@ -126,7 +132,8 @@ impl Handler for FetchRequest {
             // No response is larger, so waiting for more would be pointless.
             min_bytes: usize::try_from(self.min_bytes).unwrap_or(0).min(max_bytes),
             max_bytes,
-            deadline: call.broker.runtime.monotonic() + wait,
+            began: call.broker.runtime.monotonic(),
+            wait,
             read_committed: self.isolation_level == READ_COMMITTED,
             by_topic_id: call.version() >= TOPIC_IDS_SINCE,
             rack: self.rack_id.to_string(),
@@ -222,9 +229,11 @@ async fn collect(call: &Call, fetch: &Fetch, parameters: &Parameters) -> Vec<Out
         let outcomes = read_all(call, fetch, parameters).await;
         let bytes = outcomes.iter().fold(0, |sum: usize, outcome| sum.saturating_add(outcome.available));
         let must_send = outcomes.iter().any(Outcome::must_send_now);
-        let expired =
-            call.broker.runtime.monotonic() >= parameters.deadline || !call.broker.partitions.may_fetches_wait();
-        if must_send || bytes >= parameters.min_bytes || expired || fetch.targets.is_empty() {
+        let awaits_download = bytes == 0 && outcomes.iter().any(|outcome| outcome.is_downloading);
+        let deadline =
+            parameters.began + if awaits_download { parameters.wait.max(DOWNLOAD_WAIT) } else { parameters.wait };
+        let expired = call.broker.runtime.monotonic() >= deadline || !call.broker.partitions.may_fetches_wait();
+        if must_send || bytes >= parameters.min_bytes && !awaits_download || expired || fetch.targets.is_empty() {
             return outcomes;
         }
         // A waiting fetch must not hold memory.
@@ -233,7 +242,7 @@ async fn collect(call: &Call, fetch: &Fetch, parameters: &Parameters) -> Vec<Out
             None => wake = Some(Arc::default()),
             Some(wake) => {
                 // The deadline is checked above.
-                let _ = call.broker.runtime.timeout_at(parameters.deadline, wake.notified()).await;
+                let _ = call.broker.runtime.timeout_at(deadline, wake.notified()).await;
             }
         }
     }
@@ -310,6 +319,10 @@ async fn read(
     resolve::check_leader_epoch(target.wanted.current_leader_epoch, status.epoch.0)?;
     let mut outcome = Outcome::of(&status);
     let from = Offset(target.wanted.fetch_offset);
+    if !status.leads && from > status.log_end && partition.tier().is_some_and(|tier| from <= tier.floor()) {
+        // The record exists, and the log is about to begin again after it.
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
     if from < status.log_start {
         outcome.code = ErrorCode::OFFSET_OUT_OF_RANGE;
         return Ok(outcome);
@@ -348,42 +361,30 @@ async fn read(
         return Ok(outcome);
     }
     let range = ReadRange { from, upto, max_bytes: limit.min(room), min_one };
-    let aborted = |next: Offset| if parameters.read_committed { aborted(&partition, from, next) } else { Vec::new() };
     let available = |bytes: usize, next: Offset| if next < range.upto { bytes.max(limit) } else { bytes };
-    if let Some((records, next)) = in_files(&partition, range, parameters) {
+    if let Some((records, next)) = in_files(&partition, range, parameters)
+        && let aborted = parameters.read_committed.then(|| partition.aborted(from, next))
+        && partition.source(from) == Source::Local
+    {
         partition.fetched(records.len());
         outcome.available = available(records.len(), next);
         outcome.records = records;
-        outcome.aborted = aborted(next);
+        outcome.aborted = aborted.unwrap_or_default();
         return Ok(outcome);
     }
     // Memory is reserved before the read, and released when the last slice has been sent.
     let memory = &call.broker.answer_memory;
     let permit = if min_one { memory.take(range.max_bytes).await } else { memory.try_take(range.max_bytes) };
     let Some(permit) = permit else { return Ok(outcome) };
-    match partition.read(range).await {
-        Ok(chunk) => {
-            if !chunk.bytes.is_empty() {
-                partition.fetched(chunk.bytes.len());
-            }
-            outcome.available = available(chunk.bytes.len(), chunk.next_offset);
-            outcome.records = with_permit(chunk.bytes, permit);
-            outcome.aborted = aborted(chunk.next_offset);
-            Ok(outcome)
-        }
-        Err(failure) => Err(read_error(&call.broker, &partition, failure)),
-    }
-}
-
-/// The aborted transactions with records in this range, by their first offset.
-fn aborted(partition: &Partition, from: Offset, next: Offset) -> Vec<AbortedTransaction> {
-    let of = |aborted: chronik_core::partition::transactions::AbortedTransaction| AbortedTransaction {
-        producer_id: aborted.producer.0,
-        first_offset: aborted.first.0,
+    let Some((chunk, aborted)) = reading::read(&call.broker, &partition, range, parameters.read_committed).await?
+    else {
+        return Ok(Outcome { available: 0, is_downloading: true, ..outcome });
     };
-    let mut all: Vec<_> = partition.aborted(from, next).into_iter().map(of).collect();
-    all.sort_unstable_by_key(|aborted| aborted.first_offset);
-    all
+    if !chunk.bytes.is_empty() {
+        partition.fetched(chunk.bytes.len());
+    }
+    let available = available(chunk.bytes.len(), chunk.next_offset);
+    Ok(Outcome { available, records: with_permit(chunk.bytes, permit), aborted, ..outcome })
 }
 
 /// Records that can be sent from files, and the next offset. The result may be smaller than a read's. It is used only
@@ -393,56 +394,6 @@ fn in_files(partition: &Partition, range: ReadRange, parameters: &Parameters) ->
     let records = sent_from_files(chunk.parts);
     let is_enough = records.len() >= parameters.min_bytes.min(range.max_bytes / 2);
     (is_enough || chunk.next_offset >= range.upto).then_some((records, chunk.next_offset))
-}
-
-/// The ranges of files as the records of a response.
-pub fn sent_from_files(parts: Vec<wal::InFile>) -> Records {
-    parts.into_iter().map(|wal::InFile { file, position, bytes }| InFile { file, position, bytes }).collect()
-}
-
-/// Attaches the memory permit to the last slice of the records.
-pub fn with_permit(records: Payload, mut permit: MemoryPermit) -> Records {
-    struct Owner {
-        bytes: Bytes,
-        /// Released when the last slice is dropped, which is after it was sent.
-        _permit: MemoryPermit,
-    }
-    impl AsRef<[u8]> for Owner {
-        fn as_ref(&self) -> &[u8] {
-            &self.bytes
-        }
-    }
-    permit.shrink_to(records.len());
-    let last = records.slices_len().saturating_sub(1);
-    let mut permit = Some(permit);
-    let attach = |(at, part)| match permit.take_if(|_| at == last) {
-        Some(permit) => Bytes::from_owner(Owner { bytes: part, _permit: permit }),
-        None => part,
-    };
-    records.into_iter().enumerate().map(attach).collect()
-}
-
-/// The error code for a failed read. Errors that concern the operator are logged.
-pub fn read_error(broker: &Broker, partition: &Arc<Partition>, failure: WalError) -> ErrorCode {
-    if partition.is_closed() {
-        return resolve::dropped_replica_error(broker, partition.id());
-    }
-    if let WalError::Corrupt { offset } = &failure {
-        partition.found_damaged(*offset);
-    }
-    match failure {
-        WalError::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
-        WalError::Closed => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-        WalError::Corrupt { .. } | WalError::Failed(_) | WalError::Full | WalError::Io(_) => {
-            tracing::error!(
-                topic = partition.topic(),
-                partition = partition.index(),
-                error = &failure as &dyn std::error::Error,
-                "a read failed"
-            );
-            ErrorCode::KAFKA_STORAGE_ERROR
-        }
-    }
 }
 
 fn respond(call: &Call, fetch: Fetch, outcomes: Vec<Outcome>, parameters: &Parameters) -> FetchResponse {
@@ -499,13 +450,15 @@ fn partition_data(partition_index: i32, outcome: Outcome, parameters: &Parameter
         Some((epoch, end)) => EpochEndOffset { epoch: epoch.0, end_offset: end.0 },
         None => EpochEndOffset::default(),
     };
+    let aborted =
+        outcome.aborted.iter().map(|it| AbortedTransaction { producer_id: it.producer.0, first_offset: it.first.0 });
     PartitionData {
         partition_index,
         error_code: outcome.code.0,
         high_watermark: outcome.high_watermark,
         last_stable_offset: outcome.last_stable,
         log_start_offset: outcome.log_start,
-        aborted_transactions: parameters.read_committed.then_some(outcome.aborted),
+        aborted_transactions: parameters.read_committed.then(|| aborted.collect()),
         records: Some(outcome.records),
         diverging_epoch,
         preferred_read_replica: outcome.nearer.map_or(-1, |node| node.0),

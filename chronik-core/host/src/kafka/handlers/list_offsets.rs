@@ -4,10 +4,10 @@
 //! |---|---|---|
 //! | −1 | 1 | the end that a consumer may read to |
 //! | −2 | 1 | the log start |
-//! | −3 | 7 | of the records that can be read, the first with the greatest timestamp (KIP-734) |
-//! | −4 | 8 | the start of what is on local disk (KIP-405): all of it, as there are no tiers |
-//! | −5 | 9 | the end of what is in a remote tier (KIP-1005): nothing |
-//! | −6 | 11 | the start of what waits to be moved to one (KIP-1023): nothing |
+//! | −3 | 7 | of the local records that can be read, the first with the greatest timestamp (KIP-734) |
+//! | −4 | 8 | the start of what is on local disk (KIP-405) |
+//! | −5 | 9 | the last uploaded offset (KIP-1005) |
+//! | −6 | 11 | the first readable record that is not uploaded (KIP-1023) |
 //!
 //! Lookups by timestamp are exact to the record: the log finds the batch, whose records are then read. Records that
 //! were deleted from within a batch are skipped.
@@ -17,12 +17,14 @@
 //! written when the request arrived: at most [`OWN_SYNC_MAX`] for all partitions together. It does not wait for other
 //! replicas.
 
+mod remote;
+
 pub use chronik_proto_kafka::api::list_offsets::ListOffsetsRequest;
 
-use super::fetch::read_error;
 use crate::compression::inflate;
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::reading::read_error;
 use crate::kafka::resolve;
 use crate::partitions::Partition;
 use crate::partitions::partition::AckReceiver;
@@ -30,11 +32,13 @@ use chronik_core::batch::{self, Batch, Records};
 use chronik_core::ids::Offset;
 use chronik_core::partition::leader::Leader;
 use chronik_core::pending::Pending;
+use chronik_core::remote::Pointer;
 use chronik_core::security::Operation;
 use chronik_core::time::{Monotonic, Timestamp};
-use chronik_core::wal::{ReadRange, WalError};
+use chronik_core::wal::{Chunk, ReadRange, WalError};
 use chronik_proto_kafka::api::list_offsets::*;
 use chronik_proto_kafka::{ErrorCode, Str};
+use futures_util::{StreamExt, stream};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,6 +68,8 @@ const LOOK_BYTES: usize = 64 << 10;
 struct Reader {
     replica_id: i32,
     read_committed: bool,
+    /// When searches in the remote tier end.
+    remote_deadline: Monotonic,
 }
 
 /// The request for one partition.
@@ -79,33 +85,38 @@ impl Handler for ListOffsetsRequest {
         Reply::later(async move {
             let wait = u64::try_from(self.timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
             let deadline = call.broker.runtime.monotonic() + wait.map_or(OWN_SYNC_MAX, |wait| wait.min(OWN_SYNC_MAX));
-            let reader = Reader { replica_id: self.replica_id, read_committed: self.isolation_level == READ_COMMITTED };
+            let remote_deadline =
+                call.broker.runtime.monotonic() + wait.map_or(remote::WAIT_MAX, |wait| wait.min(remote::WAIT_MAX));
+            let reader = Reader {
+                replica_id: self.replica_id,
+                read_committed: self.isolation_level == READ_COMMITTED,
+                remote_deadline,
+            };
             let partition_requests = partition_requests(self, &call);
             let mut topics = Vec::with_capacity(partition_requests.len());
             for (name, partition_requests) in partition_requests {
-                let mut partitions = Vec::with_capacity(partition_requests.len());
-                for partition_request in partition_requests {
-                    let partition_index = partition_request.requested.partition_index;
-                    partitions.push(match find_offset(&call, partition_request, reader, deadline).await {
-                        Ok(found) => {
-                            let Found { timestamp, offset, leader_epoch } = found.unwrap_or(Found::NOTHING);
-                            ListOffsetsPartitionResponse {
-                                partition_index,
-                                timestamp,
-                                offset,
-                                leader_epoch,
-                                ..Default::default()
-                            }
-                        }
-                        Err(code) => {
-                            ListOffsetsPartitionResponse { partition_index, error_code: code.0, ..Default::default() }
-                        }
-                    });
-                }
+                let responses = stream::iter(partition_requests).map(|it| respond(&call, it, reader, deadline));
+                let partitions = responses.buffered(remote::SEARCHES_MAX).collect().await;
                 topics.push(ListOffsetsTopicResponse { name, partitions });
             }
             ListOffsetsResponse { topics, ..Default::default() }
         })
+    }
+}
+
+async fn respond(
+    call: &Call,
+    request: PartitionRequest,
+    reader: Reader,
+    deadline: Monotonic,
+) -> ListOffsetsPartitionResponse {
+    let partition_index = request.requested.partition_index;
+    match find_offset(call, request, reader, deadline).await {
+        Ok(found) => {
+            let Found { timestamp, offset, leader_epoch } = found.unwrap_or(Found::NOTHING);
+            ListOffsetsPartitionResponse { partition_index, timestamp, offset, leader_epoch, ..Default::default() }
+        }
+        Err(code) => ListOffsetsPartitionResponse { partition_index, error_code: code.0, ..Default::default() },
     }
 }
 
@@ -212,12 +223,15 @@ async fn look_up(
     let upto = if replica_id == CONSUMER { status.readable_end(reader.read_committed) } else { status.log_end };
     let at = |offset: Offset| {
         let epoch = partition.with_epochs(|epochs, _| epochs.at(offset));
+        let epoch = epoch.or_else(|| remote::epoch_at(call, partition, offset));
         let leader_epoch = epoch.map_or(-1, |epoch| epoch.0);
-        Ok(Some(Found { offset: offset.0, leader_epoch, ..Found::NOTHING }))
+        Found { offset: offset.0, leader_epoch, ..Found::NOTHING }
     };
     // While records are being deleted, the log begins after them before the leader's state does. A consumer whose position
     // was deleted must not be sent there.
-    let log_start = status.log_start.max(partition.log_state().start);
+    let local_start = status.log_start.max(partition.log_state().start);
+    let tier = partition.tier();
+    let log_start = tier.map_or(local_start, |tier| tier.start.max(status.log_start));
     let version = call.version();
     // After a leader change, the readable end may be lower than the previous leader's (KIP-207).
     let shows_less = replica_id == CONSUMER && partition.with_leader(Leader::has_reached_epoch_start) != Some(true);
@@ -227,10 +241,14 @@ async fn look_up(
         LATEST => {
             return Ok(Some(Found { offset: upto.0, leader_epoch: status.epoch.0, ..Found::NOTHING }));
         }
-        EARLIEST => return at(log_start),
-        EARLIEST_LOCAL if version >= 8 => return at(log_start),
-        LATEST_TIERED if version >= 9 => return Ok(None),
-        EARLIEST_PENDING_UPLOAD if version >= 11 => return Ok(None),
+        EARLIEST => return Ok(Some(at(log_start))),
+        EARLIEST_LOCAL if version >= 8 => return Ok(Some(at(local_start))),
+        LATEST_TIERED if version >= 9 => {
+            return Ok(tier.filter(Pointer::has_records).map(|tier| at(tier.floor() + -1)));
+        }
+        EARLIEST_PENDING_UPLOAD if version >= 11 => {
+            tier.map(|tier| tier.floor().max(log_start)).filter(|first| *first < upto).map(at)
+        }
         MAX_TIMESTAMP if version >= 7 => {
             let greatest = partition.log_state().max_timestamp;
             match greatest {
@@ -242,12 +260,15 @@ async fn look_up(
             }
         }
         ..0 => return Err(ErrorCode::UNSUPPORTED_VERSION),
+        time if tier.is_some() => {
+            remote::by_time(call, partition, upto, Timestamp(time), reader.remote_deadline).await?
+        }
         time => by_time(call, partition, upto, Timestamp(time)).await?,
     };
     if found.is_none() && shows_less { Err(not_yet) } else { Ok(found) }
 }
 
-/// The first record below `upto` with a timestamp of at least `time`.
+/// The first local record below `upto` with a timestamp of at least `time`.
 async fn by_time(
     call: &Call,
     partition: &Arc<Partition>,
@@ -273,11 +294,8 @@ async fn by_time(
         if chunk.next_offset <= at {
             return Ok(None);
         }
-        for batch in batch::batches(&chunk.bytes) {
-            let batch = batch.map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
-            if let Some(found) = first_at_or_after(call, &batch, at, time)? {
-                return Ok(Some(found));
-            }
+        if let Some(found) = first_in(call, &chunk, at, time)? {
+            return Ok(Some(found));
         }
         from = chunk.next_offset;
     }
@@ -311,6 +329,12 @@ async fn newest_before(
         }
     }
     Ok(Some(newest))
+}
+
+fn first_in(call: &Call, chunk: &Chunk, from: Offset, time: Timestamp) -> Result<Option<Found>, ErrorCode> {
+    let search =
+        |batch: Result<Batch, _>| first_at_or_after(call, &batch.or(Err(ErrorCode::CORRUPT_MESSAGE))?, from, time);
+    batch::batches(&chunk.bytes).find_map(|batch| search(batch).transpose()).transpose()
 }
 
 fn first_at_or_after(call: &Call, batch: &Batch, from: Offset, time: Timestamp) -> Result<Option<Found>, ErrorCode> {

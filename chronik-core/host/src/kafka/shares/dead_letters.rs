@@ -8,6 +8,7 @@ use super::partition::Led;
 use crate::compression::records::{inflate_batch, stamped_records};
 use crate::kafka::own_requests::OwnRequests;
 use crate::kafka::resolve;
+use crate::partitions::partition::Source;
 use bytes::Bytes;
 use chronik_core::batch::{Batch, Builder, HEADER_BYTES, RecordOut, batches};
 use chronik_core::ids::Offset;
@@ -188,7 +189,14 @@ async fn read_originals(led: &Led, own: &OwnRequests, failed: &[Delivered]) -> R
         return Ok((Originals::new(), i64::MAX));
     }
     let range = ReadRange { from, upto: status.high_watermark.max(from), max_bytes: BATCH_BYTES, min_one: true };
-    let chunk = led.replica.read(range).await.map_err(|why| format!("offset {from} cannot be read: {why}"))?;
+    let chunk = match led.replica.source(from) {
+        Source::Remote(head) => {
+            let batches = own.broker.remote.reads.read(led.key.log, head, from, None).await;
+            batches.map(|batches| batches.map(|it| it.read(range).0).unwrap_or_default()).map_err(|why| why.to_string())
+        }
+        Source::Local | Source::NotYet => led.replica.read(range).await.map_err(|why| why.to_string()),
+    };
+    let chunk = chunk.map_err(|why| format!("offset {from} cannot be read: {why}"))?;
     if chunk.next_offset <= from {
         return Err(format!("offset {from} is not committed yet"));
     }

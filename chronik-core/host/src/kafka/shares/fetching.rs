@@ -7,18 +7,19 @@
 use super::partition::Led;
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::Call;
-use crate::kafka::handlers::fetch::{read_error, sent_from_files, with_permit};
+use crate::kafka::reading::{self, sent_from_files, with_permit};
 use crate::kafka::resolve;
-use crate::partitions::Partition;
+use crate::partitions::partition::Source;
 use crate::runtime::yield_now;
 use chronik_core::batch::batches;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::group_config::ShareGroupConfig;
+use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::payload::Payload;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::share::partition::Delivered;
 use chronik_core::time::Monotonic;
-use chronik_core::wal::{ReadRange, WalError};
+use chronik_core::wal::ReadRange;
 use chronik_proto_kafka::{ErrorCode, Records, Str};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -196,7 +197,9 @@ async fn read_range(
 ) -> Result<Option<(Records, Range<i64>)>, ErrorCode> {
     let replica = &led.replica;
     let has_aborted = |next: Offset| config.read_committed && !replica.aborted(range.from, next).is_empty();
-    if let Some(chunk) = replica.in_files(range).filter(|chunk| !has_aborted(chunk.next_offset)) {
+    if let Some(chunk) = replica.in_files(range).filter(|chunk| !has_aborted(chunk.next_offset))
+        && replica.source(range.from) == Source::Local
+    {
         return Ok(Some((sent_from_files(chunk.parts), chunk.base.0..chunk.next_offset.0)));
     }
     // A fetch waits for memory only while it holds none.
@@ -204,22 +207,21 @@ async fn read_range(
     let Some(permit) = (if room.is_first { memory.take(bytes).await } else { memory.try_take(bytes) }) else {
         return Ok(None);
     };
-    let chunk = match replica.read(range).await {
-        Ok(chunk) => chunk,
-        // The next attempt moves the start offset.
-        Err(WalError::OutOfRange { .. }) => return Ok(None),
-        Err(failure) => return Err(read_error(&call.broker, replica, failure)),
+    let (chunk, aborted) = match reading::read(&call.broker, replica, range, config.read_committed).await {
+        Ok(Some(read)) => read,
+        // After the error, the next attempt moves the start offset.
+        Ok(None) | Err(ErrorCode::OFFSET_OUT_OF_RANGE) => return Ok(None),
+        Err(code) => return Err(code),
     };
-    if has_aborted(chunk.next_offset) {
-        let aborted = aborted_batches(replica, &chunk.bytes, chunk.base, chunk.next_offset);
+    if !aborted.is_empty() {
+        let aborted = aborted_batches(&chunk.bytes, &aborted);
         led.change(|records| aborted.into_iter().for_each(|offsets| records.skip(offsets)));
     }
     Ok(Some((with_permit(chunk.bytes, permit), chunk.base.0..chunk.next_offset.0)))
 }
 
 /// The offsets of the batches that belong to aborted transactions, including their markers.
-fn aborted_batches(replica: &Partition, bytes: &Payload, base: Offset, next: Offset) -> Vec<Range<i64>> {
-    let aborted = replica.aborted(base, next);
+fn aborted_batches(bytes: &Payload, aborted: &[AbortedTransaction]) -> Vec<Range<i64>> {
     let headers = batches(bytes).flatten().map(|batch| batch.header).filter(|header| {
         let mut of_producer = aborted.iter().filter(|it| it.producer == header.producer_id);
         header.attributes.is_transactional() && of_producer.any(|it| (it.first..=it.last).contains(&header.base_offset))

@@ -91,8 +91,8 @@ async fn send(broker: &Broker, commands: Vec<(String, Command)>) -> bool {
     sent.is_ok()
 }
 
-/// Deletes what these commands would erase or hide. The metadata of a single broker has no reserve, so on a full disk this must
-/// come before the commands.
+/// Deletes what these commands would erase or hide. If the metadata of a single broker has no room either, this must come
+/// before the commands.
 async fn delete_first(broker: &Broker, commands: Vec<(String, Command)>) {
     let table = &broker.partitions;
     let mut trims = Vec::new();

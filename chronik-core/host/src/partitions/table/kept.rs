@@ -42,7 +42,7 @@ pub(super) struct KeptLog {
 enum Step {
     Close(Arc<Partition>, Option<Checkpoint>),
     /// A single broker does not open these logs before it serves clients.
-    Inspect(Assignment),
+    Inspect(Box<Assignment>),
 }
 
 #[derive(Clone, Copy, Default)]
@@ -111,7 +111,7 @@ impl KeptLog {
                     "the log of a deleted topic could not be closed: it is checked if the topic is restored"
                 ),
             },
-            Some(Step::Inspect(wanted)) => match open_existing(engines, wanted, now).await {
+            Some(Step::Inspect(wanted)) => match open_existing(engines, *wanted, now).await {
                 Ok(Opened { log, .. }) => {
                     let state = log.state();
                     *lock(&self.known) = Known { bytes: state.bytes, promised: Some(state.end), is_missing: false };
@@ -166,7 +166,7 @@ impl PartitionTable {
                 }
                 None if self.kept.contains(id) => continue,
                 None if is_alone => {
-                    (Some(Step::Inspect(replica)), Known { promised: Some(Offset::ZERO), ..Known::default() })
+                    (Some(Step::Inspect(Box::new(replica))), Known { promised: Some(Offset::ZERO), ..Known::default() })
                 }
                 None => (None, Known::default()),
             };

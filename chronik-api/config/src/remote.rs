@@ -1,0 +1,113 @@
+//! The configuration of tiered storage.
+
+use super::setting::{choice, section};
+use super::units::{ByteSize, Millis};
+use super::validate::Conflict;
+use std::path::PathBuf;
+
+const DAY_MS: i64 = 86_400_000;
+
+section! {
+    /// The object store for the older records of topics with `remote.storage.enable`. All nodes need the same store.
+    pub struct Remote {
+        /// "s3://bucket/prefix", "gs://bucket/prefix", "az://container/prefix" or "file:///directory". The bucket or the directory
+        /// must exist. Without it there is no tiered storage.
+        url: Option<String> = None;
+        /// The region of an S3 bucket. With `endpoint` the default is "us-east-1".
+        region: Option<String> = None;
+        /// The storage account of an Azure container.
+        account: Option<String> = None;
+        /// The address of a compatible store, like "https://s3.example.com:9000".
+        endpoint: Option<String> = None;
+        /// A PEM file with the authorities that have signed the store's certificate. Default: those of the system.
+        ca: Option<PathBuf> = None;
+        /// Where the credentials come from: "file" (`credentials_file`), "environment" (the provider's usual variables) or
+        /// "instance" (the metadata service of the machine). No other source is tried.
+        credentials: RemoteCredentials = RemoteCredentials::File;
+        /// A file with the provider's variables as lines of NAME=value, or the JSON key of a Google service account.
+        credentials_file: Option<PathBuf> = None;
+        /// Memory for objects that are being uploaded, and for chunks that are being read: half for each. An object has an
+        /// eighth of this size, and at most 32 MiB.
+        memory_bytes: ByteSize = ByteSize::mib(256), ByteSize::MIB..=ByteSize::GIB * 64;
+        /// The size of the file in the data directory for chunks that were downloaded repeatedly; 0 turns it off.
+        cache_bytes: ByteSize = ByteSize::mib(1024), 0..=ByteSize::GIB << 14;
+        /// How much this node uploads per second, so that uploads do not slow down producers; −1 means no limit.
+        upload_bytes_per_second: ByteSize = ByteSize::mib(256), -1..=i64::MAX;
+        /// How long one request to the store may take, with the transfer of its object.
+        request_timeout_ms: Millis = Millis(60_000), 100..=DAY_MS;
+        /// How long an object stays at least after it was removed from its manifest, for reads that have begun.
+        delete_delay_ms: Millis = Millis(600_000), 100..=DAY_MS;
+        /// How often changed metadata and offsets of groups are uploaded, for `chronik remote restore`.
+        state_interval_ms: Millis = Millis(60_000), 1_000..=DAY_MS;
+    }
+}
+
+choice! {
+    /// The source of the credentials for the object store.
+    pub enum RemoteCredentials {
+        /// `remote.credentials_file`.
+        File = "file",
+        /// The variables of the process.
+        Environment = "environment",
+        /// The metadata service of the machine.
+        Instance = "instance",
+    }
+}
+
+impl Remote {
+    pub(super) fn conflicts(&self, found: &mut Vec<Conflict>) {
+        let mut add =
+            |key: &str, what: &str, suggestion: &str| found.push(Conflict::new(&[key, "remote.url"], what, suggestion));
+        let scheme = match self.url.as_deref().map(|url| url.split_once("://")) {
+            None => "",
+            Some(Some(("file", path))) if path.starts_with('/') => "file",
+            Some(Some((scheme @ ("s3" | "gs" | "az"), path))) if is_bucket(path) => scheme,
+            Some(_) => {
+                let forms = "Write s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or file:///directory.";
+                return add("remote.url", "is not the address of a bucket or a directory", forms);
+            }
+        };
+        let (is_cloud, uses_file) = (!matches!(scheme, "" | "file"), self.credentials == RemoteCredentials::File);
+        for (key, is_set, applies) in [
+            ("remote.region", self.region.is_some(), scheme == "s3"),
+            ("remote.account", self.account.is_some(), scheme == "az"),
+            ("remote.endpoint", self.endpoint.is_some(), is_cloud),
+            ("remote.ca", self.ca.is_some(), is_cloud),
+            ("remote.credentials", !uses_file, is_cloud),
+            ("remote.credentials_file", self.credentials_file.is_some(), is_cloud && uses_file),
+        ] {
+            if is_set && !applies {
+                add(key, "has no effect with these values of remote.url and remote.credentials", "Remove it.");
+            }
+        }
+        if is_cloud && uses_file && self.credentials_file.is_none() {
+            let sources = "Name a file, or set remote.credentials to \"environment\" or \"instance\".";
+            add("remote.credentials_file", "is missing", sources);
+        }
+        if scheme == "s3" && self.region.is_none() && self.endpoint.is_none() {
+            add(
+                "remote.region",
+                "is missing",
+                "Write the region of the bucket, or remote.endpoint for a compatible store.",
+            );
+        }
+        if scheme == "az" && self.account.is_none() {
+            add("remote.account", "is missing", "Write the name of the storage account.");
+        }
+        if self.upload_bytes_per_second.0 == 0 {
+            add(
+                "remote.upload_bytes_per_second",
+                "is 0",
+                "Write -1 for no limit. remote.log.copy.disable stops the uploads of a topic.",
+            );
+        }
+    }
+}
+
+/// Whether this is the name of a bucket with an optional prefix. It has no user, port or options.
+fn is_bucket(path: &str) -> bool {
+    let name = path.split('/').next().unwrap_or_default();
+    !name.is_empty()
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it))
+        && !path.contains(['?', '#'])
+}

@@ -1,0 +1,40 @@
+//! Creates the object store of tiered storage.
+
+use super::Purpose;
+use crate::config::{Config, RemoteCredentials};
+use chronik_core::causes::with_causes;
+use chronik_core::remote::store::RemoteStore;
+use chronik_storage_remote::{Credentials, OpenError, Options};
+use std::sync::Arc;
+
+/// The file of `remote.cache_bytes` in the data directory.
+const CACHE_FILE: &str = "remote-cache";
+
+/// `None` without `remote.url`. Only a store for serving uses the data directory, which this process must own then.
+pub fn store(config: &Config, purpose: Purpose) -> Result<Option<Arc<dyn RemoteStore>>, OpenError> {
+    let remote = &config.remote;
+    let Some(url) = remote.url.clone() else { return Ok(None) };
+    let credentials = match remote.credentials {
+        RemoteCredentials::File => Credentials::File(remote.credentials_file.clone().unwrap_or_default()),
+        RemoteCredentials::Instance => Credentials::Instance,
+        RemoteCredentials::Environment => {
+            let texts =
+                std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+            Credentials::Environment(texts.collect())
+        }
+    };
+    let tls = crate::tls::client::config(remote.ca.as_deref(), None);
+    let has_cache = purpose == Purpose::Serve && config.has_data_dir();
+    let options = Options {
+        url,
+        region: remote.region.clone(),
+        account: remote.account.clone(),
+        endpoint: remote.endpoint.clone(),
+        credentials,
+        tls: tls.map_err(|why| OpenError::new("remote.ca", with_causes(&why)))?,
+        request_timeout: remote.request_timeout_ms.duration(),
+        prepare_thread: chronik_host::runtime::lower_priority,
+        cache: has_cache.then(|| (config.node.data_dir.join(CACHE_FILE), remote.cache_bytes.as_u64())),
+    };
+    chronik_storage_remote::open(&options).map(Some)
+}

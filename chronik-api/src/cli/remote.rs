@@ -1,0 +1,239 @@
+//! `chronik remote status|verify|restore`.
+
+use super::backup::{block_on, left_out, reporter, some_of};
+use super::configs::{self, Owner};
+use super::moves::{counted, size};
+use super::output::{Failure, Table, print_json, printable};
+use super::{ClientArgs, ConfigArgs};
+use crate::backup::bucket::{Bucket, Contents};
+use crate::backup::target::Target;
+use chronik_core::ids::NodeId;
+use chronik_core::metadata::backup::Restored;
+use chronik_core::metadata::remote::REMOTE;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+
+const REPAIR: &str = "Put such an object back from a copy or an earlier version in the bucket. Otherwise consumers wait at these \
+                      offsets, until you move them or delete the records up to there.";
+
+#[derive(Debug, Subcommand)]
+pub(super) enum RemoteCommand {
+    /// Show what is uploaded, what waits for its upload, and what fails
+    Status {
+        /// Show the partitions of this topic
+        topic: Option<String>,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Download every object of records and check it
+    ///
+    /// It reads the store of the configuration. The cluster may be running or not.
+    Verify {
+        /// Check only this topic
+        topic: Option<String>,
+        #[command(flatten)]
+        store: StoreArgs,
+    },
+    /// Write the data directory of a single broker from the object store, after all disks of a cluster were lost
+    ///
+    /// The broker gets the topics, configurations, users, rights and offsets of groups, and reads the uploaded records from the
+    /// store. Records that were not uploaded are lost. It uses node.id and node.data_dir of the configuration, and can then grow
+    /// into a cluster.
+    Restore {
+        /// Confirm that no node of the old cluster runs or will be started again
+        #[arg(long)]
+        old_cluster_is_gone: bool,
+        /// Set retention.ms and retention.bytes of all topics to -1, so that the broker does not delete old records
+        #[arg(long)]
+        no_retention: bool,
+        #[command(flatten)]
+        store: StoreArgs,
+    },
+}
+
+/// The options of commands that read the store themselves.
+#[derive(Args, Debug)]
+pub(super) struct StoreArgs {
+    #[command(flatten)]
+    pub source: ConfigArgs,
+    /// The cluster, if the store has several
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    cluster_id: Option<String>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(command: RemoteCommand) -> Result<(), Failure> {
+    match command {
+        RemoteCommand::Status { topic, client } => status(topic.as_deref(), &client),
+        RemoteCommand::Verify { topic, store } => block_on(verify(topic.as_deref(), store))?,
+        RemoteCommand::Restore { old_cluster_is_gone: false, .. } => Err(Failure::usage(
+            "the restored broker takes over the objects of the old cluster. If both ran, each would delete records of the other.\n  \
+             Make sure that no old node starts again, and add --old-cluster-is-gone. For a trial, restore from a copy of the bucket.",
+        )),
+        RemoteCommand::Restore { no_retention, store, .. } => block_on(restore(no_retention, store))?,
+    }
+}
+
+fn text(value: &Value) -> String {
+    printable(value.as_str().unwrap_or_default())
+}
+
+fn status(topic: Option<&str>, args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let (mut reports, mut problems) = (Vec::<Value>::new(), Vec::new());
+    client.retry_anywhere(|client| client.metadata(Some(&[]), false))?;
+    for to in client.all_nodes() {
+        match configs::describe(&mut client, to, Owner::AllBrokers, Some(vec![REMOTE.into()]), || {
+            "asking for uploads".into()
+        }) {
+            Ok(entries) => reports.extend(entries.iter().filter_map(|it| it.value.as_deref()?.parse::<Value>().ok())),
+            Err(why) if why.is_transient() => problems.push(format!("the partitions of a node are not shown: {why}")),
+            Err(why) => return Err(why.into()),
+        }
+    }
+    let (nodes, mut partitions): (Vec<_>, Vec<_>) = reports.into_iter().partition(|report| report["topic"].is_null());
+    partitions.retain(|it| topic.is_none_or(|topic| it["topic"] == topic));
+    partitions.sort_by_key(|it| (text(&it["topic"]), it["partition"].as_i64()));
+    for node in &nodes {
+        problems.extend(node["failures"].as_array().into_iter().flatten().map(|it| {
+            format!("node {}, {}, for {} s: {}", node["node"], text(&it["activity"]), it["seconds"], text(&it["why"]))
+        }));
+    }
+    let urls: BTreeSet<_> = nodes.iter().map(|node| node["url"].as_str()).collect();
+    if urls.len() > 1 {
+        let of_nodes: Vec<_> = nodes.iter().map(|node| format!("node {} has {}", node["node"], node["url"])).collect();
+        problems.push(format!("all nodes need the same remote.url: {}", of_nodes.join(", ")));
+    }
+    if let Some(topic) = topic.filter(|_| partitions.is_empty()) {
+        problems.push(format!("topic {topic} does not exist, has no leaders, or lacks remote.storage.enable=true"));
+    }
+    let mut out = io::stdout().lock();
+    if args.json {
+        print_json(&mut out, &json!({ "nodes": nodes, "partitions": partitions, "problems": problems }))?;
+    } else {
+        writeln!(
+            out,
+            "Store: {}",
+            urls.last().copied().flatten().map_or("none. Set remote.url on all nodes.".into(), printable)
+        )?;
+        match topic {
+            None if partitions.is_empty() => writeln!(out, "No topic has remote.storage.enable=true.")?,
+            None => topics_table(&partitions).print(&mut out)?,
+            Some(_) => partitions_table(&partitions).print(&mut out)?,
+        }
+        if let Some(erased @ 1..) = nodes.iter().filter_map(|node| node["erased_topics"].as_u64()).max() {
+            writeln!(out, "The objects of {} are being deleted.", counted(erased as usize, "erased topic"))?;
+        }
+    }
+    match problems.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::failed(format!("tiered storage has problems:\n  {}", some_of(&problems, "\n  ")))),
+    }
+}
+
+/// The cells LOCAL, REMOTE, OBJECTS and WAITING for these partitions.
+fn sizes(partitions: &[Value]) -> [String; 4] {
+    let all = |name: &'static str| partitions.iter().filter_map(move |it| it[name].as_u64());
+    let due = all("lag_seconds").max().filter(|seconds| *seconds > 0).map(|seconds| format!(" for {seconds} s"));
+    let [local, remote, waiting] = ["local_bytes", "remote_bytes", "lag_bytes"].map(|name| size(all(name).sum()));
+    [local, remote, all("objects").sum::<u64>().to_string(), waiting + &due.unwrap_or_default()]
+}
+
+fn topics_table(partitions: &[Value]) -> Table {
+    let mut table = Table::new(&["TOPIC", "PARTITIONS", "LOCAL", "REMOTE", "OBJECTS", "WAITING"]);
+    for of_topic in partitions.chunk_by(|one, next| one["topic"] == next["topic"]) {
+        let [local, remote, objects, waiting] = sizes(of_topic);
+        table.row([&text(&of_topic[0]["topic"]), &of_topic.len(), &local, &remote, &objects, &waiting]);
+    }
+    table
+}
+
+fn partitions_table(partitions: &[Value]) -> Table {
+    let mut table = Table::new(&[
+        "PARTITION",
+        "LEADER",
+        "START",
+        "LOCAL START",
+        "REMOTE END",
+        "END",
+        "LOCAL",
+        "REMOTE",
+        "OBJECTS",
+        "WAITING",
+    ]);
+    for it in partitions {
+        let [local, remote, objects, waiting] = sizes(std::slice::from_ref(it));
+        let [partition, leader, start, local_start, remote_end, end] =
+            ["partition", "leader", "start", "local_start", "remote_end", "end"].map(|name| &it[name]);
+        table.row([partition, leader, start, local_start, remote_end, end, &local, &remote, &objects, &waiting]);
+    }
+    table
+}
+
+/// The contents as a sentence and as JSON.
+fn summary(bucket: &Bucket, Contents { partitions, objects, bytes, damage }: &Contents) -> (String, Value) {
+    let id = bucket.image.cluster_id();
+    (
+        format!(
+            "{} in {} of {}",
+            size(*bytes),
+            counted(*objects as usize, "object"),
+            counted(*partitions, "partition")
+        ),
+        json!({ "cluster_id": id, "partitions": partitions, "objects": objects, "bytes": bytes, "damage": damage }),
+    )
+}
+
+async fn verify(topic: Option<&str>, args: StoreArgs) -> Result<(), Failure> {
+    let bucket = Bucket::open(&args.source.load()?.config, args.cluster_id).await?;
+    let contents = bucket.verify(topic, &mut reporter("checked", None)).await?;
+    let (text, json) = summary(&bucket, &contents);
+    let printed = match args.json {
+        true => print_json(&mut io::stdout(), &json),
+        false => writeln!(io::stdout(), "Checked {text}. Missing or damaged: {}.", contents.damage.len()),
+    };
+    match contents.damage.is_empty() {
+        true => Ok(printed?),
+        false => Err(Failure::failed(format!(
+            "the store has lost records:\n  {}\n  {REPAIR}",
+            some_of(&contents.damage, "\n  ")
+        ))),
+    }
+}
+
+async fn restore(keeps_all_records: bool, args: StoreArgs) -> Result<(), Failure> {
+    let config = args.source.load()?.config;
+    let target =
+        Target { data_directory: config.node.data_dir.clone(), node: NodeId(config.node.id), keeps_all_records };
+    let bucket = Bucket::open(&config, args.cluster_id).await?;
+    let (Restored { image, left_out: configs }, contents) = bucket.restore(&target).await?;
+    let empty = image.topics().filter(|topic| !topic.internal && topic.config.tiering.is_none());
+    let (empty, configs) = (empty.map(|topic| topic.name.to_string()).collect::<Vec<_>>(), left_out(&configs));
+    let ((text, mut json), mut out) = (summary(&bucket, &contents), io::stdout());
+    if args.json {
+        (json["empty_topics"], json["configs_left_out"]) = (empty.into(), configs.into());
+        return Ok(print_json(&mut out, &json)?);
+    }
+    writeln!(out, "Restored node {} to {}. The store has {text}.", target.node, target.data_directory.display())?;
+    for (what, names) in [
+        ("Empty, because they have no remote tier", &empty),
+        ("Left out, because they are about other nodes or storage engines", &configs),
+        ("Warning: not readable", &contents.damage),
+    ] {
+        if !names.is_empty() {
+            writeln!(out, "{what}: {}.", some_of(names, "; "))?;
+        }
+    }
+    if !keeps_all_records {
+        writeln!(
+            out,
+            "The broker will delete records that have expired meanwhile. To keep them, restore with --no-retention."
+        )?;
+    }
+    let voters = if config.is_cluster() { ", and with only itself in cluster.voters" } else { "" };
+    Ok(writeln!(out, "Start the broker with this configuration{voters}. Restart producers and consumers.")?)
+}

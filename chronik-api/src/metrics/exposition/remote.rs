@@ -1,0 +1,54 @@
+//! The metrics of tiered storage. Those of topics are sums over the partitions that this broker leads.
+
+use super::{Families, Series};
+use chronik_host::metrics::{RemotePartition, RemoteRequests, RemoteSample};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// The maximum number of topics with their own series.
+const TOPICS_MAX: usize = 2_000;
+
+pub(super) fn encode(sample: &RemoteSample, out: &mut Families<'_>) -> fmt::Result {
+    let counters: [Series<RemoteRequests, u64>; 3] = [
+        ("chronik_remote_requests", "Requests to the object store or its cache", |it| it.requests),
+        ("chronik_remote_errors", "Requests to the object store that have failed", |it| it.errors),
+        ("chronik_remote_bytes", "Bytes that were written to the object store, or read from it or its cache", |it| {
+            it.bytes
+        }),
+    ];
+    for (name, help, value) in counters {
+        out.counters(
+            name,
+            help,
+            sample.requests.iter().map(|it| (vec![("operation", it.operation.to_owned())], value(it))),
+        )?;
+    }
+    let gauges: [Series<RemotePartition, u64>; 4] = [
+        ("chronik_remote_log_size_bytes", "Records of a topic in the object store", |it| it.remote_bytes),
+        ("chronik_remote_objects", "Objects with the records of a topic", |it| it.objects),
+        ("chronik_remote_copy_lag_bytes", "Size of the sealed segments that are not uploaded", |it| it.lag_bytes),
+        ("chronik_remote_copy_lag_segments", "Sealed segments that are not uploaded", |it| it.lag_segments),
+    ];
+    for (name, help, value) in gauges {
+        let mut sums = BTreeMap::<&str, i64>::new();
+        sample.partitions.iter().for_each(|it| *sums.entry(&it.topic).or_default() += value(it).cast_signed());
+        out.gauges(
+            name,
+            help,
+            sums.into_iter().take(TOPICS_MAX).map(|(topic, sum)| (vec![("topic", topic.to_owned())], sum)),
+        )?;
+    }
+    let facts = sample.facts();
+    let [lag, failing] = [facts.upload_lag, facts.failure.unwrap_or_default().0].map(|it| it.as_secs().cast_signed());
+    out.gauge("chronik_remote_copy_lag_seconds", "The longest time for which an upload has been due", lag)?;
+    out.gauge(
+        "chronik_remote_failing_seconds",
+        "The longest time for which a use of the object store has failed",
+        failing,
+    )?;
+    out.gauge(
+        "chronik_remote_erased_topics",
+        "Erased topics whose objects are being deleted",
+        sample.erased_topics as i64,
+    )
+}

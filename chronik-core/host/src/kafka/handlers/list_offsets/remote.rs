@@ -1,0 +1,60 @@
+//! The parts of ListOffsets that need the remote tier.
+
+use super::{Found, first_in};
+use crate::kafka::handler::Call;
+use crate::partitions::Partition;
+use crate::partitions::partition::Source;
+use chronik_core::ids::{LeaderEpoch, Offset};
+use chronik_core::time::{Monotonic, Timestamp};
+use chronik_core::wal::ReadRange;
+use chronik_proto_kafka::ErrorCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a request waits for the store. Kafka's default.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
+/// Partitions of a topic that are searched at the same time. Each may need a chunk.
+pub(super) const SEARCHES_MAX: usize = 8;
+
+/// The leader epoch of an uploaded record, if it is known without waiting for the store. Clients do not need it.
+pub(super) fn epoch_at(call: &Call, partition: &Arc<Partition>, offset: Offset) -> Option<LeaderEpoch> {
+    let Source::Remote(head) = partition.source(offset) else { return None };
+    call.broker.remote.reads.try_manifest(partition, &head).ok()??.epochs.at(offset)
+}
+
+/// Like [`super::by_time`], in both tiers.
+pub(super) async fn by_time(
+    call: &Call,
+    partition: &Arc<Partition>,
+    upto: Offset,
+    time: Timestamp,
+    deadline: Monotonic,
+) -> Result<Option<Found>, ErrorCode> {
+    let (broker, mut from) = (&call.broker, Offset::ZERO);
+    loop {
+        from = from.max(partition.status().log_start);
+        from = match partition.source(from) {
+            _ if from >= upto => return Ok(None),
+            Source::NotYet => return Err(ErrorCode::LEADER_NOT_AVAILABLE),
+            Source::Local => match super::by_time(call, partition, upto, time).await {
+                found if partition.source(from) == Source::Local => return found,
+                // The search may have missed records that were trimmed meanwhile.
+                _ => from,
+            },
+            Source::Remote(head) if head.max_timestamp < time => head.end,
+            Source::Remote(_) if broker.runtime.monotonic() >= deadline => return Err(ErrorCode::REQUEST_TIMED_OUT),
+            Source::Remote(head) => {
+                let read = broker.remote.reads.read(partition.id(), head, from, Some(time));
+                let read = broker.runtime.timeout_at(deadline, read).await.or(Err(ErrorCode::REQUEST_TIMED_OUT))?;
+                let range = ReadRange { from, upto, max_bytes: usize::MAX, min_one: true };
+                match read.or(Err(ErrorCode::KAFKA_STORAGE_ERROR))?.map(|batches| batches.read(range).0) {
+                    None => head.end,
+                    Some(chunk) => match first_in(call, &chunk, from, time)? {
+                        None if chunk.next_offset > from => chunk.next_offset,
+                        found => return Ok(found),
+                    },
+                }
+            }
+        };
+    }
+}

@@ -1,0 +1,93 @@
+//! Reads batches for responses, from the local log or from the remote tier.
+
+use super::broker::Broker;
+use super::resolve;
+use crate::partitions::Partition;
+use crate::partitions::partition::Source;
+use crate::runtime::memory_budget::MemoryPermit;
+use bytes::Bytes;
+use chronik_core::partition::transactions::AbortedTransaction;
+use chronik_core::payload::Payload;
+use chronik_core::wal::{self, Chunk, ReadRange, WalError};
+use chronik_proto_kafka::{ErrorCode, InFile, Records};
+use std::sync::Arc;
+
+/// Reads batches. With `read_committed`, also returns the aborted transactions in them, by their first offsets. `None` if they
+/// are not on this node yet: [`Partition::wake_on_change`] reports when they may be.
+pub async fn read(
+    broker: &Broker,
+    partition: &Arc<Partition>,
+    range: ReadRange,
+    read_committed: bool,
+) -> Result<Option<(Chunk, Vec<AbortedTransaction>)>, ErrorCode> {
+    loop {
+        match partition.source(range.from) {
+            Source::NotYet => return Ok(None),
+            // All clients retry this error, and keep their offsets.
+            Source::Remote(head) => {
+                let read =
+                    broker.remote.reads.try_read(partition, &head, range).or(Err(ErrorCode::KAFKA_STORAGE_ERROR))?;
+                return Ok(read.map(|(chunk, aborted)| (chunk, if read_committed { aborted } else { Vec::new() })));
+            }
+            Source::Local => {
+                let read = partition.read(range).await.map(|chunk| {
+                    let aborted = read_committed.then(|| partition.aborted(range.from, chunk.next_offset));
+                    Some((chunk, aborted.unwrap_or_default()))
+                });
+                if partition.source(range.from) == Source::Local {
+                    return read.map_err(|failure| read_error(broker, partition, failure));
+                }
+            }
+        }
+    }
+}
+
+/// The ranges of files as the records of a response.
+pub fn sent_from_files(parts: Vec<wal::InFile>) -> Records {
+    parts.into_iter().map(|wal::InFile { file, position, bytes }| InFile { file, position, bytes }).collect()
+}
+
+/// Attaches the memory permit to the last slice of the records.
+pub fn with_permit(records: Payload, mut permit: MemoryPermit) -> Records {
+    struct Owner {
+        bytes: Bytes,
+        /// Released when the last slice is dropped, which is after it was sent.
+        _permit: MemoryPermit,
+    }
+    impl AsRef<[u8]> for Owner {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    permit.shrink_to(records.len());
+    let last = records.slices_len().saturating_sub(1);
+    let mut permit = Some(permit);
+    let attach = |(at, part)| match permit.take_if(|_| at == last) {
+        Some(permit) => Bytes::from_owner(Owner { bytes: part, _permit: permit }),
+        None => part,
+    };
+    records.into_iter().enumerate().map(attach).collect()
+}
+
+/// The error code for a failed read. Errors that concern the operator are logged.
+pub fn read_error(broker: &Broker, partition: &Arc<Partition>, failure: WalError) -> ErrorCode {
+    if partition.is_closed() {
+        return resolve::dropped_replica_error(broker, partition.id());
+    }
+    if let WalError::Corrupt { offset } = &failure {
+        partition.found_damaged(*offset);
+    }
+    match failure {
+        WalError::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
+        WalError::Closed => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        WalError::Corrupt { .. } | WalError::Failed(_) | WalError::Full | WalError::Io(_) => {
+            tracing::error!(
+                topic = partition.topic(),
+                partition = partition.index(),
+                error = &failure as &dyn std::error::Error,
+                "a read failed"
+            );
+            ErrorCode::KAFKA_STORAGE_ERROR
+        }
+    }
+}

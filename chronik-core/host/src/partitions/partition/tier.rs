@@ -1,0 +1,68 @@
+//! What a replica knows of its partition's remote tier ([`chronik_core::remote`]).
+
+use super::Partition;
+use crate::runtime::lock;
+use bytes::Bytes;
+use chronik_core::driver::ReplicaStatus;
+use chronik_core::ids::{LeaderEpoch, Offset};
+use chronik_core::remote::{Head, Pointer};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Where a record is read from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// The local log, which also reports records that do not exist.
+    Local,
+    Remote(Head),
+    /// The leader has uploaded it and trimmed the logs, and this node has not applied that yet.
+    NotYet,
+}
+
+impl Partition {
+    pub fn set_tier(&self, tier: Option<Pointer>) {
+        let before = std::mem::replace(&mut *lock(&self.tier), tier);
+        self.is_tiered.store(tier.is_some(), Ordering::Release);
+        if before != tier {
+            self.wake_watchers();
+        }
+    }
+
+    /// See [`chronik_core::metadata::Image::tier`]. Takes no lock without a remote tier.
+    pub fn tier(&self) -> Option<Pointer> {
+        if self.is_tiered.load(Ordering::Acquire) { *lock(&self.tier) } else { None }
+    }
+
+    /// Like [`Partition::stored_status`], with the records in the remote tier.
+    pub fn whole_status(&self) -> ReplicaStatus {
+        let local = self.stored_status();
+        let Some(pointer) = self.tier() else { return local };
+        // Only the leader knows that nothing was uploaded below its local start.
+        let is_all_local = local.leads && !pointer.has_records();
+        let log_start = if is_all_local { pointer.start.max(local.log_start) } else { pointer.start };
+        let [log_end, high_watermark, last_stable_offset] =
+            [local.log_end, local.high_watermark, local.last_stable_offset].map(|end| end.max(log_start));
+        ReplicaStatus { log_start, log_end, high_watermark, last_stable_offset, ..local }
+    }
+
+    /// A read from the local log must ask again when it has the aborted transactions: a trim removes them, too.
+    pub fn source(&self, offset: Offset) -> Source {
+        if !self.is_tiered.load(Ordering::Acquire) || offset >= self.log.state().start {
+            return Source::Local;
+        }
+        match self.tier().filter(|pointer| offset >= pointer.start) {
+            Some(Pointer { head, .. }) if offset < head.end => Source::Remote(head),
+            Some(_) => Source::NotYet,
+            None => Source::Local,
+        }
+    }
+
+    /// See [`chronik_core::driver::PartitionDriver::awaits_repair`].
+    pub fn awaits_repair(&self) -> Option<LeaderEpoch> {
+        lock(&self.driver).awaits_repair()
+    }
+
+    pub fn repair(self: &Arc<Self>, epoch: LeaderEpoch, producers: Bytes) {
+        self.change(|driver, now| driver.repair(epoch, producers, now));
+    }
+}

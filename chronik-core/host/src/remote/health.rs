@@ -1,0 +1,186 @@
+//! What fails and what lags on this node, for the log, the metrics and `chronik remote status`.
+
+use super::{Remote, RemoteError};
+use crate::metrics::{RemoteFailure, RemotePartition, RemoteSample};
+use crate::runtime::{Runtime, lock};
+use chronik_core::ids::{LeaderEpoch, LogId, Offset};
+use chronik_core::remote::plan;
+use chronik_core::time::Monotonic;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+/// A failed read is not repeated once its consumer has left. It counts for this long.
+const READ_COUNTS_FOR: Duration = Duration::from_secs(120);
+/// One cause makes all partitions fail, so each activity logs one failure in this time.
+const LOG_EVERY: Duration = Duration::from_secs(30);
+
+/// A use of the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Activity {
+    Check,
+    Upload,
+    Read,
+    Retention,
+    Delete,
+    State,
+}
+
+impl Activity {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Check => "check",
+            Self::Upload => "upload",
+            Self::Read => "read",
+            Self::Retention => "retention",
+            Self::Delete => "delete",
+            Self::State => "state",
+        }
+    }
+}
+
+struct Failure {
+    since: Monotonic,
+    last: Monotonic,
+    why: String,
+}
+
+#[derive(Default)]
+struct Known {
+    failures: BTreeMap<(Activity, Option<LogId>), Failure>,
+    logged: BTreeMap<Activity, Monotonic>,
+    /// The end of the segments that have been due since this time.
+    due: BTreeMap<LogId, (Offset, Monotonic)>,
+}
+
+pub(super) struct Health {
+    runtime: Runtime,
+    known: Mutex<Known>,
+}
+
+impl Health {
+    pub fn new(runtime: Runtime) -> Self {
+        Self { runtime, known: Mutex::default() }
+    }
+
+    /// Records the outcome of an activity. `of` is its partition with the name of the topic.
+    pub fn note<T>(&self, activity: Activity, of: Option<(LogId, &str)>, outcome: &Result<T, RemoteError>) {
+        let (key, now, mut known) = ((activity, of.map(|(log, _)| log)), self.runtime.monotonic(), lock(&self.known));
+        let why = match (outcome, of) {
+            (Err(RemoteError::Outdated), _) => return,
+            (Err(why), Some((log, topic))) => format!("{topic}-{}: {why}", log.partition),
+            (Err(why), None) => why.to_string(),
+            (Ok(_), _) => {
+                let was_last =
+                    known.failures.remove(&key).is_some() && known.failures.keys().all(|it| it.0 != activity);
+                if was_last {
+                    tracing::info!(activity = activity.name(), "tiered storage works again");
+                }
+                return;
+            }
+        };
+        if known.logged.get(&activity).is_none_or(|logged| *logged + LOG_EVERY <= now) {
+            known.logged.insert(activity, now);
+            tracing::warn!(activity = activity.name(), why, "tiered storage fails; retrying");
+        }
+        let since =
+            known.failures.get(&key).filter(|it| counts(activity, it, now)).map_or(now, |earlier| earlier.since);
+        known.failures.insert(key, Failure { since, last: now, why });
+    }
+
+    /// Records up to which offset a partition is uploaded, and up to which it should be.
+    pub fn note_due(&self, log: LogId, uploaded: Offset, due: Option<Offset>) {
+        let mut known = lock(&self.known);
+        let earlier = known.due.remove(&log).filter(|(end, _)| *end > uploaded);
+        known.due.extend(due.map(|end| (log, earlier.unwrap_or((end, self.runtime.monotonic())))));
+    }
+
+    /// Forgets partitions that this node no longer leads, and old failures of reads.
+    pub fn keep(&self, led: &BTreeMap<LogId, LeaderEpoch>) {
+        let (now, mut known) = (self.runtime.monotonic(), lock(&self.known));
+        known.due.retain(|log, _| led.contains_key(log));
+        known.failures.retain(|(activity, log), failure| match activity {
+            Activity::Read => counts(*activity, failure, now),
+            _ => log.is_none_or(|log| led.contains_key(&log)),
+        });
+    }
+}
+
+fn counts(activity: Activity, failure: &Failure, now: Monotonic) -> bool {
+    activity != Activity::Read || now < failure.last + READ_COUNTS_FOR
+}
+
+impl Remote {
+    /// `None` if this node has no store and needs none.
+    pub fn sample(&self) -> Option<RemoteSample> {
+        let (image, now) = (self.metadata.image(), self.runtime.monotonic());
+        let partitions = self.led(&image).filter_map(|(log, _)| {
+            let replica = self.partitions.get(log.topic, log.partition)?;
+            let (pointer, state) = (replica.tier()?, replica.log_state());
+            let mut waiting = plan::only_local(replica.log().segmented()?.segments(), pointer.floor());
+            waiting.retain(|segment| segment.sealed);
+            let due_since = lock(&self.health.known).due.get(&log).map_or(now, |(_, since)| *since);
+            Some(RemotePartition {
+                topic: replica.topic().to_owned(),
+                partition: log.partition,
+                start: replica.status().log_start.0,
+                local_start: state.start.0,
+                remote_end: pointer.floor().0,
+                end: state.end.0,
+                local_bytes: state.bytes,
+                remote_bytes: pointer.head.bytes,
+                objects: pointer.head.objects,
+                lag_bytes: waiting.iter().map(|segment| segment.bytes).sum(),
+                lag_segments: waiting.len() as u64,
+                lag: now.0.saturating_sub(due_since.0),
+            })
+        });
+        let partitions: Vec<_> = partitions.collect();
+        let mut failures = BTreeMap::<Activity, RemoteFailure>::new();
+        for ((activity, _), failure) in &lock(&self.health.known).failures {
+            // A single failure has lasted no time, however long ago it was.
+            let lasts = failure.last.0.saturating_sub(failure.since.0);
+            if counts(*activity, failure, now) && failures.get(activity).is_none_or(|other| other.lasts < lasts) {
+                failures
+                    .insert(*activity, RemoteFailure { activity: activity.name(), lasts, why: failure.why.clone() });
+            }
+        }
+        (self.objects.has_store() || !partitions.is_empty() || !failures.is_empty()).then(|| RemoteSample {
+            requests: self.objects.samples().to_vec(),
+            partitions,
+            failures: failures.into_values().collect(),
+            erased_topics: image.erased_remote_topics().count(),
+        })
+    }
+
+    /// [`Remote::sample`] for clients: one value for the node, and one for each partition that it leads.
+    pub fn report(&self) -> Vec<Value> {
+        let RemoteSample { partitions, failures, erased_topics, .. } = self.sample().unwrap_or_default();
+        let failure =
+            |it: RemoteFailure| json!({ "activity": it.activity, "seconds": it.lasts.as_secs(), "why": it.why });
+        let node = json!({
+            "node": self.metadata.node().0,
+            "url": self.config.url,
+            "failures": failures.into_iter().map(failure).collect::<Value>(),
+            "erased_topics": erased_topics,
+        });
+        let partitions = partitions.into_iter().map(|it| {
+            json!({
+                "topic": it.topic,
+                "partition": it.partition,
+                "leader": self.metadata.node().0,
+                "start": it.start,
+                "local_start": it.local_start,
+                "remote_end": it.remote_end,
+                "end": it.end,
+                "local_bytes": it.local_bytes,
+                "remote_bytes": it.remote_bytes,
+                "objects": it.objects,
+                "lag_bytes": it.lag_bytes,
+                "lag_seconds": it.lag.as_secs(),
+            })
+        });
+        std::iter::once(node).chain(partitions).collect()
+    }
+}

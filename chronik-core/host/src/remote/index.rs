@@ -1,0 +1,126 @@
+//! Finds chunks through manifests, pages and footers. These never change, so the latest ones stay in memory.
+
+use super::RemoteError;
+use super::objects::{Objects, Place};
+use crate::runtime::lock;
+use bytes::Bytes;
+use chronik_core::ids::{LogId, Offset};
+use chronik_core::remote::Head;
+use chronik_core::remote::keys::{Kind, Name};
+use chronik_core::remote::manifest::{Entry, Manifest, from_offset};
+use chronik_core::remote::object::Footer;
+use chronik_core::time::Timestamp;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+
+/// The size of each of the three caches: the entries of 3 TB in objects of the default size.
+const CACHE_BYTES: usize = 8 << 20;
+/// What a cached value needs besides its lists.
+const VALUE_BYTES: usize = 300;
+
+/// Drops the values that were added first.
+#[derive(Default)]
+struct Cache<T> {
+    values: BTreeMap<(LogId, Name), Arc<T>>,
+    sizes: VecDeque<((LogId, Name), usize)>,
+    bytes: usize,
+}
+
+impl<T> Cache<T> {
+    fn get(&self, key: (LogId, Name)) -> Option<Arc<T>> {
+        self.values.get(&key).cloned()
+    }
+
+    fn add(&mut self, key: (LogId, Name), list_bytes: usize, value: T) -> Arc<T> {
+        self.bytes += VALUE_BYTES + list_bytes;
+        while let Some((oldest, bytes)) = self.sizes.pop_front_if(|_| self.bytes > CACHE_BYTES) {
+            self.values.remove(&oldest);
+            self.bytes -= bytes;
+        }
+        self.sizes.push_back((key, VALUE_BYTES + list_bytes));
+        self.values.entry(key).or_insert(Arc::new(value)).clone()
+    }
+}
+
+/// The manifests, pages and footers of all partitions.
+pub(super) struct Index {
+    pub objects: Arc<Objects>,
+    manifests: Mutex<Cache<Manifest>>,
+    pages: Mutex<Cache<Vec<Entry>>>,
+    footers: Mutex<Cache<Footer>>,
+}
+
+impl Index {
+    pub fn new(objects: Arc<Objects>) -> Self {
+        Self { objects, manifests: Mutex::default(), pages: Mutex::default(), footers: Mutex::default() }
+    }
+
+    /// The manifest, if that needs no request.
+    pub fn known_manifest(&self, log: LogId, head: &Head) -> Option<Arc<Manifest>> {
+        lock(&self.manifests).get((log, head.manifest()?))
+    }
+
+    pub async fn manifest(&self, log: LogId, head: &Head) -> Result<Arc<Manifest>, RemoteError> {
+        let Some(name) = head.manifest() else { return Ok(Arc::new(Manifest::empty(head.stamp, head.end))) };
+        match self.known_manifest(log, head) {
+            Some(known) => Ok(known),
+            None => Ok(self.add_manifest(log, name, self.objects.manifest(log, name).await?)),
+        }
+    }
+
+    pub fn add_manifest(&self, log: LogId, name: Name, manifest: Manifest) -> Arc<Manifest> {
+        let Manifest { pages, objects, epochs, .. } = &manifest;
+        let bytes = size_of_val(&pages[..]) + size_of_val(&objects[..]) + size_of_val(epochs.starts());
+        lock(&self.manifests).add((log, name), bytes, manifest)
+    }
+
+    pub async fn page(&self, log: LogId, page: &Entry) -> Result<Arc<Vec<Entry>>, RemoteError> {
+        let key = (log, page.name(Kind::Page));
+        if let Some(known) = lock(&self.pages).get(key) {
+            return Ok(known);
+        }
+        let entries = self.objects.page(log, page).await?;
+        Ok(lock(&self.pages).add(key, size_of_val(&entries[..]), entries))
+    }
+
+    async fn footer(&self, log: LogId, object: &Entry) -> Result<Arc<Footer>, RemoteError> {
+        let key = (log, object.name(Kind::Records));
+        if let Some(known) = lock(&self.footers).get(key) {
+            return Ok(known);
+        }
+        let footer = Footer { producers: Bytes::new(), ..self.objects.footer(log, object).await? };
+        Ok(lock(&self.footers).add(key, size_of_val(&footer.chunks[..]) + size_of_val(&footer.aborted[..]), footer))
+    }
+
+    /// The first chunk that ends above `from`, and has a timestamp of at least `time` if that is given.
+    pub async fn find(
+        &self,
+        log: LogId,
+        head: &Head,
+        mut from: Offset,
+        time: Option<Timestamp>,
+    ) -> Result<Option<Place>, RemoteError> {
+        let manifest = self.manifest(log, head).await?;
+        let is_recent = |max_timestamp| time.is_none_or(|time| max_timestamp >= time);
+        let first =
+            |entries: &[Entry], from| from_offset(entries, from).iter().find(|it| is_recent(it.max_timestamp)).copied();
+        // The greatest timestamp of a page or an object may be below `from`. The search then continues after it.
+        loop {
+            let object = match first(&manifest.pages, from) {
+                Some(page) => first(&self.page(log, &page).await?, from).ok_or(page.end),
+                None => first(&manifest.objects, from).ok_or(head.end),
+            };
+            from = match object {
+                Err(end) if end >= head.end => return Ok(None),
+                Err(end) => end,
+                Ok(object) => {
+                    let footer = self.footer(log, &object).await?;
+                    if let Some(&chunk) = footer.chunks.iter().find(|it| it.end > from && is_recent(it.max_timestamp)) {
+                        return Ok(Some(Place { log, object: object.name(Kind::Records), footer, chunk }));
+                    }
+                    object.end
+                }
+            };
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Tiered storage on this broker. [`chronik_core::remote`] has the formats, the decisions and the invariants.
+//!
+//! - [`objects`]: requests to the store, with deadlines. [`index`]: finds the chunk with an offset or a time.
+//! - [`reads`]: downloads chunks for clients, and keeps them in memory.
+//! - [`leader`]: what the leader of a partition does. [`upload`] and [`sweep`] are its writes and deletions.
+//! - [`state`]: uploads the state of the cluster, and deletes the objects of erased topics.
+//! - [`health`]: what fails, and what lags. [`inspect`]: reads a store without a running cluster.
+
+mod health;
+mod index;
+pub mod inspect;
+mod leader;
+pub mod objects;
+pub mod reads;
+mod state;
+mod sweep;
+mod upload;
+
+use crate::cluster::controller_client::ControllerClient;
+use crate::groups::Groups;
+use crate::metadata::MetadataLog;
+use crate::partitions::PartitionTable;
+use crate::runtime::{Runtime, TaskHandle};
+use chronik_config::Config;
+use chronik_core::ids::{LeaderEpoch, LogId};
+use chronik_core::metadata::Image;
+use chronik_core::metadata::remote::{self, Commit};
+use chronik_core::metadata::requests::{Answer, Request};
+use chronik_core::remote::Damage;
+use chronik_core::remote::store::{RemoteStore, StoreError};
+use health::Health;
+use index::Index;
+use leader::Leading;
+use objects::Objects;
+use reads::Reads;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use upload::Uploads;
+
+/// The pause of tasks that have nothing to do, and after a first failure.
+const PAUSE: Duration = Duration::from_secs(1);
+/// How long a commit waits for the controller, and then for this node's metadata.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Changes of the metadata within this time are looked at together, since that passes over all topics.
+const CHANGES_EVERY: Duration = Duration::from_millis(100);
+
+/// Why a use of the remote tier has failed. It can be tried again.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RemoteError {
+    #[error("this node has no object store: set remote.url as on the other nodes")]
+    NoStore,
+    #[error("cannot {verb} {key}: {why}")]
+    Store { verb: &'static str, key: String, why: StoreError },
+    #[error("the object {key} is damaged: {why}")]
+    Damaged { key: String, why: Damage },
+    #[error("the local log cannot be read: {0}")]
+    Log(String),
+    /// The commit may still take effect.
+    #[error("the metadata cannot be changed: {0}")]
+    Metadata(String),
+    #[error("the leader, the start or the configuration of the partition has changed")]
+    Outdated,
+}
+
+impl RemoteError {
+    pub fn is_missing(&self) -> bool {
+        matches!(self, Self::Store { why: StoreError::NotFound, .. })
+    }
+
+    /// Whether an object is missing or damaged, while the store works.
+    pub fn is_loss(&self) -> bool {
+        self.is_missing() || matches!(self, Self::Damaged { .. })
+    }
+}
+
+/// The remote tier, as this broker uses it.
+pub struct Remote {
+    config: chronik_config::Remote,
+    retention_every: Duration,
+    runtime: Runtime,
+    metadata: MetadataLog,
+    /// `None` for a single broker.
+    controller: Option<Arc<ControllerClient>>,
+    partitions: Arc<PartitionTable>,
+    objects: Arc<Objects>,
+    uploads: Uploads,
+    health: Arc<Health>,
+    index: Arc<Index>,
+    pub reads: Arc<Reads>,
+}
+
+/// Aborts a task when it is dropped.
+struct Owned(TaskHandle);
+
+impl Drop for Owned {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Remote {
+    pub fn new(
+        config: &Config,
+        store: Option<Arc<dyn RemoteStore>>,
+        metadata: MetadataLog,
+        controller: Option<Arc<ControllerClient>>,
+        partitions: Arc<PartitionTable>,
+    ) -> Arc<Self> {
+        let (runtime, remote) = (partitions.runtime().clone(), &config.remote);
+        let objects = Arc::new(Objects::new(store, metadata.image().cluster_id(), remote, runtime.clone()));
+        let (index, health) = (Arc::new(Index::new(objects.clone())), Arc::new(Health::new(runtime.clone())));
+        let half = remote.memory_bytes.as_usize() / 2;
+        Arc::new(Self {
+            config: remote.clone(),
+            retention_every: config.topics.retention_check_interval_ms.duration(),
+            uploads: Uploads::new(half, u64::try_from(remote.upload_bytes_per_second.0).ok()),
+            reads: Reads::new(index.clone(), health.clone(), half),
+            runtime,
+            metadata,
+            controller,
+            partitions,
+            objects,
+            health,
+            index,
+        })
+    }
+
+    /// Runs forever. A node without a store runs the tasks of its partitions, too, so that they report it.
+    pub async fn run(self: Arc<Self>, groups: Arc<Groups>) {
+        if !self.objects.has_store() {
+            return self.lead().await;
+        }
+        let (check, purge, save) = (state::check(&self), state::purge(&self), state::save(&self, &groups));
+        futures_util::future::join5(self.lead(), self.release_idle(), check, purge, save).await;
+    }
+
+    async fn release_idle(&self) {
+        loop {
+            self.runtime.sleep(PAUSE).await;
+            self.reads.release_idle(self.runtime.monotonic());
+            self.uploads.release_idle(self.runtime.monotonic());
+        }
+    }
+
+    /// Runs a task for each leader epoch of this broker in a partition with a remote tier.
+    async fn lead(self: &Arc<Self>) {
+        let (mut images, mut tasks) = (self.metadata.subscribe(), BTreeMap::new());
+        loop {
+            let image = images.borrow_and_update().clone();
+            let led: BTreeMap<_, _> = self.led(&image).collect();
+            drop(image);
+            tasks.retain(|(log, epoch), _| led.get(log) == Some(epoch));
+            self.health.keep(&led);
+            for (log, epoch) in led {
+                let start = || Owned(self.runtime.spawn_abortable(Leading::new(self.clone(), log, epoch).run()));
+                tasks.entry((log, epoch)).or_insert_with(start);
+            }
+            self.runtime.sleep(CHANGES_EVERY).await;
+            if images.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn led(&self, image: &Image) -> impl Iterator<Item = (LogId, LeaderEpoch)> {
+        image.topics().filter(|topic| image.is_remote(topic)).flat_map(|topic| {
+            let led = (0..).zip(&topic.partitions).filter(|(_, state)| state.leader == Some(self.metadata.node()));
+            led.map(|(partition, state)| (LogId { topic: topic.id, partition }, state.leader_epoch))
+        })
+    }
+
+    fn is_controller(&self) -> bool {
+        self.controller.as_ref().is_none_or(|controller| controller.is_controller())
+    }
+
+    /// Changes the pointer of a partition that this broker leads. Returns when this broker has applied the change.
+    pub async fn commit(&self, commit: Commit) -> Result<(), RemoteError> {
+        let holds = match &self.controller {
+            None => {
+                let node = self.metadata.node();
+                let decide = move |image: &Image| remote::commit(image, node, &commit);
+                self.metadata.propose_infallible::<_, Infallible>(decide).await.map_err(|why| why.to_string())
+            }
+            Some(controller) => match controller.send(&Request::Remote(commit), COMMIT_TIMEOUT).await {
+                Ok(Answer::Remote(holds)) => Ok(holds),
+                Ok(Answer::Refused(why)) => Err(why.to_string()),
+                Ok(other) => Err(format!("unexpected answer: {other:?}")),
+                Err(why) => Err(why.to_string()),
+            },
+        };
+        if !holds.map_err(RemoteError::Metadata)? {
+            return Err(RemoteError::Outdated);
+        }
+        let mut images = self.metadata.subscribe();
+        let applied = images.wait_for(|image| {
+            let is = image.pointer(commit.log).unwrap_or_default();
+            is.start >= commit.start && commit.head.is_none_or(|head| is.head.stamp.version >= head.stamp.version)
+        });
+        match self.runtime.timeout(COMMIT_TIMEOUT, applied).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(RemoteError::Metadata("this node lags behind the controller".into())),
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Requests for the objects of one cluster. Each has a deadline and is counted, and all that is read is verified.
+
+use super::RemoteError;
+use crate::metrics::{Count, RemoteRequests};
+use crate::runtime::Runtime;
+use bytes::Bytes;
+use chronik_core::ids::LogId;
+use chronik_core::record_fields::Field;
+use chronik_core::remote::keys::{Kind, Name};
+use chronik_core::remote::manifest::{Entry, Manifest, from_offset};
+use chronik_core::remote::object::{Batches, ChunkInfo, Footer};
+use chronik_core::remote::store::{Listing, RemoteStore, StoreError};
+use chronik_core::remote::{Damage, unseal};
+use futures_util::future::try_join_all;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// Requests of each kind at the same time. Each needs a connection.
+const REQUESTS_MAX: usize = 32;
+
+/// One kind of requests.
+struct Operation {
+    verb: &'static str,
+    turns: Semaphore,
+    requests: Count,
+    errors: Count,
+    bytes: Count,
+}
+
+/// The objects of a cluster. Keys are those of [`chronik_core::remote::keys`].
+pub struct Objects {
+    store: Option<Arc<dyn RemoteStore>>,
+    prefix: String,
+    timeout: Duration,
+    pub(super) runtime: Runtime,
+    write: Operation,
+    read: Operation,
+    delete: Operation,
+    list: Operation,
+}
+
+impl Objects {
+    pub fn new(
+        store: Option<Arc<dyn RemoteStore>>,
+        cluster_id: &str,
+        config: &chronik_config::Remote,
+        runtime: Runtime,
+    ) -> Self {
+        let [write, read, delete, list] = ["write", "read", "delete", "list"].map(|verb| {
+            let (requests, errors, bytes) = Default::default();
+            Operation { verb, turns: Semaphore::new(REQUESTS_MAX), requests, errors, bytes }
+        });
+        let (prefix, timeout) = (format!("{cluster_id}/"), config.request_timeout_ms.duration());
+        Self { store, prefix, timeout, runtime, write, read, delete, list }
+    }
+
+    pub(super) fn has_store(&self) -> bool {
+        self.store.is_some()
+    }
+
+    fn store(&self) -> Result<&dyn RemoteStore, RemoteError> {
+        self.store.as_deref().ok_or(RemoteError::NoStore)
+    }
+
+    pub(super) fn damaged(&self, key: &str, why: Damage) -> RemoteError {
+        RemoteError::Damaged { key: self.full(key), why }
+    }
+
+    fn full(&self, key: &str) -> String {
+        format!("{}{key}", self.prefix)
+    }
+
+    async fn request<T>(
+        &self,
+        operation: &Operation,
+        key: &str,
+        request: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, RemoteError> {
+        let _turn = operation.turns.acquire().await;
+        operation.requests.one();
+        let late = |_| {
+            let ms = self.timeout.as_millis();
+            Err(StoreError::Failed(format!("the store has not answered in {ms} ms (remote.request_timeout_ms)")))
+        };
+        self.runtime.timeout(self.timeout, request).await.unwrap_or_else(late).map_err(|why| {
+            operation.errors.one();
+            RemoteError::Store { verb: operation.verb, key: key.to_owned(), why }
+        })
+    }
+
+    pub(super) async fn put(&self, key: &str, content: Bytes) -> Result<(), RemoteError> {
+        let (key, bytes) = (self.full(key), content.len() as u64);
+        self.request(&self.write, &key, self.store()?.put(&key, content)).await?;
+        self.write.bytes.add(bytes);
+        Ok(())
+    }
+
+    pub(super) async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, RemoteError> {
+        let key = self.full(key);
+        let bytes = self.request(&self.read, &key, self.store()?.get(&key, range)).await?;
+        self.read.bytes.add(bytes.len() as u64);
+        Ok(bytes)
+    }
+
+    pub(super) async fn delete(&self, keys: &[String]) -> Result<(), RemoteError> {
+        let store = self.store()?;
+        for some in keys.chunks(REQUESTS_MAX) {
+            let keys: Vec<_> = some.iter().map(|key| self.full(key)).collect();
+            try_join_all(keys.iter().map(|key| self.request(&self.delete, key, store.delete(key)))).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn list(&self, folder: &str, after: Option<&str>) -> Result<Listing, RemoteError> {
+        let (folder, after) = (self.full(folder), after.map(|key| self.full(key)));
+        let listing = self.request(&self.list, &folder, self.store()?.list(&folder, after.as_deref())).await?;
+        let keys = listing.keys.iter().filter_map(|key| key.strip_prefix(&self.prefix)).map(str::to_owned);
+        Ok(Listing { keys: keys.collect(), ..listing })
+    }
+
+    /// The objects of this kind, up to one for which `is_enough` holds.
+    pub(super) async fn names(
+        &self,
+        log: LogId,
+        kind: Kind,
+        is_enough: impl Fn(&Name) -> bool,
+    ) -> Result<Vec<Name>, RemoteError> {
+        let (mut names, mut after) = (Vec::new(), None);
+        loop {
+            let Listing { mut keys, has_more } = self.list(&kind.folder(log), after.as_deref()).await?;
+            names.extend(keys.iter().filter_map(|key| Name::parse(log, kind, key)));
+            after = keys.pop();
+            if !has_more || after.is_none() || names.last().is_some_and(&is_enough) {
+                return Ok(names);
+            }
+        }
+    }
+
+    /// Reads a value of [`chronik_core::remote::seal`].
+    pub(super) async fn sealed<T: Field>(&self, key: &str, range: Option<Range<u64>>) -> Result<T, RemoteError> {
+        unseal(&self.get(key, range).await?).map_err(|why| self.damaged(key, why))
+    }
+
+    pub async fn manifest(&self, log: LogId, name: Name) -> Result<Manifest, RemoteError> {
+        self.sealed(&name.key(log), None).await
+    }
+
+    pub(super) async fn page(&self, log: LogId, page: &Entry) -> Result<Vec<Entry>, RemoteError> {
+        self.sealed(&page.name(Kind::Page).key(log), None).await
+    }
+
+    /// All objects of records that a manifest names.
+    pub async fn entries(&self, log: LogId, manifest: &Manifest) -> Result<Vec<Entry>, RemoteError> {
+        let mut all = Vec::new();
+        for page in &manifest.pages {
+            all.extend(from_offset(&self.page(log, page).await?, manifest.start));
+        }
+        all.extend(&manifest.objects);
+        Ok(all)
+    }
+
+    pub async fn footer(&self, log: LogId, object: &Entry) -> Result<Footer, RemoteError> {
+        self.sealed(&object.name(Kind::Records).key(log), Some(object.bytes..object.bytes + object.footer_bytes)).await
+    }
+
+    pub async fn chunk(&self, Place { log, object, footer, chunk }: Place) -> Result<Batches, RemoteError> {
+        let (key, range) = (self.full(&object.key(log)), chunk.position..chunk.position + chunk.bytes);
+        let bytes = self.request(&self.read, &key, self.store()?.get_chunk(&key, range, chunk.crc)).await?;
+        self.read.bytes.add(bytes.len() as u64);
+        let verified = self.runtime.blocking(move || Batches::new(&chunk, bytes, &footer.aborted)).await;
+        verified.map_err(|why| RemoteError::Damaged { key, why })
+    }
+
+    pub(super) fn samples(&self) -> [RemoteRequests; 4] {
+        [&self.write, &self.read, &self.delete, &self.list].map(|operation| RemoteRequests {
+            operation: operation.verb,
+            requests: operation.requests.get(),
+            errors: operation.errors.get(),
+            bytes: operation.bytes.get(),
+        })
+    }
+}
+
+/// Where a chunk is stored.
+#[derive(Clone, Debug)]
+pub struct Place {
+    pub log: LogId,
+    pub object: Name,
+    pub footer: Arc<Footer>,
+    pub chunk: ChunkInfo,
+}

@@ -1,0 +1,51 @@
+//! Deletes the objects of a partition that its manifest does not name ([`chronik_core::remote::garbage`]).
+//!
+//! A sweep goes by the manifest of `remote.delete_delay_ms` ago, so that readers and other nodes have seen a newer one. It
+//! finds the objects by listing them. So nothing has to be recorded for a crash or for the next leader.
+
+use super::RemoteError;
+use super::health::Activity;
+use super::leader::Leading;
+use chronik_core::remote::Head;
+use chronik_core::remote::garbage::Sweep;
+use chronik_core::remote::keys::Kind;
+use std::sync::atomic::Ordering;
+
+/// One of this many sweeps lists all objects, for writes that arrived late: once a day by default.
+const FULL_EVERY: u64 = 144;
+
+impl Leading {
+    pub(super) async fn run_sweeps(&self) {
+        let mut swept: Option<Head> = None;
+        for round in 0.. {
+            let head = self.remote.metadata.image().pointer(self.log).unwrap_or_default().head;
+            // The objects of a failed upload are garbage once their version is committed.
+            let has_orphans = swept != Some(head) && self.may_have_orphans.swap(false, Ordering::Relaxed);
+            let is_cleared = swept.is_none_or(|swept| swept.generation != head.generation);
+            let is_full = has_orphans || is_cleared || round % FULL_EVERY == 0;
+            self.remote.runtime.sleep(self.remote.config.delete_delay_ms.duration()).await;
+            if is_full || swept != Some(head) {
+                let outcome = Box::pin(self.sweep(head, is_full)).await;
+                self.note(Activity::Delete, &outcome);
+                swept = outcome.ok().map(|()| head);
+            }
+        }
+    }
+
+    async fn sweep(&self, head: Head, is_full: bool) -> Result<(), RemoteError> {
+        let (objects, log) = (&self.remote.objects, self.log);
+        let mut sweep = Sweep { epoch: self.epoch, head, named: None };
+        if is_full {
+            let manifest = self.remote.index.manifest(log, &head).await?;
+            let records = objects.entries(log, &manifest).await?.into_iter().map(|entry| entry.name(Kind::Records));
+            sweep.named = Some(records.chain(manifest.pages.iter().map(|page| page.name(Kind::Page))).collect());
+        }
+        for kind in Kind::ALL {
+            let names = objects.names(log, kind, |name| sweep.ends_at(name)).await?;
+            let garbage: Vec<_> =
+                names.iter().filter(|name| sweep.is_garbage(name)).map(|name| name.key(log)).collect();
+            objects.delete(&garbage).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,83 @@
+//! The keys of objects, below a folder that is named after the cluster id.
+//!
+//! ```text
+//! topics/TOPIC-ID/PARTITION/{records,pages,manifests}/END-VERSION-EPOCH-NONCE
+//! state/check/NODE
+//! state/metadata
+//! state/offsets/PARTITION
+//! ```
+
+use crate::ids::{LeaderEpoch, LogId, Offset, TopicId};
+use crate::record_fields::structure;
+
+/// The folder with what a restore needs besides the records. Only its objects are overwritten.
+pub const STATE: &str = "state";
+/// The folder in which each node writes and deletes an object when it starts.
+pub const CHECK: &str = "state/check";
+pub const METADATA: &str = "state/metadata";
+
+/// The committed offsets of the groups in this partition of `__consumer_offsets`.
+pub fn offsets(partition: i32) -> String {
+    format!("{STATE}/offsets/{partition}")
+}
+
+pub fn topic_folder(topic: TopicId) -> String {
+    format!("topics/{topic}")
+}
+
+/// One attempt of a leader to commit a version of the manifest. All objects of the attempt have it in their names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Stamp {
+    pub epoch: LeaderEpoch,
+    pub version: i64,
+    /// Random.
+    pub nonce: u64,
+}
+
+structure!(Stamp { epoch, version, nonce });
+
+/// What an object of a partition contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Manifest,
+    Page,
+    Records,
+}
+
+impl Kind {
+    /// Each kind comes before those that it names.
+    pub const ALL: [Self; 3] = [Self::Manifest, Self::Page, Self::Records];
+
+    pub fn folder(self, log: LogId) -> String {
+        let name = match self {
+            Self::Manifest => "manifests",
+            Self::Page => "pages",
+            Self::Records => "records",
+        };
+        format!("{}/{}/{name}", topic_folder(log.topic), log.partition)
+    }
+}
+
+/// Identifies an object of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Name {
+    pub kind: Kind,
+    /// The offset after its last record. The keys of a folder are in this order.
+    pub end: Offset,
+    pub stamp: Stamp,
+}
+
+impl Name {
+    pub fn key(&self, log: LogId) -> String {
+        let Stamp { epoch, version, nonce } = self.stamp;
+        format!("{}/{:020}-{version}-{epoch}-{nonce:016x}", self.kind.folder(log), self.end.0)
+    }
+
+    /// `None` if [`Name::key`] does not return such a key.
+    pub fn parse(log: LogId, kind: Kind, key: &str) -> Option<Self> {
+        let mut parts = key.rsplit_once('/')?.1.split('-');
+        let (end, version) = (Offset(parts.next()?.parse().ok()?), parts.next()?.parse().ok()?);
+        let (epoch, nonce) = (LeaderEpoch(parts.next()?.parse().ok()?), u64::from_str_radix(parts.next()?, 16).ok()?);
+        Some(Self { kind, end, stamp: Stamp { epoch, version, nonce } }).filter(|name| name.key(log) == key)
+    }
+}

@@ -1,0 +1,48 @@
+//! The contract between the broker and an object store.
+//!
+//! A write is atomic. When it has succeeded, the object is durable and can be read. A write or a deletion that has failed or was
+//! dropped may still take effect, also later. Listings may be out of date. Callers set the deadlines and repeat requests.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use std::ops::Range;
+
+/// Why a request has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StoreError {
+    #[error("it does not exist")]
+    NotFound,
+    /// The text has the cause.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// A part of a listing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listing {
+    /// In ascending order.
+    pub keys: Vec<String>,
+    /// More keys may follow the last one.
+    pub has_more: bool,
+}
+
+/// An object store. Keys are paths with `/` between their parts. A folder is such a path without a last `/`.
+#[async_trait]
+pub trait RemoteStore: Send + Sync {
+    async fn put(&self, key: &str, content: Bytes) -> Result<(), StoreError>;
+
+    /// Reads a range of an object, or all of it.
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError>;
+
+    /// Like [`RemoteStore::get`], for bytes that never change. A cache may return its copy if that has this CRC-32C.
+    async fn get_chunk(&self, key: &str, range: Range<u64>, crc: u32) -> Result<Bytes, StoreError> {
+        let _ = crc;
+        self.get(key, Some(range)).await
+    }
+
+    /// Also succeeds if the object does not exist.
+    async fn delete(&self, key: &str) -> Result<(), StoreError>;
+
+    /// The first keys below a folder, at any depth, that are greater than `after`.
+    async fn list(&self, folder: &str, after: Option<&str>) -> Result<Listing, StoreError>;
+}

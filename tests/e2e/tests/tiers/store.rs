@@ -1,0 +1,147 @@
+//! The object stores of the tests: SeaweedFS as an S3 server, and a directory.
+
+use chronik_core::remote::store::RemoteStore;
+use chronik_e2e::broker::free_port;
+use chronik_e2e::client::{self, TIMEOUT};
+use chronik_storage_remote::{Credentials, Options};
+use futures::executor::block_on;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
+use std::fs;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+/// Kills a process when it is dropped.
+pub struct Process(pub Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = (self.0.kill(), self.0.wait());
+    }
+}
+
+pub struct Store {
+    server: Option<Process>,
+    home: TempDir,
+    /// The client that brokers use.
+    pub client: Arc<dyn RemoteStore>,
+    /// Their configuration.
+    pub settings: Vec<String>,
+}
+
+impl Store {
+    pub fn directory() -> Self {
+        let home = tempfile::tempdir().expect("a directory");
+        fs::create_dir(home.path().join("volume")).expect("created");
+        std::os::unix::fs::symlink("volume", home.path().join("store")).expect("linked");
+        Self::new(format!("file://{}/store", home.path().display()), None, None, home)
+    }
+
+    /// `None` if this machine lacks the server.
+    pub fn s3() -> Option<Self> {
+        if client::is_missing("seaweedfs") {
+            return None;
+        }
+        let (home, port) = (tempfile::tempdir().expect("a directory"), free_port());
+        let user = json!({ "name": "test", "credentials": [{ "accessKey": "id", "secretKey": "secret" }], "actions": ["Admin"] });
+        fs::write(home.path().join("users"), json!({ "identities": [user] }).to_string()).expect("written");
+        fs::write(home.path().join("credentials"), "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n")
+            .expect("written");
+        let words = "-logtostderr server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.peers=none \
+                     -master.volumeSizeLimitMB=4096 -volume.max=64 -filer.localSocket=filer.sock -s3 -s3.config=users \
+                     -s3.localSocket=s3.sock -s3.port.iceberg=0";
+        let ports = [
+            "master.port",
+            "master.port.grpc",
+            "volume.port",
+            "volume.port.grpc",
+            "filer.port",
+            "filer.port.grpc",
+            "s3.port.grpc",
+        ];
+        let mut command = Command::new(client::cache().join("seaweedfs/bin/weed"));
+        command
+            .args(words.split(' '))
+            .args(ports.map(|name| format!("-{name}={}", free_port())))
+            .arg(format!("-s3.port={port}"));
+        let log = home.path().join("log");
+        command.current_dir(&home).stdout(Stdio::null()).stderr(fs::File::create(&log).expect("a file"));
+        let server = Process(command.spawn().expect("./tests/run has installed SeaweedFS"));
+        let store =
+            Self::new("s3://bucket/some/prefix".into(), Some(format!("http://127.0.0.1:{port}")), Some(server), home);
+        // The first write creates the bucket.
+        let began = Instant::now();
+        while let Err(why) = block_on(store.client.put("first", "x".into())) {
+            assert!(began.elapsed() < TIMEOUT, "{why}\n{}", fs::read_to_string(&log).unwrap_or_default());
+        }
+        block_on(store.client.delete("first")).expect("deleted");
+        Some(store)
+    }
+
+    fn new(url: String, endpoint: Option<String>, server: Option<Process>, home: TempDir) -> Self {
+        let (mut settings, file) = (vec![format!("remote.url={url}")], home.path().join("credentials"));
+        if let Some(endpoint) = &endpoint {
+            settings
+                .extend([format!("remote.endpoint={endpoint}"), format!("remote.credentials_file={}", file.display())]);
+        }
+        let tls = rustls::ClientConfig::builder()
+            .with_root_certificates(rustls::RootCertStore::empty())
+            .with_no_client_auth();
+        let (credentials, tls) = (Credentials::File(file), Arc::new(tls));
+        let options = Options {
+            url,
+            region: None,
+            account: None,
+            endpoint,
+            credentials,
+            tls,
+            request_timeout: TIMEOUT,
+            cache: None,
+            prepare_thread: || (),
+        };
+        Self { server, home, client: chronik_storage_remote::open(&options).expect("valid"), settings }
+    }
+
+    /// Lets the server use only processor time that is left over, as if it had a machine of its own.
+    pub fn yield_processors(&self) {
+        if let Some(server) = &self.server {
+            let idle =
+                Command::new("chrt").args(["--all-tasks", "--idle", "--pid", "0", &server.0.id().to_string()]).status();
+            assert!(idle.expect("chrt runs").success());
+        }
+    }
+
+    /// While `act` runs, the server answers nothing, or the directory is gone.
+    pub fn away<T>(&self, act: impl FnOnce() -> T) -> T {
+        let switch = |signal, from, to| match &self.server {
+            Some(server) => kill_process(Pid::from_child(&server.0), signal).expect("it runs"),
+            None => fs::rename(self.home.path().join(from), self.home.path().join(to)).expect("the link is renamed"),
+        };
+        switch(Signal::STOP, "store", "away");
+        let result = act();
+        switch(Signal::CONT, "away", "store");
+        result
+    }
+
+    /// For this long, the store works only for a tenth of each second.
+    pub fn slow(&self, seconds: u64) {
+        for _ in 0..seconds {
+            self.away(|| std::thread::sleep(Duration::from_millis(900)));
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
+    /// The keys that contain this.
+    pub fn keys(&self, part: &str) -> Vec<String> {
+        let mut keys: Vec<String> = Vec::new();
+        loop {
+            let listing = block_on(self.client.list("", keys.last().map(String::as_str))).expect("listed");
+            keys.extend(listing.keys);
+            if !listing.has_more {
+                return keys.into_iter().filter(|key| key.contains(part)).collect();
+            }
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! An object store in memory, with all faults that [`chronik_core::remote::store`] allows.
+
+use crate::rng::Rng;
+use async_trait::async_trait;
+use bytes::Bytes;
+use chronik_core::remote::store::{Listing, RemoteStore, StoreError};
+use chronik_host::runtime::{Runtime, lock};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// `remote.request_timeout_ms`.
+pub const TIMEOUT: Duration = Duration::from_secs(1);
+/// The most by which a change is late, and by which listings lag behind it. Brokers rely on a bound below two time-outs.
+const LATE_MAX: Duration = Duration::from_millis(600);
+const LATENCY_MAX: Duration = Duration::from_millis(40);
+const BURST_MAX: Duration = Duration::from_secs(6);
+/// Small, so that most listings have several parts.
+const LISTING_KEYS: usize = 20;
+
+/// The objects, which outlive all nodes.
+#[derive(Debug)]
+pub struct Model {
+    pub objects: BTreeMap<String, Bytes>,
+    listed: BTreeSet<String>,
+    /// Writes and deletions that take effect later.
+    late: Vec<(Duration, String, Option<Bytes>)>,
+    /// Keys whose change the listings will show later.
+    lagging: Vec<(Duration, String)>,
+    /// The share of requests with a fault, in thousandths.
+    pub faults: u64,
+    refuses_until: Duration,
+    now: Duration,
+    rng: Rng,
+    pub deletions: u64,
+    pub happened: Vec<&'static str>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Works,
+    Refused,
+    /// The request takes effect, and its reply is lost.
+    Unanswered,
+    /// The request fails, and takes effect afterwards.
+    Late,
+}
+
+impl Model {
+    pub fn new(faults: u64, rng: Rng) -> Self {
+        let (objects, listed, late, lagging, refuses_until, now, deletions, happened) = Default::default();
+        Self { objects, listed, late, lagging, faults, refuses_until, now, rng, deletions, happened }
+    }
+
+    /// Carries out what is due at this time.
+    pub fn tick(&mut self, now: Duration) {
+        self.now = now;
+        for (_, key, content) in self.late.extract_if(.., |(at, ..)| *at <= now).collect::<Vec<_>>() {
+            self.change(key, content);
+        }
+        for (_, key) in self.lagging.extract_if(.., |(at, _)| *at <= now).collect::<Vec<_>>() {
+            self.show(key);
+        }
+        if self.rng.per_mille(self.faults / 10) {
+            self.refuses_until = now + self.rng.span(Duration::ZERO, BURST_MAX);
+            self.happened.push("object store refuses all requests");
+        }
+    }
+
+    fn change(&mut self, key: String, content: Option<Bytes>) {
+        self.happened.push(if content.is_some() { "object written" } else { "object deleted" });
+        match content {
+            Some(content) => drop(self.objects.insert(key.clone(), content)),
+            None => self.deletions += u64::from(self.objects.remove(&key).is_some()),
+        }
+        match self.faults {
+            0 => self.show(key),
+            _ => self.lagging.push((self.now + self.rng.span(Duration::ZERO, LATE_MAX), key)),
+        }
+    }
+
+    fn show(&mut self, key: String) {
+        let _has_changed =
+            if self.objects.contains_key(&key) { self.listed.insert(key) } else { self.listed.remove(&key) };
+    }
+
+    fn fate(&mut self) -> Fate {
+        if self.faults > 0 && self.now < self.refuses_until {
+            return Fate::Refused;
+        }
+        let fault = self.rng.pick(&[Fate::Refused, Fate::Unanswered, Fate::Late]).copied();
+        fault.filter(|_| self.rng.per_mille(self.faults)).unwrap_or(Fate::Works)
+    }
+}
+
+/// The store, as one process reaches it.
+pub struct SimStore {
+    pub model: Arc<Mutex<Model>>,
+    pub runtime: Runtime,
+}
+
+impl SimStore {
+    async fn request<T>(&self, serve: impl FnOnce(&mut Model, Fate) -> T) -> Result<T, StoreError> {
+        let (fate, result, latency) = {
+            let mut model = lock(&self.model);
+            let fate = model.fate();
+            (fate, serve(&mut model, fate), model.rng.span(Duration::ZERO, LATENCY_MAX))
+        };
+        self.runtime.sleep(latency).await;
+        match fate {
+            Fate::Works => Ok(result),
+            Fate::Refused => Err(StoreError::Failed("503 Slow Down".into())),
+            Fate::Late => Err(StoreError::Failed("connection reset".into())),
+            Fate::Unanswered => std::future::pending().await,
+        }
+    }
+
+    async fn change(&self, key: &str, content: Option<Bytes>) -> Result<(), StoreError> {
+        let serve = |model: &mut Model, fate| match fate {
+            Fate::Works | Fate::Unanswered => model.change(key.to_owned(), content),
+            Fate::Late => {
+                model.late.push((model.now + model.rng.span(Duration::ZERO, LATE_MAX), key.to_owned(), content))
+            }
+            Fate::Refused => {}
+        };
+        self.request(serve).await
+    }
+}
+
+#[async_trait]
+impl RemoteStore for SimStore {
+    async fn put(&self, key: &str, content: Bytes) -> Result<(), StoreError> {
+        self.change(key, Some(content)).await
+    }
+
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        let object = self.request(|model, _| model.objects.get(key).cloned()).await?.ok_or(StoreError::NotFound)?;
+        Ok(range.map_or(object.clone(), |range| object.slice(range.start as usize..range.end as usize)))
+    }
+
+    async fn get_chunk(&self, key: &str, range: Range<u64>, _: u32) -> Result<Bytes, StoreError> {
+        lock(&self.model).happened.push("chunk downloaded");
+        self.get(key, Some(range)).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), StoreError> {
+        self.change(key, None).await
+    }
+
+    async fn list(&self, folder: &str, after: Option<&str>) -> Result<Listing, StoreError> {
+        let folder = format!("{folder}/");
+        let serve = |model: &mut Model, _| {
+            let all = model.listed.range(folder.clone()..).take_while(|key| key.starts_with(&folder));
+            let keys: Vec<_> = all.filter(|key| Some(key.as_str()) > after).take(LISTING_KEYS).cloned().collect();
+            Listing { has_more: keys.len() == LISTING_KEYS, keys }
+        };
+        self.request(serve).await
+    }
+}

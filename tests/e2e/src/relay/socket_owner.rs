@@ -8,6 +8,9 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+/// The inodes of sockets, by their own ports and, for TCP, those of their other ends.
+type Table = BTreeMap<(u16, Option<u16>), u64>;
+
 /// The node among `processes` that owns the local socket with the address `from`. `to` is the socket's other end, for
 /// TCP. The socket was open at `seen`.
 pub fn node_of(
@@ -16,26 +19,26 @@ pub fn node_of(
     processes: &BTreeMap<usize, u32>,
     seen: Instant,
 ) -> Option<usize> {
-    // Reading a table takes a tenth of a second and more on a busy machine, so all sockets that wait share one reading. If each
+    // Parsing a table takes a tenth of a second and more on a busy machine, so all sockets that wait share one reading. If each
     // closed socket caused another one, nodes would give up and dial again faster than their connections are served.
-    static TABLES: [Mutex<(String, Option<Instant>)>; 2] = [const { Mutex::new((String::new(), None)) }; 2];
+    static TABLES: [Mutex<(Table, Option<Instant>)>; 2] = [const { Mutex::new((Table::new(), None)) }; 2];
     let (table, read_at) = &mut *TABLES[usize::from(to.is_some())].lock().unwrap_or_else(PoisonError::into_inner);
     if read_at.is_none_or(|at| at < seen) {
         *read_at = Some(Instant::now());
-        *table = fs::read_to_string(if to.is_some() { "/proc/net/tcp" } else { "/proc/net/udp" }).unwrap_or_default();
+        let text = fs::read_to_string(if to.is_some() { "/proc/net/tcp" } else { "/proc/net/udp" }).unwrap_or_default();
+        *table = text.lines().filter_map(|line| entry(line, to.is_some())).collect();
     }
-    let name = format!("socket:[{}]", table.lines().skip(1).find_map(|line| inode(line, from, to))?);
+    let name = format!("socket:[{}]", table.get(&(from.port(), to.map(|to| to.port())))?);
     processes.iter().find(|(_, process)| holds(**process, &name)).map(|(node, _)| *node)
 }
 
-/// The inode of the socket in a line of the table, if its addresses match. The format is `n: address:port address:port
-/// … inode`, with hexadecimal addresses.
-fn inode(line: &str, from: SocketAddr, to: Option<SocketAddr>) -> Option<&str> {
+/// Parses a line of a table: `n: address:port address:port … inode`, with hexadecimal addresses. Closed sockets have the inode 0.
+fn entry(line: &str, is_tcp: bool) -> Option<((u16, Option<u16>), u64)> {
     const INODE: usize = 9;
-    let words: Vec<&str> = line.split_whitespace().collect();
+    let words: Vec<&str> = line.split_ascii_whitespace().take(INODE + 1).collect();
+    let inode = words.get(INODE)?.parse().ok().filter(|inode| *inode != 0)?;
     let port = |word: &str| u16::from_str_radix(word.rsplit_once(':')?.1, 16).ok();
-    let is_it = port(words.get(1)?)? == from.port() && to.is_none_or(|to| port(words[2]) == Some(to.port()));
-    is_it.then(|| words.get(INODE).copied()).flatten()
+    Some(((port(words[1])?, port(words[2]).filter(|_| is_tcp)), inode))
 }
 
 fn holds(process: u32, name: &str) -> bool {

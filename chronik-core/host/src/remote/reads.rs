@@ -30,6 +30,8 @@ use tokio::sync::OnceCell;
 
 /// Chunks that are downloaded ahead of a reader that has finished one. A connection to a cloud's store carries about 50 MB/s.
 const AHEAD: usize = 8;
+/// Downloads that one read starts. So the read-ahead grows by a chunk for each one that is read, and a short read costs little.
+const AHEAD_STARTS: usize = 2;
 /// Longer than consumers take between two fetches.
 const PROTECTED: Duration = Duration::from_secs(3);
 /// A chunk that is not read for this long is dropped.
@@ -62,7 +64,7 @@ struct Loaded {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     Download,
-    /// Starts the downloads of this many chunks.
+    /// Starts downloads among this many chunks.
     Ahead(usize),
     Manifest,
 }
@@ -208,6 +210,7 @@ impl Reads {
         mut from: Offset,
         chunks: usize,
     ) -> Result<(), RemoteError> {
+        let mut started = 0;
         for _ in 0..chunks {
             let Some(place) = self.index.find(log, head, from, None).await? else { break };
             from = place.chunk.end;
@@ -222,6 +225,10 @@ impl Reads {
             drop(slots);
             let (reads, content) = (self.clone(), self.slot(key, &place));
             self.runtime.spawn(async move { drop(reads.download(content, place).await) });
+            started += 1;
+            if started == AHEAD_STARTS {
+                break;
+            }
         }
         Ok(())
     }

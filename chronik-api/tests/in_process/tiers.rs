@@ -10,6 +10,7 @@ use chronik_core::metadata::undo::Command;
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{ErrorCode, Uuid};
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -212,6 +213,29 @@ async fn damage_is_not_served_and_a_lost_manifest_can_be_given_up() {
     test.delete_records(8).await;
     test.until_offset(EARLIEST_LOCAL, 12).await;
     test.check(8..12).await;
+    test.broker.stop().await;
+}
+
+#[tokio::test]
+async fn a_record_that_is_damaged_after_its_verification_is_not_uploaded() {
+    let mut test = Test::new().await;
+    test.client.alter_topic("t", "local.retention.bytes", "-2").await;
+    test.client.alter_topic("t", "remote.log.copy.disable", "true").await;
+    test.write(0..9).await;
+    let mut test = test.restart(|_| ()).await;
+    test.check(0..9).await;
+    let with_record = |path: PathBuf| {
+        let at = fs::read(&path).ok()?.windows(8).position(|bytes| bytes == b"00000002")?;
+        Some((fs::File::options().write(true).open(path).ok()?, at as u64))
+    };
+    let (file, at) = files(&test.home.path().join("data/logs")).into_iter().find_map(with_record).expect("a segment");
+    file.write_all_at(b"x", at).expect("damaged");
+    test.client.alter_topic("t", "remote.log.copy.disable", "false").await;
+    until("the upload fails", async || !test.broker.metrics().await.contains("chronik_remote_failing_seconds 0\n"))
+        .await;
+    assert_eq!(test.offset(LATEST_TIERED).await, -1);
+    test.delete_records(3).await;
+    until("the rest is uploaded", async || test.offset(LATEST_TIERED).await >= 7).await;
     test.broker.stop().await;
 }
 

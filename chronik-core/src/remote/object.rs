@@ -3,17 +3,17 @@
 use super::keys::Stamp;
 use super::manifest::Entry;
 use super::{Damage, seal};
-use crate::batch::{self, Header, NotABatch};
+use crate::batch::{HEADER_BYTES, Header};
 use crate::crc32c::{crc32c, crc32c_append};
 use crate::ids::Offset;
 use crate::partition::checkpoint::Checkpoint;
 use crate::partition::producers::{Producer, Producers};
 use crate::partition::transactions::AbortedTransaction;
-use crate::payload::Payload;
 use crate::record_fields::structure;
 use crate::time::Timestamp;
 use crate::wal::{Chunk, ReadRange};
 use bytes::{Bytes, BytesMut};
+use std::ops::Range;
 
 /// The place of a chunk in its object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,23 +71,35 @@ impl Builder {
     }
 
     pub fn bytes(&self) -> u64 {
-        self.content.len() as u64
+        self.chunks.last().map_or(0, |last| last.position + last.bytes)
     }
 
-    /// **Copies** the result of the next read of the log, so that the engine can reuse its buffer. It is not divided between chunks.
-    pub fn push(&mut self, batches: &Payload) -> Result<(), NotABatch> {
-        let open = self.chunks.pop_if(|last| last.bytes as usize + batches.len() <= self.chunk_bytes);
+    /// The next read of the log is appended here, followed by [`Builder::add`].
+    pub fn buffer(&mut self) -> &mut BytesMut {
+        &mut self.content
+    }
+
+    /// Verifies the appended batches, which must lie within `offsets`, and adds them to one chunk. An engine may trust its
+    /// cached bytes, but this copy will replace all replicas. The builder is unusable after an error.
+    pub fn add(&mut self, offsets: Range<Offset>) -> Result<(), Damage> {
         let (base, position) = (self.end(), self.bytes());
+        let (mut rest, mut next) = (&self.content[position as usize..], offsets.start);
+        let open = self.chunks.pop_if(|last| last.bytes as usize + rest.len() <= self.chunk_bytes);
         let mut chunk =
             open.unwrap_or(ChunkInfo { base, end: base, max_timestamp: Timestamp::NONE, position, bytes: 0, crc: 0 });
-        for batch in batch::batches(batches) {
-            let header = batch?.header;
-            (chunk.end, chunk.max_timestamp) = (header.next_offset(), chunk.max_timestamp.max(header.max_timestamp));
+        (chunk.bytes, chunk.crc) = (chunk.bytes + rest.len() as u64, crc32c_append(chunk.crc, rest));
+        while !rest.is_empty() {
+            let header = Header::parse(rest).map_err(|_| Damage::Mismatch)?;
+            if header.checksum(&rest[HEADER_BYTES..header.size_bytes()]) != header.crc {
+                return Err(Damage::Checksum);
+            }
+            if !(next..offsets.end).contains(&header.base_offset) || header.next_offset() > offsets.end {
+                return Err(Damage::Mismatch);
+            }
+            (rest, next) = (&rest[header.size_bytes()..], header.next_offset());
+            (chunk.end, chunk.max_timestamp) = (next, chunk.max_timestamp.max(header.max_timestamp));
         }
-        (chunk.bytes, chunk.crc) =
-            (chunk.bytes + batches.len() as u64, batches.slices().fold(chunk.crc, crc32c_append));
         self.chunks.push(chunk);
-        batches.slices().for_each(|slice| self.content.extend_from_slice(slice));
         Ok(())
     }
 

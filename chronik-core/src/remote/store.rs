@@ -7,6 +7,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use std::ops::Range;
 
+/// Content that begins at a multiple of this in memory can be written to a device without a copy.
+pub const ALIGNMENT: usize = 4 << 10;
+
 /// Why a request has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {

@@ -52,15 +52,35 @@ fn only_own_keys_are_parsed() {
     }
 }
 
+/// A batch of two records and 77 bytes.
+fn batch_at(base: i64) -> Bytes {
+    let mut records = batch::Builder::new(Timestamp(base));
+    (0..2).for_each(|_| records.push(&RecordOut { value: Some(b"v"), ..RecordOut::default() }));
+    let mut batch = records.build();
+    batch.header.base_offset = Offset(base);
+    batch.to_payload().to_bytes()
+}
+
+#[test]
+fn an_object_takes_no_damaged_batch() {
+    let intact = [batch_at(3), batch_at(5)].concat();
+    // Nothing in a batch protects its leader epoch.
+    for at in (0..intact.len()).filter(|at| !(12..16).contains(&(at % 77))) {
+        for bits in [0, 1, 2, 128] {
+            let mut builder = Builder::new(Offset(3), 250, Default::default());
+            builder.buffer().extend_from_slice(&intact);
+            builder.buffer()[at] ^= bits;
+            assert_eq!(builder.add(Offset(3)..Offset(7)).is_ok(), bits == 0, "bits {bits} of byte {at}");
+        }
+    }
+}
+
 #[test]
 fn an_object_is_read_in_whole_batches_and_each_changed_byte_is_found() {
     let mut builder = Builder::new(Offset(1), 250, Default::default());
     for base in (0..10).step_by(2) {
-        let mut records = batch::Builder::new(Timestamp(base));
-        (0..2).for_each(|_| records.push(&RecordOut { value: Some(b"v"), ..RecordOut::default() }));
-        let mut batch = records.build();
-        batch.header.base_offset = Offset(base);
-        builder.push(&batch.to_payload()).expect("a batch");
+        builder.buffer().extend_from_slice(&batch_at(base));
+        builder.add(Offset(base)..Offset(base + 2)).expect("a batch");
     }
     let aborted =
         AbortedTransaction { producer: ProducerId(9), first: Offset(4), last: Offset(50), stable: Offset(51) };

@@ -2,7 +2,7 @@
 //!
 //! - [`objects`]: requests to the store, with deadlines. [`index`]: finds the chunk with an offset or a time.
 //! - [`reads`]: downloads chunks for clients, and keeps them in memory.
-//! - [`leader`]: what the leader of a partition does. [`upload`] and [`sweep`] are its writes and deletions.
+//! - [`leader`]: what the leader of a partition does. [`upload`] writes what [`log_reader`] reads, and [`sweep`] deletes.
 //! - [`state`]: uploads the state of the cluster, and deletes the objects of erased topics.
 //! - [`health`]: what fails, and what lags. [`inspect`]: reads a store without a running cluster.
 
@@ -10,6 +10,7 @@ mod health;
 mod index;
 pub mod inspect;
 mod leader;
+mod log_reader;
 pub mod objects;
 pub mod reads;
 mod state;

@@ -4,19 +4,20 @@
 
 use super::health::Activity;
 use super::leader::Leading;
+use super::log_reader::{LogReader, ReadError};
 use super::{PAUSE, RemoteError};
 use crate::partitions::Partition;
 use crate::runtime::{Runtime, lock};
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::Offset;
-use chronik_core::pending::Pending;
 use chronik_core::remote::keys::{Kind, Name, Stamp};
 use chronik_core::remote::manifest::{Entry, Manifest};
 use chronik_core::remote::object::{Builder, producers_at};
+use chronik_core::remote::store::ALIGNMENT;
 use chronik_core::remote::{Pointer, seal};
 use chronik_core::time::Monotonic;
-use chronik_core::wal::{Chunk, ReadRange, SegmentInfo, WalError};
+use chronik_core::wal::{SegmentInfo, WalError};
 use futures_util::{FutureExt, TryStreamExt, stream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -27,8 +28,8 @@ const OBJECT_BYTES_MAX: usize = 32 << 20;
 /// With little memory the objects get smaller, so that this many are still written at the same time.
 const CONCURRENT_MIN: usize = 4;
 const CHUNKS_PER_OBJECT: usize = 8;
-/// One read of the log. It stays in the processor's cache while it is checked and copied.
-const READ_BYTES: usize = 240 << 10;
+/// One read of the log. It stays in the processor's cache while it is verified.
+const READ_BYTES: usize = 448 << 10;
 /// An object ends when a batch of the default maximum size may not fit.
 const MARGIN_BYTES: usize = 1 << 20;
 /// A buffer that is not used for this long is dropped.
@@ -67,7 +68,12 @@ impl Uploads {
 
     fn buffer(&self) -> BytesMut {
         let used = lock(&self.buffers).pop().and_then(|(_, used)| used.try_into_mut().ok());
-        let mut buffer = used.unwrap_or_else(|| BytesMut::with_capacity(self.object_bytes));
+        let mut buffer = used.unwrap_or_else(|| {
+            let mut new = BytesMut::with_capacity(ALIGNMENT + self.object_bytes);
+            new.resize(ALIGNMENT, 0);
+            new.advance(new.as_ptr().align_offset(ALIGNMENT));
+            new
+        });
         buffer.clear();
         buffer
     }
@@ -151,26 +157,44 @@ impl Leading {
         writes.try_buffered(VERSION_OBJECTS_MAX).try_collect().boxed().await
     }
 
-    /// Reads the batches of one object. The storage engine verifies them.
+    /// Reads the batches of one object.
     async fn read(&self, partition: &Arc<Partition>, from: Offset, upto: Offset) -> Result<Builder, RemoteError> {
         let (runtime, uploads) = (&self.remote.runtime, &self.remote.uploads);
         let (chunk_bytes, began) = (uploads.object_bytes / CHUNKS_PER_OBJECT, runtime.monotonic());
         let (builder, full) =
             (Builder::new(from, chunk_bytes, uploads.buffer()), uploads.object_bytes - chunk_bytes.min(MARGIN_BYTES));
-        let mut reader = Reader { partition: partition.clone(), builder, upto, max_bytes: chunk_bytes.min(READ_BYTES) };
+        let mut reader =
+            LogReader { partition: partition.clone(), builder, from, upto, max_bytes: chunk_bytes.min(READ_BYTES) };
         while reader.lacks(full) {
             let before = reader.bytes();
             let enough = full.min(before + chunk_bytes);
             // An engine reads from the page cache in its caller's thread, which would delay requests.
             let waiting;
             (waiting, reader) = runtime.background(move || (reader.read_cached(enough), reader)).await;
-            if let Some(read) = waiting? {
+            if let Some(read) = waiting.map_err(|why| self.unreadable(partition, why))? {
                 let read = read.await;
-                reader = runtime.background(move || reader.add(read).map(|()| reader)).await?;
+                let added = runtime.background(move || reader.copy(&read?).map(|()| reader)).await;
+                reader = added.map_err(|why| self.unreadable(partition, why))?;
             }
             uploads.pace(runtime, began, reader.bytes() - before).await;
         }
         Ok(reader.builder)
+    }
+
+    fn unreadable(&self, partition: &Arc<Partition>, why: ReadError) -> RemoteError {
+        match why {
+            ReadError::Deleted | ReadError::Log(WalError::OutOfRange { .. } | WalError::Closed) => {
+                RemoteError::Outdated
+            }
+            // The file may have been truncated during the read.
+            _ if self.check_leads(partition).is_err() => RemoteError::Outdated,
+            _ => {
+                if let ReadError::Log(WalError::Corrupt { offset }) = why {
+                    partition.found_damaged(offset);
+                }
+                RemoteError::Log(with_causes(&why))
+            }
+        }
     }
 
     async fn put(&self, name: Name, content: Bytes) -> Result<(), RemoteError> {
@@ -186,59 +210,4 @@ impl Leading {
             self.remote.runtime.sleep(PAUSE).await;
         }
     }
-}
-
-/// Reads a log into an object.
-struct Reader {
-    partition: Arc<Partition>,
-    builder: Builder,
-    upto: Offset,
-    max_bytes: usize,
-}
-
-impl Reader {
-    fn bytes(&self) -> usize {
-        self.builder.bytes() as usize
-    }
-
-    /// Whether the object is smaller than this, and batches are left.
-    fn lacks(&self, bytes: usize) -> bool {
-        self.bytes() < bytes && self.builder.end() < self.upto
-    }
-
-    /// Reads until the object has this size, or returns a read that waits for the device.
-    fn read_cached(&mut self, bytes: usize) -> Result<Option<Pending<Result<Chunk, WalError>>>, RemoteError> {
-        while self.lacks(bytes) {
-            // Records that were deleted from the local log meanwhile are left out.
-            let from = self.builder.end().max(self.partition.log_state().start);
-            if from >= self.upto {
-                return Err(RemoteError::Outdated);
-            }
-            let mut read =
-                self.partition.read(ReadRange { from, upto: self.upto, max_bytes: self.max_bytes, min_one: true });
-            match (&mut read).now_or_never() {
-                Some(read) => self.add(read)?,
-                None => return Ok(Some(read)),
-            }
-        }
-        Ok(None)
-    }
-
-    fn add(&mut self, read: Result<Chunk, WalError>) -> Result<(), RemoteError> {
-        let (from, batches) = (self.builder.end(), read.map_err(|why| unreadable(&self.partition, why))?.bytes);
-        self.builder.push(&batches).map_err(|why| RemoteError::Log(why.to_string()))?;
-        if self.builder.end() <= from {
-            return Err(RemoteError::Log(format!("it has no batch between the offsets {from} and {}", self.upto)));
-        }
-        Ok(())
-    }
-}
-
-fn unreadable(partition: &Arc<Partition>, why: WalError) -> RemoteError {
-    match &why {
-        WalError::OutOfRange { .. } | WalError::Closed => return RemoteError::Outdated,
-        WalError::Corrupt { offset } => partition.found_damaged(*offset),
-        WalError::Failed(_) | WalError::Full | WalError::Io(_) => {}
-    }
-    RemoteError::Log(with_causes(&why))
 }

@@ -4,6 +4,7 @@
 //! which would compete with the syncs of producers. **No read waits for the cache or fails because of it**: a chunk that was
 //! overwritten or damaged has another checksum, and is downloaded again.
 
+use super::directory::read;
 use bytes::Bytes;
 use chronik_core::crc32c::crc32c;
 use std::collections::VecDeque;
@@ -63,9 +64,8 @@ impl Cache {
         let (position, bytes) =
             state.chunks.get(&id)?.filter(|(position, _)| state.position - position <= self.bytes)?;
         Some(move || {
-            let mut content = vec![0; bytes];
-            File::open(&cache.path).ok()?.read_exact_at(&mut content, position % cache.bytes).ok()?;
-            (crc32c(&content) == crc).then(|| content.into())
+            let start = position % cache.bytes;
+            read(&cache.path, start..start + bytes as u64).ok().filter(|content| crc32c(content) == crc)
         })
     }
 

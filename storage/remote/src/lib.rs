@@ -29,6 +29,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
+use tokio::task::JoinSet;
 
 /// The keys in one response of S3.
 const LISTING_KEYS: usize = 1_000;
@@ -36,6 +37,8 @@ const LISTING_KEYS: usize = 1_000;
 const PROCESSORS_PER_THREAD: usize = 4;
 /// Threads for files. Those that wait for an unreachable file server cannot be stopped.
 const BLOCKING_THREADS_MAX: usize = 32;
+/// Content is handed to a connection in parts of this size. Some kernels run no other thread on the processor during a send.
+const PART_BYTES: usize = 64 << 10;
 /// Errors contain the response of the store, which may be a whole web page.
 const ERROR_BYTES_MAX: usize = 600;
 
@@ -118,6 +121,16 @@ impl Store {
         Path::parse(format!("{}{key}", self.prefix)).map_err(|why| failed(&why))
     }
 
+    /// Runs a job on a thread for files. Dropping the future cancels it, unless it has begun.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let mut task = JoinSet::new();
+        task.spawn_blocking_on(job, &self.handle);
+        outcome(task).await
+    }
+
     /// Runs a request on the threads of the store. Dropping the future cancels it.
     async fn request<T, F>(
         &self,
@@ -128,7 +141,7 @@ impl Store {
         F: Future<Output = object_store::Result<T>> + Send,
     {
         let backend = self.backend.clone();
-        let mut task = tokio::task::JoinSet::new();
+        let mut task = JoinSet::new();
         let work = async move {
             let store = match backend {
                 Backend::Bucket(store) => store,
@@ -137,11 +150,15 @@ impl Store {
             request(store).await.map_err(|why| failed(&why))
         };
         task.spawn_on(work.boxed(), &self.handle);
-        task.join_next()
-            .await
-            .and_then(Result::ok)
-            .unwrap_or_else(|| Err(StoreError::Failed("the request was aborted".into())))
+        outcome(task).await
     }
+}
+
+async fn outcome<T: 'static>(mut task: JoinSet<Result<T, StoreError>>) -> Result<T, StoreError> {
+    task.join_next()
+        .await
+        .and_then(Result::ok)
+        .unwrap_or_else(|| Err(StoreError::Failed("the request was aborted".into())))
 }
 
 /// The message in one line, with the causes that it does not contain.
@@ -167,12 +184,20 @@ fn if_found<T>(outcome: object_store::Result<T>) -> object_store::Result<Option<
 #[async_trait]
 impl RemoteStore for Store {
     async fn put(&self, key: &str, content: Bytes) -> Result<(), StoreError> {
-        let (path, content) = (self.path(key)?, content.into());
+        let path = self.path(key)?;
+        if let Backend::Directory(directory) = self.backend.clone() {
+            return self.blocking(move || directory.put(path.as_ref(), &content)).await;
+        }
+        let content = content.chunks(PART_BYTES).map(|part| content.slice_ref(part)).collect();
         self.request(|store| async move { store.put(&path, content).await.map(drop) }).await
     }
 
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
-        let (path, options) = (self.path(key)?, GetOptions::new().with_range(range));
+        let path = self.path(key)?;
+        if let Backend::Directory(directory) = self.backend.clone() {
+            return self.blocking(move || directory.get(path.as_ref(), range)).await;
+        }
+        let options = GetOptions::new().with_range(range);
         let read = self.request(|store| async move {
             let Some(found) = if_found(store.get_opts(&path, options).await)? else { return Ok(None) };
             found.bytes().await.map(Some)

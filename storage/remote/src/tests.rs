@@ -1,6 +1,7 @@
 use super::credentials::{AWS, AZURE, GOOGLE};
 use super::*;
 use chronik_core::crc32c::crc32c;
+use chronik_core::remote::store::ALIGNMENT;
 use object_store::aws::AmazonS3ConfigKey;
 use object_store::azure::AzureConfigKey;
 use object_store::gcp::GoogleConfigKey;
@@ -41,6 +42,11 @@ async fn a_directory_keeps_the_contract_and_is_never_created() {
         (store.get("a/1", Some(2..5)).await, store.get("a/4", None).await),
         (Ok("cde".into()), Err(StoreError::NotFound))
     );
+    assert_eq!(
+        store.get("a/1", Some(4..9)).await,
+        Ok("ef".into()),
+        "the caller finds a truncated object by its checksum"
+    );
     for (name, time) in [("a/old#1", SystemTime::UNIX_EPOCH), ("a/new#1", SystemTime::now())] {
         fs::File::create(root.join(name)).and_then(|file| file.set_modified(time)).expect("an unfinished write");
     }
@@ -48,6 +54,21 @@ async fn a_directory_keeps_the_contract_and_is_never_created() {
     assert_eq!(["a/old#1", "a/new#1"].map(|name| root.join(name).exists()), [false, true]);
     assert_eq!((store.delete("ab/1").await, store.delete("ab/1").await), (Ok(()), Ok(())));
     assert_eq!((store.list("ab", None).await, root.join("ab").exists()), (Ok(Listing::default()), false));
+}
+
+#[tokio::test]
+async fn a_directory_takes_content_of_any_alignment_beside_an_unfinished_write() {
+    let home = tempfile::tempdir().expect("a directory");
+    let store = open(&options(&format!("file://{}", home.path().display()), &[])).expect("valid");
+    let all: Bytes = (0..5_000_000_u32).map(|number| (number % 251) as u8).collect();
+    let aligned = all.as_ptr().align_offset(ALIGNMENT);
+    fs::write(home.path().join("key#1"), "other").expect("written");
+    for (skipped, bytes) in [(0, 4_500_000), (1, 4_500_000), (0, ALIGNMENT), (0, ALIGNMENT - 1), (0, 0)] {
+        let content = all.slice(aligned + skipped..).slice(..bytes);
+        store.put("key", content.clone()).await.expect("written");
+        assert!(store.get("key", None).await == Ok(content), "{bytes} bytes after {skipped}");
+    }
+    assert_eq!(fs::read(home.path().join("key#1")).expect("it stays"), b"other");
 }
 
 #[test]

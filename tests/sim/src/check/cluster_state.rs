@@ -160,6 +160,15 @@ impl ClusterState {
                 self.happened.push("log opened");
                 let registered = self.image.as_ref().and_then(|image| image.broker(replica.node));
                 let opened_under = registered.map(|broker| broker.epoch);
+                // A trim that has failed leaves its batches, all of which were committed.
+                let trimmed_to = self.known(replica).content.start.min(*end);
+                let committed = self.histories.get(&replica.log).zip(*unreadable_from).map(|(history, from)| {
+                    history
+                        .batches
+                        .range(..trimmed_to)
+                        .filter(move |batch| from < batch.next && batch.next <= trimmed_to)
+                });
+                let untrimmed: Vec<_> = committed.into_iter().flatten().copied().collect();
                 let known = self.known(replica);
                 known.opened_under = opened_under;
                 let before = std::mem::take(&mut known.content);
@@ -174,7 +183,7 @@ impl ClusterState {
                 // Unreadable records must be assumed to exist.
                 if let Some(from) = unreadable_from {
                     let there = before.between(*from, *end).filter(|batch| batch.next <= *end);
-                    known.content.batches.extend(there.copied());
+                    known.content.batches.extend(untrimmed.iter().chain(there).copied());
                     self.happened.push("damage found at the start");
                 }
                 let known = self.known(replica);
@@ -527,6 +536,15 @@ mod tests {
         let unreadable = opened(2, 3, Vec::new(), Some(Offset(2)));
         learn(&mut cluster, [Fact::Appended { replica: REPLICA, run }, leads(0, 3), trimmed, unreadable]);
         assert_eq!(cluster.content(&REPLICA).and_then(|content| content.at(Offset(2))), Some(&run));
+    }
+
+    #[test]
+    fn a_log_that_cannot_be_read_keeps_the_batches_of_a_failed_trim() {
+        let (runs, mut cluster) = ([0, 1, 2].map(|base| batch(base, base + 1, false)), ClusterState::default());
+        learn(&mut cluster, runs.map(|run| Fact::Appended { replica: REPLICA, run }));
+        let trimmed = Fact::Trimmed { replica: REPLICA, start: Offset(2) };
+        learn(&mut cluster, [leads(0, 3), trimmed, opened(1, 3, Vec::new(), Some(Offset(1)))]);
+        assert_eq!(runs.map(|run| cluster.content(&REPLICA).is_some_and(|it| it.has(&run))), [false, true, true]);
     }
 
     #[test]

@@ -30,7 +30,7 @@ impl MetricsSource for MockBroker {
         };
         let lag = PartitionLag { topic: "orders".into(), partition: 0, committed: 40, lag: 2 };
         Snapshot {
-            remote: None,
+            remote: Default::default(),
             kept_bytes: 0,
             second_logs: Vec::new(),
             partitions: vec![partition(0, 42), partition(1, 7)],

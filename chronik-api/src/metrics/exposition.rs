@@ -105,7 +105,7 @@ impl Collector for Scrape {
         self.cluster(&mut families)?;
         self.certificates(&mut families)?;
         self.groups(&mut families)?;
-        remote::encode(self.snapshot.remote.as_ref().unwrap_or(&Default::default()), &mut families)?;
+        remote::encode(&self.snapshot.remote, &mut families)?;
         shares::encode(&self.snapshot.shares, &mut families)?;
         self.transactions(&mut families)
     }

@@ -65,7 +65,7 @@ impl Page {
             nodes: nodes(snapshot).filter(|(id, _)| image.broker(*id).is_some()).collect(),
             groups: groups(snapshot, history),
             compactions: compactions(broker),
-            remote: broker.remote.sample().unwrap_or_default().facts(),
+            remote: broker.remote.sample().facts(),
             certificates: self.observed.certificates(now).into_iter().map(certificate).collect(),
             oldest_transaction: millis(broker.transactions.sample().oldest_ms),
             transaction_max: transactions.max_timeout_ms.duration(),

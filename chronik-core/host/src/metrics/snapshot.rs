@@ -26,7 +26,7 @@ pub struct Snapshot {
     pub kept_bytes: u64,
     /// The number of shadows and copies of moves in each phase.
     pub second_logs: Vec<(&'static str, usize)>,
-    pub remote: Option<super::RemoteSample>,
+    pub remote: super::RemoteSample,
     pub throttles: Vec<ThrottleSample>,
     /// `None` for a single broker.
     pub cluster: Option<ClusterSample>,

@@ -112,8 +112,7 @@ fn counts(activity: Activity, failure: &Failure, now: Monotonic) -> bool {
 }
 
 impl Remote {
-    /// `None` if this node has no store and needs none.
-    pub fn sample(&self) -> Option<RemoteSample> {
+    pub fn sample(&self) -> RemoteSample {
         let (image, now) = (self.metadata.image(), self.runtime.monotonic());
         let partitions = self.led(&image).filter_map(|(log, _)| {
             let replica = self.partitions.get(log.topic, log.partition)?;
@@ -146,17 +145,17 @@ impl Remote {
                     .insert(*activity, RemoteFailure { activity: activity.name(), lasts, why: failure.why.clone() });
             }
         }
-        (self.objects.has_store() || !partitions.is_empty() || !failures.is_empty()).then(|| RemoteSample {
+        RemoteSample {
             requests: self.objects.samples().to_vec(),
             partitions,
             failures: failures.into_values().collect(),
             erased_topics: image.erased_remote_topics().count(),
-        })
+        }
     }
 
     /// [`Remote::sample`] for clients: one value for the node, and one for each partition that it leads.
     pub fn report(&self) -> Vec<Value> {
-        let RemoteSample { partitions, failures, erased_topics, .. } = self.sample().unwrap_or_default();
+        let RemoteSample { partitions, failures, erased_topics, .. } = self.sample();
         let failure =
             |it: RemoteFailure| json!({ "activity": it.activity, "seconds": it.lasts.as_secs(), "why": it.why });
         let node = json!({

@@ -31,6 +31,9 @@ const TICK: Duration = Duration::from_millis(100);
 /// The time in which the objects of all topics must be deleted at the end.
 const PURGED_WITHIN: Duration = Duration::from_secs(120);
 
+/// With the time between two looks at the store, less than the two time-outs for which brokers expect late writes.
+const LAST_WRITE_AFTER: Duration = Duration::from_millis(1_200);
+
 /// The object store of a run, and how nodes use it.
 #[derive(Clone, Debug)]
 pub struct Tiers {
@@ -138,7 +141,7 @@ impl Simulation {
 
     /// Describes a sealed segment that is not uploaded.
     pub(crate) fn uploads_lack(&self) -> Option<String> {
-        let samples = self.running().into_iter().filter_map(|node| node.broker()?.remote.sample());
+        let samples = self.running().into_iter().filter_map(|node| Some(node.broker()?.remote.sample()));
         samples
             .flat_map(|sample| sample.partitions)
             .find(|it| it.lag_segments > 0)
@@ -193,9 +196,16 @@ impl Simulation {
             )
         };
         let until = self.sim.elapsed() + PURGED_WITHIN;
+        let model = || lock(&self.scenario.node.tiers.model);
+        // A repeated write of one object arrives after its deletion.
+        let mut late = model().objects.keys().rfind(|key| key.contains("/records/")).cloned();
         loop {
+            if let Some(key) = late.take_if(|key| !model().objects.contains_key(key)) {
+                self.sim.sleep(SIMULATION, LAST_WRITE_AFTER).await;
+                model().change(key, Some(Bytes::new()));
+            }
             // The check of a node that was removed meanwhile belongs to no topic.
-            let left = lock(&self.scenario.node.tiers.model).objects.keys().find(|key| !key.contains(CHECK)).cloned();
+            let left = model().objects.keys().find(|key| !key.contains(CHECK)).cloned();
             let topic: Option<TopicId> = self.image().and_then(|image| Some(image.pointers().next()?.0.topic));
             if left.is_none() && topic.is_none() {
                 return Ok(());

@@ -68,7 +68,7 @@ impl Model {
         }
     }
 
-    fn change(&mut self, key: String, content: Option<Bytes>) {
+    pub fn change(&mut self, key: String, content: Option<Bytes>) {
         self.happened.push(if content.is_some() { "object written" } else { "object deleted" });
         match content {
             Some(content) => drop(self.objects.insert(key.clone(), content)),

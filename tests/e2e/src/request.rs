@@ -24,8 +24,10 @@ impl Connection {
         self.0.write_all(&encode_request(request, version, 1, Some("test")).concat()).expect("sent");
         let mut length = [0; 4];
         self.0.read_exact(&mut length).expect("an answer");
-        let mut body = vec![0; i32::from_be_bytes(length) as usize];
-        self.0.read_exact(&mut body).expect("all of it");
+        let length = u32::from_be_bytes(length);
+        let mut body = Vec::with_capacity(length as usize);
+        let read = (&self.0).take(length.into()).read_to_end(&mut body).expect("its body");
+        assert_eq!(read, length as usize, "the connection ends inside the answer");
         decode_response::<R>(body.into(), version).expect("it can be read").1
     }
 }

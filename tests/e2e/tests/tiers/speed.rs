@@ -1,7 +1,7 @@
 //! Measures one broker beside its store. Each round compares a topic that is only in the store with one that is only local.
 
 use crate::records::{self, PARTITIONS};
-use crate::store::Store;
+use crate::store::{Store, evict};
 use crate::{run, until_all};
 use bytes::Bytes;
 use chronik_core::batch::{self, Builder, RecordOut};
@@ -21,7 +21,7 @@ const ROUND_MB: u64 = 500;
 /// The rate of producers, and that of the other consumer while latencies are measured.
 const WRITE_MB_PER_SECOND: u64 = 100;
 const READ_MB_PER_SECOND: f64 = 50.0;
-const LATENCY_SPAN: Duration = Duration::from_secs(3);
+const LATENCY_SPAN: Duration = Duration::from_secs(5);
 /// Whole objects that are downloaded at the same time.
 const DIRECT_REQUESTS: usize = 4;
 const VERSION: i16 = 12;
@@ -85,16 +85,16 @@ fn metric(cluster: &Cluster, name: &str) -> Option<f64> {
     cluster.http(1, "/metrics")?.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
 }
 
-/// Uploads the local topic while nothing else happens. Returns the share of a processor for 100 MB/s, in percent.
-fn upload_cost(cluster: &Cluster) -> f64 {
+/// Uploads a topic while nothing else happens. Returns the share of a processor for 100 MB/s, in percent.
+fn upload_cost(cluster: &Cluster, topic: &str) -> f64 {
     let seconds = || metric(cluster, "process_cpu_seconds_total").expect("processor time");
+    let bytes = |name| metric(cluster, &format!("chronik_remote_{name}_bytes{{topic=\"{topic}\"}}"));
     let before = seconds();
-    run(cluster, "topic configure local remote.storage.enable=true");
-    while metric(cluster, "chronik_remote_copy_lag_bytes{topic=\"local\"}") != Some(0.0) {
+    run(cluster, &format!("topic configure {topic} remote.storage.enable=true"));
+    while bytes("copy_lag") != Some(0.0) {
         thread::sleep(Duration::from_secs(1));
     }
-    let megabytes = metric(cluster, "chronik_remote_log_size_bytes{topic=\"local\"}").expect("a size") / 1e6;
-    (seconds() - before) / megabytes * 100.0 * 100.0
+    (seconds() - before) / (bytes("log_size").expect("a size") / 1e6) * 100.0 * 100.0
 }
 
 fn measure(name: &str, store: &Store) {
@@ -113,41 +113,48 @@ fn measure(name: &str, store: &Store) {
             "topic create {TOPIC} --partitions 3 --config remote.storage.enable=true --config local.retention.bytes=1"
         ),
     );
-    ["topic create local --partitions 3", "topic create hot"].into_iter().for_each(|line| drop(run(&cluster, line)));
+    run(&cluster, "topic create hot");
     let (address, count, mut results) = (cluster.bootstrap(), records::count(ROUND_MB), BTreeMap::<_, Vec<f64>>::new());
     let seconds = Duration::from_secs(ROUND_MB / WRITE_MB_PER_SECOND);
     for round in 0..=number("CHRONIK_TIERS_ROUNDS", 5).cast_signed() {
         let mut note =
             |what: &'static str, value| results.entry(what).or_default().extend((round > 0).then_some(value));
-        let old = store.keys("/records/");
-        for (topic, what) in
-            [("local", "hot p99 in ms, writes to the local topic"), (TOPIC, "hot p99 in ms, writes with uploads")]
-        {
+        let write = |topic: &str, offsets| {
             let config = workload::client(&cluster);
-            note(
-                what,
-                hot_p99(&address, || records::write(config, topic, round * count..(round + 1) * count, seconds)),
-            );
-        }
+            hot_p99(&address, || records::write(config, topic, offsets, seconds))
+        };
+        let read = |topic: &str, offsets| {
+            hot_p99(&address, || _ = consume(&address, topic, offsets, READ_MB_PER_SECOND, LATENCY_SPAN))
+        };
+        let local = &format!("local-{round}");
+        run(&cluster, &format!("topic create {local} --partitions 3"));
+        note("hot p99 in ms, writes to the local topic", write(local, 0..count));
+        note("hot p99 in ms, reads of the local topic", read(local, 0..count));
+        note("uploads of 100 MB/s in % of a processor", upload_cost(&cluster, local));
+
+        let old = store.keys("/records/");
+        note("hot p99 in ms, writes with uploads", write(TOPIC, round * count..(round + 1) * count));
         until_all(&cluster, "lag_bytes", |bytes| bytes == 0);
         let end = until_all(&cluster, "remote_end", |_| true).into_iter().min().expect("partitions");
         until_all(&cluster, "local_start", |start| start >= end);
+        store.evict();
         let (keys, began) = (store.keys("/records/").into_iter().filter(|key| !old.contains(key)), Instant::now());
         let sizes = stream::iter(keys).map(async |key| store.client.get(&key, None).await.expect("read").len());
         let bytes: usize = block_on(sizes.buffer_unordered(DIRECT_REQUESTS).collect::<Vec<_>>()).iter().sum();
         let (direct, offsets) = (bytes as f64 / 1e6 / began.elapsed().as_secs_f64(), (end - count).max(0)..end);
+        store.evict();
         let cold = consume(&address, TOPIC, offsets.clone(), f64::MAX, Duration::MAX);
         [("MB/s from the store directly", direct), ("MB/s through the broker", cold), ("MB/s, ratio", cold / direct)]
             .into_iter()
             .for_each(|(what, value)| note(what, value));
-        let beside = |topic| {
-            hot_p99(&address, || _ = consume(&address, topic, offsets.clone(), READ_MB_PER_SECOND, LATENCY_SPAN))
-        };
-        note("hot p99 in ms, reads of a store that is away", store.away(|| beside(TOPIC)));
-        note("hot p99 in ms, reads of the local topic", beside("local"));
-        note("hot p99 in ms, reads of the store", beside(TOPIC));
+        note("hot p99 in ms, reads of a store that is away", store.away(|| read(TOPIC, offsets.clone())));
+        note("hot p99 in ms, reads of the store", read(TOPIC, offsets));
     }
-    println!("{name}: uploads of 100 MB/s in % of a processor: {:.1}", upload_cost(&cluster));
+    // The records of a backlog are no longer in the page cache.
+    run(&cluster, "topic create backlog --partitions 3");
+    records::write(workload::client(&cluster), "backlog", 0..2 * count, Duration::ZERO);
+    evict(&cluster.data(1));
+    results.insert("uploads of a backlog in % of a processor", vec![upload_cost(&cluster, "backlog")]);
     for (what, mut values) in results {
         values.sort_by(f64::total_cmp);
         println!(

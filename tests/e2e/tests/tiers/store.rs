@@ -8,6 +8,7 @@ use futures::executor::block_on;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::fs;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,6 +20,16 @@ pub struct Process(pub Child);
 impl Drop for Process {
     fn drop(&mut self) {
         let _ = (self.0.kill(), self.0.wait());
+    }
+}
+
+/// Removes the files below this path from the page cache.
+pub fn evict(path: &Path) {
+    if let Ok(entries) = fs::read_dir(path) {
+        entries.flatten().for_each(|entry| evict(&entry.path()));
+    } else if let Ok(file) = fs::File::open(path) {
+        file.sync_data().expect("synced");
+        rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).expect("accepted");
     }
 }
 
@@ -111,6 +122,11 @@ impl Store {
                 Command::new("chrt").args(["--all-tasks", "--idle", "--pid", "0", &server.0.id().to_string()]).status();
             assert!(idle.expect("chrt runs").success());
         }
+    }
+
+    /// Makes the next reads of a directory use its device. A server keeps its cache.
+    pub fn evict(&self) {
+        evict(&self.home.path().join("volume"));
     }
 
     /// While `act` runs, the server answers nothing, or the directory is gone.

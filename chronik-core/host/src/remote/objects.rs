@@ -113,6 +113,20 @@ impl Objects {
         Ok(())
     }
 
+    /// Deletes all objects that are listed below a folder. Returns whether there were any.
+    pub(super) async fn delete_folder(&self, folder: &str) -> Result<bool, RemoteError> {
+        let mut last = None;
+        loop {
+            // A listing may still have deleted keys, so the next one begins after them.
+            let Listing { mut keys, has_more } = self.list(folder, last.as_deref()).await?;
+            self.delete(&keys).await?;
+            if !has_more || keys.is_empty() {
+                return Ok(last.is_some() || !keys.is_empty());
+            }
+            last = keys.pop();
+        }
+    }
+
     pub(super) async fn list(&self, folder: &str, after: Option<&str>) -> Result<Listing, RemoteError> {
         let (folder, after) = (self.full(folder), after.map(|key| self.full(key)));
         let listing = self.request(&self.list, &folder, self.store()?.list(&folder, after.as_deref())).await?;
@@ -190,4 +204,54 @@ pub struct Place {
     pub object: Name,
     pub footer: Arc<Footer>,
     pub chunk: ChunkInfo,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::clock::Clock;
+    use crate::runtime::lock;
+    use std::sync::Mutex;
+
+    /// Lists two keys at a time, also those that were deleted.
+    struct Lagging {
+        listed: Vec<String>,
+        deleted: Mutex<Vec<String>>,
+    }
+
+    #[async_trait::async_trait]
+    impl RemoteStore for Lagging {
+        async fn put(&self, key: &str, _: Bytes) -> Result<(), StoreError> {
+            panic!("{key} is written")
+        }
+
+        async fn get(&self, key: &str, _: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+            panic!("{key} is read")
+        }
+
+        async fn delete(&self, key: &str) -> Result<(), StoreError> {
+            let mut deleted = lock(&self.deleted);
+            assert!(!deleted.iter().any(|it| it == key), "{key} is deleted again");
+            deleted.push(key.to_owned());
+            Ok(())
+        }
+
+        async fn list(&self, folder: &str, after: Option<&str>) -> Result<Listing, StoreError> {
+            let all = self.listed.iter().filter(|key| key.starts_with(folder) && Some(key.as_str()) > after);
+            let keys: Vec<_> = all.take(2).cloned().collect();
+            Ok(Listing { has_more: keys.len() == 2, keys })
+        }
+    }
+
+    #[tokio::test]
+    async fn one_call_deletes_all_listings_of_a_folder() {
+        for count in 0..6 {
+            let listed = (0..count).map(|nth| format!("cluster/folder/{nth}")).collect();
+            let store = Arc::new(Lagging { listed, deleted: Mutex::default() });
+            let runtime = Runtime::tokio_without_writes(Clock::start());
+            let objects = Objects::new(Some(store.clone()), "cluster", &Default::default(), runtime);
+            assert_eq!(objects.delete_folder("folder").await, Ok(count > 0));
+            assert_eq!(*lock(&store.deleted), store.listed);
+        }
+    }
 }

@@ -103,7 +103,7 @@ pub(super) async fn purge(remote: &Remote) {
             if empty.get(&topic).is_some_and(|again| remote.runtime.monotonic() < *again) {
                 continue;
             }
-            match delete_some(remote, topic).await {
+            match delete_all(remote, topic).await {
                 Ok(true) => drop(empty.remove(&topic)),
                 Ok(false) if empty.contains_key(&topic) => {
                     let removed =
@@ -121,11 +121,10 @@ pub(super) async fn purge(remote: &Remote) {
     }
 }
 
-/// Deletes one listing of the topic's objects. Returns whether there were any. The last topic takes the state with it.
-async fn delete_some(remote: &Remote, topic: TopicId) -> Result<bool, RemoteError> {
-    let mut keys = remote.objects.list(&keys::topic_folder(topic), None).await?.keys;
-    if keys.is_empty() && !remote.metadata.image().has_remote_topics() {
-        keys = remote.objects.list(keys::STATE, None).await?.keys;
+/// Deletes the topic's objects. Returns whether there were any. The state is deleted after those of the last topic.
+async fn delete_all(remote: &Remote, topic: TopicId) -> Result<bool, RemoteError> {
+    if remote.objects.delete_folder(&keys::topic_folder(topic)).await? {
+        return Ok(true);
     }
-    remote.objects.delete(&keys).await.map(|()| !keys.is_empty())
+    Ok(!remote.metadata.image().has_remote_topics() && remote.objects.delete_folder(keys::STATE).await?)
 }

@@ -218,6 +218,7 @@ async fn damage_is_not_served_and_a_lost_manifest_can_be_given_up() {
 
 #[tokio::test]
 async fn a_record_that_is_damaged_after_its_verification_is_not_uploaded() {
+    warnings();
     let mut test = Test::new().await;
     test.client.alter_topic("t", "local.retention.bytes", "-2").await;
     test.client.alter_topic("t", "remote.log.copy.disable", "true").await;
@@ -234,6 +235,7 @@ async fn a_record_that_is_damaged_after_its_verification_is_not_uploaded() {
     until("the upload fails", async || !test.broker.metrics().await.contains("chronik_remote_failing_seconds 0\n"))
         .await;
     assert_eq!(test.offset(LATEST_TIERED).await, -1);
+    assert!(warnings().contains("t-0: the local batch at offset 2 is damaged"), "{}", warnings());
     test.delete_records(3).await;
     until("the rest is uploaded", async || test.offset(LATEST_TIERED).await >= 7).await;
     test.broker.stop().await;

@@ -80,8 +80,9 @@ impl Builder {
     }
 
     /// Verifies the appended batches, which must lie within `offsets`, and adds them to one chunk. An engine may trust its
-    /// cached bytes, but this copy will replace all replicas. The builder is unusable after an error.
-    pub fn add(&mut self, offsets: Range<Offset>) -> Result<(), Damage> {
+    /// cached bytes, but this copy will replace all replicas. The error is the offset after the last intact batch. The builder
+    /// is unusable after it.
+    pub fn add(&mut self, offsets: Range<Offset>) -> Result<(), Offset> {
         let (base, position) = (self.end(), self.bytes());
         let (mut rest, mut next) = (&self.content[position as usize..], offsets.start);
         let open = self.chunks.pop_if(|last| last.bytes as usize + rest.len() <= self.chunk_bytes);
@@ -89,12 +90,12 @@ impl Builder {
             open.unwrap_or(ChunkInfo { base, end: base, max_timestamp: Timestamp::NONE, position, bytes: 0, crc: 0 });
         (chunk.bytes, chunk.crc) = (chunk.bytes + rest.len() as u64, crc32c_append(chunk.crc, rest));
         while !rest.is_empty() {
-            let header = Header::parse(rest).map_err(|_| Damage::Mismatch)?;
-            if header.checksum(&rest[HEADER_BYTES..header.size_bytes()]) != header.crc {
-                return Err(Damage::Checksum);
-            }
-            if !(next..offsets.end).contains(&header.base_offset) || header.next_offset() > offsets.end {
-                return Err(Damage::Mismatch);
+            let header = Header::parse(rest).map_err(|_| next)?;
+            if header.checksum(&rest[HEADER_BYTES..header.size_bytes()]) != header.crc
+                || !(next..offsets.end).contains(&header.base_offset)
+                || header.next_offset() > offsets.end
+            {
+                return Err(next);
             }
             (rest, next) = (&rest[header.size_bytes()..], header.next_offset());
             (chunk.end, chunk.max_timestamp) = (next, chunk.max_timestamp.max(header.max_timestamp));

@@ -70,7 +70,12 @@ fn an_object_takes_no_damaged_batch() {
             let mut builder = Builder::new(Offset(3), 250, Default::default());
             builder.buffer().extend_from_slice(&intact);
             builder.buffer()[at] ^= bits;
-            assert_eq!(builder.add(Offset(3)..Offset(7)).is_ok(), bits == 0, "bits {bits} of byte {at}");
+            let added = builder.add(Offset(3)..Offset(7));
+            assert_eq!(added.is_ok(), bits == 0, "bits {bits} of byte {at}");
+            // A wrong base offset may only show in the next batch.
+            if bits != 0 && at != 7 {
+                assert_eq!(added, Err(Offset(if at < 77 { 3 } else { 5 })), "bits {bits} of byte {at}");
+            }
         }
     }
 }

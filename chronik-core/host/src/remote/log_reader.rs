@@ -75,7 +75,7 @@ impl LogReader {
         match self.builder.add(offsets) {
             // The space of deleted records reads as zeros.
             Err(_) if self.partition.log_state().start > self.from => Err(ReadError::Deleted),
-            Err(_) => Err(WalError::Corrupt { offset: self.from }.into()),
+            Err(offset) => Err(WalError::Corrupt { offset }.into()),
             Ok(()) if self.builder.end() <= before => Err(ReadError::NoBatch(before, self.upto)),
             Ok(()) => Ok(()),
         }

@@ -23,7 +23,7 @@ use crate::metadata::MetadataLog;
 use crate::partitions::PartitionTable;
 use crate::runtime::{Runtime, TaskHandle};
 use chronik_config::Config;
-use chronik_core::ids::{LeaderEpoch, LogId};
+use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::remote::{self, Commit};
 use chronik_core::metadata::requests::{Answer, Request};
@@ -58,6 +58,10 @@ pub enum RemoteError {
     Damaged { key: String, why: Damage },
     #[error("the local log cannot be read: {0}")]
     Log(String),
+    #[error(
+        "the local batch at offset {0} is damaged. If no other replica takes over, run `chronik topic delete-records` past this batch"
+    )]
+    DamagedLog(Offset),
     /// The commit may still take effect.
     #[error("the metadata cannot be changed: {0}")]
     Metadata(String),

@@ -188,12 +188,11 @@ impl Leading {
             }
             // The file may have been truncated during the read.
             _ if self.check_leads(partition).is_err() => RemoteError::Outdated,
-            _ => {
-                if let ReadError::Log(WalError::Corrupt { offset }) = why {
-                    partition.found_damaged(offset);
-                }
-                RemoteError::Log(with_causes(&why))
+            ReadError::Log(WalError::Corrupt { offset }) => {
+                partition.found_damaged(offset);
+                RemoteError::DamagedLog(offset)
             }
+            _ => RemoteError::Log(with_causes(&why)),
         }
     }
 

@@ -220,9 +220,13 @@ fn restore(cluster: &mut Cluster, store: &Store, end: i64) {
     records::read(workload::client(cluster), TOPIC, ends);
 }
 
+fn start(store: &Store, further: &[&str]) -> Cluster {
+    let of_store: Vec<_> = store.settings.iter().map(String::as_str).collect();
+    Cluster::start(3, &[&of_store, SETTINGS, further].concat())
+}
+
 fn the_life_of_a_topic(store: &Store, with_tools: bool) {
-    let settings: Vec<_> = store.settings.iter().map(String::as_str).chain(SETTINGS.iter().copied()).collect();
-    let mut cluster = Cluster::start(3, &settings);
+    let mut cluster = start(store, &[]);
     let end = survive_faults(&mut cluster, store);
     until_all(&cluster, "lag_bytes", |bytes| bytes == 0);
     if with_tools {
@@ -232,6 +236,27 @@ fn the_life_of_a_topic(store: &Store, with_tools: bool) {
     restore(&mut cluster, store, end);
     run(&cluster, &format!("topic delete {TOPIC} --now"));
     cluster.wait("no object is left", |_| store.keys("").is_empty());
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn records_survive_damage_on_the_leader_before_their_upload() {
+    let store = Store::directory();
+    let mut cluster = start(&store, &["topics.retention_check_interval_ms=500"]);
+    let configs = "--config remote.storage.enable=true --config remote.log.copy.disable=true";
+    run(&cluster, &format!("topic create {TOPIC} --partitions 3 --replication-factor 3 {configs}"));
+    let end = records::count(3);
+    records::write(workload::client(&cluster), TOPIC, 0..end, Duration::ZERO);
+    // The records must come from files. The engine verifies them at their first read, and trusts them afterwards.
+    cluster.kill_all_and_restart();
+    cluster.wait("all replicas are in sync", Cluster::is_whole);
+    records::read(workload::client(&cluster), TOPIC, [end; _]);
+    let leader = leaders(&cluster)[&0];
+    records::damage(&cluster.data(leader).join("logs"), end / 2);
+    run(&cluster, &format!("topic configure {TOPIC} remote.log.copy.disable=false local.retention.bytes=0"));
+    until_all(&cluster, "local_start", |start| start == end);
+    assert!(cluster.log(leader).contains("is damaged at offset"), "{}", cluster.log(leader));
+    records::read(workload::client(&cluster), TOPIC, [end; _]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Writes and reads a topic whose values begin and end with their offsets.
 
-use crate::store::Process;
+use crate::store::{Process, files};
 use chronik_e2e::client;
 use chronik_e2e::cluster::TIMEOUT;
 use rdkafka::config::ClientConfig;
@@ -9,7 +9,10 @@ use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::message::Message;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
+use std::fs;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -30,6 +33,18 @@ fn random_value() -> Vec<u8> {
 fn number(value: &mut [u8], offset: i64) -> &[u8] {
     [0, VALUE_BYTES - 8].into_iter().for_each(|at| value[at..at + 8].copy_from_slice(&offset.to_be_bytes()));
     value
+}
+
+/// Changes a byte of the record at this offset, in all files below a directory.
+pub fn damage(directory: &Path, offset: i64) {
+    let mut value = random_value();
+    let beginning = &number(&mut value, offset)[..16];
+    for path in files(directory) {
+        if let Some(at) = fs::read(&path).unwrap_or_default().windows(16).position(|bytes| bytes == beginning) {
+            let file = fs::File::options().write(true).open(path).expect("a segment");
+            file.write_all_at(&[!beginning[8]], at as u64 + 8).expect("written");
+        }
+    }
 }
 
 /// Writes these offsets of each partition, evenly within this time if the brokers allow it.

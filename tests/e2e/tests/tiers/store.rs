@@ -8,7 +8,7 @@ use futures::executor::block_on;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,11 +23,15 @@ impl Drop for Process {
     }
 }
 
-/// Removes the files below this path from the page cache.
-pub fn evict(path: &Path) {
-    if let Ok(entries) = fs::read_dir(path) {
-        entries.flatten().for_each(|entry| evict(&entry.path()));
-    } else if let Ok(file) = fs::File::open(path) {
+/// The files below a directory, at any depth.
+pub fn files(directory: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+}
+
+/// Removes the files below a directory from the page cache.
+pub fn evict(directory: &Path) {
+    for file in files(directory).iter().flat_map(fs::File::open) {
         file.sync_data().expect("synced");
         rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).expect("accepted");
     }

@@ -98,7 +98,6 @@ fn upload_cost(cluster: &Cluster, topic: &str) -> f64 {
 }
 
 fn measure(name: &str, store: &Store) {
-    store.yield_processors();
     let settings = store.settings.iter().map(String::as_str);
     let others = [
         "remote.cache_bytes=0",
@@ -129,7 +128,7 @@ fn measure(name: &str, store: &Store) {
         let local = &format!("local-{round}");
         run(&cluster, &format!("topic create {local} --partitions 3"));
         note("hot p99 in ms, writes to the local topic", write(local, 0..count));
-        note("hot p99 in ms, reads of the local topic", read(local, 0..count));
+        let first = read(local, 0..count);
         note("uploads of 100 MB/s in % of a processor", upload_cost(&cluster, local));
 
         let old = store.keys("/records/");
@@ -148,7 +147,11 @@ fn measure(name: &str, store: &Store) {
             .into_iter()
             .for_each(|(what, value)| note(what, value));
         note("hot p99 in ms, reads of a store that is away", store.away(|| read(TOPIC, offsets.clone())));
-        note("hot p99 in ms, reads of the store", read(TOPIC, offsets));
+        let (remote, second) = (read(TOPIC, offsets), read(local, 0..count));
+        note("hot p99 in ms, reads of the store", remote);
+        note("hot p99 in ms, reads of the local topic", second);
+        note("hot p99 in ms, the store minus the local topic", remote - second);
+        note("hot p99 in ms, noise: the local topic minus its repetition", first - second);
     }
     // The records of a backlog are no longer in the page cache.
     run(&cluster, "topic create backlog --partitions 3");
@@ -169,7 +172,7 @@ fn measure(name: &str, store: &Store) {
 #[test]
 #[ignore = "a measurement: see chronik-api/docs/tiered-storage.md"]
 fn with_s3() {
-    Store::s3().iter().for_each(|store| measure("S3", store));
+    Store::s3().iter().for_each(|store| store.apart(|| measure("S3", store)));
 }
 
 #[test]

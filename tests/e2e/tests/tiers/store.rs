@@ -5,7 +5,9 @@ use chronik_e2e::broker::free_port;
 use chronik_e2e::client::{self, TIMEOUT};
 use chronik_storage_remote::{Credentials, Options};
 use futures::executor::block_on;
+use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,6 +36,17 @@ pub fn evict(directory: &Path) {
     for file in files(directory).iter().flat_map(fs::File::open) {
         file.sync_data().expect("synced");
         rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).expect("accepted");
+    }
+}
+
+/// Lets all threads of a process run only on these processors.
+fn confine(process: u32, processors: &[usize]) {
+    let mut set = CpuSet::new();
+    processors.iter().for_each(|processor| set.set(*processor));
+    for thread in fs::read_dir(format!("/proc/{process}/task")).expect("it runs").flatten() {
+        let id = thread.file_name().to_string_lossy().parse().expect("a number");
+        let outcome = sched_setaffinity(Pid::from_raw(id), &set);
+        assert!(matches!(outcome, Ok(()) | Err(Errno::SRCH)), "{outcome:?}");
     }
 }
 
@@ -119,13 +132,17 @@ impl Store {
         Self { server, home, client: chronik_storage_remote::open(&options).expect("valid"), settings }
     }
 
-    /// Lets the server use only processor time that is left over, as if it had a machine of its own.
-    pub fn yield_processors(&self) {
-        if let Some(server) = &self.server {
-            let idle =
-                Command::new("chrt").args(["--all-tasks", "--idle", "--pid", "0", &server.0.id().to_string()]).status();
-            assert!(idle.expect("chrt runs").success());
-        }
+    /// While `act` runs, the server has half of the processors, as if it had a machine of its own. This process and the
+    /// processes that it starts have the others.
+    pub fn apart(&self, act: impl FnOnce()) {
+        let all = sched_getaffinity(None).expect("known");
+        let all: Vec<_> = (0..CpuSet::MAX_CPU).filter(|processor| all.is_set(*processor)).collect();
+        let Some(server) = self.server.as_ref().filter(|_| all.len() > 1) else { return act() };
+        let (own, others) = all.split_at(all.len() / 2);
+        confine(server.0.id(), others);
+        confine(std::process::id(), own);
+        act();
+        confine(std::process::id(), &all);
     }
 
     /// Makes the next reads of a directory use its device. A server keeps its cache.

@@ -124,12 +124,12 @@ impl ReplicaManager {
             }
         }
         self.partitions.keep(kept, self.is_alone).await;
-        self.delete_logs(topic, moved).await;
+        self.delete_logs(&topic.name, &topic.config.storage, moved).await;
     }
 
     /// Deletes the logs of a topic whose deletion is final, and what the coordinators know of it.
     async fn delete(&self, image: &Image, topic: &Topic) {
-        self.delete_logs(topic, logs(topic).collect()).await;
+        self.delete_logs(&topic.name, &topic.config.storage, logs(topic).collect()).await;
         if let Some(groups) = self.groups.get() {
             if topic.undo.deleted.is_none() {
                 groups.topic_deleted(&topic.name, topic.id);
@@ -146,13 +146,28 @@ impl ReplicaManager {
         }
     }
 
-    async fn delete_logs(&self, topic: &Topic, logs: Vec<LogId>) {
-        if let Err(failure) = self.partitions.delete(&topic.config.storage, logs).await {
+    async fn delete_logs(&self, topic: &str, storage: &str, logs: Vec<LogId>) {
+        if let Err(failure) = self.partitions.delete(storage, logs).await {
             tracing::error!(
-                topic = &*topic.name,
+                topic,
                 error = &failure as &dyn std::error::Error,
-                "a deleted topic's log could not be removed: its space is not freed"
+                "a log that was deleted or moved to other nodes could not be removed: its space is not freed"
             );
+        }
+    }
+
+    /// Deletes the replicas that [`Self::open_without_role`] has opened by older metadata, and that this image no longer gives to
+    /// this node. No listener sees the changes in between.
+    async fn delete_former(&self, image: &Image) {
+        let is_former = |log: LogId| {
+            let facts = image.existing_or_kept(log.topic).and_then(|topic| topic.partition(log.partition));
+            facts.is_none_or(|facts| !facts.replicas.contains(&self.node))
+        };
+        for former in self.partitions.assigned(is_former) {
+            self.delete_logs(&former.topic, &former.storage, vec![former.id]).await;
+            if image.topic(&former.topic).is_none() {
+                self.metrics.forget_topic(&former.topic);
+            }
         }
     }
 
@@ -228,6 +243,7 @@ impl MetadataListener for ReplicaManager {
         self.set_throttles(image);
         self.set_log_format(image);
         self.set_known_offline(image);
+        self.delete_former(image).await;
         // The coordinators start with their logs.
         self.assign(self.assignments(image, image.topics().filter(|topic| has_coordinators(topic)))).await;
         for topic in image.kept_topics() {
@@ -319,14 +335,7 @@ impl MetadataListener for ReplicaManager {
                         continue;
                     }
                     coordinators_left |= has_coordinators(of);
-                    if let Err(failure) = self.partitions.delete(&of.config.storage, [log]).await {
-                        tracing::error!(
-                            topic = &*of.name,
-                            partition,
-                            error = &failure as &dyn std::error::Error,
-                            "a log that was moved to other nodes could not be removed: its space is not freed"
-                        );
-                    }
+                    self.delete_logs(&of.name, &of.config.storage, vec![log]).await;
                 }
                 _ => {}
             }

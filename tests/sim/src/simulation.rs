@@ -440,6 +440,12 @@ impl Simulation {
             if behind {
                 return Some(format!("n{} is behind in the metadata", node.context.node));
             }
+            let is_own = |log: LogId| {
+                image.partition(log.topic, log.partition).is_some_and(|it| it.replicas.contains(&node.context.node))
+            };
+            if let Some(former) = node.broker().and_then(|it| it.partitions.assigned(|log| !is_own(log)).pop()) {
+                return Some(format!("n{} keeps its former replica of {}", node.context.node, former.id));
+            }
         }
         for topic in image.topics() {
             for (number, partition) in (0..).zip(&topic.partitions) {

@@ -165,6 +165,11 @@ impl PartitionTable {
         lock(&self.wanted).contains_key(&id)
     }
 
+    /// The assigned replicas for which `holds`.
+    pub fn assigned(&self, holds: impl Fn(LogId) -> bool) -> Vec<Assignment> {
+        lock(&self.wanted).values().filter(|wanted| holds(wanted.id)).cloned().collect()
+    }
+
     /// Whether replicas on this broker are being opened, lack committed records, or send records to replicas that are not
     /// in sync. Looks at all replicas.
     pub fn is_catching_up(&self) -> bool {

@@ -72,10 +72,12 @@ impl LogReader {
 
     fn add(&mut self, offsets: Range<Offset>) -> Result<(), ReadError> {
         let before = self.builder.end();
-        match self.builder.add(offsets) {
+        // A replica that was reset to an offset inside a batch has that whole batch in its first run.
+        let lowest = if offsets.start <= self.partition.log_state().start { Offset::ZERO } else { offsets.start };
+        match self.builder.add(lowest..offsets.end) {
             // The space of deleted records reads as zeros.
             Err(_) if self.partition.log_state().start > self.from => Err(ReadError::Deleted),
-            Err(offset) => Err(WalError::Corrupt { offset }.into()),
+            Err(offset) => Err(WalError::Corrupt { offset: offset.max(offsets.start) }.into()),
             Ok(()) if self.builder.end() <= before => Err(ReadError::NoBatch(before, self.upto)),
             Ok(()) => Ok(()),
         }

@@ -261,6 +261,28 @@ fn records_survive_damage_on_the_leader_before_their_upload() {
 
 #[test]
 #[ignore = "run by tests/run"]
+fn replicas_survive_the_upload_of_a_log_that_begins_inside_a_batch() {
+    let store = Store::directory();
+    let mut cluster = start(&store, &["topics.retention_check_interval_ms=500"]);
+    run(&cluster, &format!("topic create {TOPIC} --partitions 3 --replication-factor 1"));
+    let end = records::count(3);
+    records::write(workload::client(&cluster), TOPIC, 0..end, Duration::ZERO);
+    run(&cluster, &format!("topic delete-records {TOPIC} --before-offset 1"));
+    run(&cluster, &format!("topic replicas {TOPIC} 3"));
+    cluster.wait("all replicas are in sync", Cluster::is_whole);
+    cluster.terminate(leaders(&cluster)[&0]);
+    run(&cluster, &format!("topic configure {TOPIC} remote.storage.enable=true local.retention.bytes=0"));
+    cluster.wait("all records are uploaded", |cluster| {
+        cluster.ids().for_each(|id| assert!(!cluster.log(id).contains("damaged"), "node {id} reports damage"));
+        status(cluster, "remote_end") == Some([end; _])
+    });
+    until_all(&cluster, "local_start", |start| start == end);
+    let read = run(&cluster, &format!("consume {TOPIC} --partition 0 --from-beginning --exit-at-end --format %o\\n"));
+    assert_eq!(read, (1..end).map(|offset| format!("{offset}\n")).collect::<String>());
+}
+
+#[test]
+#[ignore = "run by tests/run"]
 fn records_survive_faults_and_the_loss_of_all_disks_in_s3() {
     Store::s3().iter().for_each(|store| the_life_of_a_topic(store, !client::is_missing("java")));
 }

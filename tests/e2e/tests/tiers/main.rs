@@ -14,6 +14,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use records::{PARTITIONS, VALUE_BYTES};
 use serde_json::Value;
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 use store::Store;
@@ -250,6 +251,7 @@ fn records_survive_damage_on_the_leader_before_their_upload() {
     // The records must come from files. The engine verifies them at their first read, and trusts them afterwards.
     cluster.kill_all_and_restart();
     cluster.wait("all replicas are in sync", Cluster::is_whole);
+    cluster.wait("each node leads again", |cluster| leaders(cluster).into_values().collect::<BTreeSet<_>>().len() == 3);
     records::read(workload::client(&cluster), TOPIC, [end; _]);
     let leader = leaders(&cluster)[&0];
     records::damage(&cluster.data(leader).join("logs"), end / 2);

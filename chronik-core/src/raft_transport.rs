@@ -8,8 +8,11 @@
 //! has verified. [`Event::Message::from`] is the verified identity, never a value from the message.
 
 use crate::ids::NodeId;
+use crate::metadata::raft::Places;
+use async_trait::async_trait;
 use bytes::Bytes;
 use raft::eraftpb;
+use std::fmt;
 
 /// A node and its address for metadata messages.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,6 +20,33 @@ pub struct Peer {
     pub node: NodeId,
     /// `host:port`.
     pub address: String,
+}
+
+/// A node and its address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    pub node: NodeId,
+    pub host: String,
+    pub port: u16,
+}
+
+impl Endpoint {
+    /// Parses `host:port`, with an IPv6 address in brackets.
+    pub fn parse(node: NodeId, address: &str) -> Option<Self> {
+        let (host, port) = address.rsplit_once(':')?;
+        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        let port = port.parse().ok().filter(|port| *port != 0)?;
+        (!host.is_empty()).then(|| Self { node, host: host.to_owned(), port })
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host.contains(':') {
+            true => write!(f, "[{}]:{}", self.host, self.port),
+            false => write!(f, "{}:{}", self.host, self.port),
+        }
+    }
 }
 
 /// A message between nodes about metadata.
@@ -58,4 +88,33 @@ pub trait RaftTransport: Send + Sync {
     /// Sets all other nodes of the cluster, voters or not. Sessions with all other peers end. A node with several
     /// possible addresses is listed once for each.
     fn set_peers(&self, peers: Vec<Peer>);
+}
+
+/// This node's data directory was replaced by another one in the quorum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Replaced {
+    pub directory_id: [u8; 16],
+    pub reported_by: NodeId,
+}
+
+/// The transport of the Raft group with the information that nodes exchange when they connect.
+#[async_trait]
+pub trait RaftNetwork: RaftTransport {
+    /// Whether there is a session with this node.
+    fn is_up(&self, node: NodeId) -> bool;
+    /// The additions to the protocol that this node knows (`PROTOCOL_REVISION`); zero without a session.
+    fn revision(&self, node: NodeId) -> u32;
+    /// The address announced by the node with this data directory; `None` without a session.
+    fn announced(&self, node: NodeId, directory_id: &[u8; 16]) -> Option<String>;
+    /// The node id and data directory of the node at an address; `None` if there is none.
+    async fn identify_node(&self, at: &Peer) -> Option<(NodeId, [u8; 16])>;
+    /// Updates the known data directories of the group's members. Nodes are informed about their own.
+    fn set_places(&self, places: Places);
+    /// The id of the cluster that this node announces; empty if it is not known.
+    fn cluster_id(&self) -> String;
+    fn set_cluster_id(&self, id: &str);
+    /// Another data directory has replaced this node's one.
+    fn replaced(&self) -> Option<Replaced>;
+    /// The group has no member with this node's id any more.
+    fn is_removed(&self) -> bool;
 }

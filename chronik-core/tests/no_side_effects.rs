@@ -42,7 +42,9 @@ fn forbidden(line: &str) -> Vec<&'static str> {
 #[test]
 fn the_state_machines_have_no_side_effects() {
     let mut files = Vec::new();
-    sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut files);
+    for folder in ["src", "base/src"] {
+        sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), &mut files);
+    }
     assert!(files.len() > 80, "the sources are elsewhere: only {} files", files.len());
     let mut wrong = Vec::new();
     for file in files {

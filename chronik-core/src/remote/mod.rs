@@ -25,9 +25,10 @@ pub mod manifest;
 pub mod object;
 pub mod offsets;
 pub mod plan;
-pub mod store;
 #[cfg(test)]
 mod tests;
+
+pub use chronik_base::remote::store;
 
 use crate::coordinator::NotARecord;
 use crate::crc32c::crc32c;

@@ -3,9 +3,9 @@
 
 use crate::Subject;
 use crate::subject::whole;
+use chronik_base::ids::Offset;
+use chronik_base::wal::{OpenMode, OpenOptions, ReadRange, Run, WalEngine};
 use chronik_conformance::wal::{Log, id, run_of};
-use chronik_core::ids::Offset;
-use chronik_core::wal::{OpenMode, OpenOptions, ReadRange, Run, WalEngine};
 use chronik_storage_memory::MemoryEngine;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;

@@ -7,9 +7,9 @@ use crate::killed::Writer;
 use crate::process::{started, temp_dir};
 use crate::subject;
 use crate::writer::Step;
+use chronik_base::ids::Offset;
+use chronik_base::wal::{ReadRange, Run, WalEngine};
 use chronik_conformance::wal::{Log, run_of};
-use chronik_core::ids::Offset;
-use chronik_core::wal::{ReadRange, Run, WalEngine};
 use futures::executor::block_on;
 use std::path::Path;
 

@@ -2,11 +2,11 @@
 
 use crate::judge::Judge;
 use crate::subject::whole;
+use chronik_base::ids::Offset;
+use chronik_base::pending::{Done, Inbox, Pending, Started};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{Run, Survives, WalEngine, WalError};
 use chronik_conformance::wal::{Log, everything, run_of};
-use chronik_core::ids::Offset;
-use chronik_core::pending::{Done, Inbox, Pending, Started};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{Run, Survives, WalEngine, WalError};
 use chronik_plugin_host::{HostMinor, PluginEngine, kept_appends};
 use futures::executor::block_on;
 use std::collections::BTreeMap;

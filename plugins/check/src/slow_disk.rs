@@ -4,8 +4,8 @@
 use crate::judge::{Judge, skip};
 use crate::process::{self, started, temp_dir};
 use crate::subject::whole;
+use chronik_base::wal::{WalEngine, WalError};
 use chronik_conformance::wal::{Log, run_of};
-use chronik_core::wal::{WalEngine, WalError};
 use futures::executor::block_on;
 use std::fs::File;
 use std::io;

@@ -3,8 +3,8 @@
 use crate::Subject;
 use crate::subject::whole;
 use crate::writer::Step;
+use chronik_base::wal::WalEngine;
 use chronik_conformance::wal::{Log, Model, run_of};
-use chronik_core::wal::WalEngine;
 use futures::executor::block_on;
 use std::collections::BTreeSet;
 use std::path::Path;

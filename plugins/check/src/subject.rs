@@ -1,8 +1,8 @@
 //! The plug-in that is checked, and how this program is started again to check one rule.
 
+pub use chronik_base::causes::with_causes as whole;
+use chronik_base::wal::WalEngine;
 use chronik_conformance::wal::Directory;
-pub use chronik_core::causes::with_causes as whole;
-use chronik_core::wal::WalEngine;
 use chronik_plugin_host::{HostMinor, PluginEngine, PluginOptions, StartError};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

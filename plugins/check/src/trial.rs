@@ -4,7 +4,7 @@ use crate::rules::{Needs, Rule, rules};
 use crate::slow_disk::SlowDisk;
 use crate::subject::{Apart, may_mount, whole};
 use crate::{Again, Subject};
-use chronik_core::wal::{Survives, WalEngine};
+use chronik_base::wal::{Survives, WalEngine};
 use chronik_plugin_host::{CAP_REPLACE, CAP_SET_ASIDE, PluginInfo, interrupted_calls};
 use std::io::{self, Read};
 use std::os::unix::process::ExitStatusExt;

@@ -6,8 +6,8 @@
 use crate::Subject;
 use crate::subject::whole;
 use crate::trial::calls_file;
+use chronik_base::wal::{OpenMode, OpenOptions, WalEngine};
 use chronik_conformance::wal::{Log, id, run_of};
-use chronik_core::wal::{OpenMode, OpenOptions, WalEngine};
 use chronik_plugin_host::{PluginEngine, record_calls};
 use futures::executor::block_on;
 use std::fmt;
@@ -100,10 +100,10 @@ pub fn serve(subject: &Subject, directory: &Path) -> Result<(), String> {
     Ok(())
 }
 
-type Ordered = chronik_core::pending::Pending<Result<chronik_core::wal::Appended, chronik_core::wal::WalError>>;
+type Ordered = chronik_base::pending::Pending<Result<chronik_base::wal::Appended, chronik_base::wal::WalError>>;
 
 async fn act(engine: &PluginEngine, log: &Log, step: Step, ordered: &mut Vec<Ordered>) -> Result<(), String> {
-    let describe = |error: chronik_core::wal::WalError| whole(&error);
+    let describe = |error: chronik_base::wal::WalError| whole(&error);
     match step {
         Step::Order(base, records, epoch, time, bytes) => {
             let run = run_of(base, records, epoch, time, bytes);

@@ -2,7 +2,7 @@
 
 use crate::reaper;
 use bytes::Bytes;
-use chronik_core::payload::Payload;
+use chronik_base::payload::Payload;
 use chronik_plugin_abi::{ck_buf, ck_slice};
 use std::ffi::c_void;
 use std::slice;

@@ -5,7 +5,7 @@
 
 use crate::numbers::{self, GENERATION_SHIFT, KEPT, KIND};
 use crate::slab::{Cell, LocalCells, Slab};
-use chronik_core::payload::SharedBytes;
+use chronik_base::payload::SharedBytes;
 use std::cell::UnsafeCell;
 use std::hint::cold_path;
 use std::mem::MaybeUninit;

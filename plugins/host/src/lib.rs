@@ -1,4 +1,4 @@
-//! Storage plug-ins as [`chronik_core::wal::WalEngine`]s.
+//! Storage plug-ins as [`chronik_base::wal::WalEngine`]s.
 //!
 //! A plug-in is native code in the broker's process, is trusted like the broker, and is not sandboxed. This crate detects
 //! mistakes of plug-ins and reports them:

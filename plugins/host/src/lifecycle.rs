@@ -1,7 +1,7 @@
 //! Runs calls that may block for long on separate threads with a deadline. If a plug-in never returns, that thread is
 //! lost, but the caller gets an error.
 
-use chronik_core::pending::{Done, Pending, Started};
+use chronik_base::pending::{Done, Pending, Started};
 use std::io;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex, PoisonError};

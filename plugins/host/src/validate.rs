@@ -3,9 +3,9 @@
 
 use crate::log::{Log, Op, Request};
 use bytes::Bytes;
-use chronik_core::ids::{LeaderEpoch, Offset};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{Appended, Cause, Chunk, LogState, Refused, SegmentInfo, WalError};
+use chronik_base::ids::{LeaderEpoch, Offset};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{Appended, Cause, Chunk, LogState, Refused, SegmentInfo, WalError};
 use chronik_plugin_abi as abi;
 use chronik_plugin_abi::{TEXT_BYTES, ck_append_args, ck_result, ck_segment, ck_state};
 use std::hint::cold_path;

@@ -6,14 +6,14 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use chronik_conformance::wal::{Directory, Log, everything, id, run_of};
-use chronik_core::ids::{LogId, Offset};
-use chronik_core::pending::{Done, Inbox, Pending, Started};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{
+use chronik_base::ids::{LogId, Offset};
+use chronik_base::pending::{Done, Inbox, Pending, Started};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{
     Appended, Capabilities, Chunk, EngineError, LogState, OpenMode, OpenOptions, ReadRange, Rejected, Run, Segmented,
     Usage, Wal, WalEngine, WalError,
 };
+use chronik_conformance::wal::{Directory, Log, everything, id, run_of};
 use chronik_plugin_host::{HostMinor, PluginEngine, PluginOptions};
 use chronik_plugin_sdk::abi::{ck_host, ck_plugin};
 use chronik_plugin_sdk::{Author, Table, enter};

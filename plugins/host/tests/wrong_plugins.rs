@@ -1,12 +1,12 @@
 //! Plug-ins with one fault each. Every fault must be reported as an error and must not end the process.
 
 use bytes::Bytes;
-use chronik_core::causes::with_causes;
-use chronik_core::ids::{LeaderEpoch, LogId, Offset, TopicId};
-use chronik_core::payload::Payload;
-use chronik_core::pending::Pending;
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{Appended, OpenMode, OpenOptions, ReadRange, Refused, Run, Wal, WalEngine, WalError};
+use chronik_base::causes::with_causes;
+use chronik_base::ids::{LeaderEpoch, LogId, Offset, TopicId};
+use chronik_base::payload::Payload;
+use chronik_base::pending::Pending;
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{Appended, OpenMode, OpenOptions, ReadRange, Refused, Run, Wal, WalEngine, WalError};
 use chronik_plugin_host::{PluginEngine, PluginOptions, StartError};
 use futures::executor::block_on;
 use std::fs;
@@ -243,7 +243,7 @@ fn append(wal: &dyn Wal, base: i64) -> Result<Pending<Result<Appended, WalError>
         Err(rejected) => {
             assert_eq!(rejected.run, run(base), "a refused run comes back as it was");
             why = Some(rejected.why);
-            chronik_core::pending::Started::Later
+            chronik_base::pending::Started::Later
         }
     });
     why.map_or(Ok(pending), Err)
@@ -253,7 +253,7 @@ fn sync(wal: &dyn Wal) -> Result<Offset, WalError> {
     block_on(Pending::start(|done| wal.sync(Offset(1), done)))
 }
 
-fn read(wal: &dyn Wal) -> Result<chronik_core::wal::Chunk, WalError> {
+fn read(wal: &dyn Wal) -> Result<chronik_base::wal::Chunk, WalError> {
     let range = ReadRange { from: Offset(0), upto: Offset(i64::MAX), max_bytes: 1 << 20, min_one: true };
     block_on(Pending::start(|done| wal.read(range, done)))
 }
@@ -331,7 +331,7 @@ fn a_log_whose_plugin_syncs_reads_or_reports_wrongly_is_out_of_service() {
 fn reads_of_wrong_data_fail() {
     let serial = SERIAL.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let temp_dir = temp_dir();
-    let verify = |_from: Offset, chunk: &chronik_core::wal::Chunk| {
+    let verify = |_from: Offset, chunk: &chronik_base::wal::Chunk| {
         if chunk.bytes.to_bytes().starts_with(b"sixteen") { Ok(()) } else { Err("no batch".to_owned()) }
     };
     let options = PluginOptions { verify: Some(Arc::new(verify)), ..options("reads junk", temp_dir.path()) };

@@ -17,10 +17,10 @@ use abi::{
     ck_start_args, ck_state, ck_usage,
 };
 use bytes::Bytes;
-use chronik_core::ids::{LogId, Offset, TopicId};
-use chronik_core::pending::{Done, Inbox, Started};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{Capabilities, OpenMode, OpenOptions, ReadRange, Survives, Wal, WalEngine, WalError};
+use chronik_base::ids::{LogId, Offset, TopicId};
+use chronik_base::pending::{Done, Inbox, Started};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{Capabilities, OpenMode, OpenOptions, ReadRange, Survives, Wal, WalEngine, WalError};
 use std::any::Any;
 use std::ffi::c_void;
 use std::future::Future;
@@ -327,7 +327,7 @@ pub(crate) unsafe extern "C" fn log_state(handle: *mut c_void, into: *mut ck_sta
     // SAFETY: the host passes a log that it has not released.
     let state = catch_unwind(|| fill::state(unsafe { log(handle) }.wal.state()));
     // An impossible state makes the host take the log out of service.
-    let nonsense = || ck_state { start: -1, end: -1, ..fill::state(chronik_core::wal::LogState::default()) };
+    let nonsense = || ck_state { start: -1, end: -1, ..fill::state(chronik_base::wal::LogState::default()) };
     // SAFETY: the host provides a struct of at least this size.
     unsafe { into.write(state.unwrap_or_else(|_| nonsense())) };
 }

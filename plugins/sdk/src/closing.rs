@@ -3,7 +3,7 @@
 //!
 //! Invariant: the close completes exactly once, when the last call ends; the close itself is one of these calls.
 
-use chronik_core::wal::WalError;
+use chronik_base::wal::WalError;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 

@@ -1,9 +1,9 @@
 //! Conversion of the Rust traits' outcomes to the results of the C interface.
 
-use chronik_core::causes::with_causes;
-use chronik_core::ids::{LogId, Offset};
-use chronik_core::payload::Payload;
-use chronik_core::wal::{Appended, Chunk, EngineError, LogState, Refused, SegmentInfo, WalError};
+use chronik_base::causes::with_causes;
+use chronik_base::ids::{LogId, Offset};
+use chronik_base::payload::Payload;
+use chronik_base::wal::{Appended, Chunk, EngineError, LogState, Refused, SegmentInfo, WalError};
 use chronik_plugin_abi as abi;
 use chronik_plugin_abi::{TEXT_BYTES, ck_buf, ck_log_id, ck_result, ck_segment, ck_slice, ck_state};
 use smallvec::SmallVec;

@@ -24,13 +24,13 @@ mod table;
 mod tests;
 
 pub use bytes;
-pub use chronik_core::{crc32c, ids, payload, pending, time, wal};
+pub use chronik_base::{crc32c, ids, payload, pending, time, wal};
 pub use signals::spawn;
 pub use table::{Table, enter};
 
 pub use chronik_plugin_abi as abi;
 
-use chronik_core::wal::WalEngine;
+use chronik_base::wal::WalEngine;
 use std::path::Path;
 
 /// Describes a plug-in and starts its engine.

@@ -1,6 +1,6 @@
 //! The memory limit that the logs of an engine and of its copies share.
 
-use chronik_core::wal::Run;
+use chronik_base::wal::Run;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Bytes counted for a run in addition to its payload: its entry in a segment and its list of slices.

@@ -3,8 +3,8 @@
 use crate::budget::Budget;
 use crate::log::{LogData, MemoryLog, lock};
 use async_trait::async_trait;
-use chronik_core::ids::LogId;
-use chronik_core::wal::{Capabilities, EngineError, OpenMode, OpenOptions, Survives, Usage, Wal, WalEngine};
+use chronik_base::ids::LogId;
+use chronik_base::wal::{Capabilities, EngineError, OpenMode, OpenOptions, Survives, Usage, Wal, WalEngine};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

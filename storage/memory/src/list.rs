@@ -5,8 +5,8 @@
 //! once.
 
 use crate::budget::{Budget, occupies};
-use chronik_core::ids::Offset;
-use chronik_core::wal::Run;
+use chronik_base::ids::Offset;
+use chronik_base::wal::Run;
 use std::sync::Arc;
 
 #[derive(Debug)]

@@ -4,10 +4,10 @@ use crate::budget::{Budget, occupies};
 use crate::list::RunList;
 use crate::runs::{Replaced, Runs};
 use bytes::Bytes;
-use chronik_core::ids::Offset;
-use chronik_core::pending::{Done, Started};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{
+use chronik_base::ids::Offset;
+use chronik_base::pending::{Done, Started};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{
     Appended, Cause, Chunk, LogState, ReadRange, Refused, Rejected, Replacement, Run, SegmentInfo, Segmented, Wal,
     WalError,
 };

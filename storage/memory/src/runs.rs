@@ -6,9 +6,9 @@
 
 use crate::budget::{Budget, occupies};
 use crate::list::RunList;
-use chronik_core::ids::{LeaderEpoch, Offset};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{Chunk, LogState, ReadRange, Run, SegmentInfo};
+use chronik_base::ids::{LeaderEpoch, Offset};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{Chunk, LogState, ReadRange, Run, SegmentInfo};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The memory engine respects its limit.
 
+use chronik_base::wal::{Refused, WalEngine};
 use chronik_conformance::wal::{Log, run_of};
-use chronik_core::wal::{Refused, WalEngine};
 use chronik_storage_memory::MemoryEngine;
 use futures::executor::block_on;
 
@@ -19,13 +19,13 @@ fn a_full_engine_refuses_appends_until_data_is_deleted() {
         assert!(base > 80, "most of the limit must be usable");
         assert_eq!(other.refused(run_of(0, 1, 0, 0, 1000)), Refused::Full, "the limit applies to all logs together");
         assert!(engine.usage().bytes <= BYTES_MAX);
-        assert_eq!(one.read_all(chronik_core::ids::Offset(0)).await.len() as i64, base * 1000, "reads must still work");
+        assert_eq!(one.read_all(chronik_base::ids::Offset(0)).await.len() as i64, base * 1000, "reads must still work");
 
         assert!(one.truncate_prefix(base / 2).await.is_ok());
         other.append(run_of(0, 1, 0, 0, 1000)).await;
         assert!(
             engine
-                .delete(chronik_core::ids::LogId { topic: chronik_core::ids::TopicId([1; 16]), partition: 1 })
+                .delete(chronik_base::ids::LogId { topic: chronik_base::ids::TopicId([1; 16]), partition: 1 })
                 .await
                 .is_ok()
         );
@@ -35,7 +35,7 @@ fn a_full_engine_refuses_appends_until_data_is_deleted() {
 
 #[test]
 fn copies_share_their_runs_and_change_independently() {
-    const START: chronik_core::ids::Offset = chronik_core::ids::Offset(0);
+    const START: chronik_base::ids::Offset = chronik_base::ids::Offset(0);
     let engine = MemoryEngine::new(100_000);
     block_on(async {
         let original = Log::open(&engine, 1).await;

@@ -1,7 +1,7 @@
 //! Conformance tests of the memory engine.
 
+use chronik_base::wal::WalEngine;
 use chronik_conformance::wal::Store;
-use chronik_core::wal::WalEngine;
 use chronik_storage_memory::MemoryEngine;
 use std::sync::Arc;
 

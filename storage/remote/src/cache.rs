@@ -6,7 +6,7 @@
 
 use super::directory::read;
 use bytes::Bytes;
-use chronik_core::crc32c::crc32c;
+use chronik_base::crc32c::crc32c;
 use std::collections::VecDeque;
 use std::collections::hash_map::{Entry, HashMap, RandomState};
 use std::fs::File;

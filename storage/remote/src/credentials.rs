@@ -2,7 +2,7 @@
 //! So only a complete set from the named source is passed to it, and anything less is an error.
 
 use super::OpenError;
-use chronik_core::text;
+use chronik_base::text;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

@@ -4,7 +4,7 @@
 //! and the copy takes more processor time than all the rest of an upload.
 
 use bytes::Bytes;
-use chronik_core::remote::store::{ALIGNMENT, StoreError};
+use chronik_base::remote::store::{ALIGNMENT, StoreError};
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use rustix::buffer::spare_capacity;

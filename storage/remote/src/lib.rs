@@ -19,7 +19,7 @@ pub use credentials::Credentials;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cache::Cache;
-use chronik_core::remote::store::{Listing, RemoteStore, StoreError};
+use chronik_base::remote::store::{Listing, RemoteStore, StoreError};
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt};

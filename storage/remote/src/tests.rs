@@ -1,7 +1,7 @@
 use super::credentials::{AWS, AZURE, GOOGLE};
 use super::*;
-use chronik_core::crc32c::crc32c;
-use chronik_core::remote::store::ALIGNMENT;
+use chronik_base::crc32c::crc32c;
+use chronik_base::remote::store::ALIGNMENT;
 use object_store::aws::AmazonS3ConfigKey;
 use object_store::azure::AzureConfigKey;
 use object_store::gcp::GoogleConfigKey;

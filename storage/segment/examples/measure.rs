@@ -5,11 +5,11 @@
 //! one run vary less.
 
 use bytes::Bytes;
-use chronik_core::ids::{LeaderEpoch, LogId, Offset, TopicId};
-use chronik_core::payload::Payload;
-use chronik_core::pending::{Done, Inbox, Pending, Started};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{OpenMode, OpenOptions, ReadRange, Refused, Run, Wal, WalEngine};
+use chronik_base::ids::{LeaderEpoch, LogId, Offset, TopicId};
+use chronik_base::payload::Payload;
+use chronik_base::pending::{Done, Inbox, Pending, Started};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{OpenMode, OpenOptions, ReadRange, Refused, Run, Wal, WalEngine};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions, SyncFilesystem, SyncPolicy};
 use futures::executor::block_on;
 use std::error::Error;

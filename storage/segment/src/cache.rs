@@ -1,7 +1,7 @@
 //! Memory limit for all tails of an engine. Runs that were written first are evicted first.
 
 use crate::log::SegmentLog;
-use chronik_core::ids::Offset;
+use chronik_base::ids::Offset;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, PoisonError, Weak};

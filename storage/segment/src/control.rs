@@ -10,8 +10,8 @@
 use crate::disk::{Disk, Durable, read_small, replace};
 use crate::frame::{i64_at, u32_at};
 use bytes::Bytes;
-use chronik_core::crc32c;
-use chronik_core::ids::{LeaderEpoch, Offset};
+use chronik_base::crc32c;
+use chronik_base::ids::{LeaderEpoch, Offset};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;

@@ -10,9 +10,9 @@ use crate::recover::{Effort, RecoverError, io_error, recover};
 use crate::shared::Shared;
 use crate::threads::{Lane, ThreadPools, Threads};
 use async_trait::async_trait;
-use chronik_core::ids::LogId;
-use chronik_core::pending::{Pending, Started};
-use chronik_core::wal::{
+use chronik_base::ids::LogId;
+use chronik_base::pending::{Pending, Started};
+use chronik_base::wal::{
     Capabilities, Cause, EngineError, OpenMode, OpenOptions, Survives, Usage, Wal, WalEngine, WalError,
 };
 use std::collections::{BTreeMap, BTreeSet};

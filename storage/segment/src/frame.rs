@@ -20,9 +20,9 @@
 //! end is a torn tail.
 
 use crate::extent::{Span, TABLE_BYTES, TABLE_RUN_BYTES_MAX, TABLE_SLOTS};
-use chronik_core::crc32c;
-use chronik_core::ids::{LeaderEpoch, LogId, Offset};
-use chronik_core::time::Timestamp;
+use chronik_base::crc32c;
+use chronik_base::ids::{LeaderEpoch, LogId, Offset};
+use chronik_base::time::Timestamp;
 
 pub const HEADER_BYTES: usize = 64;
 

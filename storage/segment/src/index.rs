@@ -10,9 +10,9 @@
 //! it covers is removed.
 
 use crate::frame::{i64_at, u32_at};
-use chronik_core::crc32c;
-use chronik_core::ids::Offset;
-use chronik_core::time::Timestamp;
+use chronik_base::crc32c;
+use chronik_base::ids::Offset;
+use chronik_base::time::Timestamp;
 
 /// Length of a block, unless a single extent is larger. A lookup reads half a block on average, with one system call. An
 /// entry takes 32 bytes, so the index of a 1 GiB segment has 1 MiB, which is read only when a reader starts at a new

@@ -42,11 +42,11 @@ use crate::tail::{Place, Tail, TailRun};
 use crate::unsynced::Unsynced;
 use bytes::Bytes;
 use change::Change;
-use chronik_core::ids::{LeaderEpoch, LogId, Offset};
-use chronik_core::payload::Payload;
-use chronik_core::pending::{Done, Started};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{
+use chronik_base::ids::{LeaderEpoch, LogId, Offset};
+use chronik_base::payload::Payload;
+use chronik_base::pending::{Done, Started};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{
     Appended, Cause, Chunk, ChunkInFiles, FileInfo, IncomingFile, LogState, ReadRange, Rejected, Replacement, Run,
     SealedFile, SegmentInfo, SegmentTimes, Segmented, Wal, WalError,
 };

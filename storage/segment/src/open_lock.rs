@@ -1,7 +1,7 @@
 //! Allows one lifecycle call (open, delete, set aside) per log at a time. Further calls wait.
 
-use chronik_core::ids::LogId;
-use chronik_core::pending::{Done, Pending, Started};
+use chronik_base::ids::LogId;
+use chronik_base::pending::{Done, Pending, Started};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 

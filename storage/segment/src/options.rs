@@ -36,7 +36,7 @@ pub struct SegmentOptions {
     /// requests; with 1 MiB they took 9 ms, and with the default 4 ms, because writes wait for the pending work of the
     /// device. Throughput is the same.
     pub write_back_bytes: u64,
-    /// The format that all logs may use. [`chronik_core::wal::Segmented::allow_format`] raises it for one log.
+    /// The format that all logs may use. [`chronik_base::wal::Segmented::allow_format`] raises it for one log.
     pub format: i16,
     /// Smallest run that begins an extent with a table, if format 2 is allowed. Each further write to the extent takes a
     /// second system call for the header. Measured: that adds 45 % to the write of 1 KiB, and 6 % to that of 16 KiB.

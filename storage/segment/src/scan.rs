@@ -3,7 +3,7 @@
 use crate::disk::{DiskFile, Wait, read_full};
 use crate::extent::{Boundary, Span, TABLE_BYTES};
 use crate::frame::{FrameHeader, HEADER_BYTES};
-use chronik_core::crc32c;
+use chronik_base::crc32c;
 use std::io;
 use std::ops::Range;
 

@@ -6,10 +6,10 @@
 use crate::extent::{Boundary, Span};
 use crate::frame::{self, FrameHeader};
 use crate::index::{BLOCK_BYTES, Entry};
-use chronik_core::ids::{LeaderEpoch, LogId, Offset};
-use chronik_core::payload::Payload;
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{Run, SegmentInfo};
+use chronik_base::ids::{LeaderEpoch, LogId, Offset};
+use chronik_base::payload::Payload;
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{Run, SegmentInfo};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

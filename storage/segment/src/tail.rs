@@ -5,8 +5,8 @@
 use crate::extent::Boundary;
 use crate::segment::RunInfo;
 use bytes::Bytes;
-use chronik_core::ids::Offset;
-use chronik_core::payload::Payload;
+use chronik_base::ids::Offset;
+use chronik_base::payload::Payload;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 
@@ -159,8 +159,8 @@ impl Tail {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chronik_core::ids::LeaderEpoch;
-    use chronik_core::time::Timestamp;
+    use chronik_base::ids::LeaderEpoch;
+    use chronik_base::time::Timestamp;
 
     #[test]
     fn the_first_run_past_an_offset_is_found_at_any_position() {

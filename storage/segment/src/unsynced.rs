@@ -9,7 +9,7 @@ use crate::extent::Boundary;
 use crate::index::block_of;
 use crate::scan::Frames;
 use crate::segment::{Segment, SegmentFile};
-use chronik_core::ids::Offset;
+use chronik_base::ids::Offset;
 use std::io;
 use std::sync::Arc;
 

@@ -2,10 +2,10 @@
 
 mod sim;
 
+use chronik_base::ids::Offset;
+use chronik_base::pending::Pending;
+use chronik_base::wal::{OpenMode, OpenOptions, Refused, WalEngine};
 use chronik_conformance::wal::{Log, run_of};
-use chronik_core::ids::Offset;
-use chronik_core::pending::Pending;
-use chronik_core::wal::{OpenMode, OpenOptions, Refused, WalEngine};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions, StartError};
 use futures::executor::block_on;
 use sim::bench::{Bench, LOG, options};
@@ -134,7 +134,7 @@ fn opening_after_a_crash_reads_only_data_after_the_last_checkpoint() {
     let again = Bench::open(&disk.after_kill(), 1).expect("the disk works");
     let found = again
         .threads
-        .drive(Pending::start(|done| again.log.wal.offset_for_timestamp(chronik_core::time::Timestamp(55), done)));
+        .drive(Pending::start(|done| again.log.wal.offset_for_timestamp(chronik_base::time::Timestamp(55), done)));
     assert!(found.is_ok_and(|offset| offset == Some(Offset(55))));
 }
 

@@ -1,7 +1,7 @@
 //! Conformance tests of the segment engine on a real directory.
 
+use chronik_base::wal::WalEngine;
 use chronik_conformance::wal::Directory;
-use chronik_core::wal::WalEngine;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::path::Path;
 use std::sync::Arc;

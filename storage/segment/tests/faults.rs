@@ -2,10 +2,10 @@
 
 mod sim;
 
+use chronik_base::ids::Offset;
+use chronik_base::pending::{Pending, Started};
+use chronik_base::wal::{EngineError, ReadRange, Refused, WalError};
 use chronik_conformance::wal::{Model, run_of};
-use chronik_core::ids::Offset;
-use chronik_core::pending::{Pending, Started};
-use chronik_core::wal::{EngineError, ReadRange, Refused, WalError};
 use chronik_storage_segment::SegmentOptions;
 use sim::bench::{Bench, Failure, bytes_of, options, options_for};
 use sim::{Kind, Rng, SimDisk};
@@ -33,8 +33,8 @@ fn a_failed_sync_is_sticky_and_acknowledges_nothing_until_the_log_is_opened_agai
         assert_eq!(bench.log.state().durable_end, runs.last().map_or(Offset(0), |run| run.next_offset));
 
         // After it is opened again, all that the log reports is durable.
-        let how = chronik_core::wal::OpenOptions { mode: chronik_core::wal::OpenMode::Existing, segment_bytes: 2000 };
-        use chronik_core::wal::WalEngine;
+        let how = chronik_base::wal::OpenOptions { mode: chronik_base::wal::OpenMode::Existing, segment_bytes: 2000 };
+        use chronik_base::wal::WalEngine;
         let again = bench.threads.drive(bench.engine.open(sim::bench::LOG, how)).expect("the disk works again");
         let state = again.state();
         assert!(state.end >= bench.log.state().durable_end && state.durable_end == state.end);
@@ -43,8 +43,8 @@ fn a_failed_sync_is_sticky_and_acknowledges_nothing_until_the_log_is_opened_agai
 
 #[test]
 fn a_log_that_could_not_be_created_can_be_created_after_the_disk_recovers() {
-    use chronik_core::ids::LogId;
-    use chronik_core::wal::{OpenMode, OpenOptions, WalEngine};
+    use chronik_base::ids::LogId;
+    use chronik_base::wal::{OpenMode, OpenOptions, WalEngine};
     let disk = SimDisk::new();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     let id = LogId { partition: 77, ..sim::bench::LOG };
@@ -162,8 +162,8 @@ fn a_write_to_a_full_disk_waits_for_space_and_is_not_lost() {
 
 #[test]
 fn deleting_a_log_that_waits_for_space_lets_other_logs_continue() {
-    use chronik_core::ids::LogId;
-    use chronik_core::wal::{OpenMode, OpenOptions, WalEngine};
+    use chronik_base::ids::LogId;
+    use chronik_base::wal::{OpenMode, OpenOptions, WalEngine};
     let disk = SimDisk::new();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     let id = LogId { partition: 77, ..sim::bench::LOG };
@@ -183,8 +183,8 @@ fn deleting_a_log_that_waits_for_space_lets_other_logs_continue() {
 
 #[test]
 fn one_sync_of_the_file_system_serves_many_logs_and_fails_all_of_them() {
-    use chronik_core::ids::LogId;
-    use chronik_core::wal::{OpenMode, OpenOptions, WalEngine};
+    use chronik_base::ids::LogId;
+    use chronik_base::wal::{OpenMode, OpenOptions, WalEngine};
     let disk = SimDisk::new();
     disk.set_owns_filesystem(true);
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
@@ -401,7 +401,7 @@ fn a_log_that_was_opened_without_a_sync_loses_no_durable_data() {
 
 #[test]
 fn deleting_a_log_is_atomic() {
-    use chronik_core::wal::{OpenMode, OpenOptions, WalEngine};
+    use chronik_base::wal::{OpenMode, OpenOptions, WalEngine};
     for stop in 1..60 {
         let disk = SimDisk::new();
         let bench = Bench::open(&disk, stop).expect("an empty disk is usable");

@@ -1,9 +1,9 @@
 //! The space of deleted records is freed, also if their segment has newer ones. The log works as before.
 
+use chronik_base::ids::Offset;
+use chronik_base::pending::Pending;
+use chronik_base::wal::{Run, WalEngine};
 use chronik_conformance::wal::{Log, run_of};
-use chronik_core::ids::Offset;
-use chronik_core::pending::Pending;
-use chronik_core::wal::{Run, WalEngine};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
 use std::os::unix::fs::MetadataExt;
@@ -142,9 +142,9 @@ fn damage_after_the_start_of_the_log_is_still_found() {
     let options = SegmentOptions::default();
     let engine = SegmentEngine::start(directory.path().to_owned(), options).expect("the directory is free");
     let log = block_on(engine.list()).expect("listed").remove(0);
-    let how = chronik_core::wal::OpenOptions { mode: chronik_core::wal::OpenMode::Existing, segment_bytes: 1 << 30 };
+    let how = chronik_base::wal::OpenOptions { mode: chronik_base::wal::OpenMode::Existing, segment_bytes: 1 << 30 };
     let opened = block_on(engine.open(log, how)).map(|log| log.state());
-    assert!(matches!(opened, Err(chronik_core::wal::EngineError::Corrupt { .. })), "{opened:?}");
+    assert!(matches!(opened, Err(chronik_base::wal::EngineError::Corrupt { .. })), "{opened:?}");
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! File ranges that the kernel can send directly: only verified data, and exactly the data that a read returns.
 
+use chronik_base::ids::Offset;
+use chronik_base::pending::Pending;
+use chronik_base::wal::{ChunkInFiles, ReadRange, WalEngine, WalError};
 use chronik_conformance::wal::{Log, run_of};
-use chronik_core::ids::Offset;
-use chronik_core::pending::Pending;
-use chronik_core::wal::{ChunkInFiles, ReadRange, WalEngine, WalError};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
 use std::fs::File;

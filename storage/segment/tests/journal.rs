@@ -3,10 +3,10 @@
 
 mod sim;
 
+use chronik_base::ids::{LogId, Offset, TopicId};
+use chronik_base::pending::Pending;
+use chronik_base::wal::{OpenMode, OpenOptions, ReadRange, Run, Wal, WalEngine, WalError};
 use chronik_conformance::wal::run_of;
-use chronik_core::ids::{LogId, Offset, TopicId};
-use chronik_core::pending::Pending;
-use chronik_core::wal::{OpenMode, OpenOptions, ReadRange, Run, Wal, WalEngine, WalError};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use sim::bench::{bytes_of, options, options_for};
 use sim::{Kind, Rng, SimDisk, SimThreads};
@@ -94,7 +94,7 @@ impl Simulation {
         let ordered = Pending::start(move |done| {
             wal.append(run_, done).unwrap_or_else(|rejected| {
                 *refused_ = Some(rejected.why);
-                chronik_core::pending::Started::Now(Err(WalError::Closed))
+                chronik_base::pending::Started::Now(Err(WalError::Closed))
             })
         });
         known.wal.write_queued();
@@ -196,7 +196,7 @@ impl Simulation {
 impl Known {
     fn check(&self, wal: &Arc<dyn Wal>, threads: &SimThreads, what: &str) {
         let state = wal.state();
-        let (mut bytes, mut at) = (chronik_core::payload::Payload::new(), state.start);
+        let (mut bytes, mut at) = (chronik_base::payload::Payload::new(), state.start);
         while at < state.end {
             let range = ReadRange { from: at, upto: state.end, max_bytes: 4000, min_one: true };
             let chunk = threads.drive(Pending::start(|done| wal.read(range, done))).expect("the runs can be read");

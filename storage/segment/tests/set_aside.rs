@@ -1,11 +1,11 @@
 //! Damaged logs that were set aside: they stay on disk, but the engine does not use them.
 
 use bytes::Bytes;
-use chronik_core::ids::{LeaderEpoch, LogId, Offset, TopicId};
-use chronik_core::payload::Payload;
-use chronik_core::pending::Pending;
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Run, Wal, WalEngine};
+use chronik_base::ids::{LeaderEpoch, LogId, Offset, TopicId};
+use chronik_base::payload::Payload;
+use chronik_base::pending::Pending;
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{EngineError, OpenMode, OpenOptions, Run, Wal, WalEngine};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
 use std::path::Path;

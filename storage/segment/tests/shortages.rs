@@ -3,10 +3,10 @@
 
 mod sim;
 
+use chronik_base::ids::{LogId, Offset};
+use chronik_base::pending::Pending;
+use chronik_base::wal::{EngineError, OpenMode, OpenOptions, WalEngine, WalError};
 use chronik_conformance::wal::{Log, run_of};
-use chronik_core::ids::{LogId, Offset};
-use chronik_core::pending::Pending;
-use chronik_core::wal::{EngineError, OpenMode, OpenOptions, WalEngine, WalError};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
 use sim::bench::{Bench, LOG, bytes_of, options};
@@ -44,7 +44,7 @@ fn a_log_continues_after_every_temporary_shortage() {
             let disk = SimDisk::new();
             let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
             let mut runs = bench.fill(30);
-            let next = |runs: &Vec<chronik_core::wal::Run>| runs.last().map_or(0, |run| run.next_offset.0);
+            let next = |runs: &Vec<chronik_base::wal::Run>| runs.last().map_or(0, |run| run.next_offset.0);
 
             let run = run_of(next(&runs), 1, 0, 0, 1900);
             let written = call_during_shortage(&bench, kind, error, || {

@@ -2,8 +2,8 @@
 
 mod sim;
 
+use chronik_base::wal::WalEngine;
 use chronik_conformance::wal::Store;
-use chronik_core::wal::WalEngine;
 use chronik_storage_segment::threads::ThreadPools;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use sim::{Rng, SimDisk};

@@ -2,9 +2,9 @@
 
 mod sim;
 
+use chronik_base::ids::Offset;
+use chronik_base::wal::{EngineError, Run};
 use chronik_conformance::wal::run_of;
-use chronik_core::ids::Offset;
-use chronik_core::wal::{EngineError, Run};
 use chronik_storage_segment::SegmentOptions;
 use sim::bench::{Bench, bytes_of, options, path};
 use sim::{Rng, SimDisk};

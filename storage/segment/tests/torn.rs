@@ -2,8 +2,8 @@
 
 mod sim;
 
-use chronik_core::ids::Offset;
-use chronik_core::wal::{EngineError, WalError};
+use chronik_base::ids::Offset;
+use chronik_base::wal::{EngineError, WalError};
 use sim::SimDisk;
 use sim::bench::{Bench, bytes_of, path};
 use std::path::Path;

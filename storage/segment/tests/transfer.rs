@@ -2,10 +2,10 @@
 
 mod sim;
 
+use chronik_base::ids::Offset;
+use chronik_base::pending::Pending;
+use chronik_base::wal::{FileInfo, Run, Segmented, WalError};
 use chronik_conformance::wal::run_of;
-use chronik_core::ids::Offset;
-use chronik_core::pending::Pending;
-use chronik_core::wal::{FileInfo, Run, Segmented, WalError};
 use chronik_storage_segment::SegmentOptions;
 use sim::bench::{Bench, bytes_of, options, path};
 use sim::{Rng, SimDisk};

@@ -1,4 +1,4 @@
-//! The rules for storage engines, from the contract in [`chronik_core::wal`].
+//! The rules for storage engines, from the contract in [`chronik_base::wal`].
 //!
 //! ```ignore
 //! chronik_conformance::wal_suite!(MyStore::new());
@@ -6,7 +6,7 @@
 //!
 //! creates a test for each rule. A [`Store`] is the place where an engine keeps its logs. Rules start engines on it, and if the
 //! store supports it, check its state after a killed process or a power failure. Rules about durability apply according to the
-//! engine's [`chronik_core::wal::Capabilities`].
+//! engine's [`chronik_base::wal::Capabilities`].
 
 mod append;
 mod change;
@@ -23,7 +23,7 @@ pub use directory::{Directory, StartIn, copy_tree};
 pub use driver::{Log, everything, id, run_of};
 pub use model::{Model, Rng};
 
-use chronik_core::wal::WalEngine;
+use chronik_base::wal::WalEngine;
 use futures::future::BoxFuture;
 use std::sync::{Arc, mpsc};
 use std::thread;

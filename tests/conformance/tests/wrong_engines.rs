@@ -2,14 +2,14 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use chronik_conformance::wal::{Store, check};
-use chronik_core::ids::{LeaderEpoch, LogId, Offset};
-use chronik_core::pending::{Done, Started};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{
+use chronik_base::ids::{LeaderEpoch, LogId, Offset};
+use chronik_base::pending::{Done, Started};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{
     Appended, Capabilities, Chunk, EngineError, LogState, OpenMode, OpenOptions, ReadRange, Refused, Rejected,
     Replacement, Run, SegmentInfo, Segmented, Survives, Usage, Wal, WalEngine, WalError,
 };
+use chronik_conformance::wal::{Store, check};
 use chronik_storage_memory::MemoryEngine;
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;

@@ -7,8 +7,10 @@
 
 use crate::link::{Endpoint, Frame, Lane, LaneClass, LinkError};
 use crate::lock;
+pub use chronik_core::RELEASE;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::raft::{Places, Told};
+pub use chronik_core::raft_transport::Replaced;
 pub use chronik_proto_cluster::frames::{HELLO, PING, PONG, WELCOME};
 pub use chronik_proto_cluster::greeting::PROTOCOL_REVISION;
 use chronik_proto_cluster::greeting::{Hello, PROTOCOL_VERSION, Welcome};
@@ -22,8 +24,6 @@ const MAGIC: u64 = u64::from_be_bytes(*b"CHRONIK\x01");
 const STRANGERS_MAX: usize = 64;
 /// Maximum number of lanes of a session.
 const LANES_MAX: u32 = 64;
-/// The version of this program, which all crates of the workspace share.
-pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// The version that another node names is cut to this length.
 const RELEASE_CHARS_MAX: usize = 64;
 
@@ -74,13 +74,6 @@ struct Known {
     removed: bool,
     /// Nodes whose data directories belong to other clusters, with the cluster ids that they sent last.
     strangers: BTreeMap<NodeId, String>,
-}
-
-/// This node's data directory was replaced by another one in the quorum.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Replaced {
-    pub directory_id: [u8; 16],
-    pub reported_by: NodeId,
 }
 
 impl Identity {

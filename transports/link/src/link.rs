@@ -12,9 +12,9 @@ use crate::tls::{Certified, Credentials, TLS_HANDSHAKE};
 use async_trait::async_trait;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
+pub use chronik_core::raft_transport::Endpoint;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -120,33 +120,6 @@ pub enum Congestion {
     Cubic,
     NewReno,
     Bbr,
-}
-
-/// A node and its address.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
-    pub node: NodeId,
-    pub host: String,
-    pub port: u16,
-}
-
-impl Endpoint {
-    /// Parses `host:port`, with an IPv6 address in brackets.
-    pub fn parse(node: NodeId, address: &str) -> Option<Self> {
-        let (host, port) = address.rsplit_once(':')?;
-        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        let port = port.parse().ok().filter(|port| *port != 0)?;
-        (!host.is_empty()).then(|| Self { node, host: host.to_owned(), port })
-    }
-}
-
-impl fmt::Display for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
-        }
-    }
 }
 
 /// Why a lane could not be created or has ended.

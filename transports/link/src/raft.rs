@@ -6,9 +6,10 @@ use crate::lane::{Bound, Order, SendError};
 use crate::link::{Endpoint, Frame, Incoming, Link};
 use crate::session::{Owner, PeerStatus, Session, Settings};
 use ::raft::eraftpb::MessageType;
+use async_trait::async_trait;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::Places;
-use chronik_core::raft_transport::{Event, Message, Peer as RaftPeer, RaftTransport};
+use chronik_core::raft_transport::{Event, Message, Peer as RaftPeer, RaftNetwork, RaftTransport, Replaced};
 pub use chronik_proto_cluster::frames::{ANSWER, ASK, RAFT};
 use chronik_proto_cluster::raft;
 use std::sync::Arc;
@@ -101,6 +102,45 @@ impl RaftLanes {
 impl Drop for RaftLanes {
     fn drop(&mut self) {
         self.hub.stop();
+    }
+}
+
+#[async_trait]
+impl RaftNetwork for RaftLanes {
+    fn is_up(&self, node: NodeId) -> bool {
+        self.is_up(node)
+    }
+
+    fn revision(&self, node: NodeId) -> u32 {
+        self.revision(node)
+    }
+
+    fn announced(&self, node: NodeId, directory_id: &[u8; 16]) -> Option<String> {
+        self.announced(node, directory_id)
+    }
+
+    async fn identify_node(&self, at: &RaftPeer) -> Option<(NodeId, [u8; 16])> {
+        self.identify_node(at).await
+    }
+
+    fn set_places(&self, places: Places) {
+        self.set_places(places);
+    }
+
+    fn cluster_id(&self) -> String {
+        self.identity().cluster_id()
+    }
+
+    fn set_cluster_id(&self, id: &str) {
+        self.identity().set_cluster_id(id);
+    }
+
+    fn replaced(&self) -> Option<Replaced> {
+        self.identity().replaced()
+    }
+
+    fn is_removed(&self) -> bool {
+        self.identity().is_removed()
     }
 }
 

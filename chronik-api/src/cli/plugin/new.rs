@@ -144,7 +144,7 @@ fn in_rust(name: &str, sdk: Option<&Path>) -> Result<Vec<(String, String)>, Fail
     // Use the types that the SDK re-exports.
     let of_sdk = |source: &str| {
         source
-            .replace("chronik_core::", "chronik_plugin_sdk::")
+            .replace("chronik_base::", "chronik_plugin_sdk::")
             .replace("use bytes::", "use chronik_plugin_sdk::bytes::")
     };
     let about =

@@ -2,10 +2,10 @@
 
 use crate::partitions::{Partition, PartitionTable};
 use bytes::Bytes;
+use chronik_core::RELEASE;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::balance::{Device, Load, ReplicaLoad};
-use chronik_link::handshake::RELEASE;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;

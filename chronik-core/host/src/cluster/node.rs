@@ -36,9 +36,9 @@ use chronik_core::metadata::raft::{
 use chronik_core::metadata::records::{Facts, NotARecord};
 use chronik_core::metadata::requests::{Answer, ForwardedClient, Request, RequestError};
 use chronik_core::metadata::{ApplyError, ClusterDefaults, Delta, Image, Position};
+use chronik_core::raft_transport::Replaced;
 use chronik_core::raft_transport::{Event, Message, Peer};
 use chronik_core::time::Monotonic;
-use chronik_link::handshake::Replaced;
 use chronik_proto_cluster::frames::{ASK_CONTROLLER, ASK_IDENTITY, ASK_TO_JOIN};
 use chronik_proto_kafka::Uuid;
 use std::collections::{BTreeMap, VecDeque};

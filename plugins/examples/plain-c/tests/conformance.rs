@@ -1,7 +1,7 @@
 //! Runs the conformance suite on the engine in plain C.
 
+use chronik_base::wal::WalEngine;
 use chronik_conformance::wal::Directory;
-use chronik_core::wal::WalEngine;
 use chronik_plugin_host::{PluginEngine, PluginOptions};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};

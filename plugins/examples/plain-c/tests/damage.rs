@@ -1,10 +1,10 @@
 //! What the engine in plain C does with files that are damaged, that a crash has left incomplete, or that its first version
 //! has written.
 
+use chronik_base::crc32c::crc32c;
+use chronik_base::ids::Offset;
+use chronik_base::wal::{EngineError, OpenMode, OpenOptions, WalEngine};
 use chronik_conformance::wal::{Log, copy_tree, id, run_of};
-use chronik_core::crc32c::crc32c;
-use chronik_core::ids::Offset;
-use chronik_core::wal::{EngineError, OpenMode, OpenOptions, WalEngine};
 use chronik_plugin_host::{PluginEngine, PluginOptions};
 use futures::executor::block_on;
 use std::fs;

@@ -24,12 +24,12 @@
 //! mean of both. The difference between the two shows the precision of the measurement.
 
 use bytes::Bytes;
+use chronik_base::batch::HEADER_BYTES;
+use chronik_base::ids::Offset;
+use chronik_base::payload::Payload;
+use chronik_base::pending::Pending;
+use chronik_base::wal::{OpenMode, OpenOptions, ReadRange, Run, WalEngine};
 use chronik_conformance::wal::{Log, id, run_of};
-use chronik_core::batch::HEADER_BYTES;
-use chronik_core::ids::Offset;
-use chronik_core::payload::Payload;
-use chronik_core::pending::Pending;
-use chronik_core::wal::{OpenMode, OpenOptions, ReadRange, Run, WalEngine};
 use chronik_plugin_host::{PluginEngine, PluginOptions};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;

@@ -1,7 +1,7 @@
 //! Runs the conformance suite through the plug-in interface.
 
+use chronik_base::wal::WalEngine;
 use chronik_conformance::wal::Directory;
-use chronik_core::wal::WalEngine;
 use chronik_plugin_host::{PluginEngine, PluginOptions};
 use std::env;
 use std::path::{Path, PathBuf};

@@ -8,7 +8,7 @@ use crate::minor::{HostMinor, WithNewFields};
 use crate::plugin::{NotUsable, Plugin, PluginInfo};
 use crate::reaper;
 use crate::validate;
-use chronik_core::wal::{Capabilities, Survives};
+use chronik_base::wal::{Capabilities, Survives};
 use chronik_plugin_abi as abi;
 use chronik_plugin_abi::{ck_engine_info, ck_entry, ck_result, ck_start_args};
 use std::path::PathBuf;

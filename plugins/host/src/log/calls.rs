@@ -10,10 +10,10 @@ use crate::plugin::Functions;
 use crate::slots::{self, Call, FreeSlot, Lookup};
 use crate::validate;
 use bytes::Bytes;
-use chronik_core::ids::Offset;
-use chronik_core::pending::{Done, Started};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{
+use chronik_base::ids::Offset;
+use chronik_base::pending::{Done, Started};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{
     Appended, Chunk, LogState, ReadRange, Refused, Rejected, Replacement, Run, SegmentInfo, Segmented, Wal, WalError,
 };
 use chronik_plugin_abi as abi;

@@ -3,8 +3,8 @@
 //! Invariant: it is neither moved nor changed from the call until its completion, even if that never comes.
 
 use bytes::Bytes;
-use chronik_core::payload::{HEAD_BYTES_MAX, SharedBytes};
-use chronik_core::wal::Run;
+use chronik_base::payload::{HEAD_BYTES_MAX, SharedBytes};
+use chronik_base::wal::Run;
 use chronik_plugin_abi as abi;
 use chronik_plugin_abi::{ck_meta, ck_slice};
 use std::hint::cold_path;

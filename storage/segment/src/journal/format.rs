@@ -13,8 +13,8 @@
 //! number, which ends the reading.
 
 use crate::frame::{i64_at, u32_at};
-use chronik_core::crc32c;
-use chronik_core::ids::{LogId, Offset, TopicId};
+use chronik_base::crc32c;
+use chronik_base::ids::{LogId, Offset, TopicId};
 use std::ops::Range;
 
 /// Block size of the device and the page cache. Two batches never share a block.

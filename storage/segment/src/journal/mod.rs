@@ -32,7 +32,7 @@ use crate::disk::{Disk, DiskFile, Shortage, Wait, read_full, remove_if_there, wr
 use crate::log::{Round, SegmentLog, write_zeros};
 use crate::shared::Shared;
 use crate::threads::Lane;
-use chronik_core::ids::LogId;
+use chronik_base::ids::LogId;
 use format::{BLOCK_BYTES, Draft, ENTRY_BYTES};
 use std::collections::BTreeMap;
 use std::io;

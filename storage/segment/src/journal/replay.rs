@@ -3,7 +3,7 @@
 use super::format::{BLOCK_BYTES, Batches, Entry};
 use crate::disk::{Disk, Wait, read_full, write_all};
 use crate::segment::SegmentFile;
-use chronik_core::ids::{LogId, Offset};
+use chronik_base::ids::{LogId, Offset};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};

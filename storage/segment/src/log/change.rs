@@ -11,9 +11,9 @@ use crate::disk::{Disk, Shortage, remove_if_there};
 use crate::extent::Boundary;
 use crate::journal::Before;
 use crate::segment::{Segment, SegmentFile};
-use chronik_core::ids::{LeaderEpoch, Offset};
-use chronik_core::pending::{Done, Started};
-use chronik_core::wal::{Cause, WalError};
+use chronik_base::ids::{LeaderEpoch, Offset};
+use chronik_base::pending::{Done, Started};
+use chronik_base::wal::{Cause, WalError};
 use std::io;
 use std::sync::{Arc, MutexGuard};
 

@@ -3,8 +3,8 @@
 use super::{Answer, SegmentLog};
 use crate::disk::{Disk, DiskFile, Shortage, remove_if_there, write_all};
 use crate::segment::{Segment, SegmentFile};
-use chronik_core::ids::Offset;
-use chronik_core::wal::{Cause, WalError};
+use chronik_base::ids::Offset;
+use chronik_base::wal::{Cause, WalError};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -14,7 +14,7 @@ use crate::disk::{Disk, Wait};
 use crate::frame::HEADER_BYTES;
 use crate::index::{BLOCK_BYTES, Entry, block_of};
 use crate::journal::Before;
-use chronik_core::ids::Offset;
+use chronik_base::ids::Offset;
 use std::io;
 use std::sync::atomic::Ordering;
 
@@ -84,7 +84,7 @@ impl SegmentLog {
         Ok(())
     }
 
-    /// See [`chronik_core::wal::Segmented::start_of_last`].
+    /// See [`chronik_base::wal::Segmented::start_of_last`].
     pub(super) fn find_start_of_last(&self, bytes: u64) -> Option<Offset> {
         if !self.shared.can_free.load(Ordering::Relaxed) {
             return None;

@@ -12,7 +12,7 @@ use super::read::{Window, takes};
 use crate::disk::{DiskFile, Wait};
 use crate::extent::TABLE_BYTES;
 use crate::frame::{FrameHeader, HEADER_BYTES};
-use chronik_core::wal::{ChunkInFiles, InFile, ReadRange};
+use chronik_base::wal::{ChunkInFiles, InFile, ReadRange};
 
 /// Parts that are smaller on average are read. Measured with consumers on the same machine: parts of 64 KiB are sent from the
 /// file with a fifth less processor time than from a copy. With parts of 16 KiB, the copy is faster on some machines.

@@ -7,9 +7,9 @@ use crate::extent::TABLE_RUN_BYTES_MAX;
 use crate::frame::HEADER_BYTES;
 use crate::segment::{RunInfo, Segment, SegmentFile};
 use crate::tail::TailRun;
-use chronik_core::ids::TopicId;
-use chronik_core::pending::Done;
-use chronik_core::wal::{Appended, Refused, Rejected, Run};
+use chronik_base::ids::TopicId;
+use chronik_base::pending::Done;
+use chronik_base::wal::{Appended, Refused, Rejected, Run};
 use std::sync::Arc;
 
 impl QueuedRun {

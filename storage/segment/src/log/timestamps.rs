@@ -6,9 +6,9 @@ use super::read::{ATTEMPTS_MAX, Try};
 use crate::disk::Wait;
 use crate::index::block_of;
 use crate::segment::Segment;
-use chronik_core::ids::Offset;
-use chronik_core::time::Timestamp;
-use chronik_core::wal::WalError;
+use chronik_base::ids::Offset;
+use chronik_base::time::Timestamp;
+use chronik_base::wal::WalError;
 
 impl SegmentLog {
     pub(super) fn try_offset_for_timestamp(&self, from: Offset, time: Timestamp, wait: Wait) -> Try<Option<Offset>> {

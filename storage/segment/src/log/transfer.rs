@@ -12,9 +12,9 @@ use crate::disk::{Disk, Shortage, Wait, read_full};
 use crate::frame::HEADER_BYTES;
 use crate::scan::{Frames, is_zeros};
 use crate::segment::{RunInfo, Segment, SegmentFile};
-use chronik_core::ids::{LeaderEpoch, Offset};
-use chronik_core::pending::{Done, Started};
-use chronik_core::wal::{Cause, Chunk, FileInfo, IncomingFile, SealedFile, WalError};
+use chronik_base::ids::{LeaderEpoch, Offset};
+use chronik_base::pending::{Done, Started};
+use chronik_base::wal::{Cause, Chunk, FileInfo, IncomingFile, SealedFile, WalError};
 use std::ops::Range;
 use std::sync::Arc;
 

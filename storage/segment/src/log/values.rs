@@ -8,8 +8,8 @@ use crate::disk::Shortage;
 use crate::extent::TABLES_SINCE;
 use crate::threads::Lane;
 use bytes::Bytes;
-use chronik_core::pending::{Done, Started};
-use chronik_core::wal::{Cause, WalError};
+use chronik_base::pending::{Done, Started};
+use chronik_base::wal::{Cause, WalError};
 use std::collections::BTreeMap;
 
 pub(super) struct Values {

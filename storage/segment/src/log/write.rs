@@ -1,6 +1,6 @@
 //! The writer: takes operations from the queue in order and applies them to the files.
 //!
-//! A caller of [`chronik_core::wal::Wal::write_queued`] becomes the writer if there is none. It writes what is queued,
+//! A caller of [`chronik_base::wal::Wal::write_queued`] becomes the writer if there is none. It writes what is queued,
 //! including runs that other callers queue meanwhile, up to a limit. A thread then writes the rest, so that a caller
 //! with one run does not write the data of all others. Changes that wait for the device longer than a write always run
 //! on a thread.
@@ -12,9 +12,9 @@ use crate::disk::{Disk, DiskFile, Shortage};
 use crate::frame::HEADER_BYTES;
 use crate::shared::Shared;
 use crate::threads::Lane;
-use chronik_core::ids::Offset;
-use chronik_core::pending::Done;
-use chronik_core::wal::{Appended, Cause, WalError};
+use chronik_base::ids::Offset;
+use chronik_base::pending::Done;
+use chronik_base::wal::{Appended, Cause, WalError};
 use smallvec::SmallVec;
 use std::io::{self, IoSlice};
 use std::ops::Range;

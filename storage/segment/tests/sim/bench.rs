@@ -1,11 +1,11 @@
 //! Test helper: one log on a simulated disk, executed step by step.
 
 use super::{SimDisk, SimThreads};
+use chronik_base::ids::{LogId, Offset};
+use chronik_base::payload::Payload;
+use chronik_base::pending::Pending;
+use chronik_base::wal::{EngineError, OpenMode, OpenOptions, ReadRange, Refused, Run, WalError};
 use chronik_conformance::wal::{Log, run_of};
-use chronik_core::ids::{LogId, Offset};
-use chronik_core::payload::Payload;
-use chronik_core::pending::Pending;
-use chronik_core::wal::{EngineError, OpenMode, OpenOptions, ReadRange, Refused, Run, WalError};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub fn options_for(seed: u64) -> SegmentOptions {
 }
 
 /// The log of these tests.
-pub const LOG: LogId = LogId { topic: chronik_core::ids::TopicId([7; 16]), partition: 0 };
+pub const LOG: LogId = LogId { topic: chronik_base::ids::TopicId([7; 16]), partition: 0 };
 
 pub fn path(name: &str) -> PathBuf {
     PathBuf::from(LOG.to_string()).join(name)
@@ -49,12 +49,12 @@ impl Bench {
     }
 
     fn start(disk: &SimDisk, seed: u64, options: SegmentOptions, unsynced: bool) -> Result<Self, EngineError> {
-        use chronik_core::wal::WalEngine;
+        use chronik_base::wal::WalEngine;
         let threads = SimThreads::new(seed);
         let engine = SegmentEngine::over(Arc::new(disk.clone()), Arc::new(threads.clone()), options);
         let engine = engine.map_err(|error| EngineError::Io {
             doing: "starting".into(),
-            source: chronik_core::wal::Cause::new(error),
+            source: chronik_base::wal::Cause::new(error),
         })?;
         let how = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: 2000 };
         let wal = threads.drive(if unsynced { engine.open_unsynced(LOG, how) } else { engine.open(LOG, how) })?;

@@ -3,11 +3,11 @@
 use super::declare_rules;
 use super::driver::{Log, everything, run_of};
 use bytes::Bytes;
-use chronik_core::ids::{LeaderEpoch, Offset};
-use chronik_core::payload::Payload;
-use chronik_core::pending::{Done, Inbox, Started};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{Appended, LogState, ReadRange, Refused, Run, WalError};
+use chronik_base::ids::{LeaderEpoch, Offset};
+use chronik_base::payload::Payload;
+use chronik_base::pending::{Done, Inbox, Started};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{Appended, LogState, ReadRange, Refused, Run, WalError};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Records the tokens of delivered results.

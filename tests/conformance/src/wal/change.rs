@@ -3,10 +3,10 @@
 use super::declare_rules;
 use super::driver::{Log, everything, run_of};
 use super::model::{Model, Rng};
-use chronik_core::ids::{LeaderEpoch, Offset};
-use chronik_core::pending::Pending;
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{Refused, WalError};
+use chronik_base::ids::{LeaderEpoch, Offset};
+use chronik_base::pending::Pending;
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{Refused, WalError};
 
 declare_rules! {
     c01_truncate_suffix: "a truncation removes every run that reaches past it", |store| {
@@ -156,7 +156,7 @@ declare_rules! {
         }
         log.sync().await;
         let bytes: Vec<_> = expected.into_iter().flat_map(|(first, kept)| [first.bytes, kept.bytes]).collect();
-        let bytes: chronik_core::payload::Payload = bytes.into_iter().flatten().collect();
+        let bytes: chronik_base::payload::Payload = bytes.into_iter().flatten().collect();
         assert_eq!(log.read_all(Offset(500)).await, bytes);
     }
 

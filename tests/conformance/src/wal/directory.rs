@@ -1,7 +1,7 @@
 //! A store in a directory, for engines that use files. A copy of the files is the state after the process was killed.
 
 use super::Store;
-use chronik_core::wal::WalEngine;
+use chronik_base::wal::WalEngine;
 use std::fs;
 use std::io;
 use std::path::Path;

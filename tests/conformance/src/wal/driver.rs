@@ -2,11 +2,11 @@
 
 use super::Store;
 use bytes::Bytes;
-use chronik_core::ids::{LeaderEpoch, LogId, Offset, TopicId};
-use chronik_core::payload::Payload;
-use chronik_core::pending::Pending;
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{
+use chronik_base::ids::{LeaderEpoch, LogId, Offset, TopicId};
+use chronik_base::payload::Payload;
+use chronik_base::pending::Pending;
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{
     Appended, Chunk, LogState, OpenMode, OpenOptions, ReadRange, Refused, Run, Segmented, Wal, WalEngine, WalError,
 };
 use std::sync::Arc;
@@ -84,7 +84,7 @@ impl Log {
             Err(rejected) => {
                 assert_eq!(rejected.run, run, "a refused run must be returned unchanged");
                 refused = Some(rejected.why);
-                chronik_core::pending::Started::Later
+                chronik_base::pending::Started::Later
             }
         });
         refused.map_or(Ok(pending), Err)

@@ -2,8 +2,8 @@
 
 use super::declare_rules;
 use super::driver::{Log, everything, id, options, run_of};
-use chronik_core::ids::Offset;
-use chronik_core::wal::{EngineError, LogState, OpenMode, Survives, WalError};
+use chronik_base::ids::Offset;
+use chronik_base::wal::{EngineError, LogState, OpenMode, Survives, WalError};
 
 declare_rules! {
     e01_missing_log: "opening a log that must exist and does not returns NotFound", |store| {

@@ -1,10 +1,10 @@
 //! A simple and slow model of a log, a list of runs. Tests compare it with the log after every step of a history.
 
 use super::driver::{Log, everything, run_of};
-use chronik_core::ids::{LeaderEpoch, Offset};
-use chronik_core::payload::Payload;
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{ReadRange, Run, WalError};
+use chronik_base::ids::{LeaderEpoch, Offset};
+use chronik_base::payload::Payload;
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{ReadRange, Run, WalError};
 
 /// How much of a run's content a message shows.
 const SHOWN_BYTES: usize = 16;

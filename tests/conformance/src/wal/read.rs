@@ -2,9 +2,9 @@
 
 use super::declare_rules;
 use super::driver::{Log, everything, run_of};
-use chronik_core::ids::Offset;
-use chronik_core::payload::Payload;
-use chronik_core::wal::{Chunk, ReadRange, WalError};
+use chronik_base::ids::Offset;
+use chronik_base::payload::Payload;
+use chronik_base::wal::{Chunk, ReadRange, WalError};
 
 declare_rules! {
     r01_at_the_end: "a read at the end returns an empty chunk", |store| {

@@ -3,9 +3,9 @@
 use super::declare_rules;
 use super::driver::{Log, everything, run_of};
 use super::model::{Model, Rng};
-use chronik_core::ids::{LeaderEpoch, Offset};
-use chronik_core::payload::Payload;
-use chronik_core::wal::{ReadRange, Run, SegmentInfo, Survives, WalError};
+use chronik_base::ids::{LeaderEpoch, Offset};
+use chronik_base::payload::Payload;
+use chronik_base::wal::{ReadRange, Run, SegmentInfo, Survives, WalError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -3,8 +3,8 @@
 use super::driver::{Log, everything, id, run_of};
 use super::model::{Model, Rng};
 use super::{Store, declare_rules};
-use chronik_core::ids::Offset;
-use chronik_core::wal::{LogState, Survives};
+use chronik_base::ids::Offset;
+use chronik_base::wal::{LogState, Survives};
 use std::sync::Arc;
 
 /// The expected state after a close: everything is written and durable.
@@ -17,7 +17,7 @@ fn after_close(state: LogState) -> LogState {
 fn after(
     left: Option<Box<dyn Store>>,
     promised: bool,
-) -> Option<(Box<dyn Store>, Arc<dyn chronik_core::wal::WalEngine>)> {
+) -> Option<(Box<dyn Store>, Arc<dyn chronik_base::wal::WalEngine>)> {
     let store = left.filter(|_| promised)?;
     let engine = store.start();
     Some((store, engine))

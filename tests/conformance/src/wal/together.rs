@@ -3,9 +3,9 @@
 
 use super::declare_rules;
 use super::driver::{Log, everything, options, run_of};
-use chronik_core::ids::Offset;
-use chronik_core::pending::Pending;
-use chronik_core::wal::{OpenMode, ReadRange, Refused, WalError};
+use chronik_base::ids::Offset;
+use chronik_base::pending::Pending;
+use chronik_base::wal::{OpenMode, ReadRange, Refused, WalError};
 use futures::executor::block_on;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -145,6 +145,6 @@ declare_rules! {
     }
 }
 
-fn log_id() -> chronik_core::ids::LogId {
+fn log_id() -> chronik_base::ids::LogId {
     super::driver::id(1)
 }

@@ -9,9 +9,9 @@ use chronik_core::metadata::raft::{
     VoterChange, VoterDelay, VoterNext, VoterStep, join, superfluous,
 };
 use chronik_core::metadata::{Image, Position, controller};
+use chronik_core::raft_transport::Endpoint;
 use chronik_core::raft_transport::{Message, Peer};
 use chronik_core::time::Monotonic;
-use chronik_link::Endpoint;
 use chronik_proto_cluster::frames::{ASK_IDENTITY, ASK_TO_JOIN};
 use chronik_proto_cluster::greeting::LEADER_ADDRESS_SINCE;
 use std::collections::{BTreeMap, BTreeSet};

@@ -405,6 +405,26 @@ pub enum Survives {
     PowerLoss,
 }
 
+impl Survives {
+    /// A description that follows "what it keeps".
+    pub fn in_words(self) -> &'static str {
+        match self {
+            Survives::PowerLoss => "survives a power cut once synced",
+            Survives::Process => "survives the process but no power cut",
+            Survives::Nothing => "does not survive the process",
+        }
+    }
+
+    /// The value in configurations.
+    pub fn word(self) -> &'static str {
+        match self {
+            Survives::PowerLoss => "power-loss",
+            Survives::Process => "process",
+            Survives::Nothing => "nothing",
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capabilities {
     pub survives: Survives,

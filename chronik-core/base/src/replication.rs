@@ -73,7 +73,7 @@ pub enum Attached {
     Diverged { epoch: LeaderEpoch, last_epoch: LeaderEpoch, end: Offset },
     /// The leader no longer has the records at the end of the follower's log. The follower must start a new log at
     /// `start`. That log lacks the records that the producer states were built from, so `known` carries them: a
-    /// checkpoint as of `start` ([`crate::partition::checkpoint::Checkpoint::encode`]).
+    /// checkpoint as of `start` (`chronik_core::partition::checkpoint::Checkpoint::encode`).
     Reset { epoch: LeaderEpoch, start: Offset, known: Bytes },
     /// The follower's epoch is older than the leader's, which is `current`. The follower gets the new epoch from the
     /// metadata.

@@ -8,7 +8,7 @@
 //!
 //! The batch names the producer and its epoch. The marker concerns all records of that producer since its previous
 //! marker. Consumers skip markers, and those that read only committed records skip the records of aborted transactions
-//! ([`crate::partition::transactions`]).
+//! (`chronik_core::partition::transactions`).
 
 use super::{Batch, Builder, Header, RecordOut, Records};
 use crate::ids::ProducerId;

@@ -1,7 +1,7 @@
 //! Core of chronik: the state machines of the broker, and the traits through which they do input and output.
 //!
 //! **This crate has no side effects.** It uses no runtime, socket, file, clock or random source; its `Cargo.toml` and
-//! `tests/no_side_effects.rs` enforce this. State machines are functions of `(now, input)` and return or queue effects as data. A driver outside
+//! `tests/core/no_side_effects.rs` enforce this. State machines are functions of `(now, input)` and return or queue effects as data. A driver outside
 //! this crate (the broker or the simulator) carries the effects out through the traits, and reports the results as new
 //! inputs. Nothing here blocks, locks or spawns, and all maps are ordered. So the same inputs produce the same effects
 //! on every machine.

@@ -16,6 +16,7 @@ mod descriptors;
 mod groups_by_command;
 mod hostile;
 mod packaging;
+mod plugin_check;
 mod records_by_command;
 mod secure_commands;
 mod shadows;

@@ -23,6 +23,8 @@ mod data_sets;
 mod development;
 mod documentation;
 mod flush;
+mod groups;
+mod many_transactions;
 mod members;
 mod new_leader;
 mod offsets;

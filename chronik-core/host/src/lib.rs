@@ -1,7 +1,7 @@
 //! Runs the state machines of `chronik-core`, and handles the requests of clients and other nodes. The broker gives it
 //! sockets, disks and configuration.
 //!
-//! The modules form layers. A module imports only from layers above it in this list, which `tests/layers.rs` checks:
+//! The modules form layers. A module imports only from layers above it in this list, which `tests/host/layers.rs` checks:
 //!
 //! 1. [`runtime`]: the clocks, timers and threads that everything here uses.
 //! 2. [`compression`], [`log_levels`]: utilities. [`identity`]: who a client is. [`observer`]: what the simulator learns

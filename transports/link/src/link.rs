@@ -11,7 +11,6 @@ use crate::port::Protocol;
 use crate::tls::{Certified, Credentials, TLS_HANDSHAKE};
 use async_trait::async_trait;
 use bytes::Bytes;
-use chronik_core::ids::NodeId;
 pub use chronik_core::raft_transport::Endpoint;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
@@ -212,6 +211,7 @@ pub trait Incoming: Send {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use chronik_core::ids::NodeId;
 
     #[test]
     fn a_header_is_decoded_unchanged() {

@@ -1,11 +1,9 @@
 //! Incomplete data at the end of a log after a crash, and damaged data inside a log.
 
-mod sim;
-
+use crate::sim::SimDisk;
+use crate::sim::bench::{Bench, bytes_of, path};
 use chronik_base::ids::Offset;
 use chronik_base::wal::{EngineError, WalError};
-use sim::SimDisk;
-use sim::bench::{Bench, bytes_of, path};
 use std::path::Path;
 
 const SEGMENT: &str = "00000000000000000000.log";
@@ -196,7 +194,7 @@ fn check_changed_second_header(change: impl FnOnce(&mut chronik_storage_segment:
     bench.close().expect("the disk works");
     let mut bytes = disk.file(&path(SEGMENT)).expect("the segment was written");
     let second = HEADER_BYTES + runs[0].bytes.len();
-    let salt = salt(sim::bench::LOG, Offset(0));
+    let salt = salt(crate::sim::bench::LOG, Offset(0));
     let mut header = FrameHeader::decode(&bytes[second..], salt).expect("the log is intact");
     change(&mut header);
     bytes[second..second + HEADER_BYTES].copy_from_slice(&header.encode(salt));

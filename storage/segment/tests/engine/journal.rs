@@ -1,15 +1,13 @@
 //! The journal, which makes small rounds of several logs durable together. Durable data must survive power failures and
 //! failed operations at any point, and truncations, resets and deletions in between.
 
-mod sim;
-
+use crate::sim::bench::{bytes_of, options, options_for};
+use crate::sim::{Kind, Rng, SimDisk, SimThreads};
 use chronik_base::ids::{LogId, Offset, TopicId};
 use chronik_base::pending::Pending;
 use chronik_base::wal::{OpenMode, OpenOptions, ReadRange, Run, Wal, WalEngine, WalError};
 use chronik_conformance::wal::run_of;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
-use sim::bench::{bytes_of, options, options_for};
-use sim::{Kind, Rng, SimDisk, SimThreads};
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;

@@ -1,16 +1,14 @@
 //! Temporary shortages of a disk or the system (descriptors, memory, space, quotas) do not fail a log. Only a write or
 //! sync with an unknown outcome does. The log is then opened again and contains all durable data.
 
-mod sim;
-
+use crate::sim::bench::{Bench, LOG, bytes_of, options};
+use crate::sim::{Kind, SimDisk};
 use chronik_base::ids::{LogId, Offset};
 use chronik_base::pending::Pending;
 use chronik_base::wal::{EngineError, OpenMode, OpenOptions, WalEngine, WalError};
 use chronik_conformance::wal::{Log, run_of};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
-use sim::bench::{Bench, LOG, bytes_of, options};
-use sim::{Kind, SimDisk};
 use std::io::ErrorKind;
 
 const EXISTING: OpenOptions = OpenOptions { mode: OpenMode::Existing, segment_bytes: 2000 };
@@ -284,7 +282,7 @@ fn unsynced_data_that_has_changed_since_its_check_fails_the_log() {
     let killed = disk.after_kill();
     let bench = Bench::open_unsynced(&killed, 2, options()).expect("the disk works again");
     // The kernel evicts the page that it could not write, and reads the older one from the device.
-    let name = sim::bench::path("00000000000000000000.log");
+    let name = crate::sim::bench::path("00000000000000000000.log");
     let mut bytes = killed.file(&name).expect("the segment was written");
     *bytes.last_mut().expect("a run") ^= 1;
     killed.put_file(&name, bytes);

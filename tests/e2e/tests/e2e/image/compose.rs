@@ -1,7 +1,7 @@
 //! Compose files in the forms that people write for the images of Apache, Bitnami, Confluent and wurstmeister. `{port}` is the
 //! port on the host.
 
-use crate::{image, succeed, try_run, wait, write_and_read};
+use super::{image, succeed, try_run, wait, write_and_read};
 use chronik_e2e::broker::free_port;
 use chronik_e2e::client::chronik;
 

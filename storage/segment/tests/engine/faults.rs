@@ -1,14 +1,12 @@
 //! Disk failures, full disks and power failures.
 
-mod sim;
-
+use crate::sim::bench::{Bench, Failure, bytes_of, options, options_for};
+use crate::sim::{Kind, Rng, SimDisk};
 use chronik_base::ids::Offset;
 use chronik_base::pending::{Pending, Started};
 use chronik_base::wal::{EngineError, ReadRange, Refused, WalError};
 use chronik_conformance::wal::{Model, run_of};
 use chronik_storage_segment::SegmentOptions;
-use sim::bench::{Bench, Failure, bytes_of, options, options_for};
-use sim::{Kind, Rng, SimDisk};
 use std::io::ErrorKind;
 
 #[test]
@@ -35,7 +33,7 @@ fn a_failed_sync_is_sticky_and_acknowledges_nothing_until_the_log_is_opened_agai
         // After it is opened again, all that the log reports is durable.
         let how = chronik_base::wal::OpenOptions { mode: chronik_base::wal::OpenMode::Existing, segment_bytes: 2000 };
         use chronik_base::wal::WalEngine;
-        let again = bench.threads.drive(bench.engine.open(sim::bench::LOG, how)).expect("the disk works again");
+        let again = bench.threads.drive(bench.engine.open(crate::sim::bench::LOG, how)).expect("the disk works again");
         let state = again.state();
         assert!(state.end >= bench.log.state().durable_end && state.durable_end == state.end);
     }
@@ -47,7 +45,7 @@ fn a_log_that_could_not_be_created_can_be_created_after_the_disk_recovers() {
     use chronik_base::wal::{OpenMode, OpenOptions, WalEngine};
     let disk = SimDisk::new();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
-    let id = LogId { partition: 77, ..sim::bench::LOG };
+    let id = LogId { partition: 77, ..crate::sim::bench::LOG };
     let how = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: 2000 };
     disk.fail(Kind::SyncDir, Some(ErrorKind::Other));
     assert!(matches!(bench.threads.drive(bench.engine.open(id, how)), Err(EngineError::Io { .. })));
@@ -166,7 +164,7 @@ fn deleting_a_log_that_waits_for_space_lets_other_logs_continue() {
     use chronik_base::wal::{OpenMode, OpenOptions, WalEngine};
     let disk = SimDisk::new();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
-    let id = LogId { partition: 77, ..sim::bench::LOG };
+    let id = LogId { partition: 77, ..crate::sim::bench::LOG };
     let how = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: 2000 };
     let other = bench.threads.drive(bench.engine.open(id, how)).expect("there is space");
     let other = chronik_conformance::wal::Log { wal: other };
@@ -191,7 +189,7 @@ fn one_sync_of_the_file_system_serves_many_logs_and_fails_all_of_them() {
     let logs: Vec<_> = (1..=40)
         .map(|partition| {
             let how = OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 2000 };
-            let id = LogId { partition, ..sim::bench::LOG };
+            let id = LogId { partition, ..crate::sim::bench::LOG };
             let wal = bench.threads.drive(bench.engine.open(id, how)).expect("the disk works");
             chronik_conformance::wal::Log { wal }
         })
@@ -408,19 +406,19 @@ fn deleting_a_log_is_atomic() {
         let runs = bench.fill(12);
         bench.sync().expect("the disk works");
         disk.stop_at(Some(disk.operations() + stop));
-        let deleted = bench.threads.drive(bench.engine.delete(sim::bench::LOG)).is_ok();
+        let deleted = bench.threads.drive(bench.engine.delete(crate::sim::bench::LOG)).is_ok();
         bench.threads.settle();
         for left in [None, Some(Rng(stop))] {
             let disk = disk.after_power_cut(left);
             let how = OpenOptions { mode: OpenMode::Existing, segment_bytes: 2000 };
-            let threads = sim::SimThreads::new(stop);
+            let threads = crate::sim::SimThreads::new(stop);
             let engine = chronik_storage_segment::SegmentEngine::over(
                 std::sync::Arc::new(disk.clone()),
                 std::sync::Arc::new(threads.clone()),
                 options(),
             )
             .expect("the disk works");
-            match threads.drive(engine.open(sim::bench::LOG, how)) {
+            match threads.drive(engine.open(crate::sim::bench::LOG, how)) {
                 Ok(wal) => {
                     assert!(!deleted, "a deleted log must not exist");
                     assert_eq!(

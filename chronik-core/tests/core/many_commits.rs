@@ -3,7 +3,7 @@
 //! Five million commits need optimised code:
 //!
 //! ```text
-//! cargo test --release -p chronik-core --test many_commits -- --ignored --nocapture
+//! cargo test --release -p chronik-core --test core many_commits -- --ignored --nocapture
 //! ```
 
 use chronik_core::coordinator::RawRecord;
@@ -133,7 +133,7 @@ fn a_hundred_thousand_commits_leave_a_short_log() {
 }
 
 #[test]
-#[ignore = "needs optimised code: cargo test --release -p chronik-core --test many_commits -- --ignored --nocapture"]
+#[ignore = "needs optimised code: cargo test --release -p chronik-core --test core many_commits -- --ignored --nocapture"]
 fn five_million_commits_leave_a_short_log() {
     check(5_000_000);
 }

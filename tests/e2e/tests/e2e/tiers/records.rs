@@ -1,6 +1,6 @@
 //! Writes and reads a topic whose values begin and end with their offsets.
 
-use crate::store::{Process, files};
+use super::store::{Process, files};
 use chronik_e2e::client;
 use chronik_e2e::cluster::TIMEOUT;
 use rdkafka::config::ClientConfig;

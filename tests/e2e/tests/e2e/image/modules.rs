@@ -1,7 +1,7 @@
 //! The modules of Testcontainers, and Quarkus. Those for Java, Python and Node run themselves. For the others, the test does what
 //! they do: it starts a container that waits for a script, and writes that script.
 
-use crate::{Container, READY, image, succeed, write_and_read};
+use super::{Container, READY, image, succeed, write_and_read};
 use chronik_e2e::broker::free_port;
 use chronik_e2e::client::{cache, java_with, sources};
 

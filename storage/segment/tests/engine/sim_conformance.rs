@@ -1,12 +1,10 @@
 //! Conformance tests of the segment engine on a simulated disk that can lose power.
 
-mod sim;
-
+use crate::sim::{Rng, SimDisk};
 use chronik_base::wal::WalEngine;
 use chronik_conformance::wal::Store;
 use chronik_storage_segment::threads::ThreadPools;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
-use sim::{Rng, SimDisk};
 use std::sync::Arc;
 
 const JOURNAL_BYTES: u64 = 64 << 10;
@@ -63,13 +61,13 @@ impl Store for Simulated {
 chronik_conformance::wal_suite!(Simulated::new(1));
 
 mod through_the_journal {
-    chronik_conformance::wal_suite!(crate::Simulated::new(1).with_journal());
+    chronik_conformance::wal_suite!(crate::sim_conformance::Simulated::new(1).with_journal());
 }
 
 mod format_2 {
-    chronik_conformance::wal_suite!(crate::Simulated::new(2));
+    chronik_conformance::wal_suite!(crate::sim_conformance::Simulated::new(2));
 }
 
 mod format_2_through_the_journal {
-    chronik_conformance::wal_suite!(crate::Simulated::new(2).with_journal());
+    chronik_conformance::wal_suite!(crate::sim_conformance::Simulated::new(2).with_journal());
 }

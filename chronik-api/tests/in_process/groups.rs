@@ -1,8 +1,6 @@
 //! Tests of consumer groups over the network.
 
-mod broker;
-
-use broker::*;
+use crate::broker::*;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::*;
 use std::time::Duration;

@@ -1,13 +1,11 @@
 //! Format 2: extents with tables. The random tests of `faults` and `journal`, and the conformance suite, cover it as well.
 
-mod sim;
-
+use crate::sim::bench::{Bench, bytes_of, options, path};
+use crate::sim::{Rng, SimDisk};
 use chronik_base::ids::Offset;
 use chronik_base::wal::{EngineError, Run};
 use chronik_conformance::wal::run_of;
 use chronik_storage_segment::SegmentOptions;
-use sim::bench::{Bench, bytes_of, options, path};
-use sim::{Rng, SimDisk};
 
 const SEGMENT: &str = "00000000000000000000.log";
 const SLOT: usize = 64;

@@ -22,7 +22,7 @@ const SEVERAL_ROUNDS: Duration = Duration::from_millis(700);
 const HISTORY: &str = "history";
 const HISTORY_RECORDS: usize = 1_000_000;
 /// The data directory of a broker of the first release, with these topics of 2,000 records each. They have batches of each codec.
-const FIRST_RELEASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/procedures/first_release.tar.gz");
+const FIRST_RELEASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/procedures/first_release.tar.gz");
 const FIRST_TOPICS: [&str; 5] = ["plain", "keep", "small-segments", "written", "trimmed"];
 
 /// Runs a command that must succeed, with this node as its broker.

@@ -1,14 +1,12 @@
 //! Sealed segments that go from one log to another as files.
 
-mod sim;
-
+use crate::sim::bench::{Bench, bytes_of, options, path};
+use crate::sim::{Rng, SimDisk};
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
 use chronik_base::wal::{FileInfo, Run, Segmented, WalError};
 use chronik_conformance::wal::run_of;
 use chronik_storage_segment::SegmentOptions;
-use sim::bench::{Bench, bytes_of, options, path};
-use sim::{Rng, SimDisk};
 
 fn open(disk: &SimDisk, format: i16) -> Option<Bench> {
     let options = SegmentOptions { format, table_from_bytes: 200, transfer_from_bytes: 1, ..options() };

@@ -3,19 +3,15 @@
 //! This prints how memory and the time of a fetch grow:
 //!
 //! ```text
-//! cargo test --release -p chronik --test many_transactions -- --ignored --nocapture
+//! cargo test --release -p chronik --test in_process many_transactions -- --ignored --nocapture
 //! ```
 
-mod broker;
-mod group_test;
-mod producer;
-
-use broker::*;
+use crate::broker::*;
+use crate::group_test::{at_once, on_disk};
+use crate::producer::*;
 use chronik_api::config::Durability;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::fetch::{FetchRequest, PartitionData};
-use group_test::{at_once, on_disk};
-use producer::*;
 use std::time::{Duration, Instant};
 
 /// Much less than the partition has, so that a consumer needs many fetches.
@@ -90,7 +86,7 @@ async fn fetch_time(reader: &mut Client, from: i64) -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a measurement: cargo test --release -p chronik --test many_transactions -- --ignored --nocapture"]
+#[ignore = "a measurement: cargo test --release -p chronik --test in_process many_transactions -- --ignored --nocapture"]
 async fn memory_and_the_time_of_a_fetch_by_the_number_of_transactions() {
     for one_id in [false, true] {
         let home = tempfile::tempdir().expect("a temporary directory");

@@ -1,15 +1,13 @@
 //! Limits of the engine: memory, open files, and the work of opening a log.
 
-mod sim;
-
+use crate::sim::bench::{Bench, LOG, options};
+use crate::sim::{Kind, SimDisk};
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
 use chronik_base::wal::{OpenMode, OpenOptions, Refused, WalEngine};
 use chronik_conformance::wal::{Log, run_of};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions, StartError};
 use futures::executor::block_on;
-use sim::bench::{Bench, LOG, options};
-use sim::{Kind, SimDisk};
 
 #[test]
 fn one_process_at_a_time_uses_a_data_directory() {
@@ -173,8 +171,8 @@ fn a_lost_index_file_is_rebuilt() {
         disk.remove_file(&name).expect("it was listed");
     }
     let (bytes, _, error) = bench.read_from(Offset(0));
-    assert!(error.is_none() && bytes == sim::bench::bytes_of(&runs), "the open log must be readable");
+    assert!(error.is_none() && bytes == crate::sim::bench::bytes_of(&runs), "the open log must be readable");
     let again = Bench::open(&disk.after_kill(), 1).expect("the disk works");
     let (bytes, _, error) = again.read_from(Offset(0));
-    assert!(error.is_none() && bytes == sim::bench::bytes_of(&runs), "the reopened log must be readable");
+    assert!(error.is_none() && bytes == crate::sim::bench::bytes_of(&runs), "the reopened log must be readable");
 }

@@ -1,8 +1,8 @@
 //! Measures one broker beside its store. Each round compares a topic that is only in the store with one that is only local.
 
-use crate::records::{self, PARTITIONS};
-use crate::store::{Store, evict};
-use crate::{run, until_all};
+use super::records::{self, PARTITIONS};
+use super::store::{Store, evict};
+use super::{run, until_all};
 use bytes::Bytes;
 use chronik_core::batch::{self, Builder, RecordOut};
 use chronik_core::time::Timestamp;

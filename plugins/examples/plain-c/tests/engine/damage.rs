@@ -1,6 +1,7 @@
 //! What the engine in plain C does with files that are damaged, that a crash has left incomplete, or that its first version
 //! has written.
 
+use crate::conformance::LIBRARY;
 use chronik_base::crc32c::crc32c;
 use chronik_base::ids::Offset;
 use chronik_base::wal::{EngineError, OpenMode, OpenOptions, WalEngine};
@@ -9,20 +10,12 @@ use chronik_plugin_host::{PluginEngine, PluginOptions};
 use futures::executor::block_on;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 use tempfile::TempDir;
 
 const RUN_BYTES: usize = 100;
 /// Size of a run's header in the file.
 const FRAME_BYTES: usize = 40;
 const NOTE_BYTES: usize = 32;
-
-/// Compiled once. The directory is kept until the tests have ended.
-static LIBRARY: LazyLock<(TempDir, PathBuf)> = LazyLock::new(|| {
-    let place = place();
-    let library = chronik_plugin_plain_c::build(place.path()).expect("a C compiler builds it");
-    (place, library)
-});
 
 fn place() -> TempDir {
     tempfile::tempdir().expect("a directory for temporary files is there")

@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 use tempfile::TempDir;
 
 /// Compiled once. The directory is kept until the tests have ended.
-static LIBRARY: LazyLock<(TempDir, PathBuf)> = LazyLock::new(|| {
+pub static LIBRARY: LazyLock<(TempDir, PathBuf)> = LazyLock::new(|| {
     let place = tempfile::tempdir().expect("a directory for temporary files is there");
     let library = chronik_plugin_plain_c::build(place.path()).expect("a C compiler builds it");
     (place, library)

@@ -1,0 +1,4 @@
+//! Tests that run the benchmark. They are one program, because each test program takes seconds to build.
+
+mod comparisons;
+mod program;

@@ -30,10 +30,12 @@ use chronik_host::metadata;
 use chronik_host::metadata::super_users::NoSuperUser;
 use chronik_host::start::StartError;
 use chronik_link::tls::TlsError;
+use futures_util::future::{BoxFuture, join};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use tokio::sync::oneshot;
 
 /// Why a broker did not start, or had to stop.
 #[derive(Debug, thiserror::Error)]
@@ -109,21 +111,49 @@ pub async fn run(
     shutdown: impl Future<Output = ()>,
     announce: impl FnOnce(&Config, &Up),
 ) -> Result<(), ServeError> {
-    let mut shutdown = pin!(shutdown);
-    if options.faults.is_some() {
-        faults::guard::check(&config)?;
+    let (stop, stopped) = oneshot::channel();
+    let (ready, up) = oneshot::channel();
+    let stopping = async {
+        shutdown.await;
+        drop(stop);
+    };
+    let announcing = async {
+        if let Ok(up) = up.await {
+            announce(&config, &up);
+        }
+    };
+    let mut phases = boxed_phases(&config, options, stopped, ready);
+    tokio::select! {
+        biased;
+        _ = join(stopping, announcing) => phases.await,
+        ended = &mut phases => ended,
     }
-    let mut bound = bind::bind(&config, &options).await?;
-    let Some(mut opened) = open::open(&config, options, &bound, shutdown.as_mut()).await? else { return Ok(()) };
-    let mut serving = serve::serve(&config, &mut bound, &opened, shutdown.as_mut(), announce).await;
-    let failure = serving.until_stopped(&mut opened, shutdown).await;
-    let is_clean = failure.is_none();
-    if is_clean {
-        opened.hand_over().await;
-    }
-    opened.running.broker.partitions.end_fetch_waits();
-    serving.close(&config, &mut bound).await;
-    opened.close(is_clean).await?;
-    bound.close().await;
-    failure.map_or(Ok(()), Err)
+}
+
+/// Boxed and not generic, so that the phases are compiled once, and not for each caller of [`run`].
+fn boxed_phases(
+    config: &Config,
+    options: StartOptions,
+    stopped: oneshot::Receiver<()>,
+    ready: oneshot::Sender<Up>,
+) -> BoxFuture<'_, Result<(), ServeError>> {
+    Box::pin(async move {
+        let mut shutdown = pin!(async { drop(stopped.await) });
+        if options.faults.is_some() {
+            faults::guard::check(config)?;
+        }
+        let mut bound = bind::bind(config, &options).await?;
+        let Some(mut opened) = open::open(config, options, &bound, shutdown.as_mut()).await? else { return Ok(()) };
+        let mut serving = serve::serve(config, &mut bound, &opened, shutdown.as_mut(), ready).await;
+        let failure = serving.until_stopped(&mut opened, shutdown).await;
+        let is_clean = failure.is_none();
+        if is_clean {
+            opened.hand_over().await;
+        }
+        opened.running.broker.partitions.end_fetch_waits();
+        serving.close(config, &mut bound).await;
+        opened.close(is_clean).await?;
+        bound.close().await;
+        failure.map_or(Ok(()), Err)
+    })
 }

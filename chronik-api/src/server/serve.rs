@@ -4,7 +4,7 @@ use super::bind::Bound;
 use super::open::Opened;
 use super::{ServeError, Up, clients, topics};
 use crate::cluster::node_requests::NodeRequests;
-use crate::config::{Config, Engine, reach};
+use crate::config::{Config, Engine, Listener, reach};
 use crate::faults::copies::{self, Copies};
 use crate::faults::{self, Control};
 use crate::jwks;
@@ -15,9 +15,11 @@ use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::forwarded::Serve;
 use chronik_host::runtime::memory_budget::MemoryBudget;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
 
 /// How often a stopping broker checks whether its connections are closed.
@@ -43,7 +45,7 @@ pub async fn serve(
     bound: &mut Bound,
     opened: &Opened,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
-    announce: impl FnOnce(&Config, &Up),
+    ready: oneshot::Sender<Up>,
 ) -> Serving {
     let broker = &opened.running.broker;
     let mut providers = JoinSet::new();
@@ -114,15 +116,15 @@ pub async fn serve(
     if membership.is_some() {
         tokio::spawn(notice_removal(broker.clone(), serving.readiness.clone()));
     }
-    announce(config, &up);
     match &bound.faults {
-        None => drop(tokio::spawn(warn_about_addresses(up))),
+        None => drop(tokio::spawn(warn_about_addresses(up.listeners.clone()))),
         // Tests advertise ports that only their own machine reaches, so warnings about the addresses would be wrong.
         Some(faults::Options { shared: None, .. }) => tracing::warn!(
             "this broker is for tests (--faults): everyone who can connect to it can make it refuse, delay and lose requests"
         ),
         Some(_) => {}
     }
+    let _ = ready.send(up);
     serving
 }
 
@@ -184,8 +186,8 @@ async fn notice_removal(broker: Arc<Broker>, readiness: Readiness) {
     }
 }
 
-async fn warn_about_addresses(up: Up) {
-    for (config, _, advertised) in up.listeners {
+async fn warn_about_addresses(listeners: Vec<(Listener, SocketAddr, reach::Advertised)>) {
+    for (config, _, advertised) in listeners {
         for warning in reach::warnings(&config, &advertised).await {
             tracing::warn!("{warning}");
         }

@@ -18,6 +18,9 @@
 //! 12. [`broker`]: applies the metadata to partitions and coordinators.
 //! 13. [`kafka`]: the requests of clients, with one handler per API.
 //! 14. [`start`]: starts all of this in order.
+//!
+//! Large functions that other crates await return a boxed future. The body of an `async fn` would be compiled again in each of
+//! these crates, with that crate's optimisation.
 
 pub mod audit;
 pub mod broker;

@@ -41,6 +41,7 @@ use chronik_core::metadata::controller::Registration;
 use chronik_core::remote::store::RemoteStore;
 use chronik_core::replication::ReplicationChannel;
 use chronik_core::room::Room;
+use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, OnceLock};
@@ -110,102 +111,82 @@ pub struct Begun {
 }
 
 /// Opens all logs, registers this process with the controller, and gives the replicas their roles.
-pub async fn begin(parts: Parts) -> Result<Begun, StartError> {
-    let Parts {
-        config,
-        runtime,
-        engines,
-        remote_store,
-        metadata,
-        metrics,
-        channel,
-        authorizer,
-        audit,
-        cluster,
-        observer,
-        coordinator_snapshots,
-        compaction,
-    } = parts;
-    let node = NodeId(config.node.id);
-    let no_room = Arc::new(Notify::new());
-    let context = PartitionContext {
-        node,
-        channel,
-        throttling: Throttling::default(),
-        sampling: Arc::new(Sampling::new(metrics.ack_stages.clone())),
-        runtime: runtime.clone(),
-        no_room: no_room.clone(),
-        observer,
-    };
-    let partitions = Arc::new(PartitionTable::new(engines, context));
-    partitions.second_logs.leave_room(config.storage.segment.free_bytes_min.as_u64());
-    let replicas = Arc::new(ReplicaManager {
-        node,
-        is_alone: cluster.is_none(),
-        replica_lag_max: config.replication.replica_lag_max_ms.duration(),
-        partitions: partitions.clone(),
-        metrics: metrics.clone(),
-        compactions: Arc::default(),
-        groups: OnceLock::new(),
-        transactions: OnceLock::new(),
-        share_states: OnceLock::new(),
-    });
-    let mut broker_epoch = None;
-    let mut handles = None;
-    if let Some(cluster) = cluster {
-        let mut lost = replicas.open_without_role(&metadata.image()).await;
-        loop {
-            let registration = Registration {
-                node,
-                incarnation: runtime.identity(),
-                directory_id: cluster.directory_id,
-                rack: config.node.rack.clone(),
-                listeners: cluster.listeners.clone(),
-                clean: cluster.clean,
-                lost: lost.clone(),
-                replication_address: cluster.replication_address.clone(),
-                features: cluster.features.clone(),
-                after: metadata.image().broker(node).map(|before| before.epoch),
-            };
-            let controller_client = &cluster.handles.controller_client;
-            broker_epoch = Some(heartbeat::register(&runtime, controller_client, &metadata, registration).await?);
-            // The registration waits until the metadata of this node is up to date. Before, it may have lacked some or
-            // all of the logs of this node. Lost data in these logs must be reported before other brokers rely on them,
-            // which they do only after the first heartbeat.
-            let found = replicas.open_without_role(&metadata.image()).await;
-            if found == lost {
-                break;
+pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
+    Box::pin(async move {
+        let Parts {
+            config,
+            runtime,
+            engines,
+            remote_store,
+            metadata,
+            metrics,
+            channel,
+            authorizer,
+            audit,
+            cluster,
+            observer,
+            coordinator_snapshots,
+            compaction,
+        } = parts;
+        let node = NodeId(config.node.id);
+        let no_room = Arc::new(Notify::new());
+        let context = PartitionContext {
+            node,
+            channel,
+            throttling: Throttling::default(),
+            sampling: Arc::new(Sampling::new(metrics.ack_stages.clone())),
+            runtime: runtime.clone(),
+            no_room: no_room.clone(),
+            observer,
+        };
+        let partitions = Arc::new(PartitionTable::new(engines, context));
+        partitions.second_logs.leave_room(config.storage.segment.free_bytes_min.as_u64());
+        let replicas = Arc::new(ReplicaManager {
+            node,
+            is_alone: cluster.is_none(),
+            replica_lag_max: config.replication.replica_lag_max_ms.duration(),
+            partitions: partitions.clone(),
+            metrics: metrics.clone(),
+            compactions: Arc::default(),
+            groups: OnceLock::new(),
+            transactions: OnceLock::new(),
+            share_states: OnceLock::new(),
+        });
+        let mut broker_epoch = None;
+        let mut handles = None;
+        if let Some(cluster) = cluster {
+            let mut lost = replicas.open_without_role(&metadata.image()).await;
+            loop {
+                let registration = Registration {
+                    node,
+                    incarnation: runtime.identity(),
+                    directory_id: cluster.directory_id,
+                    rack: config.node.rack.clone(),
+                    listeners: cluster.listeners.clone(),
+                    clean: cluster.clean,
+                    lost: lost.clone(),
+                    replication_address: cluster.replication_address.clone(),
+                    features: cluster.features.clone(),
+                    after: metadata.image().broker(node).map(|before| before.epoch),
+                };
+                let controller_client = &cluster.handles.controller_client;
+                broker_epoch = Some(heartbeat::register(&runtime, controller_client, &metadata, registration).await?);
+                // The registration waits until the metadata of this node is up to date. Before, it may have lacked some or
+                // all of the logs of this node. Lost data in these logs must be reported before other brokers rely on them,
+                // which they do only after the first heartbeat.
+                let found = replicas.open_without_role(&metadata.image()).await;
+                if found == lost {
+                    break;
+                }
+                lost = found;
             }
-            lost = found;
+            handles = Some(cluster.handles);
         }
-        handles = Some(cluster.handles);
-    }
-    metadata.listen(replicas.clone()).await.ok_or(StartError::MetadataStopped)?;
-    let cluster = handles;
-    let controller_client = cluster.as_ref().map(|cluster| cluster.controller_client.clone());
-    let remote = Remote::new(&config, remote_store, metadata.clone(), controller_client, partitions.clone());
-    Ok(Begun {
-        config,
-        runtime,
-        metadata,
-        metrics,
-        authorizer,
-        audit,
-        cluster,
-        partitions,
-        replicas,
-        remote,
-        broker_epoch,
-        no_room,
-        coordinator_snapshots,
-        compaction,
-    })
-}
-
-impl Begun {
-    /// Starts the coordinators, the periodic work and the heartbeats.
-    pub async fn finish(self) -> Running {
-        let Self {
+        metadata.listen(replicas.clone()).await.ok_or(StartError::MetadataStopped)?;
+        let cluster = handles;
+        let controller_client = cluster.as_ref().map(|cluster| cluster.controller_client.clone());
+        let remote = Remote::new(&config, remote_store, metadata.clone(), controller_client, partitions.clone());
+        Ok(Begun {
             config,
             runtime,
             metadata,
@@ -220,134 +201,159 @@ impl Begun {
             no_room,
             coordinator_snapshots,
             compaction,
-        } = self;
-        let node = NodeId(config.node.id);
-        let controller_client = cluster.as_ref().map(|cluster| cluster.controller_client.clone());
-        let obstacles = cluster.as_ref().map(|cluster| cluster.obstacles.clone()).unwrap_or_default();
-        let creation = TopicCreator::new(runtime.clone(), metadata.clone(), controller_client.clone());
-        let context = LookupContext {
-            node,
-            runtime: runtime.clone(),
-            metadata: metadata.clone(),
-            creation: creation.clone(),
-            controller_client: controller_client.clone(),
-        };
-        let groups = Groups::start(&config, context.clone(), partitions.clone(), coordinator_snapshots);
-        let share_states = ShareStates::start(&config, context.clone(), partitions.clone(), coordinator_snapshots);
-        let transactions =
-            Transactions::start(&config, context, partitions.clone(), groups.clone(), coordinator_snapshots);
-        // This is the only place that sets them.
-        let _ = replicas.groups.set(groups.clone());
-        let _ = replicas.transactions.set(transactions.clone());
-        let _ = replicas.share_states.set(share_states.clone());
-        // Apply changes of their topics that happened before.
-        groups.update_shards(metadata.image());
-        transactions.update_shards(metadata.image());
-        share_states.coordinators.update(metadata.image());
-        let limits = &config.limits;
-        let sessions = FetchSessions::new(
-            limits.fetch_sessions as usize,
-            limits.fetch_session_partitions as usize,
-            runtime.seed() as u32,
-        );
-        let quotas = Quotas::new(runtime.clone(), metrics.clone());
-        // Fails only if the metadata log has stopped, which ends the broker.
-        let _ = metadata.listen(quotas.clone()).await;
-        let balancing =
-            controller_client.clone().map(|it| Balancing::new(&config, metadata.clone(), partitions.clone(), it));
-        if let Some(balancing) = &balancing {
-            let _ = metadata.listen(balancing.memory()).await;
-        }
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        let broker = Arc::new(Broker {
-            node,
-            runtime: runtime.clone(),
-            producer_ids: ProducerIds::new(
-                runtime.clone(),
-                metadata.clone(),
-                controller_client.clone().zip(broker_epoch),
-            ),
-            creation,
-            cluster,
-            balancing: balancing.clone(),
-            metadata: metadata.clone(),
-            partitions: partitions.clone(),
-            compactions: replicas.compactions.clone(),
-            remote: remote.clone(),
-            groups: groups.clone(),
-            transactions: transactions.clone(),
-            commit_hold: Default::default(),
-            share_states: share_states.clone(),
-            shares: Shares::new(&config.groups.share, metadata.clone()),
-            sessions,
-            metrics: metrics.clone(),
-            authorizer,
-            audit,
-            quotas,
-            authentication: Authentication::new(&config, runtime.clone(), metadata.clone()),
-            // Requests use the other half, so that requests and responses cannot exhaust the memory of each other.
-            answer_memory: MemoryBudget::new(limits.memory_bytes.as_usize() / 2),
-            computations: Arc::new(Semaphore::new(processors)),
-            config,
-        });
-        let config = &broker.config;
-        let mut tasks = Vec::new();
-        tasks.push(runtime.spawn_abortable({
-            let (broker, partitions) = (broker.clone(), partitions.clone());
-            let retention_every = config.topics.retention_check_interval_ms.duration();
-            async move {
-                let rules = |log| maintenance::Rules::of(&broker.metadata.image(), log);
-                maintenance::run(partitions, retention_every, || broker.maintenance_settings(), rules).await;
-            }
-        }));
-        tasks.push(runtime.spawn_abortable({
-            let (broker, partitions) = (broker.clone(), partitions.clone());
-            async move {
-                let (settings, rules) = (|| broker.compaction_settings(), |topic| broker.compaction_rules(topic));
-                broker.compactions.run(partitions, compaction, settings, rules).await;
-            }
-        }));
-        let alone = broker_epoch.is_none().then(|| metadata.clone());
-        tasks.push(runtime.spawn_abortable(reopening::run(partitions.clone(), alone)));
-        tasks.push(runtime.spawn_abortable(kept::run(partitions.clone())));
-        tasks.push(runtime.spawn_abortable(undo::task::run(broker.clone())));
-        tasks.push(runtime.spawn_abortable(remote.run(groups.clone())));
-        let expiry_every = config.groups.offsets_retention_check_interval_ms.duration();
-        tasks.push(runtime.spawn_abortable(groups.run_expiry(expiry_every, metrics.clone())));
-        tasks.push(runtime.spawn_abortable(transactions.run_expiry()));
-        tasks.push(runtime.spawn_abortable(share_states.run_cleanup(expiry_every)));
-        tasks.push(runtime.spawn_abortable(expiry::run(broker.clone())));
-        tasks.extend(balancing.map(|balancing| runtime.spawn_abortable(balancing.run())));
-        let (wants_shutdown, wanted) = watch::channel(false);
-        let (allow, may_stop) = watch::channel(false);
-        let mut replaced = None;
-        if let Some((controller_client, broker_epoch)) = controller_client.zip(broker_epoch) {
-            let task = HeartbeatTask {
+        })
+    })
+}
+
+impl Begun {
+    /// Starts the coordinators, the periodic work and the heartbeats.
+    pub fn finish(self) -> BoxFuture<'static, Running> {
+        Box::pin(async move {
+            let Self {
+                config,
+                runtime,
+                metadata,
+                metrics,
+                authorizer,
+                audit,
+                cluster,
+                partitions,
+                replicas,
+                remote,
+                broker_epoch,
+                no_room,
+                coordinator_snapshots,
+                compaction,
+            } = self;
+            let node = NodeId(config.node.id);
+            let controller_client = cluster.as_ref().map(|cluster| cluster.controller_client.clone());
+            let obstacles = cluster.as_ref().map(|cluster| cluster.obstacles.clone()).unwrap_or_default();
+            let creation = TopicCreator::new(runtime.clone(), metadata.clone(), controller_client.clone());
+            let context = LookupContext {
+                node,
+                runtime: runtime.clone(),
+                metadata: metadata.clone(),
+                creation: creation.clone(),
                 controller_client: controller_client.clone(),
+            };
+            let groups = Groups::start(&config, context.clone(), partitions.clone(), coordinator_snapshots);
+            let share_states = ShareStates::start(&config, context.clone(), partitions.clone(), coordinator_snapshots);
+            let transactions =
+                Transactions::start(&config, context, partitions.clone(), groups.clone(), coordinator_snapshots);
+            // This is the only place that sets them.
+            let _ = replicas.groups.set(groups.clone());
+            let _ = replicas.transactions.set(transactions.clone());
+            let _ = replicas.share_states.set(share_states.clone());
+            // Apply changes of their topics that happened before.
+            groups.update_shards(metadata.image());
+            transactions.update_shards(metadata.image());
+            share_states.coordinators.update(metadata.image());
+            let limits = &config.limits;
+            let sessions = FetchSessions::new(
+                limits.fetch_sessions as usize,
+                limits.fetch_session_partitions as usize,
+                runtime.seed() as u32,
+            );
+            let quotas = Quotas::new(runtime.clone(), metrics.clone());
+            // Fails only if the metadata log has stopped, which ends the broker.
+            let _ = metadata.listen(quotas.clone()).await;
+            let balancing =
+                controller_client.clone().map(|it| Balancing::new(&config, metadata.clone(), partitions.clone(), it));
+            if let Some(balancing) = &balancing {
+                let _ = metadata.listen(balancing.memory()).await;
+            }
+            let processors = std::thread::available_parallelism().map_or(1, usize::from);
+            let broker = Arc::new(Broker {
+                node,
+                runtime: runtime.clone(),
+                producer_ids: ProducerIds::new(
+                    runtime.clone(),
+                    metadata.clone(),
+                    controller_client.clone().zip(broker_epoch),
+                ),
+                creation,
+                cluster,
+                balancing: balancing.clone(),
                 metadata: metadata.clone(),
                 partitions: partitions.clone(),
-                node,
-                broker_epoch,
-                every: config.cluster.heartbeat_ms.duration(),
-                wants_shutdown: wanted,
-                obstacles: obstacles.subscribe(),
-                may_stop: allow,
-            };
-            let (room, place) = room(config);
-            let engines = partitions.engines().clone();
-            tasks.push(runtime.spawn_abortable(watch_room(
-                runtime.clone(),
-                no_room,
-                engines,
-                room,
-                place,
-                obstacles.clone(),
-            )));
-            replaced = Some(runtime.spawn_with_result(task.run()));
-            let altering = alter_partition::run(node, broker_epoch, controller_client, metadata, partitions, metrics);
-            tasks.push(runtime.spawn_abortable(altering));
-        }
-        Running { broker, tasks, replaced, wants_shutdown, may_stop }
+                compactions: replicas.compactions.clone(),
+                remote: remote.clone(),
+                groups: groups.clone(),
+                transactions: transactions.clone(),
+                commit_hold: Default::default(),
+                share_states: share_states.clone(),
+                shares: Shares::new(&config.groups.share, metadata.clone()),
+                sessions,
+                metrics: metrics.clone(),
+                authorizer,
+                audit,
+                quotas,
+                authentication: Authentication::new(&config, runtime.clone(), metadata.clone()),
+                // Requests use the other half, so that requests and responses cannot exhaust the memory of each other.
+                answer_memory: MemoryBudget::new(limits.memory_bytes.as_usize() / 2),
+                computations: Arc::new(Semaphore::new(processors)),
+                config,
+            });
+            let config = &broker.config;
+            let mut tasks = Vec::new();
+            tasks.push(runtime.spawn_abortable({
+                let (broker, partitions) = (broker.clone(), partitions.clone());
+                let retention_every = config.topics.retention_check_interval_ms.duration();
+                async move {
+                    let rules = |log| maintenance::Rules::of(&broker.metadata.image(), log);
+                    maintenance::run(partitions, retention_every, || broker.maintenance_settings(), rules).await;
+                }
+            }));
+            tasks.push(runtime.spawn_abortable({
+                let (broker, partitions) = (broker.clone(), partitions.clone());
+                async move {
+                    let (settings, rules) = (|| broker.compaction_settings(), |topic| broker.compaction_rules(topic));
+                    broker.compactions.run(partitions, compaction, settings, rules).await;
+                }
+            }));
+            let alone = broker_epoch.is_none().then(|| metadata.clone());
+            tasks.push(runtime.spawn_abortable(reopening::run(partitions.clone(), alone)));
+            tasks.push(runtime.spawn_abortable(kept::run(partitions.clone())));
+            tasks.push(runtime.spawn_abortable(undo::task::run(broker.clone())));
+            tasks.push(runtime.spawn_abortable(remote.run(groups.clone())));
+            let expiry_every = config.groups.offsets_retention_check_interval_ms.duration();
+            tasks.push(runtime.spawn_abortable(groups.run_expiry(expiry_every, metrics.clone())));
+            tasks.push(runtime.spawn_abortable(transactions.run_expiry()));
+            tasks.push(runtime.spawn_abortable(share_states.run_cleanup(expiry_every)));
+            tasks.push(runtime.spawn_abortable(expiry::run(broker.clone())));
+            tasks.extend(balancing.map(|balancing| runtime.spawn_abortable(balancing.run())));
+            let (wants_shutdown, wanted) = watch::channel(false);
+            let (allow, may_stop) = watch::channel(false);
+            let mut replaced = None;
+            if let Some((controller_client, broker_epoch)) = controller_client.zip(broker_epoch) {
+                let task = HeartbeatTask {
+                    controller_client: controller_client.clone(),
+                    metadata: metadata.clone(),
+                    partitions: partitions.clone(),
+                    node,
+                    broker_epoch,
+                    every: config.cluster.heartbeat_ms.duration(),
+                    wants_shutdown: wanted,
+                    obstacles: obstacles.subscribe(),
+                    may_stop: allow,
+                };
+                let (room, place) = room(config);
+                let engines = partitions.engines().clone();
+                tasks.push(runtime.spawn_abortable(watch_room(
+                    runtime.clone(),
+                    no_room,
+                    engines,
+                    room,
+                    place,
+                    obstacles.clone(),
+                )));
+                replaced = Some(runtime.spawn_with_result(task.run()));
+                let altering =
+                    alter_partition::run(node, broker_epoch, controller_client, metadata, partitions, metrics);
+                tasks.push(runtime.spawn_abortable(altering));
+            }
+            Running { broker, tasks, replaced, wants_shutdown, may_stop }
+        })
     }
 }
 
@@ -394,11 +400,13 @@ impl Running {
     }
 
     /// Stops the periodic work and the coordinators.
-    pub async fn stop(&self) {
-        self.tasks.iter().for_each(TaskHandle::abort);
-        self.broker.shares.stop();
-        self.broker.share_states.coordinators.stop().await;
-        self.broker.transactions.stop().await;
-        self.broker.groups.stop().await;
+    pub fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.tasks.iter().for_each(TaskHandle::abort);
+            self.broker.shares.stop();
+            self.broker.share_states.coordinators.stop().await;
+            self.broker.transactions.stop().await;
+            self.broker.groups.stop().await;
+        })
     }
 }

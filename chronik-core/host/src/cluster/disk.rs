@@ -18,6 +18,7 @@ use chronik_core::payload::Payload;
 use chronik_core::pending::{Pending, Started};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions, ReadRange, Refused, Run, Wal, WalEngine, WalError};
+use futures_util::future::BoxFuture;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
@@ -188,43 +189,47 @@ impl Disk {
     }
 
     /// Opens or creates the storage of `node` in an engine of its own. Fails if it belongs to another node.
-    pub async fn open(
+    pub fn open(
         runtime: Runtime,
         engine: Arc<dyn WalEngine>,
         reserve: Arc<dyn Reserve>,
         node: NodeId,
-    ) -> Result<(Self, Start), DiskError> {
-        let disk = Self::of(runtime, engine, reserve).await?;
-        let directory_id = match disk.get(DIRECTORY_ID).await?.and_then(|id| id.as_ref().try_into().ok()) {
-            Some(known) => known,
-            None => {
-                let drawn = directory_id(|| disk.runtime.identity());
-                disk.put(DIRECTORY_ID, Some(Bytes::copy_from_slice(&drawn))).await?;
-                drawn
+    ) -> BoxFuture<'static, Result<(Self, Start), DiskError>> {
+        Box::pin(async move {
+            let disk = Self::of(runtime, engine, reserve).await?;
+            let directory_id = match disk.get(DIRECTORY_ID).await?.and_then(|id| id.as_ref().try_into().ok()) {
+                Some(known) => known,
+                None => {
+                    let drawn = directory_id(|| disk.runtime.identity());
+                    disk.put(DIRECTORY_ID, Some(Bytes::copy_from_slice(&drawn))).await?;
+                    drawn
+                }
+            };
+            let recovered = disk.recover().await?;
+            let written = disk.get(NODE_ID).await?.and_then(|id| id.as_ref().try_into().ok());
+            match written.map(i32::from_be_bytes).map(NodeId).or_else(|| recovered.node_of(&directory_id)) {
+                Some(owner) if owner != node => {
+                    // Close the engine, so that the directory is free when the operator corrects the configuration and
+                    // restarts.
+                    disk.engine.close().await?;
+                    return Err(DiskError::OtherNode { owner, configured: node });
+                }
+                _ if written.is_none() => {
+                    disk.put(NODE_ID, Some(Bytes::copy_from_slice(&node.0.to_be_bytes()))).await?
+                }
+                _ => {}
             }
-        };
-        let recovered = disk.recover().await?;
-        let written = disk.get(NODE_ID).await?.and_then(|id| id.as_ref().try_into().ok());
-        match written.map(i32::from_be_bytes).map(NodeId).or_else(|| recovered.node_of(&directory_id)) {
-            Some(owner) if owner != node => {
-                // Close the engine, so that the directory is free when the operator corrects the configuration and
-                // restarts.
-                disk.engine.close().await?;
-                return Err(DiskError::OtherNode { owner, configured: node });
-            }
-            _ if written.is_none() => disk.put(NODE_ID, Some(Bytes::copy_from_slice(&node.0.to_be_bytes()))).await?,
-            _ => {}
-        }
-        let cluster_id = disk.get(CLUSTER_ID).await?.and_then(|id| String::from_utf8(id.to_vec()).ok());
-        let cluster_id = cluster_id.unwrap_or_default();
-        let clean = disk.get(STOPPED_CLEANLY).await?.is_some();
-        disk.put(STOPPED_CLEANLY, None).await?;
-        let found = match disk.get(PREPARED).await? {
-            None => Found::Blank,
-            Some(bytes) => Found::Prepared(Plan::from_bytes(&bytes).ok_or(DiskError::Plan)?),
-        };
-        let awaits_voters = disk.get(AWAITS_VOTERS).await?.is_some();
-        Ok((disk, Start { directory_id, cluster_id, recovered, found, clean, awaits_voters }))
+            let cluster_id = disk.get(CLUSTER_ID).await?.and_then(|id| String::from_utf8(id.to_vec()).ok());
+            let cluster_id = cluster_id.unwrap_or_default();
+            let clean = disk.get(STOPPED_CLEANLY).await?.is_some();
+            disk.put(STOPPED_CLEANLY, None).await?;
+            let found = match disk.get(PREPARED).await? {
+                None => Found::Blank,
+                Some(bytes) => Found::Prepared(Plan::from_bytes(&bytes).ok_or(DiskError::Plan)?),
+            };
+            let awaits_voters = disk.get(AWAITS_VOTERS).await?.is_some();
+            Ok((disk, Start { directory_id, cluster_id, recovered, found, clean, awaits_voters }))
+        })
     }
 
     async fn recover(&self) -> Result<Recovered, DiskError> {

@@ -41,6 +41,7 @@ use chronik_core::raft_transport::{Event, Message, Peer};
 use chronik_core::time::Monotonic;
 use chronik_proto_cluster::frames::{ASK_CONTROLLER, ASK_IDENTITY, ASK_TO_JOIN};
 use chronik_proto_kafka::Uuid;
+use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
@@ -259,53 +260,55 @@ impl Node {
     }
 
     /// Runs until the node is closed. After an error the process must exit.
-    pub async fn run(mut self) -> Result<(), NodeError> {
-        self.run_effects()?;
-        self.campaign_if_sole_voter()?;
-        loop {
-            self.act_as_controller()?;
-            self.publisher.flush();
-            self.report()?;
-            self.persist_next();
-            let (runtime, deadline) = (self.runtime.clone(), self.raft.deadline());
-            let persisted = async {
-                match &mut self.persisting {
-                    Some(persisting) => persisting.await,
-                    None => std::future::pending().await,
-                }
-            };
-            tokio::select! {
-                biased;
-                persisted = persisted => {
-                    self.persisting = None;
-                    let number = persisted?;
-                    self.raft.handle(self.runtime.monotonic(), Input::Persisted { number });
-                }
-                (requested, answers) = self.address_probes.finished() => self.address_probed(requested, answers),
-                event = self.events.recv() => match event {
-                    Some(event) => self.handle_event(event),
-                    None => return Ok(()),
-                },
-                command = self.commands.recv() => match command {
-                    Some(Command::Propose(proposal)) => self.propose(proposal),
-                    Some(Command::Listen(listener, reply)) => self.publisher.listen(listener, reply),
-                    Some(Command::Close(reply)) => {
-                        let _ = reply.send(());
-                        return Ok(());
-                    }
-                    None => return Ok(()),
-                },
-                local = self.locals.recv() => match local {
-                    Some(LocalRequest { request, reply }) => {
-                        let own = self.raft.own().node();
-                        self.request(own, request, Reply::Local(reply));
-                    }
-                    None => return Ok(()),
-                },
-                () = runtime.sleep_until(deadline) => self.raft.handle(self.runtime.monotonic(), Input::Tick),
-            }
+    pub fn run(mut self) -> BoxFuture<'static, Result<(), NodeError>> {
+        Box::pin(async move {
             self.run_effects()?;
-        }
+            self.campaign_if_sole_voter()?;
+            loop {
+                self.act_as_controller()?;
+                self.publisher.flush();
+                self.report()?;
+                self.persist_next();
+                let (runtime, deadline) = (self.runtime.clone(), self.raft.deadline());
+                let persisted = async {
+                    match &mut self.persisting {
+                        Some(persisting) => persisting.await,
+                        None => std::future::pending().await,
+                    }
+                };
+                tokio::select! {
+                    biased;
+                    persisted = persisted => {
+                        self.persisting = None;
+                        let number = persisted?;
+                        self.raft.handle(self.runtime.monotonic(), Input::Persisted { number });
+                    }
+                    (requested, answers) = self.address_probes.finished() => self.address_probed(requested, answers),
+                    event = self.events.recv() => match event {
+                        Some(event) => self.handle_event(event),
+                        None => return Ok(()),
+                    },
+                    command = self.commands.recv() => match command {
+                        Some(Command::Propose(proposal)) => self.propose(proposal),
+                        Some(Command::Listen(listener, reply)) => self.publisher.listen(listener, reply),
+                        Some(Command::Close(reply)) => {
+                            let _ = reply.send(());
+                            return Ok(());
+                        }
+                        None => return Ok(()),
+                    },
+                    local = self.locals.recv() => match local {
+                        Some(LocalRequest { request, reply }) => {
+                            let own = self.raft.own().node();
+                            self.request(own, request, Reply::Local(reply));
+                        }
+                        None => return Ok(()),
+                    },
+                    () = runtime.sleep_until(deadline) => self.raft.handle(self.runtime.monotonic(), Input::Tick),
+                }
+                self.run_effects()?;
+            }
+        })
     }
 
     fn persist_next(&mut self) {

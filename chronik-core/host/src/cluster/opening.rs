@@ -18,6 +18,7 @@ use chronik_core::metadata::controller::FirstUser;
 use chronik_core::metadata::raft::{Found, Member, Recovered, Role, Settings};
 use chronik_core::metadata::{ClusterDefaults, Image};
 use chronik_core::raft_transport::{Event, Peer};
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -106,78 +107,82 @@ pub struct Opened {
 
 /// Returns when the node is in its cluster, which may take until other nodes are reachable. Passes what it waits for to
 /// `waits_for`.
-pub async fn open(
+pub fn open(
     opening: Opening,
     waits_for: &(dyn Fn(Option<String>) + Send + Sync),
-) -> Result<Opened, OpeningError> {
-    let Opening { runtime, serving, config, defaults, disk, start, own, network, mut events, channels, .. } = opening;
-    let NodeChannels { commands, roles, roles_seen, status, forwarded } = channels;
-    let voters = &config.cluster.voters.0;
-    let peer = |voter: &chronik_config::Voter| Peer { node: NodeId(voter.node), address: voter.address.to_string() };
-    let configured: Vec<Peer> = voters.iter().map(peer).collect();
-    network.set_peers(configured.clone());
-    let mut joining = false;
-    let mut recovered = start.recovered;
-    if recovered.snapshot.is_none() {
-        // All voters must use the same token: the configured voters and the first user.
-        let voters_text = || voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        let user = first_user_token(opening.first_user.as_ref());
-        let token = || voters_text().chars().take(200).collect::<String>() + &user;
-        if let Found::Prepared(plan) = &start.found
-            && plan.token.split_once(FIRST_USER).map_or("", |(_, prepared)| prepared)
-                != user.trim_start_matches(FIRST_USER)
-        {
-            return Err(OpeningError::FirstUser);
-        }
-        let options = BootstrapOptions {
-            own: own.clone(),
-            voters: configured.iter().map(|peer| peer.node).collect(),
-            begin: opening.bootstrap.then(token),
-            found: start.found,
-            super_user: super_users::check_first_user(&config.authorization, opening.first_user.as_ref()),
-        };
-        match bootstrap::start(&runtime, &disk, options, &*network, &mut events, waits_for).await? {
-            Outcome::Begin(voters) => {
-                disk.persist(&Recovered::genesis_persist(&voters), runtime.wall()).await?;
-                recovered = Recovered::genesis(&voters);
+) -> BoxFuture<'_, Result<Opened, OpeningError>> {
+    Box::pin(async move {
+        let Opening { runtime, serving, config, defaults, disk, start, own, network, mut events, channels, .. } =
+            opening;
+        let NodeChannels { commands, roles, roles_seen, status, forwarded } = channels;
+        let voters = &config.cluster.voters.0;
+        let peer =
+            |voter: &chronik_config::Voter| Peer { node: NodeId(voter.node), address: voter.address.to_string() };
+        let configured: Vec<Peer> = voters.iter().map(peer).collect();
+        network.set_peers(configured.clone());
+        let mut joining = false;
+        let mut recovered = start.recovered;
+        if recovered.snapshot.is_none() {
+            // All voters must use the same token: the configured voters and the first user.
+            let voters_text = || voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+            let user = first_user_token(opening.first_user.as_ref());
+            let token = || voters_text().chars().take(200).collect::<String>() + &user;
+            if let Found::Prepared(plan) = &start.found
+                && plan.token.split_once(FIRST_USER).map_or("", |(_, prepared)| prepared)
+                    != user.trim_start_matches(FIRST_USER)
+            {
+                return Err(OpeningError::FirstUser);
             }
-            Outcome::Join => joining = true,
+            let options = BootstrapOptions {
+                own: own.clone(),
+                voters: configured.iter().map(|peer| peer.node).collect(),
+                begin: opening.bootstrap.then(token),
+                found: start.found,
+                super_user: super_users::check_first_user(&config.authorization, opening.first_user.as_ref()),
+            };
+            match bootstrap::start(&runtime, &disk, options, &*network, &mut events, waits_for).await? {
+                Outcome::Begin(voters) => {
+                    disk.persist(&Recovered::genesis_persist(&voters), runtime.wall()).await?;
+                    recovered = Recovered::genesis(&voters);
+                }
+                Outcome::Join => joining = true,
+            }
         }
-    }
-    let disk = Arc::new(disk);
-    let (locals, locals_inbox) = mpsc::channel(COMMANDS_MAX);
-    let controller_client = ControllerClient::new(runtime.clone(), own.node(), network.clone(), roles_seen, locals);
-    let (publisher, publisher_task, images) = publisher::channel(Arc::new(Image::empty(defaults.clone())));
-    let node = Node::open(Parts {
-        runtime,
-        serving,
-        own,
-        settings: opening.settings,
-        session: config.cluster.session_timeout_ms.duration(),
-        coordinator_replicas: coordinator_replicas(&config),
-        disk: disk.clone(),
-        recovered,
-        defaults,
-        transport: network,
-        events,
-        commands,
-        locals: locals_inbox,
-        controller_client: controller_client.clone(),
-        publisher,
-        roles,
-        status,
-        configured,
-        forwarded,
-        is_for_controller: opening.is_for_controller,
-        joining,
-        awaits_voters: start.awaits_voters,
-        first_user: opening.first_user,
-        replaces: opening.replace,
-        replace_after: config.cluster.replace_after_ms.duration(),
-        metrics: opening.metrics,
-        observer: opening.observer,
-    })?;
-    Ok(Opened { node, disk, controller_client, publisher_task, images })
+        let disk = Arc::new(disk);
+        let (locals, locals_inbox) = mpsc::channel(COMMANDS_MAX);
+        let controller_client = ControllerClient::new(runtime.clone(), own.node(), network.clone(), roles_seen, locals);
+        let (publisher, publisher_task, images) = publisher::channel(Arc::new(Image::empty(defaults.clone())));
+        let node = Node::open(Parts {
+            runtime,
+            serving,
+            own,
+            settings: opening.settings,
+            session: config.cluster.session_timeout_ms.duration(),
+            coordinator_replicas: coordinator_replicas(&config),
+            disk: disk.clone(),
+            recovered,
+            defaults,
+            transport: network,
+            events,
+            commands,
+            locals: locals_inbox,
+            controller_client: controller_client.clone(),
+            publisher,
+            roles,
+            status,
+            configured,
+            forwarded,
+            is_for_controller: opening.is_for_controller,
+            joining,
+            awaits_voters: start.awaits_voters,
+            first_user: opening.first_user,
+            replaces: opening.replace,
+            replace_after: config.cluster.replace_after_ms.duration(),
+            metrics: opening.metrics,
+            observer: opening.observer,
+        })?;
+        Ok(Opened { node, disk, controller_client, publisher_task, images })
+    })
 }
 
 /// Separates the voters and the first user in a token.

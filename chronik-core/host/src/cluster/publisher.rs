@@ -8,6 +8,7 @@ use crate::metadata::MetadataListener;
 use crate::metadata::writer::{Outcome, Proposal};
 use crate::runtime::watch;
 use chronik_core::metadata::{Change, Delta, Image};
+use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
@@ -87,32 +88,34 @@ impl Publisher {
 
 impl PublisherTask {
     /// Runs until the Raft thread has ended.
-    pub async fn run(mut self) {
-        let mut listeners: Vec<Arc<dyn MetadataListener>> = Vec::new();
-        while let Some(item) = self.items.recv().await {
-            match item {
-                Item::Listen(listener, reply) => {
-                    let image = self.publish.borrow().clone();
-                    listener.begin(&image).await;
-                    listeners.push(listener);
-                    let _ = reply.send(());
-                }
-                Item::Update(Update { image, delta, answers }) => {
-                    if !delta.changes.is_empty() {
-                        for listener in &listeners {
-                            listener.applied(&image, &delta).await;
-                        }
+    pub fn run(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut listeners: Vec<Arc<dyn MetadataListener>> = Vec::new();
+            while let Some(item) = self.items.recv().await {
+                match item {
+                    Item::Listen(listener, reply) => {
+                        let image = self.publish.borrow().clone();
+                        listener.begin(&image).await;
+                        listeners.push(listener);
+                        let _ = reply.send(());
                     }
-                    self.publish.send_replace(image.clone());
-                    if !delta.changes.is_empty() {
-                        for listener in &listeners {
-                            listener.published(&image, &delta).await;
+                    Item::Update(Update { image, delta, answers }) => {
+                        if !delta.changes.is_empty() {
+                            for listener in &listeners {
+                                listener.applied(&image, &delta).await;
+                            }
                         }
+                        self.publish.send_replace(image.clone());
+                        if !delta.changes.is_empty() {
+                            for listener in &listeners {
+                                listener.published(&image, &delta).await;
+                            }
+                        }
+                        answers.into_iter().for_each(|(proposal, outcome)| proposal.answer(outcome));
                     }
-                    answers.into_iter().for_each(|(proposal, outcome)| proposal.answer(outcome));
                 }
             }
-        }
+        })
     }
 }
 

@@ -17,6 +17,7 @@ use crate::metrics::Metrics;
 use crate::partitions::ack_latency::{AckSample, Arrival};
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::sasl::newcomers::Newcomer;
+use futures_util::future::BoxFuture;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -75,7 +76,7 @@ pub async fn serve(
     shutdown: impl Future<Output = ()> + Send,
 ) -> Ended {
     let mut stream = stream.into();
-    let ended = run(&mut stream, &mut dispatch, limits, memory, metrics, std::pin::pin!(shutdown)).await;
+    let ended = boxed_run(&mut stream, &mut dispatch, limits, memory, metrics, std::pin::pin!(shutdown)).await;
     stream.say_goodbye();
     ended
 }
@@ -91,7 +92,19 @@ enum WaitFor {
     End,
 }
 
-/// Not generic, so that it is compiled once, in this crate and with its optimisation.
+/// Boxed and not generic, so that the loop is compiled once, in this crate and with its optimisation.
+#[inline(never)]
+fn boxed_run<'a>(
+    stream: &'a mut ClientStream,
+    dispatch: &'a mut dyn Dispatch,
+    limits: Limits,
+    memory: MemoryBudget,
+    metrics: &'a Metrics,
+    shutdown: Pin<&'a mut (dyn Future<Output = ()> + Send)>,
+) -> BoxFuture<'a, Ended> {
+    Box::pin(run(stream, dispatch, limits, memory, metrics, shutdown))
+}
+
 async fn run(
     stream: &mut ClientStream,
     dispatch: &mut dyn Dispatch,

@@ -20,6 +20,7 @@ use chronik_core::metadata::controller::{self, Decision, FirstStart, FirstUser, 
 use chronik_core::metadata::{ApplyError, ClusterDefaults, Delta, Image, Listener};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Refused, Wal, WalEngine, WalError};
+use futures_util::future::BoxFuture;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
@@ -191,56 +192,58 @@ pub struct MetadataLog {
 
 impl MetadataLog {
     /// Opens and replays the log, writes the first records of a new cluster, and starts the task that owns the log.
-    pub async fn open(
+    pub fn open(
         engine: Arc<dyn WalEngine>,
         options: Options,
         runtime: Runtime,
-    ) -> Result<MetadataLog, OpenError> {
-        let wal = engine.open(METADATA_LOG, OPEN_OPTIONS).await?;
-        let replayed = runs::replay(&*wal, options.defaults.clone()).await?;
-        if replayed.has_moved {
-            return Err(OpenError::Moved);
-        }
-        if replayed.image.cluster_id().is_empty() {
-            super_users::check_first_user(&options.authorization, options.first_user.as_ref())?;
-        }
-        let directory_id = match stored_directory_id(&*wal).await? {
-            Some(known) => known,
-            None => {
-                let id = runtime.identity();
-                store_directory_id(&*wal, id).await?;
-                id
+    ) -> BoxFuture<'static, Result<MetadataLog, OpenError>> {
+        Box::pin(async move {
+            let wal = engine.open(METADATA_LOG, OPEN_OPTIONS).await?;
+            let replayed = runs::replay(&*wal, options.defaults.clone()).await?;
+            if replayed.has_moved {
+                return Err(OpenError::Moved);
             }
-        };
-        check_owner(&replayed.image, directory_id, options.node)?;
-        let (commands, inbox) = mpsc::channel(PROPOSALS_QUEUED_MAX);
-        let (publish, images) = watch::channel(Arc::new(replayed.image));
-        let (fail, failures) = watch::channel(None);
-        let run_bytes_max = engine.capabilities().run_bytes_max;
-        let storage = Storage { engine, wal };
-        let writer = Writer::new(
-            storage,
-            runtime.clone(),
-            inbox,
-            publish,
-            fail,
-            run_bytes_max,
-            options.snapshot_after_facts,
-            replayed.facts,
-        );
-        runtime.spawn(writer.run());
-        let log = MetadataLog { runtime, node: options.node, directory_id, commands, images, failures };
-        let first = FirstStart { cluster_id: log.runtime.identity() };
-        // Drawn only if it is needed.
-        let user = options.first_user.map(|user| (log.runtime.cluster_secret(), user));
-        let decide = move |image: &Image| match &user {
-            Some((secret, user)) => controller::add_first_user(controller::bootstrap(image, first), secret, user),
-            None => controller::bootstrap(image, first),
-        };
-        log.propose_infallible(decide)
-            .await
-            .map_err(|why: ProposeError<Infallible>| OpenError::Bootstrap(why.to_string()))?;
-        Ok(log)
+            if replayed.image.cluster_id().is_empty() {
+                super_users::check_first_user(&options.authorization, options.first_user.as_ref())?;
+            }
+            let directory_id = match stored_directory_id(&*wal).await? {
+                Some(known) => known,
+                None => {
+                    let id = runtime.identity();
+                    store_directory_id(&*wal, id).await?;
+                    id
+                }
+            };
+            check_owner(&replayed.image, directory_id, options.node)?;
+            let (commands, inbox) = mpsc::channel(PROPOSALS_QUEUED_MAX);
+            let (publish, images) = watch::channel(Arc::new(replayed.image));
+            let (fail, failures) = watch::channel(None);
+            let run_bytes_max = engine.capabilities().run_bytes_max;
+            let storage = Storage { engine, wal };
+            let writer = Writer::new(
+                storage,
+                runtime.clone(),
+                inbox,
+                publish,
+                fail,
+                run_bytes_max,
+                options.snapshot_after_facts,
+                replayed.facts,
+            );
+            runtime.spawn(writer.run());
+            let log = MetadataLog { runtime, node: options.node, directory_id, commands, images, failures };
+            let first = FirstStart { cluster_id: log.runtime.identity() };
+            // Drawn only if it is needed.
+            let user = options.first_user.map(|user| (log.runtime.cluster_secret(), user));
+            let decide = move |image: &Image| match &user {
+                Some((secret, user)) => controller::add_first_user(controller::bootstrap(image, first), secret, user),
+                None => controller::bootstrap(image, first),
+            };
+            log.propose_infallible(decide)
+                .await
+                .map_err(|why: ProposeError<Infallible>| OpenError::Bootstrap(why.to_string()))?;
+            Ok(log)
+        })
     }
 
     /// Creates a handle for metadata that the Raft thread owns.

@@ -29,6 +29,7 @@ use chronik_core::remote::Pointer;
 use chronik_core::replication::Event;
 use chronik_core::wal::{EngineError, WalError};
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use kept::Kept;
 use opening::{Opened, Opening, open_log};
@@ -464,25 +465,27 @@ impl PartitionTable {
     }
 
     /// Saves checkpoints, which shorten the recovery at the next start, and closes the engines.
-    pub async fn shut_down(&self) -> Result<(), EngineError> {
-        // Logs that are being opened must not be changed after the engines have closed.
-        self.is_stopping.store(true, Ordering::Relaxed);
-        let _guard = self.assigning.lock().await;
-        self.second_logs.forget_all();
-        for partition in self.all() {
-            if partition.uncheckpointed_bytes() > 0
-                && let Err(failure) = partition.save_checkpoint().await
-            {
-                // The log is synced and closed below. Without a checkpoint, the next start only takes longer.
-                tracing::warn!(
-                    topic = partition.topic(),
-                    partition = partition.index(),
-                    error = &failure as &dyn std::error::Error,
-                    "no checkpoint was saved"
-                );
+    pub fn shut_down(&self) -> BoxFuture<'_, Result<(), EngineError>> {
+        Box::pin(async move {
+            // Logs that are being opened must not be changed after the engines have closed.
+            self.is_stopping.store(true, Ordering::Relaxed);
+            let _guard = self.assigning.lock().await;
+            self.second_logs.forget_all();
+            for partition in self.all() {
+                if partition.uncheckpointed_bytes() > 0
+                    && let Err(failure) = partition.save_checkpoint().await
+                {
+                    // The log is synced and closed below. Without a checkpoint, the next start only takes longer.
+                    tracing::warn!(
+                        topic = partition.topic(),
+                        partition = partition.index(),
+                        error = &failure as &dyn std::error::Error,
+                        "no checkpoint was saved"
+                    );
+                }
             }
-        }
-        self.engines.close().await
+            self.engines.close().await
+        })
     }
 }
 

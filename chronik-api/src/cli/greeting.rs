@@ -22,6 +22,13 @@ pub fn announce_as_kafka(config: &Config, up: &Up) {
     let _ = std::io::stdout().write_all(line.as_bytes());
 }
 
+/// What the messages of `cargo run` say about the build.
+pub const UNOPTIMISED: Option<&str> = if cfg!(debug_assertions) {
+    Some("unoptimised, not for measurements; for those, use cargo run --release")
+} else {
+    None
+};
+
 fn greeting(config: &Config, up: &Up) -> String {
     let mut text = format!("chronik {} is ready\n\n", env!("CARGO_PKG_VERSION"));
     let mut rows: Vec<(String, String)> = Vec::new();
@@ -84,6 +91,9 @@ fn greeting(config: &Config, up: &Up) -> String {
     let with_http = up.listeners.iter().find(|(listener, ..)| up.control.is_some() && listener.is_plain());
     if let Some((_, _, advertised)) = with_http {
         line("faults", format!("http://{advertised}/faults"));
+    }
+    if let Some(build) = UNOPTIMISED {
+        line("build", build.to_owned());
     }
     // The first column is wider if a listener has a long name.
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + 2;

@@ -71,6 +71,9 @@ pub(super) fn run(args: DevArgs) -> Result<(), Failure> {
     writeln!(out, "{count} nodes are up; their files are in {}\n", nodes.dir().display())?;
     writeln!(out, "  bootstrap   {}", nodes.bootstrap())?;
     writeln!(out, "  transport   {}", nodes.transport())?;
+    if let Some(build) = super::greeting::UNOPTIMISED {
+        writeln!(out, "  build       {build}")?;
+    }
     if has_faults {
         let routes: Vec<_> = nodes.bootstrap().split(',').map(|node| format!("http://{node}/faults")).collect();
         writeln!(out, "  faults      {}", routes.join("  "))?;

@@ -1,14 +1,13 @@
 //! Tests of `chronik plugin new` and `check`: new projects pass all rules, and each kind of faulty plug-in fails a rule
 //! of the matching class.
 
+use crate::executable::optimised;
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::{LazyLock, Mutex, PoisonError};
 use tempfile::TempDir;
-
-const CHRONIK: &str = env!("CARGO_BIN_EXE_chronik");
 
 /// The tests run one at a time, since each check starts as many processes as there are processors.
 static TURN: Mutex<()> = Mutex::new(());
@@ -45,7 +44,7 @@ fn make(place: &Path) -> Output {
 /// Runs the check. Returns the exit code and the JSON output.
 fn check(library: &Path, options: &str, rules: &[&str]) -> (Option<i32>, Value) {
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut command = Command::new(CHRONIK);
+    let mut command = Command::new(optimised());
     command.args(["plugin", "check", "--json", "--no-bench", "--engine-options", options]).arg(library);
     command.args(rules.iter().flat_map(|rule| ["--rule", rule]));
     let output = command.output().expect("chronik runs");
@@ -72,7 +71,8 @@ static WRONG: LazyLock<(TempDir, PathBuf)> = LazyLock::new(|| {
 fn a_project_begun_in_c_builds_and_passes_all_rules() {
     let place = place();
     let chronik = |arguments: &[&str]| {
-        let output = Command::new(CHRONIK).args(arguments).current_dir(place.path()).output().expect("chronik runs");
+        let output =
+            Command::new(optimised()).args(arguments).current_dir(place.path()).output().expect("chronik runs");
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     assert_eq!(chronik(&["plugin", "new", "mine"]), (Some(0), String::new()));
@@ -99,7 +99,7 @@ fn a_project_begun_in_c_builds_and_passes_all_rules() {
 fn a_project_begun_in_rust_builds_and_passes_all_rules() {
     let place = place();
     let sdk = source("plugins/sdk");
-    let new = Command::new(CHRONIK)
+    let new = Command::new(optimised())
         .args(["plugin", "new", "mine", "--lang", "rust", "--sdk"])
         .arg(&sdk)
         .current_dir(place.path())
@@ -117,11 +117,10 @@ fn a_project_begun_in_rust_builds_and_passes_all_rules() {
     assert!(kept.len() > 50 && kept.iter().any(|(rule, _)| rule == "g01_replace"), "it can compact: {reported:#}");
 }
 
-/// The library of a Rust example, which Cargo builds next to the tests.
+/// The library of a Rust example, from the same build as the broker.
 fn example(name: &str) -> PathBuf {
-    let test = std::env::current_exe().expect("a test has a file");
     let file = format!("libchronik_plugin_{name}{}", std::env::consts::DLL_SUFFIX);
-    let library = test.parent().expect("in a directory").join(file);
+    let library = optimised().with_file_name("deps").join(file);
     assert!(library.exists(), "{} is built", library.display());
     library
 }
@@ -267,7 +266,7 @@ fn the_commands_of_the_guide_work() {
     let free =
         || std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
     let (kafka, admin) = (free().to_string(), free().to_string());
-    let beside = Path::new(CHRONIK).parent().expect("in a directory").to_owned();
+    let beside = optimised().parent().expect("in a directory").to_owned();
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths([beside].into_iter().chain(std::env::split_paths(&path))).expect("a path");
     // The broker must be stopped even if a command fails.

@@ -139,6 +139,11 @@ impl Connection {
     }
 }
 
+/// The executable for long tests: the full run names the optimised one in `CHRONIK_BIN`.
+pub fn optimised() -> std::path::PathBuf {
+    std::env::var_os("CHRONIK_BIN").unwrap_or_else(|| env!("CARGO_BIN_EXE_chronik").into()).into()
+}
+
 pub fn header(key: i16, version: i16) -> Vec<u8> {
     let mut frame = Vec::new();
     frame.extend_from_slice(&key.to_be_bytes());

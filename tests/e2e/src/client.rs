@@ -47,7 +47,15 @@ pub fn cache() -> PathBuf {
 /// True if `tests/run` reported that it could not prepare this program.
 pub fn is_missing(name: &str) -> bool {
     let without = std::env::var("CHRONIK_E2E_WITHOUT").unwrap_or_default();
-    let missing = without.split_whitespace().any(|word| word == name);
+    // The name that `prepare` has for it.
+    let tool = match name {
+        "confluent-kafka" | "kafka-python" | "aiokafka" => "python",
+        "kafkajs" => "node",
+        "franz-go" | "sarama" => "go",
+        "quix-streams" => "quix",
+        other => other,
+    };
+    let missing = without.split_whitespace().any(|word| word == tool);
     if missing {
         eprintln!("NOT RUN: {name} could not be prepared here");
     }
@@ -96,7 +104,7 @@ pub fn java(class: &str) -> Vec<String> {
 pub fn java_with(client: &str, class: &str) -> Vec<String> {
     let path = cache().join(client);
     let jars = std::fs::read_to_string(path.join("classpath.txt"))
-        .unwrap_or_else(|_| panic!("{client} is not prepared: ./tests/run and ./tests/e2e/applications do that"));
+        .unwrap_or_else(|_| panic!("{client} is not prepared: ./tests/run does that"));
     // The archive of classes is valid only if the class path begins with the jars.
     let class_path = format!("{}:{}", jars.trim(), path.join("classes").display());
     // These programs run briefly. They start fastest with the C1 compiler and the serial collector.

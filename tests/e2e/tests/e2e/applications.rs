@@ -1,5 +1,5 @@
 //! Applications with exactly-once semantics, which are killed and restarted while the nodes of the cluster are killed. Their
-//! results must equal a direct count. `tests/e2e/applications` runs these tests.
+//! results must equal a direct count. `tests/run applications` runs these tests.
 //!
 //! `CHRONIK_KILLS` is the number of killed processes. `CHRONIK_CLUSTER_TRANSPORT`: see `chaos.rs`.
 
@@ -55,7 +55,7 @@ fn write_while_processes_are_killed(
 }
 
 #[test]
-#[ignore = "run by tests/e2e/applications"]
+#[ignore = "run by tests/run"]
 fn connect_writes_each_line_once() {
     let (mut cluster, mut worker) = connect("java", &["exactly.once.source.support=enabled"]);
     let source = cluster.home().join("source");
@@ -73,7 +73,7 @@ fn connect_writes_each_line_once() {
 }
 
 #[test]
-#[ignore = "run by tests/e2e/applications"]
+#[ignore = "run by tests/run"]
 fn iceberg_has_each_line_once() {
     let (Some(iceberg), Some(librdkafka)) = (client::client("iceberg"), client::client("librdkafka")) else { return };
     let settings = [
@@ -128,7 +128,7 @@ fn iceberg_has_each_line_once() {
 }
 
 #[test]
-#[ignore = "run by tests/e2e/applications"]
+#[ignore = "run by tests/run"]
 fn faust_writes_each_word_once() {
     let (Some(faust), Some(librdkafka)) = (client::client("faust"), client::client("librdkafka")) else { return };
     let (cluster, text, running) = process_while_processes_are_killed(&faust, "split", &librdkafka);
@@ -137,7 +137,7 @@ fn faust_writes_each_word_once() {
 }
 
 #[test]
-#[ignore = "run by tests/e2e/applications"]
+#[ignore = "run by tests/run"]
 fn flink_counts_each_word_once() {
     let (Some(flink), Some(librdkafka)) = (client::client("flink"), client::client("librdkafka")) else { return };
     let (cluster, text, running) = process_while_processes_are_killed(&flink, "count", &librdkafka);

@@ -1,6 +1,6 @@
 //! A cluster of an earlier release is upgraded one node at a time while clients write and read, and one node is downgraded on
 //! the way. Then the new metadata format and the new protocol of groups are enabled, and security is switched on.
-//! `tests/e2e/upgrade` builds the earlier release and runs this test.
+//! `tests/run upgrade` builds the earlier release and runs this test.
 
 use chronik_e2e::broker::{binary, free_port};
 use chronik_e2e::client;
@@ -10,7 +10,7 @@ use chronik_e2e::workload::clients::Clients;
 use chronik_e2e::workload::readers::Protocol;
 use chronik_e2e::workload::replicas::replicas_are_the_same;
 use chronik_e2e::workload::{TOPIC, create_topic};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 const TOKENS: &str = "org.apache.kafka.tools.DelegationTokenCommand";
 const CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
@@ -181,10 +181,9 @@ fn enable_log_format_2(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "run by tests/e2e/upgrade"]
+#[ignore = "run by tests/run"]
 fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
-    let earlier = std::env::var_os("CHRONIK_EARLIER_BIN").expect("tests/e2e/upgrade sets CHRONIK_EARLIER_BIN");
-    let (earlier, present) = (PathBuf::from(earlier), binary());
+    let (earlier, present) = (chronik_e2e::client::cache().join("releases/earlier/chronik"), binary());
     let mut cluster = Cluster::start_release(3, &earlier);
     create_topic(&cluster);
     let mut clients = Clients::start(&cluster);

@@ -1,0 +1,18 @@
+//! The program behind `tests/run`. It needs nothing but cargo, which a newcomer has anyway.
+//!
+//! - [`plan`]: the table of all parts. [`part`]: what a part is, and which tests belong to it.
+//! - [`workspace`]: asks cargo and git for packages, test programs and changes.
+//! - [`jobs`]: runs processes at the same time, each with a time limit.
+//! - [`passed`]: remembers the parts that have passed with the present sources.
+//! - [`summary`]: counts the results. [`run`]: puts it all together.
+
+pub mod jobs;
+pub mod part;
+pub mod passed;
+pub mod plan;
+pub mod run;
+pub mod summary;
+pub mod workspace;
+
+/// An error ends the run, and is printed as it is.
+pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;

@@ -1,0 +1,155 @@
+//! The table of all parts. They start in this order, so long ones stand first. A test belongs to the first part that matches it.
+
+use crate::part::Content::{self, Again, Command, Rest, Tests};
+use crate::part::Level::{self, Ci, Full, Named, Quick};
+use crate::part::Load::{Alone, Background, PerProcessor};
+use crate::part::Part;
+use std::time::Duration;
+
+/// The quick run does not build these packages. They are tools for other tests, and two of them need librdkafka.
+pub const TOOLS: &[&str] = &["chronik-bench", "chronik-e2e", "chronik-fuzz"];
+
+/// The packages of the optimised build. None adds a feature to a crate of the broker, so that is the one of `cargo install`.
+pub const OPTIMISED: &[&str] =
+    &["chronik", "chronik-fuzz", "chronik-plugin-fjall", "chronik-plugin-segment", "chronik-sim"];
+
+/// Only the full run draws seeds. A random search must not decide whether an unrelated change lands.
+pub const FIXED_SEEDS: &[(&str, &str)] = &[("PROPTEST_RNG_SEED", "1")];
+
+const CLIENTS: &[&str] = &["kcat", "python", "node", "go", "java"];
+const GRPC: &[(&str, &str)] = &[("CHRONIK_CLUSTER_TRANSPORT", "grpc")];
+const QUIC: &[(&str, &str)] = &[("CHRONIK_CLUSTER_TRANSPORT", "quic")];
+
+/// Patterns for the end-to-end tests with these beginnings.
+macro_rules! e2e {
+    ($($beginning:literal),+) => { &[$(concat!("chronik-e2e ", $beginning)),+] };
+}
+
+const FIRST_CLUSTER: &[&str] = e2e!["cluster::three_blank_nodes"];
+const CHAOS: &[&str] = e2e!["chaos::", "kills::", "strangers::"];
+
+/// The limits are several times what the slowest test of a part takes on two slow and busy processors.
+const fn part(name: &'static str, level: Level, content: Content) -> Part {
+    Part {
+        name,
+        level,
+        content,
+        load: PerProcessor(3),
+        limit: Duration::from_mins(5),
+        together: false,
+        optimised: false,
+        needs: &[],
+        clients: &[],
+        variables: &[],
+        wrapper: None,
+    }
+}
+
+/// Tests that compute for long.
+const fn long(name: &'static str, level: Level, content: Content) -> Part {
+    Part { load: PerProcessor(2), limit: Duration::from_mins(20), ..part(name, level, content) }
+}
+
+/// Tests with broker processes and real clients.
+const fn real(name: &'static str, level: Level, per_processor: usize, content: Content) -> Part {
+    let (load, limit) = (PerProcessor(per_processor), Duration::from_mins(10));
+    Part { load, limit, optimised: true, clients: CLIENTS, ..part(name, level, content) }
+}
+
+/// A command compiles or searches, and gets only the processor time that the tests leave.
+const fn command(name: &'static str, level: Level, line: &'static str) -> Part {
+    Part { load: Background, limit: Duration::from_mins(60), ..part(name, level, Command(line)) }
+}
+
+const fn search(name: &'static str, line: &'static str) -> Part {
+    Part { optimised: true, ..command(name, Full, line) }
+}
+
+#[rustfmt::skip]
+pub const PARTS: &[Part] = &[
+    Part { load: PerProcessor(3), limit: Duration::from_mins(10), ..command("doc-examples", Quick, "cargo test --locked --doc $PACKAGES") },
+    command("format", Ci, "cargo fmt --all --check"),
+    command("lints", Ci, "cargo clippy --locked $PACKAGES --all-targets -- -D warnings"),
+    Part { needs: &["deny"], ..command("dependencies", Ci,
+        r#""$CHRONIK_E2E_CACHE/deny/bin/cargo-deny" check --config .deny.toml --hide-inclusion-graph bans licenses sources"#) },
+    command("workflows", Ci, "tests/workflows"),
+    command("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 20 --without moves,sessions,shares"#),
+    command("without-librdkafka", Full, "cargo clippy --locked -p chronik-bench -p chronik-e2e --no-default-features --all-targets -- -D warnings"),
+    command("macos", Full, "tests/macos"),
+    command("dependent", Full, "tests/dependent"),
+    search("fixed-seeds-twice", r#""$OPTIMISED/chronik-sim" --from 908927562000 --seeds 100 --twice --without moves,sessions,shares"#),
+    search("random-seeds", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 200 --without transactions,compaction,rights"#),
+    search("random-seeds-twice", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 30 --twice --without transactions,compaction,rights"#),
+    search("fuzzing", r#""$OPTIMISED/chronik-fuzz" --executions 1000000000 --seconds 120"#),
+
+    Part { load: Alone, needs: &["seaweedfs"], ..real("measurements", Named, 1, Tests(&[
+        "chronik many_transactions::memory_and_the_time",
+        "chronik-e2e tiers::speed::",
+    ])) },
+    Part { optimised: true, ..long("many-commits", Full, Tests(&[
+        "chronik many_commits::five_million",
+        "chronik-core many_commits::five_million",
+    ])) },
+    Part { optimised: true, together: true, load: PerProcessor(1), ..long("plugin-checks", Full, Tests(&[
+        "chronik plugin_check::a_project_begun",
+        "chronik plugin_check::each_faulty_plugin",
+        "chronik plugin_check::the_",
+        "chronik plugin_check::wrong_repairs",
+    ])) },
+    long("simulated-procedures", Full, Tests(&["chronik-sim runs::each_procedure_ends"])),
+    long("long-tests", Ci, Tests(&[
+        "chronik-sim runs::a_few_runs",
+        "chronik-sim runs::another_storage_engine",
+        "chronik-core group::tests::random::the_state_matches_the_log",
+        "chronik-core txn::tests::random::the_state_matches_the_log",
+        "chronik many_commits::",
+        "chronik sasl::passwords::a_right_password_gets_through",
+        "chronik shadows::each_faulty_plugin_ends",
+    ])),
+
+    real("clients", Ci, 2, Tests(e2e!["clients::", "clients_admin::", "metrics::"])),
+    real("groups", Ci, 3, Tests(e2e!["clients_groups::"])),
+    real("cluster", Ci, 1, Tests(e2e!["cluster::", "kills::", "broken_disk::", "handing_over::"])),
+    Part { variables: GRPC, ..real("cluster-grpc", Ci, 1, Again(FIRST_CLUSTER)) },
+    Part { variables: QUIC, ..real("cluster-quic", Ci, 1, Again(FIRST_CLUSTER)) },
+    real("transactions", Ci, 1, Tests(e2e!["transactions::"])),
+    real("mistakes", Ci, 3, Tests(e2e!["mistakes::"])),
+    real("logins", Ci, 1, Tests(e2e!["clients_sasl::"])),
+    real("tls", Full, 1, Tests(e2e!["clients_tls::"])),
+    real("chaos", Full, 1, Tests(CHAOS)),
+    Part { variables: GRPC, ..real("chaos-grpc", Full, 1, Again(CHAOS)) },
+    Part { variables: QUIC, ..real("chaos-quic", Full, 1, Again(CHAOS)) },
+    real("cluster-groups", Full, 2, Tests(e2e!["cluster_groups::"])),
+    real("share-groups", Full, 2, Tests(e2e!["share_groups::"])),
+    Part { needs: &["quix"], ..real("streams", Full, 1, Tests(e2e!["streams::", "streams_groups::"])) },
+    real("kafka-tools", Full, 2, Tests(e2e!["java_tools::", "connect::"])),
+    real("cluster-admin", Full, 1, Tests(e2e!["cluster_admin::"])),
+    real("changing-transports", Full, 2, Tests(e2e!["changing_transports::"])),
+    real("engines", Full, 1, Tests(e2e!["changing_engines::", "plugins::"])),
+    real("compaction", Full, 2, Tests(e2e!["compaction::"])),
+    real("disks", Full, 2, Tests(e2e!["full_disk::", "power_cuts::"])),
+    real("faults-on-demand", Full, 2, Tests(e2e!["clients_faults::"])),
+    real("procedures", Full, 2, Tests(e2e!["procedures::"])),
+    real("backup", Full, 2, Tests(e2e!["backup::"])),
+    Part { needs: &["seaweedfs"], ..real("tiers", Full, 2, Tests(e2e!["tiers::"])) },
+    real("main-job", Full, 1, Tests(e2e!["main_job::"])),
+    Part { needs: &["node", "browser"], ..real("browser", Full, 1, Tests(e2e!["browser::"])) },
+    Part { needs: &["helm"], ..real("chart", Full, 2, Tests(e2e!["chart::"])) },
+    Part { needs: &["debian"], together: true, ..real("packages", Full, 1, Tests(e2e!["packages::"])) },
+    Part { needs: &["debian", "containers"], together: true, wrapper: Some("tests/e2e/with-image"), ..real("image", Full, 1, Tests(e2e!["image::"])) },
+    Part { needs: &["java", "faust", "flink", "iceberg"], ..real("applications", Full, 1, Tests(e2e!["applications::"])) },
+    Part { needs: &["earlier_release"], ..real("upgrade", Full, 1, Tests(e2e!["upgrade::"])) },
+
+    Part { load: PerProcessor(2), ..part("tools", Ci, Rest(TOOLS)) },
+    part("workspace", Ci, Rest(&["chronik-runner workspace::"])),
+    part("properties", Full, Again(&["chronik-proto-kafka", "chronik-core metadata::controller_tests::random::"])),
+    part("simulator", Quick, Rest(&["chronik-sim"])),
+    Part { together: true, ..part("c-plugins", Quick, Rest(&["chronik-plugin-host", "chronik-plugin-plain-c"])) },
+    part("broker", Quick, Rest(&["chronik"])),
+    part("libraries", Quick, Rest(&["*"])),
+
+    // It measures times.
+    Part { load: Alone, ..real("failover", Full, 1, Tests(e2e!["failover::"])) },
+    // It replaces the unoptimised programs, so it comes last.
+    Part { load: Alone, ..command("portable", Full, "tests/run --quick --portable") },
+];

@@ -1,0 +1,65 @@
+//! Time limits and results, with real processes.
+
+use chronik_runner::jobs::{self, Job, fits};
+use chronik_runner::part::Load::{Alone, Background, PerProcessor};
+use chronik_runner::summary::Summary;
+use std::io::Read;
+use std::process::Command;
+use std::time::Duration;
+
+/// Runs scripts that stand for programs with the tests `one` and `two`.
+fn run(scripts: &[&str], limit: Duration) -> Summary {
+    let jobs = scripts.iter().map(|script| {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]);
+        Job { command, load: Alone, limit, tag: ["one".to_owned(), "two".to_owned()] }
+    });
+    let (place, mut summary) = (tempfile::tempdir().expect("a directory"), Summary::default());
+    let ran = jobs::run(jobs.collect(), 2, place.path(), |tests, ended| {
+        summary.count("part", &tests, &ended);
+        assert_eq!(ended.log.exists(), !ended.succeeded(), "only the logs of failures are kept");
+        Ok(())
+    });
+    ran.expect("they run");
+    summary
+}
+
+#[test]
+fn a_hanging_test_is_named_and_ends_with_its_children() {
+    let place = tempfile::tempdir().expect("a directory");
+    let pipe = place.path().join("pipe");
+    assert!(Command::new("mkfifo").arg(&pipe).status().expect("it runs").success());
+    let script =
+        format!("trap '' TERM; echo 'test one ... ok'; (sleep 60; echo survived) > '{}' & wait", pipe.display());
+    let reader = std::thread::spawn(move || {
+        let mut text = String::new();
+        std::fs::File::open(pipe).and_then(|mut pipe| pipe.read_to_string(&mut text)).expect("it is readable");
+        text
+    });
+    let summary = run(&[&script, "true"], Duration::from_secs(5));
+    assert_eq!((summary.passed, summary.failed.len()), (3, 1));
+    assert!(summary.failed[0].starts_with("part: two (no result within the time limit"), "{summary}");
+    assert_eq!(reader.join().expect("it reads"), "");
+}
+
+#[test]
+fn a_process_that_fails_after_its_tests_is_a_failure() {
+    let mut summary = run(&["echo 'test one ... ok'; echo 'test two ... ok'; exit 3"], Duration::from_mins(1));
+    summary.left_out = vec!["chaos", "image"];
+    summary.not_run.push("tiers, which needs seaweedfs".to_owned());
+    assert_eq!(
+        summary.to_string(),
+        "2 parts skipped, since they were not selected (./tests/run NAME runs one): chaos image\n\
+         NOT RUN: tiers, which needs seaweedfs\n\
+         FAILED: part: one (exit status: 3)\nFAILED: part: two (exit status: 3)\n\
+         0 passed, 2 failed, 3 skipped"
+    );
+}
+
+#[test]
+fn processes_share_the_processors() {
+    assert!(fits(PerProcessor(2), &[PerProcessor(1), PerProcessor(2), Background], 2));
+    assert!(!fits(PerProcessor(1), &[PerProcessor(1), PerProcessor(3)], 2));
+    assert!(fits(Background, &[PerProcessor(1)], 1) && !fits(Background, &[Background], 8));
+    assert!(!fits(Alone, &[Background], 8) && !fits(Background, &[Alone], 8));
+}

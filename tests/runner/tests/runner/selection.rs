@@ -1,0 +1,56 @@
+//! Which tests and packages a run takes.
+
+use chronik_runner::part::{Level, owner};
+use chronik_runner::passed::Passed;
+use chronik_runner::plan::PARTS;
+use chronik_runner::run::check_plan;
+use chronik_runner::workspace::{Program, Workspace};
+use std::collections::BTreeSet;
+
+#[test]
+fn a_test_belongs_to_the_first_part_that_matches() {
+    let part = |package, test, is_ignored| owner(PARTS, package, test, is_ignored).map(|part| part.name);
+    assert_eq!(part("chronik-new", "anything", false), Some("libraries"));
+    assert_eq!(part("chronik-e2e", "kills::any", true), Some("cluster"));
+    assert_eq!(part("chronik-e2e", "failover::any", true), Some("failover"));
+    assert_eq!(part("chronik-e2e", "relay::tests::any", false), Some("tools"));
+}
+
+#[test]
+fn a_test_without_a_part_and_a_pattern_without_a_test_are_errors() {
+    let tests = BTreeSet::from(["new".to_owned()]);
+    let program = Program { package: "chronik-e2e".into(), path: "e2e".into(), ignored: tests.clone(), tests };
+    let why = check_plan(PARTS, &[program]).expect_err("both are wrong").to_string();
+    assert!(why.contains("the test new of chronik-e2e belongs to no part"), "{why}");
+    assert!(why.contains("the pattern \"chronik-e2e chaos::\" matches no test"), "{why}");
+}
+
+#[test]
+fn parts_have_different_names_and_quick_ones_install_nothing() {
+    assert_eq!(PARTS.iter().map(|part| part.name).collect::<BTreeSet<_>>().len(), PARTS.len());
+    for part in PARTS.iter().filter(|part| part.level == Level::Quick) {
+        assert!(part.needs.is_empty() && part.clients.is_empty() && !part.optimised, "{}", part.name);
+    }
+}
+
+#[test]
+fn a_file_belongs_to_the_innermost_package() {
+    let workspace = Workspace::read().expect("cargo reads it");
+    let of = |file: &str| Vec::from_iter(workspace.packages_of(&[file.to_owned()]));
+    assert_eq!(of("chronik-core/host/src/lib.rs"), ["chronik-host"]);
+    assert_eq!(of("chronik-core/hosts.md"), ["chronik-core"]);
+    assert!(of("README.md").is_empty());
+    assert_eq!(of("Cargo.lock").len(), workspace.packages.len());
+}
+
+#[test]
+fn a_pass_counts_for_the_same_sources_until_the_part_fails() {
+    let place = tempfile::tempdir().expect("a directory");
+    let read = |state| Passed::read(place.path().join("passed"), state);
+    read(Some(12)).set("cluster optimised", Some(7)).expect("written");
+    read(None).set("cluster", Some(7)).expect("nothing is written");
+    let seen = [Some(12), Some(1), None].map(|state| read(state).tests_of("cluster optimised"));
+    assert_eq!((seen, read(Some(12)).tests_of("cluster")), ([Some(7), None, None], None));
+    read(Some(12)).set("cluster optimised", None).expect("written");
+    assert_eq!(read(Some(12)).tests_of("cluster optimised"), None);
+}

@@ -7,6 +7,7 @@ pub mod remote;
 
 use crate::config::Transport;
 use crate::config::{ByteSize, Config, Congestion, Raft, Replication, SyncFilesystem as Wanted};
+use crate::platform::CONGESTION_ADVICE;
 use chronik_core::wal::EngineError;
 use chronik_link::Link;
 use chronik_link::handshake::Plane;
@@ -55,10 +56,7 @@ pub enum LinkSetupError {
     Tls(#[from] TlsError),
     #[error(transparent)]
     Quic(#[from] chronik_link_quic::SetupError),
-    #[error(
-        "{key} names a congestion control that the kernel does not offer to this process: load its module and add it to \
-         net.ipv4.tcp_allowed_congestion_control, or remove the key"
-    )]
+    #[error("{key} names a congestion control that the kernel does not offer to this process: {CONGESTION_ADVICE}")]
     Congestion { key: String, source: std::io::Error },
 }
 

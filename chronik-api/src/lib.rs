@@ -12,7 +12,7 @@
 //! - [`readiness`]: whether the broker serves clients. [`service_manager`]: reports it to systemd or another service manager.
 //! - [`jwks`]: reads the public keys of OAuth providers.
 //! - [`faults`]: faults on demand and copies, for tests in any language. [`testing`]: a broker inside a Rust test.
-//! - [`log_limit`]: limits the rate of repeated log lines.
+//! - [`log_limit`]: limits the rate of repeated log lines. `platform`: the calls that only Linux has.
 
 pub mod admin;
 pub mod assemble;
@@ -30,6 +30,7 @@ pub mod log_limit;
 pub mod metrics;
 pub mod observed;
 pub mod page;
+mod platform;
 pub mod readiness;
 pub mod server;
 pub mod service_manager;

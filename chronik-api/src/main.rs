@@ -21,6 +21,7 @@ extern "C" fn commit_memory_when_it_is_used() {
 
 #[used]
 #[cfg_attr(target_os = "linux", unsafe(link_section = ".init_array.00099"))]
+#[cfg_attr(target_os = "macos", unsafe(link_section = "__DATA,__mod_init_func,mod_init_funcs"))]
 static BEFORE_MAIN: extern "C" fn() = commit_memory_when_it_is_used;
 
 fn main() -> std::process::ExitCode {

@@ -131,11 +131,7 @@ fn one_line(text: &str) -> String {
 fn address(name: OsString) -> io::Result<SocketAddr> {
     use std::os::unix::ffi::OsStrExt;
     match name.as_bytes() {
-        #[cfg(target_os = "linux")]
-        [b'@', abstract_name @ ..] => {
-            use std::os::linux::net::SocketAddrExt;
-            SocketAddr::from_abstract_name(abstract_name)
-        }
+        [b'@', abstract_name @ ..] => crate::platform::abstract_address(abstract_name),
         [b'/', ..] => SocketAddr::from_pathname(name),
         _ => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is neither an absolute path nor @ and a name")),
     }
@@ -194,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg(target_os = "linux")]
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn the_socket_may_have_an_abstract_name() {
         use std::os::linux::net::SocketAddrExt;
         let name = format!("@chronik-test-{}", std::process::id());

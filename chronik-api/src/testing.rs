@@ -90,6 +90,7 @@ impl Broker {
 
     fn run(config: Config) -> Result<Self, String> {
         config.validate().map_err(|why| why.to_string())?;
+        crate::platform::prepare_test_process();
         let ((stop, stopped), (started, result)) = (oneshot::channel::<()>(), mpsc::channel());
         let serve = move || {
             let served = server::threads(&config).map_err(server::ServeError::Thread).and_then(|runtime| {

@@ -128,7 +128,12 @@ async fn a_scrape_contains_counters_and_collected_values() {
         assert!(scrape.lines().any(|found| found == line), "{line} in {scrape}");
     }
     assert!(!scrape.contains("throttle_rate_bytes{side=\"follower\"}"), "there is no limit to be shown");
-    for name in ["process_cpu_seconds_total ", "process_resident_memory_bytes ", "chronik_build_info{version="] {
+    for name in [
+        "process_cpu_seconds_total ",
+        #[cfg(any(target_os = "macos", not(feature = "portable")))]
+        "process_resident_memory_bytes ",
+        "chronik_build_info{version=",
+    ] {
         assert!(scrape.lines().any(|line| line.starts_with(name)), "{name} in {scrape}");
     }
 }

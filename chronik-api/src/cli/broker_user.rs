@@ -1,8 +1,7 @@
 //! The user that the broker runs as. Root may read and write everything, so a check by root would miss files that the broker
 //! cannot use.
 
-use rustix::process::{DumpableBehavior, geteuid, set_dumpable_behavior};
-use rustix::thread::{Gid, Uid, set_thread_gid, set_thread_groups, set_thread_uid};
+use rustix::process::geteuid;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -30,11 +29,7 @@ pub(super) fn become_owner(data_directory: &Path) -> io::Result<Option<String>> 
         let is_member = fields.get(3)?.split(',').any(|member| member == name);
         fields.get(2)?.parse().ok().filter(|_| is_member)
     });
-    let groups: Vec<Gid> = [group].into_iter().chain(further).map(Gid::from_raw).collect();
-    set_thread_groups(&groups)?;
-    set_thread_gid(Gid::from_raw(group))?;
-    set_thread_uid(Uid::from_raw(owner))?;
-    // The kernel has closed /proc/self to this process, which needs it to load plug-ins.
-    set_dumpable_behavior(DumpableBehavior::Dumpable)?;
+    let groups: Vec<u32> = [group].into_iter().chain(further).collect();
+    crate::platform::become_user(owner, group, &groups)?;
     Ok(Some(name))
 }

@@ -9,6 +9,7 @@ use crate::assemble::descriptors;
 use crate::cluster::StartOptions;
 use crate::config::{self, Config, Log, LogFormat};
 use crate::log_limit::LogLimit;
+use crate::platform;
 use crate::service_manager::ServiceManager;
 use chronik_core::wal::Cause;
 use chronik_host::log_levels;
@@ -28,7 +29,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
     if let Some(warning) = loaded.memory.and_then(|memory| config::memory_warning(&config, memory)) {
         tracing::warn!("{warning}");
     }
-    loaded.notes.iter().for_each(|note| tracing::info!("{note}"));
+    loaded.notes.iter().chain(&platform::note(&config)).for_each(|note| tracing::info!("{note}"));
     let runtime =
         crate::server::threads(&config).map_err(|why| Failure::failed(format!("cannot start threads: {why}")))?;
     let served = runtime.block_on(async {
@@ -36,8 +37,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
         let cannot_listen = |why| Failure::failed(format!("cannot listen for signals: {why}"));
         let (asked, hang_ups) = (Asked::listen().map_err(cannot_listen)?, HangUps::listen().map_err(cannot_listen)?);
         let options = StartOptions {
-            // This stays the running release when a package replaces the file.
-            program: Some("/proc/self/exe".into()),
+            program: platform::own_program(),
             bootstrap: args.bootstrap,
             first_user,
             replace: args.replace,
@@ -126,10 +126,12 @@ fn raise_file_limit(config: &Config) {
     // `None` means no limit, which the kernel may refuse.
     let raised = match current == maximum {
         true => Ok(()),
-        false => setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).or_else(|_| {
-            let needed = maximum.map_or(wanted, |maximum| maximum.min(wanted));
-            setrlimit(Resource::Nofile, Rlimit { current: current.map(|now| now.max(needed)), maximum })
-        }),
+        false => {
+            setrlimit(Resource::Nofile, Rlimit { current: platform::open_files_max(maximum), maximum }).or_else(|_| {
+                let needed = maximum.map_or(wanted, |maximum| maximum.min(wanted));
+                setrlimit(Resource::Nofile, Rlimit { current: current.map(|now| now.max(needed)), maximum })
+            })
+        }
     };
     let got = getrlimit(Resource::Nofile).current;
     if let Some(got) = got.filter(|got| *got < wanted) {

@@ -1,5 +1,6 @@
 //! Metrics of the process, with the standard names of Prometheus clients.
 
+use crate::platform;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The state of the process. Values that the system does not report are `None`.
@@ -16,18 +17,11 @@ impl ProcessSample {
         let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
         Self {
             cpu_seconds: cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9,
-            resident_bytes: resident_bytes(),
-            open_fds: std::fs::read_dir("/proc/self/fd").ok().map(|fds| fds.count() as u64),
+            resident_bytes: platform::resident_bytes(),
+            open_fds: std::fs::read_dir(platform::OPEN_FILES).ok().map(|fds| fds.count() as u64),
             max_fds: rustix::process::getrlimit(rustix::process::Resource::Nofile).current,
         }
     }
-}
-
-/// Read from `/proc`, so only on Linux.
-fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.trim().strip_suffix("kB")?.trim();
-    kib.parse::<u64>().ok().map(|kib| kib * 1024)
 }
 
 /// The current time in seconds since 1970. Read once at the start for `process_start_time_seconds`.

@@ -64,8 +64,7 @@ impl Guard {
         names.extend(
             [&config.raft.advertise, &config.replication.advertise].into_iter().flatten().map(|at| at.host.clone()),
         );
-        // This file exists only on Linux. Other systems use the configured names.
-        names.extend(std::fs::read_to_string("/proc/sys/kernel/hostname").ok().map(|name| name.trim().to_owned()));
+        names.insert(crate::config::host_name());
         let names = names.into_iter().map(|name| name.to_lowercase()).filter(|name| !name.is_empty()).collect();
         Self {
             names,

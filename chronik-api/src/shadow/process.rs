@@ -152,7 +152,7 @@ impl Process {
             drop(alive);
         })?;
         std::thread::Builder::new().name("shadow-send".into()).spawn(move || {
-            let _may_be_refused = rustix::process::nice(super::child::NICENESS);
+            crate::platform::lower_thread_priority(super::child::NICENESS);
             wire::write_all(to, &queue, |mut to, (request, bytes)| wire::write(&mut to, &request, &bytes))
         })?;
         Ok(process)

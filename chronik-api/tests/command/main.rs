@@ -20,6 +20,9 @@ mod plugin_check;
 mod records_by_command;
 mod secure_commands;
 mod shadows;
+// They use `/proc`, and options that `env` and `script` have only on Linux.
+#[cfg(target_os = "linux")]
 mod signals;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod small_container;
 mod upgrade;

@@ -58,6 +58,7 @@ fn each_command_has_a_manual_page() {
 
 /// The executable overrides the build options of the allocator and its environment variables.
 #[test]
+#[cfg(target_os = "linux")]
 fn the_allocator_commits_memory_when_it_is_used() {
     let mut version = Command::new(CHRONIK);
     let output = version.arg("--version").env("MIMALLOC_VERBOSE", "1").env("MIMALLOC_ARENA_EAGER_COMMIT", "2").output();

@@ -12,6 +12,13 @@ use tempfile::TempDir;
 /// The tests run one at a time, since each check starts as many processes as there are processors.
 static TURN: Mutex<()> = Mutex::new(());
 
+/// The rules that this build cannot check completely.
+const UNCHECKED: &[&str] = if cfg!(all(target_os = "linux", not(feature = "portable"))) {
+    &[]
+} else {
+    &["p04", "p05", "p06", "k06", "d05", "d07", "d08", "d09"]
+};
+
 fn place() -> TempDir {
     tempfile::tempdir().expect("a directory for temporary files is there")
 }
@@ -82,7 +89,7 @@ fn a_project_begun_in_c_builds_and_passes_all_rules() {
     assert_eq!(with_verdict(&reported, "broken"), []);
     assert_eq!(code, Some(0));
     assert_eq!(reported["engine"]["name"], "mine");
-    assert!(with_verdict(&reported, "kept").len() > 65, "{reported:#}");
+    assert!(with_verdict(&reported, "kept").len() + UNCHECKED.len() > 65, "{reported:#}");
     assert!(reported["not_checked"].as_array().is_some_and(|not| !not.is_empty()));
 
     let (code, words) = chronik(&["plugin", "new", "mine"]);
@@ -114,7 +121,10 @@ fn a_project_begun_in_rust_builds_and_passes_all_rules() {
     assert_eq!(with_verdict(&reported, "broken"), []);
     assert_eq!((code, &reported["engine"]["name"]), (Some(0), &Value::from("mine")));
     let kept = with_verdict(&reported, "kept");
-    assert!(kept.len() > 50 && kept.iter().any(|(rule, _)| rule == "g01_replace"), "it can compact: {reported:#}");
+    assert!(
+        kept.len() + UNCHECKED.len() > 50 && kept.iter().any(|(rule, _)| rule == "g01_replace"),
+        "it can compact: {reported:#}"
+    );
 }
 
 /// The library of a Rust example, from the same build as the broker.
@@ -186,6 +196,10 @@ fn each_faulty_plugin_fails_a_rule_of_the_matching_class() {
         ("loses runs between files", "d10_file_borders", "reading the run with offset"),
     ] {
         let (code, reported) = check(&WRONG.1, &format!("{{\"fault\": \"{fault}\"}}"), &[rule]);
+        if UNCHECKED.contains(&&rule[..3]) {
+            assert!(with_verdict(&reported, "kept").iter().all(|(name, _)| name != rule), "{fault}: {reported:#}");
+            continue;
+        }
         let broken = with_verdict(&reported, "broken");
         let noticed = matches!(broken.as_slice(), [(name, why)] if name == rule && why.contains(words));
         assert!(noticed && code == Some(1), "{rule} does not notice an engine that {fault}: {reported:#}");

@@ -221,6 +221,7 @@ async fn is_served(from: &str, broker: SocketAddr) -> bool {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the loopback addresses 127.0.0.2 and 127.0.0.3")]
 async fn an_address_that_connects_too_often_is_refused() {
     let broker = start(|_| {}).await;
     let set = quota(&[("ip", Some("127.0.0.2"))], "connection_creation_rate", Some(1.0));

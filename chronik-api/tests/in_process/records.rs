@@ -304,7 +304,8 @@ async fn records_sent_from_files_equal_the_written_ones() {
         let metrics = broker.metrics().await;
         let sent = metrics.lines().find_map(|line| line.strip_prefix("chronik_sent_from_files_bytes_total "));
         let sent: u64 = sent.and_then(|bytes| bytes.parse().ok()).expect("it is counted");
-        assert_eq!(sent > 0, sends_from_files, "{sent} bytes went out from files");
+        let is_possible = cfg!(all(target_os = "linux", not(feature = "portable")));
+        assert_eq!(sent > 0, sends_from_files && is_possible, "{sent} bytes went out from files");
         broker.stop().await;
     }
 }

@@ -18,6 +18,7 @@ mod damage;
 mod device;
 pub mod judge;
 mod killed;
+mod platform;
 mod process;
 pub mod rules;
 mod slow_disk;

@@ -1,6 +1,7 @@
 //! Rules P: a plug-in's effects on its process, and the lifetimes of buffers, logs and engines.
 
 use crate::judge::Judge;
+use crate::platform::{self, open_files, status, threads};
 use crate::subject::whole;
 use chronik_base::ids::Offset;
 use chronik_base::pending::{Done, Inbox, Pending, Started};
@@ -10,8 +11,7 @@ use chronik_conformance::wal::{Log, everything, run_of};
 use chronik_plugin_host::{HostMinor, PluginEngine, kept_appends};
 use futures::executor::block_on;
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -122,17 +122,6 @@ pub(crate) fn buffers_stay(judge: &Judge) {
     assert!(held.to_bytes() == all, "a buffer has changed after its engine was closed");
 }
 
-/// The fields of a `status` file in `/proc`.
-fn status(of: &Path) -> BTreeMap<String, String> {
-    let text = fs::read_to_string(of.join("status")).unwrap_or_default();
-    text.lines().filter_map(|line| line.split_once(':')).map(|(name, is)| (name.into(), is.trim().into())).collect()
-}
-
-fn threads() -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir("/proc/self/task") else { return Vec::new() };
-    entries.filter_map(|entry| Some(entry.ok()?.path())).collect()
-}
-
 fn number_in(status: &BTreeMap<String, String>, name: &str) -> u64 {
     status.get(name).and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0)
 }
@@ -150,6 +139,7 @@ fn wait_until_ok(mut holds: impl FnMut() -> Result<(), String>) {
 }
 
 pub(crate) fn signals(judge: &Judge) {
+    platform::skip_if_hidden("the signals that threads block");
     // SIGKILL and SIGSTOP cannot be blocked. Real-time signals (above 31) are not checked.
     const BLOCKED: u64 = 0x7fff_ffff & !(1 << 8) & !(1 << 18);
     // The host's own thread is excluded by name. A thread of a plug-in may inherit the name of the thread that started
@@ -176,18 +166,16 @@ pub(crate) fn signals(judge: &Judge) {
 
 pub(crate) fn process_is_unchanged(judge: &Judge) {
     let process_state = || {
-        let is = status(Path::new("/proc/self"));
+        let is = platform::own_status();
         let of = |name: &str| is.get(name).cloned().unwrap_or_default();
         let directory = std::env::current_dir().map(|path| path.display().to_string()).unwrap_or_default();
-        let children: String =
-            threads().iter().filter_map(|task| fs::read_to_string(task.join("children")).ok()).collect();
         [
             ("the working directory", directory),
             ("the umask", of("Umask")),
             ("the locale", chronik_plugin_host::locale()),
             ("signals that are ignored", of("SigIgn")),
             ("signals that are caught", of("SigCgt")),
-            ("child processes", children.trim().to_owned()),
+            ("child processes", platform::children()),
         ]
     };
     let temp_dir = temp_dir();
@@ -204,10 +192,10 @@ pub(crate) fn process_is_unchanged(judge: &Judge) {
     {
         assert!(before == now && before == then, "{what}: {before:?} before, {now:?} at work, {then:?} after");
     }
+    platform::skip_if_hidden("the umask, signal handlers and child processes");
 }
 
 pub(crate) fn leaks(judge: &Judge) {
-    let open_files = || fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
     let kept = kept_appends();
     let temp_dir = temp_dir();
     let engine = started(judge, &temp_dir.path().join("data"));
@@ -240,6 +228,7 @@ pub(crate) fn leaks(judge: &Judge) {
         0 => Ok(()),
         more => Err(format!("the engine is closed, but there are {more} appends whose bytes it has kept")),
     });
+    platform::skip_if_hidden("the threads of a process");
 }
 
 pub(crate) fn engines_apart(judge: &Judge) {

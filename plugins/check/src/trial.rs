@@ -1,5 +1,6 @@
 //! Runs all rules, each in its own process, several at a time.
 
+use crate::platform;
 use crate::rules::{Needs, Rule, rules};
 use crate::slow_disk::SlowDisk;
 use crate::subject::{Apart, may_mount, whole};
@@ -186,6 +187,7 @@ pub fn all(again: &Again, only: &[String]) -> Result<Told, TrialError> {
                 while let Some(rule) = chosen.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let verdict = match rule.needs {
                         needs if !introduced.promises(needs) => Ok(Verdict::NotPromised),
+                        needs if let Some(why) = platform::lacks(needs) => Ok(Verdict::NotChecked(why.to_owned())),
                         Needs::SlowDisk => match disk.get_or_init(SlowDisk::build) {
                             Ok(disk) => judged(again, rule, Some(disk)),
                             Err(why) => Ok(Verdict::NotChecked(why.clone())),

@@ -37,6 +37,14 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
+#ifdef F_FULLFSYNC
+/* On macOS, fsync leaves the data in the cache of the device, where a power failure loses it. */
+#undef fsync
+#undef fdatasync
+#define fsync(fd) fcntl(fd, F_FULLFSYNC)
+#define fdatasync(fd) fcntl(fd, F_FULLFSYNC)
+#endif
+
 #define RUN_BYTES_MAX (UINT64_C(64) << 20)
 #define READ_BYTES_MAX (UINT64_C(4) << 20) /* limit for one read, unless its first run is larger */
 #define NAME_BYTES 64
@@ -508,6 +516,8 @@ static void do_commit(job *of) {
 #ifdef FALLOC_FL_PUNCH_HOLE
     /* Returns the space before the first run to the file system. An error only wastes space. */
     if (status == CK_OK && first_at) (void)!fallocate(fd, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, 0, (off_t)first_at);
+#else
+    (void)first_at;
 #endif
     complete(of->context, status, &result);
 }

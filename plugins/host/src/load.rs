@@ -1,9 +1,10 @@
 //! Loads a plug-in's file after checking it, before any of its code runs.
 //!
 //! One file descriptor is used to examine, hash and load the file, so the checked file is the loaded one even if the
-//! path changes meanwhile. The descriptor stays open for ever: the loader identifies a library by its name, which is
-//! the descriptor's path.
+//! path changes meanwhile. The descriptor stays open for ever: the loader identifies a library by its name, which on
+//! Linux is the descriptor's path. Other systems load a copy of the checked bytes.
 
+use crate::platform::{self, FORMAT, LIBRARY, is_library};
 use chronik_plugin_abi::{ENTRY_SYMBOL, ck_entry};
 use libloading::os::unix::{Library, RTLD_LOCAL, RTLD_NOW};
 use ring::digest::{SHA256, digest};
@@ -11,7 +12,6 @@ use std::ffi::c_void;
 use std::fmt::Write;
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -41,9 +41,9 @@ pub enum NotLoaded {
     WritableByOthers { path: PathBuf, mode: u32 },
     #[error("the plug-in {path} has SHA-256 {found}, but {pinned} is configured")]
     Hash { path: PathBuf, found: String, pinned: String },
-    #[error("the plug-in {0} is not a shared library (an ELF file of type DYN)")]
+    #[error("the plug-in {0} is not a shared library ({LIBRARY})")]
     NotALibrary(PathBuf),
-    #[error("the plug-in {path} is built for another machine (ELF machine {found}, this is {here})")]
+    #[error("the plug-in {path} is built for another machine ({FORMAT} machine {found}, this is {here})")]
     WrongMachine { path: PathBuf, found: u16, here: u16 },
     #[error("the plug-in {0} is cut off: parts that its header names are not in the file")]
     CutOff(PathBuf),
@@ -57,9 +57,6 @@ pub enum NotLoaded {
 /// Added to the message if a plug-in looks for other libraries in its own directory.
 const BY_ORIGIN: &str = "; the plug-in looks for libraries in its own directory ($ORIGIN), where a plug-in's are not found: link \
                          them statically, or install them where the system's loader looks";
-
-/// This machine's number in an ELF header.
-const MACHINE: u16 = if cfg!(target_arch = "aarch64") { 183 } else { 62 };
 
 /// A loaded library's entry point and the identity of its file.
 struct Loaded {
@@ -81,16 +78,12 @@ struct Verified<'a> {
     is: Metadata,
     /// Its path at the time of the check.
     place: PathBuf,
+    content: Vec<u8>,
 }
 
 /// Checks and loads the file and returns its entry point. Loading the same file again returns the same one.
 pub(crate) fn load(path: &Path, pinned: Option<[u8; 32]>) -> Result<ck_entry, NotLoaded> {
     Verified::of(path, pinned)?.load()
-}
-
-/// The path of an open descriptor.
-fn by_descriptor(file: &File) -> PathBuf {
-    PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
 
 impl<'a> Verified<'a> {
@@ -110,7 +103,7 @@ impl<'a> Verified<'a> {
         trusted(path, &is)?;
         // Whoever can write to the directory can replace this file. The path may be a link, so the directory of the
         // opened file is checked.
-        let place = std::fs::read_link(by_descriptor(&file)).or_else(|_| path.canonicalize()).map_err(unreadable)?;
+        let place = platform::place_of(&file, path).map_err(unreadable)?;
         if let Some(directory) = place.parent() {
             let is = directory.metadata().map_err(unreadable)?;
             if is.mode() & STICKY == 0 {
@@ -127,31 +120,32 @@ impl<'a> Verified<'a> {
             }
         }
         is_library(path, &content)?;
-        Ok(Self { path, file, is, place })
+        Ok(Self { path, file, is, place, content })
     }
 
     fn load(self) -> Result<ck_entry, NotLoaded> {
-        let Self { path, file, is, place } = self;
+        let Self { path, file, is, place, content } = self;
         let mut loaded = LOADED.lock().unwrap_or_else(PoisonError::into_inner);
         let (device, inode, changed) = (is.dev(), is.ino(), (is.ctime(), is.ctime_nsec()));
         if let Some(known) = loaded.iter().find(|one| (one.device, one.inode, one.changed) == (device, inode, changed))
         {
             return Ok(known.entry);
         }
-        // Load by the descriptor's path if the system has one. Otherwise use the path itself, protected by the
-        // permission checks above.
-        let by_descriptor = by_descriptor(&file);
-        let name = if by_descriptor.exists() { by_descriptor } else { place };
+        let name = platform::name_for_loader(&file, place, &content).map_err(|why| NotLoaded::Loader {
+            path: path.to_owned(),
+            why,
+            by_origin: false,
+        })?;
         let loader = |why: libloading::Error| {
             // The error only names the failed call; its source has the loader's message, with the file name that the
             // loader was given.
             let why = std::error::Error::source(&why).map_or_else(|| why.to_string(), ToString::to_string);
             let why = why.replace(&name.display().to_string(), &path.display().to_string());
-            NotLoaded::Loader { path: path.to_owned(), why, by_origin: names_origin(&name) }
+            NotLoaded::Loader { path: path.to_owned(), why, by_origin: names_origin(&content) }
         };
         // SAFETY: loading runs the library's initialisers. The file was checked to belong to the broker's user or root, and it is
         // trusted like the broker.
-        let library = unsafe { Library::open(Some(&name), RTLD_NOW | RTLD_LOCAL) }.map_err(loader)?;
+        let library = unsafe { Library::open(Some(name.as_os_str()), RTLD_NOW | RTLD_LOCAL) }.map_err(loader)?;
         // SAFETY: only the address is used; no call is made through this type.
         let symbol = unsafe { library.get::<*const ()>(ENTRY_SYMBOL.as_bytes()) };
         let entry = symbol.map_or(std::ptr::null_mut(), |symbol| symbol.into_raw());
@@ -169,9 +163,9 @@ impl<'a> Verified<'a> {
 }
 
 /// Whether a library looks for other libraries in its own directory.
-fn names_origin(library: &Path) -> bool {
+fn names_origin(content: &[u8]) -> bool {
     let named = |rest: &[u8]| rest.starts_with(b"ORIGIN") || rest.starts_with(b"{ORIGIN}");
-    std::fs::read(library).is_ok_and(|content| content.split(|byte| *byte == b'$').skip(1).any(named))
+    content.split(|byte| *byte == b'$').skip(1).any(named)
 }
 
 fn trusted(path: &Path, is: &Metadata) -> Result<(), NotLoaded> {
@@ -184,47 +178,6 @@ fn trusted(path: &Path, is: &Metadata) -> Result<(), NotLoaded> {
         return Err(NotLoaded::WritableByOthers { path: path.to_owned(), mode });
     }
     Ok(())
-}
-
-/// Checks that a file is a complete shared library for this machine. The loader's own messages are less clear ("invalid
-/// ELF header", "wrong ELF class"), and it does not report every problem.
-pub fn is_library(path: &Path, content: &[u8]) -> Result<(), NotLoaded> {
-    let half = |at: usize| content.get(at..at + 2).map(|two| u16::from_le_bytes([two[0], two[1]]));
-    const SIXTY_FOUR_BIT_LITTLE_ENDIAN: &[u8] = b"\x7fELF\x02\x01";
-    const DYN: u16 = 3;
-    if !content.starts_with(b"\x7fELF") {
-        return Err(NotLoaded::NotALibrary(path.to_owned()));
-    }
-    let machine = half(18).unwrap_or(0);
-    if machine != MACHINE || !content.starts_with(SIXTY_FOUR_BIT_LITTLE_ENDIAN) {
-        return Err(NotLoaded::WrongMachine { path: path.to_owned(), found: machine, here: MACHINE });
-    }
-    if half(16) != Some(DYN) {
-        return Err(NotLoaded::NotALibrary(path.to_owned()));
-    }
-    if has_all_segments(content) { Ok(()) } else { Err(NotLoaded::CutOff(path.to_owned())) }
-}
-
-/// Whether the file contains all segments named by its program headers. The loader maps them without this check, and
-/// accessing a missing part would end the process.
-fn has_all_segments(content: &[u8]) -> bool {
-    let number = |at: u64, bytes: usize| {
-        let at = usize::try_from(at).ok()?;
-        let field = content.get(at..at.checked_add(bytes)?)?;
-        Some(field.iter().rev().fold(0u64, |number, byte| number << 8 | u64::from(*byte)))
-    };
-    let all = || {
-        let (headers, each, count) = (number(32, 8)?, number(54, 2)?, number(56, 2)?);
-        for header in 0..count {
-            let at = headers.checked_add(header * each)?;
-            let (offset, len) = (number(at.checked_add(8)?, 8)?, number(at.checked_add(32)?, 8)?);
-            if offset.checked_add(len)? > content.len() as u64 {
-                return None;
-            }
-        }
-        Some(count > 0)
-    };
-    all().unwrap_or(false)
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -257,6 +210,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn the_loaders_message_is_reported() {
         let place = tempfile::tempdir().expect("a directory");
         let file = |name: &str| place.path().join(name);
@@ -290,6 +244,7 @@ mod tests {
         assert!(why.contains("libhelper.so: cannot open") && why.contains("link them statically"), "{why}");
     }
 
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn is_mapped(library: &str) -> bool {
         fs::read_to_string("/proc/self/maps").expect("the process has a memory map").contains(library)
     }
@@ -328,10 +283,14 @@ mod tests {
     fn a_library_is_loaded_once_and_never_unloaded() {
         let place = tempfile::tempdir().expect("a directory");
         let library = library(place.path(), 41);
+        #[cfg(all(target_os = "linux", not(feature = "portable")))]
         let name = fs::canonicalize(&library).expect("it is there").display().to_string();
+        #[cfg(all(target_os = "linux", not(feature = "portable")))]
         assert!(!is_mapped(&name));
         let entry = load(&library, None).expect("loaded");
         assert_eq!(load(&library, None).ok().map(|again| again as usize), Some(entry as usize));
-        assert!(is_mapped(&name) && call_entry(entry) == 41);
+        #[cfg(all(target_os = "linux", not(feature = "portable")))]
+        assert!(is_mapped(&name));
+        assert_eq!(call_entry(entry), 41);
     }
 }

@@ -69,12 +69,14 @@ fn a_file_that_is_no_plugin_is_refused_before_it_is_loaded() {
     let good = temp_dir.path().join("good.so");
     compile("calls.c", &[], &good);
     let content = fs::read(&good).expect("read");
-    let mut other = content.clone();
-    other[18] = 243;
-    assert!(refused(at("riscv.so", &other)).contains("another machine (ELF machine 243"));
-    let mut narrow = content.clone();
-    narrow[4] = 1;
-    assert!(refused(at("narrow.so", &narrow)).contains("another machine"));
+    if cfg!(target_os = "linux") {
+        let mut other = content.clone();
+        other[18] = 243;
+        assert!(refused(at("riscv.so", &other)).contains("another machine (ELF machine 243"));
+        let mut narrow = content.clone();
+        narrow[4] = 1;
+        assert!(refused(at("narrow.so", &narrow)).contains("another machine"));
+    }
     assert!(refused(at("cut.so", &content[..content.len() / 3])).contains("is cut off"));
 
     fs::set_permissions(&good, fs::Permissions::from_mode(0o666)).expect("changed");

@@ -3,12 +3,12 @@
 //! Objects are written past the page cache where the file system allows it. They would displace the records that consumers read,
 //! and the copy takes more processor time than all the rest of an upload.
 
+use crate::platform::set_direct;
 use bytes::Bytes;
 use chronik_base::remote::store::{ALIGNMENT, StoreError};
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use rustix::buffer::spare_capacity;
-use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::{pread, retry_on_intr};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -120,7 +120,7 @@ fn create(root: &Path, key: &str) -> io::Result<(File, PathBuf)> {
 
 fn write(file: File, content: &[u8]) -> io::Result<()> {
     let mut written = 0;
-    if content.as_ptr().addr().is_multiple_of(ALIGNMENT) && fcntl_setfl(&file, OFlags::DIRECT).is_ok() {
+    if content.as_ptr().addr().is_multiple_of(ALIGNMENT) && set_direct(&file, true).is_ok() {
         for part in content[..content.len() / ALIGNMENT * ALIGNMENT].chunks(WRITE_BYTES) {
             match file.write_all_at(part, written as u64) {
                 // The device needs another alignment.
@@ -129,7 +129,7 @@ fn write(file: File, content: &[u8]) -> io::Result<()> {
             }
             written += part.len();
         }
-        fcntl_setfl(&file, OFlags::empty())?;
+        set_direct(&file, false)?;
     }
     file.write_all_at(&content[written..], written as u64)?;
     file.sync_all()

@@ -11,6 +11,7 @@ mod cache;
 mod credentials;
 mod directory;
 mod http;
+mod platform;
 #[cfg(test)]
 mod tests;
 

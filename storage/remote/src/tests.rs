@@ -117,7 +117,7 @@ fn files_of_credentials_are_read_as_people_write_them() {
 fn the_cache_keeps_repeated_chunks_within_its_size_and_serves_no_damage() {
     const CHUNK: usize = 100 << 10;
     // Another file system may be too full for a cache.
-    let home = tempfile::tempdir_in("/dev/shm").expect("a directory");
+    let home = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
     let path = home.path().join("cache");
     let cache = Cache::new(path.clone(), 250 << 10).expect("it has a size");
     let chunk = |id: u8| Bytes::from(vec![id; CHUNK]);

@@ -300,6 +300,12 @@ fn read(dir: &Path) -> Outcome {
     Ok(())
 }
 
+#[cfg(not(target_os = "linux"))]
+fn drop_page_cache(_dir: &Path) -> Outcome {
+    Err("only Linux can remove a file from the page cache".into())
+}
+
+#[cfg(target_os = "linux")]
 fn drop_page_cache(dir: &Path) -> Outcome {
     for log in fs::read_dir(dir)? {
         let log = log?.path();

@@ -8,8 +8,8 @@
 //! directory.
 
 mod host;
-mod mounts;
 mod open_files;
+mod platform;
 mod trial;
 
 pub use host::HostDisk;

@@ -287,6 +287,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn threads_do_not_inherit_the_priority_of_a_caller() {
         let own_priority = || rustix::process::getpriority_process(None).expect("known");
         let threads = ThreadPools::new(1, 1);

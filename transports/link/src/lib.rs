@@ -19,6 +19,7 @@ pub mod hub;
 pub mod lane;
 pub mod link;
 pub mod pieces;
+mod platform;
 pub mod port;
 pub mod raft;
 pub mod replication;

@@ -1,6 +1,6 @@
 //! What the operating system knows about the path to a peer.
 
-use rustix::net::sockopt;
+use crate::platform;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// The largest IP packet that the system would send to this peer, in bytes: the MTU of the interface, or a smaller one that a
@@ -14,5 +14,5 @@ pub fn mtu_bytes(peer: SocketAddr) -> Option<u32> {
     let socket = UdpSocket::bind(any).ok()?;
     // Connecting a datagram socket sends nothing, but makes the system choose a route.
     socket.connect(peer).ok()?;
-    if peer.is_ipv4() { sockopt::ip_mtu(&socket) } else { sockopt::ipv6_mtu(&socket) }.ok()
+    platform::mtu_bytes(&socket, peer)
 }

@@ -1,6 +1,7 @@
 //! Socket options of all TCP connections between nodes.
 
 use crate::link::Congestion;
+use crate::platform;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 use std::io;
 use std::os::fd::AsFd;
@@ -33,7 +34,7 @@ pub fn set_congestion(connection: &impl AsFd, congestion: Option<Congestion>) ->
         Some(Congestion::NewReno) => "reno",
         Some(Congestion::Bbr) => "bbr",
     };
-    Ok(sockopt::set_tcp_congestion(connection, name)?)
+    platform::set_congestion(connection, name)
 }
 
 /// Checks that the operating system has this congestion control, and lets this process use it.
@@ -55,6 +56,21 @@ mod tests {
         let silence = sockopt::tcp_keepidle(&connection)?
             + sockopt::tcp_keepintvl(&connection)? * sockopt::tcp_keepcnt(&connection)?;
         assert_eq!(silence, Duration::from_secs(25));
+        Ok(())
+    }
+
+    #[test]
+    #[cfg(any(not(target_os = "linux"), feature = "portable"))]
+    fn only_the_congestion_control_of_the_system_is_accepted() {
+        assert!(check_congestion(None).is_ok());
+        assert!(check_congestion(Some(Congestion::Cubic)).is_err_and(|why| why.kind() == io::ErrorKind::Unsupported));
+    }
+
+    #[test]
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
+    fn the_congestion_control_is_set() -> io::Result<()> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let connection = TcpStream::connect(listener.local_addr()?)?;
         // Every kernel has it, and everyone may use it.
         set_congestion(&connection, Some(Congestion::NewReno))?;
         assert_eq!(sockopt::tcp_congestion(&connection)?, "reno");

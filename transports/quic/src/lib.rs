@@ -229,7 +229,9 @@ fn refused(why: quinn::ConnectionError) -> LinkError {
     }
 }
 
+// Only Linux reports the datagram size of a route.
 #[cfg(test)]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod tests {
     use super::*;
     use chronik_conformance::link::authority::Authority;

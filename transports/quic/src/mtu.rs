@@ -37,6 +37,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn the_system_reports_the_size_for_a_route() {
         let mtu = std::fs::read_to_string("/sys/class/net/lo/mtu").expect("Linux has loopback");
         let mtu: u32 = mtu.trim().parse().expect("a number");

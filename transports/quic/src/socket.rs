@@ -6,6 +6,8 @@ use chronik_link::tls::Tls;
 use quinn::congestion::{BbrConfig, CubicConfig, NewRenoConfig};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
+use rustix::io::Errno;
+use rustix::net::sockopt;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,9 +75,8 @@ pub fn endpoint(
     let socket = UdpSocket::bind(at)?;
     let bytes = options.socket_buffer_bytes as usize;
     if bytes > 0 {
-        // The system may use a smaller size.
-        rustix::net::sockopt::set_socket_recv_buffer_size(&socket, bytes)?;
-        rustix::net::sockopt::set_socket_send_buffer_size(&socket, bytes)?;
+        set_buffer(bytes, |bytes| sockopt::set_socket_recv_buffer_size(&socket, bytes))?;
+        set_buffer(bytes, |bytes| sockopt::set_socket_send_buffer_size(&socket, bytes))?;
     }
     let mut config = EndpointConfig::default();
     let largest = config.max_udp_payload_size(options.mtu_bytes.max(DATAGRAM_BYTES));
@@ -83,5 +84,26 @@ pub fn endpoint(
     quinn::Endpoint::new(config, server, socket, Arc::new(quinn::TokioRuntime))
 }
 
+/// Sets the size of a buffer, or a smaller one if it exceeds the system's limit. Linux lowers it itself, but macOS refuses it.
+fn set_buffer(mut bytes: usize, set: impl Fn(usize) -> Result<(), Errno>) -> Result<(), Errno> {
+    loop {
+        match set(bytes) {
+            Err(Errno::NOBUFS) if bytes > usize::from(u16::MAX) => bytes /= 2,
+            outcome => return outcome,
+        }
+    }
+}
+
 /// The minimum size that is accepted from peers: a datagram on Ethernet.
 const DATAGRAM_BYTES: u16 = 1_472;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_buffer_size_is_halved() {
+        assert_eq!(set_buffer(16 << 20, |bytes| if bytes == 4 << 20 { Ok(()) } else { Err(Errno::NOBUFS) }), Ok(()));
+        assert_eq!(set_buffer(16 << 20, |_| Err(Errno::NOBUFS)), Err(Errno::NOBUFS));
+    }
+}

@@ -123,7 +123,7 @@ fn in_rust(name: &str, sdk: Option<&Path>) -> Result<Vec<(String, String)>, Fail
     let makefile = format!(
         "# Builds the plug-in. Never with panic = \"abort\": panics are caught and cost one log instead of the broker.\n\
          .PHONY: {name}.so\n{name}.so:\n\tcargo build --release --target-dir target\n\
-         \tcp target/release/libengine.so $@\n\
+         \tcp target/release/libengine.$(if $(filter Darwin,$(shell uname)),dylib,so) $@\n\
          \t@# A broker loads nothing that others may change.\n\tchmod go-w $@ .\n"
     );
     let modules = MEMORY_MODULES.map(|(module, _)| format!("mod {module};\n")).concat();

@@ -1,6 +1,6 @@
 //! What the translation needs to know of the container.
 
-use std::fs;
+use crate::platform;
 use std::path::{Path, PathBuf};
 
 /// Variables of the images without the prefix `KAFKA_`. They are named in the log, since they have no effect.
@@ -22,14 +22,7 @@ impl Container {
         let text = |os: std::ffi::OsString| os.to_string_lossy().into_owned();
         let all = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
         let variables = all.filter(|(name, _)| name.starts_with("KAFKA_") || OTHER_VARIABLES.contains(&name.as_str()));
-        let read = |path| fs::read_to_string(path).unwrap_or_default();
-        // The fifth field is the mount point, with spaces in octal.
-        let mount = |line: &str| Some(line.split(' ').nth(4)?.replace("\\040", " ").into());
-        Self {
-            variables: variables.collect(),
-            host_name: read("/proc/sys/kernel/hostname").trim().to_owned(),
-            mounts: read("/proc/self/mountinfo").lines().filter_map(mount).collect(),
-        }
+        Self { variables: variables.collect(), host_name: platform::host_name(), mounts: platform::mounts() }
     }
 
     /// Whether a directory is in a volume. `/tmp` is none: a container with a read-only root gets a new one at each start.

@@ -1,11 +1,11 @@
 //! Reads the parts of responses that lie in log files, for receivers that the kernel cannot send them to.
 
-use super::send;
+use crate::runtime::platform;
 use bytes::Bytes;
 use chronik_proto_kafka::{InFile, Part};
-use rustix::io::{ReadWriteFlags, retry_on_intr};
+use rustix::io::retry_on_intr;
 use std::collections::VecDeque;
-use std::io::{self, IoSliceMut};
+use std::io;
 use std::sync::Arc;
 
 /// Ranges with fewer bytes between them are read together. The headers of frames lie there.
@@ -68,9 +68,11 @@ fn near(out: &VecDeque<Part>, index: usize, first: &InFile, bytes_max: usize) ->
 
 /// Reads a file range on this thread if it is in memory, as it is in most cases, and otherwise on another one.
 async fn read_file(range: InFile) -> io::Result<Bytes> {
-    let last = range.position + (range.bytes as u64).saturating_sub(1);
-    let probe = rustix::io::preadv2(&*range.file, &mut [IoSliceMut::new(&mut [0])], last, ReadWriteFlags::NOWAIT);
-    if probe.is_ok() { read_now(&range) } else { tokio::task::spawn_blocking(move || read_now(&range)).await? }
+    if platform::is_in_memory(&range) {
+        read_now(&range)
+    } else {
+        tokio::task::spawn_blocking(move || read_now(&range)).await?
+    }
 }
 
 fn read_now(range: &InFile) -> io::Result<Bytes> {
@@ -80,7 +82,7 @@ fn read_now(range: &InFile) -> io::Result<Bytes> {
         let read =
             retry_on_intr(|| rustix::io::pread(&*range.file, rustix::buffer::spare_capacity(&mut content), position))?;
         if read == 0 {
-            return Err(send::truncated());
+            return Err(platform::truncated());
         }
     }
     // The allocator may have given more.

@@ -38,7 +38,6 @@ pub mod loggers;
 mod move_report;
 pub mod nodes;
 pub mod own_requests;
-mod pipe;
 pub mod quotas;
 pub mod reading;
 pub mod recode;

@@ -1,23 +1,16 @@
-//! Sends responses: slices in memory with vectored writes, and file ranges through a pipe ([`super::pipe`]) or with
-//! `sendfile`. [`super::tls`] does this for encrypted connections, which need all bytes in memory.
+//! Sends responses: slices in memory with vectored writes, and file ranges in the way of the
+//! platform. [`super::tls`] does this for encrypted connections, which need all bytes in memory.
 //!
 //! Invariant: a response is sent completely and in order, or its connection is closed. It is also closed if a file is
 //! truncated while it is being sent. The client then reconnects and reads again.
 
-use super::pipe::Piped;
+use crate::runtime::platform::Writer;
 use bytes::Buf;
-use chronik_proto_kafka::{InFile, Part};
-use rustix::io::retry_on_intr;
-use rustix::net::{SendAncillaryBuffer, SendFlags};
-use smallvec::SmallVec;
+use chronik_proto_kafka::Part;
 use std::collections::VecDeque;
-use std::io::{self, IoSlice};
+use std::io;
 use std::time::Duration;
-use tokio::io::Interest;
 use tokio::net::TcpStream;
-
-/// The maximum number of slices per vectored write. The kernel accepts at most 1024.
-pub(super) const GATHER_SLICES_MAX: usize = 256;
 
 /// The number of bytes sent.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,19 +34,13 @@ impl Sent {
 /// Sends all parts. Fails if the client accepts no bytes for `stall`.
 pub async fn send_all(stream: &TcpStream, mut out: VecDeque<Part>, stall: Duration) -> io::Result<Sent> {
     let all = Sent::all(&out);
-    let mut piped = Piped::default();
+    let mut writer = Writer::default();
     while !out.is_empty() {
-        let is_piped = piped.fill(&out);
-        let sent = stream.try_io(Interest::WRITABLE, || match &out[0] {
-            _ if is_piped => piped.send(stream),
-            Part::InFile(part) => send_from_file(stream, part),
-            Part::Bytes(_) => send_from_memory(stream, &out),
-        });
-        match sent {
+        match writer.send(stream, &out) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(sent) => advance(&mut out, sent),
             Err(busy) if busy.kind() == io::ErrorKind::WouldBlock => {
-                let _waiting = piped.wait();
+                let _waiting = writer.wait();
                 writable(stream, stall).await?;
             }
             Err(again) if again.kind() == io::ErrorKind::Interrupted => {}
@@ -86,27 +73,82 @@ pub(super) fn advance(out: &mut VecDeque<Part>, mut sent: usize) {
     }
 }
 
-/// Sends all slices before the first file range. If there is one, the kernel is told that more data follows, so that
-/// the slices do not get a packet of their own.
-fn send_from_memory(stream: &TcpStream, out: &VecDeque<Part>) -> io::Result<usize> {
-    let in_memory = out.iter().map_while(|part| match part {
-        Part::Bytes(bytes) => Some(IoSlice::new(bytes)),
-        Part::InFile(_) => None,
-    });
-    let slices: SmallVec<[IoSlice<'_>; 16]> = in_memory.take(GATHER_SLICES_MAX).collect();
-    let flags = if slices.len() < out.len() { SendFlags::NOSIGNAL | SendFlags::MORE } else { SendFlags::NOSIGNAL };
-    let send = || rustix::net::sendmsg(stream, &slices, &mut SendAncillaryBuffer::default(), flags);
-    Ok(retry_on_intr(send)?)
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+    use chronik_proto_kafka::InFile;
+    use std::fs::File;
+    use std::io::{Read, Write};
+    use std::os::fd::AsFd;
+    use std::sync::Arc;
+    use tokio::net::TcpListener;
 
-fn send_from_file(stream: &TcpStream, part: &InFile) -> io::Result<usize> {
-    let mut position = part.position;
-    match retry_on_intr(|| rustix::fs::sendfile(stream, &*part.file, Some(&mut position), part.bytes))? {
-        0 => Err(truncated()),
-        sent => Ok(sent),
+    const STALL: Duration = Duration::from_secs(30);
+
+    /// Sends the parts to a client that reads in pieces of `piece_bytes` with pauses. Returns the number of sent bytes
+    /// and what the client has received.
+    async fn send_to_client(parts: VecDeque<Part>, piece_bytes: usize) -> (io::Result<u64>, Vec<u8>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        let client = std::thread::spawn(move || {
+            let mut stream = std::net::TcpStream::connect(address).expect("it listens");
+            let (mut received, mut piece) = (Vec::new(), vec![0; piece_bytes]);
+            while let Ok(bytes @ 1..) = stream.read(&mut piece) {
+                received.extend_from_slice(&piece[..bytes]);
+                std::thread::sleep(Duration::from_micros(50));
+            }
+            received
+        });
+        let stream = listener.accept().await.expect("the client connects").0;
+        let sent = send_all(&stream, parts, STALL).await.map(|sent| sent.bytes);
+        rustix::net::shutdown(&stream, rustix::net::Shutdown::Write).expect("it is connected");
+        let received = tokio::task::spawn_blocking(|| client.join().expect("it reads")).await.expect("it ends");
+        (sent, received)
     }
-}
 
-pub(super) fn truncated() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "a log was cut while it was being sent")
+    fn content() -> Vec<u8> {
+        (0..3_000_000u32).map(|number| (number.wrapping_mul(2_654_435_761) >> 24) as u8).collect()
+    }
+
+    #[tokio::test]
+    async fn clients_receive_all_parts_in_order_however_slow_they_are() {
+        let content = content();
+        let mut file = tempfile::tempfile().expect("a temporary file");
+        file.write_all(&content).expect("it is written");
+        let file: Arc<dyn AsFd + Send + Sync> = Arc::new(file) as Arc<File>;
+        let in_file =
+            |position: usize, bytes| Part::InFile(InFile { file: file.clone(), position: position as u64, bytes });
+        let in_memory = |bytes: usize| Part::Bytes(Bytes::copy_from_slice(&content[..bytes]));
+        let mut parts = VecDeque::from([in_memory(90), in_file(1, 2_000_000), in_memory(1), in_memory(300_000)]);
+        let mut expected = [&content[..90], &content[1..2_000_001], &content[..1], &content[..300_000]].concat();
+        // More ranges than a pipe has pages, with headers between them.
+        for place in 0..400 {
+            parts.push_back(in_file(place * 5064 + 64, 5000));
+            expected.extend_from_slice(&content[place * 5064 + 64..][..5000]);
+        }
+        parts.push_back(in_memory(3));
+        expected.extend_from_slice(&content[..3]);
+        for piece_bytes in [8 << 10, 4 << 20] {
+            let (sent, received) = send_to_client(parts.clone(), piece_bytes).await;
+            assert_eq!(sent.expect("the client reads everything"), expected.len() as u64);
+            assert!(received == expected, "{piece_bytes}: {} of {} bytes", received.len(), expected.len());
+        }
+        // Other clients hold all pipes that may wait.
+        #[cfg(all(target_os = "linux", not(feature = "portable")))]
+        let _all = crate::runtime::platform::occupy_pipes().await;
+        let (_, received) = send_to_client(parts, 8 << 10).await;
+        assert!(received == expected, "{} of {} bytes", received.len(), expected.len());
+    }
+
+    #[tokio::test]
+    async fn a_truncated_file_is_an_error_after_the_bytes_that_it_has() {
+        let content = content();
+        let mut file = tempfile::tempfile().expect("a temporary file");
+        file.write_all(&content[..100_000]).expect("it is written");
+        let range = InFile { file: Arc::new(file), position: 10, bytes: 200_000 };
+        let (sent, received) = send_to_client([Part::InFile(range)].into(), 1 << 20).await;
+        assert_eq!(sent.expect_err("bytes are missing").kind(), io::ErrorKind::UnexpectedEof);
+        assert!(received == content[10..100_000]);
+    }
 }

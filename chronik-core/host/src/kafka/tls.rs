@@ -9,7 +9,8 @@
 //! holds at most [`RECEIVE_BYTES`]. An idle one holds about 12 KiB.
 
 use super::file_parts;
-use super::send::{self, GATHER_SLICES_MAX, Sent};
+use super::send::{self, Sent};
+use crate::runtime::platform::GATHER_SLICES_MAX;
 use bytes::BufMut;
 use chronik_proto_kafka::Part;
 use rustls::pki_types::CertificateDer;

@@ -20,11 +20,9 @@ use chronik_core::partition::recovery::Recovered;
 use chronik_core::partition::replicas::Membership;
 use chronik_core::partition::retention::{Retention, Rolling};
 use chronik_core::time::Timestamp;
-use chronik_core::wal::{OpenMode, OpenOptions, ReadRange, WalEngine, WalError};
+use chronik_core::wal::{OpenMode, OpenOptions, WalEngine, WalError};
 use chronik_storage_memory::MemoryEngine;
-use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::collections::BTreeSet;
-use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -256,7 +254,12 @@ async fn limits_that_were_lowered_before_the_first_check_apply_at_once() {
 }
 
 #[tokio::test]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 async fn a_lower_limit_frees_space_in_the_only_segment() {
+    use chronik_core::wal::ReadRange;
+    use chronik_storage_segment::{SegmentEngine, SegmentOptions};
+    use std::os::unix::fs::MetadataExt;
+
     let clock = Clock::start();
     let directory = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a directory");
     let engine = SegmentEngine::start(directory.path().to_owned(), SegmentOptions::default()).expect("it starts");

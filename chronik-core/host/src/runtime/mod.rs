@@ -12,11 +12,12 @@
 mod background;
 pub mod clock;
 pub mod memory_budget;
+pub(crate) mod platform;
 pub mod random;
 mod stall;
 pub mod watch;
 
-pub use background::lower_priority;
+pub use platform::lower_priority;
 
 use background::Background;
 use chronik_core::ids::TopicId;

@@ -1,20 +1,19 @@
 //! [`Disk`] on the file system of the operating system.
 
-use super::mounts::is_own_filesystem;
-use super::{Disk, DiskEntry, DiskFile, DiskSpace, FileTimes, Wait};
-use rustix::fs::{FallocateFlags, FlockOperation, SeekFrom};
-use rustix::io::{Errno, ReadWriteFlags};
+use super::{Disk, DiskEntry, DiskFile, DiskSpace, FileTimes, Wait, platform};
+use rustix::fs::FlockOperation;
+use rustix::io::Errno;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
-/// Maximum number of slices of one `pwritev` call. POSIX allows systems to differ; Linux has had this value since 1998.
+/// Maximum number of slices of one `pwritev` call. POSIX allows systems to differ; Linux and macOS have this value.
 const IOV_MAX: usize = 1024;
 
 /// Name of the file whose lock shows that a process uses the directory.
@@ -46,8 +45,9 @@ impl HostDisk {
         let lock = OpenOptions::new().create(true).truncate(false).write(true).open(root.join(LOCK_FILE))?;
         rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
         let root_dir = File::open(&root)?;
-        let owns_filesystem = is_own_filesystem(&root);
-        Ok(Self { root, root_dir, owns_filesystem, sync_filesystem_reports_errors: kernel_is_at_least(5, 17), lock })
+        let owns_filesystem = platform::is_own_filesystem(&root);
+        let sync_filesystem_reports_errors = platform::sync_filesystem_reports_errors();
+        Ok(Self { root, root_dir, owns_filesystem, sync_filesystem_reports_errors, lock })
     }
 
     /// Whether a process uses this directory now. Changes nothing in it.
@@ -58,17 +58,6 @@ impl HostDisk {
 
     fn at(&self, path: &Path) -> PathBuf {
         self.root.join(path)
-    }
-}
-
-/// Linux 5.17 is the first version whose `syncfs` reports all failures. Since 5.8 it reports failures of data, but
-/// failures of the file system's journal were lost until 5.17. Returns `false` if the kernel version is unknown.
-fn kernel_is_at_least(major: u32, minor: u32) -> bool {
-    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    let mut numbers = release.split(|other: char| !other.is_ascii_digit()).map(str::parse::<u32>);
-    match (numbers.next(), numbers.next()) {
-        (Some(Ok(this_major)), Some(Ok(this_minor))) => (this_major, this_minor) >= (major, minor),
-        _ => false,
     }
 }
 
@@ -121,7 +110,7 @@ impl Disk for HostDisk {
     }
 
     fn sync_filesystem(&self) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(&self.root_dir)?)
+        Ok(platform::sync_filesystem(&self.root_dir)?)
     }
 
     fn owns_filesystem(&self) -> bool {
@@ -169,9 +158,8 @@ impl DiskFile for HostFile {
         if !self.can_refuse_to_wait.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let mut buffers = [IoSliceMut::new(buffer)];
-        match rustix::io::preadv2(&self.file, &mut buffers, position, ReadWriteFlags::NOWAIT) {
-            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {
+        match platform::read_cached(&self.file, buffer, position) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
                 self.can_refuse_to_wait.store(false, Ordering::Relaxed);
                 Err(io::ErrorKind::WouldBlock.into())
             }
@@ -188,27 +176,18 @@ impl DiskFile for HostFile {
     }
 
     fn free(&self, range: Range<u64>) -> io::Result<()> {
-        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        match rustix::fs::fallocate(&self.file, flags, range.start, range.end - range.start) {
+        match platform::free(&self.file, range) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::Unsupported.into()),
             outcome => Ok(outcome?),
         }
     }
 
     fn freed_bytes(&self) -> u64 {
-        // All reads and writes name their position, so the descriptor's own position has no meaning.
-        rustix::fs::seek(&self.file, SeekFrom::Data(0)).unwrap_or(0)
+        platform::freed_bytes(&self.file)
     }
 
-    #[expect(
-        unsafe_code,
-        reason = "measured, see `SegmentOptions::write_back_bytes`; neither rustix nor nix has the call"
-    )]
     fn write_back(&self, range: Range<u64>) {
-        let (Ok(from), Ok(bytes)) = (range.start.try_into(), (range.end - range.start).try_into()) else { return };
-        // SAFETY: the call receives three numbers and a descriptor that is open while `self` exists, so the kernel
-        // accesses no memory of this process. The next sync reports any error.
-        unsafe { libc::sync_file_range(self.file.as_raw_fd(), from, bytes, libc::SYNC_FILE_RANGE_WRITE) };
+        platform::write_back(&self.file, range);
     }
 
     fn set_modified(&self, time: SystemTime) {

@@ -3,10 +3,15 @@
 mod bounds;
 mod conformance;
 mod faults;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod filesystem;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod freed;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod in_files;
 mod journal;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+mod portable;
 mod set_aside;
 mod shortages;
 mod sim;

@@ -13,10 +13,9 @@ use std::io::ErrorKind;
 
 const EXISTING: OpenOptions = OpenOptions { mode: OpenMode::Existing, segment_bytes: 2000 };
 
-/// Linux error numbers: EAGAIN, ENOMEM, ENFILE, EMFILE, ENOSPC, EDQUOT. EINTR is missing because interrupted calls are
-/// repeated at once.
-const SHORTAGES: [i32; 6] = [11, 12, 23, 24, 28, 122];
-const DISK_FULL: [i32; 2] = [28, 122];
+/// EINTR is missing because interrupted calls are repeated at once.
+const SHORTAGES: [i32; 6] = [libc::EAGAIN, libc::ENOMEM, libc::ENFILE, libc::EMFILE, libc::ENOSPC, libc::EDQUOT];
+const DISK_FULL: [i32; 2] = [libc::ENOSPC, libc::EDQUOT];
 
 /// Starts a call while operations of the given kind lack a resource, and completes it after the resource is available
 /// again.
@@ -113,12 +112,15 @@ fn more_logs_than_descriptors_take_turns() {
         let ordered: Vec<_> =
             logs.iter().map(|log| log.order(run_of(0, 1, 0, 0, 100)).expect("there is space")).collect();
         logs.iter().for_each(|log| log.wal.write_queued());
-        let open = std::fs::read_dir("/proc/self/fd").expect("Linux").flatten().filter(|one| {
-            std::fs::read_link(one.path()).is_ok_and(|path| path.starts_with(dir.path()) && path.extension().is_some())
-        });
-        // Each thread that syncs or reads may have one more file open.
-        let open = open.count();
-        assert!(open <= DESCRIPTORS + 16, "{open} files are open");
+        if cfg!(target_os = "linux") {
+            let open = std::fs::read_dir("/proc/self/fd").expect("Linux").flatten().filter(|one| {
+                std::fs::read_link(one.path())
+                    .is_ok_and(|path| path.starts_with(dir.path()) && path.extension().is_some())
+            });
+            // Each thread that syncs or reads may have one more file open.
+            let open = open.count();
+            assert!(open <= DESCRIPTORS + 16, "{open} files are open");
+        }
         for appended in ordered {
             appended.await.expect("a lack of descriptors must not fail a log");
         }

@@ -163,82 +163,8 @@ impl Drop for Piped {
     }
 }
 
+/// Takes the permits of all pipes that may wait.
 #[cfg(test)]
-mod tests {
-    use super::super::send::send_all;
-    use super::*;
-    use std::fs::File;
-    use std::io::{Read, Write};
-    use std::os::fd::AsFd;
-    use std::sync::Arc;
-    use std::time::Duration;
-    use tokio::net::TcpListener;
-
-    const STALL: Duration = Duration::from_secs(30);
-
-    /// Sends the parts to a client that reads in pieces of `piece_bytes` with pauses. Returns the number of sent bytes
-    /// and what the client has received.
-    async fn send_to_client(parts: VecDeque<Part>, piece_bytes: usize) -> (io::Result<u64>, Vec<u8>) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("it is bound");
-        let client = std::thread::spawn(move || {
-            let mut stream = std::net::TcpStream::connect(address).expect("it listens");
-            let (mut received, mut piece) = (Vec::new(), vec![0; piece_bytes]);
-            while let Ok(bytes @ 1..) = stream.read(&mut piece) {
-                received.extend_from_slice(&piece[..bytes]);
-                std::thread::sleep(Duration::from_micros(50));
-            }
-            received
-        });
-        let stream = listener.accept().await.expect("the client connects").0;
-        let sent = send_all(&stream, parts, STALL).await.map(|sent| sent.bytes);
-        rustix::net::shutdown(&stream, rustix::net::Shutdown::Write).expect("it is connected");
-        let received = tokio::task::spawn_blocking(|| client.join().expect("it reads")).await.expect("it ends");
-        (sent, received)
-    }
-
-    fn content() -> Vec<u8> {
-        (0..3_000_000u32).map(|number| (number.wrapping_mul(2_654_435_761) >> 24) as u8).collect()
-    }
-
-    #[tokio::test]
-    async fn clients_receive_all_parts_in_order_however_slow_they_are() {
-        let content = content();
-        let mut file = tempfile::tempfile().expect("a temporary file");
-        file.write_all(&content).expect("it is written");
-        let file: Arc<dyn AsFd + Send + Sync> = Arc::new(file) as Arc<File>;
-        let in_file =
-            |position: usize, bytes| Part::InFile(InFile { file: file.clone(), position: position as u64, bytes });
-        let in_memory = |bytes: usize| Part::Bytes(Bytes::copy_from_slice(&content[..bytes]));
-        let mut parts = VecDeque::from([in_memory(90), in_file(1, 2_000_000), in_memory(1), in_memory(300_000)]);
-        let mut expected = [&content[..90], &content[1..2_000_001], &content[..1], &content[..300_000]].concat();
-        // More ranges than a pipe has pages, with headers between them.
-        for place in 0..400 {
-            parts.push_back(in_file(place * 5064 + 64, 5000));
-            expected.extend_from_slice(&content[place * 5064 + 64..][..5000]);
-        }
-        parts.push_back(in_memory(3));
-        expected.extend_from_slice(&content[..3]);
-        for piece_bytes in [8 << 10, 4 << 20] {
-            let (sent, received) = send_to_client(parts.clone(), piece_bytes).await;
-            assert_eq!(sent.expect("the client reads everything"), expected.len() as u64);
-            assert!(received == expected, "{piece_bytes}: {} of {} bytes", received.len(), expected.len());
-        }
-        // Other clients hold all pipes that may wait.
-        let all = WAITING.acquire_many(WAITING_MAX as u32).await.expect("never closed");
-        let (_, received) = send_to_client(parts, 8 << 10).await;
-        drop(all);
-        assert!(received == expected, "{} of {} bytes", received.len(), expected.len());
-    }
-
-    #[tokio::test]
-    async fn a_truncated_file_is_an_error_after_the_bytes_that_it_has() {
-        let content = content();
-        let mut file = tempfile::tempfile().expect("a temporary file");
-        file.write_all(&content[..100_000]).expect("it is written");
-        let range = InFile { file: Arc::new(file), position: 10, bytes: 200_000 };
-        let (sent, received) = send_to_client([Part::InFile(range)].into(), 1 << 20).await;
-        assert_eq!(sent.expect_err("bytes are missing").kind(), io::ErrorKind::UnexpectedEof);
-        assert!(received == content[10..100_000]);
-    }
+pub async fn occupy_pipes() -> SemaphorePermit<'static> {
+    WAITING.acquire_many(WAITING_MAX as u32).await.expect("never closed")
 }

@@ -1,0 +1,17 @@
+//! The call that only Linux has, and what other systems do instead.
+
+use std::fs::File;
+use std::io;
+
+/// Sets whether writes go past the page cache.
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+pub fn set_direct(file: &File, is_direct: bool) -> io::Result<()> {
+    use rustix::fs::{OFlags, fcntl_setfl};
+    Ok(fcntl_setfl(file, if is_direct { OFlags::DIRECT } else { OFlags::empty() })?)
+}
+
+/// All writes go through the page cache. The sync that follows them is the same.
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+pub fn set_direct(_file: &File, is_direct: bool) -> io::Result<()> {
+    if is_direct { Err(io::ErrorKind::Unsupported.into()) } else { Ok(()) }
+}

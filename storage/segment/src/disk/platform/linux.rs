@@ -1,0 +1,50 @@
+//! The calls of Linux.
+
+mod mounts;
+
+pub use mounts::is_own_filesystem;
+use rustix::fs::{FallocateFlags, SeekFrom};
+use rustix::io::{ReadWriteFlags, Result};
+use std::fs::{self, File};
+use std::io::IoSliceMut;
+use std::ops::Range;
+use std::os::fd::AsRawFd;
+
+pub fn sync_filesystem(directory: &File) -> Result<()> {
+    rustix::fs::syncfs(directory)
+}
+
+/// Linux 5.17 is the first version whose `syncfs` reports all failures. Since 5.8 it reports failures of data, but
+/// failures of the file system's journal were lost until 5.17. Returns `false` if the kernel version is unknown.
+pub fn sync_filesystem_reports_errors() -> bool {
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    let mut numbers = release.split(|other: char| !other.is_ascii_digit()).map(str::parse::<u32>);
+    match (numbers.next(), numbers.next()) {
+        (Some(Ok(major)), Some(Ok(minor))) => (major, minor) >= (5, 17),
+        _ => false,
+    }
+}
+
+/// Reads only what is in the page cache.
+#[inline]
+pub fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> Result<usize> {
+    rustix::io::preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT)
+}
+
+pub fn free(file: &File, range: Range<u64>) -> Result<()> {
+    let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    rustix::fs::fallocate(file, flags, range.start, range.end - range.start)
+}
+
+pub fn freed_bytes(file: &File) -> u64 {
+    // All reads and writes name their position, so the descriptor's own position has no meaning.
+    rustix::fs::seek(file, SeekFrom::Data(0)).unwrap_or(0)
+}
+
+#[expect(unsafe_code, reason = "measured, see `SegmentOptions::write_back_bytes`; neither rustix nor nix has the call")]
+pub fn write_back(file: &File, range: Range<u64>) {
+    let (Ok(from), Ok(bytes)) = (range.start.try_into(), (range.end - range.start).try_into()) else { return };
+    // SAFETY: the call receives three numbers and a descriptor that is open while `file` exists, so the kernel
+    // accesses no memory of this process. The next sync reports any error.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), from, bytes, libc::SYNC_FILE_RANGE_WRITE) };
+}

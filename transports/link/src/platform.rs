@@ -1,0 +1,11 @@
+//! The socket options that only Linux has, and what other systems do instead.
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod linux;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+mod portable;
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+pub use linux::*;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+pub use portable::*;

@@ -1,0 +1,14 @@
+//! Other systems.
+
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::AsFd;
+
+/// It is unknown. QUIC then begins with its smallest datagrams and tries larger ones.
+pub fn mtu_bytes(_socket: &UdpSocket, _peer: SocketAddr) -> Option<u32> {
+    None
+}
+
+pub fn set_congestion(_connection: &impl AsFd, _name: &str) -> io::Result<()> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, "only the build for Linux can choose the congestion control of TCP"))
+}

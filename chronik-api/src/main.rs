@@ -25,5 +25,10 @@ extern "C" fn commit_memory_when_it_is_used() {
 static BEFORE_MAIN: extern "C" fn() = commit_memory_when_it_is_used;
 
 fn main() -> std::process::ExitCode {
+    // Only this program depends on the commit, so a new one compiles no library and no test program again.
+    #[cfg(not(test))]
+    if let Some(commit) = chronik_commit::commit!() {
+        chronik_link::commit::set(commit);
+    }
     chronik_api::cli::main()
 }

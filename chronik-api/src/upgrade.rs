@@ -111,12 +111,13 @@ impl Upgrade {
         let (image, now) = (broker.metadata.image(), broker.runtime.wall());
         let peers = links.map(|links| links.raft.status()).unwrap_or_default();
         let node = |id: &NodeId| {
-            let (release, revision) = match peers.iter().find(|peer| peer.node == *id) {
-                _ if *id == broker.node => (RELEASE, Some(PROTOCOL_REVISION)),
-                Some(peer) => (&*peer.release, peer.protocol_revision),
-                None => ("", None),
+            let (release, commit, revision) = match peers.iter().find(|peer| peer.node == *id) {
+                _ if *id == broker.node => (RELEASE, chronik_link::commit::own(), Some(PROTOCOL_REVISION)),
+                Some(peer) => (&*peer.release, &*peer.commit, peer.protocol_revision),
+                None => ("", "", None),
             };
-            json!({ "node": id.0, "release": (!release.is_empty()).then_some(release), "protocol_revision": revision })
+            let [release, commit] = [release, commit].map(|text| (!text.is_empty()).then_some(text));
+            json!({ "node": id.0, "release": release, "commit": commit, "protocol_revision": revision })
         };
         let feature = |Unfinalized { feature, level, lacking }: &Unfinalized| {
             json!({

@@ -55,10 +55,11 @@ use std::ffi::OsString;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 /// A Kafka-compatible broker in one binary. Without a command, it runs the broker.
 #[derive(Debug, Parser)]
-#[command(name = "chronik", version, disable_help_subcommand = true)]
+#[command(name = "chronik", version = version(), disable_help_subcommand = true)]
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
@@ -311,6 +312,16 @@ impl LeadingOptions {
             None => Ok(()),
         }
     }
+}
+
+/// The release, with the commit if it is known.
+fn version() -> &'static str {
+    static VERSION: OnceLock<String> = OnceLock::new();
+    VERSION.get_or_init(|| with_commit(chronik_core::RELEASE, chronik_link::commit::own()))
+}
+
+fn with_commit(release: &str, commit: &str) -> String {
+    if commit.is_empty() { release.to_owned() } else { format!("{release} ({commit})") }
 }
 
 /// Runs the command line of this process.

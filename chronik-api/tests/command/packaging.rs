@@ -65,3 +65,15 @@ fn the_allocator_commits_memory_when_it_is_used() {
     let said = String::from_utf8_lossy(&output.expect("it runs").stderr).into_owned();
     assert!(said.contains("option 'arena_eager_commit': 0"), "{said}");
 }
+
+#[test]
+fn the_executable_and_the_chart_have_the_version_of_the_workspace() {
+    let version = env!("CARGO_PKG_VERSION");
+    let said =
+        String::from_utf8(Command::new(CHRONIK).arg("--version").output().expect("it runs").stdout).expect("text");
+    let rest = said.trim_end().strip_prefix(&format!("chronik {version}")).expect("it begins with the release");
+    let commit = rest.strip_prefix(" (").and_then(|rest| rest.strip_suffix(')'));
+    assert!(rest.is_empty() || commit.is_some_and(|commit| u64::from_str_radix(commit, 16).is_ok()), "{said}");
+    let chart = include_str!("../../packaging/helm/Chart.yaml");
+    assert!(chart.contains(&format!("\nversion: {version}\nappVersion: {version}\n")), "{chart}");
+}

@@ -80,6 +80,9 @@ pub struct Hello {
     /// The version of the sender's program, for operators. Earlier releases send none.
     #[prost(string, tag = "18")]
     pub release: String,
+    /// The commit of the sender's program, for operators; empty if it is unknown. Earlier releases skip the field.
+    #[prost(string, tag = "19")]
+    pub commit: String,
 }
 
 /// The reply to [`Hello`].
@@ -113,4 +116,6 @@ pub struct Welcome {
     pub protocol_revision: u32,
     #[prost(string, tag = "13")]
     pub release: String,
+    #[prost(string, tag = "14")]
+    pub commit: String,
 }

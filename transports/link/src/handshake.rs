@@ -5,6 +5,7 @@
 //! complete.** Afterwards the peer's node id matches its certificate if TLS is used, and the peer belongs to the same
 //! cluster or to none yet. The size of the messages is limited here, and the duration by the caller.
 
+use crate::commit;
 use crate::link::{Endpoint, Frame, Lane, LaneClass, LinkError};
 use crate::lock;
 pub use chronik_core::RELEASE;
@@ -185,6 +186,8 @@ pub struct Peer {
     pub protocol_revision: u32,
     /// Its [`RELEASE`]; empty if not given.
     pub release: String,
+    /// Its [`commit`]; empty if not given.
+    pub commit: String,
 }
 
 /// The position of a lane within a session.
@@ -241,6 +244,7 @@ async fn exchange(lane: &mut Lane, own: &Identity, to: NodeId, place: Place) -> 
         protocol_revision: PROTOCOL_REVISION,
         is_probe: place.is_probe,
         release: RELEASE.into(),
+        commit: commit::own().into(),
     };
     send(lane, HELLO, hello.encode_to_vec()).await?;
     receive(lane, WELCOME).await
@@ -275,10 +279,11 @@ pub async fn greet(lane: &mut Lane, own: &Identity, to: &Endpoint, place: Place)
         as_of,
         protocol_revision,
         release,
+        commit,
         ..
     } = exchange(lane, own, to.node, place).await?;
     let (cluster_id, told) = (own.cluster_id(), told(your_directories, as_of));
-    let peer = peer(node_id, directory_id, broker_epoch, theirs, address, &release)
+    let peer = peer(node_id, directory_id, broker_epoch, theirs, address, &release, &commit)
         .map(|peer| Peer { protocol_revision, ..peer });
     let is_known = same_version(protocol_version, NodeId(node_id), own)
         .and_then(|()| check_peer(node_of(lane), own, &cluster_id, peer.as_ref().map_err(ToString::to_string)?));
@@ -323,6 +328,7 @@ pub async fn answer(
         as_of,
         protocol_revision: PROTOCOL_REVISION,
         release: RELEASE.into(),
+        commit: commit::own().into(),
     };
     send(lane, WELCOME, welcome.encode_to_vec()).await?;
     match checked {
@@ -349,7 +355,7 @@ fn check_hello(
     // Checked first, because fields may have another meaning in another version.
     same_version(hello.protocol_version, NodeId(hello.node_id), own)?;
     let Hello { directory_id, cluster_id: theirs, address, .. } = hello.clone();
-    let peer = peer(hello.node_id, directory_id, hello.broker_epoch, theirs, address, &hello.release);
+    let peer = peer(hello.node_id, directory_id, hello.broker_epoch, theirs, address, &hello.release, &hello.commit);
     let peer = Peer { protocol_revision: hello.protocol_revision, ..peer.map_err(|why| why.to_string())? };
     if hello.plane != own.plane.name() {
         let (theirs, ours) = (&hello.plane, own.plane.name());
@@ -408,10 +414,20 @@ fn peer(
     cluster_id: String,
     address: String,
     release: &str,
+    commit: &str,
 ) -> Result<Peer, HandshakeError> {
     let (directory_id, broker_epoch) = (directory(directory_id)?, Offset(broker_epoch));
     let release = release.chars().filter(char::is_ascii_graphic).take(RELEASE_CHARS_MAX).collect();
-    Ok(Peer { node: NodeId(node), directory_id, broker_epoch, cluster_id, address, protocol_revision: 0, release })
+    Ok(Peer {
+        node: NodeId(node),
+        directory_id,
+        broker_epoch,
+        cluster_id,
+        address,
+        protocol_revision: 0,
+        release,
+        commit: commit::short(commit),
+    })
 }
 
 fn directory(id: Vec<u8>) -> Result<[u8; 16], HandshakeError> {
@@ -438,94 +454,4 @@ async fn receive<M: Message + Default>(lane: &mut Lane, kind: u8) -> Result<M, H
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn own() -> Identity {
-        Identity::new(NodeId(1), [1; 16], Plane::Raft, "mine".into(), Some(Offset(5)))
-    }
-
-    fn hello() -> Hello {
-        Hello {
-            protocol_version: PROTOCOL_VERSION,
-            cluster_id: "mine".into(),
-            node_id: 2,
-            directory_id: vec![2; 16],
-            broker_epoch: 7,
-            plane: "raft".into(),
-            transport: "tcp".into(),
-            session: 3,
-            lane: 1,
-            lanes: 3,
-            to: 1,
-            other_transport: "quic".into(),
-            address: "host-2:9093".into(),
-            your_directories: Vec::new(),
-            as_of: 0,
-            protocol_revision: 4,
-            is_probe: false,
-            release: "1.2\n.3".into(),
-        }
-    }
-
-    fn checked(hello: &Hello, certified: Option<NodeId>) -> Result<(Peer, Place), String> {
-        check_hello(hello, certified, &own(), &own().cluster_id(), |_, _| Ok(()))
-    }
-
-    #[test]
-    fn a_valid_hello_is_accepted() {
-        let peer = Peer {
-            node: NodeId(2),
-            directory_id: [2; 16],
-            broker_epoch: Offset(7),
-            cluster_id: "mine".into(),
-            address: "host-2:9093".into(),
-            protocol_revision: 4,
-            release: "1.2.3".into(),
-        };
-        let place = Place { session: 3, lane: 1, lanes: 3, is_probe: false };
-        assert_eq!(checked(&hello(), Some(NodeId(2))), Ok((peer.clone(), place)));
-        let joining = Hello { cluster_id: String::new(), ..hello() };
-        let peer = Peer { cluster_id: String::new(), ..peer };
-        assert_eq!(checked(&joining, None), Ok((peer.clone(), place)), "of no cluster yet");
-        let first_release = Hello { protocol_revision: 0, address: String::new(), release: String::new(), ..joining };
-        let peer = Peer { protocol_revision: 0, address: String::new(), release: String::new(), ..peer };
-        assert_eq!(checked(&first_release, None), Ok((peer, place)), "of the first release");
-    }
-
-    #[test]
-    fn an_invalid_hello_is_refused_with_a_reason() {
-        let refused = |hello: Hello, certified, why: &str| match checked(&hello, certified) {
-            Ok(_) => panic!("it got in, though: {why}"),
-            Err(words) => assert_eq!(words, why),
-        };
-        let version = PROTOCOL_VERSION + 1;
-        // A different version must be reported even if other fields are invalid.
-        let newer = Hello { protocol_version: version, directory_id: vec![1; 20], plane: "metadata".into(), ..hello() };
-        refused(newer, None, "node 2 speaks version 2 between nodes, and node 1 version 1");
-        let plane = Hello { plane: "re\nplication".into(), ..hello() };
-        let why = "this is the address of raft, and not of \"re\\nplication\": the configured addresses are mixed up";
-        refused(plane, None, why);
-        let cluster = Hello { cluster_id: "its".into(), ..hello() };
-        refused(
-            cluster,
-            None,
-            "the data directory of node 2 belongs to cluster \"its\", and that of node 1 to cluster \"mine\"",
-        );
-        refused(hello(), Some(NodeId(3)), "it says it is node 2, and its certificate is node 3's");
-        let same = Hello { node_id: 1, ..hello() };
-        refused(same, None, "it says it is node 1, which is this one: two nodes have the same node.id");
-        let other = Hello { to: 4, ..hello() };
-        refused(other, None, "this is node 1, and not node 4: the configured addresses are mixed up");
-        refused(Hello { lane: 3, ..hello() }, None, "there is no lane 3 of 3");
-        refused(Hello { lanes: 0, lane: 0, ..hello() }, None, "there is no lane 0 of 0");
-        let directory = Hello { directory_id: vec![1; 15], ..hello() };
-        refused(directory, None, "invalid handshake: a directory's id has 16 bytes");
-    }
-
-    #[test]
-    fn a_hello_has_a_limited_length() {
-        let long = Hello { cluster_id: "c".repeat(200), other_transport: "t".repeat(200), ..hello() };
-        assert!(long.encoded_len() < crate::link::GREETING_BYTES_MAX / 4);
-    }
-}
+mod tests;

@@ -260,6 +260,7 @@ impl Hub {
                 trouble: dialled.trouble.clone().filter(|_| live.is_none()),
                 protocol_revision: live.map(|session| session.peer.protocol_revision),
                 release: live.map(|session| session.peer.release.clone()).unwrap_or_default(),
+                commit: live.map(|session| session.peer.commit.clone()).unwrap_or_default(),
             }
         });
         let others = peers.live.iter().filter(|(node, _)| !peers.dialled.contains_key(node));
@@ -273,6 +274,7 @@ impl Hub {
             trouble: None,
             protocol_revision: Some(session.peer.protocol_revision),
             release: session.peer.release.clone(),
+            commit: session.peer.commit.clone(),
         });
         known.chain(others).collect()
     }

@@ -14,6 +14,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod commit;
 pub mod handshake;
 pub mod hub;
 pub mod lane;

@@ -179,6 +179,8 @@ pub struct PeerStatus {
     pub protocol_revision: Option<u32>,
     /// The version of its program. Empty if there is no session, or if it names none.
     pub release: String,
+    /// The commit of its program. Empty in the same cases.
+    pub commit: String,
 }
 
 /// Takes the frames about transports, which are not for the [`Owner`]. Must not block.

@@ -109,6 +109,7 @@ fn show(upgrade: &Value, out: &mut dyn Write) -> io::Result<()> {
         let revision = &node["protocol_revision"];
         let release =
             node["release"].as_str().unwrap_or(if revision.is_null() { "not connected" } else { "an earlier one" });
+        let release = crate::cli::with_commit(release, node["commit"].as_str().unwrap_or_default());
         let lacks = at_latest(left.iter().filter(|it| list(&it["lacking"]).contains(&node["node"])));
         nodes.row([&text(&node["node"]), &release, &text(revision), &lacks]);
     }
@@ -143,6 +144,7 @@ mod tests {
                 { "node": 1, "release": "2.0.0", "protocol_revision": 4 },
                 { "node": 2, "release": null, "protocol_revision": 2 },
                 { "node": 3, "release": null, "protocol_revision": null },
+                { "node": 4, "release": "2.0.0", "commit": "0123456789ab", "protocol_revision": 5 },
             ],
             "unfinalized": [
                 { "feature": "a", "level": 31, "latest": 34, "enables": "much", "permanent": false, "lacking": [3] },
@@ -155,6 +157,7 @@ mod tests {
         let text = String::from_utf8(out).expect("text").split_whitespace().collect::<Vec<_>>().join(" ");
         for part in [
             "1 2.0.0 4 2 an earlier one 2 b 2 3 not connected - a 34, b 2",
+            "4 2.0.0 (0123456789ab) 5",
             "1970-01-02",
             "a 31 34 much",
             "lowered again: b 2.",

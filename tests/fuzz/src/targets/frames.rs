@@ -194,6 +194,7 @@ fn hello(plane: Plane) -> Frame {
         protocol_revision: PROTOCOL_REVISION,
         is_probe: false,
         release: "1.2.3".into(),
+        commit: "0123456789ab".into(),
     };
     Frame::new(HELLO, GREETING).with(hello.encode_to_vec().into())
 }
@@ -213,6 +214,7 @@ fn welcome() -> Frame {
         as_of: 5,
         protocol_revision: PROTOCOL_REVISION,
         release: "1.2.3".into(),
+        commit: "0123456789ab".into(),
     };
     Frame::new(WELCOME, GREETING).with(welcome.encode_to_vec().into())
 }

@@ -10,6 +10,7 @@
 //! - [`mod@crc32c`]: the checksum of batches and of all stored data.
 //! - [`replication`]: messages between partition leaders and followers.
 //! - [`remote::store`]: the contract of object stores.
+//! - [`rng`]: random numbers from a seed.
 //! - [`text`]: text that people type or save.
 
 #![forbid(unsafe_code)]
@@ -22,6 +23,7 @@ pub mod payload;
 pub mod pending;
 pub mod remote;
 pub mod replication;
+pub mod rng;
 pub mod text;
 pub mod time;
 pub mod wal;

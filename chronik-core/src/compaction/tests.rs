@@ -36,8 +36,8 @@ fn append(log: &mut Log, producers: &mut Producers, epoch: i32, rng: &mut Rng) {
     // The first one has no id, and the last two use transactions.
     let producer = ProducerId(rng.below(5) as i64);
     let is_transactional = producer.0 > 2;
-    if is_transactional && producers.is_in_transaction(producer, 0) && rng.one_in(2) {
-        return end_transaction(log, producers, producer, epoch, rng.one_in(3));
+    if is_transactional && producers.is_in_transaction(producer, 0) && rng.once_in(2) {
+        return end_transaction(log, producers, producer, epoch, rng.once_in(3));
     }
     if producer.0 > 0 {
         let known = producers.iter().find(|(id, _)| *id == producer);
@@ -47,7 +47,7 @@ fn append(log: &mut Log, producers: &mut Producers, epoch: i32, rng: &mut Rng) {
     for step in 0..i64::from(count) {
         let key = format!("key {}", rng.below(20));
         let value = format!("{}", end.0 + step);
-        let value = (!rng.one_in(8)).then_some(value.as_bytes());
+        let value = (!rng.once_in(8)).then_some(value.as_bytes());
         let timestamp = Some(Timestamp(end.0 + step));
         builder.push(&RecordOut { timestamp, key: Some(key.as_bytes()), value, ..RecordOut::default() });
     }
@@ -156,7 +156,7 @@ fn compact(
     for batch in log.iter().cloned() {
         if batch.header.next_offset() <= upto {
             rewriter.add(batch, &Uncompressed, &mut left).expect("valid");
-            if rng.one_in(5) {
+            if rng.once_in(5) {
                 rewriter.end_segment(&mut left);
             }
         } else {
@@ -178,7 +178,7 @@ fn compaction_keeps_the_last_value_of_each_key_and_all_offsets_epochs_and_produc
         let (mut now, mut epoch, mut written) = (0, 0, Vec::new());
         for _ in 0..8 {
             for _ in 0..rng.below(30) {
-                epoch += i32::from(rng.one_in(20));
+                epoch += i32::from(rng.once_in(20));
                 append(&mut log, &mut producers, epoch, &mut rng);
                 written.extend(log.last().map(|batch| batch.header));
             }

@@ -80,7 +80,7 @@ impl<M: StateMachine<Key: Ord>> Simulation<M> {
                     (ticket, vec![LogRecord::Marker(request.producer, request.marker.commits)])
                 }
             };
-            refused |= self.refuses.as_mut().is_some_and(|rng| rng.one_in(4));
+            refused |= self.refuses.as_mut().is_some_and(|rng| rng.once_in(4));
             if refused {
                 self.coordinator.failed(ticket, self.now());
             } else {
@@ -156,7 +156,7 @@ impl<M: StateMachine<Key: Ord>> Simulation<M> {
         self.log.appended.clear();
         // The pending trim may or may not have been executed.
         if let Some(upto) = self.trims.pop_front()
-            && rng.one_in(2)
+            && rng.once_in(2)
         {
             self.log.start = upto.0 as usize;
         }

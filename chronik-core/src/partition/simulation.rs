@@ -555,7 +555,7 @@ impl Simulation {
         }
         if !self.sessions.contains(&pair(a, b)) {
             self.connect(a, b);
-        } else if self.rng.one_in(5) {
+        } else if self.rng.once_in(5) {
             self.cut_session(a, b);
         }
     }

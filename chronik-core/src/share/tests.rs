@@ -134,7 +134,7 @@ fn spans_behave_like_single_records() {
                 }
             }
             let first = records.start() as usize + rng.below(12) as usize;
-            let (offsets, accepts) = (first..first + 1 + rng.below(3) as usize, rng.one_in(2));
+            let (offsets, accepts) = (first..first + 1 + rng.below(3) as usize, rng.once_in(2));
             let verdict = if accepts { Verdict::Accept } else { Verdict::Release };
             let said = records.acknowledge(
                 members[member],

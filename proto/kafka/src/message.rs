@@ -196,7 +196,7 @@ macro_rules! message {
         #[cfg(test)]
         impl $crate::oracle::Sample for $name {
             #[allow(unused_imports, unused_mut, unused_variables)]
-            fn sample(draw: &mut $crate::oracle::Draw, form: $crate::wire::Form) -> Self {
+            fn sample(draw: &mut chronik_base::rng::Rng, form: $crate::wire::Form) -> Self {
                 use $crate::oracle::SampleField;
                 use $crate::wire::{Spec, since};
                 let mut message = Self::default();

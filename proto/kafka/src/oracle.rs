@@ -12,52 +12,33 @@ use crate::{
     DecodeError, Decoder, RequestHeader, api, decode_request, decode_response, encode_request, encode_response,
 };
 use bytes::{Buf, Bytes, BytesMut};
+use chronik_base::rng::Rng;
 use kafka_protocol::messages::{ApiKey, RequestHeader as TheirRequestHeader, ResponseHeader as TheirResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, Message as OracleMessage};
 use proptest::prelude::*;
 
-/// A small random number generator (xorshift64*). The same seed yields the same message.
-pub struct Draw(u64);
-
-impl Draw {
-    fn new(seed: u64) -> Self {
-        Self(seed | 1)
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
-    }
-
-    fn below(&mut self, bound: u64) -> u64 {
-        (self.next() >> 33) % bound
-    }
-
-    fn bytes(&mut self) -> Bytes {
-        // Occasionally long enough to be added by reference.
-        let len = if self.below(20) == 0 { 700 } else { self.below(12) };
-        (0..len).map(|_| self.next() as u8).collect()
-    }
+fn sample_bytes(draw: &mut Rng) -> Bytes {
+    // Occasionally long enough to be added by reference.
+    let len = if draw.once_in(20) { 700 } else { draw.index(12) };
+    draw.bytes(len).into()
 }
 
 pub trait Sample {
-    fn sample(draw: &mut Draw, form: Form) -> Self;
+    fn sample(draw: &mut Rng, form: Form) -> Self;
 }
 
 pub trait SampleField {
-    fn sample_field(draw: &mut Draw, form: Form, spec: Spec) -> Self;
+    fn sample_field(draw: &mut Rng, form: Form, spec: Spec) -> Self;
 }
 
 impl<T: Sample + Wire> SampleField for T {
-    fn sample_field(draw: &mut Draw, form: Form, _: Spec) -> Self {
+    fn sample_field(draw: &mut Rng, form: Form, _: Spec) -> Self {
         T::sample(draw, form)
     }
 }
 
 impl<T: Sample + Wire> SampleField for Option<T> {
-    fn sample_field(draw: &mut Draw, form: Form, spec: Spec) -> Self {
+    fn sample_field(draw: &mut Rng, form: Form, spec: Spec) -> Self {
         let null = spec.may_be_null(form.version) && draw.below(4) == 0;
         (!null).then(|| T::sample(draw, form))
     }
@@ -66,8 +47,8 @@ impl<T: Sample + Wire> SampleField for Option<T> {
 macro_rules! sample_number {
     ($($type:ty),*) => {$(
         impl Sample for $type {
-            fn sample(draw: &mut Draw, _: Form) -> Self {
-                draw.next() as $type
+            fn sample(draw: &mut Rng, _: Form) -> Self {
+                draw.draw() as $type
             }
         }
     )*};
@@ -76,50 +57,50 @@ macro_rules! sample_number {
 sample_number!(i8, i16, u16, i32, u32, i64);
 
 impl Sample for f64 {
-    fn sample(draw: &mut Draw, _: Form) -> Self {
-        draw.next() as i32 as f64
+    fn sample(draw: &mut Rng, _: Form) -> Self {
+        draw.draw() as i32 as f64
     }
 }
 
 impl Sample for bool {
-    fn sample(draw: &mut Draw, _: Form) -> Self {
+    fn sample(draw: &mut Rng, _: Form) -> Self {
         draw.below(2) == 1
     }
 }
 
 impl Sample for Uuid {
-    fn sample(draw: &mut Draw, _: Form) -> Self {
-        Uuid((u128::from(draw.next()) << 64 | u128::from(draw.next())).to_be_bytes())
+    fn sample(draw: &mut Rng, _: Form) -> Self {
+        Uuid((u128::from(draw.draw()) << 64 | u128::from(draw.draw())).to_be_bytes())
     }
 }
 
 impl Sample for Str {
-    fn sample(draw: &mut Draw, _: Form) -> Self {
+    fn sample(draw: &mut Rng, _: Form) -> Self {
         let len = draw.below(9);
         (0..len).map(|_| ['a', 'Z', '7', '.', 'é', '☃'][draw.below(6) as usize]).collect::<String>().into()
     }
 }
 
 impl Sample for Bytes {
-    fn sample(draw: &mut Draw, _: Form) -> Self {
-        draw.bytes()
+    fn sample(draw: &mut Rng, _: Form) -> Self {
+        sample_bytes(draw)
     }
 }
 
 impl Sample for Secret {
-    fn sample(draw: &mut Draw, _: Form) -> Self {
-        Secret(draw.bytes())
+    fn sample(draw: &mut Rng, _: Form) -> Self {
+        Secret(sample_bytes(draw))
     }
 }
 
 impl Sample for Records {
-    fn sample(draw: &mut Draw, _: Form) -> Self {
-        Records::from(draw.bytes())
+    fn sample(draw: &mut Rng, _: Form) -> Self {
+        Records::from(sample_bytes(draw))
     }
 }
 
 impl<T: Sample> Sample for Vec<T> {
-    fn sample(draw: &mut Draw, form: Form) -> Self {
+    fn sample(draw: &mut Rng, form: Form) -> Self {
         let len = draw.below(4);
         (0..len).map(|_| T::sample(draw, form)).collect()
     }
@@ -143,7 +124,7 @@ fn check_alone<Ours>(seed: u64, version: i16) -> Result<Bytes, TestCaseError>
 where
     Ours: Message + Sample + PartialEq + std::fmt::Debug,
 {
-    let drawn = Ours::sample(&mut Draw::new(seed), Ours::form(version));
+    let drawn = Ours::sample(&mut Rng::new(seed), Ours::form(version));
     let bytes = drawn.to_bytes(version);
     prop_assert_eq!(read::<Ours>(bytes.clone(), version), Ok(drawn), "version {}", version);
     for at in 0..bytes.len().min(200) {
@@ -164,7 +145,7 @@ where
     if covered {
         let again = oracle_again::<Theirs>(bytes.clone(), version);
         prop_assert_eq!(again.as_ref(), Some(&bytes), "version {}", version);
-        let mut draw = Draw::new(seed.rotate_left(32));
+        let mut draw = Rng::new(seed.rotate_left(32));
         for _ in 0..DAMAGES {
             check_damaged::<Ours, Theirs>(&mut draw, &bytes, version)?;
         }
@@ -184,7 +165,7 @@ const DAMAGES: usize = 8;
 
 /// Changes a byte, which may result in a null, another count, length or value, or an invalid message. Both codecs must
 /// agree on whether it is valid, and on its content.
-fn check_damaged<Ours, Theirs>(draw: &mut Draw, bytes: &Bytes, version: i16) -> Result<(), TestCaseError>
+fn check_damaged<Ours, Theirs>(draw: &mut Rng, bytes: &Bytes, version: i16) -> Result<(), TestCaseError>
 where
     Ours: Message,
     Theirs: Encodable + Decodable,
@@ -211,7 +192,7 @@ where
     }
     let at = draw.below(bytes.len() as u64) as usize;
     let mut damaged = BytesMut::from(&bytes[..]);
-    damaged[at] = [0, 1, 2, 0x7f, 0x80, 0xff, draw.next() as u8][draw.below(7) as usize];
+    damaged[at] = [0, 1, 2, 0x7f, 0x80, 0xff, draw.draw() as u8][draw.below(7) as usize];
     let damaged = damaged.freeze();
     let ours = read::<Ours>(damaged.clone(), version);
     match ours.map_err(|error| error.what) {
@@ -266,8 +247,8 @@ where
     R::Response: Sample + std::fmt::Debug + PartialEq,
 {
     let key = ApiKey::try_from(R::KEY).map_err(|()| TestCaseError::fail("the oracle does not know the key"))?;
-    let draw = &mut Draw::new(seed);
-    let correlation_id = draw.next() as i32;
+    let draw = &mut Rng::new(seed);
+    let correlation_id = draw.draw() as i32;
     let client_id = (draw.below(4) > 0).then(|| Str::sample(draw, R::form(version)));
     let unframed = |frame: Rope| {
         let mut bytes = Bytes::from(frame.concat());

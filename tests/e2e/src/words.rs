@@ -2,7 +2,7 @@
 
 use crate::client::{Client, Running};
 use crate::cluster::Cluster;
-use crate::workload::{Rng, number};
+use crate::workload::{Rng, number, seeded};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ impl Text {
     pub fn write(&mut self, client: &Client, cluster: &Cluster) {
         let mut lines = String::new();
         for nth in 1..=LINES * WORDS {
-            let word = format!("word-{}", self.rng.roll(DIFFERENT_WORDS));
+            let word = format!("word-{}", self.rng.index(DIFFERENT_WORDS));
             lines += &word;
             lines.push(if nth % WORDS == 0 { '\n' } else { ' ' });
             *self.counts.entry(word).or_default() += 1;
@@ -100,7 +100,7 @@ pub fn prepare(more_settings: &[&str]) -> (Cluster, Text) {
     let cluster = Cluster::start(3, &[&settings, more_settings].concat());
     run(&cluster, &["topic", "create", "lines"]);
     run(&cluster, &["topic", "create", "counts"]);
-    (cluster, Text { rng: Rng::of(31), counts: BTreeMap::new() })
+    (cluster, Text { rng: seeded(31), counts: BTreeMap::new() })
 }
 
 /// Runs a command of the application while processes are killed. It may not have processed all words when this returns.
@@ -119,7 +119,7 @@ pub fn process_while_processes_are_killed(
             running.kill();
             running = start(application, command, &cluster, &[]);
         } else {
-            let node = 1 + text.rng.roll(3);
+            let node = 1 + text.rng.index(3);
             cluster.kill(node);
             cluster.restart(node);
             cluster.wait("all replicas are in sync again", Cluster::is_whole);

@@ -18,6 +18,8 @@ pub mod readers;
 pub mod replicas;
 pub mod writer;
 
+pub use chronik_base::rng::Rng;
+
 use crate::cluster::{Cluster, TIMEOUT};
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
@@ -168,26 +170,16 @@ pub fn check(cluster: &Cluster, writers: &[Written]) {
     }
 }
 
-/// A small random number generator. The same seed repeats the same run.
-pub struct Rng(pub u64);
+/// A generator with the seed in `CHRONIK_CHAOS_SEED`, or else this one. Prints the seed, which repeats the run.
+pub fn seeded(seed: u64) -> Rng {
+    let seed = number("CHRONIK_CHAOS_SEED", seed);
+    eprintln!("CHRONIK_CHAOS_SEED={seed}");
+    Rng(seed)
+}
 
-impl Rng {
-    /// Takes the seed from `CHRONIK_CHAOS_SEED`, or else this one, and prints it.
-    pub fn of(seed: u64) -> Self {
-        let seed = number("CHRONIK_CHAOS_SEED", seed);
-        eprintln!("CHRONIK_CHAOS_SEED={seed}");
-        Self(seed)
-    }
-
-    pub fn roll(&mut self, sides: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % sides
-    }
-
-    /// Sleeps for a random time of less than this many milliseconds.
-    pub fn sleep_up_to(&mut self, ms: usize) {
-        std::thread::sleep(Duration::from_millis(self.roll(ms) as u64));
-    }
+/// Sleeps for a random time of less than this many milliseconds.
+pub fn sleep_up_to(rng: &mut Rng, ms: u64) {
+    std::thread::sleep(Duration::from_millis(rng.below(ms)));
 }
 
 /// The value of an environment variable, or else `otherwise`.

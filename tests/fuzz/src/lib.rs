@@ -13,11 +13,12 @@
 //! stable Rust, but reading its counters would slow down every execution. These formats are simple, and their errors already
 //! show where decoding stopped.
 
+pub use chronik_base::rng;
+
 pub mod corpus;
 pub mod disk;
 pub mod memory;
 pub mod mutate;
-pub mod rng;
 pub mod run;
 pub mod target;
 pub mod targets;

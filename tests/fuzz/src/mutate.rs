@@ -59,44 +59,45 @@ pub fn mutate(input: &mut Vec<u8>, material: &Material<'_>, rng: &mut Rng) {
 fn place(input: &[u8], material: &Material<'_>, rng: &mut Rng) -> usize {
     match material.at {
         // The length or type that caused the error is before this position.
-        Some(at) if rng.one_in(2) => (at + 1).saturating_sub(rng.below(12)).min(input.len()),
-        _ => rng.below(input.len() + 1),
+        Some(at) if rng.once_in(2) => (at + 1).saturating_sub(rng.index(12)).min(input.len()),
+        _ => rng.index(input.len() + 1),
     }
 }
 
 fn step(input: &mut Vec<u8>, material: &Material<'_>, rng: &mut Rng) {
     let at = place(input, material, rng);
-    match rng.below(13) {
+    match rng.index(13) {
         0 => {
             if let Some(byte) = input.get_mut(at) {
-                *byte ^= 1 << rng.below(8);
+                *byte ^= 1 << rng.index(8);
             }
         }
         1 => {
             if let Some(byte) = input.get_mut(at) {
-                *byte = rng.byte();
+                *byte = rng.draw() as u8;
             }
         }
         2 => {
             let value = number(rng).to_be_bytes();
-            let width = 1 << rng.below(4);
+            let width = 1 << rng.index(4);
             overwrite(input, at, &value[8 - width..]);
         }
         3 => nudge(input, at, rng),
         4 => {
             let value = varint(rng);
-            if rng.one_in(2) {
+            if rng.once_in(2) {
                 overwrite(input, at, &value);
             } else {
                 insert(input, at, &value);
             }
         }
         5 => {
-            let bytes: Vec<u8> = (0..rng.small(64)).map(|_| rng.byte()).collect();
+            let count = rng.small(64);
+            let bytes = rng.bytes(count);
             insert(input, at, &bytes);
         }
         6 => {
-            let fill = if rng.one_in(3) { rng.byte() } else { rng.below(4) as u8 };
+            let fill = if rng.once_in(3) { rng.draw() as u8 } else { rng.index(4) as u8 };
             insert(input, at, &vec![fill; rng.small(64)]);
         }
         7 => {
@@ -105,7 +106,7 @@ fn step(input: &mut Vec<u8>, material: &Material<'_>, rng: &mut Rng) {
         }
         8 => {
             let piece = input[at..(at + rng.small(256)).min(input.len())].to_vec();
-            let to = rng.below(input.len() + 1);
+            let to = rng.index(input.len() + 1);
             insert(input, to, &piece);
         }
         9 => {
@@ -115,17 +116,17 @@ fn step(input: &mut Vec<u8>, material: &Material<'_>, rng: &mut Rng) {
             insert(input, at, &repeated);
         }
         10 => {
-            let from = rng.below(material.other.len() + 1);
+            let from = rng.index(material.other.len() + 1);
             let end = (from + rng.small(1024)).min(material.other.len());
             let piece = &material.other[from..end];
-            if rng.one_in(2) {
+            if rng.once_in(2) {
                 overwrite(input, at, piece);
             } else {
                 insert(input, at, piece);
             }
         }
         11 => {
-            if rng.one_in(2) {
+            if rng.once_in(2) {
                 input.truncate(at);
             } else {
                 input.truncate(at);
@@ -133,7 +134,7 @@ fn step(input: &mut Vec<u8>, material: &Material<'_>, rng: &mut Rng) {
             }
         }
         _ => match rng.pick(material.words) {
-            Some(word) if rng.one_in(2) => overwrite(input, at, word),
+            Some(word) if rng.once_in(2) => overwrite(input, at, word),
             Some(word) => insert(input, at, word),
             None => insert(input, at, &(number(rng) as i32).to_be_bytes()),
         },
@@ -141,30 +142,30 @@ fn step(input: &mut Vec<u8>, material: &Material<'_>, rng: &mut Rng) {
 }
 
 fn number(rng: &mut Rng) -> i64 {
-    let near = NUMBERS[rng.below(NUMBERS.len())];
-    near.wrapping_add(rng.below(3) as i64 - 1)
+    let near = NUMBERS[rng.index(NUMBERS.len())];
+    near.wrapping_add(rng.index(3) as i64 - 1)
 }
 
 /// Encodes a number as a varint, plain or zigzag, of up to ten bytes. Sometimes the varint is not terminated.
 fn varint(rng: &mut Rng) -> Vec<u8> {
     let signed = number(rng);
-    let mut value = if rng.one_in(2) { signed as u64 } else { ((signed << 1) ^ (signed >> 63)) as u64 };
+    let mut value = if rng.once_in(2) { signed as u64 } else { ((signed << 1) ^ (signed >> 63)) as u64 };
     let mut out = Vec::with_capacity(10);
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
     }
-    out.push(if rng.one_in(16) { 0xff } else { value as u8 });
+    out.push(if rng.once_in(16) { 0xff } else { value as u8 });
     out
 }
 
 /// Changes a number of one to eight bytes by a small amount.
 fn nudge(input: &mut [u8], at: usize, rng: &mut Rng) {
-    let width = 1 << rng.below(4);
+    let width = 1 << rng.index(4);
     let Some(field) = input.get_mut(at..at + width) else { return };
-    let by = rng.below(33) as u64;
+    let by = rng.below(33);
     let value = field.iter().fold(0u64, |value, byte| value << 8 | u64::from(*byte));
-    let value = if rng.one_in(2) { value.wrapping_add(by) } else { value.wrapping_sub(by) };
+    let value = if rng.once_in(2) { value.wrapping_add(by) } else { value.wrapping_sub(by) };
     field.copy_from_slice(&value.to_be_bytes()[8 - width..]);
 }
 

@@ -186,7 +186,7 @@ struct Pool {
 impl Pool {
     fn pick(&self, rng: &mut Rng) -> Option<&Kept> {
         let (first, second) = (&self.taken, &self.refused);
-        let (first, second) = if rng.one_in(4) { (second, first) } else { (first, second) };
+        let (first, second) = if rng.once_in(4) { (second, first) } else { (first, second) };
         rng.pick(first).or_else(|| rng.pick(second))
     }
 
@@ -195,7 +195,7 @@ impl Pool {
         if kept.len() < KEPT_MAX {
             kept.push(new);
         } else {
-            let place = rng.below(kept.len());
+            let place = rng.index(kept.len());
             kept[place] = new;
         }
     }
@@ -227,7 +227,7 @@ fn work(target: &dyn Target, bounds: Bounds, seed: u64, corpus: &[Vec<u8>], desk
             input.extend_from_slice(from.map_or(&[], |kept| &kept.input));
             let material = Material { other, words: target.words(), at: from.and_then(|kept| kept.at), bytes_max };
             mutate(&mut input, &material, &mut rng);
-            if rng.one_in(2) {
+            if rng.once_in(2) {
                 target.mend(&mut input);
             }
         }

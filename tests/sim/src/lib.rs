@@ -6,6 +6,8 @@
 
 #![forbid(unsafe_code)]
 
+pub use chronik_base::rng;
+
 pub mod administration;
 pub mod check;
 pub mod cli;
@@ -25,7 +27,6 @@ pub mod procedures;
 pub mod rebuilt_groups;
 pub mod reduction;
 pub mod replaced_nodes;
-pub mod rng;
 pub mod rt;
 pub mod scenario;
 pub mod simulation;

@@ -234,9 +234,9 @@ mod tests {
             let _seed = Seed(seed);
             let mut rng = Rng(seed);
             let topics: BTreeMap<TopicId, i32> = (0..4).map(|id| (topic(id), rng.below(9) as i32)).collect();
-            let is_equal = rng.one_in(2);
+            let is_equal = rng.once_in(2);
             let mut subscription =
-                || -> BTreeSet<TopicId> { (0..5).filter(|id| *id == 0 || rng.one_in(2)).map(topic).collect() };
+                || -> BTreeSet<TopicId> { (0..5).filter(|id| *id == 0 || rng.once_in(2)).map(topic).collect() };
             let first = subscription();
             let subscriptions: Vec<_> = (0..5).map(|_| if is_equal { first.clone() } else { subscription() }).collect();
             let names = ["a", "b", "c", "d", "e"];

@@ -85,18 +85,18 @@ impl RandomTest {
         let instance = (client < 2).then(|| format!("i{}", client % 2));
         match self.rng.below(27) {
             0..=5 => {
-                let names: &[&str] = if self.rng.one_in(3) { &["sticky", "range"] } else { &["range"] };
+                let names: &[&str] = if self.rng.once_in(3) { &["sticky", "range"] } else { &["range"] };
                 let topic = TOPICS[self.rng.below(3) as usize];
                 let join = Join {
                     group: id.into(),
-                    member_id: if self.rng.one_in(4) { String::new() } else { client_state.member_id },
+                    member_id: if self.rng.once_in(4) { String::new() } else { client_state.member_id },
                     fresh: u128::from(self.rng.below(u64::MAX)),
                     instance_id: instance,
                     client_id: format!("c{client}"),
                     protocols: names.iter().map(|name| protocol(name, topic)).collect(),
                     rebalance_timeout_ms: 5_000 + self.rng.below(60_000) as i32,
-                    requires_known_member_id: self.rng.one_in(2),
-                    supports_skip_assignment: self.rng.one_in(2),
+                    requires_known_member_id: self.rng.once_in(2),
+                    supports_skip_assignment: self.rng.once_in(2),
                     ..joining("", "")
                 };
                 let key = self.key(group, client);
@@ -127,7 +127,7 @@ impl RandomTest {
                 let _ = self.sim.coordinator.leave(self.sim.now(), id, &leavers);
             }
             13..=16 => {
-                let simple = self.rng.one_in(3);
+                let simple = self.rng.once_in(3);
                 let offset = |rng: &mut Rng| OffsetToCommit {
                     topic: TOPICS[rng.below(3) as usize].into(),
                     topic_id: TopicId([rng.below(2) as u8; 16]),
@@ -141,7 +141,7 @@ impl RandomTest {
                     instance_id: instance.filter(|_| !simple),
                     generation: if simple { -1 } else { client_state.generation },
                     knows_member_epochs: true,
-                    retention_ms: self.rng.one_in(10).then_some(50_000),
+                    retention_ms: self.rng.once_in(10).then_some(50_000),
                     transaction: None,
                     offsets: (0..=self.rng.below(3)).map(|_| offset(&mut self.rng)).collect(),
                 };
@@ -172,7 +172,7 @@ impl RandomTest {
             }
             26 => {
                 let producer = ProducerId(self.rng.below(3) as i64);
-                let commits = self.rng.one_in(2);
+                let commits = self.rng.once_in(2);
                 let key = self.key(group, client);
                 self.sim.coordinator.end_transaction(marker(producer, commits), key);
             }
@@ -185,7 +185,7 @@ impl RandomTest {
             }
             18 => {
                 let key = self.key(group, client);
-                if self.rng.one_in(2) {
+                if self.rng.once_in(2) {
                     self.sim.coordinator.delete_group(id, key);
                 } else if let Some(key) = self.sim.coordinator.await_pending_writes(id, key) {
                     self.waiting.remove(&key);
@@ -195,7 +195,7 @@ impl RandomTest {
                 0 => drop(self.sim.coordinator.expire_offsets(Timestamp(self.sim.now_ms as i64 + 990_000))),
                 1 => self.sim.coordinator.topic_deleted(TOPICS[self.rng.below(3) as usize], TopicId([1; 16])),
                 _ => {
-                    let refuses = self.may_refuse && self.rng.one_in(3);
+                    let refuses = self.may_refuse && self.rng.once_in(3);
                     self.ever_refused |= refuses;
                     self.sim.refuses = refuses.then(|| Rng(self.rng.below(u64::MAX)));
                 }
@@ -204,14 +204,14 @@ impl RandomTest {
                 self.sim.now_ms += self.rng.below(8_000);
                 self.sim.coordinator.tick(self.sim.now());
             }
-            _ if self.rng.one_in(6) => return self.crash(),
+            _ if self.rng.once_in(6) => return self.crash(),
             _ => {}
         }
         self.collect();
         for _ in 0..self.rng.below(3) {
             self.commit_one();
         }
-        if !self.sim.trims.is_empty() && self.rng.one_in(3) {
+        if !self.sim.trims.is_empty() && self.rng.once_in(3) {
             self.finish_trim();
         }
     }
@@ -223,7 +223,7 @@ impl RandomTest {
     }
 
     fn finish_trim(&mut self) {
-        self.sim.finish_trim(!self.rng.one_in(5));
+        self.sim.finish_trim(!self.rng.once_in(5));
         self.take_replies();
     }
 
@@ -251,7 +251,7 @@ impl RandomTest {
             }
         }
         // Checking the log is slow. A wrong state would persist, so it is found by a later check.
-        if !self.rng.one_in(8) {
+        if !self.rng.once_in(8) {
             return;
         }
         let committed = fold(&self.sim.log.records[..self.sim.log.committed]);

@@ -129,9 +129,9 @@ impl Simulation {
     /// Starts a new process after a clean shutdown or a crash, possibly with a damaged or new disk.
     fn start(&mut self, id: i32) {
         let running = self.nodes[&id].epoch.is_some();
-        let clean = !running || self.rng.one_in(3);
-        let new_disk = self.rng.one_in(25);
-        let damaged_disk = self.rng.one_in(12);
+        let clean = !running || self.rng.once_in(3);
+        let new_disk = self.rng.once_in(25);
+        let damaged_disk = self.rng.once_in(12);
         let node = self.nodes.get_mut(&id).expect("one of five");
         let (mut damaged, mut missing) = (Vec::new(), Vec::new());
         for (log, records) in &mut node.logs {
@@ -139,13 +139,13 @@ impl Simulation {
             if running && !clean && records.len() > synced {
                 records.truncate(synced + self.rng.below((records.len() - synced) as u64 + 1) as usize);
             }
-            if damaged_disk && self.rng.one_in(2) {
+            if damaged_disk && self.rng.once_in(2) {
                 records.truncate(self.rng.below(records.len() as u64 + 1) as usize);
                 // If no other replica has the log, a removed log cannot be distinguished from one that was never
                 // created.
                 let state = self.cluster.state(*log);
                 let others = [&state.isr[..], &state.elr].concat().iter().any(|other| *other != NodeId(id));
-                if records.is_empty() && others && self.rng.one_in(2) {
+                if records.is_empty() && others && self.rng.once_in(2) {
                     missing.push(*log);
                 } else {
                     damaged.push(*log);
@@ -241,7 +241,7 @@ impl Simulation {
         let Some(theirs) = self.nodes[&leader].logs.get(&log).cloned() else { return };
         let Some(epoch) = self.nodes[&leader].leads.get(&log).map(|leads| leads.epoch) else { return };
         let upto = self.rng.below(theirs.len() as u64 + 1) as usize;
-        let sync = self.rng.one_in(2);
+        let sync = self.rng.once_in(2);
         let replica = self.nodes.get_mut(&follower).expect("one of five");
         let (Some(broker_epoch), Some(image)) = (replica.epoch, &replica.image) else { return };
         let Some(state) = image.partition(log.topic, 0) else { return };
@@ -363,9 +363,9 @@ impl Simulation {
 
     fn any_obstacles(&mut self) -> Obstacles {
         let (full, cut) = (self.any_brokers(), self.any_broker());
-        let full = full.into_iter().filter(|_| self.rng.one_in(2));
+        let full = full.into_iter().filter(|_| self.rng.once_in(2));
         let brokers = full.map(|id| (NodeId(id), BTreeMap::from([(Obstacle::NoRoom, String::new())]))).collect();
-        let cut_links = if self.rng.one_in(2) {
+        let cut_links = if self.rng.once_in(2) {
             let others = self.any_brokers().into_iter().filter(|other| *other != cut);
             others.map(|other| link(NodeId(cut), NodeId(other))).collect()
         } else {
@@ -380,7 +380,7 @@ impl Simulation {
             return;
         }
         let at = self.rng.below(self.posted.len() as u64) as usize;
-        let (node, request) = if self.rng.one_in(3) { self.posted[at].clone() } else { self.posted.swap_remove(at) };
+        let (node, request) = if self.rng.once_in(3) { self.posted[at].clone() } else { self.posted.swap_remove(at) };
         if let Ok(decision) = alter_partitions(&self.cluster.image, node, &request) {
             self.cluster.carry_out(decision);
         }
@@ -411,13 +411,13 @@ impl Simulation {
             }
             89..=91 => {
                 self.start(id);
-                if self.rng.one_in(2) {
+                if self.rng.once_in(2) {
                     self.catch_up(id);
                     self.cluster.unfence(&[id]);
                 }
             }
             92 => {
-                let (at, offline) = (self.cluster.at(id), if self.rng.one_in(2) { vec![log] } else { Vec::new() });
+                let (at, offline) = (self.cluster.at(id), if self.rng.once_in(2) { vec![log] } else { Vec::new() });
                 let verdict = Verdict { offline: vec![(at, offline)], ..Verdict::default() };
                 self.cluster.carry_out(update_broker_states(&self.cluster.image, &verdict));
             }
@@ -425,12 +425,12 @@ impl Simulation {
                 let at = self.cluster.at(id);
                 let stopping = Verdict { stopping: vec![at], ..Verdict::default() };
                 self.cluster.carry_out(update_broker_states(&self.cluster.image, &stopping));
-                if self.rng.one_in(2) {
+                if self.rng.once_in(2) {
                     let may_stop = Verdict { may_stop: vec![at], ..Verdict::default() };
                     self.cluster.carry_out(update_broker_states(&self.cluster.image, &may_stop));
                 }
             }
-            94 if self.rng.one_in(2) => drop(self.cluster.carry_out(balance_leaders(&self.cluster.image, 2))),
+            94 if self.rng.once_in(2) => drop(self.cluster.carry_out(balance_leaders(&self.cluster.image, 2))),
             94 => {
                 let obstacles = self.any_obstacles();
                 self.cluster.image.set_obstacles(Arc::new(obstacles));
@@ -438,7 +438,7 @@ impl Simulation {
             }
             95 => {
                 let goal = self.any_brokers();
-                let goal = (!self.rng.one_in(4)).then_some(&goal[..]);
+                let goal = (!self.rng.once_in(4)).then_some(&goal[..]);
                 let topic = self.topic_name(log);
                 let _ = self.cluster.reassign(&topic, goal);
             }
@@ -449,7 +449,7 @@ impl Simulation {
             }
             97 => {
                 let topic = self.topic_name(log);
-                let unclean = self.rng.one_in(6);
+                let unclean = self.rng.once_in(6);
                 let kind = if unclean { ElectionKind::Unclean } else { ElectionKind::Preferred };
                 let _ = self.cluster.elect(kind, &topic);
             }

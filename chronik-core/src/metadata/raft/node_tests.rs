@@ -590,11 +590,11 @@ fn random_message(rng: &mut Rng) -> Message {
     message.index = number(rng);
     message.commit = number(rng);
     message.commit_term = number(rng);
-    message.reject = rng.one_in(2);
+    message.reject = rng.once_in(2);
     message.reject_hint = number(rng);
-    message.request_snapshot = if rng.one_in(20) { number(rng) } else { 0 };
-    message.context = if rng.one_in(5) { Bytes::from_static(b"CampaignTransfer") } else { Bytes::new() };
-    if message.get_msg_type() == MessageType::MsgAppend || rng.one_in(20) {
+    message.request_snapshot = if rng.once_in(20) { number(rng) } else { 0 };
+    message.context = if rng.once_in(5) { Bytes::from_static(b"CampaignTransfer") } else { Bytes::new() };
+    if message.get_msg_type() == MessageType::MsgAppend || rng.once_in(20) {
         let plausible = rng.below(4) > 0;
         for place in 0..rng.below(4) {
             let index = if plausible { message.index.wrapping_add(1 + place) } else { number(rng) };
@@ -613,21 +613,21 @@ fn random_message(rng: &mut Rng) -> Message {
             message.mut_entries().push(entry);
         }
     }
-    if message.get_msg_type() == MessageType::MsgSnapshot || rng.one_in(20) {
+    if message.get_msg_type() == MessageType::MsgSnapshot || rng.once_in(20) {
         let mut snapshot = RaftSnapshot::default();
         if rng.below(3) > 0 {
             snapshot = Snapshot::genesis(&group(3)).to_raft();
         }
         let metadata = snapshot.mut_metadata();
         (metadata.index, metadata.term) = (number(rng), number(rng));
-        if rng.one_in(3) {
+        if rng.once_in(3) {
             let numbers = |rng: &mut Rng| (0..rng.below(3)).map(|_| id(1 + rng.below(4) as u8)).collect();
             metadata.set_conf_state(ConfState {
                 voters: numbers(rng),
                 learners: numbers(rng),
                 voters_outgoing: numbers(rng),
                 learners_next: numbers(rng),
-                auto_leave: rng.one_in(3),
+                auto_leave: rng.once_in(3),
             });
         }
         message.set_snapshot(snapshot);
@@ -657,7 +657,7 @@ fn random_messages_never_panic() {
             let message = Box::new(message);
             let mut effects = test.input(Input::Message { from: NodeId(from.into()), message });
             taken += u64::from(test.raft.dropped().values().sum::<u64>() == before);
-            if rng.one_in(3) {
+            if rng.once_in(3) {
                 effects.extend(test.wait());
             }
             if rng.below(4) > 0 {

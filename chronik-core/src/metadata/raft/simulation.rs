@@ -399,13 +399,13 @@ impl Simulation {
             0 => self.wire[place].clone(),
             _ => self.wire.remove(place),
         };
-        let lost = self.rng.one_in(25) || !self.is_linked(from, to);
+        let lost = self.rng.once_in(25) || !self.is_linked(from, to);
         if !lost {
             self.input(to, Input::Message { from, message });
-        } else if self.rng.one_in(4) {
+        } else if self.rng.once_in(4) {
             self.input(from, Input::Unreachable { node: to });
             // May be wrong: a running process can be reported as exited.
-            if self.rng.one_in(4) {
+            if self.rng.once_in(4) {
                 self.input(from, Input::Gone { node: to });
             }
         }
@@ -438,7 +438,7 @@ impl Simulation {
             self.input(id, Input::Applied { index: image.index });
         }
         if std::mem::take(&mut self.node(id).wants_snapshot) {
-            if self.rng.one_in(8) {
+            if self.rng.once_in(8) {
                 return self.input(id, Input::SnapshotFailed);
             }
             self.coverage.snapshots += 1;
@@ -483,15 +483,15 @@ impl Simulation {
         change.learners.truncate(1);
         // Members with replaced disks are removed first; then random members, as long as three voters are left.
         let gone = now.all().into_iter().find(|id| !ids.contains(id));
-        let spare = now.voters.len() > 3 && self.rng.one_in(2);
+        let spare = now.voters.len() > 3 && self.rng.once_in(2);
         let picked = now.voters.iter().nth(self.rng.below(now.voters.len() as u64) as usize).copied();
         match (gone, picked.filter(|id| spare && *id != leads)) {
             (Some(gone), _) => change.remove.push(gone),
-            (None, Some(picked)) if self.rng.one_in(2) => change.demote.push(picked),
+            (None, Some(picked)) if self.rng.once_in(2) => change.demote.push(picked),
             (None, Some(picked)) => change.remove.push(picked),
             (None, None) => {}
         }
-        if self.rng.one_in(2) {
+        if self.rng.once_in(2) {
             change.promote.extend(now.learners.iter().find(|id| ids.contains(id)));
         }
         let number = self.number();
@@ -504,7 +504,7 @@ impl Simulation {
         for id in due {
             // Some ticks are late.
             let is_due = self.machine(id).is_some_and(|machine| machine.deadline() <= self.now());
-            if is_due && !self.rng.one_in(6) {
+            if is_due && !self.rng.once_in(6) {
                 self.input(id, Input::Tick);
             }
         }
@@ -536,10 +536,10 @@ impl Simulation {
             }
             802..=803 => self.cut.clear(),
             // Power failure of all nodes, or a network partition.
-            805 if self.rng.one_in(2) => self.split(),
-            805 if self.rng.one_in(2) => (1..=self.nodes.len() as i32).for_each(|id| self.crash(NodeId(id))),
+            805 if self.rng.once_in(2) => self.split(),
+            805 if self.rng.once_in(2) => (1..=self.nodes.len() as i32).for_each(|id| self.crash(NodeId(id))),
             806..=811 if changes => self.change(),
-            812 if changes && self.rng.one_in(2) && self.may_lose_a_disk(id) => self.replace_disk(id),
+            812 if changes && self.rng.once_in(2) && self.may_lose_a_disk(id) => self.replace_disk(id),
             813 => {
                 let to = self.any_node();
                 self.input(id, Input::TransferLeader { to });
@@ -551,7 +551,7 @@ impl Simulation {
     }
 
     fn split(&mut self) {
-        let side: Vec<bool> = self.nodes.keys().map(|_| self.rng.one_in(2)).collect();
+        let side: Vec<bool> = self.nodes.keys().map(|_| self.rng.once_in(2)).collect();
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
         for (a, one) in ids.iter().zip(&side) {
             for (b, other) in ids.iter().zip(&side) {
@@ -560,7 +560,7 @@ impl Simulation {
                 }
             }
         }
-        if self.rng.one_in(2) {
+        if self.rng.once_in(2) {
             ids.iter().for_each(|id| self.crash(*id));
             ids.iter().for_each(|id| self.start(*id));
         }

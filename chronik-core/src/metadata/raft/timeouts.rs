@@ -5,6 +5,7 @@
 //! resets. Resets are not visible directly, but each of them changes the term, the role or the leader.
 
 use super::members::RaftId;
+use chronik_base::rng::mix;
 use raft::StateRole;
 
 /// Ticks between the campaigns of two voters after the leader's process has exited. An election takes less, and the first voter
@@ -60,14 +61,6 @@ impl Timeouts {
         }
         self.base + (mixed % self.base as u64) as usize
     }
-}
-
-/// A step of Splitmix64 (Steele, Lea, Flood: "Fast Splittable Pseudorandom Number Generators").
-fn mix(state: u64) -> u64 {
-    let mut z = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }
 
 #[cfg(test)]

@@ -72,9 +72,9 @@ fn random_acl(rng: &mut Rng) -> Acl {
         resource_name: pick(rng, &NAMES),
         pattern_type: pick(rng, &[3, 4]),
         principal: pick(rng, &USERS),
-        host: if rng.one_in(3) { pick(rng, &HOSTS) } else { WILDCARD },
+        host: if rng.once_in(3) { pick(rng, &HOSTS) } else { WILDCARD },
         operation: pick(rng, &[2, 3, 4, 8, 10, 11]),
-        permission: if rng.one_in(3) { Permission::Deny.number() } else { Permission::Allow.number() },
+        permission: if rng.once_in(3) { Permission::Deny.number() } else { Permission::Allow.number() },
     };
     Acl::new(raw).expect("valid")
 }
@@ -112,8 +112,8 @@ fn decisions_equal_those_of_a_model_that_checks_each_rule() {
         let (mut acls, mut model) = (Acls::default(), Model::default());
         let rules = 1 + rng.below(12);
         for _ in 0..60 {
-            if model.0.len() as u64 > rules || rng.one_in(3) {
-                let removed = match rng.one_in(4) {
+            if model.0.len() as u64 > rules || rng.once_in(3) {
+                let removed = match rng.once_in(4) {
                     true => random_acl(&mut rng),
                     false => model
                         .0

@@ -63,7 +63,7 @@ impl RandomTest {
         let fresh = self.sim.coordinator.needs_producer_id(id).then_some(ProducerId(self.next_producer));
         match self.rng.below(20) {
             0..=1 => {
-                let expected = Some(producer).filter(|known| *known != Identity::NONE && self.rng.one_in(2));
+                let expected = Some(producer).filter(|known| *known != Identity::NONE && self.rng.once_in(2));
                 let key = self.key(client);
                 self.sim.coordinator.initialise(self.sim.now(), id, 20_000, expected, fresh, key);
             }
@@ -73,7 +73,7 @@ impl RandomTest {
                 self.sim.coordinator.add(self.sim.now(), id, producer, added, version, key);
             }
             8..=11 => {
-                let decision = if self.rng.one_in(3) { Decision::Abort } else { Decision::Commit };
+                let decision = if self.rng.once_in(3) { Decision::Abort } else { Decision::Commit };
                 let request = EndRequest { producer, decision, client_version: version };
                 let key = self.key(client);
                 self.sim.coordinator.end(self.sim.now(), id, request, fresh, key);
@@ -82,25 +82,25 @@ impl RandomTest {
                 let nth = self.rng.below(self.sim.actions.len() as u64) as usize;
                 // Some are reported twice.
                 let markers =
-                    if self.rng.one_in(4) { self.sim.actions[nth].clone() } else { self.sim.actions.swap_remove(nth) };
+                    if self.rng.once_in(4) { self.sim.actions[nth].clone() } else { self.sim.actions.swap_remove(nth) };
                 self.sim.coordinator.markers_written(self.sim.now(), &markers.id, markers.number, &markers.partitions);
             }
             17 => {
                 // Some steps are shorter than the time for which requests are held.
-                let step_ms_max = if self.rng.one_in(3) { 100 } else { 12_000 };
+                let step_ms_max = if self.rng.once_in(3) { 100 } else { 12_000 };
                 self.sim.now_ms += self.rng.below(step_ms_max);
                 self.sim.coordinator.tick(self.sim.now());
             }
-            18 if self.rng.one_in(4) => drop(self.sim.coordinator.expire(Timestamp(self.sim.now_ms as i64 + 990_000))),
-            18 => self.sim.refuses = self.rng.one_in(4).then(|| Rng(self.rng.below(u64::MAX))),
-            19 if self.rng.one_in(8) => return self.crash(),
+            18 if self.rng.once_in(4) => drop(self.sim.coordinator.expire(Timestamp(self.sim.now_ms as i64 + 990_000))),
+            18 => self.sim.refuses = self.rng.once_in(4).then(|| Rng(self.rng.below(u64::MAX))),
+            19 if self.rng.once_in(8) => return self.crash(),
             _ => {}
         }
         self.collect();
         for _ in 0..self.rng.below(3) {
             self.commit_one();
         }
-        if self.rng.one_in(5) {
+        if self.rng.once_in(5) {
             self.sim.finish_trim(true);
             self.take_replies();
         }
@@ -120,7 +120,7 @@ impl RandomTest {
     }
 
     fn check(&mut self) {
-        if self.rng.one_in(8) {
+        if self.rng.once_in(8) {
             assert_eq!(state(&self.sim.coordinator), fold(&self.sim.log.records[..self.sim.log.committed]));
             assert_eq!(fold(&self.sim.log.records[self.sim.log.start..]), fold(&self.sim.log.records));
         }

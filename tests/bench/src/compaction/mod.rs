@@ -162,7 +162,7 @@ impl CompactionArgs {
         let mut value = vec![b'x'; self.size as usize];
         let mut sent = 0;
         while sent < self.records {
-            let key = rng.roll(self.keys).to_be_bytes();
+            let key = rng.below(self.keys).to_be_bytes();
             let digits = sent.to_be_bytes();
             let common = digits.len().min(value.len());
             value[..common].copy_from_slice(&digits[..common]);

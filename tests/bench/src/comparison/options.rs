@@ -294,7 +294,7 @@ pub fn distinct(names: Vec<String>) -> Vec<String> {
 fn drawn() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     // Short enough to type.
-    Rng(now.as_nanos() as u64 ^ u64::from(std::process::id())).roll(1 << 32)
+    Rng(now.as_nanos() as u64 ^ u64::from(std::process::id())).below(1 << 32)
 }
 
 /// The command line without the program's path.

@@ -101,7 +101,7 @@ struct InTransit {
 
 impl InTransit {
     fn take(&mut self, packet: &[u8], now: Instant) {
-        let drawn = self.rng.roll(BILLION) as f64 / BILLION as f64 * 100.0;
+        let drawn = self.rng.below(BILLION) as f64 / BILLION as f64 * 100.0;
         let is_lost = self.link.loss.is_some_and(|loss| drawn < loss.0)
             || locked(&DISTURBANCE).is_some_and(|disturbance| disturbance.drops(packet, drawn));
         if is_lost || self.packets.len() >= PACKETS_MAX as usize {

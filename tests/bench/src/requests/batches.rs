@@ -47,7 +47,7 @@ impl PreparedBatch {
 fn event(numbers: &mut Rng, bytes: usize) -> Vec<u8> {
     let mut value = Vec::with_capacity(bytes + 64);
     while value.len() < bytes {
-        let (id, amount) = (numbers.roll(1 << 40), numbers.roll(1 << 12));
+        let (id, amount) = (numbers.below(1 << 40), numbers.below(1 << 12));
         let _ = write!(value, r#"{{"customer":"{id:x}","amount":{amount},"currency":"EUR","state":"paid"}},"#);
     }
     value.truncate(bytes);

@@ -106,7 +106,7 @@ fn mean(values: &[f64]) -> f64 {
 }
 
 fn mean_of_drawn(values: &[f64], rng: &mut Rng) -> f64 {
-    let drawn = |rng: &mut Rng| values[usize::try_from(rng.roll(values.len() as u64)).unwrap_or(0)];
+    let drawn = |rng: &mut Rng| values[usize::try_from(rng.below(values.len() as u64)).unwrap_or(0)];
     (0..values.len()).map(|_| drawn(rng)).sum::<f64>() / values.len() as f64
 }
 
@@ -145,7 +145,7 @@ mod tests {
 
     /// Approximately normal, with mean 0 and standard deviation 1.
     fn noise(rng: &mut Rng) -> f64 {
-        let one = |rng: &mut Rng| rng.roll(1 << 32) as f64 / (1u64 << 32) as f64;
+        let one = |rng: &mut Rng| rng.below(1 << 32) as f64 / (1u64 << 32) as f64;
         (0..12).map(|_| one(rng)).sum::<f64>() - 6.0
     }
 

@@ -5,9 +5,8 @@
 pub mod interval;
 pub mod latencies;
 pub mod order;
-mod rng;
 
+pub use chronik_base::rng::Rng;
 pub use interval::{Interval, PAIRS_MIN, Ratio, median, median_interval, paired, unpaired};
 pub use latencies::Latencies;
 pub use order::Order;
-pub use rng::Rng;

@@ -51,7 +51,7 @@ impl Order {
 
 fn shuffle<T>(items: &mut [T], rng: &mut Rng) {
     for last in (1..items.len()).rev() {
-        let other = usize::try_from(rng.roll(last as u64 + 1)).unwrap_or(0);
+        let other = usize::try_from(rng.below(last as u64 + 1)).unwrap_or(0);
         items.swap(last, other);
     }
 }

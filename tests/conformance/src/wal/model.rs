@@ -3,6 +3,7 @@
 use super::driver::{Log, everything, run_of};
 use chronik_base::ids::{LeaderEpoch, Offset};
 use chronik_base::payload::Payload;
+pub use chronik_base::rng::Rng;
 use chronik_base::time::Timestamp;
 use chronik_base::wal::{ReadRange, Run, WalError};
 
@@ -17,19 +18,6 @@ pub struct Model {
     pub runs: Vec<Run>,
     /// The engine replaces segments, so that histories contain compactions.
     pub compacts: bool,
-}
-
-/// A random number generator (splitmix64) with the same sequence on every machine.
-pub struct Rng(pub u64);
-
-impl Rng {
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % bound.max(1)
-    }
 }
 
 impl Model {

@@ -7,7 +7,7 @@ use chronik_e2e::client;
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::connect::{Worker, append, lines_connector, read, wait};
 use chronik_e2e::words::{process_while_processes_are_killed, run};
-use chronik_e2e::workload::{Rng, number};
+use chronik_e2e::workload::{number, seeded};
 use serde_json::json;
 use std::ops::Range;
 
@@ -37,15 +37,15 @@ fn write_while_processes_are_killed(
     write: impl Fn(&Cluster, Range<usize>),
     arrived: impl Fn(&Cluster) -> usize,
 ) -> usize {
-    let (mut rng, mut written) = (Rng::of(53), 0);
+    let (mut rng, mut written) = (seeded(53), 0);
     for nth in 1..=number("CHRONIK_KILLS", 6) {
         write(cluster, written..written + LINES);
-        wait("some of the lines", || (arrived(cluster) > written + rng.roll(LINES / 2)).then_some(()));
+        wait("some of the lines", || (arrived(cluster) > written + rng.index(LINES / 2)).then_some(()));
         written += LINES;
         if nth % 2 == 0 {
             worker.kill_and_restart();
         } else {
-            let node = 1 + rng.roll(3);
+            let node = 1 + rng.index(3);
             cluster.kill(node);
             cluster.restart(node);
             cluster.wait("all replicas are in sync again", Cluster::is_whole);

@@ -9,7 +9,7 @@ use chronik_e2e::cluster::Cluster;
 use chronik_e2e::relay::{Plane, Rule};
 use chronik_e2e::workload::replicas::replicas_are_the_same;
 use chronik_e2e::workload::writer::Writer;
-use chronik_e2e::workload::{Rng, check, create_topic, leaders, number};
+use chronik_e2e::workload::{Rng, check, create_topic, leaders, number, seeded};
 use chronik_storage_segment::extent::Boundary;
 use chronik_storage_segment::frame::{FrameHeader, HEADER_BYTES, salt};
 use std::collections::BTreeMap;
@@ -66,7 +66,7 @@ fn cut_tail(log: &Path, floor: Offset, rng: &mut Rng) -> u64 {
             keep = end.data;
         }
     }
-    let cut = keep + rng.roll((end.data - keep) as usize + 1) as u64;
+    let cut = keep + rng.index((end.data - keep) as usize + 1) as u64;
     file.set_len(cut).expect("it is cut");
     file.sync_all().expect("it is synced");
     end.data - cut
@@ -78,7 +78,7 @@ fn cut_tail(log: &Path, floor: Offset, rng: &mut Rng) -> u64 {
 #[ignore = "run by tests/run"]
 fn a_leader_that_restarts_without_its_unsynced_tail_never_changes_an_acknowledged_offset() {
     let rounds = number("CHRONIK_CHAOS_ROUNDS", 4);
-    let mut rng = Rng::of(21);
+    let mut rng = seeded(21);
     let mut cluster = Cluster::start_on_relays(3, &[]);
     create_topic(&cluster);
     let writer = Writer::start(&cluster);
@@ -87,12 +87,12 @@ fn a_leader_that_restarts_without_its_unsynced_tail_never_changes_an_acknowledge
     for round in 0..rounds {
         cluster.wait("all are in sync", Cluster::is_whole);
         writer.goes_on("between rounds");
-        let id = 1 + rng.roll(3);
+        let id = 1 + rng.index(3);
         cluster.network().set_outbound(&[Plane::Replication], id, cut);
         cluster.network().set_inbound(&[Plane::Replication], id, cut);
         // Everything committed before the cut is acknowledged within this time. Records appended after the cut exist
         // only on this leader.
-        std::thread::sleep(Duration::from_millis(400 + rng.roll(400) as u64));
+        std::thread::sleep(Duration::from_millis(400 + rng.below(400)));
         let leads = leaders(&cluster);
         let mut floors: BTreeMap<i32, i64> = BTreeMap::new();
         for (partition, offset) in writer.acknowledged().into_values() {
@@ -106,7 +106,7 @@ fn a_leader_that_restarts_without_its_unsynced_tail_never_changes_an_acknowledge
                 bytes += cut_tail(&log, floor, &mut rng);
             }
         }
-        std::thread::sleep(Duration::from_millis(rng.roll(500) as u64));
+        std::thread::sleep(Duration::from_millis(rng.below(500)));
         cluster.network().heal();
         cluster.restart(id);
         eprintln!("round {round}: node {id}, {bytes} bytes lost in total");
@@ -144,15 +144,15 @@ fn files(cluster: &Cluster, id: usize) -> Vec<(String, PathBuf)> {
 #[ignore = "run by tests/run"]
 fn damaged_data_is_never_served() {
     let rounds = number("CHRONIK_CHAOS_ROUNDS", 6);
-    let mut rng = Rng::of(31);
+    let mut rng = seeded(31);
     let mut cluster = Cluster::start(3, &[]);
     create_topic(&cluster);
     let writer = Writer::start(&cluster);
     for round in 0..rounds {
         wait_until_in_sync(&mut cluster);
         writer.goes_on("between rounds");
-        let id = 1 + rng.roll(3);
-        let in_order = rng.roll(2) == 0;
+        let id = 1 + rng.index(3);
+        let in_order = rng.index(2) == 0;
         match in_order {
             true => cluster.terminate(id),
             false => cluster.kill(id),
@@ -160,11 +160,11 @@ fn damaged_data_is_never_served() {
         let all = files(&cluster, id);
         let kinds: Vec<&String> =
             all.iter().map(|(kind, _)| kind).collect::<std::collections::BTreeSet<_>>().into_iter().collect();
-        let kind = kinds[rng.roll(kinds.len())];
+        let kind = kinds[rng.index(kinds.len())];
         let of_kind: Vec<&PathBuf> = all.iter().filter(|(one, _)| one == kind).map(|(_, path)| path).collect();
-        let path = of_kind[rng.roll(of_kind.len())];
+        let path = of_kind[rng.index(of_kind.len())];
         let length = path.metadata().expect("its length").len();
-        let (at, bit) = (rng.roll(length as usize) as u64, rng.roll(8));
+        let (at, bit) = (rng.index(length as usize) as u64, rng.index(8));
         let file = OpenOptions::new().read(true).write(true).open(path).expect("the file");
         let mut byte = [0];
         file.read_exact_at(&mut byte, at).expect("a byte");

@@ -5,7 +5,7 @@
 use chronik_e2e::cluster::{Cluster, TIMEOUT};
 use chronik_e2e::workload::replicas::replicas_are_the_same;
 use chronik_e2e::workload::writer::Writer;
-use chronik_e2e::workload::{Rng, TOPIC, check, client, create_topic, number};
+use chronik_e2e::workload::{TOPIC, check, client, create_topic, number, seeded, sleep_up_to};
 use rdkafka::Message;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
@@ -84,7 +84,7 @@ fn a_topic_is_shadowed_moved_and_moved_back_while_nodes_are_killed() {
         writer.goes_on(when);
     }
     must(&cluster, &format!("configure {TOPIC} chronik.storage=segment"));
-    Rng::of(7).sleep_up_to(200);
+    sleep_up_to(&mut seeded(7), 200);
     cluster.kill(2);
     [1, 2].into_iter().for_each(|id| cluster.restart(id));
     cluster.wait("the nodes are back", Cluster::is_whole);

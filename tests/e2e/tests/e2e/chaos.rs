@@ -11,7 +11,7 @@ use chronik_e2e::cluster::Cluster;
 use chronik_e2e::relay::{PLANES, Plane, Rule};
 use chronik_e2e::workload::replicas::replicas_are_the_same;
 use chronik_e2e::workload::writer::Writer;
-use chronik_e2e::workload::{Rng, check, client_writers, create_topic, number};
+use chronik_e2e::workload::{Rng, check, client_writers, create_topic, number, seeded, sleep_up_to};
 use std::time::Duration;
 use std::time::Instant;
 
@@ -51,7 +51,7 @@ fn inject(cluster: &mut Cluster, rng: &mut Rng, what: &str, id: usize) {
         "kill" => cluster.kill(id),
         "kill-and-back" => {
             cluster.kill(id);
-            rng.sleep_up_to(800);
+            sleep_up_to(rng, 800);
             cluster.restart(id);
         }
         "pause" => cluster.pause(id),
@@ -61,22 +61,22 @@ fn inject(cluster: &mut Cluster, rng: &mut Rng, what: &str, id: usize) {
         "deaf" => cluster.network().set_inbound(&PLANES, id, CUT),
         "mute" => cluster.network().set_outbound(&PLANES, id, CUT),
         "cut-pair" => {
-            let other = 1 + (id + rng.roll(2)) % 3;
+            let other = 1 + (id + rng.index(2)) % 3;
             for plane in PLANES {
                 cluster.network().set(plane, id, other, CUT);
                 cluster.network().set(plane, other, id, CUT);
             }
         }
         "slow" => {
-            let (delay_ms, bytes_per_s) = (1 + rng.roll(60) as u64, 1_000_000);
+            let (delay_ms, bytes_per_s) = (1 + rng.below(60), 1_000_000);
             set_both_directions(cluster, &PLANES, id, Rule { delay_ms, bytes_per_s, ..none });
         }
         "lossy" => {
-            let (drop_per_mille, reorder_per_mille) = (1 + rng.roll(50) as u64, rng.roll(100) as u64);
+            let (drop_per_mille, reorder_per_mille) = (1 + rng.below(50), rng.below(100));
             set_both_directions(cluster, &PLANES, id, Rule { drop_per_mille, reorder_per_mille, ..none });
         }
         "garbled" => {
-            let corrupt_every_bytes = 5_000 + rng.roll(50_000) as u64;
+            let corrupt_every_bytes = 5_000 + rng.below(50_000);
             set_both_directions(cluster, &PLANES, id, Rule { corrupt_every_bytes, ..none });
         }
         "close" => set_both_directions(cluster, &PLANES, id, Rule { close: true, ..none }),
@@ -102,7 +102,7 @@ fn end_fault(cluster: &mut Cluster, what: &str, id: usize) {
 #[ignore = "run by tests/run"]
 fn acknowledged_records_survive_kills_pauses_and_network_faults() {
     let rounds = number("CHRONIK_CHAOS_ROUNDS", 10);
-    let mut rng = Rng::of(7);
+    let mut rng = seeded(7);
     let only = std::env::var("CHRONIK_CHAOS_ONLY").unwrap_or_default();
     let only: Vec<&str> = only.split(',').filter(|name| !name.is_empty()).collect();
     let choice: Vec<_> = FAULTS.into_iter().filter(|(name, _)| only.is_empty() || only.contains(name)).collect();
@@ -113,16 +113,16 @@ fn acknowledged_records_survive_kills_pauses_and_network_faults() {
     let began = Instant::now();
     for round in 0..rounds {
         writer.goes_on("between rounds");
-        let (what, accepts_writes) = choice[rng.roll(choice.len())];
-        let id = 1 + rng.roll(3);
-        let waits = rng.roll(2) == 0;
+        let (what, accepts_writes) = choice[rng.index(choice.len())];
+        let id = 1 + rng.index(3);
+        let waits = rng.index(2) == 0;
         let at = began.elapsed();
         inject(&mut cluster, &mut rng, what, id);
         // The time may be shorter or longer than the time after which the cluster detects the fault.
-        rng.sleep_up_to(3_000);
+        sleep_up_to(&mut rng, 3_000);
         let pause = (accepts_writes && waits).then(|| writer.goes_on(what));
         end_fault(&mut cluster, what, id);
-        let whole = rng.roll(2) == 0;
+        let whole = rng.index(2) == 0;
         match whole {
             true => cluster.wait("all replicas are in sync again", Cluster::is_whole),
             false => cluster.wait("the node is ready again", |cluster| cluster.is_ready(id)),

@@ -4,7 +4,7 @@
 //! one `CHRONIK_DIFFERENT_KEYS` records whose keys are all different. `tests/e2e/compaction` runs both with millions of records.
 
 use chronik_e2e::broker::{Broker, binary};
-use chronik_e2e::workload::{Rng, number};
+use chronik_e2e::workload::{Rng, number, seeded, sleep_up_to};
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -123,7 +123,7 @@ fn compact(broker: &Broker) {
 /// value of each key.
 fn write_and_kill(broker: &mut Broker, values: u64, keys: u64, key: impl Fn(&mut Rng, u64) -> u64) -> Vec<Option<u64>> {
     topic(broker, &["create", TOPIC, "--config", "cleanup.policy=compact", "--config", "segment.bytes=1048576"]);
-    let (mut rng, mut latest) = (Rng::of(32), vec![None; keys as usize]);
+    let (mut rng, mut latest) = (seeded(32), vec![None; keys as usize]);
     let kills = number("CHRONIK_KILLS", 8);
     for part in 0..kills {
         let began = Instant::now();
@@ -134,7 +134,7 @@ fn write_and_kill(broker: &mut Broker, values: u64, keys: u64, key: impl Fn(&mut
         });
         topic(broker, &["compact", TOPIC]);
         // A compaction takes about as long as writing.
-        rng.sleep_up_to(began.elapsed().as_millis().max(200) as usize);
+        sleep_up_to(&mut rng, began.elapsed().as_millis().max(200) as u64);
         broker.kill();
         broker.restart();
     }
@@ -154,7 +154,7 @@ fn has_exactly(broker: &Broker, latest: &[Option<u64>]) {
 fn the_last_value_of_each_key_survives_kills_during_compactions() {
     let (updates, keys) = (number("CHRONIK_UPDATES", 400_000), number("CHRONIK_KEYS", 5_000));
     let mut broker = Broker::start();
-    let latest = write_and_kill(&mut broker, updates, keys, |rng, _| rng.roll(keys as usize) as u64);
+    let latest = write_and_kill(&mut broker, updates, keys, |rng, _| rng.index(keys as usize) as u64);
     compact(&broker);
     has_exactly(&broker, &latest);
 }

@@ -9,7 +9,7 @@
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::workload::replicas::replicas_are_the_same;
 use chronik_e2e::workload::writer::Writer;
-use chronik_e2e::workload::{Rng, check, create_topic, number};
+use chronik_e2e::workload::{check, create_topic, number, seeded};
 use std::time::Duration;
 
 /// Prints the median, the 99th percentile and the maximum.
@@ -26,7 +26,7 @@ fn print(what: &str, mut durations: Vec<Duration>) {
 #[ignore = "run by tests/run"]
 fn partitions_accept_writes_after_a_node_was_killed_or_stopped() {
     let (kills, stops) = (number("CHRONIK_FAILOVERS", 3), number("CHRONIK_RESTARTS", 3));
-    let mut rng = Rng::of(11);
+    let mut rng = seeded(11);
     let mut cluster = Cluster::start(3, &[]);
     create_topic(&cluster);
     let writer = Writer::start(&cluster);
@@ -35,7 +35,7 @@ fn partitions_accept_writes_after_a_node_was_killed_or_stopped() {
     for time in 0..kills + stops {
         cluster.wait("all are in sync", Cluster::is_whole);
         writer.goes_on("between rounds");
-        let id = 1 + rng.roll(3);
+        let id = 1 + rng.index(3);
         if time < kills {
             cluster.kill(id);
             let pauses = writer.pauses("with one node killed");

@@ -7,7 +7,7 @@
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::workload::replicas::replicas_are_the_same;
 use chronik_e2e::workload::writer::Writer;
-use chronik_e2e::workload::{Rng, check, create_topic, number};
+use chronik_e2e::workload::{check, create_topic, number, seeded, sleep_up_to};
 use std::time::Duration;
 
 /// Limits the writer to some hundred values per second, because every value is checked on every replica at the end.
@@ -19,7 +19,7 @@ const ROUNDS_PER_CLUSTER: u64 = 50;
 #[ignore = "run by tests/run"]
 fn acknowledged_records_survive_repeated_kills() {
     let kills = number("CHRONIK_KILLS", 10);
-    let mut rng = Rng::of(51);
+    let mut rng = seeded(51);
     let mut done = 0;
     while done < kills {
         let mut cluster = Cluster::start(3, &[]);
@@ -28,9 +28,9 @@ fn acknowledged_records_survive_repeated_kills() {
         let upto = kills.min(done + ROUNDS_PER_CLUSTER);
         while done < upto {
             writer.goes_on("between rounds");
-            let first = rng.roll(3);
+            let first = rng.index(3);
             let order: Vec<usize> = (0..3).map(|next| 1 + (first + next) % 3).collect();
-            let what = rng.roll(10);
+            let what = rng.index(10);
             let (name, killed) = match what {
                 // Restarts before or shortly after another replica becomes the leader.
                 0..=4 => ("one node, restarted at once", 1),
@@ -43,14 +43,14 @@ fn acknowledged_records_survive_repeated_kills() {
                 if what == 5 || what == 6 {
                     writer.goes_on("with one node down");
                 } else if killed < 3 {
-                    rng.sleep_up_to(800);
+                    sleep_up_to(&mut rng, 800);
                 }
             }
             for id in &order[..killed] {
                 cluster.restart(*id);
             }
             done += killed as u64;
-            let whole = rng.roll(3) == 0;
+            let whole = rng.index(3) == 0;
             match whole {
                 true => cluster.wait("all replicas are in sync again", Cluster::is_whole),
                 false => {

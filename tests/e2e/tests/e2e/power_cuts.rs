@@ -8,7 +8,7 @@
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::workload::replicas::replicas_are_the_same;
 use chronik_e2e::workload::writer::Writer;
-use chronik_e2e::workload::{Rng, check, create_topic, number};
+use chronik_e2e::workload::{check, create_topic, number, seeded, sleep_up_to};
 
 /// After this many power cuts everything is checked, and the test continues with a new cluster.
 const ROUNDS_PER_CLUSTER: u64 = 10;
@@ -19,7 +19,7 @@ fn acknowledged_records_survive_a_power_cut_of_all_nodes() {
     let cuts = number("CHRONIK_POWER_CUTS", 3);
     let settings = std::env::var("CHRONIK_POWER_CUT_SETTINGS").unwrap_or_default();
     let settings: Vec<&str> = settings.split(',').filter(|setting| !setting.is_empty()).collect();
-    let mut rng = Rng::of(41);
+    let mut rng = seeded(41);
     let mut left = cuts;
     let mut lost = 0;
     while left > 0 {
@@ -29,20 +29,20 @@ fn acknowledged_records_survive_a_power_cut_of_all_nodes() {
         for _ in 0..left.min(ROUNDS_PER_CLUSTER) {
             writer.goes_on("before the power cut");
             // In some rounds one node is down or is catching up. Then fewer nodes have the acknowledged records.
-            let affected = 1 + rng.roll(3);
-            let how = rng.roll(4);
+            let affected = 1 + rng.index(3);
+            let how = rng.index(4);
             if how < 2 {
                 cluster.kill(affected);
-                rng.sleep_up_to(2_500);
+                sleep_up_to(&mut rng, 2_500);
             }
             if how == 0 {
                 cluster.restart(affected);
             }
-            rng.sleep_up_to(600);
+            sleep_up_to(&mut rng, 600);
             let now = cluster.cut_power_and_restart();
             lost += now;
             left -= 1;
-            let whole = rng.roll(3) > 0;
+            let whole = rng.index(3) > 0;
             match whole {
                 true => cluster.wait("all replicas are in sync again", Cluster::is_whole),
                 false => {

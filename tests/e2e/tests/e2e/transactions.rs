@@ -10,7 +10,7 @@
 
 use chronik_e2e::client::{self, Client, Running};
 use chronik_e2e::cluster::{Cluster, TIMEOUT};
-use chronik_e2e::workload::{self, Rng, number};
+use chronik_e2e::workload::{self, number, seeded, sleep_up_to};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
@@ -234,7 +234,7 @@ fn records_are_copied_exactly_once_while_processes_are_killed() {
         "groups.offsets_partitions=3",
         "transactions.state_partitions=3",
     ];
-    let mut rng = Rng::of(71);
+    let mut rng = seeded(71);
     let mut cluster = Cluster::start(3, &settings);
     for topic in programs.iter().map(|program| source(program.name)).chain([COPIES.to_owned()]) {
         let (ok, said) = cluster.run(&["topic", "create", &topic, "--bootstrap", &cluster.bootstrap()]);
@@ -251,17 +251,17 @@ fn records_are_copied_exactly_once_while_processes_are_killed() {
     let mut copiers: Vec<Running> = programs.iter().map(|program| start(program, &cluster, size)).collect();
     let (mut written, mut longest) = (0, Duration::ZERO);
     for nth in 1..=kills {
-        let at = rng.roll(programs.len());
+        let at = rng.index(programs.len());
         let upto = each * nth / kills;
         let transactions = ((upto - written) / size).max(1) as usize;
-        let goal = committed(&copiers[at].events()) + 1 + rng.roll(transactions);
+        let goal = committed(&copiers[at].events()) + 1 + rng.index(transactions);
         write(&cluster, &programs, written..upto);
         written = upto;
         copiers[at].wait_for("transactions", |events| (committed(events) >= goal).then_some(()));
-        rng.sleep_up_to(50);
+        sleep_up_to(&mut rng, 50);
         let began = Instant::now();
-        let kills_program = rng.roll(3) == 0;
-        let node = (!kills_program || rng.roll(2) == 0).then(|| 1 + rng.roll(3));
+        let kills_program = rng.index(3) == 0;
+        let node = (!kills_program || rng.index(2) == 0).then(|| 1 + rng.index(3));
         if let Some(node) = node {
             cluster.kill(node);
         }

@@ -19,9 +19,9 @@ fn step(world: &mut World, clients: &mut Vec<Client>, rng: &mut Rng, joined: &mu
     match rng.below(40) {
         0..=2 if clients.len() < 6 => {
             *joined += 1;
-            let topics: &[&str] = if rng.one_in(3) { &["alpha"] } else { &["alpha", "beta"] };
+            let topics: &[&str] = if rng.once_in(3) { &["alpha"] } else { &["alpha", "beta"] };
             let mut client = Client::new(&format!("m{joined}"), topics);
-            client.regex = rng.one_in(4).then(|| "g.*".to_owned());
+            client.regex = rng.once_in(4).then(|| "g.*".to_owned());
             clients.push(client);
         }
         3 if !clients.is_empty() => {
@@ -39,7 +39,7 @@ fn step(world: &mut World, clients: &mut Vec<Client>, rng: &mut Rng, joined: &mu
             let name = ["alpha", "beta", "gamma"][rng.below(3) as usize];
             world.image = grow(&world.image, &[(name, partitions)]);
         }
-        7 => world.sim.refuses = rng.one_in(2).then(|| Rng(rng.below(u64::MAX))),
+        7 => world.sim.refuses = rng.once_in(2).then(|| Rng(rng.below(u64::MAX))),
         // The response is lost, so the client reports everything next time.
         8..=11 if !clients.is_empty() => {
             let _ = world.beat(clients[at].request());
@@ -54,8 +54,8 @@ fn step(world: &mut World, clients: &mut Vec<Client>, rng: &mut Rng, joined: &mu
         _ if !clients.is_empty() => clients[at].turn(world),
         _ => {}
     }
-    if rng.one_in(4) {
-        world.sim.finish_trim(!rng.one_in(4));
+    if rng.once_in(4) {
+        world.sim.finish_trim(!rng.once_in(4));
     }
 }
 

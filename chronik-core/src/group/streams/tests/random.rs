@@ -13,7 +13,7 @@ fn step(world: &mut World, clients: &mut Vec<Client>, rng: &mut Rng, nth: usize)
             clients.push(Client::new(&format!("{}{nth}", ["a", "b", "c"][rng.below(3) as usize])));
         }
         3 => world.restart(),
-        4 => world.sim.refuses = rng.one_in(2).then(|| Rng(rng.below(u64::MAX))),
+        4 => world.sim.refuses = rng.once_in(2).then(|| Rng(rng.below(u64::MAX))),
         5..=9 => world.sim.pass(rng.below(4_000)),
         _ if clients.is_empty() => {}
         10 => drop(world.beat(Heartbeat { epoch: LEAVE, ..clients.remove(at).request() })),
@@ -27,8 +27,8 @@ fn step(world: &mut World, clients: &mut Vec<Client>, rng: &mut Rng, nth: usize)
         16..=19 => drop(clients[at].beat(world)),
         _ => drop(clients[at].turn(world)),
     }
-    if rng.one_in(4) {
-        world.sim.finish_trim(!rng.one_in(4));
+    if rng.once_in(4) {
+        world.sim.finish_trim(!rng.once_in(4));
     }
 }
 

@@ -26,8 +26,7 @@ pub fn count(megabytes: u64) -> i64 {
 
 /// Stores must not be able to compress it.
 fn random_value() -> Vec<u8> {
-    let mut rng = chronik_e2e::workload::Rng(1);
-    (0..VALUE_BYTES).map(|_| rng.roll(256) as u8).collect()
+    chronik_e2e::workload::Rng(1).bytes(VALUE_BYTES)
 }
 
 fn number(value: &mut [u8], offset: i64) -> &[u8] {

@@ -189,7 +189,7 @@ impl TlsSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chronik_authority::{Authority, Files};
+    use chronik_kit::authority::{Authority, Files};
     use chronik_link::tls::files::KeyPair;
 
     #[test]

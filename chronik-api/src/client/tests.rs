@@ -216,7 +216,7 @@ fn the_hint_for_too_many_replicas_holds_for_any_number_of_nodes() {
 #[test]
 fn a_request_for_a_dead_controller_goes_to_its_successor() {
     let successor = with_metadata(|_, _, _| MetadataResponse { controller_id: 7, ..Default::default() });
-    let dead = SocketAddr::from(([127, 0, 0, 1], chronik_ports::free_port().expect("a free port")));
+    let dead = SocketAddr::from(([127, 0, 0, 1], chronik_kit::ports::free_port().expect("a free port")));
     let address = with_metadata(move |earlier, _, _| {
         let node = |(node_id, at): (i32, SocketAddr)| MetadataResponseBroker {
             node_id,

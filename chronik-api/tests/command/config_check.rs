@@ -1,6 +1,6 @@
 //! Tests of `chronik config check`: it reports what a start with the configuration would, and changes nothing.
 
-use chronik_authority::{Authority, Files};
+use chronik_kit::authority::{Authority, Files};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader};

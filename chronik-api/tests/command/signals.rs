@@ -160,7 +160,7 @@ fn a_reload_applies_the_log_level_and_names_keys_that_need_a_restart() {
 #[test]
 fn a_node_that_waits_for_others_has_started() {
     let manager = Manager::new();
-    let port = || chronik_ports::free_port().expect("a free port");
+    let port = || chronik_kit::ports::free_port().expect("a free port");
     let own = port();
     let config = format!(
         "cluster.voters = ['1@127.0.0.1:{own}', '2@127.0.0.1:{}', '3@127.0.0.1:{}']\nraft.listen = '127.0.0.1:{own}'\n\

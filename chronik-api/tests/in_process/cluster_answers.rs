@@ -34,7 +34,7 @@ impl Nodes {
         let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = silent.local_addr().expect("it is bound").port();
         let ids = 1..=3;
-        let voter = |node| Voter { node, address: at(chronik_ports::free_port().expect("some are free")) };
+        let voter = |node| Voter { node, address: at(chronik_kit::ports::free_port().expect("some are free")) };
         let voters: Vec<Voter> = ids.clone().map(voter).collect();
         let config = |id: i32| {
             let mut config = Config::default();

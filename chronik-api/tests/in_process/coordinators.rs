@@ -6,7 +6,7 @@ use chronik_api::config::units::Millis;
 use chronik_api::config::{Config, Durability, Engine, ListenAddress, Voters};
 use chronik_api::server::ServeError;
 use chronik_host::metadata::OpenError;
-use chronik_ports::free_port;
+use chronik_kit::ports::free_port;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::*;
 use std::collections::BTreeMap;

@@ -4,11 +4,11 @@ use crate::broker::*;
 use chronik_api::config::{
     AdminRecords, ClientAuth, Config, Engine, ListenAddress, Listener, Principals, ServerTls, Voter, Voters,
 };
-use chronik_authority::{Authority, Files};
 use chronik_core::batch::{Batch, Builder, Compression, RecordOut};
 use chronik_core::security::Principal;
 use chronik_core::time::Timestamp;
 use chronik_host::compression::deflate;
+use chronik_kit::authority::{Authority, Files};
 use chronik_proto_kafka::api::*;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -336,7 +336,7 @@ async fn show_share_group(brokers: &[Running], topics: &[chronik_proto_kafka::Uu
 /// test use the second one.
 async fn show_cluster(tls: ServerTls) {
     let home = tempfile::tempdir().expect("a directory");
-    let voter = |node| Voter { node, address: loopback(chronik_ports::free_port().expect("some are free")) };
+    let voter = |node| Voter { node, address: loopback(chronik_kit::ports::free_port().expect("some are free")) };
     let voters: Vec<Voter> = (1..=3).map(voter).collect();
     let start = |voter: &Voter| {
         let mut config = Config::default();

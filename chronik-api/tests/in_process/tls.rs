@@ -6,8 +6,8 @@ use chronik_api::config::{
 };
 use chronik_api::tls::client::{self, TlsClient};
 use chronik_api::tls::credentials::ServerCredentials;
-use chronik_authority::{Authority, Files};
 use chronik_core::security::Principal;
+use chronik_kit::authority::{Authority, Files};
 use chronik_link::tls::files::{Authorities, KeyPair};
 use chronik_proto_kafka::api::{api_versions, create_topics, fetch};
 use chronik_proto_kafka::{Request, decode_response, encode_request};

@@ -43,7 +43,7 @@ pub const SHORT_GROUP_TIMES: [&str; 5] = [
 
 /// A free port for a broker or for a relay in front of it.
 pub fn free_port() -> u16 {
-    chronik_ports::free_port().expect("some port of 127.0.0.1 is free")
+    chronik_kit::ports::free_port().expect("some port of 127.0.0.1 is free")
 }
 
 /// The built broker: `CHRONIK_BIN`, or the binary that cargo built next to this test.

@@ -5,7 +5,6 @@
 //! - [`run`]: the loop that selects, mutates and executes inputs, and keeps interesting ones. [`watch`]: detects executions that
 //!   do not end.
 //! - [`memory`]: measures the peak memory. [`corpus`]: the initial inputs.
-//! - [`disk`]: a disk in memory.
 //!
 //! An execution fails if it panics, holds more memory than [`memory::allowed`], or takes more than a second. Targets assert
 //! additional properties, for example that a decoded value is encoded and decoded to the same value. An input is interesting if
@@ -16,7 +15,6 @@
 pub use chronik_base::rng;
 
 pub mod corpus;
-pub mod disk;
 pub mod memory;
 pub mod mutate;
 pub mod run;

@@ -7,13 +7,13 @@
 #![forbid(unsafe_code)]
 
 pub use chronik_base::rng;
+pub use chronik_kit::disk;
 
 pub mod administration;
 pub mod check;
 pub mod cli;
 pub mod clients;
 pub mod compacted_logs;
-pub mod disk;
 pub mod facts;
 pub mod faults;
 pub mod keyed;

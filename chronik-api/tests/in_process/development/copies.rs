@@ -92,7 +92,7 @@ async fn a_copy_ends_after_its_last_client() {
 
 #[tokio::test]
 async fn copies_take_the_given_ports() {
-    let port = chronik_ports::free_port().expect("a free port");
+    let port = chronik_kit::ports::free_port().expect("a free port");
     let options = Options { copy_ports: Some(port..=port), shared: None };
     let broker = try_run_with(config(), with_faults(options)).await.expect("it starts");
     assert_eq!(copy(broker.address, json!({})).await.port(), port);

@@ -33,7 +33,7 @@ fn address(port: u16) -> chronik_api::config::ListenAddress {
 
 /// The configurations of nodes that create a cluster together.
 fn configs(home: &Path, nodes: i32) -> Vec<Config> {
-    let voter = |node| Voter { node, address: address(chronik_ports::free_port().expect("some are free")) };
+    let voter = |node| Voter { node, address: address(chronik_kit::ports::free_port().expect("some are free")) };
     let voters: Vec<Voter> = (1..=nodes).map(voter).collect();
     let config = |voter: &Voter| {
         let mut config = Config::default();

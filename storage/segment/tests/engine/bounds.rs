@@ -1,11 +1,11 @@
 //! Limits of the engine: memory, open files, and the work of opening a log.
 
-use crate::sim::bench::{Bench, LOG, options};
-use crate::sim::{Kind, SimDisk};
+use crate::bench::{Bench, LOG, options};
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
 use chronik_base::wal::{OpenMode, OpenOptions, Refused, WalEngine};
 use chronik_conformance::wal::{Log, run_of};
+use chronik_kit::disk::{Kind, SimDisk};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions, StartError};
 use futures::executor::block_on;
 
@@ -69,7 +69,7 @@ fn runs_from_before_a_reset_do_not_evict_newer_runs() {
 
 #[test]
 fn unwritten_bytes_are_limited_and_further_appends_are_refused_as_busy() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let small = SegmentOptions { unwritten_bytes_max: 1 << 20, ..options() };
     let bench = Bench::open_with(&disk, 1, small).expect("an empty disk is usable");
     let mut ordered = Vec::new();
@@ -99,19 +99,19 @@ fn reads_to_open(disk: &SimDisk) -> usize {
 
 #[test]
 fn opening_a_closed_log_reads_none_of_its_data() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     bench.fill(200);
     let segments = bench.log.segmented().map_or(0, |segmented| segmented.segments().len());
     assert!(segments > 10);
     bench.close().expect("the disk works");
     // Per segment: the index summary and the header of the last frame. A read ends when it returns no more data.
-    assert!(reads_to_open(&disk.after_kill()) <= 3 * segments);
+    assert!(reads_to_open(&disk.if_killed()) <= 3 * segments);
 }
 
 #[test]
 fn opening_after_a_crash_reads_only_data_after_the_last_checkpoint() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let often = SegmentOptions { checkpoint_bytes: 1 << 20, ..options() };
     let bench = Bench::open_with(&disk, 1, often).expect("an empty disk is usable");
     let how = OpenOptions { mode: OpenMode::Existing, segment_bytes: 1 << 30 };
@@ -123,13 +123,13 @@ fn opening_after_a_crash_reads_only_data_after_the_last_checkpoint() {
         bench.append(run_of(base, 1, 0, base, 100_000)).expect("the disk works");
         bench.threads.settle();
     }
-    let killed = disk.after_power_cut(None);
+    let killed = disk.if_power_cut(None);
     let bytes: usize = killed.files().iter().filter_map(|name| killed.file(name)).map(|bytes| bytes.len()).sum();
     assert!(bytes > 8_000_000, "a log without sync requests must be synced periodically: {bytes}");
     // Reads of 1 MiB each.
-    let reads = reads_to_open(&disk.after_kill());
+    let reads = reads_to_open(&disk.if_killed());
     assert!(reads < 10, "{reads} reads for 10 MB, of which the index covers all but the last 1 or 2 MB");
-    let again = Bench::open(&disk.after_kill(), 1).expect("the disk works");
+    let again = Bench::open(&disk.if_killed(), 1).expect("the disk works");
     let found = again
         .threads
         .drive(Pending::start(|done| again.log.wal.offset_for_timestamp(chronik_base::time::Timestamp(55), done)));
@@ -138,7 +138,7 @@ fn opening_after_a_crash_reads_only_data_after_the_last_checkpoint() {
 
 #[test]
 fn written_data_is_written_back_once_and_before_a_sync() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let ranges = SegmentOptions { write_back_bytes: 1000, ..options() };
     let bench = Bench::open_with(&disk, 1, ranges).expect("an empty disk is usable");
     if let Some(segmented) = bench.log.segmented() {
@@ -161,7 +161,7 @@ fn written_data_is_written_back_once_and_before_a_sync() {
 
 #[test]
 fn a_lost_index_file_is_rebuilt() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     let runs = bench.fill(100);
     bench.sync().expect("the disk works");
@@ -171,8 +171,8 @@ fn a_lost_index_file_is_rebuilt() {
         disk.remove_file(&name).expect("it was listed");
     }
     let (bytes, _, error) = bench.read_from(Offset(0));
-    assert!(error.is_none() && bytes == crate::sim::bench::bytes_of(&runs), "the open log must be readable");
-    let again = Bench::open(&disk.after_kill(), 1).expect("the disk works");
+    assert!(error.is_none() && bytes == crate::bench::bytes_of(&runs), "the open log must be readable");
+    let again = Bench::open(&disk.if_killed(), 1).expect("the disk works");
     let (bytes, _, error) = again.read_from(Offset(0));
-    assert!(error.is_none() && bytes == crate::sim::bench::bytes_of(&runs), "the reopened log must be readable");
+    assert!(error.is_none() && bytes == crate::bench::bytes_of(&runs), "the reopened log must be readable");
 }

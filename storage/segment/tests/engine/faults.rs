@@ -1,18 +1,19 @@
 //! Disk failures, full disks and power failures.
 
-use crate::sim::bench::{Bench, Failure, bytes_of, options, options_for};
-use crate::sim::{Kind, Rng, SimDisk};
+use crate::bench::{Bench, Failure, bytes_of, options, options_for};
 use chronik_base::ids::Offset;
 use chronik_base::pending::{Pending, Started};
+use chronik_base::rng::Rng;
 use chronik_base::wal::{EngineError, ReadRange, Refused, WalError};
 use chronik_conformance::wal::{Model, run_of};
+use chronik_kit::disk::{Kind, SimDisk};
 use chronik_storage_segment::SegmentOptions;
 use std::io::ErrorKind;
 
 #[test]
 fn a_failed_sync_is_sticky_and_acknowledges_nothing_until_the_log_is_opened_again() {
     for kind in [Kind::SyncData, Kind::SyncDir] {
-        let disk = SimDisk::new();
+        let disk = SimDisk::with_holes();
         let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
         let runs = if kind == Kind::SyncData { bench.fill(3) } else { Vec::new() };
         bench.sync().expect("the disk works");
@@ -33,7 +34,7 @@ fn a_failed_sync_is_sticky_and_acknowledges_nothing_until_the_log_is_opened_agai
         // After it is opened again, all that the log reports is durable.
         let how = chronik_base::wal::OpenOptions { mode: chronik_base::wal::OpenMode::Existing, segment_bytes: 2000 };
         use chronik_base::wal::WalEngine;
-        let again = bench.threads.drive(bench.engine.open(crate::sim::bench::LOG, how)).expect("the disk works again");
+        let again = bench.threads.drive(bench.engine.open(crate::bench::LOG, how)).expect("the disk works again");
         let state = again.state();
         assert!(state.end >= bench.log.state().durable_end && state.durable_end == state.end);
     }
@@ -43,9 +44,9 @@ fn a_failed_sync_is_sticky_and_acknowledges_nothing_until_the_log_is_opened_agai
 fn a_log_that_could_not_be_created_can_be_created_after_the_disk_recovers() {
     use chronik_base::ids::LogId;
     use chronik_base::wal::{OpenMode, OpenOptions, WalEngine};
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
-    let id = LogId { partition: 77, ..crate::sim::bench::LOG };
+    let id = LogId { partition: 77, ..crate::bench::LOG };
     let how = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: 2000 };
     disk.fail(Kind::SyncDir, Some(ErrorKind::Other));
     assert!(matches!(bench.threads.drive(bench.engine.open(id, how)), Err(EngineError::Io { .. })));
@@ -58,24 +59,24 @@ fn a_log_that_could_not_be_created_can_be_created_after_the_disk_recovers() {
 
 #[test]
 fn a_directory_whose_name_was_not_synced_is_synced_by_the_next_process() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     disk.fail(Kind::SyncDir, Some(ErrorKind::Other));
     assert!(
         Bench::open(&disk, 1).is_err(),
         "the creation must fail; it leaves a directory that a power failure may remove"
     );
     disk.fail(Kind::SyncDir, None);
-    let restarted = disk.after_kill();
+    let restarted = disk.if_killed();
     let bench = Bench::open(&restarted, 2).expect("the disk works again");
     let runs = bench.fill(3);
     bench.sync().expect("durable");
-    let recovered = Bench::open(&restarted.after_power_cut(None), 3).expect("it can be opened");
+    let recovered = Bench::open(&restarted.if_power_cut(None), 3).expect("it can be opened");
     assert_eq!(recovered.log.state().end, runs[2].next_offset);
 }
 
 #[test]
 fn a_failed_write_fails_the_log_and_all_ordered_runs() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     let runs = bench.fill(3);
     disk.fail(Kind::Write, Some(ErrorKind::Other));
@@ -98,7 +99,7 @@ fn a_failed_write_fails_the_log_and_all_ordered_runs() {
 
 #[test]
 fn a_full_disk_refuses_appends_until_there_is_space() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let roomy = SegmentOptions { free_bytes_min: 1000, ..options() };
     disk.set_capacity(Some(5000));
     let bench = Bench::open_with(&disk, 1, roomy).expect("an empty disk is usable");
@@ -126,7 +127,7 @@ fn a_full_disk_refuses_appends_until_there_is_space() {
 #[test]
 fn a_write_to_a_full_disk_waits_for_space_and_is_not_lost() {
     for room in 0..400 {
-        let disk = SimDisk::new();
+        let disk = SimDisk::with_holes();
         let bench = Bench::open(&disk, room).expect("an empty disk is usable");
         let mut runs = bench.fill(8);
         // Another program has used the space since the engine's last sample.
@@ -153,7 +154,7 @@ fn a_write_to_a_full_disk_waits_for_space_and_is_not_lost() {
         bench.append(run.clone()).expect("there is space again");
         runs.push(run);
         bench.sync().expect("the disk works");
-        let again = Bench::open(&disk.after_power_cut(None), 1).expect("the log is intact");
+        let again = Bench::open(&disk.if_power_cut(None), 1).expect("the log is intact");
         assert!(again.read_from(Offset(0)).0 == bytes_of(&runs), "{room} bytes free");
     }
 }
@@ -162,9 +163,9 @@ fn a_write_to_a_full_disk_waits_for_space_and_is_not_lost() {
 fn deleting_a_log_that_waits_for_space_lets_other_logs_continue() {
     use chronik_base::ids::LogId;
     use chronik_base::wal::{OpenMode, OpenOptions, WalEngine};
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
-    let id = LogId { partition: 77, ..crate::sim::bench::LOG };
+    let id = LogId { partition: 77, ..crate::bench::LOG };
     let how = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: 2000 };
     let other = bench.threads.drive(bench.engine.open(id, how)).expect("there is space");
     let other = chronik_conformance::wal::Log { wal: other };
@@ -183,13 +184,13 @@ fn deleting_a_log_that_waits_for_space_lets_other_logs_continue() {
 fn one_sync_of_the_file_system_serves_many_logs_and_fails_all_of_them() {
     use chronik_base::ids::LogId;
     use chronik_base::wal::{OpenMode, OpenOptions, WalEngine};
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     disk.set_owns_filesystem(true);
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     let logs: Vec<_> = (1..=40)
         .map(|partition| {
             let how = OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 2000 };
-            let id = LogId { partition, ..crate::sim::bench::LOG };
+            let id = LogId { partition, ..crate::bench::LOG };
             let wal = bench.threads.drive(bench.engine.open(id, how)).expect("the disk works");
             chronik_conformance::wal::Log { wal }
         })
@@ -276,7 +277,7 @@ fn step(bench: &Bench, model: &mut Model, rng: &mut Rng) -> Option<()> {
         }
         6 => {
             bench.sync().ok()?;
-            let mut chosen = chronik_conformance::wal::Rng(rng.below(u64::MAX));
+            let mut chosen = Rng(rng.below(u64::MAX));
             model.compact(&bench.log, &mut chosen).unwrap_or(Ok(())).ok()?;
         }
         _ => {
@@ -309,17 +310,17 @@ fn run_until_failure(disk: &SimDisk, seed: u64, steps: usize) -> Permitted {
 fn a_power_failure_at_any_operation_loses_no_durable_data_and_leaves_changes_atomic() {
     for seed in 0..20 {
         let steps = 40;
-        let without_failure = SimDisk::new();
+        let without_failure = SimDisk::with_holes();
         run_until_failure(&without_failure, seed, steps);
         let operations = without_failure.operations();
         for stop in 1..=operations {
-            let disk = SimDisk::new();
+            let disk = SimDisk::with_holes();
             disk.stop_at(Some(stop));
             let permitted = run_until_failure(&disk, seed, steps);
             for left in [None, Some(Rng(stop)), Some(Rng(stop + 1000))] {
                 let what =
                     format!("seed {seed}, power failure at operation {stop} of {operations}, unsynced data {left:?}");
-                let disk = disk.after_power_cut(left);
+                let disk = disk.if_power_cut(left);
                 let bench = match Bench::open(&disk, 1) {
                     Ok(bench) => bench,
                     Err(error) => panic!("{what}: {error:?}"),
@@ -329,7 +330,7 @@ fn a_power_failure_at_any_operation_loses_no_durable_data_and_leaves_changes_ato
                 assert!(fine, "{what}: {state:?}, durable up to {}", permitted.durable_end);
 
                 // The results of recovery are durable, and a second recovery changes nothing.
-                let again = Bench::open(&disk.after_power_cut(None), 1);
+                let again = Bench::open(&disk.if_power_cut(None), 1);
                 match again {
                     Ok(again) => assert_eq!(again.log.state(), state, "{what}"),
                     Err(error) => panic!("{what}, second recovery: {error:?}"),
@@ -344,17 +345,17 @@ fn a_power_failure_at_any_operation_loses_no_durable_data_and_leaves_changes_ato
 #[test]
 fn a_power_failure_during_recovery_can_be_recovered() {
     for seed in 0..12 {
-        let disk = SimDisk::new();
+        let disk = SimDisk::with_holes();
         let permitted = {
             disk.stop_at(Some(90 + seed * 13));
             run_until_failure(&disk, seed, 60)
         };
-        let left = disk.after_power_cut(Some(Rng(seed)));
+        let left = disk.if_power_cut(Some(Rng(seed)));
         for stop in 1.. {
-            let interrupted = left.after_kill();
+            let interrupted = left.if_killed();
             interrupted.stop_at(Some(stop));
             let opened = Bench::open(&interrupted, 1).is_ok();
-            let bench = match Bench::open(&interrupted.after_power_cut(Some(Rng(stop))), 1) {
+            let bench = match Bench::open(&interrupted.if_power_cut(Some(Rng(stop))), 1) {
                 Ok(bench) => bench,
                 Err(error) => panic!("seed {seed}, interrupted at {stop}: {error:?}"),
             };
@@ -371,23 +372,23 @@ fn a_power_failure_during_recovery_can_be_recovered() {
 #[test]
 fn a_log_that_was_opened_without_a_sync_loses_no_durable_data() {
     for seed in 0..14 {
-        let first = SimDisk::new();
+        let first = SimDisk::with_holes();
         let mut model = run_until_failure(&first, seed, 25).after;
-        let bench = Bench::open_with(&first.after_kill(), seed, options_for(seed)).expect("the log is intact");
+        let bench = Bench::open_with(&first.if_killed(), seed, options_for(seed)).expect("the log is intact");
         for _ in 0..6 {
             let run = run_of(model.end, 2, model.last_epoch(), model.end, 400);
             model.append(run.clone());
             bench.append(run).expect("the disk works");
         }
-        let (killed, durable_end) = (bench.disk.after_kill(), bench.log.state().durable_end);
+        let (killed, durable_end) = (bench.disk.if_killed(), bench.log.state().durable_end);
         for stop in 1.. {
-            let disk = killed.after_kill();
+            let disk = killed.if_killed();
             disk.stop_at(Some(stop));
             let mut permitted = Permitted { before: model.clone(), after: model.clone(), durable_end };
             let opened = Bench::open_unsynced(&disk, seed, options_for(seed)).ok();
             let has_ended = opened.is_some_and(|bench| permitted.follow(&bench, &mut Rng(seed + 99), 8));
             let what = format!("seed {seed}, power failure at operation {stop}");
-            let bench = Bench::open(&disk.after_power_cut(Some(Rng(stop))), 1).expect(&what);
+            let bench = Bench::open(&disk.if_power_cut(Some(Rng(stop))), 1).expect(&what);
             let fine = permitted.holds(&bench, &permitted.before) || permitted.holds(&bench, &permitted.after);
             assert!(fine, "{what}: {:?}, durable up to {}", bench.log.state(), permitted.durable_end);
             if has_ended {
@@ -401,24 +402,24 @@ fn a_log_that_was_opened_without_a_sync_loses_no_durable_data() {
 fn deleting_a_log_is_atomic() {
     use chronik_base::wal::{OpenMode, OpenOptions, WalEngine};
     for stop in 1..60 {
-        let disk = SimDisk::new();
+        let disk = SimDisk::with_holes();
         let bench = Bench::open(&disk, stop).expect("an empty disk is usable");
         let runs = bench.fill(12);
         bench.sync().expect("the disk works");
         disk.stop_at(Some(disk.operations() + stop));
-        let deleted = bench.threads.drive(bench.engine.delete(crate::sim::bench::LOG)).is_ok();
+        let deleted = bench.threads.drive(bench.engine.delete(crate::bench::LOG)).is_ok();
         bench.threads.settle();
         for left in [None, Some(Rng(stop))] {
-            let disk = disk.after_power_cut(left);
+            let disk = disk.if_power_cut(left);
             let how = OpenOptions { mode: OpenMode::Existing, segment_bytes: 2000 };
-            let threads = crate::sim::SimThreads::new(stop);
+            let threads = chronik_kit::threads::SimThreads::new(stop);
             let engine = chronik_storage_segment::SegmentEngine::over(
                 std::sync::Arc::new(disk.clone()),
                 std::sync::Arc::new(threads.clone()),
                 options(),
             )
             .expect("the disk works");
-            match threads.drive(engine.open(crate::sim::bench::LOG, how)) {
+            match threads.drive(engine.open(crate::bench::LOG, how)) {
                 Ok(wal) => {
                     assert!(!deleted, "a deleted log must not exist");
                     assert_eq!(
@@ -438,7 +439,7 @@ fn deleting_a_log_is_atomic() {
 
 #[test]
 fn a_sync_does_not_cover_runs_that_replaced_truncated_ones() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     for base in 0..10 {
         bench.append(run_of(base, 1, 0, 0, 50)).expect("the disk works");
@@ -454,17 +455,17 @@ fn a_sync_does_not_cover_runs_that_replaced_truncated_ones() {
     let first = Pending::start(|done| bench.log.wal.sync(Offset(10), done));
     bench.threads.drive(first).expect("the disk works");
     let durable_end = bench.log.state().durable_end;
-    let found = Bench::open(&disk.after_power_cut(None), 1).expect("the log is intact");
+    let found = Bench::open(&disk.if_power_cut(None), 1).expect("the log is intact");
     assert!(found.log.state().end >= durable_end, "{:?} after {durable_end}", found.log.state());
     bench.sync().expect("the disk works");
-    let found = Bench::open(&disk.after_power_cut(None), 1).expect("the log is intact");
+    let found = Bench::open(&disk.if_power_cut(None), 1).expect("the log is intact");
     assert_eq!(found.log.state().end, Offset(10));
     assert_eq!(found.read_from(Offset(4)).0.len(), 6 * 60);
 }
 
 #[test]
 fn a_write_does_not_cover_runs_that_replaced_truncated_ones() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     bench.append(run_of(0, 4, 0, 0, 50)).expect("the disk works");
     let ordered = bench.log.order(run_of(4, 10, 0, 0, 50)).expect("there is space");
@@ -496,7 +497,7 @@ fn a_write_does_not_cover_runs_that_replaced_truncated_ones() {
 
 #[test]
 fn reads_that_must_wait_run_on_a_thread() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     let runs = bench.fill(40);
     disk.set_nothing_cached(true);
@@ -509,7 +510,7 @@ fn reads_that_must_wait_run_on_a_thread() {
 #[test]
 fn a_read_during_a_truncation_returns_the_old_or_the_new_data() {
     for at in 0..6 {
-        let disk = SimDisk::new();
+        let disk = SimDisk::with_holes();
         let bench = Bench::open(&disk, at).expect("an empty disk is usable");
         for base in 0..30 {
             bench.append(run_of(base, 1, 0, 0, 100)).expect("the disk works");

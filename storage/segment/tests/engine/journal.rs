@@ -1,12 +1,14 @@
 //! The journal, which makes small rounds of several logs durable together. Durable data must survive power failures and
 //! failed operations at any point, and truncations, resets and deletions in between.
 
-use crate::sim::bench::{bytes_of, options, options_for};
-use crate::sim::{Kind, Rng, SimDisk, SimThreads};
+use crate::bench::{bytes_of, options, options_for};
 use chronik_base::ids::{LogId, Offset, TopicId};
 use chronik_base::pending::Pending;
+use chronik_base::rng::Rng;
 use chronik_base::wal::{OpenMode, OpenOptions, ReadRange, Run, Wal, WalEngine, WalError};
 use chronik_conformance::wal::run_of;
+use chronik_kit::disk::{Kind, SimDisk};
+use chronik_kit::threads::SimThreads;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::io::ErrorKind;
 use std::path::Path;
@@ -25,7 +27,7 @@ fn id(partition: i32) -> LogId {
 
 /// A disk with a journal that was created but never used.
 fn disk_with_journal() -> SimDisk {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     for name in JOURNAL {
         disk.put_file(Path::new(name), vec![0; JOURNAL_BYTES as usize]);
     }
@@ -235,16 +237,16 @@ fn durable_data_survives_power_failures_at_any_operation() {
         through_the_journal += JOURNAL.iter().filter(|name| used(name)).count();
         for pieces in [None, Some(Rng(seed))] {
             let what = format!("seed {seed}, power failure at operation {}", cut_at - began);
-            let left = disk.after_power_cut(pieces);
+            let left = disk.if_power_cut(pieces);
             // A second power failure may happen during the replay of the journal.
             for again in [5, 20, 60] {
-                let trying = left.after_kill();
+                let trying = left.if_killed();
                 trying.stop_at(Some(again));
                 let threads = SimThreads::new(seed);
                 let mut options = options();
                 options.sync.journal_bytes = JOURNAL_BYTES;
                 drop(SegmentEngine::over(Arc::new(trying.clone()), Arc::new(threads), options));
-                sim.check(&trying.after_power_cut(Some(Rng(again))), &format!("{what}, and a second one at {again}"));
+                sim.check(&trying.if_power_cut(Some(Rng(again))), &format!("{what}, and a second one at {again}"));
             }
             sim.check(&left, &what);
         }
@@ -270,7 +272,7 @@ fn failed_operations_lose_no_durable_data() {
             while sim.threads.step() {}
             disk.fail(kind, None);
             let what = format!("seed {seed}, after {kind:?} failed");
-            sim.check(&disk.after_power_cut(None), &what);
+            sim.check(&disk.if_power_cut(None), &what);
             // Failed logs are opened again in the same process and continue with the data that is found.
             for log in 0..sim.logs.len() {
                 let again = open(&sim.engine, &sim.threads, log as i32, OpenMode::Existing);
@@ -302,11 +304,11 @@ fn one_sync_covers_many_logs_and_a_clean_shutdown_leaves_an_empty_journal() {
         1,
         "the names of the files are durable and the rounds are small, so one sync must suffice"
     );
-    sim.check(&disk.after_power_cut(None), "before the logs' own files are synced");
+    sim.check(&disk.if_power_cut(None), "before the logs' own files are synced");
 
     sim.threads.drive(sim.engine.close()).expect("the disk works");
-    let (cut, threads) = (disk.after_power_cut(None), SimThreads::new(2));
-    sim.check(&cut.after_kill(), "after the logs' own files are synced");
+    let (cut, threads) = (disk.if_power_cut(None), SimThreads::new(2));
+    sim.check(&cut.if_killed(), "after the logs' own files are synced");
     let writes = cut.count(Kind::Write);
     drop(start(&cut, &threads));
     assert_eq!(cut.count(Kind::Write), writes, "there must be nothing to replay");
@@ -340,7 +342,7 @@ fn the_next_sync_is_delayed_only_after_many_logs_shared_one() {
 #[test]
 fn the_journal_is_created_after_many_concurrent_small_syncs_if_there_is_space() {
     for (capacity, made) in [(None, true), (Some(20 * JOURNAL_BYTES), false)] {
-        let disk = SimDisk::new();
+        let disk = SimDisk::with_holes();
         disk.set_capacity(capacity);
         let mut sim = Simulation::new(&disk, 1);
         for _ in 0..100 {
@@ -375,7 +377,7 @@ fn bytes_of_a_pending_truncation_are_not_added_after_the_void_entry() {
     let keep = sim.logs[0].runs[3].next_offset;
     let wal = sim.logs[0].wal.clone();
     sim.threads.drive(Pending::start(move |done| wal.truncate_suffix(keep, done))).expect("the disk works");
-    let (cut, threads) = (disk.after_power_cut(None), SimThreads::new(2));
+    let (cut, threads) = (disk.if_power_cut(None), SimThreads::new(2));
     let again = open(&start(&cut, &threads), &threads, 0, OpenMode::Existing);
     assert_eq!(again.state().end, keep, "truncated data must not come back");
 }
@@ -432,7 +434,7 @@ fn check_truncation_before_sync(seed: u64, has_begun: bool) {
     (2..4).for_each(|base| append(&cut, base, 1));
     sync(&cut);
     assert_eq!(cut.state().durable_end, Offset(4));
-    let (after, threads) = (disk.after_power_cut(None), SimThreads::new(2));
+    let (after, threads) = (disk.if_power_cut(None), SimThreads::new(2));
     let again = open(&start(&after, &threads), &threads, 0, OpenMode::Existing);
     assert_eq!(again.state().end, Offset(4));
     let last = ReadRange { from: Offset(3), upto: Offset(4), max_bytes: 1 << 20, min_one: true };
@@ -469,5 +471,5 @@ fn a_batch_whose_sync_failed_is_not_replayed_over_newer_runs() {
     sim.threads.drive(ordered).expect("the disk works");
     sim.logs[0].runs.push(run);
     sim.sync(&[0]).expect("the disk works");
-    sim.check(&disk.after_kill(), "the failed batch must not be replayed");
+    sim.check(&disk.if_killed(), "the failed batch must not be replayed");
 }

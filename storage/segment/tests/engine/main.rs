@@ -1,5 +1,6 @@
 //! Tests of the segment engine. They are one program, because each test program takes seconds to build.
 
+mod bench;
 mod bounds;
 mod conformance;
 mod faults;
@@ -14,7 +15,6 @@ mod journal;
 mod portable;
 mod set_aside;
 mod shortages;
-mod sim;
 mod sim_conformance;
 mod tables;
 mod torn;

@@ -1,12 +1,12 @@
 //! Temporary shortages of a disk or the system (descriptors, memory, space, quotas) do not fail a log. Only a write or
 //! sync with an unknown outcome does. The log is then opened again and contains all durable data.
 
-use crate::sim::bench::{Bench, LOG, bytes_of, options};
-use crate::sim::{Kind, SimDisk};
+use crate::bench::{Bench, LOG, bytes_of, options};
 use chronik_base::ids::{LogId, Offset};
 use chronik_base::pending::Pending;
 use chronik_base::wal::{EngineError, OpenMode, OpenOptions, WalEngine, WalError};
 use chronik_conformance::wal::{Log, run_of};
+use chronik_kit::disk::{Kind, SimDisk};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
 use std::io::ErrorKind;
@@ -38,7 +38,7 @@ fn a_log_continues_after_every_temporary_shortage() {
     for error in SHORTAGES {
         for kind in [Kind::Open, Kind::Create, Kind::Read, Kind::Write, Kind::SetLen, Kind::Rename, Kind::Remove] {
             let what = format!("error {error} of {kind:?}");
-            let disk = SimDisk::new();
+            let disk = SimDisk::with_holes();
             let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
             let mut runs = bench.fill(30);
             let next = |runs: &Vec<chronik_base::wal::Run>| runs.last().map_or(0, |run| run.next_offset.0);
@@ -89,7 +89,7 @@ fn a_log_continues_after_every_temporary_shortage() {
             assert!(reset.is_ok(), "{what}: {reset:?}");
             bench.append(run_of(70, 1, 0, 0, 100)).expect("the log accepts appends");
             bench.sync().expect("the disk works");
-            let found = Bench::open(&disk.after_power_cut(None), 1).expect("the log is intact");
+            let found = Bench::open(&disk.if_power_cut(None), 1).expect("the log is intact");
             assert_eq!((found.log.state().start, found.log.state().end), (Offset(70), Offset(71)), "{what}");
         }
     }
@@ -133,7 +133,7 @@ fn more_logs_than_descriptors_take_turns() {
 #[test]
 fn after_a_sync_fails_on_a_full_disk_the_log_is_readable_and_reopens_when_there_is_space() {
     for error in [ErrorKind::StorageFull, ErrorKind::QuotaExceeded] {
-        let disk = SimDisk::new();
+        let disk = SimDisk::with_holes();
         let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
         let mut runs = bench.fill(5);
         bench.sync().expect("the disk works");
@@ -155,14 +155,14 @@ fn after_a_sync_fails_on_a_full_disk_the_log_is_readable_and_reopens_when_there_
         let again = Log { wal: bench.threads.drive(bench.engine.open(LOG, EXISTING)).expect("there is space") };
         // No data is lost: the data that the device did not store was still in the page cache and was written again.
         assert_eq!(again.state().durable_end, Offset(end + 3));
-        let found = Bench::open(&disk.after_power_cut(None), 1).expect("the log is intact");
+        let found = Bench::open(&disk.if_power_cut(None), 1).expect("the log is intact");
         assert!(found.read_from(Offset(0)).0 == bytes_of(&runs));
     }
 }
 
 #[test]
 fn a_replacement_leaves_the_space_for_appends_that_wait_to_be_written() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let options = SegmentOptions { free_bytes_min: 0, ..options() };
     let bench = Bench::open_with(&disk, 1, options).expect("an empty disk is usable");
     let runs = bench.fill(30);
@@ -203,26 +203,26 @@ fn fail_a_sync(disk: &SimDisk, as_well: Option<Kind>) -> Offset {
 #[test]
 fn the_next_process_does_not_trust_the_page_cache_for_a_failed_log() {
     for kind in [None, Some(Kind::Create), Some(Kind::Open), Some(Kind::Write)] {
-        let disk = SimDisk::new();
+        let disk = SimDisk::with_holes();
         let end = fail_a_sync(&disk, kind);
         // The page cache survives the process and contains data that the device never stored.
-        let killed = disk.after_kill();
+        let killed = disk.if_killed();
         let durable_end = Bench::open(&killed, 2).expect("the disk works again").log.state().durable_end;
         assert_eq!(durable_end, end, "the data must be written again");
-        let found = Bench::open(&killed.after_power_cut(None), 3).expect("the log is intact");
+        let found = Bench::open(&killed.if_power_cut(None), 3).expect("the log is intact");
         assert_eq!(found.log.state().end, durable_end, "{kind:?} failed, too");
     }
 }
 
 #[test]
 fn a_log_that_could_not_be_opened_is_not_trusted_at_the_next_attempt() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     let other = LogId { partition: 1, ..LOG };
     let how = OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 2000 };
     let log = Log { wal: bench.threads.drive(bench.engine.open(other, how)).expect("the disk works") };
     bench.threads.drive(log.append(run_of(0, 1, 0, 0, 100)));
-    let killed = disk.after_kill();
+    let killed = disk.if_killed();
     let after = Bench::open(&killed, 2).expect("the disk works");
     killed.fail(Kind::SyncData, Some(ErrorKind::Other));
     assert!(
@@ -232,32 +232,32 @@ fn a_log_that_could_not_be_opened_is_not_trusted_at_the_next_attempt() {
     killed.fail(Kind::SyncData, None);
     let log = after.threads.drive(after.engine.open(other, EXISTING)).expect("the disk works again");
     let durable_end = log.state().durable_end;
-    let found = Bench::open(&killed.after_power_cut(None), 3).expect("the log is intact");
+    let found = Bench::open(&killed.if_power_cut(None), 3).expect("the log is intact");
     let log = found.threads.drive(found.engine.open(other, EXISTING)).expect("the log is intact");
     assert_eq!(log.state().end, durable_end);
 }
 
 #[test]
 fn a_log_that_could_not_be_opened_is_not_trusted_by_the_next_process() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     let end = bench.fill(5).last().expect("there are runs").next_offset;
-    let killed = disk.after_kill();
+    let killed = disk.if_killed();
     killed.fail(Kind::SyncData, Some(ErrorKind::Other));
     assert!(Bench::open(&killed, 2).is_err(), "its tail cannot be synced, so opening must fail");
-    let killed = killed.after_kill();
+    let killed = killed.if_killed();
     let durable_end = Bench::open(&killed, 3).expect("the disk works again").log.state().durable_end;
     assert_eq!(durable_end, end, "the data must be written again");
-    let found = Bench::open(&killed.after_power_cut(None), 4).expect("the log is intact");
+    let found = Bench::open(&killed.if_power_cut(None), 4).expect("the log is intact");
     assert_eq!(found.log.state().end, durable_end);
 }
 
 #[test]
 fn a_log_that_is_opened_without_a_sync_reports_only_durable_data_until_it_has_written_the_rest_again() {
     for (format, asks) in [(1, false), (1, true), (2, false), (2, true)] {
-        let disk = SimDisk::new();
+        let disk = SimDisk::with_holes();
         let end = fail_a_sync(&disk, None);
-        let killed = disk.after_kill();
+        let killed = disk.if_killed();
         let syncs = killed.count(Kind::SyncData);
         let options = SegmentOptions { format, table_from_bytes: 1, ..options() };
         let bench = Bench::open_unsynced(&killed, 2, options).expect("the disk works again");
@@ -272,19 +272,19 @@ fn a_log_that_is_opened_without_a_sync_reports_only_durable_data_until_it_has_wr
         }
         let state = bench.log.state();
         assert_eq!(state.durable_end, state.end, "a sync was requested: {asks}");
-        let found = Bench::open(&killed.after_power_cut(None), 3).expect("the log is intact");
+        let found = Bench::open(&killed.if_power_cut(None), 3).expect("the log is intact");
         assert_eq!(found.log.state().end, state.end, "a sync was requested: {asks}");
     }
 }
 
 #[test]
 fn unsynced_data_that_has_changed_since_its_check_fails_the_log() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let end = fail_a_sync(&disk, None);
-    let killed = disk.after_kill();
+    let killed = disk.if_killed();
     let bench = Bench::open_unsynced(&killed, 2, options()).expect("the disk works again");
     // The kernel evicts the page that it could not write, and reads the older one from the device.
-    let name = crate::sim::bench::path("00000000000000000000.log");
+    let name = crate::bench::path("00000000000000000000.log");
     let mut bytes = killed.file(&name).expect("the segment was written");
     *bytes.last_mut().expect("a run") ^= 1;
     killed.put_file(&name, bytes);

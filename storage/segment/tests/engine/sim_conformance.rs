@@ -1,8 +1,9 @@
 //! Conformance tests of the segment engine on a simulated disk that can lose power.
 
-use crate::sim::{Rng, SimDisk};
+use chronik_base::rng::Rng;
 use chronik_base::wal::WalEngine;
 use chronik_conformance::wal::Store;
+use chronik_kit::disk::SimDisk;
 use chronik_storage_segment::threads::ThreadPools;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ impl Simulated {
             table_from_bytes: 50,
             ..SegmentOptions::default()
         };
-        Self { disk: SimDisk::new(), options }
+        Self { disk: SimDisk::with_holes(), options }
     }
 
     /// All syncs that are small enough use the journal.
@@ -49,12 +50,12 @@ impl Store for Simulated {
     }
 
     fn after_kill(&self) -> Option<Box<dyn Store>> {
-        self.on(self.disk.after_kill())
+        self.on(self.disk.if_killed())
     }
 
     fn after_power_cut(&self) -> Option<Box<dyn Store>> {
         let seed = self.disk.operations();
-        self.on(self.disk.after_power_cut(if seed.is_multiple_of(2) { None } else { Some(Rng(seed)) }))
+        self.on(self.disk.if_power_cut(if seed.is_multiple_of(2) { None } else { Some(Rng(seed)) }))
     }
 }
 

@@ -1,10 +1,11 @@
 //! Format 2: extents with tables. The random tests of `faults` and `journal`, and the conformance suite, cover it as well.
 
-use crate::sim::bench::{Bench, bytes_of, options, path};
-use crate::sim::{Rng, SimDisk};
+use crate::bench::{Bench, bytes_of, options, path};
 use chronik_base::ids::Offset;
+use chronik_base::rng::Rng;
 use chronik_base::wal::{EngineError, Run};
 use chronik_conformance::wal::run_of;
+use chronik_kit::disk::SimDisk;
 use chronik_storage_segment::SegmentOptions;
 
 const SEGMENT: &str = "00000000000000000000.log";
@@ -57,7 +58,7 @@ fn is_marked(disk: &SimDisk) -> bool {
 
 #[test]
 fn a_log_stays_in_format_1_until_it_is_allowed_and_has_medium_runs() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = open(&disk, 1).expect("an empty disk is usable");
     let mut runs = Vec::new();
     let mut write = |sizes: &[usize]| {
@@ -109,14 +110,14 @@ fn until_the_power_fails(disk: &SimDisk) -> (Vec<Run>, Offset, Option<()>) {
 fn a_power_failure_at_any_operation_keeps_durable_runs_and_the_mark() {
     for with_journal in [false, true] {
         for stop in 1.. {
-            let disk = SimDisk::new();
+            let disk = SimDisk::with_holes();
             for name in ["journal-0", "journal-1"].iter().filter(|_| with_journal) {
                 disk.put_file(name.as_ref(), vec![0; 256 << 10]);
             }
             disk.stop_at(Some(stop));
             let (mut runs, durable_end, ended) = until_the_power_fails(&disk);
             let what = format!("power failure at operation {stop}, journal: {with_journal}");
-            let left = disk.after_power_cut(Some(Rng(stop)));
+            let left = disk.if_power_cut(Some(Rng(stop)));
             assert!(is_marked(&left) || !has_tables(&left), "{what}: an earlier release would truncate the log");
             let bench = open(&left, 2).expect(&what);
             let end = bench.log.state().end;
@@ -124,7 +125,7 @@ fn a_power_failure_at_any_operation_keeps_durable_runs_and_the_mark() {
             runs.truncate(end.0 as usize);
             // Slots of lost runs must not come back behind new runs.
             runs.extend(append(&bench, &[MEDIUM + 1]));
-            let again = open(&left.after_kill(), 2).expect(&what);
+            let again = open(&left.if_killed(), 2).expect(&what);
             assert!(again.read_from(Offset(0)).0 == bytes_of(&runs), "{what}");
             if ended.is_some() {
                 assert!(has_tables(&disk));
@@ -136,7 +137,7 @@ fn a_power_failure_at_any_operation_keeps_durable_runs_and_the_mark() {
 
 #[test]
 fn the_journal_does_not_erase_slots_that_were_filled_later() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     ["journal-0", "journal-1"].iter().for_each(|name| disk.put_file(name.as_ref(), vec![0; 256 << 10]));
     let (bench, mut runs, _) = prepared(&disk);
     // The second round is in the journal. The third is too large for it.
@@ -144,20 +145,20 @@ fn the_journal_does_not_erase_slots_that_were_filled_later() {
         runs.extend(append(&bench, sizes));
         bench.sync().expect("the disk works");
     }
-    let again = open(&disk.after_power_cut(None), 2).expect("the log is intact");
+    let again = open(&disk.if_power_cut(None), 2).expect("the log is intact");
     assert!(again.read_from(Offset(0)).0 == bytes_of(&runs));
 }
 
 #[test]
 fn a_truncation_inside_a_table_frees_its_slots() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let (bench, mut runs, table) = prepared(&disk);
     for _ in 0..8 {
         runs.extend(append(&bench, &[MEDIUM]));
         bench.sync().expect("the disk works");
     }
     bench.truncate_suffix(3).expect("the disk works");
-    let left = disk.after_power_cut(None);
+    let left = disk.if_power_cut(None);
     assert_eq!(segment(&left).len(), table + TABLE + 2 * MEDIUM);
     assert!(segment(&left)[table + 2 * SLOT..table + TABLE].iter().all(|byte| *byte == 0));
     assert!(open(&left, 2).expect("the log is intact").read_from(Offset(0)).0 == bytes_of(&runs[..3]));
@@ -165,13 +166,13 @@ fn a_truncation_inside_a_table_frees_its_slots() {
 
 #[test]
 fn slots_whose_payloads_were_lost_are_cleared_behind_an_index() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let (bench, _, table) = prepared(&disk);
     append(&bench, &[MEDIUM]);
     bench.close().expect("the disk works");
     let closed = segment(&disk);
     append(&open(&disk, 2).expect("the log is intact"), &[MEDIUM; 3]);
-    let left = disk.after_kill();
+    let left = disk.if_killed();
     left.put_file(&path(SEGMENT), segment(&disk)[..table + TABLE + MEDIUM].to_vec());
     assert_eq!(open(&left, 2).expect("a torn tail is repaired").log.state().end, Offset(2));
     assert!(segment(&left) == closed);
@@ -179,7 +180,7 @@ fn slots_whose_payloads_were_lost_are_cleared_behind_an_index() {
 
 #[test]
 fn damage_in_durable_slots_or_payloads_is_reported_and_not_truncated() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let (bench, mut runs, table) = prepared(&disk);
     runs.extend(append(&bench, &[MEDIUM; 2]));
     bench.sync().expect("the disk works");
@@ -194,7 +195,7 @@ fn damage_in_durable_slots_or_payloads_is_reported_and_not_truncated() {
     let shortened =
         (table + TABLE..sound.len()).map(|at| (format!("cut at {at}"), sound[..at].to_vec(), is_durable(at)));
     for (what, bytes, is_durable) in flipped.chain(shortened) {
-        let damaged = disk.after_kill();
+        let damaged = disk.if_killed();
         damaged.put_file(&path(SEGMENT), bytes);
         match open(&damaged, 2) {
             Err(error) => assert!(is_durable && matches!(error, EngineError::Corrupt { .. }), "{what}: {error:?}"),

@@ -1,9 +1,9 @@
 //! Incomplete data at the end of a log after a crash, and damaged data inside a log.
 
-use crate::sim::SimDisk;
-use crate::sim::bench::{Bench, bytes_of, path};
+use crate::bench::{Bench, bytes_of, path};
 use chronik_base::ids::Offset;
 use chronik_base::wal::{EngineError, WalError};
+use chronik_kit::disk::SimDisk;
 use std::path::Path;
 
 const SEGMENT: &str = "00000000000000000000.log";
@@ -13,7 +13,7 @@ const HEADER_BYTES: usize = 64;
 
 #[test]
 fn a_tail_cut_at_any_byte_is_truncated_to_complete_runs() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     let runs = bench.fill(9);
     let whole = disk.file(&path(SEGMENT)).expect("the segment was written");
@@ -35,7 +35,7 @@ fn a_tail_cut_at_any_byte_is_truncated_to_complete_runs() {
         for left in [whole[..cut].to_vec(), zeros, rubbish] {
             // A header ends with zeros, so some cuts remove nothing from a file that is filled with zeros.
             let kept = ends.iter().filter(|&&end| left.len() >= end && left[..end] == whole[..end]).count();
-            let disk = SimDisk::new();
+            let disk = SimDisk::with_holes();
             disk.put_file(&path(SEGMENT), left);
             let first = Bench::open(&disk, 2).expect("a torn tail is repaired");
             let end = runs[..kept].last().map_or(Offset(0), |run| run.next_offset);
@@ -43,7 +43,7 @@ fn a_tail_cut_at_any_byte_is_truncated_to_complete_runs() {
             let (bytes, _, error) = first.read_from(Offset(0));
             assert!(error.is_none() && bytes == bytes_of(&runs[..kept]), "cut at {cut}");
 
-            let repaired = disk.after_power_cut(None);
+            let repaired = disk.if_power_cut(None);
             let second = Bench::open(&repaired, 3).expect("a repaired log can be opened");
             assert_eq!(second.log.state(), first.log.state(), "a second repair must change nothing, cut at {cut}");
             assert_eq!(repaired.file(&path(SEGMENT)), disk.file(&path(SEGMENT)));
@@ -73,7 +73,7 @@ fn check_no_wrong_data(disk: &SimDisk, what: &str, whole: &[u8], may_lose: bool)
 fn flip_every_byte(disk: &SimDisk, name: &Path, may_lose: bool, whole: &[u8]) {
     let sound = disk.file(name).expect("the file is there");
     for at in 0..sound.len() {
-        let damaged = disk.after_kill();
+        let damaged = disk.if_killed();
         let mut bytes = sound.clone();
         bytes[at] ^= 1 << (at % 8);
         damaged.put_file(name, bytes);
@@ -83,7 +83,7 @@ fn flip_every_byte(disk: &SimDisk, name: &Path, may_lose: bool, whole: &[u8]) {
 
 #[test]
 fn flipped_bits_in_a_closed_log_are_detected() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     let runs = bench.fill(24);
     bench.truncate_prefix(1).expect("the disk works");
@@ -101,17 +101,17 @@ fn flipped_bits_in_a_closed_log_are_detected() {
 
 #[test]
 fn damage_in_durable_data_is_reported_and_not_truncated() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     let mut runs = bench.fill(4);
     bench.sync().expect("the disk works");
     let durable = disk.file(&path(SEGMENT)).expect("the segment was written").len();
     runs.extend(bench.fill(2));
     // The process was killed, so no index covers the segment, and opening reads all of it.
-    let killed = disk.after_kill();
+    let killed = disk.if_killed();
     let sound = killed.file(&path(SEGMENT)).expect("the segment was written");
     for at in 0..sound.len() {
-        let damaged = killed.after_kill();
+        let damaged = killed.if_killed();
         let mut bytes = sound.clone();
         bytes[at] ^= 0x10;
         damaged.put_file(&path(SEGMENT), bytes);
@@ -129,7 +129,7 @@ fn damage_in_durable_data_is_reported_and_not_truncated() {
 
 #[test]
 fn a_missing_segment_is_detected() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     bench.fill(30);
     bench.close().expect("the disk works");
@@ -137,7 +137,7 @@ fn a_missing_segment_is_detected() {
         disk.files().into_iter().filter(|name| name.extension().is_some_and(|kind| kind == "log")).collect();
     assert!(segments.len() > 3);
     for gone in &segments[1..segments.len() - 1] {
-        let left = SimDisk::new();
+        let left = SimDisk::with_holes();
         for name in disk.files().into_iter().filter(|name| name.with_extension("log") != *gone) {
             left.put_file(&name, disk.file(&name).expect("it was listed"));
         }
@@ -148,7 +148,7 @@ fn a_missing_segment_is_detected() {
 
 #[test]
 fn damage_in_a_segment_and_its_index_is_reported() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     bench.fill(24);
     bench.close().expect("the disk works");
@@ -169,14 +169,14 @@ fn damage_in_a_segment_and_its_index_is_reported() {
 
 #[test]
 fn an_index_without_its_segment_reveals_the_missing_segment() {
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     bench.fill(9);
     bench.sync().expect("the disk works");
     bench.close().expect("the disk works");
     let index = Path::new(SEGMENT).with_extension("index");
     let index = path(index.to_str().expect("a name"));
-    let left = SimDisk::new();
+    let left = SimDisk::with_holes();
     left.put_file(&index, disk.file(&index).expect("a log that was closed cleanly has an index"));
     match Bench::open(&left, 2) {
         Err(EngineError::Corrupt { what, .. }) => assert!(what.contains("is missing"), "{what}"),
@@ -187,14 +187,14 @@ fn an_index_without_its_segment_reveals_the_missing_segment() {
 /// Changes a field in the second header of a log with three runs and an index. The header's checksum is valid.
 fn check_changed_second_header(change: impl FnOnce(&mut chronik_storage_segment::frame::FrameHeader)) {
     use chronik_storage_segment::frame::{FrameHeader, salt};
-    let disk = SimDisk::new();
+    let disk = SimDisk::with_holes();
     let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
     let runs = bench.fill(3);
     bench.sync().expect("the disk works");
     bench.close().expect("the disk works");
     let mut bytes = disk.file(&path(SEGMENT)).expect("the segment was written");
     let second = HEADER_BYTES + runs[0].bytes.len();
-    let salt = salt(crate::sim::bench::LOG, Offset(0));
+    let salt = salt(crate::bench::LOG, Offset(0));
     let mut header = FrameHeader::decode(&bytes[second..], salt).expect("the log is intact");
     change(&mut header);
     bytes[second..second + HEADER_BYTES].copy_from_slice(&header.encode(salt));

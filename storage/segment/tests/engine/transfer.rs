@@ -1,11 +1,12 @@
 //! Sealed segments that go from one log to another as files.
 
-use crate::sim::bench::{Bench, bytes_of, options, path};
-use crate::sim::{Rng, SimDisk};
+use crate::bench::{Bench, bytes_of, options, path};
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
+use chronik_base::rng::Rng;
 use chronik_base::wal::{FileInfo, Run, Segmented, WalError};
 use chronik_conformance::wal::run_of;
+use chronik_kit::disk::SimDisk;
 use chronik_storage_segment::SegmentOptions;
 
 fn open(disk: &SimDisk, format: i16) -> Option<Bench> {
@@ -19,7 +20,7 @@ fn segmented(bench: &Bench) -> &dyn Segmented {
 
 /// A log with several sealed segments, its runs, and its second segment as a file.
 fn sender(format: i16) -> (Bench, Vec<Run>, FileInfo, Vec<u8>) {
-    let bench = open(&SimDisk::new(), format).expect("an empty disk is usable");
+    let bench = open(&SimDisk::with_holes(), format).expect("an empty disk is usable");
     let mut runs = bench.fill(3);
     bench.threads.settle();
     runs.extend(bench.fill(40));
@@ -53,7 +54,7 @@ fn a_power_failure_at_any_operation_leaves_the_log_with_the_whole_file_or_withou
         assert_eq!(bytes.windows(4).any(|magic| magic == b"cRn2"), format == 2);
         let (before, with_file) = (below(&runs, info.base).len(), below(&runs, info.end));
         for stop in 0.. {
-            let disk = SimDisk::new();
+            let disk = SimDisk::with_holes();
             let bench = open(&disk, 1).expect("an empty disk is usable");
             prepare(&bench, &runs, info).expect("the disk works");
             segmented(&bench).allow_format(format);
@@ -66,7 +67,7 @@ fn a_power_failure_at_any_operation_leaves_the_log_with_the_whole_file_or_withou
                 durable_end = bench.sync().ok()?;
                 Some(())
             });
-            for left in [disk.after_power_cut(None), disk.after_power_cut(Some(Rng(stop))), disk.after_kill()] {
+            for left in [disk.if_power_cut(None), disk.if_power_cut(Some(Rng(stop))), disk.if_killed()] {
                 let what = format!("format {format}, failure at operation {stop}");
                 let again = open(&left, 1).expect(&what);
                 let end = again.log.state().end;
@@ -89,7 +90,7 @@ fn a_power_failure_at_any_operation_leaves_the_log_with_the_whole_file_or_withou
 fn a_file_with_any_wrong_byte_or_length_is_refused() {
     for format in [1, 2] {
         let (_, runs, info, sound) = sender(format);
-        let bench = open(&SimDisk::new(), format).expect("an empty disk is usable");
+        let bench = open(&SimDisk::with_holes(), format).expect("an empty disk is usable");
         prepare(&bench, &runs, info).expect("the disk works");
         let (state, files) = (bench.log.state(), bench.disk.files());
         let flipped = (0..sound.len()).map(|at| {
@@ -113,7 +114,7 @@ fn a_file_with_any_wrong_byte_or_length_is_refused() {
 #[test]
 fn a_file_needs_its_format_and_a_durable_log_that_ends_at_its_base() {
     let (_, runs, info, bytes) = sender(2);
-    let bench = open(&SimDisk::new(), 1).expect("an empty disk is usable");
+    let bench = open(&SimDisk::with_holes(), 1).expect("an empty disk is usable");
     let refusal = || receive(&bench, info, &bytes).expect_err("it is refused");
     assert!(matches!(refusal(), WalError::Io(cause) if cause.to_string().contains("log format 2")));
     segmented(&bench).allow_format(2);

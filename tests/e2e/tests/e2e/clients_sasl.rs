@@ -3,10 +3,10 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use chronik_authority::Authority;
 use chronik_e2e::broker::{Broker, binary};
 use chronik_e2e::client::{self, Client, Output, is_missing};
 use chronik_e2e::dev::Dev;
+use chronik_kit::authority::Authority;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};

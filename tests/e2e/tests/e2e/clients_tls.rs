@@ -1,9 +1,9 @@
 //! Real clients with TLS: with and without certificates of their own, while the broker's certificate is replaced, and beside
 //! clients that never finish their handshake.
 
-use chronik_authority::{Authority, Files};
 use chronik_e2e::broker::Broker;
 use chronik_e2e::client::{self, Client};
+use chronik_kit::authority::{Authority, Files};
 use serde_json::Value;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;

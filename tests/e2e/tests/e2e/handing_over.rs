@@ -1,12 +1,12 @@
 //! Nodes that run but should not lead: other nodes take over their partitions, and leadership returns later.
 
-use chronik_authority::Authority;
 use chronik_e2e::broker::free_port;
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::relay::{Plane, Rule};
 use chronik_e2e::securing::restart_all;
 use chronik_e2e::workload::writer::Writer;
 use chronik_e2e::workload::{check, create_topic, leaders};
+use chronik_kit::authority::Authority;
 use std::time::Duration;
 
 /// The number of partitions that the node leads, according to the cluster's metadata.

@@ -4,7 +4,6 @@
 //! All data that it serves must be in a valid frame of these files. A second process must find the same as the first
 //! one. A log that was opened must accept records, and the third process must find them after the others.
 
-use crate::disk::{MemoryDisk, Turns};
 use crate::target::{Seen, Target, about};
 use bytes::Bytes;
 use chronik_core::crc32c;
@@ -13,6 +12,8 @@ use chronik_core::payload::Payload;
 use chronik_core::pending::Pending;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{LogState, OpenMode, OpenOptions, ReadRange, Run, Wal, WalEngine, WalError};
+use chronik_kit::disk::SimDisk;
+use chronik_kit::threads::SimThreads;
 use chronik_storage_segment::frame::{FrameHeader, HEADER_BYTES, salt};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,15 +93,23 @@ fn run(base: i64, records: i64, epoch: i32, bytes: usize) -> Run {
     }
 }
 
+/// A disk without faults, since the files' content is the fault here.
+fn empty_disk() -> SimDisk {
+    let disk = SimDisk::default();
+    // A longer file means that the engine has used an invalid number.
+    disk.set_file_bytes_max(1 << 20);
+    disk
+}
+
 /// A process that has started on a disk.
 struct Process {
-    threads: Turns,
+    threads: SimThreads,
     engine: SegmentEngine,
 }
 
 impl Process {
-    fn start(disk: &MemoryDisk) -> std::io::Result<Self> {
-        let threads = Turns::default();
+    fn start(disk: &SimDisk) -> std::io::Result<Self> {
+        let threads = SimThreads::default();
         let engine = SegmentEngine::over(Arc::new(disk.clone()), Arc::new(threads.clone()), options())?;
         Ok(Self { threads, engine })
     }
@@ -183,10 +192,10 @@ fn find(process: &Process, log: LogId) -> (Found, Option<Arc<dyn Wal>>) {
 }
 
 /// All valid frames in any of the files, with their positions and content.
-fn sound_frames(disk: &MemoryDisk) -> Frames {
+fn sound_frames(disk: &SimDisk) -> Frames {
     let salts: Vec<u32> = (0..2).flat_map(|partition| BASES.map(|base| salt(id(partition), Offset(base)))).collect();
     let mut sound = BTreeSet::new();
-    for (_, bytes) in disk.files() {
+    for bytes in disk.files().iter().filter_map(|path| disk.file(path)) {
         let mut next = 0;
         // A journal consists mostly of zeros, which are skipped quickly.
         while let Some(at) = bytes[next..].iter().position(|byte| *byte == b'c').map(|found| next + found) {
@@ -234,7 +243,7 @@ fn same(first: &Found, second: &Found) -> bool {
     }
 }
 
-fn examine(disk: &MemoryDisk) -> Result<Vec<(i32, Found)>, String> {
+fn examine(disk: &SimDisk) -> Result<Vec<(i32, Found)>, String> {
     let sound = sound_frames(disk);
     let mut all = Vec::new();
     let first = Process::start(disk).map_err(|why| why.to_string())?;
@@ -303,7 +312,7 @@ impl Target for LogFiles {
     }
 
     fn feed(&self, input: &[u8]) -> Seen {
-        let disk = MemoryDisk::new();
+        let disk = empty_disk();
         let names = names();
         let files = files(input);
         for (at, (number, bytes)) in files.iter().enumerate() {
@@ -316,7 +325,7 @@ impl Target for LogFiles {
                 // The journal's files are created with their full size.
                 bytes.resize(JOURNAL_BYTES as usize, 0);
             }
-            disk.put(&names[*number], bytes);
+            disk.put_file(&names[*number], bytes);
         }
         match examine(&disk) {
             Err(why) => Seen::refused(why, None),
@@ -418,10 +427,10 @@ fn mend_file(name: &Path, partition: i32, bytes: &mut [u8]) {
 
 /// The files that a killed process leaves, as an input.
 fn written(variant: u8) -> Vec<u8> {
-    let disk = MemoryDisk::new();
+    let disk = empty_disk();
     if variant & 4 != 0 {
         for name in &names()[..FIRST_LOG] {
-            disk.put(name, vec![0; JOURNAL_BYTES as usize]);
+            disk.put_file(name, vec![0; JOURNAL_BYTES as usize]);
         }
     }
     let write_variant = || -> Result<(), String> {
@@ -459,7 +468,8 @@ fn written(variant: u8) -> Vec<u8> {
         panic!("undamaged variant {variant} fails: {why}");
     }
     let mut input = Vec::new();
-    for (path, mut bytes) in disk.files() {
+    for path in disk.files() {
+        let mut bytes = disk.file(&path).expect("it was listed");
         let Some(number) = names().iter().position(|name| *name == path) else { continue };
         if number < FIRST_LOG {
             let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);

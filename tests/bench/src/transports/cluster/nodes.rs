@@ -55,7 +55,7 @@ impl Nodes {
     ) -> Result<Self, BrokerError> {
         let home = broker::directory(parent)?;
         let node = |id: &i32| -> Result<Node, BrokerError> {
-            let port = || chronik_ports::free_port().ok_or(BrokerError::NoPort);
+            let port = || chronik_kit::ports::free_port().ok_or(BrokerError::NoPort);
             Ok(Node { id: *id, kafka: port()?, raft: port()?, replication: port()?, admin: port()?, process: None })
         };
         let nodes = ids.iter().map(node).collect::<Result<_, _>>()?;

@@ -6,7 +6,7 @@
 //! **Failed syncs** are reported once, as by a kernel: the data that was not written is still visible and counts as written.
 //! Only data that is written again reaches the device with a later sync.
 
-use crate::rng::Rng;
+use chronik_base::rng::Rng;
 use std::sync::Arc;
 
 /// The bytes that a write has replaced.
@@ -52,8 +52,19 @@ pub(super) struct Inode {
     open: Arc<()>,
 }
 
+/// Tests run unoptimised. There `Vec::resize` and iterators take a step for each byte, so slices are copied and compared.
+static ZEROS: [u8; 4096] = [0; 4096];
+
+fn resize(bytes: &mut Vec<u8>, to: usize) {
+    bytes.truncate(to);
+    bytes.reserve(to - bytes.len());
+    while bytes.len() < to {
+        bytes.extend_from_slice(&ZEROS[..ZEROS.len().min(to - bytes.len())]);
+    }
+}
+
 fn write_over(bytes: &mut Vec<u8>, at: usize, new: &[u8]) {
-    bytes.resize(bytes.len().max(at + new.len()), 0);
+    resize(bytes, bytes.len().max(at + new.len()));
     bytes[at..at + new.len()].copy_from_slice(new);
 }
 
@@ -61,7 +72,7 @@ impl Change {
     fn apply(&self, bytes: &mut Vec<u8>) {
         match self {
             Change::Write { at, bytes: new } => write_over(bytes, *at, new),
-            Change::SetLen(to) => bytes.resize(*to, 0),
+            Change::SetLen(to) => resize(bytes, *to),
         }
     }
 }
@@ -69,7 +80,9 @@ impl Change {
 impl Replaced {
     fn extend(&mut self, more: &[u8]) {
         match self {
-            Self::Zeros(count) if more.iter().fold(0, |any, byte| any | byte) == 0 => *count += more.len(),
+            Self::Zeros(count) if more.chunks(ZEROS.len()).all(|chunk| ZEROS.starts_with(chunk)) => {
+                *count += more.len()
+            }
             Self::Zeros(count) => {
                 let mut bytes = vec![0; *count];
                 bytes.extend_from_slice(more);
@@ -81,6 +94,19 @@ impl Replaced {
 }
 
 impl Inode {
+    pub fn durable(bytes: Vec<u8>) -> Self {
+        Self { now: bytes, ..Self::default() }
+    }
+
+    /// The same file on another disk, where it is not open.
+    pub fn copy(&self) -> Self {
+        Self { open: Arc::default(), ..self.clone() }
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.now
+    }
+
     pub fn len(&self) -> usize {
         self.now.len()
     }
@@ -103,7 +129,7 @@ impl Inode {
 
     pub fn write<'a>(&mut self, parts: impl Iterator<Item = &'a [u8]>, at: usize) -> usize {
         if let Some(device) = &mut self.device {
-            let bytes: Vec<u8> = parts.flatten().copied().collect();
+            let bytes = parts.collect::<Vec<_>>().concat();
             let written = bytes.len();
             write_over(&mut self.now, at, &bytes);
             device.dirty.push(Change::Write { at, bytes });
@@ -111,7 +137,7 @@ impl Inode {
         }
         let length = self.now.len();
         if length < at {
-            self.now.resize(at, 0);
+            resize(&mut self.now, at);
         }
         let mut place = at;
         let mut replaced = Replaced::Zeros(0);
@@ -129,13 +155,13 @@ impl Inode {
 
     pub fn set_len(&mut self, to: usize) {
         if let Some(device) = &mut self.device {
-            self.now.resize(to, 0);
+            resize(&mut self.now, to);
             device.dirty.push(Change::SetLen(to));
             return;
         }
         let length = self.now.len();
         let cut = self.now.get(to..).map(<[u8]>::to_vec).unwrap_or_default();
-        self.now.resize(to, 0);
+        resize(&mut self.now, to);
         self.changes.push(Undo::SetLen { length, cut });
     }
 
@@ -189,7 +215,7 @@ impl Inode {
                 Undo::Write { at, written, replaced, length } => {
                     let bytes = self.now[at..at + written].to_vec();
                     match replaced {
-                        Replaced::Zeros(count) => self.now[at..at + count].fill(0),
+                        Replaced::Zeros(count) => self.now[at..at + count].copy_from_slice(&vec![0; count]),
                         Replaced::Bytes(before) => self.now[at..at + before.len()].copy_from_slice(&before),
                     }
                     self.now.truncate(length);
@@ -199,7 +225,7 @@ impl Inode {
                     let to = self.now.len();
                     self.now.truncate(length);
                     self.now.extend_from_slice(&cut);
-                    self.now.resize(length, 0);
+                    resize(&mut self.now, length);
                     Change::SetLen(to)
                 }
             });
@@ -207,9 +233,10 @@ impl Inode {
         taken
     }
 
-    /// Keeps the synced changes. Each other change may survive completely or in part.
-    pub fn cut_power(&mut self, rng: &mut Rng) {
+    /// Keeps the synced changes. With `rng`, each other change may survive completely or in part.
+    pub fn cut_power(&mut self, rng: Option<&mut Rng>) {
         let taken = self.take_back();
+        let Some(rng) = rng else { return };
         for change in taken.into_iter().rev() {
             match (rng.below(4), change) {
                 (0, _) => {}
@@ -285,7 +312,7 @@ mod tests {
             write(&mut inode, b"ab", 0);
             inode.sync();
             write(&mut inode, b"XY", 1);
-            inode.cut_power(&mut Rng::new(seed));
+            inode.cut_power(Some(&mut Rng::new(seed)));
             seen.insert(inode.now);
         }
         let all: [&[u8]; 3] = [b"aXY", b"aX", b"ab"];

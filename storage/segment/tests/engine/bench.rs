@@ -1,11 +1,12 @@
 //! Test helper: one log on a simulated disk, executed step by step.
 
-use super::{SimDisk, SimThreads};
 use chronik_base::ids::{LogId, Offset};
 use chronik_base::payload::Payload;
 use chronik_base::pending::Pending;
 use chronik_base::wal::{EngineError, OpenMode, OpenOptions, ReadRange, Refused, Run, WalError};
 use chronik_conformance::wal::{Log, run_of};
+use chronik_kit::disk::SimDisk;
+use chronik_kit::threads::SimThreads;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::path::PathBuf;
 use std::sync::Arc;

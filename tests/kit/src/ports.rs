@@ -1,6 +1,6 @@
 //! Allocates loopback ports for processes whose listening port must be chosen before they start.
 //!
-//! **Invariants:** each port is returned once, until this process ends, also if other processes use this crate. It is never
+//! **Invariants:** each port is returned once, until this process ends, also if other processes use this module. It is never
 //! in the kernel's range for outgoing connections. Such a port could be taken by an outgoing connection while its node is
 //! starting or stopped. A node that dials it before the other node listens could even be connected to itself.
 

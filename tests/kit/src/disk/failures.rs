@@ -1,7 +1,7 @@
 //! Faults of single operations, and of stored data.
 
 use super::{SimDisk, State};
-use crate::rng::Rng;
+use chronik_base::rng::Rng;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

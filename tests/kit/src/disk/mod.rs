@@ -6,16 +6,21 @@
 //! complete, and names created in a directory become durable in order.
 
 mod failures;
+mod file;
 mod inode;
+mod script;
 
 pub use failures::{Cause, Failures, Power};
+pub use script::Kind;
 
-use crate::rng::Rng;
-use chronik_storage_segment::disk::{Disk, DiskEntry, DiskFile, DiskSpace, FileTimes, Wait};
+use chronik_base::rng::Rng;
+use chronik_storage_segment::disk::{Disk, DiskEntry, DiskFile, DiskSpace, FileTimes};
 use failures::Operation;
+use file::SimFile;
 use inode::Inode;
+use script::Script;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, IoSlice};
+use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -29,8 +34,20 @@ fn split(path: &Path) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
 
-#[derive(Debug, Default)]
+/// Properties of the device and its file system. They outlast a process.
+#[derive(Clone, Copy, Default)]
+struct Properties {
+    has_holes: bool,
+    capacity: Option<u64>,
+    file_bytes_max: Option<usize>,
+    nothing_cached: bool,
+    owns_filesystem: bool,
+}
+
+#[derive(Default)]
 struct State {
+    properties: Properties,
+    script: Script,
     next: u64,
     inodes: BTreeMap<u64, Inode>,
     now: Names,
@@ -48,7 +65,7 @@ struct State {
 }
 
 /// A simulated disk. Clones refer to the same disk.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct SimDisk(Arc<Mutex<State>>);
 
 impl Default for SimDisk {
@@ -60,13 +77,62 @@ impl Default for SimDisk {
     }
 }
 
+impl std::fmt::Debug for SimDisk {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("SimDisk").field(&self.files()).finish()
+    }
+}
+
 fn missing() -> io::Error {
     io::ErrorKind::NotFound.into()
 }
 
 impl SimDisk {
+    /// A disk that can free a part of a file. The default one cannot.
+    pub fn with_holes() -> Self {
+        let disk = Self::default();
+        disk.state().properties.has_holes = true;
+        disk
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Begins an operation. Returns an error beside the state if the operation must fail.
+    fn begin(&self, kind: Kind, operation: Operation) -> (MutexGuard<'_, State>, io::Result<()>) {
+        let mut state = self.state();
+        if let Some((_, act)) = state.script.meanwhile.take_if(|(at, _)| *at == kind) {
+            drop(state);
+            act();
+            state = self.state();
+        }
+        let outcome = state.script.fail_if_due(kind).and_then(|()| state.fail_if_due(operation));
+        (state, outcome)
+    }
+
+    fn operate(&self, kind: Kind, operation: Operation) -> io::Result<MutexGuard<'_, State>> {
+        let (state, outcome) = self.begin(kind, operation);
+        outcome.map(|()| state)
+    }
+
+    /// Limits the length of all files together. The write that reaches the limit stores as much as fits.
+    pub fn set_capacity(&self, bytes: Option<u64>) {
+        self.state().properties.capacity = bytes;
+    }
+
+    /// Limits the length of each file.
+    pub fn set_file_bytes_max(&self, bytes: usize) {
+        self.state().properties.file_bytes_max = Some(bytes);
+    }
+
+    /// Reads that must not wait find no cached data.
+    pub fn set_nothing_cached(&self, nothing: bool) {
+        self.state().properties.nothing_cached = nothing;
+    }
+
+    pub fn set_owns_filesystem(&self, owns: bool) {
+        self.state().properties.owns_filesystem = owns;
     }
 
     pub fn set_fails_syncs(&self, fails: bool) {
@@ -102,6 +168,7 @@ impl SimDisk {
         state.is_full = false;
         state.misdirected = None;
         state.power = None;
+        state.script = Script::default();
         let names = state.now.values().chain(state.durable.values());
         let known: BTreeSet<u64> = names.flat_map(|names| names.values().copied()).collect();
         state.inodes.retain(|number, _| known.contains(number));
@@ -111,20 +178,44 @@ impl SimDisk {
     /// The same after a power failure.
     pub fn after_power_cut(&self, rng: &mut Rng) -> SimDisk {
         let left = self.after_kill();
-        {
-            let mut state = left.state();
-            state.inodes.values_mut().for_each(|inode| inode.cut_power(rng));
-            if rng.once_in(2) {
-                state.now = state.durable.clone();
-            }
-            state.durable = state.now.clone();
-            state.unsynced.clear();
-        }
+        left.state().cut_power(Some(rng));
+        left
+    }
+
+    /// A copy of the disk as a kill would leave it. This disk goes on working.
+    pub fn if_killed(&self) -> SimDisk {
+        let state = self.state();
+        let inodes = state.inodes.iter().map(|(number, inode)| (*number, inode.copy())).collect();
+        let (now, durable, unsynced) = (state.now.clone(), state.durable.clone(), state.unsynced.clone());
+        let State { properties, next, .. } = *state;
+        SimDisk(Arc::new(Mutex::new(State { properties, next, inodes, now, durable, unsynced, ..State::default() })))
+    }
+
+    /// The same for a power failure. Without `rng`, only the synced data remains.
+    pub fn if_power_cut(&self, mut rng: Option<Rng>) -> SimDisk {
+        let left = self.if_killed();
+        left.state().cut_power(rng.as_mut());
         left
     }
 }
 
 impl State {
+    fn cut_power(&mut self, mut rng: Option<&mut Rng>) {
+        self.inodes.values_mut().for_each(|inode| inode.cut_power(rng.as_deref_mut()));
+        if rng.is_none_or(|rng| rng.once_in(2)) {
+            self.now = self.durable.clone();
+        }
+        self.durable = self.now.clone();
+        self.unsynced.clear();
+    }
+
+    /// The unused part of the capacity, if there is one.
+    fn free_bytes(&self) -> Option<u64> {
+        let capacity = self.properties.capacity?;
+        let files = self.now.values().flat_map(BTreeMap::values).filter_map(|number| self.inodes.get(number));
+        Some(capacity.saturating_sub(files.map(|inode| inode.len() as u64).sum()))
+    }
+
     /// Fails the operation if a fault applies.
     fn fail_if_due(&mut self, operation: Operation) -> io::Result<()> {
         self.power.iter().try_for_each(|power| power.fail_if_due(operation))?;
@@ -155,16 +246,14 @@ impl State {
 
 impl Disk for SimDisk {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let mut state = self.state();
-        state.fail_if_due(Operation::Open)?;
+        let state = self.operate(Kind::Open, Operation::Open)?;
         let number = state.find(path).ok_or_else(missing)?;
         let inode = state.inodes.get(&number).ok_or_else(missing)?;
         Ok(SimFile::open(self, path, number, inode))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let mut state = self.state();
-        state.fail_if_due(Operation::Create)?;
+        let mut state = self.operate(Kind::Create, Operation::Create)?;
         if state.find(path).is_some() {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -178,8 +267,7 @@ impl Disk for SimDisk {
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         let (_, name) = split(path);
-        let mut state = self.state();
-        state.fail_if_due(Operation::Take)?;
+        let mut state = self.operate(Kind::Create, Operation::Take)?;
         if state.now.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -192,8 +280,7 @@ impl Disk for SimDisk {
     }
 
     fn entries(&self, path: &Path) -> io::Result<Vec<DiskEntry>> {
-        let mut state = self.state();
-        state.fail_if_due(Operation::Open)?;
+        let state = self.operate(Kind::Open, Operation::Open)?;
         let dir = path.to_str().unwrap_or_default();
         let files = state.now.get(dir).ok_or_else(missing)?;
         let bytes = |number: &u64| state.inodes.get(number).map_or(0, |inode| inode.len() as u64);
@@ -212,8 +299,7 @@ impl Disk for SimDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut state = self.state();
-        state.fail_if_due(Operation::Change)?;
+        let mut state = self.operate(Kind::Rename, Operation::Change)?;
         let ((from_dir, from_name), (to_dir, to_name)) = (split(from), split(to));
         if from_dir.is_empty() && to_dir.is_empty() && state.now.contains_key(from_name) {
             let files = state.now.remove(from_name).ok_or_else(missing)?;
@@ -234,8 +320,7 @@ impl Disk for SimDisk {
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let (dir, name) = split(path);
-        let mut state = self.state();
-        state.fail_if_due(Operation::Change)?;
+        let mut state = self.operate(Kind::Remove, Operation::Change)?;
         state.now.get_mut(dir).and_then(|files| files.remove(name)).ok_or_else(missing)?;
         state.name_changed(dir, name);
         Ok(())
@@ -243,8 +328,7 @@ impl Disk for SimDisk {
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         let (_, name) = split(path);
-        let mut state = self.state();
-        state.fail_if_due(Operation::Change)?;
+        let mut state = self.operate(Kind::Remove, Operation::Change)?;
         match state.now.get(name) {
             None => Err(missing()),
             Some(files) if !files.is_empty() => Err(io::ErrorKind::DirectoryNotEmpty.into()),
@@ -257,8 +341,7 @@ impl Disk for SimDisk {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let dir = path.to_str().unwrap_or_default();
-        let mut state = self.state();
-        state.fail_if_due(Operation::SyncNames)?;
+        let mut state = self.operate(Kind::SyncDir, Operation::SyncNames)?;
         let State { now, durable, unsynced, inodes, .. } = &mut *state;
         let files = now.get(dir).ok_or_else(missing)?;
         if dir.is_empty() {
@@ -291,9 +374,9 @@ impl Disk for SimDisk {
     }
 
     fn sync_filesystem(&self) -> io::Result<()> {
-        let mut state = self.state();
-        if let Err(failed) = state.fail_if_due(Operation::Sync) {
-            if !state.is_off() {
+        let (mut state, outcome) = self.begin(Kind::SyncFilesystem, Operation::Sync);
+        if let Err(failed) = outcome {
+            if !state.is_off() && !state.script.has_stopped() {
                 state.inodes.values_mut().for_each(Inode::fail_sync);
             }
             return Err(failed);
@@ -305,7 +388,7 @@ impl Disk for SimDisk {
     }
 
     fn owns_filesystem(&self) -> bool {
-        false
+        self.state().properties.owns_filesystem
     }
 
     fn sync_filesystem_reports_errors(&self) -> bool {
@@ -313,83 +396,8 @@ impl Disk for SimDisk {
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
-        let free = if self.state().is_full { 0 } else { 1 << 39 };
-        Ok(DiskSpace { total: 1 << 40, free })
-    }
-}
-
-struct SimFile {
-    disk: SimDisk,
-    number: u64,
-    /// The directory, if this file is an index.
-    index_of: Option<String>,
-    _open: Arc<()>,
-}
-
-impl SimFile {
-    fn open(disk: &SimDisk, path: &Path, number: u64, inode: &Inode) -> Arc<dyn DiskFile> {
-        let (dir, name) = split(path);
-        let index_of = name.ends_with(".index").then(|| dir.to_owned());
-        Arc::new(Self { disk: disk.clone(), number, index_of, _open: inode.open() })
-    }
-
-    fn with<R>(&self, operation: Operation, act: impl FnOnce(&mut Inode, bool) -> R) -> io::Result<R> {
-        let mut state = self.disk.state();
-        state.fail_if_due(operation)?;
-        let is_full = state.is_full;
-        // A handle of a process that has ended.
-        state.inodes.get_mut(&self.number).map(|inode| act(inode, is_full)).ok_or_else(missing)
-    }
-
-    /// The file and position to which a write to this file is misdirected, once.
-    fn goes_elsewhere(&self) -> Option<(u64, usize)> {
-        let index_of = self.index_of.as_ref()?;
-        self.disk.state().misdirected.take_if(|(log, ..)| log == index_of).map(|(_, number, at)| (number, at))
-    }
-}
-
-impl DiskFile for SimFile {
-    fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
-        let at = usize::try_from(position).map_err(io::Error::other)?;
-        let bytes: usize = parts.iter().map(|part| part.len()).sum();
-        if let Some((number, at)) = self.goes_elsewhere() {
-            if let Some(inode) = self.disk.state().inodes.get_mut(&number) {
-                inode.write(parts.iter().map(|part| &**part), at);
-                inode.sync();
-            }
-            return Ok(bytes);
-        }
-        self.with(Operation::Take, |inode, is_full| {
-            if is_full && at + bytes > inode.len() {
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            Ok(inode.write(parts.iter().map(|part| &**part), at))
-        })?
-    }
-
-    fn read_at(&self, buffer: &mut [u8], position: u64, _: Wait) -> io::Result<usize> {
-        let position = usize::try_from(position).map_err(io::Error::other)?;
-        self.with(Operation::Look, |inode, _| inode.read(buffer, position))
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        let mut state = self.disk.state();
-        let outcome = state.fail_if_due(Operation::Sync);
-        if state.is_off() {
-            return outcome;
-        }
-        let inode = state.inodes.get_mut(&self.number).ok_or_else(missing)?;
-        if outcome.is_ok() {
-            inode.sync()
-        } else {
-            inode.fail_sync()
-        }
-        outcome
-    }
-
-    fn set_len(&self, bytes: u64) -> io::Result<()> {
-        let length = usize::try_from(bytes).map_err(io::Error::other)?;
-        let operation = if length > 0 { Operation::Take } else { Operation::Change };
-        self.with(operation, |inode, _| inode.set_len(length))
+        let state = self.state();
+        let free = if state.is_full { 0 } else { state.free_bytes().unwrap_or(1 << 39) };
+        Ok(DiskSpace { total: state.properties.capacity.unwrap_or(1 << 40), free })
     }
 }

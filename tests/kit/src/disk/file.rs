@@ -1,0 +1,111 @@
+//! An open file.
+
+use super::{Inode, Kind, Operation, SimDisk, State, missing, split};
+use chronik_storage_segment::disk::{DiskFile, Wait};
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+pub(super) struct SimFile {
+    disk: SimDisk,
+    number: u64,
+    /// The directory, if this file is an index.
+    index_of: Option<String>,
+    _open: Arc<()>,
+}
+
+impl SimFile {
+    pub fn open(disk: &SimDisk, path: &Path, number: u64, inode: &Inode) -> Arc<dyn DiskFile> {
+        let (dir, name) = split(path);
+        let index_of = name.ends_with(".index").then(|| dir.to_owned());
+        Arc::new(Self { disk: disk.clone(), number, index_of, _open: inode.open() })
+    }
+
+    /// Fails for a handle of a process that has ended.
+    fn inode<'a>(&self, state: &'a mut State) -> io::Result<&'a mut Inode> {
+        state.inodes.get_mut(&self.number).ok_or_else(missing)
+    }
+
+    /// The file and position to which a write to this file is misdirected, once.
+    fn goes_elsewhere(&self) -> Option<(u64, usize)> {
+        let index_of = self.index_of.as_ref()?;
+        self.disk.state().misdirected.take_if(|(log, ..)| log == index_of).map(|(_, number, at)| (number, at))
+    }
+}
+
+impl DiskFile for SimFile {
+    fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
+        let at = usize::try_from(position).map_err(io::Error::other)?;
+        let bytes: usize = parts.iter().map(|part| part.len()).sum();
+        if let Some((number, at)) = self.goes_elsewhere() {
+            if let Some(inode) = self.disk.state().inodes.get_mut(&number) {
+                inode.write(parts.iter().map(|part| &**part), at);
+                inode.sync();
+            }
+            return Ok(bytes);
+        }
+        let mut state = self.disk.operate(Kind::Write, Operation::Take)?;
+        let length_max = state.properties.file_bytes_max.unwrap_or(usize::MAX);
+        if at > length_max {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        let grows = (at + bytes).saturating_sub(self.inode(&mut state)?.len());
+        let excess = state.free_bytes().map_or(0, |free| grows.saturating_sub(free as usize));
+        if (state.is_full && grows > 0) || at + bytes > length_max || excess >= bytes.max(1) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let mut left = bytes - excess;
+        let fitting = parts.iter().map(|part| {
+            let part = &part[..part.len().min(left)];
+            left -= part.len();
+            part
+        });
+        Ok(self.inode(&mut state)?.write(fitting, at))
+    }
+
+    fn read_at(&self, buffer: &mut [u8], position: u64, wait: Wait) -> io::Result<usize> {
+        let position = usize::try_from(position).map_err(io::Error::other)?;
+        let mut state = self.disk.operate(Kind::Read, Operation::Look)?;
+        if wait == Wait::No && state.properties.nothing_cached {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        Ok(self.inode(&mut state)?.read(buffer, position))
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        let (mut state, outcome) = self.disk.begin(Kind::SyncData, Operation::Sync);
+        if state.is_off() {
+            return outcome;
+        }
+        let inode = self.inode(&mut state)?;
+        if outcome.is_ok() {
+            inode.sync()
+        } else {
+            inode.fail_sync()
+        }
+        outcome
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        let length = usize::try_from(bytes).map_err(io::Error::other)?;
+        let operation = if length > 0 { Operation::Take } else { Operation::Change };
+        let mut state = self.disk.operate(Kind::SetLen, operation)?;
+        if state.properties.file_bytes_max.is_some_and(|max| length > max) {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.inode(&mut state).map(|inode| inode.set_len(length))
+    }
+
+    fn free(&self, range: Range<u64>) -> io::Result<()> {
+        if !self.disk.state().properties.has_holes {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let zeros = vec![0; (range.end - range.start) as usize];
+        self.write_at(&[IoSlice::new(&zeros)], range.start).map(drop)
+    }
+
+    fn write_back(&self, range: Range<u64>) {
+        self.disk.state().script.written_back.push(range);
+    }
+}

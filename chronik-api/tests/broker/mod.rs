@@ -13,6 +13,7 @@ use chronik_core::ids::ProducerId;
 use chronik_core::payload::Payload;
 use chronik_core::time::Timestamp;
 use chronik_host::compression::inflate;
+use chronik_kit::http;
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{Request, Uuid, decode_response, encode_request};
 use std::fs::File;
@@ -95,12 +96,7 @@ impl Running {
 
     /// What the admin endpoint answers.
     pub async fn get(&self, path: &str) -> String {
-        let mut stream = TcpStream::connect(self.admin.expect("it has one")).await.expect("it listens");
-        let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).await.expect("sent");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.expect("an answer");
-        answer
+        send_http(self.admin.expect("it has one"), http::Request::get(path)).await.expect("an answer").to_string()
     }
 
     pub async fn stop(self) {
@@ -367,4 +363,9 @@ pub fn warnings() -> String {
     let mut text = vec![0; LOG.metadata().expect("the log").len() as usize];
     LOG.read_exact_at(&mut text, 0).expect("the log");
     String::from_utf8_lossy(&text).into_owned()
+}
+
+/// Sends the request from another thread, since the broker may run on this one.
+pub async fn send_http(address: SocketAddr, request: http::Request) -> std::io::Result<http::Response> {
+    tokio::task::spawn_blocking(move || request.send(address)).await?
 }

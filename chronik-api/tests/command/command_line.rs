@@ -1,5 +1,7 @@
 //! Tests of the executable as a user runs it: start, example commands, stop, and the files afterwards.
 
+use chronik_kit::broker::Process;
+use chronik_kit::http::Request;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -10,10 +12,9 @@ const CHRONIK: &str = env!("CARGO_BIN_EXE_chronik");
 
 /// A broker with its own directory and free ports.
 struct Broker {
-    child: Child,
+    process: Process,
     /// The output up to the example commands.
     greeting: String,
-    stdout: BufReader<std::process::ChildStdout>,
 }
 
 impl Broker {
@@ -25,13 +26,9 @@ impl Broker {
         let settings = ["kafka.listen=127.0.0.1:0", "admin.listen=127.0.0.1:0", "groups.initial_rebalance_delay_ms=0"];
         let settings = settings.iter().chain(more);
         let arguments: Vec<&str> = ["serve"].into_iter().chain(settings.flat_map(|set| ["--set", set])).collect();
-        let mut child = chronik(dir, &arguments).stdout(Stdio::piped()).spawn().expect("it starts");
-        let mut stdout = BufReader::new(child.stdout.take().expect("piped"));
-        let mut greeting = String::new();
-        while !greeting.contains("chronik consume") {
-            assert_ne!(stdout.read_line(&mut greeting).expect("text"), 0, "it stopped after saying {greeting:?}");
-        }
-        Self { child, greeting, stdout }
+        let process = Process::spawn(chronik(dir, &arguments).stdout(Stdio::piped())).expect("it starts");
+        let greeting = process.read_until(|line| line.contains("chronik consume")).expect("it prints its examples");
+        Self { process, greeting }
     }
 
     /// The value after a name in the output.
@@ -48,26 +45,9 @@ impl Broker {
             .collect()
     }
 
-    fn signal(&self, signal: Signal) {
-        let id = Pid::from_raw(self.child.id().cast_signed()).expect("a process");
-        kill_process(id, signal).expect("it runs");
-    }
-
     /// Stops the broker and returns its exit code.
-    fn stop(mut self) -> Option<i32> {
-        self.signal(Signal::TERM);
-        let code = self.child.wait().expect("it ends").code();
-        let mut rest = String::new();
-        self.stdout.read_to_string(&mut rest).expect("text");
-        code
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        // The process must not outlive a failed test.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    fn stop(self) -> Option<i32> {
+        self.process.terminate(crate::executable::TIMEOUT).expect("it ends").code()
     }
 }
 
@@ -409,8 +389,8 @@ fn two_immediate_signals_still_stop_the_broker_cleanly() {
     let dir = directory();
     let broker = Broker::start(dir.path());
     // Like `timeout`, which signals the process and then its process group.
-    broker.signal(Signal::TERM);
-    broker.signal(Signal::TERM);
+    broker.process.signal(Signal::TERM);
+    broker.process.signal(Signal::TERM);
     assert_eq!(broker.stop(), Some(0));
 }
 
@@ -456,15 +436,9 @@ fn the_page_of_a_secure_trial_cluster_shows_records() {
     let properties = dir.path().join("trial/admin.properties").display().to_string();
     let there = ["--bootstrap", &trial.after("bootstrap "), "--command-config", &properties];
     out(dir.path(), &[&["topic", "create", "t"], &there[..]].concat());
-    let mut stream = TcpStream::connect(address).expect("it listens");
-    let request = format!(
-        "GET /page/records?name=t HTTP/1.1\r\nhost: {address}\r\nauthorization: Bearer {}\r\nconnection: close\r\n\r\n",
-        token.trim()
-    );
-    stream.write_all(request.as_bytes()).expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("text");
-    assert!(answer.starts_with("HTTP/1.1 200 ") && answer.contains("\"records\":[]"), "{answer}");
+    let headers = format!("host: {address}\nauthorization: Bearer {}", token.trim());
+    let answer = Request::get("/page/records?name=t").headers(&headers).send(address).expect("a response");
+    assert!(answer.status == 200 && answer.body.contains("\"records\":[]"), "{answer}");
     let status = trial.after("chronik cluster status ");
     out(dir.path(), &[&["cluster", "status"], &*status.split(' ').collect::<Vec<_>>()].concat());
 }

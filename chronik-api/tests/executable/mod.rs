@@ -2,17 +2,18 @@
 
 #![allow(dead_code, reason = "each test uses a part")]
 
-use std::io::{BufRead, BufReader, Read, Write};
+use chronik_kit::broker::Process;
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// No response takes this long, unless the test fails.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Broker {
-    child: Child,
+    process: Process,
     pub address: SocketAddr,
 }
 
@@ -56,18 +57,11 @@ impl Broker {
         for setting in settings {
             command.args(["--set", setting]);
         }
-        let mut child = command
-            .current_dir(dir)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("it starts");
-        let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
-        let address = lines.find_map(|line| line.expect("text").trim().strip_prefix("kafka")?.trim().parse().ok());
-        // Read the rest of the output, so that the broker never blocks on writing it.
-        std::thread::spawn(move || lines.for_each(drop));
-        Self { child, address: address.expect("it says where it listens") }
+        command.current_dir(dir).stdout(Stdio::piped()).stderr(Stdio::null());
+        let process = Process::spawn(&mut command).expect("it starts");
+        let address = |line: &str| line.trim().strip_prefix("kafka")?.trim().parse::<SocketAddr>().ok();
+        let greeting = process.read_until(|line| address(line).is_some()).expect("it says where it listens");
+        Self { process, address: greeting.lines().find_map(address).expect("it was found") }
     }
 
     pub fn connect(&self) -> Connection {
@@ -79,18 +73,12 @@ impl Broker {
 
     /// The current resident memory in bytes.
     pub fn resident_bytes(&self) -> u64 {
-        self.memory("VmRSS:")
+        self.process.resident_bytes()
     }
 
     /// The peak resident memory in bytes.
     pub fn peak_bytes(&self) -> u64 {
-        self.memory("VmHWM:")
-    }
-
-    fn memory(&self, which: &str) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
-        let line = status.lines().find_map(|line| line.strip_prefix(which)).expect("a process has memory");
-        line.trim().trim_end_matches(" kB").trim().parse::<u64>().expect("a number") * 1024
+        self.process.peak_bytes()
     }
 
     /// Checks that another client is served.
@@ -98,13 +86,6 @@ impl Broker {
         let mut client = self.connect();
         client.send(&api_versions());
         assert!(client.answer().is_some_and(|answer| answer.len() > 100), "others are served");
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

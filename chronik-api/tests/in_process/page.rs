@@ -9,11 +9,10 @@ use chronik_core::security::Principal;
 use chronik_core::time::Timestamp;
 use chronik_host::compression::deflate;
 use chronik_kit::authority::{Authority, Files};
+use chronik_kit::http::Request;
 use chronik_proto_kafka::api::*;
 use serde_json::{Value, json};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 /// The timeout of each step.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,15 +31,9 @@ fn with_admin(config: &mut Config) {
 
 /// Sends a request and returns the head and the body of the response.
 async fn get(broker: &Running, path: &str, headers: &[&str]) -> (String, String) {
-    let mut stream = TcpStream::connect(broker.admin.expect("it has one")).await.expect("it listens");
-    let host = if headers.iter().any(|line| line.starts_with("host:")) { "" } else { "host: localhost\r\n" };
-    let lines: String = headers.iter().map(|line| format!("{line}\r\n")).collect();
-    let request = format!("GET {path} HTTP/1.1\r\n{host}{lines}connection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("an answer");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
-    (head.to_owned(), body.to_owned())
+    let request = Request::get(path).headers(&headers.join("\n"));
+    let answer = send_http(broker.admin.expect("it has one"), request).await.expect("an answer");
+    (answer.head, answer.body)
 }
 
 /// The header of browsers that were opened by the link that the broker prints.

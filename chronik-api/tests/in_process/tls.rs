@@ -8,6 +8,7 @@ use chronik_api::tls::client::{self, TlsClient};
 use chronik_api::tls::credentials::ServerCredentials;
 use chronik_core::security::Principal;
 use chronik_kit::authority::{Authority, Files};
+use chronik_kit::http;
 use chronik_link::tls::files::{Authorities, KeyPair};
 use chronik_proto_kafka::api::{api_versions, create_topics, fetch};
 use chronik_proto_kafka::{Request, decode_response, encode_request};
@@ -245,10 +246,8 @@ async fn the_admin_endpoint_uses_tls_and_asks_for_a_certificate_or_a_token() {
     let broker = broker.await;
     let get = |path: &'static str, header: &'static str| {
         move |stream: &mut TlsClient| {
-            write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{header}\r\n")?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer)?;
-            Ok(answer.lines().next().unwrap_or_default().to_owned())
+            let answer = http::Request::get(path).headers(header).send_over(stream)?;
+            Ok(answer.head.lines().next().unwrap_or_default().to_owned())
         }
     };
     let admin = broker.admin.expect("it is enabled");
@@ -289,10 +288,7 @@ async fn the_page_shows_records_to_certificates_whose_user_may_read_the_topic() 
     for (name, status) in [("bob", "403"), ("alice", "404")] {
         let identity = home.issue(name, &[]);
         let answer = home.ask(admin, "localhost", Some(&identity), |stream| {
-            write!(stream, "GET /page/records?name=orders HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer)?;
-            Ok(answer)
+            Ok(http::Request::get("/page/records?name=orders").send_over(stream)?.to_string())
         });
         let answer = answer.await.expect("answered");
         assert_eq!(answer.split(' ').nth(1), Some(status), "{name}: {answer}");

@@ -1,11 +1,9 @@
 //! Starts a broker for a run, observes it through /proc, and stops it.
 
 use crate::machine::{Usage, about};
-use rustix::process::{Pid, Signal, kill_process};
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use chronik_kit::broker::Process;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -62,12 +60,8 @@ pub fn directory(parent: Option<&Path>) -> Result<tempfile::TempDir, BrokerError
     Ok(made)
 }
 
-/// A running broker's process.
-#[derive(Clone)]
-pub struct Process(Arc<Mutex<Child>>);
-
 /// The brokers and the directories of this program, for [`end_all`].
-static RUNNING: Mutex<Vec<Process>> = Mutex::new(Vec::new());
+static RUNNING: Mutex<Vec<Arc<Process>>> = Mutex::new(Vec::new());
 static DIRECTORIES: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
 pub fn locked<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -75,49 +69,21 @@ pub fn locked<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
     what.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Process {
-    pub fn spawn(command: &mut Command) -> std::io::Result<Self> {
-        // Holding the lock ensures that `end_all` sees every process.
-        let mut running = locked(&RUNNING);
-        running.retain(|process| !process.has_ended());
-        let process = Self(Arc::new(Mutex::new(command.spawn()?)));
-        running.push(process.clone());
-        Ok(process)
-    }
-
-    pub fn pid(&self) -> u32 {
-        locked(&self.0).id()
-    }
-
-    pub fn has_ended(&self) -> bool {
-        !matches!(locked(&self.0).try_wait(), Ok(None))
-    }
-
-    /// The process may have ended already.
-    pub fn kill(&self) {
-        let mut child = locked(&self.0);
-        let _ = child.kill();
-        let _ = child.wait();
-    }
-
-    /// Stops the process regularly.
-    pub fn stop(&self) {
-        let mut child = locked(&self.0);
-        if let Ok(None) = child.try_wait() {
-            let _ = kill_process(Pid::from_child(&child), Signal::TERM);
-        }
-        drop(child);
-        // Without the lock, so that `end_all` need not wait.
-        while !self.has_ended() {
-            std::thread::sleep(Duration::from_millis(1));
-        }
-    }
+/// Starts a broker that [`end_all`] kills.
+pub fn start_process(command: &mut Command) -> Result<Arc<Process>, BrokerError> {
+    // Holding the lock ensures that `end_all` sees every process.
+    let mut running = locked(&RUNNING);
+    running.retain(|process| !process.has_ended());
+    let path = command.get_program().into();
+    let process = Arc::new(Process::spawn(command).map_err(|source| BrokerError::Start { path, source })?);
+    running.push(process.clone());
+    Ok(process)
 }
 
 /// Kills every broker that this program has started and deletes its data. Called right before the program exits.
 pub fn end_all() {
     let (running, directories) = (locked(&RUNNING), locked(&DIRECTORIES));
-    running.iter().for_each(Process::kill);
+    running.iter().for_each(|process| process.kill());
     directories.iter().for_each(|directory| drop(std::fs::remove_dir_all(directory)));
     // Keep the locks, so that no further broker starts.
     std::mem::forget((running, directories));
@@ -125,7 +91,7 @@ pub fn end_all() {
 
 /// A local broker on free ports, with a data directory that is deleted with it.
 pub struct Local {
-    process: Process,
+    process: Arc<Process>,
     binary: PathBuf,
     settings: Vec<String>,
     data: tempfile::TempDir,
@@ -144,7 +110,7 @@ impl Local {
 
     /// Stops the broker regularly and starts it again with the same data.
     pub fn restart(&mut self) -> Result<(), BrokerError> {
-        self.process.stop();
+        self.process.terminate(Duration::MAX);
         let (process, kafka, admin, ready_after) = spawn(&self.binary, self.data.path(), &self.settings)?;
         (self.process, self.kafka, self.admin, self.ready_after) = (process, kafka, admin, ready_after);
         Ok(())
@@ -176,7 +142,7 @@ impl Local {
 
 impl Drop for Local {
     fn drop(&mut self) {
-        self.process.stop();
+        self.process.terminate(Duration::MAX);
     }
 }
 
@@ -192,7 +158,7 @@ fn disk_bytes(directory: &Path) -> u64 {
         .sum()
 }
 
-type Spawned = (Process, String, String, Duration);
+type Spawned = (Arc<Process>, String, String, Duration);
 
 fn spawn(binary: &Path, data: &Path, settings: &[String]) -> Result<Spawned, BrokerError> {
     let began = Instant::now();
@@ -202,17 +168,9 @@ fn spawn(binary: &Path, data: &Path, settings: &[String]) -> Result<Spawned, Bro
     for setting in settings {
         command.args(["--set", setting]);
     }
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
-    let process =
-        Process::spawn(&mut command).map_err(|source| BrokerError::Start { path: binary.to_owned(), source })?;
-    let stdout = locked(&process.0).stdout.take().expect("it is a pipe");
-    let mut lines = BufReader::new(stdout).lines();
-    let (mut kafka, mut admin, mut said) = (None, None, String::new());
-    while kafka.is_none() || admin.is_none() {
-        let Some(Ok(line)) = lines.next() else {
-            process.kill();
-            return Err(BrokerError::Ended(said));
-        };
+    let process = start_process(command.stdout(Stdio::piped()).stderr(Stdio::inherit()))?;
+    let (mut kafka, mut admin) = (None, None);
+    let greeting = process.read_until(|line| {
         let mut words = line.split_whitespace();
         match (words.next(), words.next()) {
             (Some("kafka"), Some(address)) => kafka = Some(address.to_owned()),
@@ -221,25 +179,13 @@ fn spawn(binary: &Path, data: &Path, settings: &[String]) -> Result<Spawned, Bro
             }
             _ => {}
         }
-        said.push_str(&line);
-    }
-    // Read and discard all further output, so that the broker does not block on the pipe.
-    std::thread::spawn(move || lines.for_each(drop));
+        kafka.is_some() && admin.is_some()
+    });
+    greeting.inspect_err(|_| process.kill()).map_err(BrokerError::Ended)?;
     let (kafka, admin) = (kafka.unwrap_or_default(), admin.unwrap_or_default());
-    while !is_ready(&admin) {
-        if began.elapsed() > READY_WITHIN {
-            process.kill();
-            return Err(BrokerError::NotReady);
-        }
-        std::thread::sleep(Duration::from_millis(1));
+    if !process.becomes_ready(&admin, READY_WITHIN) {
+        process.kill();
+        return Err(BrokerError::NotReady);
     }
     Ok((process, kafka, admin, began.elapsed()))
-}
-
-fn is_ready(admin: &str) -> bool {
-    let Ok(mut stream) = TcpStream::connect(admin) else { return false };
-    let mut answer = String::new();
-    stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: broker\r\nConnection: close\r\n\r\n").is_ok()
-        && stream.read_to_string(&mut answer).is_ok()
-        && answer.starts_with("HTTP/1.1 200")
 }

@@ -3,14 +3,12 @@
 //! **Invariant:** no test leaves a process behind. Dropping a [`Broker`] ends its process by its id. If the test has
 //! failed, the broker's log is printed.
 
-use rustix::process::{Pid, Signal, kill_process};
+use chronik_kit::broker::{Process, read_log};
+use chronik_kit::http::Request;
 use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, ExitStatus};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Much longer than any start takes, so that only a broker that hangs exceeds it.
@@ -21,7 +19,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(60);
 const LOG_SHOWN_BYTES: usize = 16 * 1024;
 
 pub struct Broker {
-    process: Option<Child>,
+    process: Option<Process>,
     port: u16,
     admin_port: u16,
     settings: Vec<String>,
@@ -119,13 +117,12 @@ impl Broker {
     }
 
     pub fn log(&self) -> String {
-        fs::read(self.log_path()).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+        read_log(&self.log_path(), usize::MAX)
     }
 
     /// Starts the broker in the same directory and on the same port, after it was killed or stopped.
     pub fn restart(&mut self) {
         assert!(self.process.is_none(), "stop the broker first");
-        let log = File::options().create(true).append(true).open(self.log_path()).expect("the log's file");
         let mut command = Command::new(binary());
         command.arg("--set").arg(format!("kafka.listen=127.0.0.1:{}", self.port));
         command.arg("--set").arg(format!("admin.listen=127.0.0.1:{}", self.admin_port));
@@ -134,87 +131,53 @@ impl Broker {
             command.arg("--set").arg(setting);
         }
         command.args(&self.options);
-        command.stdin(Stdio::null()).stdout(log.try_clone().expect("a second handle")).stderr(log);
-        self.process = Some(command.spawn().expect("the broker starts"));
-        let end = Instant::now() + READY_LIMIT;
-        while self.http("/readyz").is_none_or(|answer| !answer.starts_with("HTTP/1.1 200")) {
-            let process = self.process.as_mut().expect("started above");
-            if let Some(status) = process.try_wait().expect("the broker's status") {
-                self.process = None;
-                panic!("the broker ended with {status}:\n{}", self.log());
-            }
-            assert!(Instant::now() < end, "the broker does not become ready:\n{}", self.log());
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let process = Process::spawn_with_log(&mut command, &self.log_path()).expect("the broker starts");
+        let is_ready = process.becomes_ready(&self.admin(), READY_LIMIT);
+        assert!(is_ready, "the broker is not ready; its exit status is {:?}:\n{}", process.status(), self.log());
+        self.process = Some(process);
     }
 
     /// A response of the admin port, head and body. `None` if the port does not respond.
     pub fn http(&self, path: &str) -> Option<String> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.admin_port)).ok()?;
-        stream.set_read_timeout(Some(READY_LIMIT)).ok()?;
-        write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
-        Some(answer)
+        Some(Request::get(path).send(self.admin()).ok()?.to_string())
     }
 
     /// `kill -9`.
     pub fn kill(&mut self) {
-        let mut process = self.process.take().expect("a running broker");
-        process.kill().expect("the broker can be killed");
-        process.wait().expect("a killed process ends");
+        self.process.take().expect("a running broker").kill();
     }
 
     /// Sends SIGTERM and returns the exit status.
     pub fn terminate(&mut self) -> ExitStatus {
-        let mut process = self.process.take().expect("a running broker");
-        kill_process(Pid::from_child(&process), Signal::TERM).expect("the broker can be signalled");
-        let end = Instant::now() + STOP_LIMIT;
-        loop {
-            if let Some(status) = process.try_wait().expect("the broker's status") {
-                return status;
-            }
-            if Instant::now() > end {
-                let _ = process.kill();
-                let _ = process.wait();
-                panic!("the broker does not stop:\n{}", self.log());
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let status = self.process.take().expect("a running broker").terminate(STOP_LIMIT);
+        status.unwrap_or_else(|| panic!("the broker does not stop:\n{}", self.log()))
     }
 
     pub fn pid(&self) -> u32 {
-        self.process.as_ref().expect("a running broker").id()
+        self.process().pid()
     }
 
-    fn memory_bytes(&self, field: &str) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the process runs");
-        let line = status.lines().find(|line| line.starts_with(field)).expect("Linux reports it");
-        line.split_whitespace().nth(1).and_then(|kib| kib.parse::<u64>().ok()).expect("a number of KiB") * 1024
+    fn process(&self) -> &Process {
+        self.process.as_ref().expect("a running broker")
     }
 
     /// Resident memory now.
     pub fn resident_bytes(&self) -> u64 {
-        self.memory_bytes("VmRSS:")
+        self.process().resident_bytes()
     }
 
     /// The highest resident memory since the start.
     pub fn resident_bytes_peak(&self) -> u64 {
-        self.memory_bytes("VmHWM:")
+        self.process().peak_bytes()
     }
 }
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
+        self.process = None;
         if std::thread::panicking() {
-            let log = self.log();
-            let from = log.len().saturating_sub(LOG_SHOWN_BYTES);
-            let from = (from..=log.len()).find(|&at| log.is_char_boundary(at)).unwrap_or(0);
-            eprintln!("-- the broker's log:\n{}\n-- end of the broker's log", &log[from..]);
+            let log = read_log(&self.log_path(), LOG_SHOWN_BYTES);
+            eprintln!("-- the broker's log:\n{log}\n-- end of the broker's log");
         }
     }
 }

@@ -3,14 +3,14 @@
 use crate::broker::{binary, free_port};
 use crate::disk::Disk;
 use crate::relay::{Network, Ports};
-use rustix::process::{Pid, Signal, kill_process};
+use chronik_kit::broker::{Process, is_ready, read_log};
+use chronik_kit::http::Request;
+use rustix::process::Signal;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -34,7 +34,7 @@ struct Node {
     kafka: u16,
     admin: u16,
     planes: Ports,
-    process: Option<Child>,
+    process: Option<Process>,
     settings: Vec<String>,
     /// The broker's binary.
     program: PathBuf,
@@ -176,7 +176,7 @@ impl Cluster {
     /// Passes the node's process id to the relays.
     fn update_relay_process(&self, id: usize) {
         if let Some(network) = &self.network {
-            network.set_process(id, self.nodes[id - 1].process.as_ref().map(Child::id));
+            network.set_process(id, self.nodes[id - 1].process.as_ref().map(Process::pid));
         }
     }
 
@@ -296,13 +296,12 @@ impl Cluster {
     }
 
     fn spawn(&mut self, id: usize, flags: &[&str]) {
-        let log = File::options().create(true).append(true).open(self.log_path(id)).expect("the log's file");
+        let log = self.log_path(id);
         let mut command = Command::new(&self.nodes[id - 1].program);
         command.arg("serve").args(flags).arg("--config").arg(self.config_path(id));
-        command.stdin(Stdio::null()).stdout(log.try_clone().expect("a second handle")).stderr(log);
         let node = &mut self.nodes[id - 1];
         assert!(node.process.is_none(), "node {id} runs");
-        node.process = Some(command.spawn().expect("the node starts"));
+        node.process = Some(Process::spawn_with_log(&mut command, &log).expect("the node starts"));
         self.update_relay_process(id);
     }
 
@@ -343,8 +342,7 @@ impl Cluster {
 
     /// Whether the node's process has ended by itself. If so, the node can be started again.
     pub fn has_ended(&mut self, id: usize) -> bool {
-        let process = self.nodes[id - 1].process.as_mut();
-        let ended = process.is_none_or(|process| process.try_wait().is_ok_and(|status| status.is_some()));
+        let ended = self.nodes[id - 1].process.as_ref().is_none_or(Process::has_ended);
         if ended {
             self.nodes[id - 1].process = None;
             self.update_relay_process(id);
@@ -354,9 +352,7 @@ impl Cluster {
 
     /// `kill -9`.
     pub fn kill(&mut self, id: usize) {
-        let mut process = self.nodes[id - 1].process.take().expect("a running node");
-        process.kill().expect("a node can be killed");
-        process.wait().expect("a killed process ends");
+        self.nodes[id - 1].process.take().expect("a running node").kill();
         self.update_relay_process(id);
     }
 
@@ -402,38 +398,24 @@ impl Cluster {
     }
 
     fn signal(&self, id: usize, signal: Signal) {
-        let process = self.nodes[id - 1].process.as_ref().expect("a running node");
-        kill_process(Pid::from_child(process), signal).expect("a node can be signalled");
+        self.nodes[id - 1].process.as_ref().expect("a running node").signal(signal);
     }
 
     /// Sends SIGTERM and waits until the process has ended.
     pub fn terminate(&mut self, id: usize) {
-        self.signal(id, Signal::TERM);
-        let mut process = self.nodes[id - 1].process.take().expect("a running node");
-        let end = Instant::now() + TIMEOUT;
-        loop {
-            if let Some(status) = process.try_wait().expect("the node's status") {
-                assert!(status.success(), "node {id} ended with {status}");
-                self.update_relay_process(id);
-                return;
-            }
-            assert!(Instant::now() < end, "node {id} does not stop");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let status = self.nodes[id - 1].process.take().expect("a running node").terminate(TIMEOUT);
+        let status = status.unwrap_or_else(|| panic!("node {id} does not stop"));
+        assert!(status.success(), "node {id} ended with {status}");
+        self.update_relay_process(id);
     }
 
     /// A response of a node's admin port, head and body. `None` if the port does not respond.
     pub fn http(&self, id: usize, path: &str) -> Option<String> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.nodes[id - 1].admin)).ok()?;
-        stream.set_read_timeout(Some(Duration::from_secs(5))).ok()?;
-        write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
-        Some(answer)
+        Some(Request::get(path).timeout(Duration::from_secs(5)).send(self.admin(id)).ok()?.to_string())
     }
 
     pub fn is_ready(&self, id: usize) -> bool {
-        self.http(id, "/readyz").is_some_and(|answer| answer.starts_with("HTTP/1.1 200"))
+        is_ready(&self.admin(id))
     }
 
     /// A node's view of the cluster, as JSON.
@@ -475,7 +457,7 @@ impl Cluster {
     }
 
     pub fn log(&self, id: usize) -> String {
-        fs::read(self.log_path(id)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+        read_log(&self.log_path(id), usize::MAX)
     }
 }
 
@@ -490,17 +472,12 @@ impl Drop for Cluster {
             }
         }
         for node in &mut self.nodes {
-            if let Some(mut process) = node.process.take() {
-                let _ = process.kill();
-                let _ = process.wait();
-            }
+            node.process = None;
         }
         if std::thread::panicking() {
             for id in self.ids() {
-                let log = self.log(id);
-                let from = log.len().saturating_sub(LOG_SHOWN_BYTES);
-                let from = (from..=log.len()).find(|&at| log.is_char_boundary(at)).unwrap_or(0);
-                eprintln!("-- the log of node {id}:\n{}\n-- end", &log[from..]);
+                let log = read_log(&self.log_path(id), LOG_SHOWN_BYTES);
+                eprintln!("-- the log of node {id}:\n{log}\n-- end");
             }
             self.home.disable_cleanup(true);
             eprintln!("-- all files are kept in {}", self.home.path().display());

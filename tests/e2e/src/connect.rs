@@ -3,6 +3,7 @@
 use crate::broker::free_port;
 use crate::client::java_with;
 use crate::cluster::Cluster;
+use chronik_kit::http::Request;
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
@@ -11,8 +12,6 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::fs::File;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -90,19 +89,9 @@ impl Worker {
 
     /// The status and the JSON of an answer; `None` if the worker does not answer.
     pub fn ask(&self, method: &str, path: &str, body: &str) -> Option<(u16, Value)> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
-        stream.set_read_timeout(Some(TIMEOUT)).ok()?;
-        let length = body.len();
-        write!(
-            stream,
-            "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: application/json\r\n\
-             content-length: {length}\r\n\r\n{body}"
-        )
-        .ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
-        let (head, body) = answer.split_once("\r\n\r\n")?;
-        Some((head.split_whitespace().nth(1)?.parse().ok()?, serde_json::from_str(body).unwrap_or_default()))
+        let request = Request::new(&format!("{method} {path}")).json(body).timeout(TIMEOUT);
+        let answer = request.send(("127.0.0.1", self.port)).ok()?;
+        Some((answer.status, serde_json::from_str(&answer.body).unwrap_or_default()))
     }
 
     /// Sends a request until it is accepted. A worker refuses some while its group rebalances.

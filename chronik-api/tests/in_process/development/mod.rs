@@ -6,18 +6,17 @@ mod guards;
 mod page;
 mod topics;
 
-use crate::broker::{Client, Running, try_run_with};
+use crate::broker::{Client, Running, send_http, try_run_with};
 use chronik_api::cluster::StartOptions;
 use chronik_api::config::{Config, Durability, Engine, Millis};
 use chronik_api::faults::Options;
 use chronik_core::batch::{Records, batches};
 use chronik_core::payload::Payload;
+use chronik_kit::http::Request;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::join_group::JoinGroupResponse;
 use serde_json::Value;
 use std::net::SocketAddr;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 const AS_JSON: &str = "host: localhost\r\ncontent-type: application/json\r\n";
 
@@ -44,15 +43,11 @@ async fn for_tests() -> Running {
 
 /// Sends `METHOD PATH` with these header lines. Returns the status and the body, or 0 if there is no response.
 async fn http_with(address: SocketAddr, request: &str, headers: &str, body: &str) -> (u16, Value) {
-    let mut stream = TcpStream::connect(address).await.expect("it listens");
-    let length = body.len();
-    let request = format!("{request} HTTP/1.1\r\n{headers}content-length: {length}\r\nconnection: close\r\n\r\n{body}");
-    let mut answer = String::new();
-    // A broker that closes the connection may do so before it has read the request.
-    let _ = stream.write_all(request.as_bytes()).await;
-    let _ = stream.read_to_string(&mut answer).await;
-    let Some((head, body)) = answer.split_once("\r\n\r\n") else { return (0, Value::Null) };
-    (head[9..12].parse().expect("a status"), serde_json::from_str(body).unwrap_or_else(|_| body.into()))
+    match send_http(address, Request::new(request).without_default_host().headers(headers).body(body)).await {
+        Ok(answer) => (answer.status, serde_json::from_str(&answer.body).unwrap_or_else(|_| answer.body.into())),
+        Err(why) if why.kind() == std::io::ErrorKind::UnexpectedEof => (0, Value::Null),
+        Err(why) => panic!("{request}: {why}"),
+    }
 }
 
 /// Sends a request that must succeed.

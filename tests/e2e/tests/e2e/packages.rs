@@ -6,7 +6,6 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
@@ -115,10 +114,7 @@ impl Drop for ChrootBroker {
 }
 
 fn is_ready(admin: u16) -> bool {
-    let Ok(mut stream) = TcpStream::connect(("127.0.0.1", admin)) else { return false };
-    let mut answer = String::new();
-    let asked = write!(stream, "GET /readyz HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
-    asked.and_then(|()| stream.read_to_string(&mut answer)).is_ok() && answer.starts_with("HTTP/1.1 200")
+    chronik_kit::broker::is_ready(&format!("127.0.0.1:{admin}"))
 }
 
 /// The command of the systemd unit, as the user of the unit.

@@ -1,13 +1,15 @@
 //! A cluster of three new nodes on this machine with one transport, for one turn.
 
 use crate::admin::get;
-use crate::broker::{self, BrokerError, Process};
+use crate::broker::{self, BrokerError};
 use crate::network::Ends;
 use crate::transports::layer::{Layer, Transport, label};
+use chronik_kit::broker::Process;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Time limit for nodes to become ready, to restart, and to get in sync.
@@ -22,7 +24,7 @@ struct Node {
     raft: u16,
     replication: u16,
     admin: u16,
-    process: Option<Process>,
+    process: Option<Arc<Process>>,
 }
 
 impl Node {
@@ -122,9 +124,8 @@ impl Nodes {
             std::fs::File::options().create(true).append(true).open(log).map_err(broker::io("write a node's log"))?;
         let errors = log.try_clone().map_err(broker::io("write a node's log"))?;
         let mut command = Command::new(&self.binary);
-        command.args(self.arguments(node)).stdin(Stdio::null()).stdout(log).stderr(errors);
-        let child =
-            Process::spawn(&mut command).map_err(|source| BrokerError::Start { path: self.binary.clone(), source })?;
+        command.args(self.arguments(node)).stdout(log).stderr(errors);
+        let child = broker::start_process(&mut command)?;
         if let Some(node) = self.nodes.iter_mut().find(|node| node.id == id) {
             node.process = Some(child);
         }
@@ -144,18 +145,18 @@ impl Nodes {
         self.nodes.iter().filter_map(|node| Some(node.process.as_ref()?.pid())).collect()
     }
 
-    fn take_process(&mut self, id: i32) -> Option<Process> {
+    fn take_process(&mut self, id: i32) -> Option<Arc<Process>> {
         self.nodes.iter_mut().find(|node| node.id == id)?.process.take()
     }
 
     /// Kills the process with SIGKILL.
     pub fn kill(&mut self, id: i32) {
-        self.take_process(id).inspect(Process::kill);
+        self.take_process(id).inspect(|process| process.kill());
     }
 
     /// Sends SIGTERM and waits until the process has ended.
     pub fn stop(&mut self, id: i32) {
-        self.take_process(id).inspect(Process::stop);
+        self.take_process(id).and_then(|process| process.terminate(Duration::MAX));
     }
 
     /// What the nodes report of their connections: one label if all are alike, otherwise those of each plane.
@@ -185,7 +186,7 @@ impl Nodes {
     pub fn until_whole(&self) -> Result<(), BrokerError> {
         let until = Instant::now() + WITHIN;
         while !self.is_whole() {
-            if let Some(node) = self.nodes.iter().find(|node| node.process.as_ref().is_some_and(Process::has_ended)) {
+            if let Some(node) = self.nodes.iter().find(|node| node.process.as_deref().is_some_and(Process::has_ended)) {
                 return Err(BrokerError::Ended(self.log(node.id)));
             }
             if Instant::now() > until {

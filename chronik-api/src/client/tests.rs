@@ -147,7 +147,7 @@ fn no_other_broker_answers_for_a_node_that_is_down() {
 
 #[test]
 fn an_advertised_address_that_does_not_answer_is_explained() {
-    let gone = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port, free again");
+    let gone = SocketAddr::from(([127, 0, 0, 1], chronik_kit::ports::free_port().expect("a free port")));
     let address = with_metadata(move |_, _, _| MetadataResponse {
         brokers: vec![MetadataResponseBroker {
             node_id: 1,
@@ -184,7 +184,7 @@ fn timeouts_and_closed_connections_are_distinguished() {
 #[test]
 fn the_next_bootstrap_address_is_tried() {
     let address = with_metadata(|_, _, _| MetadataResponse::default());
-    let gone = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port, free again");
+    let gone = SocketAddr::from(([127, 0, 0, 1], chronik_kit::ports::free_port().expect("a free port")));
     assert!(Client::connect(&format!("{gone}, {address}"), TIMEOUT).is_ok());
     let why = Client::connect(&gone.to_string(), TIMEOUT).err().expect("nobody is there");
     assert!(matches!(why, ClientError::Unreachable { .. }), "{why}");

@@ -125,7 +125,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_broker_gets_no_request_for_a_while_after_a_failure() {
-        let closed = TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("bound").to_string();
+        let closed = format!("127.0.0.1:{}", chronik_kit::ports::free_port().expect("a free port"));
         let brokers = Brokers::default();
         let ask = || brokers.ask(NodeId(1), &closed, Duration::from_secs(5), |_| Ok(()));
         let first = ask().await.expect_err("the port is closed");

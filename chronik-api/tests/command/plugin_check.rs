@@ -277,9 +277,8 @@ fn the_commands_of_the_guide_work() {
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let place = place();
     // Use free ports instead of the default ones, which may be in use.
-    let free =
-        || std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
-    let (kafka, admin) = (free().to_string(), free().to_string());
+    let free = || format!("127.0.0.1:{}", chronik_kit::ports::free_port().expect("a free port"));
+    let (kafka, admin) = (free(), free());
     let beside = optimised().parent().expect("in a directory").to_owned();
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths([beside].into_iter().chain(std::env::split_paths(&path))).expect("a path");

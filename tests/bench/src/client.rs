@@ -1,5 +1,6 @@
 //! librdkafka with settings for maximum speed, and a count of delivered records.
 
+use crate::load::NO_UNDO;
 use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
@@ -196,9 +197,6 @@ pub fn create_topic(bootstrap: &str, name: &str, partitions: i32, replicas: i32)
     }
     Ok(leaders)
 }
-
-/// Makes the deletion of a topic final. Syncing and keeping its logs would affect the next measurement. Other brokers refuse it.
-pub const NO_UNDO: (&str, &str) = ("chronik.undo.ms", "0");
 
 /// Deletes a topic.
 pub fn delete_topic(bootstrap: &str, name: &str) -> Result<(), KafkaError> {

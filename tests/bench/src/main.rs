@@ -12,17 +12,24 @@
 //!
 //! `chronik bench …` runs this program.
 
+#![cfg_attr(not(feature = "librdkafka"), allow(dead_code, reason = "shared modules have parts for each command"))]
+
 mod ack_stages;
 mod admin;
 mod broker;
+#[cfg(feature = "librdkafka")]
 mod client;
+#[cfg(feature = "librdkafka")]
 mod compaction;
 mod compare;
 mod comparison;
+#[cfg(feature = "librdkafka")]
 mod concurrent;
+#[cfg(feature = "librdkafka")]
 mod consume;
 mod groups;
 mod java;
+#[cfg(feature = "librdkafka")]
 mod latency;
 mod live;
 mod load;
@@ -30,14 +37,17 @@ mod machine;
 mod memory;
 mod network;
 mod part;
+#[cfg(feature = "librdkafka")]
 mod produce;
 mod queues;
 mod report;
 mod requests;
 mod runner;
+#[cfg(feature = "librdkafka")]
 mod start;
 mod stats;
 mod storage;
+#[cfg(feature = "librdkafka")]
 mod topic;
 mod transactions;
 mod transports;
@@ -46,6 +56,10 @@ use broker::{BrokerError, Local};
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 use std::process::ExitCode;
+#[cfg(not(feature = "librdkafka"))]
+use {AnyArgs as CompactionArgs, AnyArgs as CompareArgs};
+#[cfg(feature = "librdkafka")]
+use {compaction::CompactionArgs, compare::command::CompareArgs};
 
 /// The broker's allocator, because transports and engines are measured as parts of the broker.
 #[global_allocator]
@@ -78,11 +92,11 @@ enum Command {
     /// Compare storage engines: appends, syncs and reads.
     Storage(Box<storage::StorageArgs>),
     /// Compare chronik with other Kafka-compatible brokers.
-    Compare(Box<compare::CompareArgs>),
+    Compare(Box<CompareArgs>),
     /// Compare brokers with Kafka's own performance tools and a transactional Java producer.
     Java(Box<java::JavaArgs>),
     /// Measure how long brokers take to compact a topic, and how much this delays producers.
-    Compaction(Box<compaction::CompactionArgs>),
+    Compaction(Box<CompactionArgs>),
     /// Measure how fast brokers complete transactions, and how much transactions slow down a producer.
     Transactions(Box<transactions::TransactionsArgs>),
     /// Measure how fast large consumer groups of the new protocol become stable, and what idle members cost.
@@ -100,6 +114,14 @@ enum Command {
     /// A storage engine, for `storage`.
     #[command(name = storage::COMMAND, hide = true)]
     StorageEngine,
+}
+
+#[cfg(not(feature = "librdkafka"))]
+#[derive(Args)]
+struct AnyArgs {
+    /// This command needs librdkafka, which this build lacks.
+    #[arg(allow_hyphen_values = true)]
+    arguments: Vec<String>,
 }
 
 #[derive(Args, Clone)]
@@ -205,6 +227,9 @@ enum BenchError {
     Memory(std::io::Error),
     #[error("a prepared request failed: {0}")]
     Requests(std::io::Error),
+    #[error("{0} needs librdkafka, which this build lacks: build chronik-bench with `--features librdkafka`")]
+    NeedsLibrdkafka(&'static str),
+    #[cfg(feature = "librdkafka")]
     #[error("the client failed: {0}")]
     Client(#[from] rdkafka::error::KafkaError),
     #[error("{failed} of {sent} records were not delivered")]
@@ -287,21 +312,36 @@ impl Target {
 
 fn main() -> ExitCode {
     let result = match Cli::parse().command {
+        #[cfg(feature = "librdkafka")]
         Command::Produce(common) => common.measured_by(produce::run),
+        #[cfg(feature = "librdkafka")]
         Command::Consume(common) => common.measured_by(consume::run),
+        #[cfg(feature = "librdkafka")]
         Command::Latency(common) => common.measured_by(latency::run),
+        #[cfg(feature = "librdkafka")]
         Command::Concurrent(common) => common.measured_by(concurrent::run),
+        #[cfg(feature = "librdkafka")]
         Command::Start(common) => common.measured_by(start::run),
         Command::Transports(args) => transports::run(&args),
         Command::Live(args) => live::run(&args),
         Command::Storage(args) => storage::run(&args),
-        Command::Compare(args) => compare::run(&args),
+        #[cfg(feature = "librdkafka")]
+        Command::Compare(args) => compare::command::run(&args),
         Command::Java(args) => java::run(&args),
+        #[cfg(feature = "librdkafka")]
         Command::Compaction(args) => compaction::run(&args),
         Command::Transactions(args) => transactions::run(&args),
         Command::Groups(args) => groups::run(&args),
         Command::Queues(args) => queues::run(&args),
         Command::Broker(args) => requests::run(&args),
+        #[cfg(not(feature = "librdkafka"))]
+        Command::Produce(_)
+        | Command::Consume(_)
+        | Command::Latency(_)
+        | Command::Concurrent(_)
+        | Command::Start(_)
+        | Command::Compare(_)
+        | Command::Compaction(_) => Err(BenchError::NeedsLibrdkafka("this command")),
         // The error was already reported to the main process.
         Command::CopyingServer => return requests::copy::run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
         Command::LinkEnd => return transports::end::run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),

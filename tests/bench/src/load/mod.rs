@@ -1,16 +1,28 @@
 //! Load on a broker and its measurement, for any Kafka-compatible broker and with the same client.
 
+#[cfg(feature = "librdkafka")]
 pub mod callers;
+#[cfg(feature = "librdkafka")]
 pub mod failover;
+#[cfg(feature = "librdkafka")]
 pub mod flow;
+#[cfg(feature = "librdkafka")]
+mod one_topic;
+#[cfg(feature = "librdkafka")]
 pub mod pace;
+#[cfg(feature = "librdkafka")]
 pub mod steady;
 
-pub use flow::Flow;
+#[cfg(feature = "librdkafka")]
+pub use {flow::Flow, one_topic::OneTopic};
 
-use crate::BenchError;
-use crate::client::{create_topic, delete_topic};
 use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Makes the deletion of a topic final. Syncing and keeping its logs would affect the next measurement. Other brokers refuse it.
+pub const NO_UNDO: (&str, &str) = ("chronik.undo.ms", "0");
+
+/// The sending thread has priority over all others.
+pub const SENDER_NICE: i32 = -20;
 
 /// Returns a new number for each call, so that topics have different names even while an earlier one is being deleted.
 pub fn number() -> u64 {
@@ -18,22 +30,8 @@ pub fn number() -> u64 {
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-/// A topic for one turn, deleted afterwards.
-pub struct OneTopic {
-    bootstrap: String,
-    pub name: String,
-    /// The leaders of its partitions when it was created.
-    pub leaders: Vec<i32>,
-}
-
-impl OneTopic {
-    pub fn create(bootstrap: &str, name: String, partitions: i32, replicas: i32) -> Result<Self, BenchError> {
-        let leaders = create_topic(bootstrap, &name, partitions, replicas)?;
-        Ok(Self { bootstrap: bootstrap.to_owned(), name, leaders })
-    }
-
-    /// A method instead of `Drop`, so that a failure can be reported.
-    pub fn delete(self) -> Result<(), BenchError> {
-        Ok(delete_topic(&self.bootstrap, &self.name)?)
-    }
+/// Gives the calling thread, and those that it starts afterwards, priority over others if the system permits it. `nice`
+/// is the kernel's value. The brokers share the processors with the client, which must keep its schedule.
+pub fn raise_priority(nice: i32) {
+    let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), nice);
 }

@@ -1,6 +1,7 @@
 //! Latency at a fixed rate. Records are sent on schedule, whether or not earlier ones were acknowledged, and are
 //! measured from their planned time: to the acknowledgement, and to a consumer at the end of the log.
 
+use super::{SENDER_NICE, raise_priority};
 use crate::BenchError;
 use crate::client::{Producing, consumer, producer};
 use crate::machine::Window;
@@ -17,9 +18,8 @@ const ANSWERED: Figure = Figure::neither("sent", "1/s");
 const LAG: Figure = Figure::neither("generator late, p99", "µs");
 const CPU: Figure = Figure::lower("broker CPU, per million records", "s");
 
-/// The client's threads have priority over the brokers, and the sending thread over all others.
+/// The client's threads have priority over the brokers.
 const CLIENT_NICE: i32 = -10;
-pub const SENDER_NICE: i32 = -20;
 
 /// Time limit for the last records to arrive.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
@@ -69,12 +69,6 @@ fn record(into: &Mutex<Latencies>, took: Duration) {
 
 fn taken(from: &Mutex<Latencies>) -> Latencies {
     std::mem::take(&mut *from.lock().unwrap_or_else(PoisonError::into_inner))
-}
-
-/// Gives the calling thread, and those that it starts afterwards, priority over others if the system permits it. `nice`
-/// is the kernel's value. The brokers share the processors with the client, which must keep its schedule.
-pub fn raise_priority(nice: i32) {
-    let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), nice);
 }
 
 /// Returns the end offset of a partition. Retries while the broker does not know the topic yet.

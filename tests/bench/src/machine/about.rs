@@ -27,6 +27,9 @@ pub fn machine() -> Vec<(&'static str, String)> {
         ("clock", clock),
         ("load before", load),
         ("chronik-bench", format!("{}{}{}", env!("CARGO_PKG_VERSION"), checksum(Path::new("/proc/self/exe")), build())),
+        #[cfg(not(feature = "librdkafka"))]
+        ("librdkafka", "not in this build".to_owned()),
+        #[cfg(feature = "librdkafka")]
         ("librdkafka", rdkafka::util::get_rdkafka_version().1),
     ]
 }

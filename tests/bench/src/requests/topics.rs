@@ -2,7 +2,7 @@
 
 use super::exchange::{Exchange, invalid};
 use super::tls::Tls;
-use crate::client::NO_UNDO;
+use crate::load::NO_UNDO;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreateTopicsRequest};
 use chronik_proto_kafka::api::delete_topics::DeleteTopicsRequest;

@@ -36,7 +36,7 @@ pub fn rate_that_holds() -> f64 {
             });
         }
         scope.spawn(|| {
-            crate::load::pace::raise_priority(crate::load::pace::SENDER_NICE);
+            crate::load::raise_priority(crate::load::SENDER_NICE);
             let began = Instant::now();
             for due in (0..500).map(|ms| began + Duration::from_millis(ms)) {
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));

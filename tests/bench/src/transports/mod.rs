@@ -269,7 +269,11 @@ pub fn run(args: &TransportsArgs) -> Result<(), BenchError> {
                 vec![shown]
             }
             Work::Disturbed(case, ends) => vec![case.turn(layer, Turns { ends, ..turns })?],
+            #[cfg(not(feature = "librdkafka"))]
+            Work::Cluster(_) | Work::Firewall(..) => return Err(cluster::NEEDS_LIBRDKAFKA),
+            #[cfg(feature = "librdkafka")]
             Work::Cluster(cluster) => cluster.turn(layer, &labels[candidate], turns.certs)?,
+            #[cfg(feature = "librdkafka")]
             Work::Firewall(cluster, ends) => vec![cluster.behind_firewall(layer, ends, turns.certs)?],
         })
     })

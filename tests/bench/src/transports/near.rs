@@ -6,7 +6,7 @@
 use super::end::{Over, send};
 use super::far::words;
 use super::work::{ACKNOWLEDGED, ANSWER, BULK, Bulk, Carried, FRAME_BYTES_MAX, Near, Order, PROBE, Probes, Seen};
-use crate::load::pace::{SENDER_NICE, raise_priority};
+use crate::load::{SENDER_NICE, raise_priority};
 use crate::machine::sockets;
 use crate::network::Ends;
 use crate::part::PartMessage;

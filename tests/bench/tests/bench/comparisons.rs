@@ -5,7 +5,6 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
-use std::net::TcpListener;
 use std::process::{Command, Output, Stdio};
 
 fn run(arguments: &[&str]) -> Output {
@@ -128,9 +127,10 @@ fn a_stopped_comparison_prints_the_cases_that_are_complete() {
     assert!(report["notes"].to_string().contains("Incomplete"), "{report}");
 }
 
+#[cfg(feature = "librdkafka")]
 #[test]
 fn a_signal_before_the_rounds_is_handled() {
-    let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let mut run = Command::new(env!("CARGO_BIN_EXE_chronik-bench"))
         .args(["compare", "--only-against", "--against"])
         .arg(format!("silent={}", silent.local_addr().expect("it has one")))
@@ -163,12 +163,19 @@ fn invalid_arguments_are_refused_before_the_measurement() {
     refused(&["transports", "--level", "link", "--baseline", "/nowhere/old.json"], "/nowhere/old.json");
     refused(&["storage", "--plugin", "/nowhere/engine.so"], "/nowhere/engine.so");
     refused(&["storage", "--engine-options", "[]"], "no JSON object");
-    refused(&["compare"], "--against");
     refused(&["java", "--jars", "/nowhere/jars.txt"], "/nowhere/jars.txt");
     refused(&["java", "--jars", "Cargo.toml"], "has no kafka-tools jar");
     refused(&["broker", "--cases", "fetch:1KiB:brotli"], "no codec");
     refused(&["broker", "--only-against"], "--against");
-    refused(&["compare", "--against", "nobody"], "NAME=HOST:PORT");
+    if cfg!(feature = "librdkafka") {
+        refused(&["compare"], "--against");
+        refused(&["compare", "--against", "nobody"], "NAME=HOST:PORT");
+    } else {
+        for command in ["produce", "consume", "latency", "concurrent", "start", "compare", "compaction"] {
+            refused(&[command, "--quick", "--rounds", "1"], "--features librdkafka");
+        }
+        refused(&["transports", "--broker-binary", "true"], "without `--level link` needs librdkafka");
+    }
 }
 
 #[test]

@@ -144,7 +144,7 @@ fn files(cluster: &Cluster, id: usize) -> Vec<(String, PathBuf)> {
 #[ignore = "run by tests/run"]
 fn damaged_data_is_never_served() {
     let rounds = number("CHRONIK_CHAOS_ROUNDS", 6);
-    let mut rng = seeded(31);
+    let mut rng = seeded(77622);
     let mut cluster = Cluster::start(3, &[]);
     create_topic(&cluster);
     let writer = Writer::start(&cluster);

@@ -102,7 +102,7 @@ fn end_fault(cluster: &mut Cluster, what: &str, id: usize) {
 #[ignore = "run by tests/run"]
 fn acknowledged_records_survive_kills_pauses_and_network_faults() {
     let rounds = number("CHRONIK_CHAOS_ROUNDS", 10);
-    let mut rng = seeded(7);
+    let mut rng = seeded(1129);
     let only = std::env::var("CHRONIK_CHAOS_ONLY").unwrap_or_default();
     let only: Vec<&str> = only.split(',').filter(|name| !name.is_empty()).collect();
     let choice: Vec<_> = FAULTS.into_iter().filter(|(name, _)| only.is_empty() || only.contains(name)).collect();

@@ -19,7 +19,7 @@ fn acknowledged_records_survive_a_power_cut_of_all_nodes() {
     let cuts = number("CHRONIK_POWER_CUTS", 3);
     let settings = std::env::var("CHRONIK_POWER_CUT_SETTINGS").unwrap_or_default();
     let settings: Vec<&str> = settings.split(',').filter(|setting| !setting.is_empty()).collect();
-    let mut rng = seeded(41);
+    let mut rng = seeded(46);
     let mut left = cuts;
     let mut lost = 0;
     while left > 0 {

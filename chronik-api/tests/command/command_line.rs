@@ -1,12 +1,10 @@
 //! Tests of the executable as a user runs it: start, example commands, stop, and the files afterwards.
 
 use chronik_kit::broker::Process;
-use chronik_kit::http::Request;
-use rustix::process::{Pid, Signal, kill_process};
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use rustix::process::Signal;
+use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
 const CHRONIK: &str = env!("CARGO_BIN_EXE_chronik");
 
@@ -51,18 +49,18 @@ impl Broker {
     }
 }
 
-fn chronik(dir: &Path, arguments: &[&str]) -> Command {
+pub fn chronik(dir: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(CHRONIK);
     command.args(arguments).current_dir(dir).env_remove("CHRONIK_BOOTSTRAP").env_remove("CHRONIK_CONFIG");
     command
 }
 
-fn run(dir: &Path, arguments: &[&str]) -> Output {
+pub fn run(dir: &Path, arguments: &[&str]) -> Output {
     chronik(dir, arguments).stdin(Stdio::null()).output().expect("it runs")
 }
 
 /// Standard output of a command that must succeed.
-fn out(dir: &Path, arguments: &[&str]) -> String {
+pub fn out(dir: &Path, arguments: &[&str]) -> String {
     let output = run(dir, arguments);
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("text")
@@ -75,7 +73,7 @@ fn fails(dir: &Path, arguments: &[&str]) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8(output.stderr).expect("text"))
 }
 
-fn directory() -> tempfile::TempDir {
+pub fn directory() -> tempfile::TempDir {
     tempfile::tempdir().expect("a temporary directory")
 }
 
@@ -392,81 +390,4 @@ fn two_immediate_signals_still_stop_the_broker_cleanly() {
     broker.process.signal(Signal::TERM);
     broker.process.signal(Signal::TERM);
     assert_eq!(broker.stop(), Some(0));
-}
-
-/// `chronik dev` with one node, free ports and its files in `trial`.
-struct Trial {
-    dev: Child,
-    /// The output up to the events.
-    printed: Vec<String>,
-}
-
-impl Trial {
-    fn start(dir: &Path, more: &[&str]) -> Self {
-        let dev = ["dev", "--nodes", "1", "--port", "0", "--dir", "trial"];
-        let mut dev = chronik(dir, &[&dev, more].concat()).stdout(Stdio::piped()).spawn().expect("it starts");
-        let mut lines = BufReader::new(dev.stdout.take().expect("piped")).lines().map_while(Result::ok);
-        let printed = lines.by_ref().take_while(|line| !line.starts_with("Ctrl-C")).collect();
-        std::thread::spawn(move || lines.for_each(drop));
-        Self { dev, printed }
-    }
-
-    /// The rest of the line with this text.
-    fn after(&self, text: &str) -> String {
-        let line = self.printed.iter().find_map(|line| line.split_once(text));
-        line.unwrap_or_else(|| panic!("{text} in {:#?}", self.printed)).1.trim().to_owned()
-    }
-}
-
-impl Drop for Trial {
-    fn drop(&mut self) {
-        // It stops its node.
-        let _ = kill_process(Pid::from_child(&self.dev), Signal::TERM);
-        let _ = self.dev.wait();
-    }
-}
-
-#[test]
-fn the_page_of_a_secure_trial_cluster_shows_records() {
-    let dir = directory();
-    let trial = Trial::start(dir.path(), &["--secure"]);
-    let token = std::fs::read_to_string(trial.after("the password in ")).expect("a token");
-    let page = trial.after("browser ");
-    let address = page.strip_prefix("http://").expect("a link").trim_end_matches('/');
-    let properties = dir.path().join("trial/admin.properties").display().to_string();
-    let there = ["--bootstrap", &trial.after("bootstrap "), "--command-config", &properties];
-    out(dir.path(), &[&["topic", "create", "t"], &there[..]].concat());
-    let headers = format!("host: {address}\nauthorization: Bearer {}", token.trim());
-    let answer = Request::get("/page/records?name=t").headers(&headers).send(address).expect("a response");
-    assert!(answer.status == 200 && answer.body.contains("\"records\":[]"), "{answer}");
-    let status = trial.after("chronik cluster status ");
-    out(dir.path(), &[&["cluster", "status"], &*status.split(' ').collect::<Vec<_>>()].concat());
-}
-
-#[test]
-fn a_tls_client_on_a_plaintext_port_of_a_node_is_named_in_the_log() {
-    for transport in ["tcp", "grpc"] {
-        let dir = directory();
-        let _trial = Trial::start(dir.path(), &["--transport", transport]);
-        let config = std::fs::read_to_string(dir.path().join("trial/node-1.toml")).expect("a configuration");
-        let config: toml::Table = config.parse().expect("TOML");
-        for plane in ["raft", "replication"] {
-            let address = config[plane]["listen"].as_str().expect("an address");
-            let mut stream = TcpStream::connect(address).expect("it listens");
-            // The beginning of a client hello.
-            let hello = [&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3][..], &[7; 100]].concat();
-            stream.write_all(&hello).expect("sent");
-            let from = stream.local_addr().expect("an address").to_string();
-            let is_named = |line: &str| line.contains("a TLS client on a plaintext port") && line.contains(&from);
-            let began = std::time::Instant::now();
-            loop {
-                let log = std::fs::read_to_string(dir.path().join("trial/node-1.log")).expect("a log");
-                if log.lines().any(is_named) {
-                    break;
-                }
-                assert!(began.elapsed().as_secs() < 60, "{transport}, {plane}: {log}");
-                std::thread::sleep(std::time::Duration::from_millis(20));
-            }
-        }
-    }
 }

@@ -21,6 +21,8 @@ mod records_by_command;
 mod secure_commands;
 mod shadows;
 // They use `/proc`, and options that `env` and `script` have only on Linux.
+mod dev;
+mod many_commits;
 #[cfg(target_os = "linux")]
 mod signals;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]

@@ -22,6 +22,11 @@ impl Broker {
         Self::start_by(Command::new(env!("CARGO_BIN_EXE_chronik")), dir, settings)
     }
 
+    /// Like [`Self::start`], with the executable of [`optimised`].
+    pub fn start_optimised(dir: &Path, settings: &[&str]) -> Self {
+        Self::start_by(Command::new(optimised()), dir, settings)
+    }
+
     /// Like [`Self::start`], with this configuration file.
     pub fn start_with_file(dir: &Path, settings: &[&str], file: &str) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
@@ -62,6 +67,10 @@ impl Broker {
         let address = |line: &str| line.trim().strip_prefix("kafka")?.trim().parse::<SocketAddr>().ok();
         let greeting = process.read_until(|line| address(line).is_some()).expect("it says where it listens");
         Self { process, address: greeting.lines().find_map(address).expect("it was found") }
+    }
+
+    pub fn stop(self) {
+        assert!(self.process.terminate(TIMEOUT).is_some_and(|status| status.success()), "it stops in order");
     }
 
     pub fn connect(&self) -> Connection {

@@ -219,3 +219,44 @@ pub async fn find(client: &mut Client, key_type: i8, keys: &[&str]) -> Vec<find_
         .await
         .coordinators
 }
+
+pub fn commit(
+    group: &str,
+    member: &str,
+    generation: i32,
+    topic_id: Uuid,
+    offset: i64,
+) -> offset_commit::OffsetCommitRequest {
+    let partition = offset_commit::OffsetCommitRequestPartition {
+        committed_offset: offset,
+        committed_metadata: Some("note".into()),
+        ..Default::default()
+    };
+    offset_commit::OffsetCommitRequest {
+        group_id: group.into(),
+        member_id: member.into(),
+        generation_id_or_member_epoch: generation,
+        topics: vec![offset_commit::OffsetCommitRequestTopic {
+            topic_id,
+            partitions: vec![partition],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+pub async fn committed(client: &mut Client, group: &str, topic_id: Uuid) -> (i64, String) {
+    let topics =
+        vec![offset_fetch::OffsetFetchRequestTopics { topic_id, partition_indexes: vec![0], ..Default::default() }];
+    let group =
+        offset_fetch::OffsetFetchRequestGroup { group_id: group.into(), topics: Some(topics), ..Default::default() };
+    let answer = client
+        .ask(offset_fetch::OffsetFetchRequest { groups: vec![group], ..Default::default() })
+        .await
+        .groups
+        .remove(0);
+    assert_eq!(answer.error_code, 0);
+    let partition = &answer.topics[0].partitions[0];
+    assert_eq!(partition.error_code, 0);
+    (partition.committed_offset, partition.metadata.as_deref().unwrap_or_default().to_owned())
+}

@@ -1,6 +1,7 @@
 //! Tests of consumer groups over the network.
 
 use crate::broker::*;
+use crate::group_test::{commit, committed};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::*;
 use std::time::Duration;
@@ -66,47 +67,6 @@ async fn sync(
         ..Default::default()
     };
     client.ask(request).await
-}
-
-fn commit(
-    group: &str,
-    member: &str,
-    generation: i32,
-    topic_id: chronik_proto_kafka::Uuid,
-    offset: i64,
-) -> offset_commit::OffsetCommitRequest {
-    let partition = offset_commit::OffsetCommitRequestPartition {
-        committed_offset: offset,
-        committed_metadata: Some("note".into()),
-        ..Default::default()
-    };
-    offset_commit::OffsetCommitRequest {
-        group_id: group.into(),
-        member_id: member.into(),
-        generation_id_or_member_epoch: generation,
-        topics: vec![offset_commit::OffsetCommitRequestTopic {
-            topic_id,
-            partitions: vec![partition],
-            ..Default::default()
-        }],
-        ..Default::default()
-    }
-}
-
-async fn committed(client: &mut Client, group: &str, topic_id: chronik_proto_kafka::Uuid) -> (i64, String) {
-    let topics =
-        vec![offset_fetch::OffsetFetchRequestTopics { topic_id, partition_indexes: vec![0], ..Default::default() }];
-    let group =
-        offset_fetch::OffsetFetchRequestGroup { group_id: group.into(), topics: Some(topics), ..Default::default() };
-    let answer = client
-        .ask(offset_fetch::OffsetFetchRequest { groups: vec![group], ..Default::default() })
-        .await
-        .groups
-        .remove(0);
-    assert_eq!(answer.error_code, 0);
-    let partition = &answer.topics[0].partitions[0];
-    assert_eq!(partition.error_code, 0);
-    (partition.committed_offset, partition.metadata.as_deref().unwrap_or_default().to_owned())
 }
 
 #[tokio::test]
@@ -234,83 +194,6 @@ async fn all_versions_of_the_group_apis_are_answered() {
         client.ask_in(version, list_groups::ListGroupsRequest::default()).await;
     }
     broker.stop().await;
-}
-
-#[tokio::test]
-async fn many_commits_are_loaded_from_a_short_log() {
-    // More than the minimum number of records for a snapshot.
-    commit_and_read_back(60_000).await;
-}
-
-/// Takes some minutes: `cargo test --release -p chronik --test groups -- --ignored`
-#[tokio::test]
-#[ignore = "takes some minutes; the same test with fewer commits always runs"]
-async fn five_million_commits_are_loaded_from_a_short_log() {
-    commit_and_read_back(5_000_000).await;
-}
-
-/// Commits offsets, restarts the broker and checks them. There are many more commits than live offsets, so the log is
-/// trimmed after snapshots.
-async fn commit_and_read_back(commits: i32) {
-    let dir = tempfile::tempdir().expect("a directory");
-    let path = dir.path().to_owned();
-    let on_disk = move |config: &mut chronik_api::config::Config| {
-        config.storage.engine = chronik_api::config::Engine::Segment;
-        config.node.data_dir = path.clone();
-        config.topics.durability = chronik_api::config::Durability::Replicated;
-        config.groups.offsets_partitions = 1;
-        config.groups.initial_rebalance_delay_ms = chronik_api::config::units::Millis(0);
-    };
-    let broker = start(on_disk.clone()).await;
-    let mut client = Client::to(&broker).await;
-    let topic_id = client.create_topic("t", 1, &[]).await;
-    find(&mut client, "g").await;
-    const PIPELINED: i32 = 500;
-    for from in (0..commits).step_by(PIPELINED as usize) {
-        for number in from..from + PIPELINED {
-            client.send(10, number, &commit("g", "", -1, topic_id, i64::from(number))).await;
-        }
-        for number in from..from + PIPELINED {
-            let (correlation_id, answer) = client.receive::<offset_commit::OffsetCommitRequest>(10).await;
-            assert_eq!((correlation_id, answer.topics[0].partitions[0].error_code), (number, 0));
-        }
-    }
-    let last = i64::from(commits) - 1;
-    assert_eq!(committed(&mut client, "g", topic_id).await.0, last);
-    let mut start_offset = 0;
-    for _ in 0..600 {
-        start_offset = client.offset_at(1, "__consumer_offsets", -2).await.offset;
-        if start_offset > 0 {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    assert!(start_offset > 0, "the log is trimmed");
-    broker.stop().await;
-    let broker = start(on_disk).await;
-    let mut client = Client::to(&broker).await;
-    for _ in 0..600 {
-        let topics =
-            vec![offset_fetch::OffsetFetchRequestTopics { topic_id, partition_indexes: vec![0], ..Default::default() }];
-        let group =
-            offset_fetch::OffsetFetchRequestGroup { group_id: "g".into(), topics: Some(topics), ..Default::default() };
-        let answer = client
-            .ask(offset_fetch::OffsetFetchRequest { groups: vec![group], ..Default::default() })
-            .await
-            .groups
-            .remove(0);
-        match ErrorCode(answer.error_code) {
-            // While the groups are loading, no wrong offset is returned.
-            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => tokio::time::sleep(Duration::from_millis(20)).await,
-            ErrorCode::NONE => {
-                assert_eq!(answer.topics[0].partitions[0].committed_offset, last);
-                broker.stop().await;
-                return;
-            }
-            other => panic!("{other}"),
-        }
-    }
-    panic!("the groups are never loaded");
 }
 
 /// Produces until the storage is full.

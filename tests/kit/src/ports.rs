@@ -17,9 +17,22 @@ const BLOCK_PORTS: u16 = 50;
 /// Returns a port on 127.0.0.1 that is free for TCP and UDP; `None` if all are taken. A program that does not use this
 /// function may still take the port before it is used; the intended user then fails to bind it.
 pub fn free_port() -> Option<u16> {
-    static RESERVED: Mutex<Reserved> = Mutex::new(Reserved(Vec::new()));
     RESERVED.lock().unwrap_or_else(PoisonError::into_inner).next()
 }
+
+/// Like [`free_port`], but returns all ports of a block, for a program that needs consecutive ones.
+pub fn free_block() -> Option<Range<u16>> {
+    loop {
+        let mut block = Block::reserve()?;
+        let ports = std::mem::take(&mut block.ports);
+        RESERVED.lock().unwrap_or_else(PoisonError::into_inner).0.insert(0, block);
+        if ports.clone().all(is_free) {
+            return Some(ports);
+        }
+    }
+}
+
+static RESERVED: Mutex<Reserved> = Mutex::new(Reserved(Vec::new()));
 
 /// The blocks of ports that belong to this process.
 struct Reserved(Vec<Block>);

@@ -121,7 +121,7 @@ impl Bench {
 #[derive(Debug)]
 pub enum Failure {
     Refused(Refused),
-    Failed(WalError),
+    Failed(#[expect(dead_code, reason = "failed tests print it")] WalError),
 }
 
 /// The bytes that a read of these runs returns.

@@ -1,0 +1,123 @@
+//! Clusters of `chronik dev`, with the command line as their client.
+
+use crate::command_line::{chronik, directory, out, run};
+use chronik_kit::http::Request;
+use rustix::process::{Pid, Signal, kill_process};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Child, Stdio};
+
+/// `chronik dev` with free ports and its files in `trial`.
+struct Trial {
+    dev: Child,
+    /// The output up to the events.
+    printed: Vec<String>,
+}
+
+impl Trial {
+    fn start(dir: &Path, nodes: &str, more: &[&str]) -> Self {
+        let port = chronik_kit::ports::free_block().expect("some are free").start.to_string();
+        let dev = ["dev", "--nodes", nodes, "--port", &port, "--dir", "trial"];
+        let mut dev = chronik(dir, &[&dev, more].concat()).stdout(Stdio::piped()).spawn().expect("it starts");
+        let mut lines = BufReader::new(dev.stdout.take().expect("piped")).lines().map_while(Result::ok);
+        let printed = lines.by_ref().take_while(|line| !line.starts_with("Ctrl-C")).collect();
+        std::thread::spawn(move || lines.for_each(drop));
+        Self { dev, printed }
+    }
+
+    /// The rest of the line with this text.
+    fn after(&self, text: &str) -> String {
+        let line = self.printed.iter().find_map(|line| line.split_once(text));
+        line.unwrap_or_else(|| panic!("{text} in {:#?}", self.printed)).1.trim().to_owned()
+    }
+}
+
+impl Drop for Trial {
+    fn drop(&mut self) {
+        // It stops its nodes.
+        let _ = kill_process(Pid::from_child(&self.dev), Signal::TERM);
+        let _ = self.dev.wait();
+    }
+}
+
+#[test]
+fn the_page_of_a_secure_trial_cluster_shows_records() {
+    let dir = directory();
+    let trial = Trial::start(dir.path(), "1", &["--secure"]);
+    let token = std::fs::read_to_string(trial.after("the password in ")).expect("a token");
+    let page = trial.after("browser ");
+    let address = page.strip_prefix("http://").expect("a link").trim_end_matches('/');
+    let properties = dir.path().join("trial/admin.properties").display().to_string();
+    let there = ["--bootstrap", &trial.after("bootstrap "), "--command-config", &properties];
+    out(dir.path(), &[&["topic", "create", "t"], &there[..]].concat());
+    let headers = format!("host: {address}\nauthorization: Bearer {}", token.trim());
+    let answer = Request::get("/page/records?name=t").headers(&headers).send(address).expect("a response");
+    assert!(answer.status == 200 && answer.body.contains("\"records\":[]"), "{answer}");
+    let status = trial.after("chronik cluster status ");
+    out(dir.path(), &[&["cluster", "status"], &*status.split(' ').collect::<Vec<_>>()].concat());
+}
+
+#[test]
+fn a_tls_client_on_a_plaintext_port_of_a_node_is_named_in_the_log() {
+    for transport in ["tcp", "grpc"] {
+        let dir = directory();
+        let _trial = Trial::start(dir.path(), "1", &["--transport", transport]);
+        let config = std::fs::read_to_string(dir.path().join("trial/node-1.toml")).expect("a configuration");
+        let config: toml::Table = config.parse().expect("TOML");
+        for plane in ["raft", "replication"] {
+            let address = config[plane]["listen"].as_str().expect("an address");
+            let mut stream = TcpStream::connect(address).expect("it listens");
+            // The beginning of a client hello.
+            let hello = [&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3][..], &[7; 100]].concat();
+            stream.write_all(&hello).expect("sent");
+            let from = stream.local_addr().expect("an address").to_string();
+            let is_named = |line: &str| line.contains("a TLS client on a plaintext port") && line.contains(&from);
+            let began = std::time::Instant::now();
+            loop {
+                let log = std::fs::read_to_string(dir.path().join("trial/node-1.log")).expect("a log");
+                if log.lines().any(is_named) {
+                    break;
+                }
+                assert!(began.elapsed().as_secs() < 60, "{transport}, {plane}: {log}");
+                std::thread::sleep(std::time::Duration::from_millis(20));
+            }
+        }
+    }
+}
+
+/// A write needs all three replicas, so its acknowledgement shows that both planes work over this transport.
+fn three_nodes_replicate(transport: &str) {
+    let dir = directory();
+    let dir = dir.path();
+    let trial = Trial::start(dir, "3", &["--transport", transport, "--set", "topics.min_insync_replicas=3"]);
+    assert!(trial.after("transport ").starts_with(transport));
+    assert_eq!(trial.printed.concat().contains("not for measurements"), cfg!(debug_assertions));
+    let bootstrap = trial.after("bootstrap ");
+    let command = |words: &[&str]| out(dir, &[words, &["--bootstrap", &bootstrap]].concat());
+    let lines: String = (0..1_000).map(|number| format!("record {number}\n")).collect();
+    std::fs::write(dir.join("lines"), &lines).expect("written");
+    command(&["topic", "create", "t", "--partitions", "1"]);
+    command(&["produce", "t", "--file", "lines"]);
+    assert_eq!(command(&["consume", "t", "--from-beginning", "-e"]), lines);
+    drop(trial);
+    for node in 1..=3 {
+        let stored = run(dir, &["log", "dump", "--records", &format!("trial/node-{node}")]);
+        assert!(String::from_utf8_lossy(&stored.stdout).contains("record 999"), "node {node}: {stored:?}");
+    }
+}
+
+#[test]
+fn three_nodes_replicate_over_tcp() {
+    three_nodes_replicate("tcp");
+}
+
+#[test]
+fn three_nodes_replicate_over_grpc() {
+    three_nodes_replicate("grpc");
+}
+
+#[test]
+fn three_nodes_replicate_over_quic() {
+    three_nodes_replicate("quic");
+}

@@ -55,7 +55,7 @@ pub fn chronik(dir: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-pub fn run(dir: &Path, arguments: &[&str]) -> Output {
+fn run(dir: &Path, arguments: &[&str]) -> Output {
     chronik(dir, arguments).stdin(Stdio::null()).output().expect("it runs")
 }
 
@@ -78,9 +78,8 @@ pub fn directory() -> tempfile::TempDir {
 }
 
 /// The directory of the log that holds a record with this value.
-fn only_log_with(dir: &Path, value: &str) -> PathBuf {
-    let logs: Vec<serde_json::Value> =
-        serde_json::from_str(&out(dir, &["log", "dump", "chronik-data", "--json"])).expect("JSON");
+pub fn only_log_with(dir: &Path, data: &str, value: &str) -> PathBuf {
+    let logs: Vec<serde_json::Value> = serde_json::from_str(&out(dir, &["log", "dump", data, "--json"])).expect("JSON");
     let dirs = logs.iter().map(|log| PathBuf::from(log["directory"].as_str().expect("a path")));
     let holds = |log: &PathBuf| out(dir, &["log", "dump", "--records", &log.to_string_lossy()]).contains(value);
     dirs.into_iter().find(holds).expect("one log holds it")
@@ -123,7 +122,7 @@ fn records_survive_a_stop_and_can_be_dumped_without_the_broker() {
     assert!(produce.wait().expect("it ends").success());
     assert_eq!(broker.stop(), Some(0));
 
-    let log = only_log_with(dir.path(), "no key");
+    let log = only_log_with(dir.path(), "chronik-data", "no key");
     let dumped = out(dir.path(), &["log", "dump", "--records", "--json", &log.to_string_lossy()]);
     let batch: serde_json::Value = serde_json::from_str(dumped.lines().next().expect("a batch")).expect("JSON");
     assert_eq!((&batch["compression"], &batch["records"][1]["key"]), (&"zstd".into(), &"b".into()));

@@ -1,6 +1,6 @@
 //! Clusters of `chronik dev`, with the command line as their client.
 
-use crate::command_line::{chronik, directory, out, run};
+use crate::command_line::{chronik, directory, only_log_with, out};
 use chronik_kit::http::Request;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader, Write};
@@ -102,8 +102,7 @@ fn three_nodes_replicate(transport: &str) {
     assert_eq!(command(&["consume", "t", "--from-beginning", "-e"]), lines);
     drop(trial);
     for node in 1..=3 {
-        let stored = run(dir, &["log", "dump", "--records", &format!("trial/node-{node}")]);
-        assert!(String::from_utf8_lossy(&stored.stdout).contains("record 999"), "node {node}: {stored:?}");
+        only_log_with(dir, &format!("trial/node-{node}"), "record 999");
     }
 }
 

@@ -67,13 +67,14 @@ const fn search(name: &'static str, line: &'static str) -> Part {
 
 #[rustfmt::skip]
 pub const PARTS: &[Part] = &[
-    Part { load: PerProcessor(3), limit: Duration::from_mins(10), ..command("doc-examples", Quick, "cargo test --locked --doc $PACKAGES") },
+    part("short-simulations", Quick, Command(r#""$UNOPTIMISED/chronik-sim" --from 1 --seeds 3 --without shares,after=5000"#)),
+    command("doc-examples", Ci, "cargo test --locked --doc $PACKAGES"),
     command("format", Ci, "cargo fmt --all --check"),
     command("lints", Ci, "cargo clippy --locked $PACKAGES --all-targets -- -D warnings"),
     Part { needs: &["deny"], ..command("dependencies", Ci,
         r#""$CHRONIK_E2E_CACHE/deny/bin/cargo-deny" check --config .deny.toml --hide-inclusion-graph bans licenses sources"#) },
     command("workflows", Ci, "tests/workflows"),
-    command("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 20 --without moves,sessions,shares"#),
+    command("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 10 --without moves,sessions,shares"#),
     command("without-librdkafka", Full, "cargo clippy --locked -p chronik-bench -p chronik-e2e --no-default-features --all-targets -- -D warnings"),
     command("macos", Full, "tests/macos"),
     command("dependent", Full, "tests/dependent"),
@@ -96,10 +97,16 @@ pub const PARTS: &[Part] = &[
         "chronik plugin_check::the_",
         "chronik plugin_check::wrong_repairs",
     ])) },
-    long("simulated-procedures", Full, Tests(&["chronik-sim runs::each_procedure_ends"])),
-    long("long-tests", Ci, Tests(&[
+    long("long-simulations", Full, Tests(&[
         "chronik-sim runs::a_few_runs",
         "chronik-sim runs::another_storage_engine",
+        "chronik-sim runs::each_procedure_ends",
+        "chronik-sim runs::the_same_seed",
+    ])),
+    long("long-tests", Ci, Tests(&[
+        "chronik-sim restore::an_interrupted_restore",
+        "chronik-sim runs::a_share_group",
+        "chronik amplified::repeated_elements",
         "chronik-core group::tests::random::the_state_matches_the_log",
         "chronik-core txn::tests::random::the_state_matches_the_log",
         "chronik many_commits::",

@@ -21,7 +21,7 @@ const PROCESSORS_MAX: usize = 8;
 const PREPARE_LIMIT: Duration = Duration::from_mins(45);
 /// The exit code of a command that cannot run on this machine. Its last line has the reason.
 const CANNOT_RUN: i32 = 77;
-/// What `--changed` runs besides the quick parts.
+/// What `--changed` runs besides the quick tests. The other commands need programs that it may not have built.
 const WITH_CHANGED: [&str; 4] = ["format", "lints", "tools", "workspace"];
 
 pub struct Options {
@@ -38,7 +38,10 @@ pub struct Options {
 impl Options {
     fn selects(&self, part: &Part) -> bool {
         match self.names.is_empty() {
-            true => part.level <= self.level || self.changed.is_some() && WITH_CHANGED.contains(&part.name),
+            true if self.changed.is_some() => {
+                part.level == Level::Quick && !part.patterns().is_empty() || WITH_CHANGED.contains(&part.name)
+            }
+            true => part.level <= self.level,
             false => self.names.iter().any(|name| name == part.name),
         }
     }

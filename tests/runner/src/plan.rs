@@ -67,7 +67,7 @@ const fn search(name: &'static str, line: &'static str) -> Part {
 
 #[rustfmt::skip]
 pub const PARTS: &[Part] = &[
-    part("short-simulations", Quick, Command(r#""$UNOPTIMISED/chronik-sim" --from 1 --seeds 3 --without shares,after=5000"#)),
+    part("short-simulations", Quick, Command(r#""$UNOPTIMISED/chronik-sim" --from 1 --seeds 3 --without after=15000"#)),
     command("doc-examples", Ci, "cargo test --locked --doc $PACKAGES"),
     command("format", Ci, "cargo fmt --all --check"),
     command("lints", Ci, "cargo clippy --locked $PACKAGES --all-targets -- -D warnings"),

@@ -1,7 +1,7 @@
 //! Records at a fixed rate until the caller ends them. Each keeps its time, so that the caller can tell apart what happened
 //! meanwhile.
 
-use super::pace::raise_priority;
+use super::raise_priority;
 use crate::BenchError;
 use crate::client::{Producing, producer};
 use crate::stats::Latencies;

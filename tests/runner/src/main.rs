@@ -11,7 +11,7 @@ Usage: ./tests/run [LEVEL] [OPTION…] [PART…]
 
 Levels:
   --quick             needs only Rust, a C compiler and make, and installs nothing
-  --changed[=COMMIT]  format, lints and quick tests of the packages that differ from COMMIT.
+  --changed[=COMMIT]  format, lints and tests of the packages that differ from COMMIT.
                       Default: the uncommitted changes, or else the last commit
   --ci                also lints, real clients and clusters with faults; installs what it needs
   (none)              everything, with the optimised broker; installs what it needs

@@ -109,6 +109,12 @@ pub const PARTS: &[Part] = &[
         "chronik amplified::repeated_elements",
         "chronik-core group::tests::random::the_state_matches_the_log",
         "chronik-core txn::tests::random::the_state_matches_the_log",
+        "chronik-core metadata::cluster_tests::random_moves::",
+        "chronik-core metadata::cluster_tests::simulation::",
+        "chronik-core metadata::raft::simulation::random::",
+        "chronik-core security::acl::tests::decisions_equal_those_of_a_model",
+        "chronik-storage-segment faults::a_power_failure_at_any_operation",
+        "chronik-storage-segment journal::durable_data_survives_power_failures",
         "chronik many_commits::",
         "chronik sasl::passwords::a_right_password_gets_through",
         "chronik shadows::each_faulty_plugin_ends",
@@ -148,10 +154,13 @@ pub const PARTS: &[Part] = &[
     Part { needs: &["earlier_release"], ..real("upgrade", Full, 1, Tests(e2e!["upgrade::"])) },
 
     Part { load: PerProcessor(2), ..part("tools", Ci, Rest(TOOLS)) },
+    // It needs the program `script`, which not all systems have.
+    part("terminal", Ci, Tests(&["chronik signals::sighup_reloads_in_a_terminal"])),
     part("workspace", Ci, Rest(&["chronik-runner workspace::"])),
     part("properties", Full, Again(&["chronik-proto-kafka", "chronik-core metadata::controller_tests::random::"])),
     part("simulator", Quick, Rest(&["chronik-sim"])),
     Part { together: true, ..part("c-plugins", Quick, Rest(&["chronik-plugin-host", "chronik-plugin-plain-c"])) },
+    part("transports", Quick, Rest(&["chronik-link-grpc", "chronik-link-quic", "chronik-link-tcp"])),
     part("broker", Quick, Rest(&["chronik"])),
     part("libraries", Quick, Rest(&["*"])),
 

@@ -22,7 +22,7 @@ const PREPARE_LIMIT: Duration = Duration::from_mins(45);
 /// The exit code of a command that cannot run on this machine. Its last line has the reason.
 const CANNOT_RUN: i32 = 77;
 /// What `--changed` runs besides the quick tests. The other commands need programs that it may not have built.
-const WITH_CHANGED: [&str; 4] = ["format", "lints", "tools", "workspace"];
+const WITH_CHANGED: [&str; 5] = ["format", "lints", "long-tests", "tools", "workspace"];
 
 pub struct Options {
     pub level: Level,

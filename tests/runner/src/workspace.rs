@@ -67,7 +67,8 @@ impl Workspace {
 
     /// Builds the tests that these arguments of cargo select, and lists them.
     pub fn build_tests(&self, selection: &[String]) -> Result<Vec<Program>> {
-        let build = ["test", "--locked", "--no-run", "--message-format=json-render-diagnostics"];
+        // Without the examples, which the lints check.
+        let build = ["test", "--locked", "--tests", "--no-run", "--message-format=json-render-diagnostics"];
         let mut programs = Vec::new();
         for line in output(Command::new("cargo").args(build).args(selection))?.lines() {
             let built: Value = serde_json::from_str(line)?;

@@ -74,7 +74,7 @@ pub const PARTS: &[Part] = &[
     Part { needs: &["deny"], ..command("dependencies", Ci,
         r#""$CHRONIK_E2E_CACHE/deny/bin/cargo-deny" check --config .deny.toml --hide-inclusion-graph bans licenses sources"#) },
     command("workflows", Ci, "tests/workflows"),
-    command("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 10 --without moves,sessions,shares"#),
+    command("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 20 --without moves,sessions,shares"#),
     command("without-librdkafka", Full, "cargo clippy --locked -p chronik-bench -p chronik-e2e --no-default-features --all-targets -- -D warnings"),
     command("macos", Full, "tests/macos"),
     command("dependent", Full, "tests/dependent"),

@@ -347,6 +347,7 @@ fn main() -> ExitCode {
         Command::LinkEnd => return transports::end::run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
         Command::StorageEngine => return storage::engine::run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
     };
+    runner::stop::wait_if_ending();
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

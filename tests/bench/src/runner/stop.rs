@@ -5,6 +5,7 @@
 
 use std::io;
 use std::process::exit;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -16,6 +17,8 @@ const ECHO: Duration = Duration::from_millis(500);
 const ENDED: i32 = 143;
 
 static ASKED: AtomicBool = AtomicBool::new(false);
+/// Held from a signal that ends the program until the exit.
+static ENDING: Mutex<()> = Mutex::new(());
 
 /// Whether the end was requested.
 pub fn is_asked() -> bool {
@@ -41,10 +44,17 @@ pub fn listen(at_once: impl Fn() + Send + 'static) -> io::Result<()> {
 /// Makes signals end the program immediately after calling `last`.
 pub fn end_after(last: impl Fn() + Send + 'static) -> io::Result<()> {
     on_signals(move || {
+        let _ending = ENDING.lock();
         ASKED.store(true, Ordering::Relaxed);
         last();
         exit(ENDED);
     })
+}
+
+/// Never returns while a signal ends the program. The run fails when its brokers are killed, and must not exit before their data is
+/// deleted.
+pub fn wait_if_ending() {
+    drop(ENDING.lock());
 }
 
 /// Calls `each` for every signal that requests the end of the process, on a separate thread.

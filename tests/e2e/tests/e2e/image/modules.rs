@@ -1,7 +1,7 @@
 //! The modules of Testcontainers, and Quarkus. Those for Java, Python and Node run themselves. For the others, the test does what
 //! they do: it starts a container that waits for a script, and writes that script.
 
-use super::{Container, READY, image, succeed, write_and_read};
+use super::{Container, READY, image, succeed, try_run, write_and_read};
 use chronik_e2e::broker::free_port;
 use chronik_e2e::client::{cache, java_with, sources};
 
@@ -9,7 +9,15 @@ use chronik_e2e::client::{cache, java_with, sources};
 fn program_works(program: &[String], ways: &[&str]) {
     let Some(image) = image() else { return };
     let words: Vec<&str> = program.iter().chain([&image]).map(String::as_str).collect();
-    let output = succeed(&words);
+    // The module runs its script as soon as the file exists, which may be before podman has finished the copy. No program of
+    // chronik has started then, so only this failure gets a second attempt.
+    let too_early = ["testcontainers_start.sh: Permission denied", "Text file busy"];
+    let mut ran = try_run(&words);
+    if !ran.ok && too_early.iter().any(|message| ran.stderr.contains(message)) {
+        ran = try_run(&words);
+    }
+    assert!(ran.ok, "{words:?}\n{}\n{}", ran.stdout, ran.stderr);
+    let output = ran.stdout.trim();
     println!("{output}");
     let results: Vec<&str> = output.lines().filter_map(|line| Some(line.rsplit_once(' ')?.0)).collect();
     assert_eq!(results, ways.iter().map(|way| format!("{way} hello")).collect::<Vec<_>>());

@@ -236,6 +236,7 @@ impl Image {
             Record::Undo(undo) => self.apply_undo(topic_id(&undo.topic_id)?, undo, delta)?,
             Record::Remote(pointer) => self.apply_remote(pointer, delta)?,
             Record::RemotePurged(topic) => drop(Arc::make_mut(&mut self.remote).remove(&topic_id(&topic.topic_id)?)),
+            Record::History(history) => self.apply_history(history)?,
             Record::Config(config) => self.apply_config(config, delta)?,
             Record::ClusterSecret(secret) => self.apply_secret(secret)?,
             Record::ScramCredential(credential) => self.apply_scram(credential)?,

@@ -9,6 +9,7 @@ mod remote;
 
 use super::controller::*;
 use super::features::LOG_FORMAT;
+use super::history::MARKS;
 use super::image::{ClusterDefaults, Image, Listener};
 use super::names::BadTopicName;
 use super::records::{METADATA_VERSION_LATEST, Record};
@@ -40,7 +41,7 @@ impl Cluster {
     fn with_format_1(brokers: &[i32]) -> Self {
         Self::starting_with(
             brokers,
-            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE].contains(&&*it.name)),
+            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE, MARKS].contains(&&*it.name)),
         )
     }
 

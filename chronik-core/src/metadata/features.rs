@@ -5,6 +5,7 @@
 //! only that feature. So all features since then require level 34 ([`Feature::requires`]), which those releases refuse.
 
 use super::apply::ApplyError;
+use super::history::MARKS;
 use super::image::Image;
 use super::records::{
     METADATA_VERSION, METADATA_VERSION_LATEST, METADATA_VERSION_MIN, TRANSACTION_VERSION, TRANSACTION_VERSION_LATEST,
@@ -91,6 +92,13 @@ pub const FEATURES: &[Feature] = &[
         enables: "restoring deleted topics, and records after a lower retention",
     },
     Feature { name: REMOTE, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "tiered storage (KIP-405)" },
+    Feature {
+        name: MARKS,
+        min: 0,
+        latest: 1,
+        requires: GROUPS_SINCE,
+        enables: "recognition of older and foreign disks, logs and object stores",
+    },
 ];
 
 impl Feature {
@@ -100,7 +108,7 @@ impl Feature {
 
     /// Whether this level stays for good once it is finalized.
     pub fn is_permanent(&self, level: i16) -> bool {
-        self.name == LOG_FORMAT && level > 1
+        (self.name == LOG_FORMAT && level > 1) || (self.name == MARKS && level > 0)
     }
 }
 

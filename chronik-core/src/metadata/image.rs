@@ -300,6 +300,7 @@ type Configs = Arc<BTreeMap<String, String>>;
 pub struct Image {
     pub(super) position: Position,
     pub(super) cluster_id: Arc<str>,
+    pub(super) lineage: super::history::Lineage,
     pub(super) features: Arc<BTreeMap<String, i16>>,
     pub(super) features_epoch: i64,
     pub(super) brokers: Arc<BTreeMap<NodeId, Arc<Broker>>>,
@@ -332,6 +333,7 @@ impl Image {
         Image {
             position: Position::default(),
             cluster_id: Arc::from(""),
+            lineage: super::history::Lineage::default(),
             features: Arc::default(),
             // Kafka's value for "unknown": no features are finalized yet.
             features_epoch: -1,

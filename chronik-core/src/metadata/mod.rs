@@ -21,6 +21,7 @@ pub mod dynamic_broker_config;
 pub mod engines;
 pub mod features;
 pub mod group_config;
+pub mod history;
 pub mod image;
 pub mod in_sync_changes;
 pub mod moves;

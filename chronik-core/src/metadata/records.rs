@@ -17,6 +17,7 @@ pub use super::credentials::{
     ScramCredentialRecord, ScramCredentialRemovedRecord,
 };
 use super::features;
+pub use super::history::HistoryRecord;
 pub use super::remote::RemoteRecord;
 pub use super::undo::UndoRecord;
 use prost::Message;
@@ -319,13 +320,15 @@ pub enum Record {
     /// All objects of an erased topic are deleted.
     #[prost(message, tag = "23")]
     RemotePurged(TopicDeletedRecord),
+    #[prost(message, tag = "24")]
+    History(HistoryRecord),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Envelope {
     #[prost(
         oneof = "Record",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24"
     )]
     record: Option<Record>,
 }
@@ -403,7 +406,9 @@ impl Record {
             | Record::ClusterSecret(_) => 31,
             Record::Acl(_) | Record::AclRemoved(_) => ACLS_SINCE,
             Record::OldScramCredential(_) => OLD_PASSWORDS_SINCE,
-            Record::Undo(_) | Record::Remote(_) | Record::RemotePurged(_) => features::GROUPS_SINCE,
+            Record::Undo(_) | Record::Remote(_) | Record::RemotePurged(_) | Record::History(_) => {
+                features::GROUPS_SINCE
+            }
         }
     }
 

@@ -32,6 +32,7 @@ impl Image {
                 features_epoch: Some(self.features_epoch),
             })
         }));
+        records.extend(self.history_record());
         for broker in self.brokers.values() {
             records.push(Record::RegisterBroker(registration(broker)));
             // The parts of the state that the registration does not contain.

@@ -7,6 +7,7 @@ use super::Decision;
 use super::bootstrap::{feature_level, levels, supported_features};
 use crate::ids::NodeId;
 use crate::metadata::features::{FEATURES, Feature, LOG_FORMAT, feature};
+use crate::metadata::history::MARKS;
 use crate::metadata::image::Image;
 use crate::metadata::names::TRANSACTION_STATE;
 use crate::metadata::records::{METADATA_VERSION, Record, TRANSACTIONS_SINCE};
@@ -87,6 +88,11 @@ pub enum UpdateFeaturesError {
          their objects are deleted."
     )]
     HasRemote,
+    #[error(
+        "Invalid update version 0 for feature {MARKS}. It cannot be lowered: disks and object stores have marks that earlier \
+         releases do not maintain. To use such a release, copy the records to a new cluster."
+    )]
+    HasMarks,
 }
 
 /// Decides all updates. `members` are the nodes of the metadata's Raft group; empty for a single broker. For
@@ -112,6 +118,9 @@ pub fn update_features(
                 return Err(UpdateFeaturesError::IsUpgrade { name, level });
             }
             _ => {}
+        }
+        if name == MARKS && level < was {
+            return Err(UpdateFeaturesError::HasMarks);
         }
         if level < was && feature(&name).is_some_and(|feature| feature.is_permanent(was)) {
             return Err(UpdateFeaturesError::HasLogFormat { level, was });

@@ -6,6 +6,7 @@
 use super::apply::{ApplyError, Delta};
 use super::controller::{self, Lost, Registration};
 use super::engines::STORAGE;
+use super::history::finalize_marks;
 use super::image::{ClusterDefaults, ConfigResource, Image, Partition};
 use super::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE_NEEDED, REPLICAS};
 use super::names::{self, TRANSACTION_STATE};
@@ -98,6 +99,7 @@ impl Image {
     fn backup_records(&self) -> Vec<Record> {
         let mut records = vec![Record::Cluster(ClusterRecord { cluster_id: self.cluster_id.to_string() })];
         records.extend(self.settings_and_access(self.next_producer_id));
+        records.extend(self.history_record());
         for topic in self.topics() {
             records.push(topic_record(topic.id, &topic.name));
             records
@@ -117,7 +119,7 @@ impl Image {
         records
     }
 
-    /// Reads the result of [`Image::to_backup`].
+    /// Reads the result of [`Image::to_backup`]. The image has the history of its source, but not its position.
     pub fn from_backup(bytes: &[u8]) -> Result<Image, NotABackup> {
         Ok(applied(Facts::from_bytes(bytes)?.records)?)
     }
@@ -140,8 +142,8 @@ impl Image {
         self.restored_with(broker, None)
     }
 
-    /// With `pointers`, the broker takes over the objects of the old cluster, and therefore its id. Otherwise it has all records
-    /// itself, and no remote tier.
+    /// With `pointers`, the broker takes over the objects of the old cluster, and therefore its id, and begins the next
+    /// history. Otherwise it has all records itself, and no remote tier.
     pub fn restored_with(
         &self,
         broker: &NewBroker,
@@ -151,6 +153,10 @@ impl Image {
         let cluster_id = pointers.map_or(names::cluster_id_text(broker.cluster_id), |_| self.cluster_id.to_string());
         let mut records = vec![Record::Cluster(ClusterRecord { cluster_id })];
         records.extend(self.settings_and_access(self.next_producer_id.saturating_add(PRODUCER_IDS_SKIPPED)));
+        if pointers.is_some() {
+            records.extend(finalize_marks(self));
+            records.push(self.history().next(broker.cluster_id).to_record());
+        }
         // With it, the data directory belongs to this node, and the broker can grow before it has ever run alone.
         let registration = Registration {
             node,
@@ -272,6 +278,18 @@ mod tests {
         assert_eq!(image.broker_config(NodeId(2)).connections_max, Some(2));
         let names: Vec<_> = left_out.iter().map(|(_, name)| name.as_str()).collect();
         assert_eq!(names, [STORAGE, "max.connections", DRAIN, DEFAULT_REPLICAS]);
+    }
+
+    #[test]
+    fn a_restore_from_the_store_begins_a_history_that_its_backups_have() {
+        let first = backup();
+        let restored = first.restored_with(&BROKER, Some(&BTreeMap::new())).expect("consistent").image;
+        assert_eq!((restored.cluster_id(), restored.history()), (first.cluster_id(), first.history().next([2; 16])));
+        for bytes in [restored.to_backup(), restored.to_remote_backup()] {
+            let copy = Image::from_backup(&bytes).expect("it is read");
+            assert_eq!(copy.history(), restored.history());
+            assert_eq!(copy.restored(&BROKER).expect("consistent").image.history(), first.history());
+        }
     }
 
     #[test]

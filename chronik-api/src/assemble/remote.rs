@@ -2,9 +2,10 @@
 
 use super::Purpose;
 use crate::config::{Config, RemoteCredentials};
+use crate::tls::client;
 use chronik_core::causes::with_causes;
 use chronik_core::remote::store::RemoteStore;
-use chronik_storage_remote::{Credentials, OpenError, Options};
+use chronik_storage_remote::{BucketOptions, Credentials, OpenError, Options};
 use std::sync::Arc;
 
 /// The file of `remote.cache_bytes` in the data directory.
@@ -23,7 +24,12 @@ pub fn store(config: &Config, purpose: Purpose) -> Result<Option<Arc<dyn RemoteS
             Credentials::Environment(texts.collect())
         }
     };
-    let tls = crate::tls::client::config(remote.ca.as_deref(), None);
+    let is_plain = url.starts_with("file:") || remote.endpoint.as_ref().is_some_and(|it| it.starts_with("http:"));
+    let tls = match remote.ca.as_deref() {
+        // Only a provider of credentials may need the authorities.
+        None if is_plain => client::with_any_system_authorities(),
+        ca => client::config(ca, None),
+    };
     let has_cache = purpose == Purpose::Serve && config.has_data_dir();
     let options = Options {
         url,
@@ -36,5 +42,13 @@ pub fn store(config: &Config, purpose: Purpose) -> Result<Option<Arc<dyn RemoteS
         prepare_thread: chronik_host::runtime::lower_priority,
         cache: has_cache.then(|| (config.node.data_dir.join(CACHE_FILE), remote.cache_bytes.as_u64())),
     };
-    chronik_storage_remote::open(&options).map(Some)
+    let bucket = BucketOptions {
+        virtual_hosted: remote.virtual_hosted,
+        checksum: remote.checksum.map(|checksum| checksum.to_string()),
+        encryption: remote.encryption.map(|encryption| encryption.to_string()),
+        kms_key: remote.kms_key.clone(),
+        kms_bucket_key: remote.kms_bucket_key,
+        identity: remote.identity.clone(),
+    };
+    chronik_storage_remote::open_with(&options, &bucket).map(Some)
 }

@@ -95,7 +95,8 @@ fn find_problems(source: ConfigArgs) -> Result<Checked, Failure> {
     let user = become_owner(&directory).map_err(|why| {
         Failure::failed(format!("cannot take the rights of the owner of {}: {why}", directory.display()))
     })?;
-    let mut checked = Checked { user: user.map(|user| (user, directory)), ..Checked::default() };
+    let (user, warnings) = (user.map(|user| (user, directory)), loaded.warnings.clone());
+    let mut checked = Checked { user, warnings, ..Checked::default() };
     // The broker's user must be able to read the file, too.
     if let Err(ConfigError { problems }) = config::load(&sources) {
         return Ok(Checked { problems, ..checked });

@@ -29,6 +29,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
     if let Some(warning) = loaded.memory.and_then(|memory| config::memory_warning(&config, memory)) {
         tracing::warn!("{warning}");
     }
+    loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     loaded.notes.iter().chain(&platform::note(&config)).for_each(|note| tracing::info!("{note}"));
     let runtime =
         crate::server::threads(&config).map_err(|why| Failure::failed(format!("cannot start threads: {why}")))?;

@@ -18,13 +18,28 @@ pub type TlsClient = StreamOwned<ClientConnection, TcpStream>;
 pub fn config(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Result<Arc<ClientConfig>, TlsError> {
     let roots = match ca {
         Some(ca) => Authorities::read(ca)?.roots,
-        None => {
-            let mut roots = RootCertStore::empty();
-            // Single certificates that cannot be read do not matter.
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            Arc::new(roots)
-        }
+        None => system_authorities(),
     };
+    if roots.is_empty() {
+        let why = "this system has none. Install the package ca-certificates, or name a file with authorities";
+        return Err(TlsError::Authority(why.into()));
+    }
+    with_roots(roots, identity)
+}
+
+/// Like [`config`] without files, for a client that may need no TLS. The system may know no authority.
+pub(crate) fn with_any_system_authorities() -> Result<Arc<ClientConfig>, TlsError> {
+    with_roots(system_authorities(), None)
+}
+
+fn system_authorities() -> Arc<RootCertStore> {
+    let mut roots = RootCertStore::empty();
+    // Single certificates that cannot be read do not matter.
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    Arc::new(roots)
+}
+
+fn with_roots(roots: Arc<RootCertStore>, identity: Option<(&Path, &Path)>) -> Result<Arc<ClientConfig>, TlsError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?

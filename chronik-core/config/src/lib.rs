@@ -72,6 +72,8 @@ pub struct Loaded {
     pub memory: Option<Memory>,
     /// Lines for the log, about variables of Kafka's images.
     pub notes: Vec<String>,
+    /// Values that are valid, but probably not meant.
+    pub warnings: Vec<Problem>,
     origins: BTreeMap<String, String>,
 }
 
@@ -122,7 +124,7 @@ fn read(layers: sources::Layers, memory: Option<Memory>) -> Result<Loaded, Confi
         .unwrap_or_default();
     config.merge("", &figment::value::Value::from(values), None, &mut report);
     problems.append(&mut report.problems);
-    let mut origins = report.origins;
+    let (mut origins, warnings) = (report.origins, report.warnings);
     if config.storage.engine == Engine::Memory && !origins.contains_key("topics.durability") {
         config.topics.durability = Durability::Replicated;
         origins.insert("topics.durability".into(), "follows from storage.engine".into());
@@ -140,7 +142,11 @@ fn read(layers: sources::Layers, memory: Option<Memory>) -> Result<Loaded, Confi
     if let Some(memory) = memory {
         memory::adapt(&mut config, memory, &mut origins);
     }
-    if problems.is_empty() { Ok(Loaded { config, memory, notes, origins }) } else { Err(ConfigError { problems }) }
+    if problems.is_empty() {
+        Ok(Loaded { config, memory, notes, warnings, origins })
+    } else {
+        Err(ConfigError { problems })
+    }
 }
 
 /// Whether the key belongs to the table or list `outer`.

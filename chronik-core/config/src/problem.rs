@@ -59,13 +59,14 @@ pub(super) struct Report<'a> {
     figment: &'a Figment,
     lines: &'a Lines,
     pub problems: Vec<Problem>,
+    pub warnings: Vec<Problem>,
     /// The origins of all keys that a source has set.
     pub origins: BTreeMap<String, String>,
 }
 
 impl<'a> Report<'a> {
     pub fn new(figment: &'a Figment, lines: &'a Lines) -> Self {
-        Self { figment, lines, problems: Vec::new(), origins: BTreeMap::new() }
+        Self { figment, lines, problems: Vec::new(), warnings: Vec::new(), origins: BTreeMap::new() }
     }
 
     /// Records `value` as the current value of the key.
@@ -76,6 +77,11 @@ impl<'a> Report<'a> {
     pub fn wrong(&mut self, key: &str, value: &Value, what: String) {
         let origin = self.origin(key, value);
         self.problems.push(Problem { key: key.to_owned(), origin, what, suggestion: None });
+    }
+
+    pub fn warn(&mut self, key: &str, value: &Value, what: String) {
+        let origin = self.origin(key, value);
+        self.warnings.push(Problem { key: key.to_owned(), origin, what, suggestion: None });
     }
 
     /// Reports an unknown key. `siblings` are the valid keys of its table.

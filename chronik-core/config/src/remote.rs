@@ -19,6 +19,16 @@ section! {
         account: Option<String> = None;
         /// The address of a compatible store, like "https://s3.example.com:9000".
         endpoint: Option<String> = None;
+        /// For S3: put the bucket in front of the host name, as in "https://bucket.s3.example.com", instead of into the path.
+        virtual_hosted: bool = false;
+        /// For S3: the checksum that is sent with each write. A bucket with Object Lock requires one.
+        checksum: Option<RemoteChecksum> = None;
+        /// For S3: the server-side encryption that each write asks for. Without it the default of the bucket applies.
+        encryption: Option<RemoteEncryption> = None;
+        /// The id or ARN of the key for an `encryption` with KMS. Default: the key that AWS manages.
+        kms_key: Option<String> = None;
+        /// Whether the `encryption` "aws:kms" uses a bucket key, which saves requests to KMS. Default: as set for the bucket.
+        kms_bucket_key: Option<bool> = None;
         /// A PEM file with the authorities that have signed the store's certificate. Default: those of the system.
         ca: Option<PathBuf> = None;
         /// Where the credentials come from: "file" (`credentials_file`), "environment" (the provider's usual variables) or
@@ -26,6 +36,8 @@ section! {
         credentials: RemoteCredentials = RemoteCredentials::File;
         /// A file with the provider's variables as lines of NAME=value, or the JSON key of a Google service account.
         credentials_file: Option<PathBuf> = None;
+        /// For Azure with the `credentials` "instance": the client id or the resource id of a user-assigned managed identity.
+        identity: Option<String> = None;
         /// Memory for objects that are being uploaded, and for chunks that are being read: half for each. An object has an
         /// eighth of this size, and at most 32 MiB.
         memory_bytes: ByteSize = ByteSize::mib(256), ByteSize::MIB..=ByteSize::GIB * 64;
@@ -33,7 +45,7 @@ section! {
         cache_bytes: ByteSize = ByteSize::mib(1024), 0..=ByteSize::GIB << 14;
         /// How much this node uploads per second, so that uploads do not slow down producers; −1 means no limit.
         upload_bytes_per_second: ByteSize = ByteSize::mib(256), -1..=i64::MAX;
-        /// How long one request to the store may take, with the transfer of its object.
+        /// How long a request to the store may make no progress. A slow transfer may take longer.
         request_timeout_ms: Millis = Millis(60_000), 100..=DAY_MS;
         /// How long an object stays at least after it was removed from its manifest, for reads that have begun.
         delete_delay_ms: Millis = Millis(600_000), 100..=DAY_MS;
@@ -51,6 +63,28 @@ choice! {
         Environment = "environment",
         /// The metadata service of the machine.
         Instance = "instance",
+    }
+}
+
+choice! {
+    /// The checksum of a write to S3.
+    pub enum RemoteChecksum {
+        /// Most compatible stores know it.
+        Sha256 = "sha256",
+        /// It takes less processor time.
+        Crc64Nvme = "crc64nvme",
+    }
+}
+
+choice! {
+    /// The server-side encryption of S3.
+    pub enum RemoteEncryption {
+        /// SSE-S3.
+        Aes256 = "AES256",
+        /// SSE-KMS.
+        Kms = "aws:kms",
+        /// DSSE-KMS.
+        KmsTwice = "aws:kms:dsse",
     }
 }
 
@@ -72,12 +106,33 @@ impl Remote {
             ("remote.region", self.region.is_some(), scheme == "s3"),
             ("remote.account", self.account.is_some(), scheme == "az"),
             ("remote.endpoint", self.endpoint.is_some(), is_cloud),
+            ("remote.virtual_hosted", self.virtual_hosted, scheme == "s3"),
+            ("remote.checksum", self.checksum.is_some(), scheme == "s3"),
+            ("remote.encryption", self.encryption.is_some(), scheme == "s3"),
+            (
+                "remote.identity",
+                self.identity.is_some(),
+                scheme == "az" && self.credentials == RemoteCredentials::Instance,
+            ),
             ("remote.ca", self.ca.is_some(), is_cloud),
             ("remote.credentials", !uses_file, is_cloud),
             ("remote.credentials_file", self.credentials_file.is_some(), is_cloud && uses_file),
         ] {
             if is_set && !applies {
                 add(key, "has no effect with these values of remote.url and remote.credentials", "Remove it.");
+            }
+        }
+        let uses_kms = self.encryption.is_some_and(|encryption| encryption != RemoteEncryption::Aes256);
+        for (key, is_unused) in [
+            ("remote.kms_key", self.kms_key.is_some() && !uses_kms),
+            ("remote.kms_bucket_key", self.kms_bucket_key.is_some() && self.encryption != Some(RemoteEncryption::Kms)),
+        ] {
+            if is_unused {
+                add(
+                    key,
+                    "has no effect with this value of remote.encryption",
+                    "Set that to \"aws:kms\", or remove the key.",
+                );
             }
         }
         if is_cloud && uses_file && self.credentials_file.is_none() {

@@ -53,6 +53,11 @@ pub(super) trait Leaf: Sized {
     /// the description of valid values.
     fn parse(text: &str) -> Result<Self, Option<String>>;
 
+    /// Why valid text is probably a mistake. It continues a sentence that starts with the key.
+    fn warning(_text: &str) -> Option<String> {
+        None
+    }
+
     fn json(&self) -> serde_json::Value;
 
     fn toml(&self) -> Option<String> {
@@ -117,6 +122,9 @@ impl<T: Leaf> Setting for T {
                 }
                 _ => {
                     *self = read;
+                    if let Some(what) = T::text_of(value).and_then(|text| T::warning(&text)) {
+                        report.warn(at, value, what);
+                    }
                     report.taken(at, value);
                 }
             },
@@ -240,13 +248,16 @@ impl Leaf for PathBuf {
 }
 
 macro_rules! quantity {
-    ($type:ident, $wanted:literal) => {
+    ($type:ident, $wanted:literal, $warning:expr) => {
         impl Leaf for $type {
             fn wanted() -> String {
                 $wanted.into()
             }
             fn parse(text: &str) -> Result<Self, Option<String>> {
                 $type::parse(text).map_err(|_| None)
+            }
+            fn warning(text: &str) -> Option<String> {
+                $warning(text)
             }
             fn json(&self) -> serde_json::Value {
                 self.0.into()
@@ -264,9 +275,14 @@ macro_rules! quantity {
         }
     };
 }
-quantity!(ByteSize, "a size like \"64MiB\" or a number of bytes");
-quantity!(Millis, "a span of time like \"10s\" or a number of milliseconds");
-quantity!(Minutes, "a span of time like \"7d\" or a number of minutes");
+quantity!(ByteSize, "a size like \"64MiB\" or a number of bytes", |_| None);
+quantity!(Millis, "a span of time like \"10s\" or a number of milliseconds", of_months);
+quantity!(Minutes, "a span of time like \"7d\" or a number of minutes", of_months);
+
+fn of_months(text: &str) -> Option<String> {
+    let remedy = "Write \"min\" for minutes, or days like \"180d\"";
+    Millis::may_mean_months(text).then(|| format!("is {text:?}, which means minutes and not months. {remedy}"))
+}
 
 macro_rules! address {
     ($type:ty, $wanted:literal) => {
@@ -292,6 +308,9 @@ impl<T: Leaf> Leaf for Option<T> {
     }
     fn parse(text: &str) -> Result<Self, Option<String>> {
         T::parse(text).map(Some)
+    }
+    fn warning(text: &str) -> Option<String> {
+        T::warning(text)
     }
     fn json(&self) -> serde_json::Value {
         self.as_ref().map_or(serde_json::Value::Null, T::json)

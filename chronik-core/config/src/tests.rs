@@ -576,3 +576,29 @@ fn settings_of_consumer_groups_fit_together() {
     let long = ["groups.consumer.max_heartbeat_interval_ms=1m", "groups.consumer.heartbeat_interval_ms=45s"];
     assert!(refused("", &long).iter().any(|problem| problem.to_string().contains("every member would be removed")));
 }
+
+#[test]
+fn a_capital_m_means_minutes_and_gets_a_warning() {
+    let load = |text| crate::load_text("c.toml", text, &crate::Sources::default()).expect("valid");
+    let loaded = load("[topics]\nretention_ms = '6M'\nundo_ms = '6m'\nsegment_bytes = '6M'");
+    assert_eq!(loaded.config.topics.retention_ms, crate::Millis::minutes(6));
+    let [warning] = &loaded.warnings[..] else { panic!("{:?}", loaded.warnings) };
+    assert_eq!((&*warning.key, &*warning.origin), ("topics.retention_ms", "c.toml:2"));
+    assert!(warning.what.contains("not months"), "{warning}");
+}
+
+#[test]
+fn options_of_buckets_are_refused_where_they_have_no_effect() {
+    let wrong = |keys: &str| {
+        let loaded = crate::load_text("c.toml", &format!("remote = {{ {keys} }}"), &crate::Sources::default());
+        loaded.err().into_iter().flat_map(|why| why.problems).map(|it| it.key).collect::<Vec<_>>().join(" ")
+    };
+    let (s3, azure) = ("url = 's3://b', region = 'r', credentials_file = 'f'", "url = 'az://b', account = 'a'");
+    let of_s3 =
+        "virtual_hosted = true, checksum = 'SHA256', encryption = 'aws:kms', kms_key = 'k', kms_bucket_key = true";
+    assert_eq!(wrong(&format!("{s3}, {of_s3}")), "");
+    assert_eq!(wrong(&format!("{azure}, credentials = 'instance', identity = 'i'")), "");
+    assert_eq!(wrong(&format!("{s3}, encryption = 'AES256', kms_key = 'k'")), "remote.kms_key");
+    let all = "remote.virtual_hosted remote.checksum remote.encryption remote.identity";
+    assert_eq!(wrong(&format!("{azure}, credentials_file = 'f', identity = 'i', {of_s3}")), all);
+}

@@ -105,6 +105,16 @@ impl Millis {
         };
         scaled(number, scale).map(Self)
     }
+
+    /// Whether the unit is `M`, which [`Millis::parse`] reads as minutes, and other programs as months.
+    pub fn may_mean_months(text: &str) -> bool {
+        split(text).1 == "M"
+    }
+
+    /// Whether the number is followed by a unit.
+    pub fn has_unit(text: &str) -> bool {
+        !split(text).1.is_empty()
+    }
 }
 
 impl fmt::Display for Millis {

@@ -4,6 +4,7 @@
 //! and the copy takes more processor time than all the rest of an upload.
 
 use crate::platform::set_direct;
+use crate::progress::Progress;
 use bytes::Bytes;
 use chronik_base::remote::store::{ALIGNMENT, StoreError};
 use object_store::ObjectStore;
@@ -25,7 +26,7 @@ const ATTEMPTS: u32 = 1_000;
 
 pub struct Directory {
     root: PathBuf,
-    /// No write takes longer.
+    /// No write pauses for longer.
     timeout: Duration,
 }
 
@@ -42,7 +43,7 @@ impl Directory {
 
     /// For listings and deletions.
     pub fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
-        let store = LocalFileSystem::new_with_prefix(self.root()?).map_err(|why| super::failed(&why))?;
+        let store = LocalFileSystem::new_with_prefix(self.root()?).map_err(|why| crate::errors::failed(&why))?;
         Ok(Arc::new(store.with_fsync(true).with_automatic_cleanup(true)))
     }
 
@@ -57,11 +58,11 @@ impl Directory {
         })
     }
 
-    pub fn put(&self, key: &str, content: &[u8]) -> Result<(), StoreError> {
+    pub fn put(&self, key: &str, content: &[u8], progress: &Progress) -> Result<(), StoreError> {
         let root = self.root()?;
         let failed = |why| self.failed(&why);
         let (file, unfinished) = create(&root, key).map_err(failed)?;
-        let written = write(file, content).and_then(|()| fs::rename(&unfinished, root.join(key)));
+        let written = write(file, content, progress).and_then(|()| fs::rename(&unfinished, root.join(key)));
         written.inspect_err(|_| drop(fs::remove_file(&unfinished))).map_err(failed)?;
         // Each folder may be new.
         let mut folders = Path::new(key).ancestors().skip(1);
@@ -118,7 +119,7 @@ fn create(root: &Path, key: &str) -> io::Result<(File, PathBuf)> {
     }
 }
 
-fn write(file: File, content: &[u8]) -> io::Result<()> {
+fn write(file: File, content: &[u8], progress: &Progress) -> io::Result<()> {
     let mut written = 0;
     if content.as_ptr().addr().is_multiple_of(ALIGNMENT) && set_direct(&file, true).is_ok() {
         for part in content[..content.len() / ALIGNMENT * ALIGNMENT].chunks(WRITE_BYTES) {
@@ -128,6 +129,7 @@ fn write(file: File, content: &[u8]) -> io::Result<()> {
                 outcome => outcome?,
             }
             written += part.len();
+            progress.note();
         }
         set_direct(&file, false)?;
     }

@@ -4,30 +4,35 @@
 //! local files: a broker starts while its store is away.
 //!
 //! `buckets`: S3, Google Cloud Storage and Azure, with `credentials` and an `http` client. `directory`: a local or mounted
-//! directory. `cache`: a file for chunks that are read repeatedly.
+//! directory. `cache`: a file for chunks that are read repeatedly. `progress`: the time limit. `errors`: what responses mean.
 
 mod buckets;
 mod cache;
 mod credentials;
 mod directory;
+mod errors;
 mod http;
 mod platform;
+mod progress;
 #[cfg(test)]
 mod tests;
 
+pub use buckets::BucketOptions;
 pub use credentials::Credentials;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use cache::Cache;
 use chronik_base::remote::store::{Listing, RemoteStore, StoreError};
+use errors::{failed, if_found, is_beyond_end};
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
-use std::error::Error;
+use progress::Progress;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinSet;
@@ -40,8 +45,6 @@ const PROCESSORS_PER_THREAD: usize = 4;
 const BLOCKING_THREADS_MAX: usize = 32;
 /// Content is handed to a connection in parts of this size. Some kernels run no other thread on the processor during a send.
 const PART_BYTES: usize = 64 << 10;
-/// Errors contain the response of the store, which may be a whole web page.
-const ERROR_BYTES_MAX: usize = 600;
 
 /// A store. The fields are the keys of `[remote]` in the broker's configuration.
 pub struct Options {
@@ -51,6 +54,7 @@ pub struct Options {
     pub endpoint: Option<String>,
     pub credentials: Credentials,
     pub tls: Arc<rustls::ClientConfig>,
+    /// How long a request may make no progress.
     pub request_timeout: Duration,
     /// The file of the cache and its size.
     pub cache: Option<(PathBuf, u64)>,
@@ -84,12 +88,20 @@ struct Store {
     /// Empty, or ends with `/`.
     prefix: String,
     cache: Option<Arc<Cache>>,
+    timeout: Duration,
+    /// Whether a version in the response to a write would be news. Google's store always has one.
+    looks_for_versions: AtomicBool,
     handle: Handle,
     threads: Option<Runtime>,
 }
 
 /// Prepares the use of a store, without a request to it.
 pub fn open(options: &Options) -> Result<Arc<dyn RemoteStore>, OpenError> {
+    open_with(options, &BucketOptions::default())
+}
+
+/// Like [`open`], for a bucket with further requirements.
+pub fn open_with(options: &Options, more: &BucketOptions) -> Result<Arc<dyn RemoteStore>, OpenError> {
     let (scheme, path) = options.url.split_once("://").unwrap_or_default();
     let (backend, prefix, cache) = if scheme == "file" {
         (Backend::Directory(Arc::new(directory::Directory::new(path, options.request_timeout))), String::new(), None)
@@ -98,7 +110,7 @@ pub fn open(options: &Options) -> Result<Arc<dyn RemoteStore>, OpenError> {
         let prefix = Path::parse(prefix).map_err(|why| OpenError::new("remote.url", why))?;
         let prefix = prefix.parts().map(|part| format!("{}/", part.as_ref())).collect();
         let cache = options.cache.clone().and_then(|(file, bytes)| Cache::new(file, bytes));
-        (Backend::Bucket(buckets::open(scheme, bucket, options)?), prefix, cache)
+        (Backend::Bucket(buckets::open(scheme, bucket, options, more)?), prefix, cache)
     };
     let threads = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(PROCESSORS_PER_THREAD)))
@@ -108,7 +120,16 @@ pub fn open(options: &Options) -> Result<Arc<dyn RemoteStore>, OpenError> {
         .enable_all()
         .build()
         .map_err(|why| OpenError::new("remote.url", format!("a thread cannot be started: {why}")))?;
-    Ok(Arc::new(Store { backend, prefix, cache, handle: threads.handle().clone(), threads: Some(threads) }))
+    let (timeout, looks_for_versions) = (options.request_timeout, AtomicBool::new(scheme != "gs"));
+    Ok(Arc::new(Store {
+        backend,
+        prefix,
+        cache,
+        timeout,
+        looks_for_versions,
+        handle: threads.handle().clone(),
+        threads: Some(threads),
+    }))
 }
 
 impl Drop for Store {
@@ -125,11 +146,12 @@ impl Store {
     /// Runs a job on a thread for files. Dropping the future cancels it, unless it has begun.
     async fn blocking<T: Send + 'static>(
         &self,
-        job: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+        job: impl FnOnce(&Progress) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let mut task = JoinSet::new();
-        task.spawn_blocking_on(job, &self.handle);
-        outcome(task).await
+        let (mut task, progress) = (JoinSet::new(), Progress::start());
+        let of_job = progress.clone();
+        task.spawn_blocking_on(move || job(&of_job), &self.handle);
+        progress.watch(self.timeout, outcome(task)).await?
     }
 
     /// Runs a request on the threads of the store. Dropping the future cancels it.
@@ -142,7 +164,7 @@ impl Store {
         F: Future<Output = object_store::Result<T>> + Send,
     {
         let backend = self.backend.clone();
-        let mut task = JoinSet::new();
+        let (mut task, progress) = (JoinSet::new(), Progress::start());
         let work = async move {
             let store = match backend {
                 Backend::Bucket(store) => store,
@@ -150,8 +172,18 @@ impl Store {
             };
             request(store).await.map_err(|why| failed(&why))
         };
-        task.spawn_on(work.boxed(), &self.handle);
-        outcome(task).await
+        task.spawn_on(progress.clone().within(work.boxed()), &self.handle);
+        progress.watch(self.timeout, outcome(task)).await?
+    }
+
+    /// Warns once if the bucket keeps what the broker deletes.
+    fn note_version(&self, version: Option<&str>) {
+        if version.is_some_and(|it| it != "null") && self.looks_for_versions.swap(false, Ordering::Relaxed) {
+            tracing::warn!(
+                "the bucket of remote.url keeps versions: expired records and erased topics stay there. Add a lifecycle rule \
+                 that deletes noncurrent versions"
+            );
+        }
     }
 }
 
@@ -162,46 +194,33 @@ async fn outcome<T: 'static>(mut task: JoinSet<Result<T, StoreError>>) -> Result
         .unwrap_or_else(|| Err(StoreError::Failed("the request was aborted".into())))
 }
 
-/// The message in one line, with the causes that it does not contain.
-fn failed(error: &dyn Error) -> StoreError {
-    let mut text = error.to_string();
-    for cause in std::iter::successors(error.source(), |cause| (*cause).source()).map(ToString::to_string) {
-        if !text.contains(&cause) {
-            text = format!("{text}: {cause}");
-        }
-    }
-    let mut text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    text.truncate(text.floor_char_boundary(ERROR_BYTES_MAX));
-    StoreError::Failed(text)
-}
-
-fn if_found<T>(outcome: object_store::Result<T>) -> object_store::Result<Option<T>> {
-    match outcome {
-        Err(object_store::Error::NotFound { .. }) => Ok(None),
-        outcome => outcome.map(Some),
-    }
-}
-
 #[async_trait]
 impl RemoteStore for Store {
     async fn put(&self, key: &str, content: Bytes) -> Result<(), StoreError> {
         let path = self.path(key)?;
         if let Backend::Directory(directory) = self.backend.clone() {
-            return self.blocking(move || directory.put(path.as_ref(), &content)).await;
+            return self.blocking(move |progress| directory.put(path.as_ref(), &content, progress)).await;
         }
         let content = content.chunks(PART_BYTES).map(|part| content.slice_ref(part)).collect();
-        self.request(|store| async move { store.put(&path, content).await.map(drop) }).await
+        let written = self.request(|store| async move { store.put(&path, content).await }).await?;
+        self.note_version(written.version.as_deref());
+        Ok(())
     }
 
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
         let path = self.path(key)?;
         if let Backend::Directory(directory) = self.backend.clone() {
-            return self.blocking(move || directory.get(path.as_ref(), range)).await;
+            return self.blocking(move |_| directory.get(path.as_ref(), range)).await;
         }
         let options = GetOptions::new().with_range(range);
         let read = self.request(|store| async move {
-            let Some(found) = if_found(store.get_opts(&path, options).await)? else { return Ok(None) };
-            found.bytes().await.map(Some)
+            match if_found(store.get_opts(&path, options).await) {
+                Ok(Some(found)) => found.bytes().await.map(Some),
+                Ok(None) => Ok(None),
+                // As in a directory. The caller finds the damage.
+                Err(why) if is_beyond_end(&why) => Ok(Some(Bytes::new())),
+                Err(why) => Err(why),
+            }
         });
         read.await?.ok_or(StoreError::NotFound)
     }
@@ -210,7 +229,7 @@ impl RemoteStore for Store {
         let Some(cache) = self.cache.clone() else { return self.get(key, Some(range)).await };
         let id = cache.id(key, range.start);
         if let Some(read) = cache.reader(id, crc)
-            && let Ok(Some(bytes)) = self.handle.spawn_blocking(read).await
+            && let Ok(Some(bytes)) = self.blocking(|_| Ok(read())).await
         {
             return Ok(bytes);
         }
@@ -231,7 +250,8 @@ impl RemoteStore for Store {
             Backend::Bucket(_) => LISTING_KEYS,
             Backend::Directory(directory) => {
                 let folder = folder.to_owned();
-                let _is_tried_again = self.handle.spawn_blocking(move || directory.remove_unfinished(&folder)).await;
+                // What cannot be removed is tried again at the next listing.
+                self.blocking(move |_| Ok(directory.remove_unfinished(&folder).is_ok())).await?;
                 // Its listing has no order.
                 usize::MAX
             }
@@ -246,5 +266,9 @@ impl RemoteStore for Store {
             listed.await?.iter().filter_map(|key| key.strip_prefix(&self.prefix)).map(String::from).collect();
         keys.sort_unstable();
         Ok(Listing { has_more: keys.len() == keys_max, keys })
+    }
+
+    fn has_time_limit(&self) -> bool {
+        true
     }
 }

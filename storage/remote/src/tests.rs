@@ -1,3 +1,5 @@
+mod responses;
+
 use super::credentials::{AWS, AZURE, GOOGLE};
 use super::*;
 use chronik_base::crc32c::crc32c;
@@ -131,4 +133,21 @@ fn the_cache_keeps_repeated_chunks_within_its_size_and_serves_no_damage() {
     fs::write(&path, content).expect("damaged");
     assert_eq!([2, 3].map(has), [true, false]);
     assert!(Cache::new(path.clone(), 0).is_none() && !path.exists());
+}
+
+/// These need a name service or the machine's metadata service, so no request is made.
+#[test]
+fn the_address_of_a_bucket_and_the_identity_reach_the_library() {
+    let address = buckets::of_bucket("https://s3.example.com:9000", "b").expect("a host name");
+    assert_eq!(address, "https://b.s3.example.com:9000");
+    assert!(["http://127.0.0.1:9000", "http://[::1]"].iter().all(|it| buckets::of_bucket(it, "b").is_err()));
+    let [(name, value)] = &BucketOptions { virtual_hosted: true, ..Default::default() }.settings()[..] else {
+        panic!()
+    };
+    assert_eq!((name.parse().ok(), &**value), (Some(AmazonS3ConfigKey::VirtualHostedStyleRequest), "true"));
+    for (identity, key) in [("0a-1b", AzureConfigKey::ClientId), ("/subscriptions/x", AzureConfigKey::MsiResourceId)] {
+        let settings = BucketOptions { identity: Some(identity.into()), ..Default::default() }.settings();
+        let [(name, value)] = &settings[..] else { panic!("{settings:?}") };
+        assert_eq!((name.parse().ok(), &**value), (Some(key), identity));
+    }
 }

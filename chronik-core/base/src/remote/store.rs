@@ -1,7 +1,8 @@
 //! The contract between the broker and an object store.
 //!
 //! A write is atomic. When it has succeeded, the object is durable and can be read. A write or a deletion that has failed or was
-//! dropped may still take effect, also later. Listings may be out of date. Callers set the deadlines and repeat requests.
+//! dropped may still take effect, also later. Listings may be out of date. Callers repeat requests. They also set
+//! the deadlines, unless [`RemoteStore::has_time_limit`].
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -34,7 +35,7 @@ pub struct Listing {
 pub trait RemoteStore: Send + Sync {
     async fn put(&self, key: &str, content: Bytes) -> Result<(), StoreError>;
 
-    /// Reads a range of an object, or all of it.
+    /// Reads a range of an object, or all of it. A short object gives fewer bytes, or none.
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError>;
 
     /// Like [`RemoteStore::get`], for bytes that never change. A cache may return its copy if that has this CRC-32C.
@@ -48,4 +49,9 @@ pub trait RemoteStore: Send + Sync {
 
     /// The first keys below a folder, at any depth, that are greater than `after`.
     async fn list(&self, folder: &str, after: Option<&str>) -> Result<Listing, StoreError>;
+
+    /// Whether the store ends a request that makes no progress. Callers then set no deadline, which a slow transfer would miss.
+    fn has_time_limit(&self) -> bool {
+        false
+    }
 }

@@ -19,6 +19,8 @@ use tokio::sync::Semaphore;
 
 /// Requests of each kind at the same time. Each needs a connection.
 const REQUESTS_MAX: usize = 32;
+/// How long a request may take while it makes progress.
+const TRANSFER_MAX: Duration = Duration::from_secs(6 * 3_600);
 
 /// One kind of requests.
 struct Operation {
@@ -80,11 +82,12 @@ impl Objects {
     ) -> Result<T, RemoteError> {
         let _turn = operation.turns.acquire().await;
         operation.requests.one();
-        let late = |_| {
-            let ms = self.timeout.as_millis();
+        let late = |limit: Duration| {
+            let ms = limit.as_millis();
             Err(StoreError::Failed(format!("the store has not answered in {ms} ms (remote.request_timeout_ms)")))
         };
-        self.runtime.timeout(self.timeout, request).await.unwrap_or_else(late).map_err(|why| {
+        let limit = if self.store()?.has_time_limit() { TRANSFER_MAX.max(self.timeout) } else { self.timeout };
+        self.runtime.timeout(limit, request).await.unwrap_or_else(|_| late(limit)).map_err(|why| {
             operation.errors.one();
             RemoteError::Store { verb: operation.verb, key: key.to_owned(), why }
         })

@@ -217,6 +217,7 @@ fn the_archive_installs_the_same_files_and_keeps_a_configuration() {
 #[test]
 #[ignore = "run by tests/run"]
 fn the_image_runs_as_its_user_on_a_read_only_root() {
+    const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
     let Some(system) = Debian::fresh() else { return };
     let context = packages("0.0.1").join("image");
     let recipe = fs::read_to_string(context.join("Containerfile")).expect("a Containerfile");
@@ -229,9 +230,15 @@ fn the_image_runs_as_its_user_on_a_read_only_root() {
     };
     // The steps `COPY . /package` and `RUN` of the Containerfile.
     succeeds(Command::new("cp").arg("-r").arg(&context).arg(system.path("/package")));
-    system.run(&said("RUN ").split(' ').collect::<Vec<_>>());
+    // The system has no network, so the files of this machine stand for the installed package.
+    assert!(said("RUN ").contains(AUTHORITIES));
+    for file in [AUTHORITIES, "/usr/share/doc/ca-certificates/copyright"] {
+        succeeds(Command::new("install").arg("-D").arg(file).arg(system.path(file)));
+    }
+    system.run(&["/package/root", &said("RUN /package/root ")]);
 
     let image = system.path("/image");
+    assert!(fs::read_to_string(image.join(&AUTHORITIES[1..])).is_ok_and(|all| all.contains("BEGIN CERTIFICATE")));
     for mounted in ["proc", "dev"] {
         fs::create_dir(image.join(mounted)).expect("a place to mount at");
     }

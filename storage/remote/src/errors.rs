@@ -1,0 +1,73 @@
+//! What the errors of `object_store` mean, and their texts.
+
+use chronik_base::remote::store::StoreError;
+use http::StatusCode;
+use object_store::RetryError;
+use std::error::Error;
+
+/// Errors contain the response of the store, which may be a whole web page.
+const ERROR_BYTES_MAX: usize = 600;
+/// The part of that for the response.
+const REASON_BYTES_MAX: usize = 400;
+/// The codes with which stores report that they have the bucket, but not the object.
+const NO_OBJECT: [&str; 4] = ["NoSuchKey", "BlobNotFound", "NoSuchObject", "NotFound"];
+const NO_BUCKET: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
+
+fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |cause| (*cause).source())
+}
+
+/// The status and the body of the response that has caused an error.
+fn response<'a>(error: &'a (dyn Error + 'static)) -> Option<(StatusCode, &'a str)> {
+    let error = causes(error).find_map(|cause| cause.downcast_ref::<RetryError>())?;
+    Some((error.status()?, error.body().unwrap_or_default().trim()))
+}
+
+/// The text of an element of an XML document.
+fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    Some(xml.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>"))?.0.trim())
+}
+
+/// The message in one line, with the causes that it does not contain. The store's reason comes first, so that it is never cut.
+pub fn failed(error: &(dyn Error + 'static)) -> StoreError {
+    let mut text = error.to_string();
+    for cause in causes(error).skip(1).map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    if let Some((status, body)) = response(error).filter(|(_, body)| !body.is_empty()) {
+        let reason = match (element(body, "Code"), element(body, "Message")) {
+            (Some(code), _) if NO_BUCKET.contains(&code) => {
+                format!("{code}: the bucket does not exist. Create it, or correct remote.url and remote.endpoint")
+            }
+            (Some(code), Some(message)) => format!("{code}: {message}"),
+            (code, _) => code.unwrap_or(body).to_owned(),
+        };
+        let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
+        // The rest of the body may repeat the request, with its session token.
+        let request = text.rsplit_once(body).map_or(&*text, |(before, _)| before).trim_end_matches([':', ' ', '\n']);
+        text = format!("{status}: {reason} ({request})");
+    }
+    let mut text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    text.truncate(text.floor_char_boundary(ERROR_BYTES_MAX));
+    StoreError::Failed(text)
+}
+
+/// `None` if the object is missing. A missing bucket, or a proxy that knows no store, also answers 404, but is a failure.
+pub fn if_found<T>(outcome: object_store::Result<T>) -> object_store::Result<Option<T>> {
+    let is_of_object = |body: &str| body.is_empty() || element(body, "Code").is_some_and(|it| NO_OBJECT.contains(&it));
+    match outcome {
+        Err(ref why @ object_store::Error::NotFound { .. })
+            if response(why).is_none_or(|(_, body)| is_of_object(body)) =>
+        {
+            Ok(None)
+        }
+        outcome => outcome.map(Some),
+    }
+}
+
+/// Whether the object ends before the range that was to be read.
+pub fn is_beyond_end(error: &object_store::Error) -> bool {
+    response(error).is_some_and(|(status, _)| status == StatusCode::RANGE_NOT_SATISFIABLE)
+}

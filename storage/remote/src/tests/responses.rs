@@ -1,0 +1,184 @@
+//! Buckets on a server that the test starts on loopback. All have static credentials.
+
+use super::*;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::mpsc;
+use std::thread::{sleep, spawn};
+
+const KEYS: [(&str, &str); 3] =
+    [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret"), ("AZURE_STORAGE_ACCOUNT_KEY", "c2VjcmV0")];
+const LIMIT: Duration = Duration::from_secs(2);
+const PART: usize = 64 << 10;
+
+type Socket = BufReader<TcpStream>;
+
+/// Starts a server that calls `serve` with the head of each request, in lower case.
+fn server(url: &str, serve: impl Fn(&str, &mut Socket) + Send + Sync + 'static) -> Options {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    // A slow link has no large buffer at its end.
+    socket2::SockRef::from(&listener).set_recv_buffer_size(PART).expect("a socket");
+    let (endpoint, serve) = (format!("http://{}", listener.local_addr().expect("bound")), Arc::new(serve));
+    spawn(move || {
+        for socket in listener.incoming().flatten() {
+            let (serve, mut socket, mut head) = (serve.clone(), BufReader::new(socket), String::new());
+            spawn(move || {
+                while socket.read_line(&mut head).is_ok_and(|bytes| bytes > 2) {}
+                serve(&head.to_lowercase(), &mut socket);
+            });
+        }
+    });
+    Options { endpoint: Some(endpoint), ..options(url, &KEYS) }
+}
+
+fn begin(socket: &mut Socket, status: u16, more: &str, length: usize) {
+    let usual = "Connection: close\r\nETag: \"e\"\r\nLast-Modified: Thu, 01 Jan 2026 00:00:00 GMT";
+    let head = format!("HTTP/1.1 {status} X\r\n{usual}\r\n{more}Content-Length: {length}\r\n\r\n");
+    socket.get_mut().write_all(head.as_bytes()).expect("sent");
+}
+
+/// A store that gives all requests this response.
+fn answering(url: &str, status: u16, body: String) -> Arc<dyn RemoteStore> {
+    let options = server(url, move |_, socket| {
+        begin(socket, status, "", body.len());
+        socket.get_mut().write_all(body.as_bytes()).expect("sent");
+    });
+    open(&options).expect("valid")
+}
+
+fn error(code: &str) -> String {
+    format!("<?xml version=\"1.0\"?>\n<Error><Code>{code}</Code><Message>Ask the owner.</Message></Error>")
+}
+
+fn text<T: std::fmt::Debug>(outcome: Result<T, StoreError>) -> String {
+    let Err(StoreError::Failed(why)) = outcome else { panic!("{outcome:?} is no failure") };
+    why
+}
+
+#[tokio::test]
+async fn a_slow_transfer_continues_beyond_the_time_limit() {
+    // Each takes twice the limit. The kernel's usual buffer would hold the whole upload.
+    const PARTS: usize = 64;
+    let options = server("s3://b", |head, socket| {
+        let is_upload = head.starts_with("put");
+        if !is_upload {
+            begin(socket, 200, "", PARTS * PART);
+        }
+        for _ in 0..PARTS {
+            sleep(LIMIT * 2 / PARTS as u32);
+            let part = &mut vec![7; PART];
+            if is_upload { socket.read_exact(part) } else { socket.get_mut().write_all(part) }.expect("it goes on");
+        }
+        if is_upload {
+            begin(socket, 200, "", 0);
+        }
+    });
+    let store = open(&Options { request_timeout: LIMIT, ..options }).expect("valid");
+    let content = Bytes::from(vec![7; PARTS * PART]);
+    let (written, read) = tokio::join!(store.put("k", content.clone()), store.get("k", None));
+    assert_eq!((written, read.map(|read| read == content)), (Ok(()), Ok(true)));
+    assert!(store.has_time_limit());
+}
+
+#[tokio::test]
+async fn a_request_without_progress_ends() {
+    let options = server("s3://b", |head, socket| {
+        if head.contains("/begun ") {
+            begin(socket, 200, "", 10);
+        }
+        sleep(LIMIT * 30);
+    });
+    let store = open(&Options { request_timeout: LIMIT / 4, ..options }).expect("valid");
+    let large = Bytes::from(vec![0; 32 << 20]);
+    let (written, read, begun) = tokio::join!(store.put("k", large), store.get("k", None), store.get("begun", None));
+    for why in
+        [text(written), text(read), text(begun), text(store.delete("k").await), text(store.list("f", None).await)]
+    {
+        assert!(why.contains("remote.request_timeout_ms"), "{why}");
+    }
+}
+
+#[tokio::test]
+async fn a_range_beyond_the_end_has_no_bytes() {
+    for url in ["s3://b", "az://b"] {
+        for (status, body) in [(416, error("InvalidRange")), (416, String::new()), (200, String::new())] {
+            assert_eq!(answering(url, status, body).get("k", Some(5..9)).await, Ok(Bytes::new()), "{url} {status}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_a_missing_object_is_reported_as_missing() {
+    for (url, body) in [("s3://b", error("NoSuchKey")), ("s3://b", String::new()), ("az://b", error("BlobNotFound"))] {
+        assert_eq!(answering(url, 404, body).get("k", None).await, Err(StoreError::NotFound));
+    }
+    assert_eq!(answering("s3://b", 404, error("NoSuchKey")).delete("k").await, Ok(()));
+    for (url, body, wanted) in [
+        ("s3://b", error("NoSuchBucket"), "the bucket does not exist"),
+        ("az://b", error("ContainerNotFound"), "the bucket does not exist"),
+        ("s3://b", "404 page not found".into(), "page not found"),
+    ] {
+        let store = answering(url, 404, body);
+        let mut all = vec![text(store.get("k", None).await), text(store.list("f", None).await)];
+        if url == "s3://b" {
+            all.push(text(store.delete("k").await));
+        }
+        assert!(all.iter().all(|why| why.contains(wanted)), "{all:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_begins_with_its_reason() {
+    let body = error("AccessDenied").replace("</Error>", "<CanonicalRequest>token</CanonicalRequest></Error>");
+    let store = answering("s3://b", 403, body);
+    for key in ["k".to_owned(), "k".repeat(400)] {
+        let why = text(store.get(&key, None).await);
+        assert!(why.starts_with("403 Forbidden: AccessDenied: Ask the owner.") && !why.contains("token"), "{why}");
+    }
+}
+
+#[tokio::test]
+async fn a_write_has_the_checksum_and_the_encryption_that_are_configured() {
+    let (heads, received) = mpsc::channel();
+    let options = server("s3://b", move |head, socket| {
+        heads.send(head.to_owned()).expect("the test waits");
+        socket.read_exact(&mut [0; 9]).expect("the content");
+        begin(socket, 200, "", 0);
+    });
+    let head = async |more: BucketOptions| {
+        open_with(&options, &more).expect("valid").put("k", "123456789".into()).await.expect("written");
+        received.recv().expect("a request")
+    };
+    let plain = head(BucketOptions::default()).await;
+    assert!(!plain.contains("checksum") && !plain.contains("encryption"), "{plain}");
+    let some = |text: &str| Some(text.to_owned());
+    let (checksum, encryption) = (some("sha256"), some("aws:kms"));
+    let more =
+        BucketOptions { checksum, encryption, kms_key: some("k1"), kms_bucket_key: Some(true), ..Default::default() };
+    let both = head(more).await
+        + &head(BucketOptions { checksum: some("crc64nvme"), encryption: some("AES256"), ..Default::default() }).await;
+    for header in [
+        "x-amz-checksum-sha256: FeKw08M4keuw8e9gnsQZQgwg4yDOlMZfvIwzEkSOsiU=",
+        "x-amz-checksum-crc64nvme: rosUhgp5mIg=",
+        "x-amz-server-side-encryption: aws:kms",
+        "x-amz-server-side-encryption: AES256",
+        "x-amz-server-side-encryption-aws-kms-key-id: k1",
+        "x-amz-server-side-encryption-bucket-key-enabled: true",
+    ] {
+        assert!(both.contains(&header.to_lowercase()), "{header} in {both}");
+    }
+}
+
+#[tokio::test]
+async fn a_bucket_with_versions_is_reported_once() {
+    for (more, warnings) in [("x-amz-version-id: 3\r\n", 1), ("x-amz-version-id: null\r\n", 0), ("", 0)] {
+        let log = tempfile::NamedTempFile::new().expect("a file");
+        let to_file = tracing_subscriber::fmt().with_writer(log.reopen().expect("it exists")).finish();
+        let _logs = tracing::subscriber::set_default(to_file);
+        let store = open(&server("s3://b", move |_, socket| begin(socket, 200, more, 0))).expect("valid");
+        for key in ["a", "b"] {
+            store.put(key, Bytes::new()).await.expect("written");
+        }
+        assert_eq!(fs::read_to_string(&log).expect("text").matches("keeps versions").count(), warnings, "{more}");
+    }
+}

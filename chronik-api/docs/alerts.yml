@@ -57,13 +57,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "less than a tenth of the disk of {{ $labels.instance }} is free"
-          action: "shorten the retention of large topics, or delete topics: writes are refused when the disk is full"
+          action: "shorten the retention of large topics (with a remote tier: local.retention.bytes), or delete topics: writes are refused when the disk is full"
       - alert: ChronikDiskFull
         expr: chronik_leadership_obstacle{reason="no_room"} > 0
         labels: { severity: critical }
         annotations:
           summary: "the disk of {{ $labels.instance }} is full: other brokers take over its partitions, and its replicas fall behind"
-          action: "add space, shorten the retention of large topics, or delete topics; `chronik cluster status` names the disk"
+          action: "add space, shorten the retention of large topics (with a remote tier: local.retention.bytes), or delete topics; `chronik cluster status` names the disk"
       - alert: ChronikReplicationCut
         expr: chronik_leadership_obstacle{reason="replication_links"} > 0
         labels: { severity: critical }

@@ -97,11 +97,12 @@ impl Observed {
 
     /// Why other brokers should lead this one's partitions.
     pub fn obstacles(&self) -> Vec<String> {
-        let Some((node, cluster)) = self.broker().and_then(|broker| Some((broker.node, broker.cluster.as_ref()?)))
-        else {
+        let Some((broker, cluster)) = self.broker().and_then(|broker| Some((broker, broker.cluster.as_ref()?))) else {
             return Vec::new();
         };
-        let with_remedy = |(obstacle, text): (&_, _)| format!("{text}. {}", chronik_core::problems::remedy(*obstacle));
+        let (node, image) = (broker.node, broker.metadata.image());
+        let with_remedy =
+            |(obstacle, text): (&_, _)| format!("{text}. {}", chronik_core::problems::remedy_in(&image, *obstacle));
         let mut all: Vec<String> = cluster.obstacles.subscribe().borrow().iter().map(with_remedy).collect();
         let obstacles = cluster.controller_client.obstacles();
         let cut = obstacles.cut_links.iter().filter(|(one, other)| [*one, *other].contains(&node));

@@ -40,6 +40,7 @@ mod sasl;
 mod share_groups;
 mod storage_engines;
 mod tiers;
+mod tiers_on_full_disk;
 mod tls;
 mod transaction_changes;
 mod transactions;

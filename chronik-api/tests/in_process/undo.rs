@@ -40,7 +40,7 @@ async fn restorable(client: &mut Client) -> Vec<serde_json::Value> {
 }
 
 /// The names of the topics of which something can be restored.
-async fn listed(client: &mut Client) -> Vec<String> {
+pub async fn listed(client: &mut Client) -> Vec<String> {
     let name = |kept: &serde_json::Value| kept["topic"].as_str().expect("a name").to_owned();
     let mut names: Vec<_> = restorable(client).await.iter().map(name).collect();
     names.sort();

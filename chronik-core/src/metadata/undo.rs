@@ -17,7 +17,7 @@ use super::apply::{ApplyError, Change, Delta};
 use super::image::{ConfigResource, Image, Topic};
 use super::records::Record;
 use super::topic_config::{CleanupPolicy, TopicConfig};
-use crate::ids::{LeaderEpoch, Offset, TopicId};
+use crate::ids::{LeaderEpoch, LogId, Offset, TopicId};
 use crate::partition::retention::Retention;
 use crate::time::Timestamp;
 use prost::Message;
@@ -209,6 +209,12 @@ impl Image {
             let since = topic.undo.deleted.or(topic.undo.lowered.map(|lowered| lowered.at))?;
             Some(Restorable { topic, since })
         })
+    }
+
+    /// Whether a topic has records in the object store. A full disk does not erase what is kept of it: they use no room there.
+    pub fn has_uploaded_records(&self, topic: &Topic) -> bool {
+        let mut logs = (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition });
+        logs.any(|log| self.pointer(log).is_some_and(|pointer| pointer.has_records()))
     }
 
     /// Whether the metadata has records that need the feature [`UNDO`].

@@ -385,6 +385,12 @@ pub fn remedy(obstacle: Obstacle) -> &'static str {
     }
 }
 
+/// Like [`remedy`], with regard to the topics of a cluster.
+pub fn remedy_in(image: &Image, obstacle: Obstacle) -> &'static str {
+    let has_tiers = || image.has_remote_topics() || image.topics().any(|topic| image.is_remote(topic));
+    if obstacle == Obstacle::NoRoom && has_tiers() { MAKE_ROOM_WITH_TIERS } else { remedy(obstacle) }
+}
+
 /// Reports why brokers should not lead, although they run.
 fn obstacles(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     const EFFECT: &str = "In-sync replicas on other nodes lead its partitions.";
@@ -394,7 +400,7 @@ fn obstacles(facts: &Facts<'_>, found: &mut Vec<Problem>) {
                 Obstacle::NoRoom => Kind::DiskFull,
                 Obstacle::Certificate => Kind::CertificateForOtherHost,
             };
-            let todo = remedy(*obstacle);
+            let todo = remedy_in(facts.image, *obstacle);
             found.push(Problem::new(kind, true, format!("Node {node}: {text}. {EFFECT}"), todo));
         }
     }
@@ -430,11 +436,14 @@ fn most_cut(links: &BTreeSet<(NodeId, NodeId)>) -> Option<NodeId> {
 }
 
 const MAKE_ROOM: &str = "Make room: lower retention.bytes of large topics, run `chronik topic delete-records`, delete topics, or enlarge the disk.";
+const MAKE_ROOM_WITH_TIERS: &str = "Make room: enlarge the disk, or lower local.retention.bytes of topics with a remote tier. That \
+    loses nothing, and frees what is uploaded: see `chronik remote status`. For other topics, lower retention.bytes, run `chronik \
+    topic delete-records`, or delete them. With a remote tier, these also delete the records in the object store.";
 
 fn devices(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     for (id, node) in &facts.nodes {
         let Some((total, free)) = node.device else { continue };
-        let todo = MAKE_ROOM;
+        let todo = remedy_in(facts.image, Obstacle::NoRoom);
         let is_full = |obstacles: &BrokerObstacles| obstacles.contains_key(&Obstacle::NoRoom);
         if facts.obstacles.brokers.get(id).is_some_and(is_full) {
             // It has reported more.

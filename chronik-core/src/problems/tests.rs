@@ -229,3 +229,20 @@ fn a_group_falls_behind_if_its_lag_has_grown_for_minutes() {
     assert_eq!(falls_behind(&points(&[5_000; 9]), 5_000, 9 * MINUTE), None, "the lag was never lower");
     assert_eq!(falls_behind(&[(0, None)], 5_000, 9 * MINUTE), None);
 }
+
+#[test]
+fn the_advice_for_a_full_disk_knows_the_remote_tier() {
+    let advice = |image: &Image| {
+        let mut facts = healthy(image);
+        facts.nodes.values_mut().for_each(|node| node.device = Some((100, 0)));
+        let todo = find(&facts).remove(0).todo;
+        assert_eq!(todo, remedy_in(image, Obstacle::NoRoom));
+        todo
+    };
+    let mut image = image(&[("t", 1, &[1, 2, 3])], &[]);
+    assert!(!advice(&image).contains("local.retention"));
+    let (name, value) = ("remote.storage.enable".into(), Some("true".into()));
+    let enable = Record::Config(ConfigRecord { resource_type: 2, resource_name: "t".into(), name, value });
+    image.apply_entry(Offset(1), LeaderEpoch(1), &[enable], &mut Delta::default()).expect("it can be applied");
+    assert!(advice(&image).contains("lower local.retention.bytes"));
+}

@@ -60,7 +60,12 @@ async fn delete(requested: Vec<DeleteTopicState>, call: &Call) -> Vec<DeletableT
     };
     let mut decided = propose(true).await;
     // A full disk could not keep the topics, and may still have room for the shorter records of a final deletion.
-    if matches!(decided, Err(ProposeError::Unavailable(Refused::Full))) {
+    // That would also delete uploaded records, which use no room on it.
+    let is_uploaded = |named: &TopicRef| {
+        let topic = named.name.as_ref().map_or_else(|| image.topic_by_id(named.id), |name| image.topic(name));
+        topic.is_some_and(|topic| image.has_uploaded_records(topic))
+    };
+    if matches!(decided, Err(ProposeError::Unavailable(Refused::Full))) && !named.iter().any(is_uploaded) {
         decided = propose(false).await;
         let mut deleted = decided.iter().flatten().flatten();
         if let Some(first) = deleted.next() {

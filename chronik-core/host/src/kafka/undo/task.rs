@@ -8,7 +8,7 @@ use crate::coordinators::lookup;
 use crate::kafka::broker::Broker;
 use crate::metadata::ProposeError;
 use chronik_config::Engine;
-use chronik_core::ids::TopicId;
+use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::undo::{Command, Restorable, UNDO};
 use chronik_core::metadata::{Image, controller};
 use chronik_core::room;
@@ -137,8 +137,10 @@ fn refusing_engines<'a>(broker: &Broker, image: &'a Image) -> BTreeSet<&'a str> 
 }
 
 /// Erases the oldest kept data of each storage engine that lacks room. Returns the time until the next check.
+///
+/// Topics with records in the object store are not erased. If they are deleted, the local copies of these records go first.
 async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<&str>) -> Duration {
-    let (mut pause, mut erased) = (PAUSE_MAX, Vec::new());
+    let (mut pause, mut erased, mut has_trimmed) = (PAUSE_MAX, Vec::new(), false);
     for (engine, bytes) in broker.partitions.kept_bytes() {
         let mut needed = 0;
         let mut kept: Vec<Restorable<'_>> =
@@ -154,6 +156,11 @@ async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<&str>) -> 
             pause = pause.min(Duration::from_secs_f64(left as f64 / FILL_BYTES_PER_SECOND));
         }
         needed = needed.max(u64::from(refusing.contains(engine.as_str())));
+        if needed > 0 && trim_uploaded(broker, image, &kept).await {
+            has_trimmed = true;
+            continue;
+        }
+        kept.retain(|kept| !image.has_uploaded_records(kept.topic));
         kept.sort_by_key(|kept| std::cmp::Reverse(kept.since));
         while needed > 0
             && let Some(oldest) = kept.pop()
@@ -162,12 +169,25 @@ async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<&str>) -> 
             erased.push(oldest);
         }
     }
-    if erase(broker, &erased, "this node needs the room").await {
+    if erase(broker, &erased, "this node needs the room").await || has_trimmed {
         // Engines may free the space a little later. Refusals until then are no reason to erase more.
         broker.runtime.sleep(PAUSE_MAX / 2).await;
         refusing_engines(broker, image);
     }
     pause.max(PAUSE_MIN)
+}
+
+/// Removes the uploaded records from the logs of deleted topics. Returns whether that has freed room.
+async fn trim_uploaded(broker: &Broker, image: &Image, kept: &[Restorable<'_>]) -> bool {
+    let mut has_trimmed = false;
+    for topic in kept.iter().filter(|kept| kept.is_topic()).map(|kept| kept.topic) {
+        for log in (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition }) {
+            if let Some(pointer) = image.pointer(log).filter(|pointer| pointer.has_records()) {
+                has_trimmed |= broker.partitions.trim_kept(log, pointer.floor()).await;
+            }
+        }
+    }
+    has_trimmed
 }
 
 /// Returns whether anything was erased.

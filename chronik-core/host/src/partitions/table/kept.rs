@@ -3,6 +3,8 @@
 //! Such a log is closed, so it uses no memory and no descriptors. The controller still counts on its records. So the table
 //! notes how far the log reached, and does not serve one that has less when it is opened again.
 
+mod uploaded;
+
 use super::opening::{Opened, open_existing};
 use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
 use crate::engines::Engines;
@@ -37,6 +39,7 @@ pub(super) struct KeptLog {
     /// Locked while it is carried out.
     next: tokio::sync::Mutex<Option<Step>>,
     known: Mutex<Known>,
+    trimming: uploaded::Trimming,
 }
 
 enum Step {
@@ -156,6 +159,7 @@ impl PartitionTable {
         for replica in replicas {
             let (id, storage) = (replica.id, replica.storage.clone());
             self.unassign(id);
+            let trimming = uploaded::Trimming::new(&replica);
             let open = self.replicas.write().unwrap_or_else(PoisonError::into_inner).remove(&id);
             let (next, known) = match open {
                 Some(partition) => {
@@ -170,7 +174,7 @@ impl PartitionTable {
                 }
                 None => (None, Known::default()),
             };
-            let log = KeptLog { storage, next: tokio::sync::Mutex::new(next), known: Mutex::new(known) };
+            let log = KeptLog { storage, next: tokio::sync::Mutex::new(next), known: Mutex::new(known), trimming };
             lock(&self.kept.logs).insert(id, Arc::new(log));
         }
         self.kept.added.notify_one();

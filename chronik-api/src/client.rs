@@ -478,6 +478,11 @@ impl Client {
         })
     }
 
+    /// The address through which the client has found the cluster.
+    pub fn bootstrapped_at(&self) -> &str {
+        &self.bootstrapped_at
+    }
+
     /// How long the client waits for a broker, and repeats requests.
     pub fn timeout(&self) -> Duration {
         self.timeout

@@ -1,7 +1,9 @@
 //! `chronik acl list|add|remove`.
 
 use super::ClientArgs;
+use super::announce::DryRun;
 use super::client::{Client, ClientError, To, check};
+use super::moves::counted;
 use super::output::{Failure, Table, print_json};
 use chronik_core::security::acl::{
     Acl, AclOperation, HostPattern, InvalidAcl, PatternType, Permission, RawAcl, WILDCARD,
@@ -76,6 +78,8 @@ pub(super) enum AclCommand {
         #[arg(long)]
         all: bool,
         #[command(flatten)]
+        dry_run: DryRun,
+        #[command(flatten)]
         client: ClientArgs,
     },
 }
@@ -148,14 +152,32 @@ fn host(text: &str) -> Result<String, String> {
     }
 }
 
+/// Whether the brokers may leave something out of their lists, because they check rights.
+pub(super) fn may_hide(client: &mut Client) -> bool {
+    // No rule has this principal, so the response is small.
+    let filter = DescribeAclsRequest {
+        resource_type_filter: ANY,
+        pattern_type_filter: ANY,
+        principal_filter: Some("".into()),
+        operation: ANY,
+        permission_type: ANY,
+        ..Default::default()
+    };
+    !client.ask(To::Any, &filter).is_ok_and(|rules| ErrorCode(rules.error_code) == ErrorCode::SECURITY_DISABLED)
+}
+
+/// Says that a result may lack topics, if the brokers check rights.
+pub(super) fn note_hidden_topics(client: &mut Client) {
+    if may_hide(client) {
+        // A closed standard error must not end the command as a success.
+        let _ = writeln!(io::stderr(), "Only the topics that this user may describe are included.");
+    }
+}
+
 /// Says that a list is empty. Brokers leave out what a client may not describe, so without rights for everything there may
 /// be more.
 pub(super) fn say_none(client: &mut Client, what: &str, advice: &str) -> Result<(), Failure> {
-    let everything =
-        DescribeAclsRequest { resource_type_filter: ANY, operation: ANY, permission_type: ANY, ..Default::default() };
-    let rules = client.ask(To::Any, &everything);
-    let may_see_all = rules.is_ok_and(|rules| ErrorCode(rules.error_code) == ErrorCode::SECURITY_DISABLED);
-    if may_see_all {
+    if !may_hide(client) {
         writeln!(io::stderr(), "There are no {what}. {advice}")?;
     } else {
         let remedy = "An administrator can allow more with `chronik acl add`.";
@@ -192,7 +214,7 @@ pub(super) fn run(command: AclCommand) -> Result<(), Failure> {
             }
             add(&acls, &client)
         }
-        AclCommand::Remove { resources, principal, operation, host, deny, all, client } => {
+        AclCommand::Remove { resources, principal, operation, host, deny, all, dry_run, client } => {
             let selected = resources.each();
             let is_selective =
                 !selected.is_empty() || principal.is_some() || !operation.is_empty() || host.is_some() || deny;
@@ -220,7 +242,7 @@ pub(super) fn run(command: AclCommand) -> Result<(), Failure> {
                     permission_type: if deny { Permission::Deny.number() } else { ANY },
                 }));
             }
-            remove(filters, &client)
+            remove(filters, dry_run, &client)
         }
     }
 }
@@ -333,17 +355,25 @@ fn list(resources: &Resources, principal: Option<&str>, args: &ClientArgs) -> Re
     });
     let named: Vec<_> = named.collect();
     let filters = if named.is_empty() { vec![(ANY, None, ANY)] } else { named };
+    let request = |(resource_type_filter, name, pattern_type_filter): (i8, Option<&str>, i8)| DescribeAclsRequest {
+        resource_type_filter,
+        resource_name_filter: name.map(Into::into),
+        pattern_type_filter,
+        principal_filter: principal.map(Into::into),
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    };
+    show(matching(&mut client, filters.into_iter().map(request))?, args)
+}
+
+/// The rules that match one of the filters.
+fn matching(
+    client: &mut Client,
+    filters: impl Iterator<Item = DescribeAclsRequest>,
+) -> Result<Vec<Shown>, ClientError> {
     let mut acls = Vec::new();
-    for (resource_type_filter, name, pattern_type_filter) in filters {
-        let request = DescribeAclsRequest {
-            resource_type_filter,
-            resource_name_filter: name.map(Into::into),
-            pattern_type_filter,
-            principal_filter: principal.map(Into::into),
-            host_filter: None,
-            operation: ANY,
-            permission_type: ANY,
-        };
+    for request in filters {
         let answer = client.ask(To::Any, &request)?;
         check(answer.error_code, answer.error_message.as_ref(), || "listing ACLs".into())?;
         for resource in &answer.resources {
@@ -363,7 +393,7 @@ fn list(resources: &Resources, principal: Option<&str>, args: &ClientArgs) -> Re
     // Several of the resources may have the same rules.
     acls.sort();
     acls.dedup();
-    show(acls, args)
+    Ok(acls)
 }
 
 fn add(acls: &[Acl], args: &ClientArgs) -> Result<(), Failure> {
@@ -398,10 +428,26 @@ fn add(acls: &[Acl], args: &ClientArgs) -> Result<(), Failure> {
     show(shown.collect(), args)
 }
 
-fn remove(filters: Vec<DeleteAclsFilter>, args: &ClientArgs) -> Result<(), Failure> {
+fn remove(filters: Vec<DeleteAclsFilter>, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let describe = |filter: DeleteAclsFilter| DescribeAclsRequest {
+        resource_type_filter: filter.resource_type_filter,
+        resource_name_filter: filter.resource_name_filter,
+        pattern_type_filter: filter.pattern_type_filter,
+        principal_filter: filter.principal_filter,
+        host_filter: filter.host_filter,
+        operation: filter.operation,
+        permission_type: filter.permission_type,
+    };
+    let found = matching(&mut client, filters.iter().cloned().map(describe));
+    let amount = found.as_ref().map_or_else(|_| "the rules that match".to_owned(), |acls| counted(acls.len(), "rule"));
+    dry_run.announce(&mut client, &format!("remove {amount}"))?;
+    if dry_run.is_on {
+        return show(found?, args);
+    }
     let request = DeleteAclsRequest { filters };
     let mut removed = Vec::new();
-    args.connect()?.retry(|client: &mut Client| -> Result<(), ClientError> {
+    client.retry(|client: &mut Client| -> Result<(), ClientError> {
         removed.clear();
         let to = client.controller()?;
         for result in client.ask(to, &request)?.filter_results {

@@ -1,6 +1,7 @@
 //! The configurations of topics, groups and brokers, as commands read and change them.
 
 use super::ClientArgs;
+use super::announce::DryRun;
 use super::client::{Client, ClientError, To, check};
 use super::output::{Failure, Table, print_json, printable};
 use chronik_proto_kafka::Str;
@@ -181,6 +182,8 @@ pub(super) fn configure(owner: Owner<'_>, changes: &ChangeArgs, args: &ClientArg
     }
     let mut client = args.connect()?;
     let doing = || format!("changing the configuration of {owner}");
+    // Some values delete records, like a lower retention.
+    DryRun { is_on: changes.dry_run }.announce(&mut client, &format!("change {} of {owner}", names.join(", ")))?;
     client.retry(|client| {
         let to = client.controller()?;
         alter(client, to, owner, &all, changes.dry_run, doing)

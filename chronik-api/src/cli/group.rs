@@ -2,10 +2,12 @@
 
 mod reset;
 
+use super::announce::DryRun;
 use super::client::groups::{self, Group, GroupMember};
 use super::client::offsets::{Offsets, Progress};
 use super::client::{Client, ClientError, LATEST, To, Topic, check};
 use super::configs::{self, ChangeArgs, Owner};
+use super::moves::counted;
 use super::output::{Failure, Table, or_dash, print_json};
 use super::{ClientArgs, acl};
 use chronik_proto_kafka::ErrorCode;
@@ -52,6 +54,8 @@ pub(super) enum GroupCommand {
         #[arg(required = true)]
         names: Vec<String>,
         #[command(flatten)]
+        dry_run: DryRun,
+        #[command(flatten)]
         client: ClientArgs,
     },
 }
@@ -63,7 +67,7 @@ pub(super) fn run(command: GroupCommand) -> Result<(), Failure> {
         GroupCommand::Configure { name, changes, client } if changes.is_empty() => show_configs(&name, &client),
         GroupCommand::Configure { name, changes, client } => configs::configure(Owner::Group(&name), &changes, &client),
         GroupCommand::ResetOffsets(args) => reset::run(&args),
-        GroupCommand::Delete { names, client } => delete(&names, &client),
+        GroupCommand::Delete { names, dry_run, client } => delete(&names, dry_run, &client),
     }
 }
 
@@ -149,6 +153,7 @@ fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let group = groups::find(&mut client, name)?;
     let positions = positions(&mut client, &group)?;
+    acl::note_hidden_topics(&mut client);
     let mut out = io::stdout().lock();
     if args.json {
         return Ok(print_json(&mut out, &as_json(&group, &positions))?);
@@ -237,8 +242,30 @@ fn as_json(group: &Group, positions: &[Position]) -> serde_json::Value {
     })
 }
 
-fn delete(names: &[String], args: &ClientArgs) -> Result<(), Failure> {
+/// The members of a group, and the number of its offsets in the topics that the user may describe.
+fn amount(client: &mut Client, name: &str) -> Result<(usize, usize), ClientError> {
+    let group = groups::find(client, name)?;
+    Ok((group.members.len(), Offsets::of(group.kind).read(client, name)?.len()))
+}
+
+fn delete(names: &[String], dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
+    let at_least = if acl::may_hide(&mut client) { "at least " } else { "" };
+    for name in names {
+        let offsets = match amount(&mut client, name) {
+            Ok((1.., _)) if dry_run.is_on => {
+                return Err(Failure::failed(format!("group {name} has members: stop its consumers first")));
+            }
+            Ok((_, offsets)) => format!(" with its offsets in {at_least}{}", counted(offsets, "partition")),
+            Err(why) if dry_run.is_on => return Err(why.into()),
+            // The deletion reports the cause.
+            Err(_) => String::new(),
+        };
+        dry_run.announce(&mut client, &format!("delete group {name}{offsets}"))?;
+    }
+    if dry_run.is_on {
+        return dry_run.print(args, names.iter().map(|name| json!({ "group": name, "deleted": false })).collect());
+    }
     let mut out = io::stdout().lock();
     let (mut shown, mut failed) = (Vec::new(), Vec::new());
     for name in names {

@@ -15,6 +15,7 @@
 //! standard error. Exit codes: 0 success, 1 failure, 2 invalid arguments or configuration. Errors contain a hint.
 
 mod acl;
+mod announce;
 mod backup;
 mod bench;
 mod broker;
@@ -189,9 +190,10 @@ fn unescaped(text: &str) -> Result<String, BadEscape> {
 /// The options of all commands that are Kafka clients.
 #[derive(Args, Clone, Debug)]
 struct ClientArgs {
-    /// Addresses of one or more brokers, separated by commas
-    #[arg(long, short, value_name = "HOST:PORT", default_value = DEFAULT_BOOTSTRAP, env = "CHRONIK_BOOTSTRAP")]
-    bootstrap: String,
+    /// Addresses of one or more brokers, separated by commas [default: CHRONIK_BOOTSTRAP, bootstrap.servers of --command-config,
+    /// or 127.0.0.1:9092]
+    #[arg(long, short, value_name = "HOST:PORT")]
+    bootstrap: Option<String>,
     /// Seconds to wait for a broker
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=3600))]
     timeout: u16,
@@ -205,7 +207,8 @@ struct ClientArgs {
 impl ClientArgs {
     fn connect(&self) -> Result<client::Client, Failure> {
         let timeout = std::time::Duration::from_secs(self.timeout.into());
-        Ok(client::Client::connect_with(&self.bootstrap, timeout, self.security.read()?)?)
+        let (addresses, security) = self.security.read(self.bootstrap.as_deref())?;
+        Ok(client::Client::connect_with(&addresses, timeout, security)?)
     }
 
     fn timeout_ms(&self) -> i32 {

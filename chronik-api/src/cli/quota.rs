@@ -1,6 +1,7 @@
 //! `chronik quota list|set|remove`: limits for users, client ids and addresses.
 
 use super::ClientArgs;
+use super::announce::DryRun;
 use super::client::check;
 use super::output::{Failure, Table, print_json};
 use crate::config::ByteSize;
@@ -48,6 +49,8 @@ pub(super) enum QuotaCommand {
     Remove {
         #[command(flatten)]
         who: WhoArgs,
+        #[command(flatten)]
+        dry_run: DryRun,
         #[command(flatten)]
         client: ClientArgs,
     },
@@ -99,17 +102,23 @@ pub(super) fn run(command: QuotaCommand) -> Result<(), Failure> {
                     "say what to limit: --produce, --fetch, --request, --mutations, or --connections for an address",
                 ));
             }
-            alter(&who.who, &given, &client)
+            alter(&who.who, &given, None, &client)
         }
-        QuotaCommand::Remove { who, client } => {
+        QuotaCommand::Remove { who, dry_run, client } => {
             let of_address = who.who.iter().any(|(kind, _)| *kind == ADDRESS);
             let all = QuotaKey::ALL.into_iter().filter(|key| key.is_of_addresses() == of_address);
-            alter(&who.who, &all.map(|key| (key, None)).collect::<Vec<_>>(), &client)
+            alter(&who.who, &all.map(|key| (key, None)).collect::<Vec<_>>(), Some(dry_run), &client)
         }
     }
 }
 
-fn alter(who: &[Part], values: &[(QuotaKey, Option<f64>)], args: &ClientArgs) -> Result<(), Failure> {
+/// `removal`: the option of a command that removes the quotas.
+fn alter(
+    who: &[Part],
+    values: &[(QuotaKey, Option<f64>)],
+    removal: Option<DryRun>,
+    args: &ClientArgs,
+) -> Result<(), Failure> {
     let entity = who
         .iter()
         .map(|(kind, name)| EntityData { entity_type: (*kind).into(), entity_name: name.as_deref().map(Into::into) });
@@ -119,13 +128,19 @@ fn alter(who: &[Part], values: &[(QuotaKey, Option<f64>)], args: &ClientArgs) ->
         remove: value.is_none(),
     };
     let entry = EntryData { entity: entity.collect(), ops: values.iter().map(op).collect() };
-    let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
-    let mut client = args.connect()?;
+    let dry_run = removal.filter(|dry_run| dry_run.is_on);
+    let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: dry_run.is_some() };
+    let (mut client, name) = (args.connect()?, name(who.iter().map(|(kind, name)| (*kind, name.as_deref()))));
+    if let Some(removal) = removal {
+        removal.announce(&mut client, &format!("remove all quotas of {name}"))?;
+    }
     let controller = client.controller()?;
     let answer = client.ask(controller, &request)?;
-    let name = name(who.iter().map(|(kind, name)| (*kind, name.as_deref())));
     for entry in &answer.entries {
         check(entry.error_code, entry.error_message.as_ref(), || format!("changing the quotas of {name}"))?;
+    }
+    if let Some(dry_run) = dry_run {
+        return dry_run.print(args, json!({ "entity": entity_json(who) }));
     }
     let mut out = io::stdout().lock();
     if args.json {

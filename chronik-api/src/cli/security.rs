@@ -1,4 +1,4 @@
-//! The options with which commands encrypt their connections and log in.
+//! The options with which commands encrypt their connections and log in, and the brokers that a file of such settings names.
 
 use super::client::properties;
 use super::client::security::{
@@ -7,6 +7,9 @@ use super::client::security::{
 use super::output::Failure;
 use clap::Args;
 use std::path::{Path, PathBuf};
+
+const COMMAND_CONFIG_VARIABLE: &str = "CHRONIK_COMMAND_CONFIG";
+const BOOTSTRAP_VARIABLE: &str = "CHRONIK_BOOTSTRAP";
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Security")]
@@ -35,8 +38,8 @@ pub(super) struct SecurityArgs {
     /// The private key of the client certificate (PEM)
     #[arg(long, value_name = "FILE", env = "CHRONIK_KEY", requires = "cert")]
     key: Option<PathBuf>,
-    /// Take these settings from a client.properties of Kafka's tools. The options above override them
-    #[arg(long, value_name = "FILE", env = "CHRONIK_COMMAND_CONFIG")]
+    /// Take these settings and bootstrap.servers from a client.properties of Kafka's tools. Other options override them
+    #[arg(long, value_name = "FILE", env = COMMAND_CONFIG_VARIABLE)]
     command_config: Option<PathBuf>,
 }
 
@@ -46,15 +49,35 @@ fn mechanism(name: &str) -> Result<Mechanism, String> {
 }
 
 impl SecurityArgs {
-    pub fn read(&self) -> Result<Security, Failure> {
-        self.settings().map_err(|BadSecurity(why)| Failure::usage(why))
+    /// The addresses of the brokers, and how to connect to them. `bootstrap` is the option of that name.
+    pub fn read(&self, bootstrap: Option<&str>) -> Result<(String, Security), Failure> {
+        let usage = |BadSecurity(why)| Failure::usage(why);
+        let file = self.command_config.as_deref().map(properties::read_with_brokers);
+        let (security, of_file) = file.transpose().map_err(usage)?.unwrap_or_default();
+        let addresses = bootstrap.map_or_else(|| self.addresses(of_file), |given| Ok(given.to_owned()))?;
+        Ok((addresses, self.settings(security).map_err(usage)?))
     }
 
-    fn settings(&self) -> Result<Security, BadSecurity> {
-        let mut security = match &self.command_config {
-            Some(file) => properties::read(file)?,
-            None => Security::default(),
-        };
+    /// The addresses without `--bootstrap`. A variable that was set for another cluster must not win over a file that is named
+    /// for this command.
+    fn addresses(&self, of_file: Option<String>) -> Result<String, Failure> {
+        let of_variable = std::env::var_os(BOOTSTRAP_VARIABLE).map(|value| value.to_string_lossy().into_owned());
+        let of_environment = std::env::var_os(COMMAND_CONFIG_VARIABLE).map(PathBuf::from);
+        let named = self.command_config.as_ref().filter(|_| self.command_config != of_environment);
+        if let (Some(of_variable), Some(of_file), Some(file)) = (&of_variable, &of_file, named)
+            && !of_variable.split(',').any(|one| of_file.split(',').any(|other| one.trim() == other))
+        {
+            return Err(Failure::usage(format!(
+                "{BOOTSTRAP_VARIABLE} is {of_variable}, but bootstrap.servers in {} is {of_file}. Choose one with --bootstrap, \
+                 or unset the variable",
+                file.display()
+            )));
+        }
+        Ok(of_variable.or(of_file).unwrap_or_else(|| super::DEFAULT_BOOTSTRAP.to_owned()))
+    }
+
+    /// The settings of the file, overridden by the options.
+    fn settings(&self, mut security: Security) -> Result<Security, BadSecurity> {
         if let Some(file) = &self.token_file {
             security.login = Some(Login::Token(file.clone()));
         } else if let (Some(user), Some(file)) = (&self.user, &self.password_file) {

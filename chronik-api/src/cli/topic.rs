@@ -6,6 +6,7 @@ mod engines;
 mod replicas;
 mod undo;
 
+use super::announce::{DryRun, amount_of_topic};
 use super::client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
 use super::configs::{self, ChangeArgs, Owner, name_and_value, shown};
 use super::output::{Failure, Table, or_dash, print_json};
@@ -75,6 +76,8 @@ pub(super) enum TopicCommand {
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(1..))]
         total: i32,
         #[command(flatten)]
+        dry_run: DryRun,
+        #[command(flatten)]
         client: ClientArgs,
     },
     /// Add replicas to topics while clients use them
@@ -87,6 +90,8 @@ pub(super) enum TopicCommand {
     /// Compact a topic now, on all its replicas, instead of when min.cleanable.dirty.ratio is reached
     Compact {
         name: String,
+        #[command(flatten)]
+        dry_run: DryRun,
         #[command(flatten)]
         client: ClientArgs,
     },
@@ -113,6 +118,8 @@ pub(super) enum TopicCommand {
         /// Erase them at once, so that they cannot be restored
         #[arg(long)]
         now: bool,
+        #[command(flatten)]
+        dry_run: DryRun,
         #[command(flatten)]
         client: ClientArgs,
     },
@@ -144,13 +151,17 @@ pub(super) fn run(command: TopicCommand) -> Result<(), Failure> {
         TopicCommand::List { internal, client, .. } => list(internal, &client),
         TopicCommand::Describe { name, client } => describe(&name, &client),
         TopicCommand::Configure { name, changes, client } => configs::configure(Owner::Topic(&name), &changes, &client),
-        TopicCommand::AddPartitions { name, total, client } => change::add_partitions(&name, total, &client),
+        TopicCommand::AddPartitions { name, total, dry_run, client } => {
+            change::add_partitions(&name, total, dry_run, &client)
+        }
         TopicCommand::Replicas(args) => replicas::run(&args),
         TopicCommand::DeleteRecords(args) => change::delete_records(&args),
-        TopicCommand::Compact { name, client } => compact(&name, &client),
+        TopicCommand::Compact { name, dry_run, client } => compact(&name, dry_run, &client),
         TopicCommand::Shadow(args) => engines::shadow(&args),
         TopicCommand::MoveStorage(args) => engines::move_storage(&args),
-        TopicCommand::Delete { names, if_exists, now, client } => delete(&names, if_exists, now, &client),
+        TopicCommand::Delete { names, if_exists, now, dry_run, client } => {
+            delete(&names, if_exists, now, dry_run, &client)
+        }
         TopicCommand::Restore(args) => undo::restore(&args),
         TopicCommand::Erase(args) => undo::erase(&args),
     }
@@ -302,7 +313,7 @@ fn configs_of(client: &mut Client, topic: &str) -> Result<Vec<DescribeConfigsRes
 }
 
 /// Sets `chronik.compact.request`, which all replicas follow.
-fn compact(name: &str, args: &ClientArgs) -> Result<(), Failure> {
+fn compact(name: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let configs = describe_configs(&mut client, name, Some(vec!["cleanup.policy".into()]))?;
     let policy = configs.into_iter().find_map(|config| config.value).unwrap_or_default();
@@ -312,6 +323,11 @@ fn compact(name: &str, args: &ClientArgs) -> Result<(), Failure> {
              `chronik topic configure {name} cleanup.policy=compact`",
             if policy.is_empty() { "empty" } else { &policy }
         )));
+    }
+    let amount = amount_of_topic(&mut client, name)?;
+    dry_run.announce(&mut client, &format!("compact topic {name} with {amount}"))?;
+    if dry_run.is_on {
+        return dry_run.print(args, json!({ "topic": name, "requested": false }));
     }
     // Any new value is a request.
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
@@ -331,8 +347,25 @@ fn compact(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn delete(names: &[String], if_exists: bool, now: bool, args: &ClientArgs) -> Result<(), Failure> {
+fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
+    let (verb, mut planned) = (if now { "delete and erase" } else { "delete" }, Vec::new());
+    for name in names {
+        let amount = match amount_of_topic(&mut client, name) {
+            Ok(amount) => format!(" with {amount}"),
+            Err(why) if if_exists && why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
+            // The right to delete topics can be given on the cluster, without that to describe them.
+            Err(why) if dry_run.is_on && why.code() != Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+                return Err(why.into());
+            }
+            Err(_) => String::new(),
+        };
+        dry_run.announce(&mut client, &format!("{verb} topic {name}{amount}"))?;
+        planned.push(json!({ "topic": name, "deleted": false }));
+    }
+    if dry_run.is_on {
+        return dry_run.print(args, planned.into());
+    }
     let state = |name: &String| DeleteTopicState { name: Some(name.as_str().into()), ..Default::default() };
     let request = DeleteTopicsRequest {
         topics: names.iter().map(state).collect(),

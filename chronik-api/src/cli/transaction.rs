@@ -1,6 +1,8 @@
 //! `chronik transaction list|describe|abort`: transactional ids and their transactions.
 
+use super::announce::DryRun;
 use super::client::{Client, ClientError, To, check};
+use super::moves::counted;
 use super::output::{Failure, Table, print_json};
 use super::{ClientArgs, acl};
 use chronik_proto_kafka::ErrorCode;
@@ -46,6 +48,8 @@ pub(super) struct AbortArgs {
     #[arg(long, requires = "topic", value_parser = clap::value_parser!(i64).range(0..))]
     offset: Option<i64>,
     #[command(flatten)]
+    dry_run: DryRun,
+    #[command(flatten)]
     client: ClientArgs,
 }
 
@@ -53,9 +57,9 @@ pub(super) fn run(command: TransactionCommand) -> Result<(), Failure> {
     match command {
         TransactionCommand::List { client } => list(&client),
         TransactionCommand::Describe { id, client } => describe(&id, &client),
-        TransactionCommand::Abort(AbortArgs { id: Some(id), client, .. }) => abort(&id, &client),
-        TransactionCommand::Abort(AbortArgs { topic: Some(topic), partition, offset, client, .. }) => {
-            abort_in_partition(&topic, partition.unwrap_or_default(), offset.unwrap_or_default(), &client)
+        TransactionCommand::Abort(AbortArgs { id: Some(id), dry_run, client, .. }) => abort(&id, dry_run, &client),
+        TransactionCommand::Abort(AbortArgs { topic: Some(topic), partition, offset, dry_run, client, .. }) => {
+            abort_in_partition(&topic, partition.unwrap_or_default(), offset.unwrap_or_default(), dry_run, &client)
         }
         TransactionCommand::Abort(_) => Err(Failure::usage("name a transactional id, or a partition and an offset")),
     }
@@ -161,13 +165,19 @@ fn describe(id: &str, args: &ClientArgs) -> Result<(), Failure> {
 }
 
 /// Aborts the transaction of a transactional id by initialising a new producer, which fences the one that has begun it.
-fn abort(id: &str, args: &ClientArgs) -> Result<(), Failure> {
+fn abort(id: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let state = state_of(&mut client, id)?;
     if state.transaction_state != "Ongoing" {
         let what =
             format!("transactional id {id} has no transaction to abort: its state is {}", state.transaction_state);
         return Err(Failure::failed(what));
+    }
+    let at_least = if acl::may_hide(&mut client) { "at least " } else { "" };
+    let amount = counted(partitions(&state), "partition");
+    dry_run.announce(&mut client, &format!("abort the transaction of {id} in {at_least}{amount}"))?;
+    if dry_run.is_on {
+        return Ok(());
     }
     let request = InitProducerIdRequest {
         transactional_id: Some(id.into()),
@@ -184,7 +194,13 @@ fn abort(id: &str, args: &ClientArgs) -> Result<(), Failure> {
 }
 
 /// Aborts a transaction in a partition without its coordinator.
-fn abort_in_partition(topic: &str, partition: i32, offset: i64, args: &ClientArgs) -> Result<(), Failure> {
+fn abort_in_partition(
+    topic: &str,
+    partition: i32,
+    offset: i64,
+    dry_run: DryRun,
+    args: &ClientArgs,
+) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let known = client.topic(topic, false)?;
     let Some(leader) = known.leaders.get(&partition).map(|leader| To::Node(*leader)) else {
@@ -203,6 +219,11 @@ fn abort_in_partition(topic: &str, partition: i32, offset: i64, args: &ClientArg
         let what = format!("no transaction in {topic} partition {partition} begins at offset {offset}; {open}");
         return Err(Failure::failed(what));
     };
+    let what = format!("abort the transaction of producer {} in {topic} partition {partition}", producer.producer_id);
+    dry_run.announce(&mut client, &what)?;
+    if dry_run.is_on {
+        return Ok(());
+    }
     let marker = WritableTxnMarker {
         producer_id: producer.producer_id,
         producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX),

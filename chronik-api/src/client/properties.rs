@@ -1,6 +1,6 @@
 //! Reads `client.properties`, which Kafka's tools take as `--command-config`.
 //!
-//! Only the settings for security are used. Certificates and keys must be in PEM format; other key stores are refused with
+//! Only `bootstrap.servers` and the settings for security are used. Certificates and keys must be in PEM format; other key stores are refused with
 //! the command that converts them.
 
 use super::security::{BadSecurity, Login, Mechanism, Secret, Security, TlsSettings, certificates, private_key};
@@ -13,10 +13,24 @@ type Properties = BTreeMap<String, String>;
 
 /// Reads the security settings of a file.
 pub(crate) fn read(path: &Path) -> Result<Security, BadSecurity> {
+    Ok(read_with_brokers(path)?.0)
+}
+
+/// Reads the security settings of a file, and the addresses of its brokers. It may be a pipe, which can be read only once.
+pub(crate) fn read_with_brokers(path: &Path) -> Result<(Security, Option<String>), BadSecurity> {
+    let mut properties = load(path)?;
+    let security = security(&properties).map_err(|why| BadSecurity(format!("{}: {why}", path.display())))?;
+    // Kafka's clients ignore a protocol in front of an address.
+    let address = |text: &str| text.trim().rsplit("://").next().unwrap_or_default().to_owned();
+    let brokers = properties.remove("bootstrap.servers").filter(|all| !all.is_empty());
+    Ok((security, brokers.map(|all| all.split(',').map(address).collect::<Vec<_>>().join(","))))
+}
+
+fn load(path: &Path) -> Result<Properties, BadSecurity> {
     let failed = |why: &dyn std::fmt::Display| BadSecurity(format!("{}: {why}", path.display()));
     let bytes = std::fs::read(path).map_err(|why| failed(&why))?;
     let text = properties::decode(&bytes).map_err(|why| failed(&why))?;
-    security(&parse(&text).map_err(|why| failed(&why))?).map_err(|why| failed(&why))
+    parse(&text).map_err(|why| failed(&why))
 }
 
 /// The last value of each property. Spaces at its end have no meaning, since passwords are in quotation marks.

@@ -33,7 +33,7 @@ impl BothPorts {
     pub fn connect(&self, status: &Value) -> Result<Client, Failure> {
         let mut client = self.client.connect()?;
         if client.metadata(Some(&[]), false)?.cluster_id.as_deref() != status["cluster_id"].as_str() {
-            let (bootstrap, admin) = (&self.client.bootstrap, &self.admin);
+            let (bootstrap, admin) = (client.bootstrapped_at(), &self.admin);
             return Err(Failure::usage(format!(
                 "--bootstrap {bootstrap} and --admin {admin} belong to different clusters"
             )));

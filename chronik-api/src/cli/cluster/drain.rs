@@ -2,7 +2,7 @@
 
 use crate::cli::configs::{self, Operation, Owner};
 use crate::cli::moves::{
-    Left, Look, MoveArgs, PartitionState, Progress, about, conclude, counted, follow, size, warn_of_room,
+    Left, Look, MoveArgs, NOT_COUNTED, PartitionState, Progress, about, conclude, counted, follow, size, warn_of_room,
 };
 use crate::cli::output::Failure;
 use crate::client::Client;
@@ -55,6 +55,12 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
         )?;
     }
     warn_of_room(left)?;
+    if look.may_lack_topics(&mut client) {
+        writeln!(io::stderr(), "Warning: node {node} may have more replicas. {NOT_COUNTED}")?;
+    } else if let hidden @ 1.. = left.replicas.saturating_sub(listed(&look, node)) {
+        let hidden = counted(hidden, "replica");
+        writeln!(io::stderr(), "The bytes and the time leave out {hidden} of topics that this user may not describe.")?;
+    }
     let result = json!({ "node": node, "plan": left.to_json(rate) });
     if moves.dry_run {
         return conclude(&moves.client, result, "planned", "Nothing was changed, because of --dry-run.");
@@ -68,6 +74,13 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
         );
     }
     let look = follow(&mut client, |client, look| progress(client, look, node))?;
+    // Only the controller removes a node from the list, and only an empty one.
+    if look.drained.contains(&node) && look.may_lack_topics(&mut client) {
+        return Err(Failure::failed(format!(
+            "node {node} has no replica that this user may describe, but it may have others. {NOT_COUNTED}\n  The cluster \
+             continues the drain. Keep the node running, and repeat the command when the controller is upgraded."
+        )));
+    }
     if look.voters.len() < 3 {
         let voters = counted(look.voters.len(), "voter");
         writeln!(
@@ -87,11 +100,22 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
 }
 
 fn left(client: &mut Client, look: &Look, node: i32) -> Left {
-    look.left(client, Some(node), |partition: &PartitionState| usize::from(partition.replicas.contains(&node))).0
+    let of_node = |partition: &PartitionState| usize::from(partition.replicas.contains(&node));
+    let (listed, _) = look.left(client, Some(node), of_node);
+    let counted = look.counts.as_ref().map(|counts| counts.replicas.get(&node).copied().unwrap_or(0));
+    Left { replicas: counted.unwrap_or(listed.replicas), ..listed }
+}
+
+/// The replicas of the node that the user may describe.
+fn listed(look: &Look, node: i32) -> usize {
+    look.partitions.iter().filter(|partition| partition.replicas.contains(&node)).count()
 }
 
 fn leaders(look: &Look, node: i32) -> usize {
-    look.partitions.iter().filter(|partition| partition.leader == node).count()
+    match &look.counts {
+        Some(counts) => counts.leaders.get(&node).copied().unwrap_or(0),
+        None => look.partitions.iter().filter(|partition| partition.leader == node).count(),
+    }
 }
 
 fn progress(client: &mut Client, look: &Look, node: i32) -> Progress {

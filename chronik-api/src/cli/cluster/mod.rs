@@ -34,7 +34,7 @@ pub(super) enum ClusterCommand {
     ///
     /// The cluster continues if the command is interrupted; run it again to watch. It fails after 10 s without progress if it
     /// knows the cause, and otherwise after 2 minutes. It needs the rights to describe and alter the cluster and its
-    /// configurations, and to describe all topics.
+    /// configurations. It also waits for topics that the user may not describe.
     Drain(Box<drain::DrainArgs>),
     /// Show a plan that balances racks, disks and the traffic of leaders, or execute it
     ///

@@ -112,7 +112,8 @@ fn left(client: &mut Client, look: &Look) -> Left {
             .as_ref()
             .is_some_and(|all| all.contains(&format!("{}/{}", partition.topic_id, partition.number)))
     };
-    look.left(client, None, |partition| usize::from(is_left(partition))).0
+    let (listed, _) = look.left(client, None, |partition| usize::from(is_left(partition)));
+    Left { replicas: look.rebalancing.as_ref().map_or(0, BTreeSet::len), ..listed }
 }
 
 fn watch(client: &mut Client) -> Result<(), Failure> {

@@ -4,8 +4,9 @@ use super::both_ports::BothPorts;
 use super::check_links::list;
 use super::status::text;
 use crate::audit::rfc3339;
+use crate::cli::announce::DryRun;
 use crate::cli::output::{Failure, Table, print_json, printable};
-use crate::client::check;
+use crate::client::{Client, check};
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use clap::Args;
@@ -17,10 +18,13 @@ use std::time::{Duration, Instant};
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 #[derive(Args, Debug)]
+#[command(mut_arg("dry_run", |dry_run| dry_run.requires("finalize")))]
 pub(in crate::cli) struct UpgradeArgs {
     /// Raise all features to the levels of the asked node's release. Earlier releases then no longer serve
     #[arg(long)]
     finalize: bool,
+    #[command(flatten)]
+    dry_run: DryRun,
     #[command(flatten)]
     ports: BothPorts,
 }
@@ -36,8 +40,13 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
     }
     let mut finalized = Vec::new();
     if args.finalize && !list(&status["upgrade"]["unfinalized"]).is_empty() {
-        finalized = list(&status["upgrade"]["unfinalized"]).to_vec();
-        status = finalize(&args.ports, &status)?;
+        check_nodes(&status["upgrade"])?;
+        let (mut client, features) = (args.ports.connect(&status)?, list(&status["upgrade"]["unfinalized"]));
+        args.dry_run.announce(&mut client, &format!("finalize {}", at_latest(features.iter())))?;
+        if !args.dry_run.is_on {
+            finalized = features.to_vec();
+            status = finalize(&args.ports, &mut client, &status)?;
+        }
     }
     let (mut out, upgrade) = (io::stdout().lock(), &mut status["upgrade"]);
     if args.ports.client.json {
@@ -71,8 +80,7 @@ fn check_nodes(upgrade: &Value) -> Result<(), Failure> {
 }
 
 /// Raises all features in one change. Returns the status when the asked node has applied it.
-fn finalize(ports: &BothPorts, status: &Value) -> Result<Value, Failure> {
-    check_nodes(&status["upgrade"])?;
+fn finalize(ports: &BothPorts, client: &mut Client, status: &Value) -> Result<Value, Failure> {
     let update = |it: &Value| {
         let (feature, max_version_level) = (it["feature"].as_str()?.into(), it["latest"].as_i64()?.try_into().ok()?);
         Some(FeatureUpdateKey { feature, max_version_level, ..Default::default() })
@@ -80,7 +88,7 @@ fn finalize(ports: &BothPorts, status: &Value) -> Result<Value, Failure> {
     let feature_updates = list(&status["upgrade"]["unfinalized"]).iter().filter_map(update).collect();
     let request =
         UpdateFeaturesRequest { timeout_ms: ports.client.timeout_ms(), feature_updates, validate_only: false };
-    ports.connect(status)?.retry(|client| {
+    client.retry(|client| {
         let to = client.controller()?;
         let answer = client.ask(to, &request)?;
         check(answer.error_code, answer.error_message.as_ref(), || "finalizing the upgrade".to_owned())

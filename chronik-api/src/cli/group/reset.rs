@@ -1,15 +1,17 @@
 //! `chronik group reset-offsets`: changes where a group continues to read.
 
-use crate::cli::ClientArgs;
+use crate::cli::announce::DryRun;
+use crate::cli::moves::counted;
 use crate::cli::offsets::Place;
 use crate::cli::output::{Failure, Table, or_dash, print_json};
+use crate::cli::{ClientArgs, acl};
 use crate::client::offsets::Offsets;
 use crate::client::{Client, EARLIEST, LATEST, Topic, groups};
 use chronik_proto_kafka::ErrorCode;
 use clap::Args;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write};
+use std::io;
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct ResetArgs {
@@ -26,9 +28,8 @@ pub(in crate::cli) struct ResetArgs {
     /// If the group does not exist, create a share group instead of a consumer group
     #[arg(long)]
     share: bool,
-    /// Only show the new offsets
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRun,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -82,7 +83,12 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     let mut client = args.client.connect()?;
     let offsets = offsets_of_empty_group(&mut client, args)?;
     let resets = plan(&mut client, args, offsets, place)?;
-    if !args.dry_run {
+    if args.topic.is_empty() {
+        acl::note_hidden_topics(&mut client);
+    }
+    let what = format!("set the offsets of group {} in {}", args.name, counted(resets.len(), "partition"));
+    args.dry_run.announce(&mut client, &what)?;
+    if !args.dry_run.is_on {
         offsets.set(&mut client, &args.name, resets.iter().map(|at| (at.topic.as_str(), at.partition, at.to)))?;
     }
     let mut out = io::stdout().lock();
@@ -92,7 +98,7 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
             json!({ "topic": at.topic, "partition": at.partition, format!("{}_before", offsets.name()): at.before, offsets.name(): at.to, "lag": lag })
         };
         let partitions: Vec<_> = resets.iter().map(partition).collect();
-        let shown = json!({ "group": args.name, "dry_run": args.dry_run, "partitions": partitions });
+        let shown = json!({ "group": args.name, "dry_run": args.dry_run.is_on, "partitions": partitions });
         return Ok(print_json(&mut out, &shown)?);
     }
     let mut table = match offsets {
@@ -103,11 +109,7 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
         let before = or_dash(at.before);
         table.row([&at.topic, &at.partition, &before, &at.to, &at.end.saturating_sub(at.to)]);
     }
-    table.print(&mut out)?;
-    if args.dry_run {
-        writeln!(io::stderr(), "Nothing was changed, because of --dry-run.")?;
-    }
-    Ok(())
+    Ok(table.print(&mut out)?)
 }
 
 /// Which offsets the group has. It must have no members, since they would overwrite the new offsets with their own.

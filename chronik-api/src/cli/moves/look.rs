@@ -1,5 +1,6 @@
 //! One look at the cluster: where the replicas are, and how much is left to copy.
 
+use crate::cli::acl;
 use crate::cli::configs::{self, Owner};
 use crate::cli::output::Failure;
 use crate::client::{Client, ClientError, To, check};
@@ -44,7 +45,32 @@ pub(in crate::cli) struct Look {
     /// The partitions that the running rebalance has still to copy, as `TOPIC-ID/NUMBER`; `None` if there is no rebalance.
     pub rebalancing: Option<BTreeSet<String>>,
     pub hindrances: Vec<String>,
+    /// Only those of the topics that the user may describe.
     pub partitions: Vec<PartitionState>,
+    /// `None` if the controller runs an earlier release.
+    pub counts: Option<Counts>,
+}
+
+/// What the controller has counted in all topics.
+pub(in crate::cli) struct Counts {
+    /// By node.
+    pub replicas: BTreeMap<i32, usize>,
+    pub leaders: BTreeMap<i32, usize>,
+    /// By the number of their complete replicas.
+    pub partitions: BTreeMap<usize, usize>,
+    /// The part of `partitions` that the user may not describe.
+    pub hidden_partitions: BTreeMap<usize, usize>,
+}
+
+impl Counts {
+    fn parse(counts: &Value) -> Option<Self> {
+        Some(Self {
+            replicas: serde_json::from_value(counts["replicas"].clone()).ok()?,
+            leaders: serde_json::from_value(counts["leaders"].clone()).ok()?,
+            partitions: serde_json::from_value(counts["partitions"].clone()).ok()?,
+            hidden_partitions: serde_json::from_value(counts["hidden_partitions"].clone()).ok()?,
+        })
+    }
 }
 
 /// What is left to copy.
@@ -129,7 +155,13 @@ impl Look {
             rebalancing: serde_json::from_value(report["rebalance"]["copies"].clone()).ok(),
             hindrances: list("hindrances").filter_map(|why| Some(why.as_str()?.to_owned())).collect(),
             partitions,
+            counts: Counts::parse(&report["counts"]),
         }))
+    }
+
+    /// Whether there may be partitions that this look neither lists nor counts.
+    pub fn may_lack_topics(&self, client: &mut Client) -> bool {
+        self.counts.is_none() && acl::may_hide(client)
     }
 
     /// What is left in total and by topic, if each partition needs `copies` more replicas. `leaving`: a node that sends only

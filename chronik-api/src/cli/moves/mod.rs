@@ -24,6 +24,10 @@ const STALLED_MAX: Duration = Duration::from_secs(120);
 /// From then on, the estimate uses the measured speed.
 const MEASURED_AFTER: Duration = Duration::from_secs(5);
 
+/// Why a command cannot tell whether it is done: see [`Look::may_lack_topics`].
+pub(super) const NOT_COUNTED: &str =
+    "The controller runs an earlier release, which does not count the topics that this user may not describe.";
+
 #[derive(Args, Debug)]
 pub(super) struct MoveArgs {
     /// Bytes per second that each node sends and receives for the copies, like 200MiB. Stays set for the cluster; 100MiB at first
@@ -113,9 +117,13 @@ pub(super) fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) 
             }));
         }
         if advanced_at.elapsed() >= STALLED_MAX {
+            let hidden = match look.counts.is_some_and(|counts| !counts.hidden_partitions.is_empty()) {
+                true => " A copy of a topic that this user may not describe counts as progress only when it ends.",
+                false => "",
+            };
             return Err(Failure::failed(format!(
                 "no progress for {} s. Producers may write faster than the copies, which are limited to {}/s: raise \
-                 --rate. Other moves, or throttles of kafka-reassign-partitions.sh, may hold them up, too.\n  {CONTINUES}",
+                 --rate. Other moves, or throttles of kafka-reassign-partitions.sh, may hold them up, too.{hidden}\n  {CONTINUES}",
                 STALLED_MAX.as_secs(),
                 size(look.rate)
             )));

@@ -1,6 +1,8 @@
 //! `chronik topic add-partitions|delete-records`.
 
 use crate::cli::ClientArgs;
+use crate::cli::announce::DryRun;
+use crate::cli::moves::counted;
 use crate::cli::offsets::Place;
 use crate::cli::output::{Failure, Table, print_json};
 use crate::client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
@@ -11,16 +13,21 @@ use clap::Args;
 use serde_json::json;
 use std::io::{self, Write};
 
-pub(super) fn add_partitions(name: &str, total: i32, args: &ClientArgs) -> Result<(), Failure> {
+pub(super) fn add_partitions(name: &str, total: i32, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let before = client.topic(name, false)?.leaders.len();
     let topic = CreatePartitionsTopic { name: name.into(), count: total, assignments: None };
-    let request = CreatePartitionsRequest { topics: vec![topic], timeout_ms: args.timeout_ms(), ..Default::default() };
+    let request =
+        CreatePartitionsRequest { topics: vec![topic], timeout_ms: args.timeout_ms(), validate_only: dry_run.is_on };
+    dry_run.announce(&mut client, &format!("change the partitions of topic {name} from {before} to {total}"))?;
     client.retry(|client| {
         let to = client.controller()?;
         let result = client.ask(to, &request)?.results.into_iter().next().unwrap_or_default();
         check(result.error_code, result.error_message.as_ref(), || format!("adding partitions to {name}"))
     })?;
+    if dry_run.is_on {
+        return dry_run.print(args, json!({ "topic": name, "partitions": total, "before": before }));
+    }
     // Wait until all partitions have leaders, so that scripts can use them immediately.
     client.retry(|client| match client.topic(name, false)?.leaders.len() {
         now if now < usize::try_from(total).unwrap_or_default() => Err(ClientError::not_yet("creating the partitions")),
@@ -36,7 +43,7 @@ pub(super) fn add_partitions(name: &str, total: i32, args: &ClientArgs) -> Resul
 #[derive(Args, Debug)]
 pub(in crate::cli) struct DeleteRecordsArgs {
     name: String,
-    /// Delete the records before this offset of each partition
+    /// Delete the records before this offset of each partition. It must not be beyond the end of one
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     before_offset: Option<i64>,
     /// Delete the records before the first one that is not older than this: how long ago, like 7d, a date like
@@ -49,9 +56,8 @@ pub(in crate::cli) struct DeleteRecordsArgs {
     /// Only in this partition; repeatable
     #[arg(long, short, value_name = "PARTITION")]
     partition: Vec<i32>,
-    /// Only show what would be deleted
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRun,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -72,6 +78,7 @@ struct Deletion {
     partition: i32,
     leader: i32,
     start: i64,
+    end: i64,
     /// The offset that becomes the start.
     to: i64,
 }
@@ -82,8 +89,14 @@ pub(super) fn delete_records(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     let mut topic = client.topic(&args.name, false)?;
     topic.keep(&args.partition).map_err(Failure::usage)?;
     let mut deletions = plan(&mut client, &topic, place)?;
+    let deleted = |deletion: &Deletion| deletion.to.saturating_sub(deletion.start).max(0);
+    let offsets = deletions.iter().map(deleted).fold(0, i64::saturating_add);
+    let all = deletions.iter().map(|at| at.end.saturating_sub(at.start)).fold(0, i64::saturating_add);
+    let partitions = counted(deletions.len(), "partition");
+    let what = format!("delete {offsets} of {all} offsets in {partitions} of topic {}, without an undo", args.name);
+    args.dry_run.announce(&mut client, &what)?;
     let mut failed = Vec::new();
-    if !args.dry_run {
+    if !args.dry_run.is_on {
         for deletion in &mut deletions {
             match delete(&mut client, &args.name, deletion) {
                 Ok(start) => deletion.to = start,
@@ -95,18 +108,14 @@ pub(super) fn delete_records(args: &DeleteRecordsArgs) -> Result<(), Failure> {
         }
     }
     let mut out = io::stdout().lock();
-    let deleted = |deletion: &Deletion| deletion.to.saturating_sub(deletion.start).max(0);
     if args.client.json {
         let partition = |at: &Deletion| json!({ "partition": at.partition, "start_before": at.start, "start": at.to, "offsets_deleted": deleted(at) });
         let partitions: Vec<_> = deletions.iter().map(partition).collect();
-        print_json(&mut out, &json!({ "topic": args.name, "dry_run": args.dry_run, "partitions": partitions }))?;
+        print_json(&mut out, &json!({ "topic": args.name, "dry_run": args.dry_run.is_on, "partitions": partitions }))?;
     } else {
         let mut table = Table::new(&["#PARTITION", "#START BEFORE", "#START", "#OFFSETS DELETED"]);
         deletions.iter().for_each(|at| table.row([&at.partition, &at.start, &at.to, &deleted(at)]));
         table.print(&mut out)?;
-        if args.dry_run {
-            writeln!(io::stderr(), "Nothing was deleted, because of --dry-run.")?;
-        }
     }
     if failed.is_empty() { Ok(()) } else { Err(Failure::failed(failed.join("\n"))) }
 }
@@ -117,9 +126,24 @@ fn plan(client: &mut Client, topic: &Topic, place: Place) -> Result<Vec<Deletion
     let deletion = |(partition, leader): (&i32, &i32)| {
         let of = |offsets: &std::collections::BTreeMap<i32, i64>| offsets.get(partition).copied().unwrap_or_default();
         let (start, end) = (of(&starts), of(&ends));
-        Deletion { partition: *partition, leader: *leader, start, to: of(&places).clamp(start, end.max(start)) }
+        if let Place::At(offset) = place
+            && offset > end
+        {
+            return Err(Failure::failed(format!(
+                "nothing was deleted: --before-offset {offset} is beyond the end of {} partition {partition}, which is {end}. \
+                 Select partitions with --partition, or delete all records with --all",
+                topic.name
+            )));
+        }
+        Ok(Deletion {
+            partition: *partition,
+            leader: *leader,
+            start,
+            end,
+            to: of(&places).clamp(start, end.max(start)),
+        })
     };
-    Ok(topic.leaders.iter().map(deletion).collect())
+    topic.leaders.iter().map(deletion).collect()
 }
 
 /// Deletes the records and returns the new start offset.

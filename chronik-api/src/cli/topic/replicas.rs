@@ -2,12 +2,12 @@
 
 use crate::cli::configs::{self, Operation, Owner};
 use crate::cli::moves::{
-    Left, Look, MoveArgs, PartitionState, Progress, about, conclude, counted, follow, size, warn_of_room,
+    Left, Look, MoveArgs, NOT_COUNTED, PartitionState, Progress, about, conclude, counted, follow, size, warn_of_room,
 };
 use crate::cli::output::{Failure, Table};
 use crate::client::Client;
 use chronik_core::metadata::moves::{DEFAULT_REPLICAS, MOVE_RATE, REPLICAS};
-use chronik_proto_kafka::Str;
+use chronik_proto_kafka::{ErrorCode, Str};
 use clap::Args;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,9 +61,27 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
         let topics: Vec<_> = topics.into_iter().map(Owner::Topic).collect();
         let changes = [(REPLICAS, Operation::Delete)];
         configs::alter_at_controller(&mut client, &topics, &changes, false, "taking the request back")?;
+        if args.all
+            && let others @ 1.. = Look::take(&mut client)?.growing_topics
+        {
+            return Err(Failure::failed(format!(
+                "replicas are still added to {}, which this user may not describe. Repeat the command with rights on all topics",
+                counted(others as usize, "topic")
+            )));
+        }
         let text = "No more replicas are added on request. Those that are complete stay.";
         return conclude(&moves.client, json!({}), "cancelled", text);
     };
+    if args.all
+        && let Some(counts) = &look.counts
+        && let hidden @ 1.. = below(&counts.hidden_partitions, wanted)
+    {
+        return Err(Failure::failed(format!(
+            "nothing was changed: topics that this user may not describe have {} with fewer than {wanted} replicas. Repeat \
+             the command with the right to alter the configurations of all topics, or name the topics",
+            counted(hidden, "partition")
+        )));
+    }
     let (number, rate) = (wanted.to_string(), moves.rate.map(|rate| rate.to_string()));
     let doing = format!("asking for {wanted} replicas");
     // The default comes first, so that no topic is created between the plan and it.
@@ -85,6 +103,9 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
         print_plan(left, &topics, rate, of_new)?;
     }
     warn_of_room(left)?;
+    if args.all && look.may_lack_topics(&mut client) {
+        writeln!(io::stderr(), "Warning: more topics may lack replicas. {NOT_COUNTED}")?;
+    }
     let topic =
         |(name, left): (&Str, &Left)| json!({ "topic": &**name, "replicas": left.replicas, "bytes": left.bytes });
     let listed: Vec<Value> = topics.iter().map(topic).collect();
@@ -101,11 +122,44 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
             "The cluster adds the replicas. Run the command again to watch it.",
         );
     }
-    follow(&mut client, |client, look| {
+    let look = follow(&mut client, |client, look| {
         let (left, _) = lacking(client, look, wanted, |partition| topics.contains_key(&partition.topic));
         Progress { left, is_done: left.replicas == 0, is_withdrawn: look.growing_topics == 0, note: String::new() }
     })?;
+    if args.all {
+        check_all(&mut client, &look, wanted)?;
+    }
+    for name in &names {
+        // A topic also leaves the list when the user loses the right to describe it.
+        if let Err(why) = client.describe_topic(name, false)
+            && why.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+        {
+            return Err(why.into());
+        }
+    }
     conclude(&moves.client, result, "done", &format!("Each partition has at least {}.", counted(wanted, "replica")))
+}
+
+/// The number of partitions with fewer replicas than `wanted`.
+fn below(by_replicas: &BTreeMap<usize, usize>, wanted: usize) -> usize {
+    by_replicas.range(..wanted).map(|(_, partitions)| partitions).sum()
+}
+
+/// Fails unless all partitions of the cluster are known to have their replicas.
+fn check_all(client: &mut Client, look: &Look, wanted: usize) -> Result<(), Failure> {
+    if look.may_lack_topics(client) {
+        return Err(Failure::failed(format!(
+            "the topics that this user may describe have their replicas, but there may be others. {NOT_COUNTED} Repeat the \
+             command when it is upgraded"
+        )));
+    }
+    match look.counts.as_ref().map_or(0, |counts| below(&counts.partitions, wanted)) {
+        0 => Ok(()),
+        others => Err(Failure::failed(format!(
+            "topics or rights have changed meanwhile, and replicas are missing in {}. Repeat the command",
+            counted(others, "partition")
+        ))),
+    }
 }
 
 /// What the partitions lack. Replicas on nodes that are no longer registered do not count.

@@ -1,9 +1,11 @@
 //! `chronik topic list --deleted`, `chronik topic restore|erase`, and the erasing of `chronik topic delete --now`.
 
 use crate::audit::rfc3339;
-use crate::cli::ClientArgs;
+use crate::cli::announce::DryRun;
 use crate::cli::configs::{self, Operation, Owner};
+use crate::cli::moves::counted;
 use crate::cli::output::{Failure, Table, print_json, printable};
+use crate::cli::{ClientArgs, acl};
 use crate::client::{Client, ClientError};
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::undo::{Command, Restore, UNDO};
@@ -26,6 +28,8 @@ pub(in crate::cli) struct RestoreArgs {
     #[arg(long)]
     allow_loss: bool,
     #[command(flatten)]
+    dry_run: DryRun,
+    #[command(flatten)]
     client: ClientArgs,
 }
 
@@ -35,6 +39,8 @@ pub(in crate::cli) struct EraseArgs {
     /// The id that `chronik topic list --deleted` shows; all entries of the name if not given
     #[arg(long, allow_hyphen_values = true)]
     id: Option<String>,
+    #[command(flatten)]
+    dry_run: DryRun,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -76,6 +82,10 @@ impl Kept {
         }
     }
 
+    fn with_amount(&self) -> String {
+        format!("{} ({})", self.describe(), counted(usize::try_from(self.partitions).unwrap_or(0), "partition"))
+    }
+
     fn to_json(&self) -> Value {
         json!({
             "topic": self.name,
@@ -109,28 +119,31 @@ fn select(client: &mut Client, name: &str, id: Option<&str>) -> Result<Vec<Kept>
     kept.retain(|kept| kept.name == name && id.is_none_or(|id| id == kept.shown_id));
     if kept.is_empty() {
         let with_id = id.map(|id| format!(" with the id {id}")).unwrap_or_default();
+        let hidden = if acl::may_hide(client) { ", or this user may not describe it" } else { "" };
         return Err(Failure::failed(format!(
-            "nothing is kept of topic {name}{with_id}. `chronik topic list --deleted` shows what can be restored"
+            "nothing is kept of topic {name}{with_id}{hidden}. `chronik topic list --deleted` shows what can be restored"
         )));
     }
     Ok(kept)
 }
 
-fn send(client: &mut Client, name: &str, command: &Command, doing: &str) -> Result<(), ClientError> {
+fn send(client: &mut Client, name: &str, command: &Command, dry_run: DryRun, doing: &str) -> Result<(), ClientError> {
     let text = command.to_string();
-    configs::alter_at_controller(client, &[Owner::Topic(name)], &[(UNDO, Operation::Set(&text))], false, doing)
+    configs::alter_at_controller(client, &[Owner::Topic(name)], &[(UNDO, Operation::Set(&text))], dry_run.is_on, doing)
 }
 
 pub(super) fn list(args: &ClientArgs) -> Result<(), Failure> {
-    let all = all_kept(&mut args.connect()?)?;
+    let mut client = args.connect()?;
+    let all = all_kept(&mut client)?;
     let mut out = io::stdout().lock();
     if args.json {
         return Ok(print_json(&mut out, &all.iter().map(Kept::to_json).collect())?);
     }
     if all.is_empty() {
+        let seen = if acl::may_hide(&mut client) { " of the topics that this user may describe" } else { "" };
         return Ok(writeln!(
             io::stderr(),
-            "Nothing can be restored. Deleted topics are kept for chronik.undo.ms while the disk has room, and only after \
+            "Nothing can be restored{seen}. Deleted topics are kept for chronik.undo.ms while the disk has room, and only after \
              `chronik cluster upgrade --finalize` if the data is from an earlier release."
         )?);
     }
@@ -151,13 +164,18 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let kept = all.remove(0);
     let how = Restore { replaces: args.replace, allows_loss: args.allow_loss };
     let command = if kept.is_topic { Command::Restore(kept.id, how) } else { Command::RestoreRecords(kept.id) };
-    send(&mut client, name, &command, &format!("restoring topic {name}")).map_err(|why| match why {
+    let replaces = if args.replace && kept.is_topic { ", and delete the topic that has its name" } else { "" };
+    args.dry_run.announce(&mut client, &format!("restore {}{replaces}", kept.with_amount()))?;
+    send(&mut client, name, &command, args.dry_run, &format!("restoring topic {name}")).map_err(|why| match why {
         // The message has the remedy. The usual hints for its code are about creating a topic.
         ClientError::Refused { doing, message: Some(message), .. } => {
             Failure::failed(format!("{doing}: {}", printable(&message)))
         }
         why => why.into(),
     })?;
+    if args.dry_run.is_on {
+        return args.dry_run.print(&args.client, kept.to_json());
+    }
     // Wait until this broker knows the topic, so that scripts can use it immediately.
     let described = client.retry(|client| match client.describe_topic(name, false)? {
         described if described.topic_id.0 == kept.id.0 => Ok(described),
@@ -190,15 +208,13 @@ pub(super) fn erase(args: &EraseArgs) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     for kept in &all {
         let command = if kept.is_topic { Command::Erase(kept.id) } else { Command::EraseRecords(kept.id) };
-        send(&mut client, name, &command, &format!("erasing topic {name}"))?;
-        if !args.client.json {
+        args.dry_run.announce(&mut client, &format!("erase {}", kept.with_amount()))?;
+        send(&mut client, name, &command, args.dry_run, &format!("erasing topic {name}"))?;
+        if !args.client.json && !args.dry_run.is_on {
             writeln!(out, "erased {}", kept.describe())?;
         }
     }
-    if args.client.json {
-        print_json(&mut out, &all.iter().map(Kept::to_json).collect())?;
-    }
-    Ok(())
+    args.dry_run.print(&args.client, all.iter().map(Kept::to_json).collect())
 }
 
 /// Erases a topic that was just deleted.

@@ -6,6 +6,8 @@ mod super_users;
 pub(super) mod verifier;
 
 use super::ClientArgs;
+use super::announce::DryRun;
+use super::moves::counted;
 use super::output::{Failure, Table, print_json};
 use crate::client::{Client, ClientError, To, check};
 use chronik_core::metadata::controller::FirstUser;
@@ -46,6 +48,8 @@ pub(super) enum UserCommand {
         #[arg(required = true)]
         names: Vec<String>,
         #[command(flatten)]
+        dry_run: DryRun,
+        #[command(flatten)]
         client: ClientArgs,
     },
 }
@@ -84,7 +88,7 @@ pub(super) fn run(command: UserCommand) -> Result<(), Failure> {
         UserCommand::Rotate(args) => rotate::run(&args),
         UserCommand::List { client } => list(&client),
         UserCommand::Describe { name, client } => describe(&name, &client),
-        UserCommand::Delete { names, client } => delete(&names, &client),
+        UserCommand::Delete { names, dry_run, client } => delete(&names, dry_run, &client),
     }
 }
 
@@ -255,7 +259,7 @@ fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn delete(names: &[String], args: &ClientArgs) -> Result<(), Failure> {
+fn delete(names: &[String], dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let mut deletions = Vec::new();
     for name in names {
@@ -263,6 +267,10 @@ fn delete(names: &[String], args: &ClientArgs) -> Result<(), Failure> {
             let deletion = |mechanism| ScramCredentialDeletion { name: name.as_str().into(), mechanism };
             deletions.extend(user.credential_infos.iter().map(|info| deletion(info.mechanism)));
         }
+    }
+    dry_run.announce(&mut client, &format!("delete {}: {}", counted(names.len(), "user"), names.join(", ")))?;
+    if dry_run.is_on {
+        return dry_run.print(args, json!({ "deleted": [], "users": names }));
     }
     let request = AlterUserScramCredentialsRequest { deletions, ..Default::default() };
     let deleted = alter(&mut client, &request, "deleting");

@@ -39,7 +39,8 @@ pub(in crate::cli) struct RotateArgs {
 
 fn time(text: &str) -> Result<Millis, String> {
     let valid = Millis::parse(text).ok().filter(|time| time.0 >= 1_000 && time.duration() <= OLD_PASSWORD_MAX);
-    valid.ok_or_else(|| "write a time from 1s to 90d, such as 1h".into())
+    let time = valid.ok_or("write a time from 1s to 90d, such as 1h")?;
+    crate::cli::offsets::check_unit(text).map(|()| time)
 }
 
 /// Until when the old password of a user is valid.

@@ -1,7 +1,6 @@
 //! The reports for `chronik cluster drain`, `chronik cluster rebalance` and `chronik topic replicas`: what other APIs do not
 //! tell about the moves.
 
-use super::broker::Broker;
 use super::handler::Call;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::balance::{Proposal, Share};
@@ -11,13 +10,14 @@ use chronik_core::metadata::rebalancing::PROPOSAL;
 use chronik_core::metadata::{Image, controller};
 use chronik_core::security::{Operation, Resource};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The bytes of a proposal in one entry. A string of Kafka's protocol has at most 32,767.
 const ENTRY_BYTES: usize = 32_000;
 
 /// The report, as an entry of DescribeConfigs.
-pub fn entry(broker: &Broker, image: &Image) -> ConfigEntry {
+pub fn entry(call: &Call, image: &Image) -> ConfigEntry {
+    let broker = &call.broker;
     let (mut image, mut voters) = (image.clone(), BTreeSet::new());
     if let Some(cluster) = &broker.cluster {
         image.set_obstacles(cluster.controller_client.obstacles());
@@ -40,6 +40,7 @@ pub fn entry(broker: &Broker, image: &Image) -> ConfigEntry {
         "default_replicas": image.default_replication_factor(),
         "rate": image.move_rate(),
         "rebalance": (!image.rebalancing().is_empty()).then_some(rebalance),
+        "counts": counts(call, &image),
         "hindrances": controller::hindrances(&image, &voters),
     });
     ConfigEntry::read_only(
@@ -47,6 +48,27 @@ pub fn entry(broker: &Broker, image: &Image) -> ConfigEntry {
         report.to_string(),
         "The state of drains, rebalances and topics that get more replicas, as JSON.",
     )
+}
+
+/// Counts over all topics, so that no command concludes from a list that lacks those which its user may not describe.
+fn counts(call: &Call, image: &Image) -> Value {
+    let [mut replicas, mut leaders] = [(); 2].map(|()| BTreeMap::<i32, usize>::new());
+    // The number of partitions for each number of complete replicas on registered nodes.
+    let [mut all, mut hidden] = [(); 2].map(|()| BTreeMap::<usize, usize>::new());
+    for topic in image.topics() {
+        let is_hidden = !call.shows(Operation::Describe, Resource::Topic(&topic.name));
+        for partition in &topic.partitions {
+            partition.replicas.iter().for_each(|node| *replicas.entry(node.0).or_default() += 1);
+            partition.leader.iter().for_each(|node| *leaders.entry(node.0).or_default() += 1);
+            let is_complete = |node: &&NodeId| image.broker(**node).is_some() && !partition.adding.contains(node);
+            let complete = partition.replicas.iter().filter(is_complete).count();
+            *all.entry(complete).or_default() += 1;
+            if is_hidden {
+                *hidden.entry(complete).or_default() += 1;
+            }
+        }
+    }
+    json!({ "replicas": replicas, "leaders": leaders, "partitions": all, "hidden_partitions": hidden })
 }
 
 /// Measures the cluster and proposes a rebalance, as entries of DescribeConfigs.

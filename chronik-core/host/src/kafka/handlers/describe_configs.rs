@@ -130,7 +130,7 @@ fn entries(
             Ok(report.map(|value| ConfigEntry::read_only(REMOTE, value.to_string(), documentation)).collect())
         }
         BROKER if name.is_empty() => {
-            let report = is_named(moves::REPORT).then(|| move_report::entry(&call.broker, image));
+            let report = is_named(moves::REPORT).then(|| move_report::entry(call, image));
             Ok(describe_config::all_brokers_entries(image)
                 .into_iter()
                 .chain(report)

@@ -1,0 +1,161 @@
+//! Ordinary mistakes with commands that cannot be undone, and with the configuration.
+
+use crate::executable::Broker;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// What a command has printed.
+#[derive(Debug)]
+pub struct Said {
+    pub is_ok: bool,
+    pub out: String,
+    pub err: String,
+}
+
+/// Runs a command line with only these variables.
+pub fn run(dir: &Path, variables: &[(&str, &str)], line: &str) -> Said {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+    command.args(line.split(' ')).current_dir(dir).env_clear().envs(variables.iter().copied()).stdin(Stdio::null());
+    let (output, text) = (command.output().expect("it runs"), |bytes| String::from_utf8(bytes).expect("text"));
+    Said { is_ok: output.status.success(), out: text(output.stdout), err: text(output.stderr) }
+}
+
+impl Said {
+    #[track_caller]
+    pub fn ok(self) -> Self {
+        assert!(self.is_ok, "{self:?}");
+        self
+    }
+
+    #[track_caller]
+    pub fn fails_with(self, part: &str) -> Self {
+        assert!(!self.is_ok && self.err.contains(part), "{part:?} in {self:?}");
+        self
+    }
+}
+
+/// A broker whose topic `t` has ten records.
+struct Test {
+    broker: Broker,
+    dir: tempfile::TempDir,
+}
+
+impl Test {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        std::fs::write(dir.path().join("lines"), "v\n".repeat(10)).expect("written");
+        let test = Self { broker: Broker::start(dir.path(), &[]), dir };
+        test.run("produce t --file lines").ok();
+        test
+    }
+
+    fn run(&self, line: &str) -> Said {
+        run(self.dir.path(), &[], &format!("{line} --timeout 60 --bootstrap {}", self.broker.address))
+    }
+}
+
+#[test]
+fn a_wrong_time_or_offset_deletes_nothing() {
+    let test = Test::new();
+    let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970");
+    for (time, said) in
+        [("6M".into(), "months"), (now.as_micros().to_string(), "future"), (now.as_secs().to_string(), "seconds")]
+    {
+        for command in [
+            "topic delete-records t --before-time",
+            "group reset-offsets g -t t --to-time",
+            "consume t --exit-at-end --timestamp",
+        ] {
+            test.run(&format!("{command} {time}")).fails_with(said);
+        }
+    }
+    test.run("user rotate app --for 6M").fails_with("months");
+    test.run("user rotate app --for 86400").fails_with("no unit");
+    test.run("topic configure t retention.ms=6M").fails_with("6M");
+    test.run("topic delete-records t --before-offset 11").fails_with("beyond the end of t partition 0, which is 10");
+    let said = test.run("topic delete-records t --before-offset 10").ok();
+    assert!(said.err.contains("about to delete 10 of 10 offsets in 1 partition of topic t"), "{said:?}");
+}
+
+#[test]
+fn a_dry_run_names_the_cluster_and_the_amount_and_changes_nothing() {
+    let test = Test::new();
+    for line in [
+        "group reset-offsets g -t t --to-start",
+        "user create app --new-password-file lines",
+        "quota set user=app --produce 1MiB",
+        "topic create c --config cleanup.policy=compact",
+        "topic create gone",
+        "topic delete gone",
+    ] {
+        test.run(line).ok();
+    }
+    let lists =
+        ["topic describe t", "topic describe c", "topic list --deleted", "group describe g", "user list", "quota list"];
+    let state = || lists.map(|line| test.run(&format!("{line} --json")).out);
+    for (line, what) in [
+        ("topic delete-records t --before-offset 4", "delete 4 of 10 offsets in 1 partition of topic t"),
+        ("topic add-partitions t --total 2", "change the partitions of topic t from 1 to 2"),
+        ("topic compact c", "compact topic c with 1 partition and 0 offsets"),
+        ("topic configure t retention.ms=-1", "change retention.ms of topic t"),
+        ("group reset-offsets g --to-end", "set the offsets of group g in 2 partitions"),
+        ("group delete g", "delete group g with its offsets in 2 partitions"),
+        ("user delete app", "delete 1 user: app"),
+        ("quota remove user=app", "remove all quotas of user=app"),
+        ("topic restore gone", "restore topic gone"),
+        ("topic delete t", "delete topic t with 2 partitions and 6 offsets"),
+        ("topic erase t", "erase topic t"),
+        ("topic delete c --now", "delete and erase topic c"),
+    ] {
+        let (before, start) = (state(), format!(" at {}: ", test.broker.address));
+        let said = test.run(&format!("{line} --dry-run --json")).ok();
+        assert!(said.err.starts_with("Cluster ") && said.err.contains(&format!("{start}would {what}")), "{said:?}");
+        assert!(serde_json::from_str::<serde_json::Value>(&said.out).is_ok(), "{said:?}");
+        assert_eq!(state(), before, "{line}");
+        let said = test.run(line).ok();
+        assert!(said.err.contains(&format!("{start}about to {what}")), "{said:?}");
+        assert_ne!(state(), before, "{line}");
+    }
+    test.run("topic delete c --dry-run").fails_with("topic c");
+    test.run("topic delete c --dry-run --if-exists").ok();
+}
+
+#[test]
+fn a_command_uses_the_brokers_of_its_properties() {
+    let (named, other) = (Test::new(), Test::new());
+    let (dir, at_other) = (named.dir.path(), other.broker.address.to_string());
+    let properties = format!("bootstrap.servers = PLAINTEXT://{}\n", named.broker.address);
+    std::fs::write(dir.join("staging"), properties).expect("written");
+    let asked = |variables: &[(&str, &str)], more: &str| {
+        let said = run(dir, variables, &format!("topic delete t --dry-run{more}")).ok();
+        [&named, &other].map(|test| said.err.contains(&format!(" at {}:", test.broker.address)))
+    };
+    let variable = ("CHRONIK_BOOTSTRAP", &*at_other);
+    assert_eq!(asked(&[], " --command-config staging"), [true, false]);
+    assert_eq!(asked(&[], &format!(" --command-config staging -b {at_other}")), [false, true]);
+    assert_eq!(asked(&[variable], ""), [false, true]);
+    assert_eq!(asked(&[variable, ("CHRONIK_COMMAND_CONFIG", "staging")], ""), [false, true]);
+    run(dir, &[variable], "topic delete t --command-config staging").fails_with("Choose one with --bootstrap");
+    run(dir, &[], "topic delete t --command-config staging").ok();
+    assert_eq!([&named, &other].map(|test| test.run("topic describe t").is_ok), [false, true]);
+}
+
+#[test]
+fn the_check_warns_of_months_and_refuses_https_without_authorities() {
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::write(dir.path().join("none.pem"), "").expect("written");
+    std::fs::write(dir.path().join("keys"), "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret").expect("written");
+    // The store closes each connection, which is only a warning.
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let store = listener.local_addr().expect("bound");
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    let check = |more: &str| {
+        let line = format!("config check --set kafka.listen=127.0.0.1:0 --set admin.enabled=false --set {more}");
+        run(dir.path(), &[("SSL_CERT_FILE", "none.pem")], &line)
+    };
+    let said = check("topics.retention_ms=6M").ok();
+    assert!(said.out.contains("Warning: topics.retention_ms is \"6M\", which means minutes"), "{said:?}");
+    let bucket = "remote.url=s3://b --set remote.credentials_file=keys --set remote.endpoint";
+    check(&format!("{bucket}=https://{store}")).fails_with("ca-certificates");
+    check(&format!("{bucket}=http://{store}")).ok();
+}

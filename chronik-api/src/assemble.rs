@@ -168,7 +168,7 @@ pub enum StorageError {
     List(#[source] EngineError),
 }
 
-fn segment_options(config: &Config) -> SegmentOptions {
+pub(crate) fn segment_options(config: &Config) -> SegmentOptions {
     let given = &config.storage.segment;
     let descriptors_max = descriptors::for_logs(config);
     SegmentOptions {

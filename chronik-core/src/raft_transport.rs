@@ -117,4 +117,8 @@ pub trait RaftNetwork: RaftTransport {
     fn replaced(&self) -> Option<Replaced>;
     /// The group has no member with this node's id any more.
     fn is_removed(&self) -> bool;
+    /// A node that has refused this process, because another running process has the same data directory.
+    fn found_original(&self) -> Option<NodeId> {
+        None
+    }
 }

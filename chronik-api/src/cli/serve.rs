@@ -15,6 +15,10 @@ use chronik_core::wal::Cause;
 use chronik_host::log_levels;
 use std::fmt::Write;
 use std::io::IsTerminal;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -33,6 +37,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
     loaded.notes.iter().chain(&platform::note(&config)).for_each(|note| tracing::info!("{note}"));
     let runtime =
         crate::server::threads(&config).map_err(|why| Failure::failed(format!("cannot start threads: {why}")))?;
+    let must_start_again = Arc::default();
     let served = runtime.block_on(async {
         tokio::spawn(limit.clone().run());
         let cannot_listen = |why| Failure::failed(format!("cannot listen for signals: {why}"));
@@ -45,6 +50,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
             faults: args.faults.then(|| crate::faults::Options { copy_ports: args.copy_ports, shared: None }),
             development: args.development,
             manager: ServiceManager::of_process(),
+            must_start_again: Arc::clone(&must_start_again),
             ..StartOptions::default()
         };
         let announce = if args.config.kafka_variables { greeting::announce_as_kafka } else { greeting::announce };
@@ -59,7 +65,19 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
     limit.report();
     // Do not wait for remaining background work.
     runtime.shutdown_background();
-    served
+    if must_start_again.load(Ordering::Acquire) { Err(start_again()) } else { served }
+}
+
+/// Replaces this process with a new one that has the same arguments and process id. Returns only if that fails.
+fn start_again() -> Failure {
+    tracing::info!("the broker starts again");
+    let mut args = std::env::args_os();
+    let name = args.next().unwrap_or_default();
+    // The path keeps the name of the process. It does not exist after a package has replaced the file.
+    let program = std::env::current_exe().ok().filter(|path| path.exists()).or_else(platform::own_program);
+    let program = program.unwrap_or_else(|| name.clone().into());
+    let why = Command::new(program).arg0(name).args(args).exec();
+    Failure::failed(format!("the broker cannot start itself again ({why}): start it"))
 }
 
 /// Formats an error with its causes, and a hint for known causes.

@@ -9,6 +9,7 @@
 //! - `listeners`: the ports of a plane, for all transports.
 //! - [`node_requests`]: Kafka requests of the node itself.
 //! - [`quorum_monitor`]: whether there is a controller, and why not; [`certificates`]: the certificates between nodes.
+//! - [`recovery`]: makes a stopped node a cluster of one.
 //! - [`status`]: the response of `/cluster`.
 
 pub mod certificates;
@@ -17,6 +18,7 @@ pub mod links;
 mod listeners;
 pub mod node_requests;
 pub mod quorum_monitor;
+pub mod recovery;
 pub mod replication;
 mod reserve;
 pub mod status;
@@ -34,7 +36,7 @@ use chronik_core::metadata::{ClusterDefaults, Image};
 use chronik_host::cluster::controller_client::ControllerClient;
 use chronik_host::cluster::disk::{Disk, DiskError};
 use chronik_host::cluster::growth::{Growth, GrowthError};
-use chronik_host::cluster::node::{Forwarded, Node, QuorumStatus};
+use chronik_host::cluster::node::{Forwarded, Node, NodeError, QuorumStatus};
 use chronik_host::cluster::opening::{self, EVENTS_MAX, NodeChannels, Opening, OpeningError};
 use chronik_host::cluster::publisher::PublisherTask;
 use chronik_host::kafka::forwarded::is_for_controller;
@@ -52,6 +54,7 @@ use quorum_monitor::QuorumMonitor;
 use reserve::ReservedFile;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -81,6 +84,8 @@ pub struct StartOptions {
     pub certificates: Arc<OnceLock<Certificates>>,
     /// Those between nodes, which a reload of the configuration may add.
     pub node_certificates: NodeCertificates,
+    /// Set when the broker ends because its data directory is an older copy. The caller must start it again.
+    pub must_start_again: Arc<AtomicBool>,
 }
 
 /// Why a node cannot start in its cluster.
@@ -116,6 +121,7 @@ pub struct Cluster {
     pub status: watch::Receiver<QuorumStatus>,
     pub transport: Arc<RaftLanes>,
     pub directory_id: [u8; 16],
+    pub incarnation: [u8; 16],
     /// The previous process stopped cleanly.
     pub clean: bool,
     forwarded: watch::Sender<Option<Arc<dyn Forwarded>>>,
@@ -164,6 +170,7 @@ fn metadata_engine(directory: &Path, purpose: Purpose) -> Result<SegmentEngine, 
 struct StartedParts {
     transport: Arc<RaftLanes>,
     directory_id: [u8; 16],
+    incarnation: [u8; 16],
     clean: bool,
     disk: Arc<Disk>,
     controller_client: Arc<ControllerClient>,
@@ -195,6 +202,7 @@ pub async fn start(
     let (channels, handle) = opening::channels();
     let (fail, failures) = watch::channel(None);
     let (send_parts, parts) = oneshot::channel();
+    let must_start_again = options.must_start_again.clone();
     let setup = Setup {
         config: config.clone(),
         defaults,
@@ -222,6 +230,7 @@ pub async fn start(
             }
         });
         if let Err(why) = ended {
+            must_start_again.store(matches!(why, NodeError::OlderCopy { .. }), Ordering::Release);
             let words = with_causes(&why);
             tracing::error!("{words}");
             fail.send_replace(Some(words));
@@ -246,6 +255,7 @@ pub async fn start(
         status: handle.status,
         transport: parts.transport,
         directory_id: parts.directory_id,
+        incarnation: parts.incarnation,
         clean: parts.clean,
         forwarded: handle.forwarded,
         stop: handle.commands,
@@ -287,7 +297,7 @@ async fn set_up(setup: Setup) -> Result<(Node, StartedParts), ClusterError> {
     let own = Member::new(node, start.directory_id, address.clone()).ok_or(ClusterError::Address(address))?;
     let cluster_id = start.cluster_id.clone();
     let identity = Identity::new(node, start.directory_id, Plane::Raft, cluster_id, None).at(own.address().to_owned());
-    let (directory_id, clean) = (start.directory_id, start.clean);
+    let (directory_id, incarnation, clean) = (start.directory_id, start.starts.incarnation(), start.clean);
     let (sender, events) = mpsc::channel(EVENTS_MAX);
     let transport = RaftLanes::start(link, incoming, identity, chronik_link::raft::settings(), sender);
     listeners.serve(transport.hub());
@@ -316,6 +326,7 @@ async fn set_up(setup: Setup) -> Result<(Node, StartedParts), ClusterError> {
     let parts = StartedParts {
         transport,
         directory_id,
+        incarnation,
         clean,
         disk: opened.disk,
         controller_client: opened.controller_client,

@@ -67,9 +67,19 @@ impl QuorumMonitor {
         let known: BTreeSet<NodeId> =
             status.members.iter().filter(|(_, votes)| *votes).map(|(member, _)| member.node()).collect();
         let voters = if known.is_empty() { self.configured.clone() } else { known };
-        let has_new_directory =
-            |node: &NodeId| status.members.iter().any(|(member, votes)| !votes && member.node() == *node);
-        let is_reached = |node: &NodeId| *node == self.own || transport.is_up(*node);
+        let directory = |node: &NodeId| match *node == self.own {
+            true => Some(transport.identity().directory_id),
+            false => transport.hub().session(*node).map(|session| session.peer.directory_id),
+        };
+        let has_vote = |directory: [u8; 16]| {
+            let mut members = status.members.iter();
+            status.members.is_empty() || members.any(|(member, votes)| *votes && *member.directory_id() == directory)
+        };
+        let has_new_directory = |node: &NodeId| {
+            directory(node).is_some_and(|directory| !has_vote(directory))
+                || status.members.iter().any(|(member, votes)| !votes && member.node() == *node)
+        };
+        let is_reached = |node: &NodeId| directory(node).is_some_and(has_vote);
         let now = self.clock.now().monotonic;
         Quorum {
             reachable: voters.iter().copied().filter(is_reached).collect(),
@@ -86,20 +96,44 @@ impl QuorumMonitor {
         if let Some(waits_for) = waits_for {
             return Some(waits_for + &self.unreachable());
         }
-        let refusal = self.sources.get().and_then(|seen| seen.status.borrow().refusal.clone());
-        if let Some(why) = refusal {
-            return Some(format!("this node may not join the cluster: {why}"));
-        }
+        let (refusal, is_older_copy, is_blank) = self.sources.get().map_or((None, false, false), |seen| {
+            let status = seen.status.borrow();
+            (status.refusal.clone(), status.is_older_copy, status.members.is_empty())
+        });
+        let refusal = refusal.map(|why| format!("this node may not join the cluster: {why}"));
         if let Some(why) = self.other_cluster() {
             return Some(why);
+        }
+        if is_older_copy {
+            return Some(format!(
+                "the data directory is an older copy of that of node {0}, and has no vote. It joins when the other voters have a \
+                 controller, and no other process runs as node {0}. A further node needs an empty data directory and its own \
+                 node.id{1}",
+                self.own,
+                refusal.map_or_else(|| self.unreachable(), |why| format!("; {why}"))
+            ));
+        }
+        if refusal.is_some() {
+            return refusal;
         }
         let quorum = self.quorum();
         if quorum.controller.is_some() || quorum.without_controller < self.grace {
             return None;
         }
+        if is_blank {
+            return Some(format!(
+                "no controller: this node has a new data directory, and joins when the other voters have a majority. Their status \
+                 says more{}",
+                self.unreachable()
+            ));
+        }
         let (reachable, voters) = (quorum.reachable.len(), quorum.voters.len());
         let what = if reachable < quorum.majority() { "no majority" } else { "no controller" };
-        Some(format!("{what}: {reachable} of {voters} voters reachable{}", self.unreachable()))
+        let new = quorum.without_new_vote.difference(&quorum.reachable);
+        let new: Vec<_> =
+            new.map(|node| format!("; node {node} runs with another data directory, which has no vote")).collect();
+        let lost = if quorum.is_lost() { ". Waiting does not help: see `chronik cluster recover --help`" } else { "" };
+        Some(format!("{what}: {reachable} of {voters} voters reachable{}{}{lost}", self.unreachable(), new.concat()))
     }
 
     /// Most of the configured voters belong to another cluster: this node has a data directory of the wrong cluster.
@@ -107,11 +141,13 @@ impl QuorumMonitor {
         let identity = self.sources.get()?.transport.identity();
         let strangers = identity.strangers();
         let voters: Vec<&String> = self.configured.iter().filter_map(|node| strangers.get(node)).collect();
-        let theirs = voters.first().filter(|_| voters.len() > self.configured.len() / 2)?;
+        // After a recovery, a single node of the same cluster has a later history.
+        let own = identity.cluster_id();
+        let recovered = voters.iter().find(|theirs| theirs.starts_with(&own) && self.quorum().controller.is_none());
+        let theirs = recovered.or(voters.first().filter(|_| voters.len() > self.configured.len() / 2))?;
         Some(format!(
-            "the data directory of this node belongs to cluster {}, and the nodes of cluster.voters to cluster {theirs}: set \
-             node.data_dir to a directory of that cluster, or to an empty one",
-            identity.cluster_id()
+            "the data directory of this node belongs to cluster {own}, and the nodes of cluster.voters to cluster {theirs}: \
+             set node.data_dir to a directory of that cluster, or to an empty one"
         ))
     }
 

@@ -71,7 +71,7 @@ impl Replication {
         let node = NodeId(config.node.id);
         let image = metadata.image();
         let Bound { configured: Configured { link, incoming }, listeners, .. } = bound;
-        let cluster_id = image.cluster_id().to_owned();
+        let cluster_id = image.id_among_nodes();
         let own = Identity::new(node, directory_id, Plane::Replication, cluster_id, Some(broker_epoch));
         let settings = chronik_link::replication::settings(config.replication.lanes);
         let events = Arc::new(Host { metadata: metadata.clone(), partitions });

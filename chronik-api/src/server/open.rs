@@ -92,6 +92,7 @@ pub async fn open(
                 obstacles: Arc::default(),
             },
             directory_id: joined.cluster.directory_id,
+            incarnation: joined.cluster.incarnation,
             clean: joined.cluster.clean,
             listeners: registered,
             replication_address: Some(joined.replication.advertised.clone()),

@@ -9,6 +9,7 @@ mod group_test;
 #[path = "../producer/mod.rs"]
 mod producer;
 
+mod accidents;
 mod amplified;
 mod command_line;
 mod config_check;

@@ -38,6 +38,7 @@ use chronik_core::coordinator::snapshot;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::Listener;
 use chronik_core::metadata::controller::Registration;
+use chronik_core::metadata::starts::next_incarnation;
 use chronik_core::remote::store::RemoteStore;
 use chronik_core::replication::ReplicationChannel;
 use chronik_core::room::Room;
@@ -72,6 +73,8 @@ pub struct Parts {
 pub struct ClusterParts {
     pub handles: ClusterHandles,
     pub directory_id: [u8; 16],
+    /// See [`chronik_core::metadata::starts::Starts::incarnation`].
+    pub incarnation: [u8; 16],
     /// The previous process stopped cleanly.
     pub clean: bool,
     pub listeners: Vec<Listener>,
@@ -156,10 +159,12 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
         let mut handles = None;
         if let Some(cluster) = cluster {
             let mut lost = replicas.open_without_role(&metadata.image()).await;
+            let mut incarnation = cluster.incarnation;
             loop {
+                incarnation = next_incarnation(incarnation);
                 let registration = Registration {
                     node,
-                    incarnation: runtime.identity(),
+                    incarnation,
                     directory_id: cluster.directory_id,
                     rack: config.node.rack.clone(),
                     listeners: cluster.listeners.clone(),

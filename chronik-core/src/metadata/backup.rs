@@ -23,9 +23,9 @@ use std::collections::BTreeMap;
 
 /// Clients of the old cluster may know leader epochs from after the backup, and ignore leaders with lower ones. So the
 /// restored partitions skip more epochs than a cluster uses up between two backups.
-const EPOCHS_SKIPPED: i32 = 10_000;
+pub const EPOCHS_SKIPPED: i32 = 10_000;
 /// Likewise, producers may have ids from after the backup. No other producer must get them.
-const PRODUCER_IDS_SKIPPED: i64 = 1 << 32;
+pub const PRODUCER_IDS_SKIPPED: i64 = 1 << 32;
 
 const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
 /// Topic configurations about other nodes and other storage engines.

@@ -155,6 +155,15 @@ impl Image {
         self.lineage.present
     }
 
+    /// The id by which the nodes of a cluster recognise each other: that of the cluster, and after generation 0 also the
+    /// history. So nodes of all releases refuse those of another history, and only a single node may begin one.
+    pub fn id_among_nodes(&self) -> String {
+        match self.history() {
+            History { generation: 0, .. } => self.cluster_id.to_string(),
+            history => format!("{}, {history}", self.cluster_id),
+        }
+    }
+
     /// Whether [`MARKS`] is finalized.
     pub fn has_marks(&self) -> bool {
         self.feature_level(MARKS) > 0

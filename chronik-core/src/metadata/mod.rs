@@ -34,6 +34,8 @@ pub mod remote;
 pub mod requests;
 pub mod second_engine;
 pub mod snapshot;
+pub mod starts;
+pub mod survivor;
 pub mod topic_config;
 pub mod transport_rules;
 pub mod undo;

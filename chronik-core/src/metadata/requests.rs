@@ -6,6 +6,7 @@
 //! - A registration is identified by its incarnation and by the previous registration.
 //! - A change of in-sync sets has a number.
 //! - A pointer to a remote tier has a version.
+//! - A report about a leader names its epoch.
 //! - A heartbeat contains the complete state.
 //! - Producer ids that did not reach the broker are never used.
 //! - The next step of a voter change depends on the current configuration.
@@ -24,7 +25,7 @@ use super::controller::{
 };
 use super::raft::{VoterChange, VoterStep};
 use super::remote::Commit;
-use crate::ids::{NodeId, Offset};
+use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use crate::security::Principal;
 use bytes::Bytes;
 use std::net::IpAddr;
@@ -57,6 +58,8 @@ pub enum Request {
     Voter(VoterChange),
     /// Sent by the leader of a partition with a remote tier.
     Remote(Commit),
+    /// The leaders of these epochs lack records that are committed on the sender.
+    LeadersLack(Vec<(LogId, LeaderEpoch)>),
 }
 
 /// The client of a forwarded request, as the node that forwards it has authenticated it. The controller authorizes the
@@ -87,6 +90,8 @@ pub enum Answer {
     Voter(VoterStep),
     /// Whether the commit holds.
     Remote(bool),
+    /// The metadata shows the result.
+    Decided,
 }
 
 /// Why a request as a whole was refused.
@@ -156,7 +161,7 @@ impl Answer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::{LeaderEpoch, LogId, ProducerId, TopicId};
+    use crate::ids::{ProducerId, TopicId};
     use crate::metadata::controller::{AlterPartitionError, AlteredPartition, Lost, WantedInSync, supported_features};
     use crate::metadata::image::Listener;
     use crate::metadata::obstacles::{BrokerObstacles, Obstacle, Obstacles};
@@ -195,6 +200,7 @@ mod tests {
                 unreachable: [NodeId(-1), NodeId(0), NodeId(300)].into(),
             }),
             Request::Heartbeat(Heartbeat::default()),
+            Request::LeadersLack(vec![(LOG, LeaderEpoch(4))]),
             Request::AlterPartitions(AlterPartitions { broker_epoch: Offset(5), seq: 1, partitions: vec![wanted] }),
             Request::AllocateProducerIds { broker_epoch: Offset(0) },
             Request::Remote(Commit { log: LOG, epoch: LeaderEpoch(2), start: Offset(7), head: None }),

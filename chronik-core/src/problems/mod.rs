@@ -174,7 +174,7 @@ impl Problem {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quorum {
     pub voters: BTreeSet<NodeId>,
-    /// Those that this node is connected to, and itself.
+    /// Those that this node is connected to, and itself, if they run with the data directory that has the vote.
     pub reachable: BTreeSet<NodeId>,
     pub controller: Option<NodeId>,
     /// How long there has been no controller.
@@ -191,6 +191,12 @@ impl Quorum {
     /// How many reachable voters may fail without loss of the majority.
     pub fn to_spare(&self) -> usize {
         self.reachable.len().saturating_sub(self.majority())
+    }
+
+    /// Whether so many voters run with other data directories that the remaining ones are no majority.
+    pub fn is_lost(&self) -> bool {
+        let replaced = self.without_new_vote.difference(&self.reachable).count();
+        self.controller.is_none() && replaced > 0 && self.voters.len().saturating_sub(replaced) < self.majority()
     }
 
     fn missing(&self) -> BTreeSet<NodeId> {
@@ -299,11 +305,18 @@ pub fn not_ready(why: &str, quorum: Option<&Quorum>, status_command: &str) -> Pr
         _ => Kind::NotReady,
     };
     let todo = match quorum {
+        Some(quorum) if quorum.is_lost() => format!(
+            "Waiting does not help. Start {} with the former data directories. If these are lost, stop the nodes, and run \
+             `chronik cluster recover` on the one that has kept the newest data.",
+            nodes(&quorum.without_new_vote)
+        ),
         Some(quorum) if lacks > 0 => {
-            let missing: Vec<String> = quorum.missing().iter().map(NodeId::to_string).collect();
+            let missing = quorum.missing();
+            let missing: Vec<String> = missing.difference(&quorum.without_new_vote).map(NodeId::to_string).collect();
             format!(
                 "Start at least {lacks} of the voters that are not reachable (node {}), or repair the network to them. The \
-                 nodes continue automatically as soon as a majority is connected.",
+                 nodes continue automatically as soon as a majority is connected. If their disks are lost, see `chronik cluster \
+                 recover --help`.",
                 missing.join(", ")
             )
         }

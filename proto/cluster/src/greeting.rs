@@ -8,7 +8,7 @@ pub const PROTOCOL_VERSION: u32 = 1;
 /// The number of additions to this version of the protocol. An addition is a new kind of frame, or a new field in a frame
 /// that does not belong to the handshake. Nodes refuse frames and fields that they do not know, so an addition is only sent to
 /// nodes whose revision includes it. The first release sends no revision, which is read as zero.
-pub const PROTOCOL_REVISION: u32 = 5;
+pub const PROTOCOL_REVISION: u32 = 6;
 
 /// The first revision in which forwarded requests say who the client is.
 pub const CLIENTS_SINCE: u32 = 2;
@@ -24,6 +24,9 @@ pub const FILES_SINCE: u32 = 5;
 
 /// The first revision in which the answer to a join request may name the leader.
 pub const LEADER_ADDRESS_SINCE: u32 = 5;
+
+/// The first revision in which nodes ask for their last registration, and report leaders that lack committed records.
+pub const COPIES_SINCE: u32 = 6;
 
 /// The first frame of a lane, sent by the node that dialled.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -83,6 +86,9 @@ pub struct Hello {
     /// The commit of the sender's program, for operators; empty if it is unknown. Earlier releases skip the field.
     #[prost(string, tag = "19")]
     pub commit: String,
+    /// Random; differs between the processes that have used a data directory. Earlier releases send zero.
+    #[prost(fixed64, tag = "20")]
+    pub process: u64,
 }
 
 /// The reply to [`Hello`].
@@ -118,4 +124,9 @@ pub struct Welcome {
     pub release: String,
     #[prost(string, tag = "14")]
     pub commit: String,
+    #[prost(fixed64, tag = "15")]
+    pub process: u64,
+    /// The lane is refused, because another running process has the data directory of its sender.
+    #[prost(bool, tag = "16")]
+    pub is_clone: bool,
 }

@@ -98,6 +98,7 @@ async fn all(setup: &Setup) {
     changes::of_the_transport_take_turns_and_need_a_probe(setup).await;
     changes::of_the_transport_do_not_follow_from_a_late_start(setup).await;
     members::have_one_data_directory(setup).await;
+    members::have_one_process(setup).await;
     members::are_found_at_any_address(setup).await;
     raft::messages_arrive_and_peers_reconnect(setup).await;
     raft::an_invalid_message_ends_the_session(setup).await;

@@ -100,12 +100,14 @@ pub const PARTS: &[Part] = &[
     long("long-simulations", Full, Tests(&[
         "chronik-sim runs::a_few_runs",
         "chronik-sim runs::another_storage_engine",
+        "chronik-sim runs::clusters_survive_rollbacks",
         "chronik-sim runs::each_procedure_ends",
         "chronik-sim runs::the_same_seed",
     ])),
     long("long-tests", Ci, Tests(&[
         "chronik-sim restore::an_interrupted_restore",
         "chronik-sim runs::a_share_group",
+        "chronik accidents::",
         "chronik amplified::repeated_elements",
         "chronik-core group::tests::random::the_state_matches_the_log",
         "chronik-core txn::tests::random::the_state_matches_the_log",

@@ -231,7 +231,7 @@ impl Simulation {
     }
 
     /// Whether all committed data of the node also exists on other nodes.
-    fn is_survived_without(&self, id: NodeId) -> bool {
+    pub(crate) fn is_survived_without(&self, id: NodeId) -> bool {
         self.image().is_some_and(|image| {
             image.topics().all(|topic| {
                 topic.partitions.iter().all(|partition| {
@@ -329,7 +329,7 @@ impl Simulation {
     }
 
     /// Whether all nodes are voters with their current disks.
-    fn all_vote_with_their_disks(&self) -> bool {
+    pub(crate) fn all_vote_with_their_disks(&self) -> bool {
         let nodes = self.ids().len();
         if !self.new_disks_vote() {
             return false;

@@ -44,6 +44,10 @@ pub enum Part {
     Drains,
     Upgrades,
     Rebalances,
+    /// No disks are rolled back or cloned.
+    Rollbacks,
+    /// The majority is not lost.
+    Recovery,
     /// No power cuts at the steps of these procedures.
     StepCuts,
     /// No network faults on links.
@@ -94,6 +98,8 @@ impl Reduction {
                 Part::Drains => scenario.procedures.drains = false,
                 Part::Upgrades => scenario.procedures.upgrades = false,
                 Part::Rebalances => scenario.procedures.rebalances = false,
+                Part::Rollbacks => scenario.accidents.rolls_back = false,
+                Part::Recovery => scenario.accidents.loses_majority = false,
                 Part::StepCuts => scenario.procedures.cuts_power = false,
                 Part::LinkConditions => scenario.link_conditions = crate::net::LinkConditions::fair(),
                 Part::Clients => (scenario.producers, scenario.consumers, scenario.in_flight) = (1, 1, 1),
@@ -125,6 +131,8 @@ impl fmt::Display for Reduction {
             Part::Drains => "drains".into(),
             Part::Upgrades => "upgrades".into(),
             Part::Rebalances => "rebalances".into(),
+            Part::Rollbacks => "rollbacks".into(),
+            Part::Recovery => "recovery".into(),
             Part::StepCuts => "power-cuts-at-steps".into(),
             Part::LinkConditions => "link-faults".into(),
             Part::Clients => "clients".into(),
@@ -160,6 +168,8 @@ impl FromStr for Reduction {
                 "drains" => Part::Drains,
                 "upgrades" => Part::Upgrades,
                 "rebalances" => Part::Rebalances,
+                "rollbacks" => Part::Rollbacks,
+                "recovery" => Part::Recovery,
                 "power-cuts-at-steps" => Part::StepCuts,
                 "clients" => Part::Clients,
                 "rests" => Part::Rests,
@@ -205,6 +215,8 @@ pub fn reduce(
         Part::Drains,
         Part::Upgrades,
         Part::Rebalances,
+        Part::Rollbacks,
+        Part::Recovery,
         Part::StepCuts,
         Part::Group,
         Part::Shares,

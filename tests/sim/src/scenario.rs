@@ -3,6 +3,7 @@
 //! **Swarm testing.** Each seed uses only some kinds of faults, but with a higher frequency. If all kinds occurred
 //! together, the cluster would rarely make enough progress to reach interesting states.
 
+use crate::accidents::Accidents;
 use crate::net::LinkConditions;
 use crate::node::NodeSettings;
 use crate::procedures::Procedures;
@@ -194,6 +195,7 @@ pub struct Scenario {
     /// Sessions between nodes are replaced while they work.
     pub replaces_sessions: bool,
     pub procedures: Procedures,
+    pub accidents: Accidents,
     /// No faults occur before this time.
     pub quiet_until: Duration,
 }
@@ -290,6 +292,7 @@ impl Scenario {
             rests: rng.once_in(3),
             replaces_sessions: false,
             procedures: Procedures::default(),
+            accidents: Accidents::default(),
             quiet_until: Duration::ZERO,
         };
         scenario.node.authorizes = rng.once_in(3);
@@ -312,6 +315,7 @@ impl Scenario {
         // With the first value, followers receive only batches; with the last, they also receive the larger segments as files.
         scenario.node.engine.transfer_from_bytes = rng.pick(&[u64::MAX, 1, 1, 1_000]).copied().unwrap_or(1);
         scenario.procedures = Procedures::of(&mut rng);
+        scenario.accidents = Accidents::of(&mut rng.clone().fork().fork().fork());
         scenario
     }
 
@@ -325,6 +329,16 @@ impl Scenario {
         if self.procedures.drains || self.procedures.rebalances {
             // These faults need voters that have all replicas, and a dead node has lost its data already.
             self.faults.retain(|fault| !LOSS_FAULTS.contains(fault));
+            self.accidents = Accidents::default();
+        }
+        // The first node is the only one that loses records in such a run.
+        let spoils = self.faults.iter().any(|it| matches!(it, Fault::Shorten | Fault::Rot | Fault::Misdirect));
+        self.accidents.rolls_back &= !spoils && !self.singles;
+        self.accidents.loses_majority &= !spoils && !self.procedures.grows && !self.procedures.upgrades;
+        if self.accidents.loses_majority {
+            // As after a growth, topics have one replica for some time.
+            (self.nodes, self.may_lose, self.unsynced, self.singles) = (3, false, false, false);
+            self.faults.retain(|fault| !LOSS_FAULTS.contains(fault));
         }
     }
 
@@ -337,7 +351,7 @@ impl Scenario {
     pub fn use_engine(&mut self, survives: Survives, replaces_segments: bool) {
         self.compacts &= replaces_segments;
         (self.node.moves, self.node.tiers.is_on) = (false, false);
-        self.procedures = Procedures::default();
+        (self.procedures, self.accidents) = Default::default();
         let is_simulated = |fault: &Fault| {
             *fault == Fault::SlowDisk
                 || !DISK_FAULTS.contains(fault) && !matches!(fault, Fault::PowerCut | Fault::PowerCutAll)
@@ -386,7 +400,7 @@ impl Scenario {
             if self.replaces_sessions { "; sessions are replaced" } else { "" },
             if self.node.moves { "; topics move between storage engines" } else { "" },
             if self.node.tiers.is_on { "; tiered storage" } else { "" },
-            self.procedures.describe(),
+            self.procedures.describe() + self.accidents.describe(),
         )
     }
 }

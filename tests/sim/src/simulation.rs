@@ -40,6 +40,7 @@ pub struct Slot {
     /// It creates the cluster together with the others, if its disk is blank.
     pub begins: bool,
     pub node: Option<Rc<Node>>,
+    last_process: Option<Process>,
     /// It is not restarted automatically.
     is_held: bool,
     /// Its disk is new and has no vote yet.
@@ -111,6 +112,7 @@ impl Simulation {
                 disks: blank(engine, &scenario),
                 begins: is_first && !procedures.grows,
                 node: None,
+                last_process: None,
                 is_held: false,
                 is_new: false,
                 replaces: false,
@@ -177,11 +179,8 @@ impl Simulation {
         *self.faults.borrow_mut().entry(name).or_default() += 1;
     }
 
-    /// Starts a node's process, if none is running.
-    pub fn start(&self, id: NodeId) {
-        let mut slots = self.slots.borrow_mut();
-        let Some(slot) = slots.get_mut(&id).filter(|slot| slot.node.is_none() && !slot.is_absent) else { return };
-        slot.is_held = false;
+    /// Begins a process with its own clocks.
+    pub fn new_process(&self) -> Process {
         self.lives.set(self.lives.get() + 1);
         let process = Process(self.lives.get());
         let drift = self.scenario.drift_ppm;
@@ -196,6 +195,21 @@ impl Simulation {
         });
         self.sim.begin(process, drift, wall);
         self.sim.set_pace(process, DiskPace { least: Duration::from_micros(50), most: self.scenario.disk_most });
+        process
+    }
+
+    /// The process that has last used the node's present disks.
+    pub fn last_process(&self, id: NodeId) -> Option<Process> {
+        self.slots.borrow().get(&id)?.last_process
+    }
+
+    /// Starts a node's process, if none is running.
+    pub fn start(&self, id: NodeId) {
+        let mut slots = self.slots.borrow_mut();
+        let Some(slot) = slots.get_mut(&id).filter(|slot| slot.node.is_none() && !slot.is_absent) else { return };
+        slot.is_held = false;
+        let process = self.new_process();
+        slot.last_process = Some(process);
         let context = ProcessContext {
             sim: self.sim.clone(),
             net: self.net.clone(),
@@ -246,7 +260,7 @@ impl Simulation {
             slot.disks = left;
             if wipe {
                 slot.begins = false;
-                slot.is_new = true;
+                (slot.is_new, slot.last_process) = (true, None);
             }
         }
         if node.is_some() || wipe {

@@ -62,6 +62,8 @@ pub struct Identity {
     pub plane: Plane,
     /// The node's address on this plane; empty if not given.
     pub address: String,
+    /// See [`Peer::process`].
+    process: u64,
     known: Arc<Mutex<Known>>,
 }
 
@@ -73,6 +75,8 @@ struct Known {
     replaced: Option<Replaced>,
     /// This node was removed from the quorum and may join again.
     removed: bool,
+    /// The node that has refused this one as a clone.
+    found_original: Option<NodeId>,
     /// Nodes whose data directories belong to other clusters, with the cluster ids that they sent last.
     strangers: BTreeMap<NodeId, String>,
 }
@@ -93,9 +97,11 @@ impl Identity {
             places: Places::default(),
             replaced: None,
             removed: false,
+            found_original: None,
             strangers: BTreeMap::new(),
         };
-        Self { node, directory_id, plane, address: String::new(), known: Arc::new(Mutex::new(known)) }
+        let process = crate::hub::random().max(1);
+        Self { node, directory_id, plane, address: String::new(), process, known: Arc::new(Mutex::new(known)) }
     }
 
     /// Also sends the node's address on this plane.
@@ -162,6 +168,11 @@ impl Identity {
         lock(&self.known).removed
     }
 
+    /// A node that has refused this process, because another running process has the same data directory.
+    pub fn found_original(&self) -> Option<NodeId> {
+        lock(&self.known).found_original
+    }
+
     fn learn_from(&self, by: NodeId, told: &Told) {
         let mut known = lock(&self.known);
         known.removed |= known.places.is_removed(told);
@@ -188,6 +199,8 @@ pub struct Peer {
     pub release: String,
     /// Its [`commit`]; empty if not given.
     pub commit: String,
+    /// Random; differs between the processes that have used the data directory. Zero if not given.
+    pub process: u64,
 }
 
 /// The position of a lane within a session.
@@ -245,6 +258,7 @@ async fn exchange(lane: &mut Lane, own: &Identity, to: NodeId, place: Place) -> 
         is_probe: place.is_probe,
         release: RELEASE.into(),
         commit: commit::own().into(),
+        process: own.process,
     };
     send(lane, HELLO, hello.encode_to_vec()).await?;
     receive(lane, WELCOME).await
@@ -257,39 +271,38 @@ pub async fn identify_node(
     to: NodeId,
     place: Place,
 ) -> Result<(NodeId, [u8; 16]), HandshakeError> {
+    identify(lane, own, to, place).await.map(|peer| (peer.node, peer.directory_id))
+}
+
+/// Returns the node that replies, even if it refuses the lane.
+pub(crate) async fn identify(
+    lane: &mut Lane,
+    own: &Identity,
+    to: NodeId,
+    place: Place,
+) -> Result<Peer, HandshakeError> {
     let welcome = exchange(lane, own, to, place).await?;
     let node = NodeId(welcome.node_id);
     if lane.certified.as_ref().is_some_and(|certified| certified.node != node) {
         return Err(HandshakeError::Refused(format!("it says it is node {node}, and its certificate says otherwise")));
     }
-    Ok((node, directory(welcome.directory_id)?))
+    peer_of_welcome(&welcome)
 }
 
 /// Performs the handshake with a node that was dialled.
 pub async fn greet(lane: &mut Lane, own: &Identity, to: &Endpoint, place: Place) -> Result<Peer, HandshakeError> {
-    let Welcome {
-        refusal,
-        protocol_version,
-        cluster_id: theirs,
-        node_id,
-        directory_id,
-        broker_epoch,
-        address,
-        your_directories,
-        as_of,
-        protocol_revision,
-        release,
-        commit,
-        ..
-    } = exchange(lane, own, to.node, place).await?;
+    let welcome = exchange(lane, own, to.node, place).await?;
+    let peer = peer_of_welcome(&welcome);
+    let Welcome { refusal, protocol_version, node_id, your_directories, as_of, is_clone, .. } = welcome;
     let (cluster_id, told) = (own.cluster_id(), told(your_directories, as_of));
-    let peer = peer(node_id, directory_id, broker_epoch, theirs, address, &release, &commit)
-        .map(|peer| Peer { protocol_revision, ..peer });
     let is_known = same_version(protocol_version, NodeId(node_id), own)
         .and_then(|()| check_peer(node_of(lane), own, &cluster_id, peer.as_ref().map_err(ToString::to_string)?));
     if is_known.is_ok() {
         // Also after a refusal: the reason may be that this node was replaced.
         own.learn_from(NodeId(node_id), &told);
+        if is_clone {
+            lock(&own.known).found_original = Some(NodeId(node_id));
+        }
     }
     if !refusal.is_empty() {
         let words = refusal.chars().filter(|c| !c.is_control()).collect();
@@ -310,7 +323,25 @@ pub async fn answer(
     own: &Identity,
     admits: impl FnOnce(&Peer, Place) -> Result<(), String>,
 ) -> Result<(Peer, Place), HandshakeError> {
+    let hello = receive(lane, HELLO).await?;
+    welcome(lane, own, hello, false, admits).await
+}
+
+/// The first part of [`answer`]. Also returns the sender if it wants a session and has passed the checks of the handshake.
+pub(crate) async fn receive_hello(lane: &mut Lane, own: &Identity) -> Result<(Hello, Option<Peer>), HandshakeError> {
     let hello: Hello = receive(lane, HELLO).await?;
+    let checked = check_hello(&hello, node_of(lane), own, &own.cluster_id(), |_, _| Ok(()));
+    Ok((hello, checked.ok().filter(|(_, place)| !place.is_probe).map(|(peer, _)| peer)))
+}
+
+/// The second part of [`answer`]. See [`Welcome::is_clone`].
+pub(crate) async fn welcome(
+    lane: &mut Lane,
+    own: &Identity,
+    hello: Hello,
+    is_clone: bool,
+    admits: impl FnOnce(&Peer, Place) -> Result<(), String>,
+) -> Result<(Peer, Place), HandshakeError> {
     let Known { cluster_id, broker_epoch, places, .. } = own.known();
     let checked = check_hello(&hello, node_of(lane), own, &cluster_id, admits);
     let Told { as_of, directories } = places.told(NodeId(hello.node_id));
@@ -329,6 +360,8 @@ pub async fn answer(
         protocol_revision: PROTOCOL_REVISION,
         release: RELEASE.into(),
         commit: commit::own().into(),
+        process: own.process,
+        is_clone: is_clone && checked.is_err(),
     };
     send(lane, WELCOME, welcome.encode_to_vec()).await?;
     match checked {
@@ -356,7 +389,8 @@ fn check_hello(
     same_version(hello.protocol_version, NodeId(hello.node_id), own)?;
     let Hello { directory_id, cluster_id: theirs, address, .. } = hello.clone();
     let peer = peer(hello.node_id, directory_id, hello.broker_epoch, theirs, address, &hello.release, &hello.commit);
-    let peer = Peer { protocol_revision: hello.protocol_revision, ..peer.map_err(|why| why.to_string())? };
+    let Hello { protocol_revision, process, .. } = *hello;
+    let peer = Peer { protocol_revision, process, ..peer.map_err(|why| why.to_string())? };
     if hello.plane != own.plane.name() {
         let (theirs, ours) = (&hello.plane, own.plane.name());
         return Err(format!(
@@ -407,6 +441,13 @@ fn check_peer(certified: Option<NodeId>, own: &Identity, cluster_id: &str, peer:
     Ok(())
 }
 
+fn peer_of_welcome(welcome: &Welcome) -> Result<Peer, HandshakeError> {
+    let Welcome { node_id, directory_id, broker_epoch, cluster_id, address, protocol_revision, process, .. } =
+        welcome.clone();
+    let peer = peer(node_id, directory_id, broker_epoch, cluster_id, address, &welcome.release, &welcome.commit)?;
+    Ok(Peer { protocol_revision, process, ..peer })
+}
+
 fn peer(
     node: i32,
     directory_id: Vec<u8>,
@@ -427,6 +468,7 @@ fn peer(
         protocol_revision: 0,
         release,
         commit: commit::short(commit),
+        process: 0,
     })
 }
 

@@ -3,6 +3,7 @@
 //! - [`dialling`]: establishes and maintains a session with each peer.
 //! - [`accepting`]: accepts peers that dial.
 //! - [`changing`]: changes the transport of a link, or switches TLS on.
+//! - [`clones`]: refuses a second process with the data directory of a running node.
 //! - [`probing`]: tests a transport without a session.
 //!
 //! **Which node dials.** The node with the lower id. The other one also dials if it has waited for some time, because the
@@ -19,6 +20,7 @@
 
 mod accepting;
 mod changing;
+mod clones;
 mod dialling;
 mod probing;
 
@@ -302,6 +304,12 @@ impl Hub {
 
     fn has_free_place(&self, peer: &Peer) -> Result<(), String> {
         let Some(live) = self.session(peer.node) else { return Ok(()) };
+        if self.session_of_twin(peer).is_some() {
+            let (node, address) = (peer.node, &live.peer.address);
+            return Err(format!(
+                "another process with the same data directory is connected as node {node} at {address}"
+            ));
+        }
         let takes_part = |peer: &Peer| self.own.takes_part(peer.node, &peer.directory_id);
         if live.peer.directory_id == peer.directory_id || (takes_part(peer) && !takes_part(&live.peer)) {
             return Ok(());
@@ -403,7 +411,7 @@ async fn check_again(hub: Weak<Hub>, credentials: Credentials) {
     }
 }
 
-fn random() -> u64 {
+pub(crate) fn random() -> u64 {
     // The number only has to differ between sessions and nodes. It does not need to be unpredictable.
     getrandom::u64().unwrap_or_else(|_| {
         let since = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();

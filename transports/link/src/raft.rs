@@ -142,6 +142,10 @@ impl RaftNetwork for RaftLanes {
     fn is_removed(&self) -> bool {
         self.identity().is_removed()
     }
+
+    fn found_original(&self) -> Option<NodeId> {
+        self.identity().found_original()
+    }
 }
 
 impl RaftTransport for RaftLanes {

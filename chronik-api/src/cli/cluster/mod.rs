@@ -1,4 +1,4 @@
-//! `chronik cluster certs|status|transport|check-links|drain|rebalance|upgrade|add-voter|remove-voter|unregister`.
+//! `chronik cluster certs|status|transport|check-links|drain|rebalance|upgrade|add-voter|remove-voter|unregister|recover`.
 
 mod admin;
 mod both_ports;
@@ -6,6 +6,7 @@ pub(super) mod certs;
 mod check_links;
 mod drain;
 mod rebalance;
+mod recover;
 mod status;
 mod transport;
 mod upgrade;
@@ -54,6 +55,13 @@ pub(super) enum ClusterCommand {
     RemoveVoter(voters::VoterArgs),
     /// Remove a stopped node from the cluster
     Unregister(voters::VoterArgs),
+    /// Make a stopped node a cluster of one, after the disks of most voters were lost
+    ///
+    /// Without --confirm it shows what the node has and what may be lost, and changes nothing. Run it on each node that has kept
+    /// its data directory, and confirm it on one. Afterwards the other nodes can join only with empty data directories.
+    ///
+    /// If a majority of the voters can still be started with their data directories, do that instead: it loses nothing.
+    Recover(Box<recover::RecoverArgs>),
 }
 
 pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
@@ -67,6 +75,7 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Upgrade(args) => upgrade::run(&args),
         ClusterCommand::AddVoter(args) => voters::add(&args),
         ClusterCommand::RemoveVoter(args) => voters::remove(&args),
+        ClusterCommand::Recover(args) => recover::run(*args),
         ClusterCommand::Unregister(args) => voters::unregister(&args),
     }
 }

@@ -4,6 +4,8 @@
 //! metadata contains that number. Only then do partitions whose metadata has not changed discard the requested set. So
 //! the metadata decides the outcome, not a response that may be lost.
 //!
+//! Followers whose leader lacks committed records are found in the same round, and ask for an election.
+//!
 //! **Each change of an in-sync set is logged once**, with its reason: by this broker if its leader requested the
 //! change, otherwise by the controller.
 
@@ -11,12 +13,13 @@ use super::controller_client::ControllerClient;
 use crate::metadata::MetadataLog;
 use crate::metrics::Metrics;
 use crate::partitions::PartitionTable;
-use chronik_core::ids::{LogId, NodeId, Offset, TopicId};
-use chronik_core::metadata::controller::{AlterPartitions, WantedInSync};
+use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
+use chronik_core::metadata::controller::{AlterPartitions, WantedInSync, can_replace_leader};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::metadata::{Broker, Image};
 use chronik_core::partition::in_sync::{InSyncCause, InSyncMove};
 use chronik_core::partition::replicas::InSyncRequest;
+use chronik_proto_cluster::greeting::COPIES_SINCE;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,8 +52,9 @@ pub async fn run(
         let is_current = |broker: &Broker| partitions.session(broker.id).is_none_or(|epoch| epoch == broker.epoch);
         let eligible: BTreeMap<_, _> =
             image.brokers().iter().filter(|(_, it)| it.is_active() && is_current(it)).collect();
+        let mut lacking = Vec::new();
         for partition in partitions.all() {
-            if requested.len() >= PARTITIONS_PER_REQUEST {
+            if requested.len() + lacking.len() >= PARTITIONS_PER_REQUEST {
                 break;
             }
             let log = partition.id();
@@ -58,7 +62,11 @@ pub async fn run(
             if let Some(in_sync_request) = partition.next_in_sync_request(&hindered, may_join) {
                 requested.insert(log, in_sync_request);
             }
+            let epoch = partition.epoch_of_lacking_leader();
+            lacking
+                .extend(epoch.filter(|epoch| can_replace_leader(&image, node, log, *epoch)).map(|epoch| (log, epoch)));
         }
+        report_lacking_leaders(&controller_client, lacking).await;
         if requested.is_empty() {
             continue;
         }
@@ -119,6 +127,17 @@ pub async fn run(
                 partition.in_sync_request_refused(&in_sync_request);
             }
         }
+    }
+}
+
+/// Asks the controller for elections. The next round repeats the request until the metadata shows them.
+async fn report_lacking_leaders(controller_client: &ControllerClient, lacking: Vec<(LogId, LeaderEpoch)>) {
+    let count = lacking.len();
+    if count > 0
+        && controller_client.controller_knows(COPIES_SINCE)
+        && controller_client.send(&Request::LeadersLack(lacking), REQUEST_TIMEOUT).await == Ok(Answer::Decided)
+    {
+        tracing::warn!("the leaders of {count} partitions lack committed records that this node has: it takes over");
     }
 }
 

@@ -104,8 +104,13 @@ impl ControllerClient {
 
     /// Whether the controller knows the field `client` of forwarded requests. Nodes of earlier releases refuse it.
     pub fn controller_knows_clients(&self) -> bool {
+        self.controller_knows(CLIENTS_SINCE)
+    }
+
+    /// False if the controller is known to have an earlier revision of the protocol between nodes.
+    pub fn controller_knows(&self, revision: u32) -> bool {
         let Some(controller) = self.controller().filter(|controller| *controller != self.own) else { return true };
-        !self.transport.is_up(controller) || self.transport.revision(controller) >= CLIENTS_SINCE
+        !self.transport.is_up(controller) || self.transport.revision(controller) >= revision
     }
 
     /// Why brokers should not lead partitions, as far as this node knows from the controller.

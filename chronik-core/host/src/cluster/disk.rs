@@ -14,6 +14,7 @@ use bytes::Bytes;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::raft::store::{self, Damage, ENTRIES_LOG, HARD_STATE, Log, SNAPSHOT, SNAPSHOTS_LOG, Step};
 use chronik_core::metadata::raft::{FIRST_TERM, Found, Member, PREPARED, Persist, Plan, Recovered, directory_id};
+use chronik_core::metadata::starts::Starts;
 use chronik_core::payload::Payload;
 use chronik_core::pending::{Pending, Started};
 use chronik_core::time::Timestamp;
@@ -29,11 +30,13 @@ const READ_BYTES: usize = 1 << 20;
 const DIRECTORY_ID: &str = "directory.id";
 /// The id of the node that owns the directory: four bytes, big-endian. Earlier releases do not write it.
 const NODE_ID: &str = "node.id";
-/// The id of the cluster, once it is known. Earlier releases do not write it.
+/// [`chronik_core::metadata::Image::id_among_nodes`], once it is known. Earlier releases do not write it.
 const CLUSTER_ID: &str = "cluster.id";
 /// Present if the previous process stopped cleanly. The next process removes it at its start.
 const STOPPED_CLEANLY: &str = "broker.stopped-cleanly";
-/// Present from the growth of a single broker until its cluster has had a second voter.
+/// See [`Starts`]. Earlier releases do not write it.
+const STARTS: &str = "directory.starts";
+/// Present from the growth of a single broker or a recovery until its cluster has had a second voter.
 const AWAITS_VOTERS: &str = "growth.awaits-voters";
 const YES: Bytes = Bytes::from_static(b"yes");
 
@@ -147,6 +150,8 @@ pub struct Start {
     pub clean: bool,
     /// The cluster has grown from this broker, and has never had another voter.
     pub awaits_voters: bool,
+    /// With this start.
+    pub starts: Starts,
 }
 
 impl Disk {
@@ -178,9 +183,35 @@ impl Disk {
             (STOPPED_CLEANLY, Some(YES)),
             (AWAITS_VOTERS, Some(YES)),
         ];
-        let values = values.map(|(key, value)| (key.to_owned(), value)).into();
-        Pending::start(|done| disk.log(Log::Entries).meta_put(values, done)).await?;
+        disk.put_all(values).await?;
         disk.try_to_persist(first, disk.runtime.wall()).await
+    }
+
+    /// Writes the first state of a recovered cluster. The ids change in the same write in which its snapshot takes effect.
+    pub(super) async fn write_recovered(
+        &self,
+        own: &Member,
+        cluster_id: &str,
+        first: &Persist,
+    ) -> Result<(), DiskError> {
+        for step in store::plan(first, self.logs().snapshots.state().end, self.runtime.wall()) {
+            match step {
+                Step::Put { key: SNAPSHOT, value } => {
+                    let ids = [(DIRECTORY_ID, &own.directory_id()[..]), (CLUSTER_ID, cluster_id.as_bytes())];
+                    let ids = ids.map(|(key, id)| (key, Some(Bytes::copy_from_slice(id))));
+                    self.put_all([(SNAPSHOT, Some(value)), (AWAITS_VOTERS, Some(YES))].into_iter().chain(ids)).await?;
+                }
+                step => self.step(step).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the directory another id, so that it is another member at its next start.
+    pub(super) async fn change_directory_id(&self) -> Result<[u8; 16], DiskError> {
+        let drawn = directory_id(|| self.runtime.identity());
+        self.put(DIRECTORY_ID, Some(Bytes::copy_from_slice(&drawn))).await?;
+        Ok(drawn)
     }
 
     /// Records that the cluster has had a second voter.
@@ -199,11 +230,7 @@ impl Disk {
             let disk = Self::of(runtime, engine, reserve).await?;
             let directory_id = match disk.get(DIRECTORY_ID).await?.and_then(|id| id.as_ref().try_into().ok()) {
                 Some(known) => known,
-                None => {
-                    let drawn = directory_id(|| disk.runtime.identity());
-                    disk.put(DIRECTORY_ID, Some(Bytes::copy_from_slice(&drawn))).await?;
-                    drawn
-                }
+                None => disk.change_directory_id().await?,
             };
             let recovered = disk.recover().await?;
             let written = disk.get(NODE_ID).await?.and_then(|id| id.as_ref().try_into().ok());
@@ -222,13 +249,14 @@ impl Disk {
             let cluster_id = disk.get(CLUSTER_ID).await?.and_then(|id| String::from_utf8(id.to_vec()).ok());
             let cluster_id = cluster_id.unwrap_or_default();
             let clean = disk.get(STOPPED_CLEANLY).await?.is_some();
-            disk.put(STOPPED_CLEANLY, None).await?;
+            let starts = Starts::after(disk.get(STARTS).await?.as_deref(), disk.runtime.identity());
+            disk.put_all([(STOPPED_CLEANLY, None), (STARTS, Some(starts.to_bytes().into()))]).await?;
             let found = match disk.get(PREPARED).await? {
                 None => Found::Blank,
                 Some(bytes) => Found::Prepared(Plan::from_bytes(&bytes).ok_or(DiskError::Plan)?),
             };
             let awaits_voters = disk.get(AWAITS_VOTERS).await?.is_some();
-            Ok((disk, Start { directory_id, cluster_id, recovered, found, clean, awaits_voters }))
+            Ok((disk, Start { directory_id, cluster_id, recovered, found, clean, awaits_voters, starts }))
         })
     }
 
@@ -386,9 +414,18 @@ impl Disk {
         Pending::start(|done| self.log(Log::Entries).meta_get(key, done)).await
     }
 
-    async fn put(&self, key: &str, value: Option<Bytes>) -> Result<(), DiskError> {
-        let entry = vec![(key.to_owned(), value)];
-        Ok(Pending::start(|done| self.log(Log::Entries).meta_put(entry, done)).await?)
+    async fn put(&self, key: &'static str, value: Option<Bytes>) -> Result<(), DiskError> {
+        self.put_all([(key, value)]).await
+    }
+
+    /// Writes all values or none.
+    fn put_all(
+        &self,
+        values: impl IntoIterator<Item = (&'static str, Option<Bytes>)>,
+    ) -> BoxFuture<'static, Result<(), DiskError>> {
+        let values = values.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+        let put = Pending::start(|done| self.log(Log::Entries).meta_put(values, done));
+        Box::pin(async move { Ok(put.await?) })
     }
 }
 

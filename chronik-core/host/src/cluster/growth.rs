@@ -103,7 +103,7 @@ impl Growth {
         reserve: Arc<dyn Reserve>,
     ) -> Result<(), GrowthError> {
         let Self { single, own, first } = self;
-        Disk::write_grown(runtime.clone(), engine, reserve, &own, single.image.cluster_id(), &first).await?;
+        Disk::write_grown(runtime.clone(), engine, reserve, &own, &single.image.id_among_nodes(), &first).await?;
         let topics = single.image.topics_count();
         single.end(runtime).await.map_err(GrowthError::End)?;
         tracing::info!(

@@ -2,7 +2,8 @@
 //!
 //! - [`node`]: runs the Raft group, and the controller on its leader. [`network`]: the connections that it needs.
 //! - [`opening`]: opens the node. [`bootstrap`]: creates or joins a cluster at a node's first start.
-//! - [`growth`]: turns the metadata of a single broker into that of a cluster.
+//! - [`growth`]: turns the metadata of a single broker into that of a cluster. [`recovery`]: continues alone after the
+//!   loss of the majority.
 //! - [`disk`], [`proposal_batch`]: the storage of the Raft log, and the proposals of one entry.
 //! - [`publisher`]: passes metadata changes from the Raft thread to their listeners.
 //! - [`controller_client`]: sends requests to the controller; [`heartbeat`]: registration and heartbeats;
@@ -31,6 +32,7 @@ pub mod opening;
 pub mod producer_ids;
 mod proposal_batch;
 pub mod publisher;
+pub mod recovery;
 pub mod topic_creator;
 
 pub use producer_ids::{NoProducerId, ProducerIds};

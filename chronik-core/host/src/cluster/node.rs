@@ -3,6 +3,7 @@
 //! - [`controller`]: the controller, on the node that leads the group.
 //! - [`members`]: the members of the group and their addresses.
 //! - [`moves`]: drains, topics that get more replicas, and rebalances.
+//! - [`older_copy`]: a data directory that was put back to a snapshot, or cloned.
 //! - [`sole_voter`]: a group with one voter.
 //!
 //! The node has its own thread, so that serving clients does not delay Raft's heartbeats, and it never blocks: a task
@@ -11,10 +12,14 @@
 mod controller;
 mod members;
 mod moves;
+mod older_copy;
 mod sole_voter;
+
+pub use self::older_copy::Evidence;
 
 use self::controller::{ControllerState, Reply};
 use self::members::{ASK_THE_LEADER, AddressProbes};
+use self::older_copy::Comparisons;
 use super::alter_partition;
 use super::controller_client::ControllerClient;
 use super::disk::{Disk, DiskError};
@@ -35,11 +40,12 @@ use chronik_core::metadata::raft::{
 };
 use chronik_core::metadata::records::{Facts, NotARecord};
 use chronik_core::metadata::requests::{Answer, ForwardedClient, Request, RequestError};
+use chronik_core::metadata::starts::Starts;
 use chronik_core::metadata::{ApplyError, ClusterDefaults, Delta, Image, Position};
 use chronik_core::raft_transport::Replaced;
 use chronik_core::raft_transport::{Event, Message, Peer};
 use chronik_core::time::Monotonic;
-use chronik_proto_cluster::frames::{ASK_CONTROLLER, ASK_IDENTITY, ASK_TO_JOIN};
+use chronik_proto_cluster::frames::{ASK_CONTROLLER, ASK_IDENTITY, ASK_REGISTRATION, ASK_TO_JOIN};
 use chronik_proto_kafka::Uuid;
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, VecDeque};
@@ -68,6 +74,12 @@ pub enum NodeError {
          with that directory, or with an empty one if that is lost"
     )]
     Replaced { node: NodeId, directory: Uuid, reported_by: NodeId },
+    /// The directory has another id now. The node must be started again.
+    #[error(
+        "the data directory is an older copy of that of node {node}, such as a snapshot or a clone: {evidence}. It gives up its vote \
+         and its place in the in-sync sets, keeps its logs, and joins the cluster at its next start"
+    )]
+    OlderCopy { node: NodeId, evidence: Evidence },
 }
 
 /// The state of the Raft group, as this node sees it.
@@ -82,6 +94,8 @@ pub struct QuorumStatus {
     pub silent_since: Option<Monotonic>,
     /// Why the leader refuses to let this node join.
     pub refusal: Option<String>,
+    /// The data directory is an older copy, and has not joined with its new id yet.
+    pub is_older_copy: bool,
     /// The position up to which all active brokers have applied the metadata. Only the controller knows it.
     pub applied_by_all: Option<Offset>,
     pub lost: LostNodes,
@@ -133,6 +147,7 @@ pub struct Parts {
     pub joining: bool,
     /// See [`super::disk::Start::awaits_voters`].
     pub awaits_voters: bool,
+    pub starts: Starts,
     /// The first user, if this node writes the first records of the cluster.
     pub first_user: Option<FirstUser>,
     /// `--replace`: the node's previous data directory is lost for good.
@@ -184,6 +199,9 @@ pub struct Node {
     silence_max: Duration,
     silent_since: Option<Monotonic>,
     joining: bool,
+    is_older_copy: bool,
+    starts: Starts,
+    comparisons: Comparisons,
     awaits_voters: bool,
     first_user: Option<FirstUser>,
     replaces: bool,
@@ -206,6 +224,8 @@ impl Node {
         };
         let seed = parts.runtime.seed();
         let silence_max = parts.settings.tick * (2 * parts.settings.election_ticks) as u32;
+        let is_older_copy =
+            parts.recovered.snapshot.is_some() && parts.recovered.node_of(parts.own.directory_id()).is_none();
         let raft = MetadataRaft::open(now, parts.own, parts.settings, seed, parts.recovered, Default::default())?;
         let mut node = Self {
             session: parts.session,
@@ -240,7 +260,10 @@ impl Node {
             last_leader: None,
             silence_max,
             silent_since: Some(now),
-            joining: parts.joining,
+            joining: parts.joining || is_older_copy,
+            is_older_copy,
+            starts: parts.starts,
+            comparisons: Comparisons::default(),
             awaits_voters: parts.awaits_voters,
             first_user: parts.first_user,
             replaces: parts.replaces,
@@ -262,53 +285,61 @@ impl Node {
     /// Runs until the node is closed. After an error the process must exit.
     pub fn run(mut self) -> BoxFuture<'static, Result<(), NodeError>> {
         Box::pin(async move {
-            self.run_effects()?;
-            self.campaign_if_sole_voter()?;
-            loop {
-                self.act_as_controller()?;
-                self.publisher.flush();
-                self.report()?;
-                self.persist_next();
-                let (runtime, deadline) = (self.runtime.clone(), self.raft.deadline());
-                let persisted = async {
-                    match &mut self.persisting {
-                        Some(persisting) => persisting.await,
-                        None => std::future::pending().await,
-                    }
-                };
-                tokio::select! {
-                    biased;
-                    persisted = persisted => {
-                        self.persisting = None;
-                        let number = persisted?;
-                        self.raft.handle(self.runtime.monotonic(), Input::Persisted { number });
-                    }
-                    (requested, answers) = self.address_probes.finished() => self.address_probed(requested, answers),
-                    event = self.events.recv() => match event {
-                        Some(event) => self.handle_event(event),
-                        None => return Ok(()),
-                    },
-                    command = self.commands.recv() => match command {
-                        Some(Command::Propose(proposal)) => self.propose(proposal),
-                        Some(Command::Listen(listener, reply)) => self.publisher.listen(listener, reply),
-                        Some(Command::Close(reply)) => {
-                            let _ = reply.send(());
-                            return Ok(());
-                        }
-                        None => return Ok(()),
-                    },
-                    local = self.locals.recv() => match local {
-                        Some(LocalRequest { request, reply }) => {
-                            let own = self.raft.own().node();
-                            self.request(own, request, Reply::Local(reply));
-                        }
-                        None => return Ok(()),
-                    },
-                    () = runtime.sleep_until(deadline) => self.raft.handle(self.runtime.monotonic(), Input::Tick),
-                }
-                self.run_effects()?;
+            let ended = self.run_until_closed().await;
+            if let Err(NodeError::OlderCopy { .. }) = ended {
+                self.disk.change_directory_id().await?;
             }
+            ended
         })
+    }
+
+    async fn run_until_closed(&mut self) -> Result<(), NodeError> {
+        self.run_effects()?;
+        self.campaign_if_sole_voter()?;
+        loop {
+            self.act_as_controller()?;
+            self.publisher.flush();
+            self.report()?;
+            self.persist_next();
+            let (runtime, deadline) = (self.runtime.clone(), self.raft.deadline());
+            let persisted = async {
+                match &mut self.persisting {
+                    Some(persisting) => persisting.await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                persisted = persisted => {
+                    self.persisting = None;
+                    let number = persisted?;
+                    self.raft.handle(self.runtime.monotonic(), Input::Persisted { number });
+                }
+                (requested, answers) = self.address_probes.finished() => self.address_probed(requested, answers),
+                event = self.events.recv() => match event {
+                    Some(event) => self.handle_event(event),
+                    None => return Ok(()),
+                },
+                command = self.commands.recv() => match command {
+                    Some(Command::Propose(proposal)) => self.propose(proposal),
+                    Some(Command::Listen(listener, reply)) => self.publisher.listen(listener, reply),
+                    Some(Command::Close(reply)) => {
+                        let _ = reply.send(());
+                        return Ok(());
+                    }
+                    None => return Ok(()),
+                },
+                local = self.locals.recv() => match local {
+                    Some(LocalRequest { request, reply }) => {
+                        let own = self.raft.own().node();
+                        self.request(own, request, Reply::Local(reply));
+                    }
+                    None => return Ok(()),
+                },
+                () = runtime.sleep_until(deadline) => self.raft.handle(self.runtime.monotonic(), Input::Tick),
+            }
+            self.run_effects()?;
+        }
     }
 
     fn persist_next(&mut self) {
@@ -331,6 +362,7 @@ impl Node {
         }
         while let Some(effect) = self.raft.poll_effect() {
             match effect {
+                Effect::Send { to, .. } if !self.is_compared_with(to) => {}
                 Effect::Send { to, message } => self.transport.send(to, Message::Raft(message)),
                 Effect::Persist(persist) => self.persists.push_back(*persist),
                 Effect::Apply(entries) => self.apply(entries)?,
@@ -418,12 +450,12 @@ impl Node {
 
     /// Announces the cluster id to other nodes, and stores it for the next start.
     fn store_cluster_id(&self) {
-        let id = self.image.cluster_id();
+        let id = self.image.id_among_nodes();
         if id.is_empty() || self.transport.cluster_id() == id {
             return;
         }
-        self.transport.set_cluster_id(id);
-        let (disk, id) = (self.disk.clone(), id.to_owned());
+        self.transport.set_cluster_id(&id);
+        let disk = self.disk.clone();
         self.runtime.spawn(async move {
             if let Err(why) = disk.set_cluster_id(id).await {
                 // The next process reads the id from the metadata instead, a little later.
@@ -461,7 +493,7 @@ impl Node {
             Event::Message { from, message } => {
                 self.heard.insert(from, now);
                 match message {
-                    Message::Raft(message) => self.raft.handle(now, Input::Message { from, message }),
+                    Message::Raft(message) => self.receive(from, Input::Message { from, message }),
                     Message::Ask { number, body } => self.handle_request(from, number, body),
                     Message::Answer { number, body } => self.handle_answer(from, number, body),
                 }
@@ -492,6 +524,7 @@ impl Node {
                 }
             },
             ASK_TO_JOIN => self.handle_join_request(from, number, &body),
+            ASK_REGISTRATION => self.handle_registration_request(from, number),
             // A request of a later release. It is not answered, and the sender falls back to an older request.
             _ => {}
         }
@@ -516,6 +549,7 @@ impl Node {
                 }
             }
             ASK_CONTROLLER => self.controller_client.deliver(number, body),
+            ASK_REGISTRATION => self.handle_registration_answer(from, &body),
             ASK_TO_JOIN if body.first() == Some(&ASK_THE_LEADER) => self.handle_leader_address(&body[1..]),
             // Earlier releases may refuse without a reason.
             ASK_TO_JOIN if self.joining && body.len() > 1 => {
@@ -539,6 +573,7 @@ impl Node {
             let node = self.raft.own().node();
             return Err(NodeError::Replaced { node, directory: Uuid(directory_id), reported_by });
         }
+        self.compare_directory();
         self.await_voters();
         self.maintain_members();
         // The node was unregistered and has been started again.
@@ -553,7 +588,7 @@ impl Node {
             }
         }
         if !self.joining {
-            self.refusal = None;
+            (self.refusal, self.is_older_copy) = (None, false);
         }
         self.lost.retain(|node| self.image.broker(node).is_some() && !self.transport.is_up(node));
         self.publish();
@@ -585,6 +620,7 @@ impl Node {
             committed: self.raft.committed(),
             silent_since: self.silent_since,
             refusal: self.refusal.clone(),
+            is_older_copy: self.is_older_copy,
             applied_by_all: self.applied_by_all(),
             lost: self.lost.clone(),
         });
@@ -606,7 +642,7 @@ pub(super) fn place(at: Mark) -> (Offset, LeaderEpoch) {
     (Offset(index), LeaderEpoch(i32::try_from(at.term).unwrap_or(i32::MAX)))
 }
 
-fn not_understood(index: u64, why: &NotARecord) -> NodeError {
+pub(super) fn not_understood(index: u64, why: &NotARecord) -> NodeError {
     NodeError::NotUnderstood { index, why: why.to_string() }
 }
 

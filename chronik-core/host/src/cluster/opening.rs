@@ -175,6 +175,7 @@ pub fn open(
             is_for_controller: opening.is_for_controller,
             joining,
             awaits_voters: start.awaits_voters,
+            starts: start.starts,
             first_user: opening.first_user,
             replaces: opening.replace,
             replace_after: config.cluster.replace_after_ms.duration(),

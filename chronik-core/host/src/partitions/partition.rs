@@ -47,7 +47,7 @@ use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::undo::Marks;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::partition::flush::Flush;
-use chronik_core::partition::follower::Phase;
+use chronik_core::partition::follower::{Offline, Phase};
 use chronik_core::partition::leader::{Abandoned, Durability, Leader};
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::partition::replicas::{InSyncRequest, Membership};
@@ -98,6 +98,8 @@ pub struct Partition {
     /// The log has failed, or the replica was still offline after its log was reopened. Readable without the driver's
     /// lock.
     may_be_offline: AtomicBool,
+    /// The follower has gone offline at some time. Readable without the driver's lock.
+    could_not_follow: AtomicBool,
     /// A read has found corrupt data.
     damaged: AtomicBool,
     /// This broker is dropping the replica. Fetch requests must check the metadata for the reason.
@@ -166,6 +168,7 @@ impl Partition {
             completions,
             watchers: Mutex::new(Vec::new()),
             may_be_offline: AtomicBool::new(false),
+            could_not_follow: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             context,
@@ -277,6 +280,13 @@ impl Partition {
     /// The epoch that must end before this replica can have a role again.
     pub fn awaits_epoch_after(&self) -> Option<LeaderEpoch> {
         lock(&self.driver).awaits_epoch_after()
+    }
+
+    /// The epoch of this follower, if its leader lacks records that are committed here.
+    pub fn epoch_of_lacking_leader(&self) -> Option<LeaderEpoch> {
+        let driver = self.could_not_follow.load(Ordering::Relaxed).then(|| lock(&self.driver))?;
+        let follower = driver.follower()?;
+        matches!(follower.phase(), Phase::Offline(Offline::CommittedRecordsMissing { .. })).then(|| follower.epoch())
     }
 
     /// What other replicas rely on this replica to have stored.

@@ -1,5 +1,6 @@
 //! Decisions of the controller for several brokers: a test for each rule, and a randomised [`simulation`].
 
+mod accidents;
 mod balance;
 mod balance_fixture;
 mod brokers;

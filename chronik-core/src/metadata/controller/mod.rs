@@ -20,6 +20,7 @@ mod delete_topics;
 mod draft;
 mod elect_leaders;
 mod first_user;
+mod lacking_leaders;
 mod level;
 mod links;
 mod liveness;
@@ -58,6 +59,7 @@ pub use delegation_tokens::{
 pub use delete_topics::{DeleteTopicError, DeletedTopic, TopicRef, delete_topics};
 pub use elect_leaders::{ElectLeaderError, ElectionKind, elect_all_leaders, elect_leaders};
 pub use first_user::{FirstUser, add_first_user};
+pub use lacking_leaders::{can_replace_leader, replace_lacking_leaders};
 pub use level::{LevelTooLow, require_level};
 pub use liveness::{
     HEARTBEATS_PER_SESSION, Heartbeat, HeartbeatAnswer, HeartbeatError, Liveness, OFFLINE_LOGS_MAX, SESSION_DEFAULT,

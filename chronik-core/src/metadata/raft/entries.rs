@@ -120,6 +120,12 @@ impl Entries {
         (self.bytes, self.entries.len())
     }
 
+    /// The proposals after this index, the last one first.
+    pub(super) fn proposals_after(&self, index: u64) -> impl Iterator<Item = &[u8]> {
+        let after = self.entries.iter().rev().take_while(move |entry| entry.index > index);
+        after.filter(|entry| entry.get_entry_type() == EntryType::EntryNormal).map(|entry| &entry.data[..])
+    }
+
     pub(super) fn take_wanted(&self) -> bool {
         self.wanted.take()
     }

@@ -197,6 +197,19 @@ impl MetadataRaft {
         self.raft.raft.raft_log.committed
     }
 
+    /// The proposals after this index, committed or not, the last one first.
+    pub fn proposals_after(&self, index: u64) -> impl Iterator<Item = &[u8]> {
+        self.raft.store().proposals_after(index)
+    }
+
+    /// Whether the input shows that this log has lost entries that were durable. A leader's heartbeat names only committed
+    /// entries that its receiver has confirmed, and these are never truncated.
+    pub fn has_lost_confirmed(&self, input: &Input) -> bool {
+        let Input::Message { message, .. } = input else { return false };
+        let is_heartbeat = message.get_msg_type() == eraftpb::MessageType::MsgHeartbeat;
+        is_heartbeat && message.to == self.own.id().get() && message.commit > self.last_index()
+    }
+
     /// The index of the latest snapshot, and the size and number of the entries in memory.
     pub fn held(&self) -> (u64, usize, usize) {
         let (bytes, entries) = self.raft.store().held();

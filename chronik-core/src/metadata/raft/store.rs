@@ -136,13 +136,17 @@ pub struct Recovered {
 impl Recovered {
     /// The node id under which this data directory is a member, according to the log.
     pub fn node_of(&self, directory_id: &[u8; 16]) -> Option<NodeId> {
-        let id = RaftId::of(directory_id)?;
+        Some(self.members().get(RaftId::of(directory_id)?)?.node())
+    }
+
+    /// The members of the snapshot and those that the entries add, with their latest addresses.
+    pub fn members(&self) -> Members {
         let known = self.snapshot.iter().map(|snapshot| snapshot.members.clone());
         let joined = self.entries.iter().filter_map(|entry| match &entry.content {
             Content::Membership(bytes) => Some(configuration::decode(bytes)?.joining),
             Content::Empty | Content::Data(_) => None,
         });
-        known.chain(joined).find_map(|members| Some(members.get(id)?.node()))
+        known.chain(joined).flat_map(|members| members.iter().cloned().collect::<Vec<_>>()).collect()
     }
 
     /// The first state of a cluster, the same on all voters.
@@ -161,6 +165,15 @@ impl Recovered {
         let genesis = Snapshot::genesis(&[own].into_iter().collect());
         let at = Mark { index: index.max(genesis.at.index), ..genesis.at };
         Recovered::beginning_with(Snapshot { at, image, ..genesis }).first_persist()
+    }
+
+    /// Replaces this state with that of a cluster whose only voter is `own`. `at` is beyond this state's indexes and terms.
+    pub fn alone_persist(&self, own: Member, at: Mark, image: Bytes) -> Persist {
+        let mut alone =
+            Recovered::beginning_with(Snapshot { at, image, ..Snapshot::genesis(&[own].into_iter().collect()) });
+        // The hard state is written first, and must also be valid without the snapshot.
+        alone.hard_state.commit = self.hard_state.commit;
+        alone.first_persist()
     }
 
     fn beginning_with(snapshot: Snapshot) -> Recovered {

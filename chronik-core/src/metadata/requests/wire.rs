@@ -21,7 +21,7 @@ use std::net::IpAddr;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct RequestEnvelope {
-    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "Ask", tags = "1, 2, 3, 4, 5, 6, 7, 15")]
     ask: Option<Ask>,
 }
 
@@ -41,6 +41,22 @@ enum Ask {
     Voter(VoterAsk),
     #[prost(message, tag = "7")]
     Remote(RemoteRecord),
+    #[prost(message, tag = "15")]
+    LeadersLack(LeadersAsk),
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct LeadersAsk {
+    #[prost(message, repeated, tag = "1")]
+    leaders: Vec<LeaderAsk>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct LeaderAsk {
+    #[prost(message, optional, tag = "1")]
+    log: Option<LogRecord>,
+    #[prost(int32, tag = "2")]
+    leader_epoch: i32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -256,6 +272,11 @@ impl From<&Request> for RequestEnvelope {
                 seq: asked.seq,
                 partitions: asked.partitions.iter().map(WantedAsk::from).collect(),
             }),
+            Request::LeadersLack(lacking) => {
+                let one =
+                    |(log, epoch): &(_, LeaderEpoch)| LeaderAsk { log: Some(log_record(log)), leader_epoch: epoch.0 };
+                Ask::LeadersLack(LeadersAsk { leaders: lacking.iter().map(one).collect() })
+            }
             Request::Remote(commit) => Ask::Remote(commit.into()),
             Request::AllocateProducerIds { broker_epoch } => Ask::AllocateProducerIds(broker_epoch.0),
             Request::Forward { listener, frame, client } => Ask::Forward(ForwardAsk {
@@ -289,6 +310,10 @@ impl TryFrom<RequestEnvelope> for Request {
                 seq: asked.seq,
                 partitions: asked.partitions.into_iter().map(WantedInSync::try_from).collect::<Result<_, _>>()?,
             }),
+            Ask::LeadersLack(asked) => {
+                let one = |it: &LeaderAsk| Ok((named_log(it.log.as_ref())?, LeaderEpoch(it.leader_epoch)));
+                Request::LeadersLack(asked.leaders.iter().map(one).collect::<Result<_, NotARequest>>()?)
+            }
             Ask::Remote(record) => Request::Remote(record.to_commit(log_id(&record.log)?)),
             Ask::AllocateProducerIds(epoch) => Request::AllocateProducerIds { broker_epoch: Offset(epoch) },
             Ask::Forward(ForwardAsk { listener, frame, client }) => {

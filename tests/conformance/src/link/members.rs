@@ -68,6 +68,20 @@ pub async fn have_one_data_directory(setup: &Setup) {
     assert_eq!((one.lanes.identity().replaced(), latter.lanes.identity().replaced()), (None, None));
 }
 
+/// A clone of a running node's data directory is refused and learns why. It is accepted when the original has ended.
+pub async fn have_one_process(setup: &Setup) {
+    let (one, original) = (with_directory(setup, 1, 1).await, with_directory(setup, 2, 2).await);
+    one.lanes.set_peers(vec![peer(2, &original.address)]);
+    until("a session", || one.lanes.is_up(NodeId(2))).await;
+    let clone = with_directory(setup, 2, 2).await;
+    clone.lanes.set_peers(vec![peer(1, &one.address)]);
+    until("that it is a clone", || clone.lanes.identity().found_original() == Some(NodeId(1))).await;
+    assert_eq!(one.lanes.announced(NodeId(2), &[2; 16]), Some(original.address.clone()), "the original stays");
+    assert_eq!(original.lanes.identity().found_original(), None);
+    original.lanes.stop();
+    until("the clone's session", || one.lanes.announced(NodeId(2), &[2; 16]) == Some(clone.address.clone())).await;
+}
+
 /// A peer is found at any of its addresses.
 pub async fn are_found_at_any_address(setup: &Setup) {
     let one = raft_node(setup, 1, "c").await;

@@ -195,6 +195,7 @@ fn hello(plane: Plane) -> Frame {
         is_probe: false,
         release: "1.2.3".into(),
         commit: "0123456789ab".into(),
+        process: 9,
     };
     Frame::new(HELLO, GREETING).with(hello.encode_to_vec().into())
 }
@@ -215,6 +216,8 @@ fn welcome() -> Frame {
         protocol_revision: PROTOCOL_REVISION,
         release: "1.2.3".into(),
         commit: "0123456789ab".into(),
+        process: 9,
+        is_clone: false,
     };
     Frame::new(WELCOME, GREETING).with(welcome.encode_to_vec().into())
 }

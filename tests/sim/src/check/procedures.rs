@@ -92,7 +92,8 @@ impl Rule for Moves {
             return Ok(());
         }
         let Some((_, before)) = self.last.replace((*index, image.clone())) else { return Ok(()) };
-        for topic in image.topics() {
+        // A recovery gives up the replicas of the lost nodes.
+        for topic in image.topics().filter(|_| image.history() == before.history()) {
             let was_wanted = before.topic_by_id(topic.id).and_then(|was| was.config.replicas);
             for (number, is) in (0..).zip(&topic.partitions) {
                 let was = before.partition(topic.id, number);

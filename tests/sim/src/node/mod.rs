@@ -360,7 +360,7 @@ impl Node {
         directory.grow(context.machine, &settings.raft).await?;
         let Directory { runtime, node, defaults, raft, .. } = directory;
         let (disk, start) = Disk::open(runtime.clone(), raft, Arc::new(NoReserve), node).await?;
-        let (directory_id, clean) = (start.directory_id, start.clean);
+        let (directory_id, incarnation, clean) = (start.directory_id, start.starts.incarnation(), start.clean);
         let at = address(node, context.machine);
         let own = Member::new(node, directory_id, at.clone()).ok_or("no member")?;
         let reachable = context.net.reachable();
@@ -408,6 +408,7 @@ impl Node {
         let parts = ClusterParts {
             handles,
             directory_id,
+            incarnation,
             clean,
             listeners: vec![registered_listener(node)],
             replication_address: Some(format!("n{node}:9192")),

@@ -83,6 +83,7 @@ impl Procedures {
 impl Simulation {
     /// Begins the procedures of the scenario.
     pub fn begin_procedures(self: &Rc<Self>) {
+        self.begin_accidents();
         let procedures = self.scenario.procedures;
         if procedures.grows {
             self.sim.spawn(SIMULATION, self.clone().grow());
@@ -107,7 +108,8 @@ impl Simulation {
     /// What the procedures have not finished, as text.
     pub fn procedures_lack(&self, image: &Image) -> Option<String> {
         let procedures = self.scenario.procedures;
-        if procedures.moves_replicas() {
+        let is_recovered = image.history().generation > 0;
+        if procedures.moves_replicas() || is_recovered {
             let (voters, present) = (self.voters(), self.present());
             if !image.brokers().keys().eq(&present) || !image.drained().is_empty() {
                 let (registered, why) = (image.brokers().keys(), controller::hindrances(image, &voters));
@@ -120,7 +122,7 @@ impl Simulation {
                 return Some(format!("{voters:?} vote, and {present:?} run"));
             }
         }
-        let lacking = procedures.grows.then(|| growth::lacks(image)).flatten();
+        let lacking = (procedures.grows || is_recovered).then(|| growth::lacks(image)).flatten();
         let lacking = lacking.or_else(|| procedures.upgrades.then(|| self.upgrade_lacks(image)).flatten());
         lacking.or_else(|| procedures.rebalances.then(|| self.rebalance_lacks(image)).flatten())
     }
@@ -156,7 +158,7 @@ impl Simulation {
     }
 
     /// Asks the controller to set or delete a configuration of a topic, or of all brokers. It may refuse, or never answer.
-    fn configure(&self, topic: Option<&str>, key: &str, value: Option<String>) {
+    pub(crate) fn configure(&self, topic: Option<&str>, key: &str, value: Option<String>) {
         let Some(node) = self.controller() else { return };
         self.sim.log(|| format!("set {key} to {value:?} for {}", topic.unwrap_or("all brokers")));
         let resource = AlterResource {

@@ -1,5 +1,6 @@
 //! Tests of the simulator itself, and a few runs. `chronik-sim` does thousands.
 
+use chronik_sim::accidents::Accidents;
 use chronik_sim::own_engine::OwnEngine;
 use chronik_sim::procedures::Procedures;
 use chronik_sim::reduction::{Part, Reduction};
@@ -81,4 +82,26 @@ fn another_storage_engine_is_tested_with_repeatable_runs() {
         assert!(outcome.seen.get("acknowledged with acks=all").is_some_and(|count| *count > 100));
     }
     assert_eq!(runs[0].trace_hash, runs[1].trace_hash);
+}
+
+#[test]
+fn clusters_survive_rollbacks_and_are_recovered_from_one_node() {
+    /// Not every run meets the conditions of an accident before its faults end.
+    const RUNS_MAX: usize = 10;
+    let check = |has: fn(Accidents) -> bool, fault: &str| {
+        let short = Reduction(vec![Part::Shares, Part::Group, Part::Transactions, Part::Clients]);
+        let seeds = (1..).filter(|seed| {
+            let mut scenario = Scenario::of(&mut Rng::new(*seed));
+            scenario.fit_procedures();
+            has(scenario.accidents)
+        });
+        let has_fault = |seed| {
+            let outcome = run_reduced(seed, TraceOutput::Silent, &short, None);
+            assert_eq!(outcome.violation, None, "seed {seed}: {}", outcome.described);
+            outcome.faults.contains_key(fault)
+        };
+        assert!(seeds.take(RUNS_MAX).any(has_fault), "no run has {fault:?}");
+    };
+    check(|it| it.rolls_back, "disk rolled back");
+    check(|it| it.loses_majority, "majority lost");
 }

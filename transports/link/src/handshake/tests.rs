@@ -25,6 +25,7 @@ fn hello() -> Hello {
         is_probe: false,
         release: "1.2\n.3".into(),
         commit: "0123456789abcdef".into(),
+        process: 9,
     }
 }
 
@@ -43,6 +44,7 @@ fn a_valid_hello_is_accepted() {
         protocol_revision: 4,
         release: "1.2.3".into(),
         commit: "0123456789ab".into(),
+        process: 9,
     };
     let place = Place { session: 3, lane: 1, lanes: 3, is_probe: false };
     assert_eq!(checked(&hello(), Some(NodeId(2))), Ok((peer.clone(), place)));

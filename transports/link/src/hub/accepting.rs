@@ -55,7 +55,12 @@ impl Hub {
     async fn answer(&self, mut lane: Lane) -> Result<(), HandshakeError> {
         self.check_encryption(&lane)?;
         let admits = |peer: &Peer, place: Place| self.check_session(peer, place);
-        let (peer, place) = handshake::answer(&mut lane, &self.own, admits).await?;
+        let (hello, sender) = handshake::receive_hello(&mut lane, &self.own).await?;
+        let is_clone = match &sender {
+            Some(sender) => self.is_clone(sender).await,
+            None => false,
+        };
+        let (peer, place) = handshake::welcome(&mut lane, &self.own, hello, is_clone, admits).await?;
         if place.is_probe {
             probing::answer(lane).await;
             return Ok(());

@@ -213,14 +213,19 @@ impl Hub {
     /// Returns the node id and data directory of the node at an address, or `None` if there is none. Does not create a
     /// session.
     pub async fn identify_node(&self, at: &Endpoint) -> Option<(NodeId, [u8; 16])> {
+        self.identify(at).await.map(|peer| (peer.node, peer.directory_id))
+    }
+
+    /// Like [`Hub::identify_node`], with all that the node says about itself.
+    pub async fn identify(&self, at: &Endpoint) -> Option<Peer> {
         self.ask_identity(at).await.ok()
     }
 
-    async fn ask_identity(&self, at: &Endpoint) -> Result<(NodeId, [u8; 16]), HandshakeError> {
+    async fn ask_identity(&self, at: &Endpoint) -> Result<Peer, HandshakeError> {
         let asked = async {
             let mut lane = self.dial_lane(self.transport_to(at.node), at, LaneClass::Control).await?;
             let place = Place { session: random(), lane: 0, lanes: self.settings.lanes, is_probe: true };
-            handshake::identify_node(&mut lane, &self.own, at.node, place).await
+            handshake::identify(&mut lane, &self.own, at.node, place).await
         };
         tokio::time::timeout(self.settings.handshake_within, asked).await.unwrap_or(Err(HandshakeError::TimedOut))
     }

@@ -321,6 +321,7 @@ impl Node {
             Request::Register(_)
             | Request::AlterPartitions(_)
             | Request::AllocateProducerIds { .. }
+            | Request::LeadersLack(_)
             | Request::Remote(_) => {
                 self.decide(from, request, reply);
             }

@@ -73,6 +73,7 @@ impl Partition {
                 HostEffect::Offline(_) if self.is_closed() => wake = true,
                 HostEffect::Offline(why) => {
                     wake = true;
+                    self.could_not_follow.store(true, Ordering::Relaxed);
                     tracing::error!(
                         topic = self.topic,
                         partition = self.id.partition,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Message)]
 pub struct AnswerEnvelope {
-    #[prost(oneof = "Said", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "Said", tags = "1, 2, 3, 4, 5, 6, 7, 8, 15")]
     said: Option<Said>,
 }
 
@@ -37,6 +37,8 @@ enum Said {
     Voter(i32),
     #[prost(bool, tag = "8")]
     Remote(bool),
+    #[prost(message, tag = "15")]
+    Decided(()),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -177,6 +179,7 @@ impl From<&Answer> for AnswerEnvelope {
             }
             Answer::Forwarded { frame } => Said::Forwarded(frame.clone()),
             Answer::Remote(holds) => Said::Remote(*holds),
+            Answer::Decided => Said::Decided(()),
             Answer::Voter(step) => Said::Voter(VoterCode::from(*step).into()),
         };
         AnswerEnvelope { said: Some(said) }
@@ -212,6 +215,7 @@ impl TryFrom<AnswerEnvelope> for Answer {
                 Answer::Voter(code.into())
             }
             Said::Remote(holds) => Answer::Remote(holds),
+            Said::Decided(()) => Answer::Decided,
             Said::ProducerIds(ProducerIdsAnswer { first, count }) => {
                 Answer::ProducerIds(ProducerIdBlock { first: ProducerId(first), count })
             }

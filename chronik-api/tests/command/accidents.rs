@@ -1,0 +1,279 @@
+//! Three processes whose disks are put back to snapshots, cloned or lost.
+
+use crate::executable::TIMEOUT;
+use chronik_kit::broker::{Process, is_ready, read_log};
+use chronik_kit::http::Request;
+use chronik_kit::ports::free_port;
+use rustix::process::Signal;
+use serde_json::Value;
+use std::fs;
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_chronik");
+/// The place of a process that is not one of the three nodes.
+const SPARE: usize = 4;
+
+/// The ports of a process: for clients, administration, Raft and replication.
+struct Place([u16; 4], Option<Process>);
+
+struct Cluster {
+    /// Declared first, so that the processes end before their directory is removed.
+    places: Vec<Place>,
+    home: tempfile::TempDir,
+}
+
+impl Cluster {
+    /// Three nodes with the topic `t`, whose six partitions have three replicas.
+    fn start() -> Self {
+        let places = (1..=SPARE).map(|_| Place([0; 4].map(|_| free_port().expect("a free port")), None)).collect();
+        let mut cluster = Self { places, home: tempfile::tempdir().expect("a directory") };
+        for node in 1..=3 {
+            cluster.configure(node, node);
+            cluster.launch(node, &["--bootstrap"]);
+        }
+        cluster.wait("all are ready", |cluster| (1..=3).all(|node| cluster.is_ready(node)));
+        cluster.client(&["topic", "create", "t", "--partitions", "6"], "");
+        cluster
+    }
+
+    fn path(&self, name: &str, place: usize) -> PathBuf {
+        self.home.path().join(format!("{name}-{place}"))
+    }
+
+    fn address(&self, place: usize, port: usize) -> String {
+        format!("127.0.0.1:{}", self.places[place - 1].0[port])
+    }
+
+    fn configure(&self, place: usize, node: usize) {
+        let [kafka, admin, raft, replication] = [0, 1, 2, 3].map(|port| self.address(place, port));
+        let voters: Vec<_> = (1..=3).map(|voter| format!("{voter}@{}", self.address(voter, 2))).collect();
+        let text = format!(
+            "node = {{ id = {node}, data_dir = {:?} }}\nkafka.listen = {kafka:?}\nadmin.listen = {admin:?}\nraft.listen = {raft:?}\n\
+             replication.listen = {replication:?}\ncluster.voters = {voters:?}\n\
+             topics = {{ default_replication_factor = 3, min_insync_replicas = 2 }}\n",
+            self.path("data", place)
+        );
+        fs::write(self.path("config", place), text).expect("it is written");
+    }
+
+    fn launch(&mut self, place: usize, flags: &[&str]) {
+        let mut command = Command::new(PROGRAM);
+        command.args(["serve", "--config"]).arg(self.path("config", place)).args(flags);
+        self.places[place - 1].1 =
+            Some(Process::spawn_with_log(&mut command, &self.path("log", place)).expect("it starts"));
+    }
+
+    fn process(&self, place: usize) -> &Process {
+        self.places[place - 1].1.as_ref().expect("it was started")
+    }
+
+    fn stop(&self, place: usize) {
+        assert!(self.process(place).terminate(TIMEOUT).is_some(), "it stops");
+    }
+
+    fn copy_data(&self, place: usize, to: PathBuf) {
+        self.process(place).signal(Signal::STOP);
+        let copied = Command::new("cp").arg("-R").arg(self.path("data", place)).arg(to).status();
+        self.process(place).signal(Signal::CONT);
+        assert!(copied.is_ok_and(|status| status.success()));
+    }
+
+    fn put_back(&self, place: usize) {
+        fs::remove_dir_all(self.path("data", place)).expect("it exists");
+        fs::rename(self.path("snapshot", place), self.path("data", place)).expect("it exists");
+    }
+
+    fn get(&self, place: usize, path: &str) -> String {
+        let response = Request::get(path).timeout(Duration::from_secs(5)).send(self.address(place, 1));
+        response.map(|response| response.body).unwrap_or_default()
+    }
+
+    fn is_ready(&self, place: usize) -> bool {
+        is_ready(&self.address(place, 1))
+    }
+
+    fn log(&self, place: usize) -> String {
+        read_log(&self.path("log", place), 1 << 20)
+    }
+
+    fn wait(&self, what: &str, is_so: impl Fn(&Self) -> bool) {
+        let end = Instant::now() + TIMEOUT;
+        while !is_so(self) {
+            let logs = || (1..=SPARE).map(|place| read_log(&self.path("log", place), 4_000)).collect::<Vec<_>>();
+            assert!(Instant::now() < end, "not seen: {what}\n{}\n{}", self.get(1, "/cluster"), logs().join("\n---\n"));
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
+    /// Waits until three nodes vote with their present disks and have all records.
+    fn wait_until_whole(&self) {
+        self.wait("the cluster is whole", |cluster| {
+            let status: Value = serde_json::from_str(&cluster.get(1, "/cluster")).unwrap_or_default();
+            let members = status["raft"].as_array().cloned().unwrap_or_default();
+            let (_, text) = run(&["cluster", "status", "--admin", &cluster.address(1, 1)], "");
+            (1..=3).all(|node| cluster.is_ready(node))
+                && members.len() == 3
+                && members.iter().all(|member| member["role"] != "learner" && member["former_disk"] == false)
+                && text.contains("\nAll replicas")
+        });
+    }
+
+    fn client(&self, words: &[&str], input: &str) -> String {
+        let (is_done, text) = run(&[words, &["--bootstrap", &self.address(1, 0)]].concat(), input);
+        assert!(is_done, "{words:?}: {text}");
+        text
+    }
+
+    fn write(&self, numbers: std::ops::Range<usize>) {
+        self.client(&["produce", "t", "-k", ":"], &numbers.map(|it| format!("{it}:{it}\n")).collect::<String>());
+    }
+
+    fn read(&self) -> Vec<usize> {
+        let text = self.client(&["consume", "t", "--from-beginning", "--exit-at-end"], "");
+        let mut numbers: Vec<usize> = text.lines().filter_map(|line| line.parse().ok()).collect();
+        numbers.sort_unstable();
+        numbers
+    }
+
+    fn recover(&self, place: usize, flags: &[&str]) -> (bool, String) {
+        let config = self.path("config", place).display().to_string();
+        run(&[&["cluster", "recover", "--config", &config], flags].concat(), "")
+    }
+}
+
+/// Whether the command succeeds, and all that it prints.
+fn run(words: &[&str], input: &str) -> (bool, String) {
+    let mut command = Command::new(PROGRAM);
+    command.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().expect("it starts");
+    child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("it reads");
+    let output = child.wait_with_output().expect("it ends");
+    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+fn numbers(count: usize) -> Vec<usize> {
+    (0..count).collect()
+}
+
+#[test]
+fn a_snapshot_from_before_the_last_start_neither_votes_nor_leads() {
+    let mut cluster = Cluster::start();
+    cluster.write(0..100);
+    cluster.stop(2);
+    cluster.copy_data(2, cluster.path("snapshot", 2));
+    cluster.launch(2, &[]);
+    cluster.wait_until_whole();
+    cluster.write(100..200);
+    (1..=3).for_each(|node| cluster.stop(node));
+    cluster.put_back(2);
+    (1..=2).for_each(|node| cluster.launch(node, &[]));
+    let without_vote = "node 2 runs with another data directory, which has no vote";
+    cluster.wait(without_vote, |cluster| cluster.get(1, "/readyz").contains(without_vote));
+    assert!(cluster.get(1, "/readyz").contains("no majority: 1 of 3 voters reachable"));
+    assert!(cluster.log(2).contains("node 1 knows a later start of it"));
+    cluster.launch(3, &[]);
+    cluster.wait_until_whole();
+    assert_eq!(cluster.read(), numbers(200));
+}
+
+#[test]
+fn a_snapshot_of_a_running_node_rejoins_a_running_cluster() {
+    let mut cluster = Cluster::start();
+    let controller = serde_json::from_str::<Value>(&cluster.get(1, "/cluster")).expect("JSON")["controller"].as_u64();
+    let node = if controller == Some(2) { 3 } else { 2 };
+    cluster.copy_data(node, cluster.path("snapshot", node));
+    cluster.client(&["topic", "create", "later"], "");
+    cluster.write(0..100);
+    cluster.stop(node);
+    cluster.put_back(node);
+    cluster.launch(node, &[]);
+    cluster.wait_until_whole();
+    assert_eq!(cluster.read(), numbers(100));
+}
+
+#[test]
+fn followers_replace_a_leader_that_lacks_committed_records() {
+    let mut cluster = Cluster::start();
+    cluster.write(0..100);
+    cluster.wait_until_whole();
+    cluster.copy_data(2, cluster.path("snapshot", 2));
+    cluster.write(100..200);
+    // The followers learn from these records that the others are committed.
+    cluster.write(200..300);
+    // Node 2 stops last, and so leads first. Its metadata stays, so that only its records show the loss.
+    [1, 3, 2].into_iter().for_each(|node| cluster.stop(node));
+    let logs = |name| cluster.path(name, 2).join("logs");
+    fs::remove_dir_all(logs("data")).and_then(|()| fs::rename(logs("snapshot"), logs("data"))).expect("they exist");
+    (1..=2).for_each(|node| cluster.launch(node, &[]));
+    cluster.wait("node 2 leads", |cluster| cluster.log(1).contains("the leader lacks records from offset"));
+    // Node 3 is eligible, and node 1 is not.
+    cluster.launch(3, &[]);
+    cluster.wait_until_whole();
+    assert_eq!(cluster.read(), numbers(300));
+}
+
+#[test]
+fn a_clone_is_refused_and_its_original_continues() {
+    let mut cluster = Cluster::start();
+    cluster.copy_data(2, cluster.path("data", SPARE));
+    cluster.configure(SPARE, 2);
+    cluster.launch(SPARE, &[]);
+    let advice = "A further node needs an empty data directory and its own node.id";
+    cluster.wait(advice, |cluster| cluster.get(SPARE, "/readyz").contains(advice));
+    cluster.write(0..100);
+    assert!(!cluster.process(2).has_ended() && !cluster.log(2).contains("older copy"), "{}", cluster.log(2));
+    // The clone does not use the moment in which the original is away.
+    cluster.stop(2);
+    cluster.launch(2, &[]);
+    cluster.wait_until_whole();
+    assert!(!cluster.is_ready(SPARE));
+    assert_eq!(cluster.read(), numbers(100));
+}
+
+#[test]
+fn a_survivor_continues_alone_and_grows_again() {
+    let mut cluster = Cluster::start();
+    cluster.client(&["topic", "create", "single", "--partitions", "3", "--replication-factor", "1"], "");
+    cluster.write(0..100);
+    cluster.wait_until_whole();
+    assert!(cluster.recover(1, &[]).1.contains("stop the node first"));
+    (1..=3).for_each(|node| cluster.process(node).signal(Signal::STOP));
+    (1..=3).for_each(|node| cluster.process(node).kill());
+    fs::rename(cluster.path("data", 2), cluster.path("snapshot", 2)).expect("it exists");
+    fs::remove_dir_all(cluster.path("data", 3)).expect("it exists");
+    (1..=3).for_each(|node| cluster.launch(node, &[]));
+    cluster.wait("the loss is reported", |cluster| cluster.get(1, "/readyz").contains("Waiting does not help"));
+    assert!(cluster.get(1, "/readyz").contains("no majority: 1 of 3 voters reachable"));
+    (1..=2).for_each(|node| cluster.stop(node));
+    assert!(cluster.recover(2, &[]).1.contains("it has no metadata of a cluster"));
+
+    let plan: Value = serde_json::from_str(&cluster.recover(1, &["--json"]).1).expect("JSON");
+    let counts = |topic: &Value| ["complete", "behind", "absent"].map(|it| topic[it].as_array().map_or(0, Vec::len));
+    assert_eq!([counts(&plan["topics"][0]), counts(&plan["topics"][1])], [[1, 0, 2], [6, 0, 0]], "{plan}");
+    let confirm = ["--confirm", plan["directory_id"].as_str().expect("an id")];
+    // The former disk of node 2 is found again.
+    cluster.put_back(2);
+    cluster.launch(2, &[]);
+    cluster.wait("node 2 runs", |cluster| cluster.get(2, "/readyz").contains("no majority"));
+    let (is_done, text) = cluster.recover(1, &confirm);
+    assert!(!is_done && text.contains("Nodes of this cluster still run: 2."), "{text}");
+    cluster.stop(2);
+    let (is_done, text) = cluster.recover(1, &confirm);
+    assert!(is_done && text.contains("All records of 2 partitions without a log on this node"), "{text}");
+    assert!(cluster.recover(1, &confirm).1.contains("it was recovered already"));
+
+    (1..=2).for_each(|node| cluster.launch(node, &[]));
+    cluster.wait("the survivor serves", |cluster| cluster.is_ready(1));
+    cluster.write(100..200);
+    cluster.wait("the former node is refused", |cluster| cluster.get(2, "/readyz").contains("or to an empty one"));
+    cluster.stop(2);
+    fs::remove_dir_all(cluster.path("data", 2)).expect("it exists");
+    cluster.launch(2, &[]);
+    cluster.wait_until_whole();
+    cluster.client(&["topic", "replicas", "--all", "3"], "");
+    cluster.wait_until_whole();
+    assert_eq!(cluster.read(), numbers(200));
+}

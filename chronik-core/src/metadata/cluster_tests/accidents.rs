@@ -1,0 +1,68 @@
+//! Leaders that lack committed records, and the loss of the majority.
+
+use super::*;
+use crate::metadata::history::Standing;
+use crate::metadata::survivor::{Holding, Survivor, continue_alone};
+
+impl Cluster {
+    /// The follower reports that the present leader lacks its committed records.
+    fn report(&mut self, follower: i32, log: LogId, epoch: LeaderEpoch) {
+        let records = replace_lacking_leaders(&self.image, NodeId(follower), &[(log, epoch); 2]).records;
+        self.apply(&records);
+    }
+
+    /// Without the checks of [`Cluster::carry_out`], which allow no loss of a replica.
+    fn apply(&mut self, records: &[Record]) {
+        let outcome =
+            self.image.apply_entry(self.image.position().next, LeaderEpoch(1), records, &mut Delta::default());
+        assert_eq!(outcome, Ok(Entry::Applied));
+    }
+}
+
+#[test]
+fn a_follower_with_committed_records_replaces_the_leader_that_lacks_them() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let log = cluster.one(&[1, 2, 3], MIN_2);
+    let epoch = cluster.state(log).leader_epoch;
+    cluster.report(3, log, epoch);
+    let is = cluster.state(log).clone();
+    assert_eq!((is.leader, &is.isr, &is.elr, is.unclean_epoch), (Some(NodeId(3)), &nodes(&[3]), &nodes(&[]), None));
+    cluster.in_sync(log, &[3, 2]);
+    cluster.report(2, log, epoch);
+    assert_eq!(cluster.state(log).leader, Some(NodeId(3)), "the report is about the former leader");
+}
+
+#[test]
+fn only_an_in_sync_or_eligible_follower_replaces_a_leader() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let log = cluster.one(&[1, 2, 3], MIN_2);
+    cluster.in_sync(log, &[1, 2]);
+    cluster.in_sync(log, &[1]);
+    let was = cluster.state(log).clone();
+    cluster.report(3, log, was.leader_epoch);
+    assert_eq!(*cluster.state(log), was, "records may have been committed without node 3");
+    cluster.report(2, log, was.leader_epoch);
+    assert_eq!((cluster.state(log).leader, &cluster.state(log).elr), (Some(NodeId(2)), &nodes(&[])));
+}
+
+#[test]
+fn a_survivor_leads_everything_in_another_history() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let logs = [&[2, 1, 3][..], &[2, 3, 1], &[2, 3]].map(|replicas| cluster.one(replicas, MIN_2));
+    cluster.in_sync(logs[1], &[2, 3]);
+    let before = cluster.image.clone();
+    let holdings = logs.map(|log| Holding::of(cluster.state(log), NodeId(1)));
+    assert_eq!(holdings, [Holding::Complete, Holding::Behind, Holding::Absent]);
+    cluster.apply(&continue_alone(&before, &Survivor { node: NodeId(1), directory_id: [7; 16], history_id: [8; 16] }));
+    cluster.up(1, Start { directory: 7, lost: Lost { damaged: Vec::new(), missing: vec![logs[2]] }, ..CRASHED });
+    for (log, holding) in logs.into_iter().zip(holdings) {
+        let is = cluster.state(log);
+        assert_eq!((is.leader, &is.replicas, is.leader_epoch), (Some(NodeId(1)), &nodes(&[1]), LeaderEpoch(10_001)));
+        assert_eq!(is.unclean_epoch.is_none(), holding == Holding::Complete);
+    }
+    let after = &cluster.image;
+    assert!(after.brokers().keys().eq(&[NodeId(1)]));
+    assert_eq!((after.cluster_id(), after.next_producer_id()), (before.cluster_id(), 1 << 32));
+    assert_eq!([after.standing(&before.mark()), before.standing(&after.mark())], [Standing::Known, Standing::Rival]);
+    assert_ne!(after.id_among_nodes(), before.id_among_nodes());
+}

@@ -6,16 +6,17 @@
 //! | has a later start | loses the files below it; all files, if it ends below that start |
 //! | differs from some offset on, after an unclean election | loses the files that end above that offset |
 //! | lacks records in the range that is new since an earlier run | begins again, since it may lack a tombstone or a marker |
+//! | has lost an object of its remote tier | gets batches without records there, and notes their offsets |
 
 use super::BackupError;
-use super::manifest::{LogCopy, Part, Stored};
+use super::manifest::{LogCopy, Missing, Part, Stored};
 use super::source::{Led, not_now};
 use super::store::{self, Store};
 use crate::client::check;
 use chronik_core::batch::{Batch, Header};
 use chronik_core::compaction::gaps;
 use chronik_core::crc32c::crc32c_append;
-use chronik_core::ids::Offset;
+use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::fetch::PartitionData;
 
@@ -68,22 +69,29 @@ impl Copy {
     }
 
     /// Continues the copy of an earlier run, as far as its files are there.
-    pub fn continued(mut log: LogCopy, store: &Store, is_compacted: bool) -> Self {
+    pub fn continued(log: LogCopy, store: &Store, is_compacted: bool) -> Self {
         let id = log.id();
-        let is_there = |part: &&Part| {
-            std::fs::metadata(store.part_path(id, &part.file)).is_ok_and(|found| found.len() == part.file.bytes)
-        };
-        log.parts.truncate(log.parts.iter().take_while(is_there).count());
-        let growth = log.bytes().saturating_sub(log.whole_bytes);
         let mut copy = Self { log, is_behind_since_earlier_run: true, is_whole: false };
+        copy.keep_while(|part| store.has_part(id, part));
+        let growth = copy.log.bytes().saturating_sub(copy.log.whole_bytes);
         if is_compacted && growth > copy.log.whole_bytes.max(COMPACTED_GROWTH_MIN) {
             copy.begin_again(copy.log.start);
         }
         copy
     }
 
+    /// Drops the first file that is not wanted, and all later ones.
+    pub fn keep_while(&mut self, is_wanted: impl Fn(&Part) -> bool) {
+        self.log.parts.truncate(self.log.parts.iter().take_while(|part| is_wanted(part)).count());
+        let end = self.log.parts.last().map_or(i64::MIN, |part| part.end);
+        self.log.missing.retain_mut(|missing| {
+            missing.end = missing.end.min(end);
+            missing.base < missing.end
+        });
+    }
+
     fn begin_again(&mut self, start: i64) {
-        self.log.parts.clear();
+        self.keep_while(|_| false);
         (self.log.start, self.is_behind_since_earlier_run, self.is_whole) = (start, false, true);
     }
 
@@ -91,14 +99,32 @@ impl Copy {
     pub fn set_start(&mut self, start: i64) {
         self.log.start = start;
         self.log.parts.retain(|part| part.end > start);
+        self.log.missing.retain(|missing| missing.end > start);
         if self.log.parts.first().is_none_or(|first| first.base > start) {
             self.begin_again(start);
         }
     }
 
-    /// The leader epoch of the last batch; −1 if there is none.
+    /// The leader epoch of the last batch; −1 if there is none, or if that batch is missing.
     pub fn last_epoch(&self) -> i32 {
-        self.log.parts.last().map_or(-1, |part| part.last_epoch)
+        let is_known = |part: &&Part| self.log.missing.last().is_none_or(|missing| missing.end < part.end);
+        self.log.parts.last().filter(is_known).map_or(-1, |part| part.last_epoch)
+    }
+
+    /// Continues after records that the leader has lost. They begin at the end of the copy.
+    pub fn skip(&mut self, missing: Missing, files: &mut Files<'_>) -> Result<(), BackupError> {
+        let epoch = LeaderEpoch(self.log.parts.last().map_or(0, |part| part.last_epoch));
+        let (mut fillers, mut next) = (Vec::new(), Offset(missing.base));
+        while next.0 < missing.end {
+            let filler = gaps::filler(next, Offset(missing.end), epoch);
+            next = filler.header.next_offset();
+            fillers.push(filler);
+        }
+        self.append(&fillers, files)?;
+        // The leader may name the chunks of an object one by one.
+        let earlier = self.log.missing.pop_if(|last| last.end == missing.base && last.why == missing.why);
+        self.log.missing.push(Missing { base: earlier.map_or(missing.base, |it| it.base), ..missing });
+        Ok(())
     }
 
     /// Takes the response to a fetch from the end of the copy. Batches from `end` on are left out.
@@ -122,8 +148,7 @@ impl Copy {
         check(data.error_code, None, || format!("reading {led}"))?;
         let common = data.diverging_epoch;
         if common.end_offset >= 0 {
-            let is_common = |part: &&Part| part.end <= common.end_offset && part.last_epoch <= common.epoch;
-            self.log.parts.truncate(self.log.parts.iter().take_while(is_common).count());
+            self.keep_while(|part| part.end <= common.end_offset && part.last_epoch <= common.epoch);
             return Ok(Taken { has_changed: self.log.end() != from, ..Taken::default() });
         }
         let mut bytes = data.records.map(|records| records.to_bytes()).unwrap_or_default();

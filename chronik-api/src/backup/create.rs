@@ -3,18 +3,20 @@
 //! A run first copies up to the current ends, which may take hours. Then it chooses a consistent [`Cut`] and copies the little
 //! that was written meanwhile. If anything interferes, it repeats both steps, and keeps what it has copied.
 
-use super::copying::{Copy, Files};
+use super::copying::{Copy, Files, Taken};
 use super::cut::Cut;
-use super::manifest::{Manifest, Stored};
+use super::manifest::{LogCopy, Manifest, Missing, Stored};
 use super::source::{self, Led, Position, View, not_now};
 use super::store::{self, Store};
-use super::{BackupError, Progress, Report};
+use super::{BackupError, Progress, Report, origin, states};
 use crate::client::Client;
 use chronik_core::crc32c::crc32c;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;
+use chronik_core::metadata::history::History;
 use chronik_core::metadata::names::is_internal;
 use chronik_host::runtime::clock::Clock;
+use chronik_proto_kafka::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
@@ -26,10 +28,17 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub struct Created {
     pub manifest: Manifest,
     pub written_bytes: u64,
+    /// The previous state, if this run has kept it.
+    pub kept: Option<states::Earlier>,
 }
 
-/// Creates the backup in this directory, or adds what is new to it.
-pub fn create(client: &mut Client, directory: &Path, report: Report<'_>) -> Result<Created, BackupError> {
+/// Creates the backup in this directory, or adds what is new to it. `keep` changes the number of earlier states.
+pub fn create(
+    client: &mut Client,
+    directory: &Path,
+    keep: Option<usize>,
+    report: Report<'_>,
+) -> Result<Created, BackupError> {
     // A client without the right creates no directory.
     let mut retries = Retries::within(client.timeout());
     let view = loop {
@@ -39,26 +48,18 @@ pub fn create(client: &mut Client, directory: &Path, report: Report<'_>) -> Resu
         }
     };
     let store = Store::for_writing(directory)?;
-    let previous = store.manifest()?.unwrap_or_default();
-    if !previous.cluster_id.is_empty() && previous.cluster_id != view.image.cluster_id() {
-        return Err(BackupError::Refused(format!(
-            "{} has the backup of cluster {}, and this is cluster {}: name another directory. A restored broker is a new cluster",
-            directory.display(),
-            previous.cluster_id,
-            view.image.cluster_id()
-        )));
-    }
+    let previous = store.manifest()?;
+    origin::check_never_older(&store)?;
     store.remove_unused()?;
     let is_compacted = |id: LogId| view.image.topic_by_id(id.topic).is_some_and(|it| it.config.cleanup_policy.compact);
-    let copies = previous.logs.into_iter().map(|log| {
-        let id = log.id();
-        (id, Copy::continued(log, &store, is_compacted(id)))
-    });
-    let files = Files { store: &store, first_new: previous.next_file, next: previous.next_file, written_bytes: 0 };
-    let cluster_id = view.image.cluster_id().to_owned();
-    let created =
-        Run { client, cluster_id, copies: copies.collect(), files, completed: BTreeSet::new(), advance: 0, report }
-            .finish();
+    let logs = || previous.iter().flat_map(|previous| &previous.logs);
+    let copies = logs().map(|log| (log.id(), Copy::continued(log.clone(), &store, is_compacted(log.id())))).collect();
+    let to_retry = logs().filter(|log| !log.missing.is_empty()).map(LogCopy::id).collect();
+    let first_new = previous.as_ref().map_or(0, |previous| previous.next_file);
+    let files = Files { store: &store, first_new, next: first_new, written_bytes: 0 };
+    let source = (view.image.cluster_id().to_owned(), view.history());
+    let run = Run { client, source, previous, copies, to_retry, files, completed: BTreeSet::new(), advance: 0, report };
+    let created = run.finish(keep);
     // This also frees the space of a failed run.
     let removed = store.remove_unused();
     created.and_then(|created| removed.map(|()| created))
@@ -92,8 +93,12 @@ impl Retries {
 
 struct Run<'a> {
     client: &'a mut Client,
-    cluster_id: String,
+    /// The id and the history of the cluster at the beginning of the run.
+    source: (String, History),
+    previous: Option<Manifest>,
     copies: BTreeMap<LogId, Copy>,
+    /// The partitions in which the previous run has missed records that may be readable now.
+    to_retry: BTreeSet<LogId>,
     files: Files<'a>,
     /// The partitions that have reached their leader's end in this run.
     completed: BTreeSet<LogId>,
@@ -104,7 +109,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn finish(mut self) -> Result<Created, BackupError> {
+    fn finish(mut self, keep: Option<usize>) -> Result<Created, BackupError> {
         let mut retries = Retries::within(self.client.timeout());
         let (cut, taken_ms) = loop {
             match self.attempt() {
@@ -112,27 +117,42 @@ impl Run<'_> {
                 Err(why) => retries.after(why, self.advance, self.report)?,
             }
         };
-        let Self { files, mut copies, cluster_id, .. } = self;
+        let Self { files, mut copies, previous, source: (cluster_id, _), .. } = self;
         let bytes = &cut.view.metadata;
         let metadata = Stored { number: files.next, bytes: bytes.len() as u64, crc32c: crc32c(bytes) };
         store::append(&files.store.metadata_path(&metadata), true, bytes)?;
         // Deleted topics are left out.
         let logs = cut.view.partitions.iter().filter_map(|partition| copies.remove(&partition.id)).map(Copy::finish);
-        let manifest = Manifest { cluster_id, taken_ms, next_file: files.next + 1, metadata, logs: logs.collect() };
+        let mut manifest = Manifest {
+            cluster_id,
+            taken_ms,
+            next_file: files.next + 1,
+            metadata,
+            logs: logs.collect(),
+            mark: cut.view.mark.clone().or_else(|| previous.as_ref()?.mark.clone()),
+            has_marks: cut.view.image.has_marks(),
+            keep,
+            ..Manifest::default()
+        };
+        states::succeed(files.store, previous, &mut manifest)?;
         files.store.publish(&manifest, files.first_new)?;
-        Ok(Created { manifest, written_bytes: files.written_bytes })
+        let kept = manifest.earlier.last().filter(|earlier| earlier.file.number >= files.first_new).cloned();
+        Ok(Created { manifest, written_bytes: files.written_bytes, kept })
     }
 
     /// Returns the cut up to which all partitions are copied, and its time.
     fn attempt(&mut self) -> Result<(Cut, i64), BackupError> {
         let view = self.view()?;
         let cut = Cut::anywhere(self.client, view)?;
+        self.retry_missing(&cut)?;
         self.copy(&cut)?;
+        self.find_outcomes(&cut)?;
         let view = self.view()?;
         let cut = Cut::consistent(self.client, &view)?;
+        self.check(&cut.view)?;
         let taken_ms = Clock::start().wall().0;
         match self.copy(&cut)? {
-            None => Ok((cut, taken_ms)),
+            None => self.find_outcomes(&cut).map(|()| (cut, taken_ms)),
             Some(partition) => {
                 let why = "its last records were compacted or replaced before they were copied";
                 Err(not_now(format!("reading {partition}"), why).into())
@@ -142,10 +162,54 @@ impl Run<'_> {
 
     fn view(&mut self) -> Result<View, BackupError> {
         let view = View::take(self.client)?;
-        if view.image.cluster_id() != self.cluster_id {
+        self.check(&view).map(|()| view)
+    }
+
+    fn check(&self, view: &View) -> Result<(), BackupError> {
+        if view.image.cluster_id() != self.source.0 || view.history() != self.source.1 {
             return Err(BackupError::Refused("another cluster answers now: check the addresses in --bootstrap".into()));
         }
-        Ok(view)
+        self.previous.as_ref().map_or(Ok(()), |previous| origin::check(self.files.store, previous, view))
+    }
+
+    /// Lets each copy end before its first missing records that can be read again.
+    fn retry_missing(&mut self, cut: &Cut) -> Result<(), BackupError> {
+        for partition in &cut.view.partitions {
+            let is_due = self.to_retry.contains(&partition.id);
+            let Some(copy) = self.copies.get_mut(&partition.id).filter(|_| is_due) else { continue };
+            for Missing { base, end, .. } in copy.log.missing.clone() {
+                let mut from = base.max(cut.starts[&partition.id]);
+                while from < end
+                    && let Some(missing) = source::missing(self.client, partition, from)?
+                {
+                    from = missing.end;
+                }
+                if from < end {
+                    copy.keep_while(|part| part.end <= from);
+                    break;
+                }
+            }
+            self.to_retry.remove(&partition.id);
+        }
+        Ok(())
+    }
+
+    /// Brings the [`super::outcomes`] of the partitions with a remote tier up to date.
+    fn find_outcomes(&mut self, cut: &Cut) -> Result<(), BackupError> {
+        for partition in &cut.view.partitions {
+            let Some(Copy { log, .. }) = self.copies.get_mut(&partition.id) else { continue };
+            let is_tiered =
+                cut.view.image.topic_by_id(partition.id.topic).is_some_and(|it| it.config.tiering.is_some());
+            let Some(mut outcomes) = log.outcomes.take().or_else(|| is_tiered.then(Default::default)) else { continue };
+            outcomes.catch_up(log, self.files.store)?;
+            let outcomes = log.outcomes.insert(outcomes);
+            for stretch in outcomes.questions(cut.stable.get(&partition.id).copied().unwrap_or(0)) {
+                if let Some(commits) = source::is_committed(self.client, partition, stretch.producer, stretch.last)? {
+                    outcomes.answer(stretch, commits);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Copies all partitions up to the cut. Returns one whose copy may not have the state of the cut, if there is one.
@@ -168,7 +232,17 @@ impl Run<'_> {
                 for (partition, data) in fetched {
                     let Some(copy) = self.copies.get_mut(&partition.id) else { continue };
                     let (end, written_bytes) = (cut.ends[&partition.id], self.files.written_bytes);
-                    let taken = copy.take(partition, data, end, &mut self.files)?;
+                    let missing = match ErrorCode(data.error_code) {
+                        ErrorCode::KAFKA_STORAGE_ERROR => source::missing(self.client, partition, copy.log.end())?,
+                        _ => None,
+                    };
+                    let taken = match missing {
+                        Some(missing) => {
+                            copy.skip(missing, &mut self.files)?;
+                            Taken { has_changed: true, ..Taken::default() }
+                        }
+                        None => copy.take(partition, data, end, &mut self.files)?,
+                    };
                     if !self.completed.contains(&partition.id) {
                         self.advance += self.files.written_bytes - written_bytes;
                     }

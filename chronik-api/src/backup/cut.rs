@@ -33,6 +33,8 @@ pub struct Cut {
     pub view: View,
     pub starts: Offsets,
     pub ends: Offsets,
+    /// The last stable offsets from before the ends were read. Empty if the cut is not consistent.
+    pub stable: Offsets,
 }
 
 impl Cut {
@@ -41,12 +43,13 @@ impl Cut {
         let partitions = view.of(is_backed_up);
         let starts = source::offsets(client, &partitions, EARLIEST)?;
         let ends = source::offsets(client, &partitions, LATEST)?;
-        Ok(Self { view, starts, ends })
+        Ok(Self { view, starts, ends, stable: Offsets::new() })
     }
 
     /// Consistent offsets. Fails with a transient error if something has interfered.
     pub fn consistent(client: &mut Client, before: &View) -> Result<Self, BackupError> {
         let starts = source::offsets(client, &before.of(is_backed_up), EARLIEST)?;
+        let stable = source::stable_offsets(client, &before.of(|topic| !is_internal(topic)))?;
         let mut commits = Commits::new(client, before.of(|topic| topic == TRANSACTION_STATE))?;
         // Most of it is read before commits wait.
         commits.catch_up(client)?;
@@ -60,7 +63,7 @@ impl Cut {
         if view.partitions != before.partitions {
             return Err(interfered("topics or leaders have changed meanwhile".into()).into());
         }
-        Ok(Self { view, starts, ends })
+        Ok(Self { view, starts, ends, stable })
     }
 }
 

@@ -1,12 +1,17 @@
 //! The list of a backup's files. Its first line has the format and a checksum, and the rest is JSON.
 
+use super::outcomes::Outcomes;
+use super::states::Earlier;
 use chronik_core::crc32c::crc32c;
 use chronik_core::ids::{LogId, TopicId};
+use chronik_core::metadata::history::Mark;
 use serde::{Deserialize, Serialize};
 
 /// The beginning of the first line, before the number of the format.
 const MAGIC: &str = "chronik-backup";
-const FORMAT: u32 = 1;
+/// Releases that know only this format skip the fields that were added later. See [`Manifest::format`].
+const FIRST_FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -17,6 +22,21 @@ pub struct Manifest {
     pub next_file: u64,
     pub metadata: Stored,
     pub logs: Vec<LogCopy>,
+    /// The history and the position of the metadata. Earlier releases store none.
+    #[serde(default, with = "as_base64")]
+    pub mark: Option<Mark>,
+    /// The cluster had finalized `chronik.marks`.
+    #[serde(default)]
+    pub has_marks: bool,
+    /// The number of this state. Each run that changes the backup raises it.
+    #[serde(default)]
+    pub state: u64,
+    /// How many earlier states are kept, if a run has named it.
+    #[serde(default)]
+    pub keep: Option<usize>,
+    /// The oldest comes first. Their own manifests have no such list.
+    #[serde(default)]
+    pub earlier: Vec<Earlier>,
 }
 
 /// A file.
@@ -41,6 +61,20 @@ pub struct LogCopy {
     pub whole_bytes: u64,
     /// Each begins where the previous one ends, and ends above `start`.
     pub parts: Vec<Part>,
+    /// In the order of their offsets. The parts have batches without records there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<Missing>,
+    /// Only for partitions that have had a remote tier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outcomes: Option<Outcomes>,
+}
+
+/// Records that the cluster could not read, because an object in its store is missing or damaged.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Missing {
+    pub base: i64,
+    pub end: i64,
+    pub why: String,
 }
 
 /// A file of batches, as consumers receive them. Each begins where the previous one ends.
@@ -56,7 +90,7 @@ pub struct Part {
 /// Why a manifest cannot be read.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAManifest {
-    #[error("it has format {0}, and this release reads format {FORMAT}: use the release that has written it")]
+    #[error("it has format {0}, and this release reads formats up to {FORMAT}: use the release that has written it")]
     Format(u32),
     #[error("{0}")]
     Damaged(String),
@@ -82,9 +116,26 @@ impl Manifest {
         self.logs.iter().map(LogCopy::bytes).sum()
     }
 
+    /// One line for each range of records that the backup lacks.
+    pub fn missing(&self) -> Vec<String> {
+        let of_log = |log: &LogCopy| -> Vec<String> {
+            let line = |Missing { base, end, why }: &Missing| {
+                format!("{}-{}, offsets {} to {}: {why}", log.topic, log.partition, log.start.max(*base), end - 1)
+            };
+            log.missing.iter().map(line).collect()
+        };
+        self.logs.iter().flat_map(of_log).collect()
+    }
+
+    /// The first format while the cluster can return to an earlier release, unless that release would restore wrong records.
+    fn format(&self) -> u32 {
+        let is_plain = |log: &LogCopy| log.missing.is_empty() && !log.outcomes.iter().any(Outcomes::has_unmarked);
+        if !self.has_marks && self.logs.iter().all(is_plain) { FIRST_FORMAT } else { FORMAT }
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         let json = serde_json::to_string(self).expect("it has only text, numbers and lists") + "\n";
-        format!("{MAGIC} {FORMAT} {:08x}\n{json}", crc32c(json.as_bytes())).into_bytes()
+        format!("{MAGIC} {} {:08x}\n{json}", self.format(), crc32c(json.as_bytes())).into_bytes()
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, NotAManifest> {
@@ -95,7 +146,7 @@ impl Manifest {
         let format = words.next().filter(|word| *word == MAGIC).and_then(|_| words.next()?.parse().ok());
         match format {
             None => return Err(damaged("its first line is not that of a manifest")),
-            Some(FORMAT) => {}
+            Some(FIRST_FORMAT..=FORMAT) => {}
             Some(other) => return Err(NotAManifest::Format(other)),
         }
         if words.next() != Some(&format!("{:08x}", crc32c(json.as_bytes()))) {
@@ -118,6 +169,23 @@ mod as_text {
     }
 }
 
+mod as_base64 {
+    use super::Mark;
+    use base64::Engine;
+    use base64::prelude::BASE64_STANDARD;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+    pub fn serialize<S: Serializer>(mark: &Option<Mark>, out: S) -> Result<S::Ok, S::Error> {
+        mark.as_ref().map(|mark| BASE64_STANDARD.encode(mark.to_bytes())).serialize(out)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Mark>, D::Error> {
+        let Some(text) = Option::<String>::deserialize(input)? else { return Ok(None) };
+        let mark = BASE64_STANDARD.decode(text).ok().and_then(|bytes| Mark::from_bytes(&bytes));
+        mark.map(Some).ok_or_else(|| de::Error::custom("its mark is invalid"))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -133,6 +201,14 @@ mod tests {
             changed[at] ^= 1;
             assert!(Manifest::decode(&changed).is_err() && Manifest::decode(&bytes[..at]).is_err(), "byte {at}");
         }
-        assert_eq!(Manifest::decode(b"chronik-backup 2\nanything"), Err(NotAManifest::Format(2)));
+        assert_eq!(Manifest::decode(b"chronik-backup 3\nanything"), Err(NotAManifest::Format(3)));
+    }
+
+    #[test]
+    fn the_second_format_is_used_after_the_upgrade_or_for_missing_records() {
+        let missing = vec![Missing { base: 0, end: 1, why: "lost".into() }];
+        let with_gap = Manifest { logs: vec![LogCopy { missing, ..LogCopy::default() }], ..Manifest::default() };
+        let upgraded = Manifest { has_marks: true, ..Manifest::default() };
+        assert_eq!([Manifest::default(), with_gap, upgraded].map(|manifest| manifest.format()), [1, 2, 2]);
     }
 }

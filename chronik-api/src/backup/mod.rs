@@ -1,8 +1,10 @@
 //! Backups of a running cluster in a directory.
 //!
 //! - [`create`]: copies what is new, up to a [`cut`] at which no transaction is partly committed. [`source`]: its requests to the
-//!   cluster. [`copying`]: what it does with their responses.
-//! - [`manifest`]: what a backup consists of. [`store`]: its directory. [`part`]: its files of batches.
+//!   cluster. [`copying`]: what it does with their responses. [`origin`]: which clusters may continue a backup. [`outcomes`]:
+//!   transactions whose markers the cluster has lost.
+//! - [`manifest`]: what a backup consists of. [`states`]: what it keeps of earlier runs.
+//!   [`store`]: its directory. [`part`]: its files of batches.
 //! - [`reading`]: checks a backup, and restores a single broker from it. [`bucket`]: the same for the object store of tiered
 //!   storage. [`target`]: the data directory that they write.
 //!
@@ -14,9 +16,12 @@ mod copying;
 pub mod create;
 mod cut;
 pub mod manifest;
+mod origin;
+mod outcomes;
 mod part;
 pub mod reading;
 mod source;
+pub mod states;
 mod store;
 pub mod target;
 

@@ -2,6 +2,7 @@
 
 use super::manifest::Manifest;
 use super::part::PartReader;
+use super::states::Earlier;
 use super::store::Store;
 use super::target::Target;
 use super::{BackupError, Progress, Report};
@@ -27,6 +28,8 @@ pub struct Verified {
     pub batches: u64,
     /// One error for each file that is missing, unreadable or damaged.
     pub damage: Vec<BackupError>,
+    /// The same for the files that only earlier states have, each with the latest such state.
+    pub earlier_damage: Vec<(u64, BackupError)>,
 }
 
 /// The result of a restore.
@@ -40,50 +43,109 @@ pub struct RestoredBroker {
     pub expired: BTreeSet<String>,
 }
 
-impl Backup {
-    pub fn open(directory: &Path) -> Result<Self, BackupError> {
-        let store = Store::for_reading(directory)?;
-        let manifest = store.manifest()?.ok_or_else(|| {
-            BackupError::Refused(format!(
-                "{} has no complete backup: name the directory of a `chronik backup create` that has finished",
-                directory.display()
-            ))
-        })?;
-        let image = Image::from_backup(&store.metadata(&manifest.metadata)?)?;
-        let topics = image.topics().filter(|topic| is_backed_up(&topic.name));
-        let expected = topics
-            .flat_map(|topic| (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition }));
-        let is_complete = expected.eq(manifest.logs.iter().map(|log| log.id()))
-            && manifest.logs.iter().all(|log| {
-                let covers_start = log.parts.first().is_none_or(|first| (first.base..first.end).contains(&log.start));
-                log.start >= 0 && covers_start && log.parts.windows(2).all(|pair| pair[0].end == pair[1].base)
-            });
-        if !is_complete {
-            return Err(BackupError::damaged(&store.manifest_path(), "it lacks partitions or offsets"));
-        }
-        Ok(Self { store, manifest, image })
-    }
+fn open(directory: &Path) -> Result<(Store, Manifest), BackupError> {
+    let store = Store::for_reading(directory)?;
+    let manifest = store.manifest()?.ok_or_else(|| {
+        BackupError::Refused(format!(
+            "{} has no complete backup: name the directory of a `chronik backup create` that has finished",
+            directory.display()
+        ))
+    })?;
+    Ok((store, manifest))
+}
 
-    /// Reads and checks every batch.
-    pub fn verify(&self, report: Report<'_>) -> Verified {
-        let mut verified = Verified::default();
-        let (mut bytes, mut partitions_left) = (0, self.manifest.logs.len());
-        for log in &self.manifest.logs {
+/// The latest state of a backup, and the earlier ones with their manifests. The oldest comes first.
+pub struct States {
+    pub latest: Manifest,
+    pub earlier: Vec<(Earlier, Result<Manifest, BackupError>)>,
+}
+
+impl States {
+    pub fn read(directory: &Path) -> Result<Self, BackupError> {
+        let (store, latest) = open(directory)?;
+        let earlier = latest.earlier.iter().map(|it| (it.clone(), store.state(&it.file))).collect();
+        Ok(Self { latest, earlier })
+    }
+}
+
+/// The metadata of a state. Fails unless the manifest, which is at `path`, has all its partitions and offsets.
+fn image_of(store: &Store, manifest: &Manifest, path: &Path) -> Result<Image, BackupError> {
+    let image = Image::from_backup(&store.metadata(&manifest.metadata)?)?;
+    let topics = image.topics().filter(|topic| is_backed_up(&topic.name));
+    let expected = topics
+        .flat_map(|topic| (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition }));
+    let is_complete = expected.eq(manifest.logs.iter().map(|log| log.id()))
+        && manifest.logs.iter().all(|log| {
+            let covers_start = log.parts.first().is_none_or(|first| (first.base..first.end).contains(&log.start));
+            log.start >= 0 && covers_start && log.parts.windows(2).all(|pair| pair[0].end == pair[1].base)
+        });
+    if is_complete { Ok(image) } else { Err(BackupError::damaged(path, "it lacks partitions or offsets")) }
+}
+
+/// Checks files, each of them once.
+struct Check<'a> {
+    store: &'a Store,
+    report: Report<'a>,
+    checked: BTreeSet<u64>,
+    batches: u64,
+    bytes: u64,
+}
+
+impl Check<'_> {
+    fn damage_in(&mut self, manifest: &Manifest) -> Vec<BackupError> {
+        let mut damage = Vec::new();
+        for (done, log) in manifest.logs.iter().enumerate() {
             for part in &log.parts {
+                if !self.checked.insert(part.file.number) {
+                    continue;
+                }
                 let read =
                     PartReader::open(self.store.part_path(log.id(), &part.file), *part).and_then(|mut reader| {
                         while reader.next_batch()?.is_some() {
-                            verified.batches += 1;
+                            self.batches += 1;
                         }
                         Ok(())
                     });
-                verified.damage.extend(read.err());
-                bytes += part.file.bytes;
-                report(Progress::Working { bytes, partitions_left });
+                damage.extend(read.err());
+                self.bytes += part.file.bytes;
+                (self.report)(Progress::Working { bytes: self.bytes, partitions_left: manifest.logs.len() - done });
             }
-            partitions_left -= 1;
         }
-        verified
+        damage
+    }
+}
+
+impl Backup {
+    /// Opens the state with this number, or else the latest one.
+    pub fn open(directory: &Path, state: Option<u64>) -> Result<Self, BackupError> {
+        let (store, latest) = open(directory)?;
+        let (manifest, path) = match state.filter(|state| *state != latest.state) {
+            None => (latest, store.manifest_path()),
+            Some(state) => {
+                let earlier = latest.earlier.iter().find(|it| it.state == state).ok_or_else(|| {
+                    let directory = directory.display();
+                    BackupError::Refused(format!(
+                        "{directory} has no state {state}: see `chronik backup list {directory}`"
+                    ))
+                })?;
+                (store.state(&earlier.file)?, store.state_path(&earlier.file))
+            }
+        };
+        let image = image_of(&store, &manifest, &path)?;
+        Ok(Self { store, manifest, image })
+    }
+
+    /// Reads and checks every batch, also of the earlier states that had all their files at the last run.
+    pub fn verify(&self, report: Report<'_>) -> Verified {
+        let store = &self.store;
+        let mut check = Check { store, report, checked: BTreeSet::new(), batches: 0, bytes: 0 };
+        let (damage, mut earlier_damage) = (check.damage_in(&self.manifest), Vec::new());
+        for Earlier { state, file, .. } in self.manifest.earlier.iter().rev().filter(|it| !it.lacks_files) {
+            let manifest = store.state(file).and_then(|it| image_of(store, &it, &store.state_path(file)).map(|_| it));
+            let damage = manifest.map_or_else(|why| vec![why], |manifest| check.damage_in(&manifest));
+            earlier_damage.extend(damage.into_iter().map(|why| (*state, why)));
+        }
+        Verified { batches: check.batches, damage, earlier_damage }
     }
 
     /// Writes the data directory of a single broker.
@@ -112,7 +174,10 @@ impl Backup {
             let mut restored = restore.log(log.id(), start, config.segment_bytes).await.map_err(failed)?;
             for part in &log.parts {
                 let mut reader = PartReader::open(self.store.part_path(log.id(), &part.file), *part)?;
-                while let Some(batch) = reader.next_batch()? {
+                while let Some(mut batch) = reader.next_batch()? {
+                    if let Some(outcomes) = &log.outcomes {
+                        batch = outcomes.restored(batch);
+                    }
                     has_expired |= batch.header.next_offset() > start && expired.contains(&batch.header.max_timestamp);
                     restored.append(&batch).await.map_err(failed)?;
                 }

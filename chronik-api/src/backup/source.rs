@@ -1,19 +1,21 @@
 //! The requests of a backup to its cluster. Each names the leader epoch that it expects, so that no other leader answers it.
 
 use super::BackupError;
-use crate::client::{Client, ClientError, To, check};
+use super::manifest::Missing;
+use crate::client::{Client, ClientError, Isolation, LATEST, To, check};
 use bytes::Bytes;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::Image;
+use chronik_core::metadata::history::{History, Mark};
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
-use chronik_proto_kafka::api::chronik_backup::ChronikBackupRequest;
+use chronik_proto_kafka::api::chronik_backup::{ChronikBackupRequest, ChronikBackupResponse};
 use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use chronik_proto_kafka::{ErrorCode, Request, Uuid};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The limits of a fetch: large enough that round trips matter little, and small beside a broker's memory for responses.
 const FETCH_BYTES: i32 = 16 << 20;
@@ -42,6 +44,10 @@ pub struct View {
     /// As it is stored in the backup.
     pub metadata: Bytes,
     pub image: Image,
+    /// `None` from a broker of an earlier release.
+    pub mark: Option<Mark>,
+    /// No other node has later metadata.
+    pub is_latest: bool,
     /// All partitions, by topic.
     pub partitions: Vec<Led>,
 }
@@ -59,7 +65,11 @@ pub fn not_now(doing: String, why: impl Into<String>) -> ClientError {
     ClientError::Refused { doing, code: ErrorCode::LEADER_NOT_AVAILABLE, message: Some(why.into()) }
 }
 
-fn ask_for_backup(client: &mut Client, to: To, request: &ChronikBackupRequest) -> Result<Bytes, ClientError> {
+fn ask_for_backup(
+    client: &mut Client,
+    to: To,
+    request: &ChronikBackupRequest,
+) -> Result<ChronikBackupResponse, ClientError> {
     let mut answer = client.ask(to, request);
     if matches!(answer, Err(ClientError::Closed { .. })) {
         // The broker has stopped, or it does not know the request.
@@ -74,13 +84,60 @@ fn ask_for_backup(client: &mut Client, to: To, request: &ChronikBackupRequest) -
     let why = (ErrorCode(answer.error_code) == ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
         .then(|| "only super users may make backups, which contain the hashes of passwords".into());
     check(answer.error_code, why.as_ref(), || "reading the metadata".into())?;
-    Ok(answer.metadata.0)
+    Ok(answer)
 }
 
 /// Lets a node delay commits of transactions for this time. Zero ends the delay.
 pub fn hold_commits(client: &mut Client, node: i32, span: Duration) -> Result<(), ClientError> {
     let hold_commits_ms = i32::try_from(span.as_millis()).unwrap_or(i32::MAX);
-    ask_for_backup(client, To::Node(node), &ChronikBackupRequest { hold_commits_ms, include_metadata: false }).map(drop)
+    ask_for_backup(client, To::Node(node), &ChronikBackupRequest { hold_commits_ms, ..Default::default() }).map(drop)
+}
+
+/// The records from `offset` on that are lost with a missing or damaged object, if there are any. Fails if the store does.
+pub fn missing(client: &mut Client, led: &Led, offset: i64) -> Result<Option<Missing>, ClientError> {
+    let (topic_id, partition) = (Uuid(led.id.topic.0), led.id.partition);
+    let request = ChronikBackupRequest { offset, topic_id, partition, ..Default::default() };
+    let ChronikBackupResponse { store_failure, lost_until, .. } =
+        ask_for_backup(client, To::Node(led.leader), &request)?;
+    if lost_until > offset {
+        return Ok(Some(Missing { base: offset, end: lost_until, why: store_failure.to_string() }));
+    }
+    if store_failure.is_empty() {
+        return Ok(None);
+    }
+    let why = format!("the object store fails: {store_failure}. `chronik remote status` shows its failures");
+    Err(not_now(format!("reading {led} at offset {offset}"), why))
+}
+
+/// Whether consumers of committed records get the batch of this producer at `offset`, which is below the last stable offset.
+/// `None` if the batch is lost.
+pub fn is_committed(
+    client: &mut Client,
+    partition: &Led,
+    producer: i64,
+    offset: i64,
+) -> Result<Option<bool>, ClientError> {
+    let (began, doing) = (Instant::now(), || format!("reading {partition} at offset {offset}"));
+    // A response has no records while they are being downloaded.
+    while began.elapsed() < client.timeout() {
+        let position = Position { partition, offset, last_epoch: -1 };
+        let Some((_, data)) = fetch_up_to(client, [position].into_iter(), Isolation::ReadCommitted, 1)?.pop() else {
+            continue;
+        };
+        match ErrorCode(data.error_code) {
+            ErrorCode::KAFKA_STORAGE_ERROR if missing(client, partition, offset)?.is_some() => return Ok(None),
+            ErrorCode::OFFSET_OUT_OF_RANGE => return Err(not_now(doing(), "it was deleted meanwhile")),
+            _ => check(data.error_code, None, doing)?,
+        }
+        if data.last_stable_offset <= offset {
+            break;
+        }
+        if data.records.is_some_and(|records| !records.is_empty()) {
+            let mut aborted = data.aborted_transactions.into_iter().flatten();
+            return Ok(Some(!aborted.any(|it| it.producer_id == producer && it.first_offset <= offset)));
+        }
+    }
+    Err(not_now(doing(), "the broker sends no records"))
 }
 
 impl View {
@@ -88,7 +145,8 @@ impl View {
     pub fn take(client: &mut Client) -> Result<Self, BackupError> {
         let controller = client.controller()?;
         let request = ChronikBackupRequest { include_metadata: true, ..Default::default() };
-        let metadata = ask_for_backup(client, controller, &request)?;
+        let answer = ask_for_backup(client, controller, &request)?;
+        let (metadata, mark, is_latest) = (answer.metadata.0, Mark::from_bytes(&answer.mark), answer.is_latest);
         let image = Image::from_backup(&metadata)?;
         let mut partitions = Vec::new();
         for topic in image.topics() {
@@ -102,7 +160,11 @@ impl View {
                 partitions.push(led);
             }
         }
-        Ok(Self { metadata, image, partitions })
+        Ok(Self { metadata, image, mark, is_latest, partitions })
+    }
+
+    pub fn history(&self) -> History {
+        self.mark.as_ref().map_or(History::default(), |mark| mark.history)
     }
 
     /// The partitions of the topics with such a name.
@@ -122,6 +184,20 @@ pub fn by_leader<'a>(partitions: &[&'a Led]) -> BTreeMap<i32, Vec<&'a Led>> {
 
 /// The starts or the high watermarks of partitions, with one request to each leader.
 pub fn offsets(client: &mut Client, partitions: &[&Led], timestamp: i64) -> Result<Offsets, ClientError> {
+    list_offsets(client, partitions, timestamp, Isolation::ReadUncommitted)
+}
+
+/// Like [`offsets`], for the last stable offsets.
+pub fn stable_offsets(client: &mut Client, partitions: &[&Led]) -> Result<Offsets, ClientError> {
+    list_offsets(client, partitions, LATEST, Isolation::ReadCommitted)
+}
+
+fn list_offsets(
+    client: &mut Client,
+    partitions: &[&Led],
+    timestamp: i64,
+    isolation: Isolation,
+) -> Result<Offsets, ClientError> {
     let mut offsets = Offsets::new();
     for (leader, partitions) in by_leader(partitions) {
         let wanted = |led: &&Led| ListOffsetsPartition {
@@ -132,7 +208,12 @@ pub fn offsets(client: &mut Client, partitions: &[&Led], timestamp: i64) -> Resu
         let topics = partitions.chunk_by(|one, other| one.id.topic == other.id.topic).map(|of_topic| {
             ListOffsetsTopic { name: (&*of_topic[0].topic).into(), partitions: of_topic.iter().map(wanted).collect() }
         });
-        let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            isolation_level: isolation as i8,
+            topics: topics.collect(),
+            ..Default::default()
+        };
         let answer = client.ask(To::Node(leader), &request)?;
         let found = answer.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|at| ((&*topic.name, at.partition_index), (at.error_code, at.offset)))
@@ -154,6 +235,15 @@ pub fn fetch<'a>(
     client: &mut Client,
     positions: impl Iterator<Item = Position<'a>>,
 ) -> Result<Vec<(&'a Led, PartitionData)>, ClientError> {
+    fetch_up_to(client, positions, Isolation::ReadUncommitted, FETCH_BYTES)
+}
+
+fn fetch_up_to<'a>(
+    client: &mut Client,
+    positions: impl Iterator<Item = Position<'a>>,
+    isolation: Isolation,
+    max_bytes: i32,
+) -> Result<Vec<(&'a Led, PartitionData)>, ClientError> {
     let positions: Vec<Position<'_>> = positions.take(FETCH_PARTITIONS).collect();
     let Some(first) = positions.first().map(|position| position.partition) else { return Ok(Vec::new()) };
     let wanted = |position: &Position<'_>| FetchPartition {
@@ -161,14 +251,15 @@ pub fn fetch<'a>(
         current_leader_epoch: position.partition.epoch,
         fetch_offset: position.offset,
         last_fetched_epoch: position.last_epoch,
-        partition_max_bytes: FETCH_BYTES,
+        partition_max_bytes: max_bytes,
         ..Default::default()
     };
     let topics = positions.chunk_by(|one, other| one.partition.id.topic == other.partition.id.topic).map(|of_topic| {
         let (topic_id, partitions) = (Uuid(of_topic[0].partition.id.topic.0), of_topic.iter().map(wanted).collect());
         FetchTopic { topic_id, partitions, ..Default::default() }
     });
-    let request = FetchRequest { max_bytes: FETCH_BYTES, topics: topics.collect(), ..Default::default() };
+    let request =
+        FetchRequest { max_bytes, isolation_level: isolation as i8, topics: topics.collect(), ..Default::default() };
     let answer = client.ask(To::Node(first.leader), &request)?;
     check(answer.error_code, None, || format!("reading {first}"))?;
     std::thread::sleep(Duration::from_millis(answer.throttle_time_ms.try_into().unwrap_or(0)));

@@ -3,12 +3,14 @@
 //! ```text
 //! chronik-backup.lock                        marks the directory as that of a backup
 //! manifest
+//! older-source                               exists after a run has met older metadata than the backup's
+//! states/<number>.bin                        the manifests of earlier states
 //! metadata/<number>.bin
 //! records/<topic id>-<partition>/<number>.bin
 //! ```
 
 use super::BackupError;
-use super::manifest::{Manifest, NotAManifest, Stored};
+use super::manifest::{Manifest, NotAManifest, Part, Stored};
 use chronik_core::crc32c::crc32c;
 use chronik_core::ids::LogId;
 use std::collections::BTreeSet;
@@ -21,6 +23,8 @@ const LOCK: &str = "chronik-backup.lock";
 const MANIFEST: &str = "manifest";
 const NEXT_MANIFEST: &str = "manifest.next";
 const METADATA: &str = "metadata";
+const STATES: &str = "states";
+const OLDER_SOURCE: &str = "older-source";
 const RECORDS: &str = "records";
 const SUFFIX: &str = ".bin";
 
@@ -67,6 +71,16 @@ pub fn append(path: &Path, is_new: bool, bytes: &[u8]) -> Result<(), BackupError
     }
     let file = File::options().append(true).create_new(is_new).mode(0o600).open(path);
     file.and_then(|mut file| file.write_all(bytes)).map_err(BackupError::io(path))
+}
+
+fn has_length(path: &Path, file: &Stored) -> bool {
+    fs::metadata(path).is_ok_and(|found| found.len() == file.bytes)
+}
+
+fn read(path: &Path, file: &Stored) -> Result<Vec<u8>, BackupError> {
+    let bytes = fs::read(path).map_err(BackupError::io(path))?;
+    let is_intact = bytes.len() as u64 == file.bytes && crc32c(&bytes) == file.crc32c;
+    if is_intact { Ok(bytes) } else { Err(BackupError::damaged(path, "its checksum is wrong")) }
 }
 
 impl Store {
@@ -120,6 +134,35 @@ impl Store {
         self.root.join(METADATA).join(format!("{}{SUFFIX}", file.number))
     }
 
+    pub fn state_path(&self, file: &Stored) -> PathBuf {
+        self.root.join(STATES).join(format!("{}{SUFFIX}", file.number))
+    }
+
+    pub fn older_source_path(&self) -> PathBuf {
+        self.root.join(OLDER_SOURCE)
+    }
+
+    /// Creates the file [`Store::older_source_path`] durably.
+    pub fn note_older_source(&self, why: &str) -> Result<(), BackupError> {
+        append(&self.older_source_path(), true, why.as_bytes())?;
+        sync(&self.older_source_path())?;
+        sync(&self.root)
+    }
+
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Whether the file is there with its length.
+    pub fn has_part(&self, log: LogId, part: &Part) -> bool {
+        has_length(&self.part_path(log, &part.file), &part.file)
+    }
+
+    /// Like [`Store::has_part`], for all files of a state.
+    pub fn has_files(&self, manifest: &Manifest) -> bool {
+        self.files(manifest).all(|(file, path)| has_length(&path, file))
+    }
+
     pub fn part_path(&self, log: LogId, file: &Stored) -> PathBuf {
         self.root.join(RECORDS).join(log.to_string()).join(format!("{}{SUFFIX}", file.number))
     }
@@ -137,10 +180,13 @@ impl Store {
     }
 
     pub fn metadata(&self, file: &Stored) -> Result<Vec<u8>, BackupError> {
-        let path = self.metadata_path(file);
-        let bytes = fs::read(&path).map_err(BackupError::io(&path))?;
-        let is_intact = bytes.len() as u64 == file.bytes && crc32c(&bytes) == file.crc32c;
-        if is_intact { Ok(bytes) } else { Err(BackupError::damaged(&path, "its checksum is wrong")) }
+        read(&self.metadata_path(file), file)
+    }
+
+    /// The manifest of an earlier state.
+    pub fn state(&self, file: &Stored) -> Result<Manifest, BackupError> {
+        let path = self.state_path(file);
+        Manifest::decode(&read(&path, file)?).map_err(|why| BackupError::damaged(&path, why))
     }
 
     /// Makes the files from the number `first_new` on durable, and then replaces the manifest.
@@ -165,21 +211,32 @@ impl Store {
             .logs
             .iter()
             .flat_map(move |log| log.parts.iter().map(move |part| (&part.file, self.part_path(log.id(), &part.file))));
-        parts.chain([(&manifest.metadata, self.metadata_path(&manifest.metadata))])
+        let states = manifest.earlier.iter().map(|earlier| (&earlier.file, self.state_path(&earlier.file)));
+        parts.chain(states).chain([(&manifest.metadata, self.metadata_path(&manifest.metadata))])
     }
 
-    /// Deletes the numbered files that the stored manifest does not name: those of interrupted runs, and those that are no longer
+    /// Deletes the numbered files that no state names: those of interrupted runs, and those that are no longer
     /// needed.
     pub fn remove_unused(&self) -> Result<(), BackupError> {
         // After a power failure, the manifest that is read here must still be the valid one.
         sync(&self.root)?;
         let manifest = self.manifest()?;
-        let used: BTreeSet<PathBuf> = manifest.iter().flat_map(|it| self.files(it)).map(|(_, path)| path).collect();
+        let mut used: BTreeSet<PathBuf> = manifest.iter().flat_map(|it| self.files(it)).map(|(_, path)| path).collect();
+        let mut first_removed = 0;
+        for (manifest, earlier) in manifest.iter().flat_map(|it| it.earlier.iter().map(move |earlier| (it, earlier))) {
+            match self.state(&earlier.file) {
+                Ok(state) => used.extend(self.files(&state).map(|(_, path)| path)),
+                // Any file of a finished run may belong to that state.
+                Err(_) => first_removed = manifest.next_file,
+            }
+        }
         let records = self.root.join(RECORDS);
         let logs = names(&records)?.into_iter().map(|name| records.join(name)).filter(|path| path.is_dir());
-        let is_numbered = |name: &String| name.strip_suffix(SUFFIX).is_some_and(|it| it.parse::<u64>().is_ok());
+        let is_numbered = |name: &String| {
+            name.strip_suffix(SUFFIX).is_some_and(|it| it.parse::<u64>().is_ok_and(|number| number >= first_removed))
+        };
         let remove = |path: PathBuf| fs::remove_file(&path).map_err(BackupError::io(&path));
-        for directory in logs.chain([self.root.join(METADATA)]) {
+        for directory in logs.chain([METADATA, STATES].map(|name| self.root.join(name))) {
             let numbered = names(&directory)?.into_iter().filter(is_numbered).map(|name| directory.join(name));
             numbered.filter(|path| !used.contains(path)).try_for_each(remove)?;
             let _only_if_it_is_empty = fs::remove_dir(&directory);

@@ -1,11 +1,11 @@
-//! `chronik backup create|verify|restore`.
+//! `chronik backup create|list|verify|restore`.
 
 use super::ClientArgs;
 use super::moves::{counted, size};
-use super::output::{Failure, print_json, printable};
+use super::output::{Failure, Table, print_json, printable};
 use crate::backup::create::{self, Created};
 use crate::backup::manifest::Manifest;
-use crate::backup::reading::{Backup, RestoredBroker, Verified};
+use crate::backup::reading::{Backup, RestoredBroker, States, Verified};
 use crate::backup::target::Target;
 use crate::backup::{BackupError, Progress};
 use crate::client::ClientError;
@@ -23,22 +23,35 @@ const PRINT_EVERY: Duration = Duration::from_secs(2);
 /// Longer lists are complete only with --json.
 const NAMED_MAX: usize = 10;
 const REPAIR: &str = "While the cluster runs, delete each such file and run `chronik backup create` again.";
+const REPAIR_STORE: &str = "All other records can be restored. Put the objects back and run `chronik backup create` again, or give \
+                            these records up with `chronik topic delete-records`.";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {
     /// Copy topics, configurations, users, rights and the offsets of groups to a directory, while the cluster runs
     ///
     /// A backup that the directory already has is brought up to date: only new records are copied, and deleted topics and
-    /// records are removed from it. It stays usable until the new one is complete.
+    /// records are removed from it. Its previous state is kept, and can be restored: see `chronik backup list`.
     ///
     /// The backup contains all records and the hashes of passwords. Only a super user may create it.
     Create {
         /// A new or empty directory, or that of an earlier backup of this cluster
         directory: PathBuf,
+        /// How many earlier states are kept; 0 erases them. The backup remembers the number, which is 7 at first
+        #[arg(long, value_name = "NUMBER")]
+        keep: Option<usize>,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Read a backup and check every batch
+    /// List the states of a backup: the latest one, and the earlier ones that it keeps
+    List {
+        /// The directory of the backup
+        directory: PathBuf,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Read a backup with its earlier states, and check every batch
     Verify {
         /// The directory of the backup
         directory: PathBuf,
@@ -55,6 +68,9 @@ pub(super) enum BackupCommand {
         /// The new or empty directory that becomes the broker's node.data_dir
         #[arg(long, value_name = "DIRECTORY")]
         data_dir: PathBuf,
+        /// Restore this earlier state instead of the latest one; `chronik backup list` shows them
+        #[arg(long, value_name = "NUMBER")]
+        state: Option<u64>,
         /// The node.id of the broker
         #[arg(long, value_name = "ID", default_value_t = 1, value_parser = clap::value_parser!(i32).range(0..))]
         node: i32,
@@ -69,11 +85,12 @@ pub(super) enum BackupCommand {
 
 pub(super) fn run(command: BackupCommand) -> Result<(), Failure> {
     match command {
-        BackupCommand::Create { directory, client } => create(&directory, &client),
+        BackupCommand::Create { directory, keep, client } => create(&directory, keep, &client),
+        BackupCommand::List { directory, json } => list(&directory, json),
         BackupCommand::Verify { directory, json } => verify(&directory, json),
-        BackupCommand::Restore { directory, data_dir, node, no_retention, json } => {
+        BackupCommand::Restore { directory, data_dir, state, node, no_retention, json } => {
             let target = Target { data_directory: data_dir, node: NodeId(node), keeps_all_records: no_retention };
-            restore(&directory, &target, json)
+            restore(&directory, state, &target, json)
         }
     }
 }
@@ -132,8 +149,16 @@ fn summary(manifest: &Manifest) -> (String, Value) {
         "topics": topics,
         "partitions": partitions,
         "bytes": manifest.bytes(),
+        "state": manifest.state,
+        "missing": manifest.missing(),
     });
     (text, json)
+}
+
+/// What the backup lacks because the object store has lost it, if anything.
+fn missing(manifest: &Manifest) -> Option<String> {
+    let missing = Some(manifest.missing()).filter(|missing| !missing.is_empty())?;
+    Some(format!("the backup lacks records that the object store has lost:\n  {}", some_of(&missing, "\n  ")))
 }
 
 pub(super) fn some_of(items: &[String], separator: &str) -> String {
@@ -156,46 +181,91 @@ pub(super) fn block_on<T>(work: impl Future<Output = T>) -> Result<T, Failure> {
     Ok(runtime.map_err(|why| Failure::failed(format!("cannot start: {why}")))?.block_on(work))
 }
 
-fn create(directory: &Path, args: &ClientArgs) -> Result<(), Failure> {
-    let created = create::create(&mut args.connect()?, directory, &mut reporter("copied", None));
-    let Created { manifest, written_bytes } = created.map_err(|why| {
+fn create(directory: &Path, keep: Option<usize>, args: &ClientArgs) -> Result<(), Failure> {
+    let created = create::create(&mut args.connect()?, directory, keep, &mut reporter("copied", None));
+    let Created { manifest, written_bytes, kept } = created.map_err(|why| {
         let hint = match &why {
             BackupError::Client(why) if why.is_transient() => "Run the command again, or with a longer --timeout.",
             BackupError::Io { .. } => "Run the command again when the directory can be written.",
+            BackupError::Damaged { path, .. } if path.extension().is_some() => {
+                return Failure::failed(format!("{why}\n  {REPAIR}"));
+            }
             _ => return why.into(),
         };
         Failure::failed(format!("{why}\n  If the directory had a backup, that is still complete. {hint}"))
     })?;
     let (text, mut json) = summary(&manifest);
-    if args.json {
-        json["copied_bytes"] = written_bytes.into();
-        return Ok(print_json(&mut io::stdout(), &json)?);
+    let printed = (|| {
+        if args.json {
+            (json["copied_bytes"], json["kept_state"]) = (written_bytes.into(), kept.map(|it| it.state).into());
+            return print_json(&mut io::stdout(), &json);
+        }
+        writeln!(io::stdout(), "{} has {text}. {} were copied.", directory.display(), size(written_bytes))?;
+        if let Some(kept) = kept.filter(|kept| !kept.dropped.is_empty()) {
+            let topics = some_of(&Vec::from_iter(kept.dropped), ", ");
+            writeln!(io::stdout(), "State {} is kept, with what was removed or replaced in: {topics}.", kept.state)?;
+        }
+        writeln!(io::stderr(), "It contains all records and the hashes of passwords, unencrypted. Keep it private.")
+    })();
+    match missing(&manifest) {
+        None => Ok(printed?),
+        Some(missing) => Err(Failure::failed(format!("{missing}\n  {REPAIR_STORE}"))),
     }
-    writeln!(io::stdout(), "{} has {text}. {} were copied.", directory.display(), size(written_bytes))?;
-    Ok(writeln!(io::stderr(), "It contains all records and the hashes of passwords, unencrypted. Keep it private.")?)
+}
+
+fn list(directory: &Path, as_json: bool) -> Result<(), Failure> {
+    let States { latest, earlier } = States::read(directory)?;
+    let (mut table, mut states) = (Table::new(&["#STATE", "CONTENT", "NOTE"]), Vec::new());
+    let earlier = earlier.iter().map(|(it, manifest)| (it.state, manifest.as_ref(), Some(it)));
+    for (state, manifest, earlier) in earlier.chain([(latest.state, Ok(&latest), None)]) {
+        let (text, mut json) = manifest.map_or_else(|why| (why.to_string(), json!({ "state": state })), summary);
+        let dropped: Vec<String> = earlier.iter().flat_map(|it| it.dropped.iter().cloned()).collect();
+        let has_files = manifest.is_ok() && !earlier.is_some_and(|it| it.lacks_files);
+        let notes = [
+            earlier.is_none().then(|| "latest".to_owned()),
+            (!has_files).then(|| "cannot be restored: files are missing or damaged".to_owned()),
+            manifest.ok().and_then(missing).map(|_| "lacks records that the object store has lost".to_owned()),
+            (!dropped.is_empty()).then(|| format!("later removed or replaced in: {}", some_of(&dropped, ", "))),
+        ];
+        table.row([&state, &text, &notes.into_iter().flatten().collect::<Vec<_>>().join("; ")]);
+        (json["has_files"], json["dropped_topics"]) = (has_files.into(), dropped.into());
+        states.push(json);
+    }
+    Ok(if as_json { print_json(&mut io::stdout(), &states.into()) } else { table.print(&mut io::stdout()) }?)
 }
 
 fn verify(directory: &Path, as_json: bool) -> Result<(), Failure> {
-    let backup = Backup::open(directory)?;
-    let Verified { batches, damage } = backup.verify(&mut reporter("checked", Some(backup.manifest.bytes())));
+    let backup = Backup::open(directory, None)?;
+    let manifest = &backup.manifest;
+    let total_bytes = manifest.earlier.is_empty().then(|| manifest.bytes());
+    let Verified { batches, damage, earlier_damage } = backup.verify(&mut reporter("checked", total_bytes));
     let damage: Vec<String> = damage.iter().map(ToString::to_string).collect();
-    let (text, mut json) = summary(&backup.manifest);
+    let earlier_damage: Vec<_> = earlier_damage.iter().map(|(state, why)| format!("state {state}: {why}")).collect();
+    let (incomplete, complete): (Vec<_>, Vec<_>) = manifest.earlier.iter().partition(|it| it.lacks_files);
+    let mut problems = Vec::new();
+    for (what, damage) in [("this backup", &damage), ("an earlier state", &earlier_damage)] {
+        let problem = || format!("{what} cannot be restored:\n  {}\n  {REPAIR}", some_of(damage, "\n  "));
+        problems.extend((!damage.is_empty()).then(problem));
+    }
+    problems.extend(missing(manifest).map(|missing| format!("{missing}\n  {REPAIR_STORE}")));
+    let (text, mut json) = summary(manifest);
     let printed = if as_json {
-        (json["batches"], json["damage"]) = (batches.into(), damage.clone().into());
+        (json["batches"], json["damage"]) = (batches.into(), damage.into());
+        (json["earlier_states"], json["earlier_damage"]) = (complete.len().into(), earlier_damage.into());
+        json["incomplete_states"] = incomplete.iter().map(|it| it.state).collect();
         print_json(&mut io::stdout(), &json)
-    } else if damage.is_empty() {
-        writeln!(io::stdout(), "{} is intact: {text}. Batches checked: {batches}.", directory.display())
+    } else if problems.is_empty() {
+        let mut more = format!(" Earlier states checked: {}.", complete.len());
+        more.extend(incomplete.iter().map(|it| format!(" State {} lacks files, and cannot be restored.", it.state)));
+        writeln!(io::stdout(), "{} is intact: {text}. Batches checked: {batches}.{more}", directory.display())
     } else {
         Ok(())
     };
-    if damage.is_empty() {
-        return Ok(printed?);
-    }
-    Err(Failure::failed(format!("this backup cannot be restored:\n  {}\n  {REPAIR}", some_of(&damage, "\n  "))))
+    if problems.is_empty() { Ok(printed?) } else { Err(Failure::failed(problems.join("\n"))) }
 }
 
-fn restore(directory: &Path, target: &Target, as_json: bool) -> Result<(), Failure> {
-    let backup = Backup::open(directory)?;
+fn restore(directory: &Path, state: Option<u64>, target: &Target, as_json: bool) -> Result<(), Failure> {
+    let backup = Backup::open(directory, state)?;
     let restored = block_on(backup.restore(target, &mut reporter("restored", Some(backup.manifest.bytes()))))?;
     let data = target.data_directory.display();
     let RestoredBroker { cluster_id, abort_markers, configs_left_out, expired } = restored.map_err(|why| match &why {
@@ -216,6 +286,9 @@ fn restore(directory: &Path, target: &Target, as_json: bool) -> Result<(), Failu
         return Ok(print_json(&mut out, &json)?);
     }
     writeln!(out, "Restored {text}.")?;
+    if let Some(missing) = missing(&backup.manifest) {
+        writeln!(out, "Warning: {missing}")?;
+    }
     if abort_markers > 0 {
         writeln!(out, "Transactions that were open are aborted, with {}.", counted(abort_markers, "marker"))?;
     }

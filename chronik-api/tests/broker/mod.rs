@@ -19,6 +19,7 @@ use chronik_proto_kafka::{Request, Uuid, decode_response, encode_request};
 use std::fs::File;
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -279,6 +280,21 @@ pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     while !is_so().await {
         assert!(Instant::now() < end, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Writes the files of a data set. It is compressed with zstd; a line with path and length precedes the content of each file.
+pub fn unpack(packed: &[u8], into: &Path) {
+    let all = zstd::decode_all(packed).expect("zstd");
+    let mut rest = &all[..];
+    while let Some(line_end) = rest.iter().position(|byte| *byte == b'\n') {
+        let line = std::str::from_utf8(&rest[..line_end]).expect("a line of text");
+        let (path, length) = line.rsplit_once(' ').expect("PATH LENGTH");
+        let (content, after) = rest[line_end + 1..].split_at(length.parse().expect("a number"));
+        let path = into.join(path);
+        std::fs::create_dir_all(path.parent().expect("a directory")).expect("created");
+        std::fs::write(path, content).expect("written");
+        rest = after;
     }
 }
 

@@ -1,6 +1,7 @@
 //! Stored data in each format: of the first release (`f49a3e8`) in format 1, in format 2, with the records of undo, and in an
 //! object store.
 
+pub use crate::broker::unpack;
 use crate::broker::{Client, batch, run, sealed};
 use chronik_api::config::{Config, Engine};
 use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
@@ -23,20 +24,6 @@ const KEYS: i64 = 50;
 const RECORDS: i64 = 2_000;
 /// No step takes this long, unless the test fails.
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-pub fn unpack(packed: &[u8], into: &Path) {
-    let all = zstd::decode_all(packed).expect("zstd");
-    let mut rest = &all[..];
-    while let Some(line_end) = rest.iter().position(|byte| *byte == b'\n') {
-        let line = std::str::from_utf8(&rest[..line_end]).expect("a line of text");
-        let (path, length) = line.rsplit_once(' ').expect("PATH LENGTH");
-        let (content, after) = rest[line_end + 1..].split_at(length.parse().expect("a number"));
-        let path = into.join(path);
-        std::fs::create_dir_all(path.parent().expect("a directory")).expect("created");
-        std::fs::write(path, content).expect("written");
-        rest = after;
-    }
-}
 
 /// The records of the topic `compacted`. Each has a key and a value.
 async fn consume(client: &mut Client) -> Vec<(i64, String, String)> {

@@ -122,6 +122,10 @@ pub const PARTS: &[Part] = &[
         "chronik shadows::each_faulty_plugin_ends",
     ])),
 
+    Part { optimised: true, load: PerProcessor(1), ..long("sequences", Ci, Tests(&["chronik accidents::sequences::fixed"])) },
+    Part { optimised: true, load: PerProcessor(1), ..long("random-sequences", Full, Tests(&["chronik accidents::sequences::drawn"])) },
+    part("backup-accidents", Ci, Tests(&["chronik accidents::backups::"])),
+
     real("clients", Ci, 2, Tests(e2e!["clients::", "clients_admin::", "metrics::"])),
     real("groups", Ci, 3, Tests(e2e!["clients_groups::"])),
     real("cluster", Ci, 1, Tests(e2e!["cluster::", "kills::", "broken_disk::", "handing_over::"])),

@@ -6,6 +6,8 @@ use crate::partitions::Partition;
 use crate::partitions::partition::Source;
 use crate::runtime::memory_budget::MemoryPermit;
 use bytes::Bytes;
+use chronik_core::ids::LeaderEpoch;
+use chronik_core::partition::epochs::Epochs;
 use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::payload::Payload;
 use chronik_core::wal::{self, Chunk, ReadRange, WalError};
@@ -39,6 +41,25 @@ pub async fn read(
                 }
             }
         }
+    }
+}
+
+/// The epochs of the local log, and those of the remote tier if `asked` may end there. `None` while they are being downloaded.
+pub fn with_uploaded_epochs(
+    broker: &Broker,
+    partition: &Arc<Partition>,
+    asked: LeaderEpoch,
+    local: Epochs,
+) -> Option<Epochs> {
+    let is_local = local.starts().first().is_some_and(|(first, _)| *first <= asked);
+    let tier = partition.tier().filter(|tier| tier.has_records() && tier.start < partition.log_state().start);
+    let Some(tier) = tier.filter(|tier| !is_local && (LeaderEpoch(0)..tier.head.last_epoch).contains(&asked)) else {
+        return Some(local);
+    };
+    match broker.remote.reads.try_manifest(partition, &tier.head) {
+        Ok(manifest) => manifest.map(|manifest| manifest.epochs_with(&local)),
+        // The local epochs give a later end, so that the consumer keeps its position. It may not need the store.
+        Err(_) => Some(local),
     }
 }
 

@@ -15,6 +15,7 @@ pub mod objects;
 pub mod reads;
 mod state;
 mod sweep;
+mod unreadable;
 mod upload;
 
 use crate::cluster::controller_client::ControllerClient;

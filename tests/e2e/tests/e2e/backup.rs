@@ -62,7 +62,7 @@ fn json(cluster: &Cluster, line: &str) -> Value {
 }
 
 fn create(cluster: &Cluster, backup: &Path) -> Value {
-    json(cluster, &format!("backup create {} --timeout 60", backup.display()))
+    json(cluster, &format!("backup create {} --keep 0 --timeout 60", backup.display()))
 }
 
 /// All files below a directory, with their sizes.

@@ -329,7 +329,16 @@ async fn read(
     }
     if target.wanted.last_fetched_epoch >= 0 {
         let requested = LeaderEpoch(target.wanted.last_fetched_epoch);
-        match partition.with_epochs(|epochs, log_end| epochs.end_for_client(requested, log_end)) {
+        let mut end = partition.with_epochs(|epochs, log_end| epochs.end_for_client(requested, log_end));
+        // An epoch that is older than the local log seems to end at its start, but may end among the uploaded records.
+        if partition.tier().is_some() && end.is_some_and(|(_, end)| end <= partition.log_state().start) {
+            let (local, log_end) = partition.with_epochs(|epochs, log_end| (epochs.clone(), log_end));
+            let Some(epochs) = reading::with_uploaded_epochs(&call.broker, &partition, requested, local) else {
+                return Ok(Outcome { is_downloading: true, ..outcome });
+            };
+            end = epochs.end_for_client(requested, log_end);
+        }
+        match end {
             Some((epoch, end)) if epoch < requested || end < from => {
                 outcome.diverging = Some((epoch, end));
                 return Ok(outcome);

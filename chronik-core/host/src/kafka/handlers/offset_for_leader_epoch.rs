@@ -5,9 +5,9 @@ pub use chronik_proto_kafka::api::offset_for_leader_epoch::OffsetForLeaderEpochR
 
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::reading::with_uploaded_epochs;
 use crate::kafka::resolve;
 use chronik_core::ids::LeaderEpoch;
-use chronik_core::remote::Pointer;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::offset_for_leader_epoch::*;
@@ -39,23 +39,12 @@ fn find(call: &Call, topic: &str, requested: &OffsetForLeaderPartition) -> Resul
     let image = call.broker.metadata.image();
     let topic = resolve::topic(&image, &TopicRef::Name(topic.into()))?;
     let partition = resolve::leader(&call.broker, topic, requested.partition)?;
-    let known =
-        partition.with_leader(|leader| (leader.epoch(), leader.known_epochs(), leader.log_start(), leader.log_end()));
-    let (current, mut epochs, local_start, log_end) = known.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    let known = partition.with_leader(|leader| (leader.epoch(), leader.known_epochs(), leader.log_end()));
+    let (current, epochs, log_end) = known.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     resolve::check_leader_epoch(requested.current_leader_epoch, current.0)?;
     let asked = LeaderEpoch(requested.leader_epoch);
-    // The epoch may end below the local start.
-    if let Some(Pointer { head, .. }) = partition.tier().filter(|tier| tier.has_records() && tier.start < local_start)
-        && (LeaderEpoch(0)..head.last_epoch).contains(&asked)
-        && epochs.end_of(asked, log_end).is_none()
-    {
-        match call.broker.remote.reads.try_manifest(&partition, &head) {
-            Ok(Some(manifest)) => epochs = manifest.epochs_with(&epochs),
-            Ok(None) => return Err(ErrorCode::LEADER_NOT_AVAILABLE),
-            // The local epochs give a later end, so that the consumer keeps its position. It may not need the store.
-            Err(_) => {}
-        }
-    }
+    let epochs =
+        with_uploaded_epochs(&call.broker, &partition, asked, epochs).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
     let end = epochs.end_for_client(asked, log_end);
     let (leader_epoch, end_offset) = end.map_or((-1, -1), |(epoch, end)| (epoch.0, end.0));
     Ok(EpochEndOffset { error_code: 0, partition: requested.partition, leader_epoch, end_offset })

@@ -1,0 +1,406 @@
+//! The steps of a sequence. Each changes the brokers and the model, and says what it has done.
+
+use super::model::{KINDS, Kind, Model, Partition, TIERED, Topic, table};
+use super::requests::{EARLIEST, LATEST, LATEST_TIERED, Place, Producer};
+use super::site::{PLUGIN, Site, ensure, files, until};
+use chronik_base::rng::Rng;
+use chronik_core::ids::{LogId, TopicId};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+/// `None` if the step is not possible now.
+type Step = fn(&mut Sequence) -> Option<String>;
+
+/// Each with its weight.
+pub const STEPS: [(usize, Step); 17] = [
+    (4, Sequence::write),
+    (7, Sequence::transact),
+    (1, Sequence::commit_offset),
+    (1, Sequence::compact),
+    (2, Sequence::upload),
+    (1, Sequence::delete_records),
+    (1, Sequence::delete_topic),
+    (2, Sequence::create_topic),
+    (3, Sequence::undo_deletion),
+    (1, Sequence::lower_retention_and_undo),
+    (1, Sequence::move_storage),
+    (3, Sequence::move_replicas),
+    (4, Sequence::back_up),
+    (3, Sequence::lose_disk),
+    (1, Sequence::restart),
+    (2, Sequence::restore),
+    (1, Sequence::grow),
+];
+const TRANSACTIONAL_IDS: [&str; 2] = ["a", "b"];
+const KEYS: u64 = 4;
+/// The largest one fills a segment, so that the marker after it begins the next one.
+const BATCH_BYTES: [usize; 3] = [20, 300, 900];
+const STATES_KEPT: usize = 2;
+
+/// A transactional producer.
+struct Writer {
+    producer: Producer,
+    /// The partitions of its open transaction that still exist.
+    places: BTreeSet<Place<'static>>,
+    is_open: bool,
+    /// A partition of its transaction was deleted or has lost records, so a client would get an error for its next batch.
+    must_end: bool,
+}
+
+struct Deleted {
+    topic: Topic,
+    id: String,
+    /// For each partition, the nodes that still have its log.
+    replicas: Vec<Vec<i32>>,
+}
+
+pub struct Sequence {
+    pub site: Site,
+    pub model: Model,
+    pub rng: Rng,
+    writers: BTreeMap<usize, Writer>,
+    deleted: Vec<Deleted>,
+    /// The model of each state of each backup. The present history uses the last directory.
+    backups: Vec<BTreeMap<u64, Model>>,
+    /// Makes values unique.
+    counter: u64,
+}
+
+fn json(printed: &str) -> Value {
+    serde_json::from_str(printed).expect("JSON")
+}
+
+impl Sequence {
+    pub fn begin(seed: u64) -> Self {
+        let (site, model, rng, backups) = (Site::started(), Model::default(), Rng(seed), vec![BTreeMap::new()]);
+        let mut new = Self { site, model, rng, writers: BTreeMap::new(), deleted: Vec::new(), backups, counter: 0 };
+        while new.create_topic().is_some() {}
+        new
+    }
+
+    fn place(&mut self, is_wanted: impl Fn(&Kind, &Partition) -> bool) -> Option<Place<'static>> {
+        self.rng.pick(&self.model.places(is_wanted)).copied()
+    }
+
+    /// Writes up to three batches, in the transaction of this writer if one is given.
+    fn write_to(&mut self, place: Place<'static>, writer: Option<usize>) -> String {
+        let mut plain = writer.is_none().then(|| Producer::new(&self.site, None));
+        let of_writer = writer.and_then(|writer| self.writers.get_mut(&writer)).map(|it| &mut it.producer);
+        let (producer, mut offsets) = (of_writer.or(plain.as_mut()).expect("one of them"), Vec::new());
+        for _ in 0..self.rng.between(1, 3) {
+            let pairs: Vec<_> = (0..self.rng.between(1, 2))
+                .map(|_| {
+                    self.counter += 1;
+                    (self.rng.below(KEYS) as u8, (!self.rng.once_in(5)).then_some(self.counter))
+                })
+                .collect();
+            let bytes = BATCH_BYTES[self.rng.index(BATCH_BYTES.len())] / pairs.len();
+            for record in producer.write(&self.site, place, &pairs, bytes) {
+                offsets.push(record.offset);
+                self.model.at(place).records.push((record, writer));
+            }
+        }
+        format!("{place:?} {offsets:?}")
+    }
+
+    fn write(&mut self) -> Option<String> {
+        let place = self.place(|_, _| true)?;
+        Some(format!("write {}", self.write_to(place, None)))
+    }
+
+    /// Writes in a transaction, and usually ends it.
+    fn transact(&mut self) -> Option<String> {
+        let (number, favoured) = (self.rng.index(TRANSACTIONAL_IDS.len()), self.place(|kind, _| kind.is_tiered()));
+        let places = [favoured, self.place(|_, _| true)];
+        let new = || {
+            let producer = Producer::new(&self.site, Some(TRANSACTIONAL_IDS[number]));
+            Writer { producer, places: BTreeSet::new(), is_open: false, must_end: false }
+        };
+        let must_end = self.writers.entry(number).or_insert_with(new).must_end;
+        let mut said = format!("transaction {}:", TRANSACTIONAL_IDS[number]);
+        for place in places.into_iter().flatten().filter(|_| !must_end) {
+            said += &format!(" {}", self.write_to(place, Some(number)));
+            let writer = self.writers.get_mut(&number)?;
+            writer.places.insert(place);
+            writer.is_open = true;
+        }
+        let writer = self.writers.get_mut(&number).filter(|writer| writer.is_open)?;
+        if !must_end && self.rng.once_in(4) {
+            return Some(said + ", stays open");
+        }
+        let (commits, places): (_, Vec<Place<'_>>) =
+            (self.rng.once_in(2), Vec::from_iter(std::mem::take(&mut writer.places)));
+        if let Some(&place) = self.rng.pick(&places) {
+            let offset = self.rng.between(0, self.site.offset(place, LATEST) as u64) as i64;
+            writer.producer.commit_offset(&self.site, place, offset);
+            said += &format!(", group at {offset} in {place:?}");
+            let known = &mut self.model.at(place).group_offset;
+            *known = commits.then_some(offset).or(*known);
+        }
+        writer.producer.end(&self.site, commits, &places);
+        (writer.is_open, writer.must_end) = (false, false);
+        places.into_iter().for_each(|place| self.model.at(place).end_transaction(number, commits));
+        Some(said + if commits { ", commit" } else { ", abort" })
+    }
+
+    fn commit_offset(&mut self) -> Option<String> {
+        let place = self.place(|_, _| true)?;
+        let offset = self.rng.between(0, self.site.offset(place, LATEST) as u64) as i64;
+        self.site.commit_offset(place, offset, "");
+        self.model.at(place).group_offset = Some(offset);
+        Some(format!("group at {offset} in {place:?}"))
+    }
+
+    fn compact(&mut self) -> Option<String> {
+        let place = self.place(|kind, it| kind.is_compacted() && !it.has_open() && !it.records.is_empty())?;
+        self.site.admin(&format!("topic compact {}", place.0));
+        until(|| {
+            let found = self.site.read(place, 0);
+            let values = found.iter().filter(|record| record.value.is_some()).count();
+            ensure(values == table(&found).len(), || format!("not compacted: {found:?}"))
+        });
+        Some(format!("compact {place:?}"))
+    }
+
+    fn upload(&mut self) -> Option<String> {
+        let place = self.place(|kind, it| kind.is_tiered() && !it.has_open())?;
+        self.site.until_uploaded(place);
+        Some(format!("upload {place:?} up to {}", self.site.offset(place, LATEST_TIERED)))
+    }
+
+    fn delete_records(&mut self) -> Option<String> {
+        let place @ (topic, partition) = self.place(|kind, it| !kind.is_compacted() && !it.has_open())?;
+        let start = self.rng.pick(&self.model.at(place).readable())?.offset;
+        self.site.admin(&format!("topic delete-records {topic} --partition {partition} --before-offset {start}"));
+        self.model.at(place).start = start;
+        Some(format!("delete the records of {place:?} before {start}"))
+    }
+
+    fn delete_topic(&mut self) -> Option<String> {
+        let (name, erases) = (self.place(|_, _| true)?.0, self.rng.once_in(4));
+        let (deleted, flag) = (self.take_topic(name), if erases { "--now" } else { "" });
+        self.site.admin(&format!("topic delete {name} {flag}"));
+        self.deleted.extend(deleted.filter(|_| !erases));
+        Some(format!("delete {name} {flag}"))
+    }
+
+    /// The entry for a topic that is about to be deleted. Its open transactions count as aborted from then on.
+    fn take_topic(&mut self, name: &str) -> Option<Deleted> {
+        let (mut topic, shown) = (self.model.topics.remove(name)?, self.site.topics().remove(name)?);
+        topic.abort_open();
+        for writer in self.writers.values_mut() {
+            writer.must_end |= writer.places.iter().any(|place| place.0 == name);
+            writer.places.retain(|place| place.0 != name);
+        }
+        let replicas = shown.partitions.into_iter().map(|it| it.replica_nodes).collect();
+        Some(Deleted { topic, id: shown.topic_id.to_string(), replicas })
+    }
+
+    fn create_topic(&mut self) -> Option<String> {
+        let kind = KINDS.iter().find(|kind| !self.model.topics.contains_key(kind.name))?;
+        let configs: String = kind.configs.iter().map(|config| format!(" --config {config}")).collect();
+        self.site.admin(&format!("topic create {} --partitions {}{configs}", kind.name, kind.partitions));
+        let partitions = vec![Partition::default(); kind.partitions];
+        self.model.topics.insert(kind.name, Topic { kind, partitions, is_in_plugin: false });
+        Some(format!("create {}", kind.name))
+    }
+
+    fn undo_deletion(&mut self) -> Option<String> {
+        let at = self.rng.index(self.deleted.len());
+        let Deleted { topic, id, .. } = (at < self.deleted.len()).then(|| self.deleted.remove(at))?;
+        let (name, replaced) = (topic.kind.name, self.take_topic(topic.kind.name));
+        let flag = if replaced.is_some() { "--replace" } else { "" };
+        self.site.admin(&format!("topic restore {name} --id={id} {flag}"));
+        self.deleted.extend(replaced);
+        self.model.topics.insert(name, topic);
+        Some(format!("undo the deletion of {name} {flag}"))
+    }
+
+    fn lower_retention_and_undo(&mut self) -> Option<String> {
+        let place = self.place(|kind, it| !kind.is_compacted() && !it.has_open() && !it.readable().is_empty())?;
+        let (name, start) = (place.0, self.model.at(place).start);
+        self.site.admin(&format!("topic configure {name} retention.ms=1"));
+        until(|| ensure(self.site.offset(place, EARLIEST) > start, || "no record is removed".into()));
+        let id = self.site.topics()[name].topic_id.to_string();
+        self.site.admin(&format!("topic restore {name} --id={id}"));
+        for place in self.model.places(|kind, _| kind.name == name) {
+            let start = self.model.at(place).start;
+            until(|| {
+                ensure(self.site.offset(place, EARLIEST) == start, || format!("{place:?} does not begin at {start}"))
+            });
+        }
+        Some(format!("lower the retention of {name}, and undo that"))
+    }
+
+    fn move_storage(&mut self) -> Option<String> {
+        let name = self.place(|kind, _| kind.configs.is_empty())?.0;
+        let is_in_plugin = &mut self.model.topics.get_mut(name)?.is_in_plugin;
+        *is_in_plugin = !*is_in_plugin;
+        let engine = if *is_in_plugin { PLUGIN } else { "segment" };
+        self.site.admin(&format!("topic move-storage {name} {engine} --without-shadow"));
+        self.site.admin(&format!("topic move-storage {name} --confirm"));
+        Some(format!("move {name} to the engine {engine}"))
+    }
+
+    fn move_replicas(&mut self) -> Option<String> {
+        let mut nodes = Some(self.site.nodes()).filter(|nodes| nodes.len() > 1)?;
+        let place = self.place(|_, _| true)?;
+        nodes.rotate_left(self.rng.index(3));
+        nodes.truncate(self.rng.between(1, 2) as usize);
+        self.site.reassign(place, &nodes);
+        Some(format!("move {place:?} to the nodes {nodes:?}"))
+    }
+
+    pub fn back_up(&mut self) -> Option<String> {
+        let directory = format!("backup-{}", self.backups.len() - 1);
+        let created = json(&self.site.admin(&format!("backup create {directory} --keep {STATES_KEPT} --json")));
+        let (state, states) = (created["state"].as_u64().expect("a number"), self.backups.last_mut()?);
+        let previous = states.keys().next_back().copied();
+        states.insert(state, self.model.clone());
+        self.site.run(&format!("backup verify {directory}"));
+        let listed = json(&self.site.run(&format!("backup list {directory} --json")));
+        states.retain(|state, _| listed.as_array().into_iter().flatten().any(|it| it["state"] == *state));
+        assert!(previous.is_none_or(|it| states.contains_key(&it)) && states.len() <= STATES_KEPT + 1, "{listed}");
+        Some(format!("back up to {directory}, state {state}"))
+    }
+
+    /// The offset below which each of these partitions cannot lose records.
+    fn floors(&mut self, places: Vec<Place<'static>>) -> Vec<(Place<'static>, Option<i64>)> {
+        let floor = |place: Place<'static>| {
+            let is_tiered = self.model.topics[place.0].kind.is_tiered();
+            (place, is_tiered.then(|| (self.site.offset(place, LATEST_TIERED) + 1).max(self.model.at(place).start)))
+        };
+        places.into_iter().map(floor).collect()
+    }
+
+    /// These partitions have lost their last replica. Only what was uploaded is left.
+    fn lose(&mut self, floors: &[(Place<'static>, Option<i64>)]) -> Vec<(Place<'static>, i64)> {
+        let lose = |&(place, floor): &(Place<'static>, Option<i64>)| {
+            let end = self.site.offset(place, LATEST);
+            assert!(
+                floor.map_or(end == 0, |floor| end >= floor),
+                "{place:?} ends at {end}, and was uploaded to {floor:?}"
+            );
+            self.model.at(place).truncate(end);
+            self.writers.values_mut().for_each(|writer| writer.must_end |= writer.places.contains(&place));
+            (place, end)
+        };
+        floors.iter().map(lose).collect()
+    }
+
+    /// A node of a cluster loses its disk, and a single broker the log of a partition with a remote tier.
+    fn lose_disk(&mut self) -> Option<String> {
+        let (nodes, topics) = (self.site.nodes(), self.site.topics());
+        let node = *self.rng.pick(&nodes)?;
+        if nodes.len() == 1 {
+            let place = self.place(|kind, _| kind.is_tiered())?;
+            let floors = self.floors(vec![place]);
+            let log = LogId { topic: TopicId(topics[place.0].topic_id.0), partition: place.1 };
+            self.site.kill(node);
+            fs::remove_dir_all(self.site.path(&format!("data-1/logs/{log}"))).expect("removed");
+            self.site.start(&[node], &[]);
+            return Some(format!("lose a log: {:?}", self.lose(&floors)));
+        }
+        let mut places = self.model.places(|_, _| true);
+        places.retain(|(topic, partition)| topics[*topic].partitions[*partition as usize].replica_nodes == [node]);
+        let floors = self.floors(places);
+        self.site.lose_disk(node);
+        self.site.start(&[node], &["--replace"]);
+        self.site.until_all_vote();
+        self.deleted.retain_mut(|deleted| {
+            deleted.replicas.iter_mut().for_each(|replicas| replicas.retain(|it| *it != node));
+            deleted.replicas.iter().all(|replicas| !replicas.is_empty())
+        });
+        Some(format!("lose the disk of node {node}: {:?}", self.lose(&floors)))
+    }
+
+    fn restart(&mut self) -> Option<String> {
+        let nodes = self.site.nodes();
+        nodes.iter().for_each(|node| self.site.kill(*node));
+        self.site.start(&nodes, &[]);
+        Some("kill and start all nodes".into())
+    }
+
+    fn restore(&mut self) -> Option<String> {
+        if self.rng.once_in(2) {
+            return self.restore_store();
+        }
+        let all = self.backups.iter().enumerate().flat_map(|(at, states)| states.keys().map(move |state| (at, *state)));
+        let (directory, state) = *self.rng.pick(&all.collect::<Vec<_>>())?;
+        Some(self.restore_backup(directory, state))
+    }
+
+    pub fn restore_last_backup(&mut self) -> Option<String> {
+        let state = *self.backups.last()?.keys().next_back()?;
+        Some(self.restore_backup(self.backups.len() - 1, state))
+    }
+
+    fn restore_backup(&mut self, directory: usize, state: u64) -> String {
+        self.site.restore_backup(&format!("backup-{directory} --state {state}"));
+        self.model = self.backups[directory][&state].clone();
+        self.begin_history("has the backup of cluster");
+        for (name, _) in self.model.places(|kind, _| kind.is_tiered()) {
+            self.site.admin(&format!("topic configure {name} {TIERED}"));
+        }
+        format!("restore state {state} of backup-{directory}")
+    }
+
+    fn restore_store(&mut self) -> Option<String> {
+        let place = self.place(|kind, _| kind.is_tiered())?;
+        let floors = self.floors(self.model.places(|_, _| true));
+        // The store has the present state when it has these two changes, which come last.
+        self.counter += 1;
+        let (number, offset) =
+            ((1_000_000_000 + self.counter).to_string(), self.model.at(place).group_offset.unwrap_or(0));
+        self.site.admin(&format!("topic configure {} segment.ms={number}", place.0));
+        self.site.commit_offset(place, offset, &number);
+        self.model.at(place).group_offset = Some(offset);
+        until(|| {
+            let has_it = |part: &str| {
+                let paths = files(&self.site.path(&self.site.store)).into_iter();
+                let contents = paths.filter(|path| path.ends_with(part)).filter_map(|path| fs::read(path).ok());
+                contents.into_iter().any(|bytes| bytes.windows(number.len()).any(|it| it == number.as_bytes()))
+            };
+            ensure(has_it("state/metadata") && has_it("state/offsets/0"), || "the state is not uploaded".into())
+        });
+        self.site.restore_store();
+        self.begin_history("another history");
+        let ends = self.lose(&floors);
+        for &(place, end) in &ends {
+            let offset = &mut self.model.at(place).group_offset;
+            *offset = offset.map(|offset| offset.min(end));
+        }
+        Some(format!("restore from the store: {ends:?}"))
+    }
+
+    /// A restored broker has no transactions, and must not continue the last backup.
+    fn begin_history(&mut self, refusal: &str) {
+        for topic in self.model.topics.values_mut() {
+            topic.abort_open();
+            topic.is_in_plugin = false;
+        }
+        self.writers.clear();
+        self.deleted.clear();
+        if self.backups.last().is_some_and(|states| !states.is_empty()) {
+            self.site.refused(&format!("backup create backup-{} --timeout 60", self.backups.len() - 1), refusal);
+            self.backups.push(BTreeMap::new());
+        }
+    }
+
+    fn grow(&mut self) -> Option<String> {
+        if self.site.voters > 0 {
+            return None;
+        }
+        // This creates the topic of transactions, which then gets its replicas with the others.
+        Producer::new(&self.site, Some("growth"));
+        self.site.kill(1);
+        self.site.voters = 1;
+        self.site.start(&[1], &[]);
+        self.site.voters = 3;
+        self.site.start(&[2, 3], &[]);
+        self.site.until_all_vote();
+        self.site.admin("topic replicas --all 3");
+        Some("grow to three nodes".into())
+    }
+}

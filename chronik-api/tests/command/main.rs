@@ -14,6 +14,7 @@ mod amplified;
 mod command_line;
 mod config_check;
 mod descriptors;
+mod disks;
 mod groups_by_command;
 mod hidden_topics;
 mod hostile;

@@ -107,7 +107,7 @@ pub const PARTS: &[Part] = &[
     long("long-tests", Ci, Tests(&[
         "chronik-sim restore::an_interrupted_restore",
         "chronik-sim runs::a_share_group",
-        "chronik accidents::",
+        "chronik disks::",
         "chronik amplified::repeated_elements",
         "chronik-core group::tests::random::the_state_matches_the_log",
         "chronik-core txn::tests::random::the_state_matches_the_log",

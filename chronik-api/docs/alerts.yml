@@ -38,6 +38,13 @@ groups:
         annotations:
           summary: "{{ $value }} logs have failed on {{ $labels.instance }}"
           action: "the broker's log names them and the reason; look at the disk"
+      - alert: ChronikStrayLogs
+        expr: chronik_stray_logs > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps {{ $value }} logs that the metadata does not name"
+          action: "the broker's log names them and the reason; see the manual's page on recovery"
       - alert: ChronikUncleanElection
         expr: increase(chronik_unclean_leader_elections_total[10m]) > 0
         labels: { severity: critical }

@@ -32,6 +32,7 @@ impl MetricsSource for MockBroker {
         Snapshot {
             remote: Default::default(),
             kept_bytes: 0,
+            stray_logs: 0,
             second_logs: Vec::new(),
             partitions: vec![partition(0, 42), partition(1, 7)],
             shares: Vec::new(),

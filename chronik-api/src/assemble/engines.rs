@@ -4,8 +4,8 @@
 //! `storage.engine = "memory"`, which has only `memory`: its metadata does not survive a restart, so logs in other
 //! engines could not be found again.
 
-use super::plugin;
 use super::{LOGS_DIRECTORY, Purpose, StorageError, segment_engine, segment_options};
+use super::{owners, plugin};
 use crate::config::{Config, ConfiguredPlugin, Durability, Engine, PluginOptions};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::TopicId;
@@ -89,7 +89,10 @@ fn loaded_plugins(engines: &mut Engines, config: &Config) -> Vec<ConfiguredPlugi
 /// Loads the plug-ins, without starting their engines.
 async fn try_plugins(engines: &mut Engines, config: &Config) -> Result<(), StorageError> {
     for ConfiguredPlugin { engine: name, options, .. } in loaded_plugins(engines, config) {
-        let loaded = plugin::inspect(config, &name, &options).await;
+        let loaded = match plugin::inspect(config, &name, &options).await {
+            Ok(_) => owners::check_plugin(config, &name, &options).await,
+            Err(why) => Err(why),
+        };
         loaded.map_err(|source| StorageError::Plugin { name: name.word().to_owned(), source })?;
         engines.add_unusable(name.word(), "it was only loaded".into());
     }
@@ -99,7 +102,7 @@ async fn try_plugins(engines: &mut Engines, config: &Config) -> Result<(), Stora
 async fn start_plugins(engines: &mut Engines, config: &Config) -> Result<(), StorageError> {
     for ConfiguredPlugin { engine: name, options, .. } in loaded_plugins(engines, config) {
         let word = name.word();
-        let started = match plugin::start(config, &name, &options).await {
+        let started = match plugin::start_as_owner(config, &name, &options).await {
             // List the logs now, so that a log of this plug-in is not created again in another engine.
             Ok(started) => match started.engine.list().await {
                 Ok(logs) => Ok((started, logs)),
@@ -134,6 +137,7 @@ async fn start_plugins(engines: &mut Engines, config: &Config) -> Result<(), Sto
             }
         }
     }
+    owners::find_absent(config, engines);
     if engines.has_found_logs() {
         let built_in = engines.for_metadata().list().await.map_err(StorageError::List)?;
         let records = built_in.into_iter().filter(|log| log.topic != TopicId::METADATA);

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the checksums and the offsets of all batches that a plug-in returns are verified before they are used.
 
+use super::owners;
 use crate::config::{Config, Engine, Millis, PluginOptions as Given};
 use chronik_core::batch::batches;
 use chronik_core::ids::Offset;
@@ -12,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The directory of the plug-in of `storage.plugin` in the data directory.
-const PLUGIN_DIRECTORY: &str = "plugin";
+pub(super) const PLUGIN_DIRECTORY: &str = "plugin";
 /// The directory of the plug-ins of `storage.plugins`, each in a subdirectory with its name.
-const PLUGINS_DIRECTORY: &str = "plugins";
+pub(super) const PLUGINS_DIRECTORY: &str = "plugins";
 
 /// Why a plug-in cannot be started.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +24,8 @@ pub enum PluginStartError {
     Start(#[from] StartError),
     #[error("its configuration is wrong: {0}")]
     Configuration(String),
+    #[error("{0}")]
+    Owner(String),
     #[error("the logs that are there cannot be listed")]
     List(#[from] EngineError),
 }
@@ -34,11 +37,32 @@ pub struct Started {
     pub label: String,
 }
 
+impl Started {
+    fn of(engine: PluginEngine) -> Self {
+        let label = format!("{} {}", engine.info().name, engine.info().version);
+        Self { engine: Arc::new(engine), label }
+    }
+}
+
+/// The directory of the engine with this name.
+pub(super) fn directory(config: &Config, name: &Engine) -> PathBuf {
+    match name {
+        Engine::Named(name) => config.node.data_dir.join(PLUGINS_DIRECTORY).join(name),
+        _ => config.node.data_dir.join(PLUGIN_DIRECTORY),
+    }
+}
+
 /// Starts the engine with this name.
 pub async fn start(config: &Config, name: &Engine, given: &Given) -> Result<Started, PluginStartError> {
+    run(config, name, given, PluginEngine::start).await.map(Started::of)
+}
+
+/// Like [`start`], for the directory of a broker, which names its plug-in.
+pub(super) async fn start_as_owner(config: &Config, name: &Engine, given: &Given) -> Result<Started, PluginStartError> {
+    owners::check_plugin(config, name, given).await?;
     let engine = run(config, name, given, PluginEngine::start).await?;
-    let label = format!("{} {}", engine.info().name, engine.info().version);
-    Ok(Started { engine: Arc::new(engine), label })
+    owners::note_plugin(config, name, &engine.info().name);
+    Ok(Started::of(engine))
 }
 
 /// Loads the plug-in and checks it, without starting its engine.
@@ -53,11 +77,7 @@ async fn run<T: Send + 'static>(
     given: &Given,
     act: fn(PluginOptions) -> Result<T, StartError>,
 ) -> Result<T, PluginStartError> {
-    let below = match name {
-        Engine::Named(name) => PathBuf::from(PLUGINS_DIRECTORY).join(name),
-        _ => PathBuf::from(PLUGIN_DIRECTORY),
-    };
-    let directory = std::path::absolute(config.node.data_dir.join(below))
+    let directory = std::path::absolute(directory(config, name))
         .map_err(|error| PluginStartError::Configuration(error.to_string()))?;
     let Some(path) = given.path.clone() else {
         return Err(PluginStartError::Configuration("its path is missing".into()));

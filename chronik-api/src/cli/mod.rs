@@ -161,6 +161,13 @@ struct ServeArgs {
     /// the only copy are lost
     #[arg(long)]
     replace: bool,
+    /// Serve the copy that a move of this topic has left, because the storage engine with its records is gone. Records that
+    /// the copy lacks are lost
+    #[arg(long, value_name = "TOPIC")]
+    serve_copy: Vec<String>,
+    /// Delete this log, which the broker keeps although the metadata does not name it
+    #[arg(long, value_name = "ID")]
+    delete_log: Vec<String>,
     /// For tests: let everyone who can connect provoke errors, delays and outages, and start copies of the broker, over HTTP
     /// on the Kafka port. Includes --development
     #[arg(long)]
@@ -235,7 +242,7 @@ impl Cli {
         let matches = grammar.try_get_matches_from_mut(words)?;
         let mut cli = Self::from_arg_matches(&matches).map_err(|wrong| wrong.format(&mut grammar))?;
         let Some(command) = &mut cli.command else { return Ok(cli) };
-        let only_behind = ["kafka_variables", "faults", "copy_ports", "development"];
+        let only_behind = ["kafka_variables", "faults", "copy_ports", "development", "serve_copy", "delete_log"];
         if let Some(option) = only_behind.into_iter().find(|option| is_typed(&matches, option)) {
             let wrong = format!("write --{} behind the command", option.replace('_', "-"));
             return Err(grammar.error(ErrorKind::ArgumentConflict, wrong));

@@ -12,6 +12,7 @@ use crate::log_limit::LogLimit;
 use crate::platform;
 use crate::service_manager::ServiceManager;
 use chronik_core::wal::Cause;
+use chronik_host::engines::Orders;
 use chronik_host::log_levels;
 use std::fmt::Write;
 use std::io::IsTerminal;
@@ -47,6 +48,7 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
             bootstrap: args.bootstrap,
             first_user,
             replace: args.replace,
+            orders: Orders { serve_copies: args.serve_copy.clone(), delete_logs: args.delete_log.clone() },
             faults: args.faults.then(|| crate::faults::Options { copy_ports: args.copy_ports, shared: None }),
             development: args.development,
             manager: ServiceManager::of_process(),

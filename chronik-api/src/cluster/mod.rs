@@ -73,6 +73,8 @@ pub struct StartOptions {
     pub first_user: Option<FirstUser>,
     /// `--replace`: the node's previous data directory is lost for good.
     pub replace: bool,
+    /// `--serve-copy` and `--delete-log`.
+    pub orders: chronik_host::engines::Orders,
     /// `--faults`: the broker is for tests.
     pub faults: Option<crate::faults::Options>,
     /// `--development`: the page may change topics and groups.

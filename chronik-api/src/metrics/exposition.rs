@@ -234,6 +234,7 @@ impl Scrape {
         out.gauges("chronik_second_logs", "Logs of shadows and of moves to another storage engine", phases)?;
         let of_engine = [
             ("chronik_storage_logs", "Logs the engine keeps", Some(usage.logs)),
+            ("chronik_stray_logs", "Logs that the metadata does not name", Some(self.snapshot.stray_logs)),
             ("chronik_storage_bytes", "Bytes the logs occupy", Some(usage.bytes)),
             (
                 "chronik_storage_kept_bytes",

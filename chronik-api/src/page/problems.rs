@@ -63,6 +63,7 @@ impl Page {
             obstacles: broker.cluster.as_ref().map(|cluster| cluster.controller_client.obstacles()).unwrap_or_default(),
             quorum,
             nodes: nodes(snapshot).filter(|(id, _)| image.broker(*id).is_some()).collect(),
+            logs: broker.partitions.facts(),
             groups: groups(snapshot, history),
             compactions: compactions(broker),
             remote: broker.remote.sample().facts(),

@@ -81,6 +81,7 @@ pub async fn open(
         (None, open_metadata(config, options, defaults, &engines, bound, registered.clone()).await?)
     };
 
+    crate::assemble::owners::check_cluster(config, &engines, metadata.image().cluster_id());
     let (mut cluster, mut channel): (_, Arc<dyn ReplicationChannel>) = (None, Arc::new(NoPeers));
     let lanes = Arc::new(replication::Channel::default());
     if let Some(joined) = &joined {
@@ -154,6 +155,7 @@ async fn open_engines(
         engines.close().await?;
     }
     let growth = growth?;
+    engines.orders = options.orders.clone();
     if let Some(program) = &options.program {
         engines.shadows = Some(Box::new(ShadowProcesses::new(program.clone(), config)));
     }

@@ -31,4 +31,5 @@ mod many_commits;
 mod signals;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod small_container;
+mod stray_logs;
 mod upgrade;

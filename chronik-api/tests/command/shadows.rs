@@ -45,7 +45,7 @@ fn start(dir: &Path, plugins: &[(String, PathBuf, &str)]) -> Broker {
 }
 
 /// Runs a command with this input. Returns whether it succeeded, and what it printed to both streams.
-fn run_with(broker: &Broker, words: &str, input: &str) -> (bool, String, String) {
+pub fn run_with(broker: &Broker, words: &str, input: &str) -> (bool, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
     command.args(words.split(' ')).args(["--bootstrap", &broker.address.to_string()]);
     let mut child =
@@ -56,7 +56,7 @@ fn run_with(broker: &Broker, words: &str, input: &str) -> (bool, String, String)
     (output.status.success(), out, errors)
 }
 
-fn run(broker: &Broker, words: &str, input: &str) -> String {
+pub fn run(broker: &Broker, words: &str, input: &str) -> String {
     let (ok, out, errors) = run_with(broker, words, input);
     assert!(ok, "{words}: {out}{errors}");
     out

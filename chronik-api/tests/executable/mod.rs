@@ -56,9 +56,14 @@ impl Broker {
         Self::start_by(command, dir, settings)
     }
 
-    fn start_by(mut command: Command, dir: &Path, settings: &[&str]) -> Self {
+    fn start_by(command: Command, dir: &Path, settings: &[&str]) -> Self {
+        Self::start_with_flags(command, dir, settings, &[])
+    }
+
+    /// Runs this command with `serve` and these flags.
+    pub fn start_with_flags(mut command: Command, dir: &Path, settings: &[&str], flags: &[&str]) -> Self {
         command.args(["serve", "--set", "kafka.listen=127.0.0.1:0", "--set", "admin.enabled=false"]);
-        command.args(["--set", "storage.engine=memory"]);
+        command.args(["--set", "storage.engine=memory"]).args(flags);
         for setting in settings {
             command.args(["--set", setting]);
         }

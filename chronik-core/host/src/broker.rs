@@ -151,7 +151,7 @@ impl ReplicaManager {
             tracing::error!(
                 topic,
                 error = &failure as &dyn std::error::Error,
-                "a log that was deleted or moved to other nodes could not be removed: its space is not freed"
+                "a log that was deleted or moved to other nodes could not be removed: its space is freed later"
             );
         }
     }
@@ -159,11 +159,7 @@ impl ReplicaManager {
     /// Deletes the replicas that [`Self::open_without_role`] has opened by older metadata, and that this image no longer gives to
     /// this node. No listener sees the changes in between.
     async fn delete_former(&self, image: &Image) {
-        let is_former = |log: LogId| {
-            let facts = image.existing_or_kept(log.topic).and_then(|topic| topic.partition(log.partition));
-            facts.is_none_or(|facts| !facts.replicas.contains(&self.node))
-        };
-        for former in self.partitions.assigned(is_former) {
+        for former in self.partitions.assigned(|log| image.replica_of(self.node, log).is_none()) {
             self.delete_logs(&former.topic, &former.storage, vec![former.id]).await;
             if image.topic(&former.topic).is_none() {
                 self.metrics.forget_topic(&former.topic);
@@ -190,9 +186,13 @@ impl ReplicaManager {
             stored.is_some_and(|stored| stored.survives == Survives::Nothing)
         };
         let mut damaged: BTreeSet<_> = all.iter().filter(is_volatile).map(|assignment| assignment.id).collect();
+        let engines = self.partitions.engines();
+        engines.expect_replicas(self.node, image);
         self.assign(all).await;
+        let missing = self.partitions.missing();
         damaged.extend(self.partitions.damaged());
-        Lost { damaged: damaged.into_iter().collect(), missing: self.partitions.missing() }
+        damaged.extend(missing.iter().filter(|log| engines.is_given_up(**log)));
+        Lost { damaged: damaged.into_iter().collect(), missing }
     }
 
     fn set_known_offline(&self, image: &Image) {
@@ -243,7 +243,19 @@ impl MetadataListener for ReplicaManager {
         self.set_throttles(image);
         self.set_log_format(image);
         self.set_known_offline(image);
+        let engines = self.partitions.engines();
+        engines.follow(self.node, image);
+        match self.is_alone {
+            true => engines.expect_replicas(self.node, image),
+            // The controller must know of each loss.
+            false => engines.give_up_only(&self.partitions.missing()),
+        }
+        for topic in engines.orders.serve_copies.iter().filter(|topic| image.topic(topic).is_none()) {
+            tracing::warn!("--serve-copy {topic} has no effect: there is no such topic");
+        }
         self.delete_former(image).await;
+        engines.find_unnamed().await;
+        self.partitions.settle_unnamed().await;
         // The coordinators start with their logs.
         self.assign(self.assignments(image, image.topics().filter(|topic| has_coordinators(topic)))).await;
         for topic in image.kept_topics() {
@@ -254,6 +266,7 @@ impl MetadataListener for ReplicaManager {
     }
 
     async fn applied(&self, image: &Arc<Image>, delta: &Delta) {
+        self.partitions.engines().follow(self.node, image);
         let is_own = |change: &Change| match change {
             Change::BrokerState(node) | Change::BrokerRegistered(node) => *node == self.node,
             _ => false,
@@ -349,3 +362,6 @@ impl MetadataListener for ReplicaManager {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

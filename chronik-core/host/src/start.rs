@@ -24,7 +24,7 @@ use crate::metrics::Metrics;
 use crate::observer::Observer;
 use crate::partitions::ack_latency::Sampling;
 use crate::partitions::partition::PartitionContext;
-use crate::partitions::table::{kept, reopening};
+use crate::partitions::table::{kept, marking, reopening};
 use crate::partitions::throttle::Throttling;
 use crate::partitions::{PartitionTable, compaction, maintenance};
 use crate::remote::Remote;
@@ -319,6 +319,7 @@ impl Begun {
             let alone = broker_epoch.is_none().then(|| metadata.clone());
             tasks.push(runtime.spawn_abortable(reopening::run(partitions.clone(), alone)));
             tasks.push(runtime.spawn_abortable(kept::run(partitions.clone())));
+            tasks.push(runtime.spawn_abortable(marking::run(partitions.clone())));
             tasks.push(runtime.spawn_abortable(undo::task::run(broker.clone())));
             tasks.push(runtime.spawn_abortable(remote.run(groups.clone())));
             let expiry_every = config.groups.offsets_retention_check_interval_ms.duration();

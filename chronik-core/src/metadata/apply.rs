@@ -395,6 +395,9 @@ impl Image {
             last_known_elr: node_ids(&record.last_known_elr),
             last_known_leader: record.last_known_leader.map(NodeId),
             adding: node_ids(&record.adding_replicas),
+            adding_since: (record.adding_replicas.iter().zip(&record.adding_since))
+                .filter_map(|(node, epoch)| (*epoch > 0).then_some((NodeId(*node), *epoch)))
+                .collect(),
             removing: node_ids(&record.removing_replicas),
             unclean_epoch: record.unclean_epoch.map(LeaderEpoch),
             unsynced: record.unsynced,

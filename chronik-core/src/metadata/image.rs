@@ -102,6 +102,8 @@ pub struct Partition {
     pub last_known_leader: Option<NodeId>,
     /// Replicas that a reassignment adds (KIP-455). They are included in `replicas`.
     pub adding: Vec<NodeId>,
+    /// See [`Partition::added_in`].
+    pub adding_since: BTreeMap<NodeId, i32>,
     /// Replicas that the reassignment removes when the added ones are in sync. They are the last ones of `replicas`.
     pub removing: Vec<NodeId>,
     /// The last leader epoch that began with an unclean election. A replica whose last records are from an earlier

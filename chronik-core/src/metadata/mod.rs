@@ -24,6 +24,7 @@ pub mod group_config;
 pub mod history;
 pub mod image;
 pub mod in_sync_changes;
+pub mod log_marks;
 pub mod moves;
 pub mod names;
 pub mod obstacles;

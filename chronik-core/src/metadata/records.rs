@@ -220,6 +220,9 @@ pub struct PartitionRecord {
     /// Records were acknowledged with a different durability and may not be synced on all in-sync replicas.
     #[prost(bool, tag = "14")]
     pub unsynced: bool,
+    /// For each of `adding_replicas`, the partition epoch in which it was added, or zero. Empty before `chronik.marks`.
+    #[prost(int32, repeated, tag = "15")]
+    pub adding_since: Vec<i32>,
 }
 
 /// A topic was deleted for good, with its partitions and its configuration. It may have been kept before ([`UndoRecord`]).
@@ -446,6 +449,7 @@ mod tests {
             last_known_elr: vec![3],
             last_known_leader: Some(1),
             adding_replicas: vec![4],
+            adding_since: vec![8],
             removing_replicas: vec![1],
             unclean_epoch: Some(0),
             unsynced: true,

@@ -152,6 +152,10 @@ pub(super) fn partition_record(topic: TopicId, partition: i32, state: &Partition
         last_known_elr: numbers(&state.last_known_elr),
         last_known_leader: state.last_known_leader.map(|node| node.0),
         adding_replicas: numbers(&state.adding),
+        adding_since: match state.adding_since.is_empty() {
+            true => Vec::new(),
+            false => state.adding.iter().map(|node| state.added_in(*node)).collect(),
+        },
         removing_replicas: numbers(&state.removing),
         unclean_epoch: state.unclean_epoch.map(|epoch| epoch.0),
         unsynced: state.unsynced,

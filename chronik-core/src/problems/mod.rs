@@ -5,6 +5,7 @@
 //!
 //! To report another problem, add a [`Kind`], what it is found from to [`Facts`], and a function that [`find`] calls.
 
+mod logs;
 mod partitions;
 mod remote;
 #[cfg(test)]
@@ -13,6 +14,7 @@ mod transports;
 mod upgrade;
 pub(crate) mod words;
 
+pub use logs::LogFacts;
 pub use remote::{REMOTE_FAILING_MAX, RemoteFacts, UPLOAD_LAG_MAX};
 pub use transports::OtherTransport;
 pub use upgrade::{UNFINALIZED_MAX, upgrade_summary};
@@ -58,6 +60,7 @@ pub enum Kind {
     OtherTransport,
     ReplicationCut,
     LogsFailed,
+    StrayLogs,
     DiskFull,
     DiskNearlyFull,
     NoVoterToSpare,
@@ -76,7 +79,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 27] = [
         Self::NoController,
         Self::NotReady,
         Self::NoLeader,
@@ -88,6 +91,7 @@ impl Kind {
         Self::OtherTransport,
         Self::ReplicationCut,
         Self::LogsFailed,
+        Self::StrayLogs,
         Self::DiskFull,
         Self::DiskNearlyFull,
         Self::NoVoterToSpare,
@@ -119,6 +123,7 @@ impl Kind {
             Self::OtherTransport => ("other_transport", Some("ChronikLinkOnOtherTransport")),
             Self::ReplicationCut => ("replication_cut", Some("ChronikReplicationCut")),
             Self::LogsFailed => ("logs_failed", Some("ChronikLogsFailed")),
+            Self::StrayLogs => ("stray_logs", Some("ChronikStrayLogs")),
             Self::DiskFull => ("disk_full", Some("ChronikDiskFull")),
             Self::DiskNearlyFull => ("disk_nearly_full", Some("ChronikDiskNearlyFull")),
             Self::NoVoterToSpare => ("no_voter_to_spare", Some("ChronikNoVoterToSpare")),
@@ -278,6 +283,7 @@ pub struct Facts<'a> {
     pub replication_transport: &'static str,
     /// Why brokers should not lead.
     pub obstacles: Arc<Obstacles>,
+    pub logs: LogFacts,
     pub groups: Vec<GroupFacts>,
     pub compactions: Vec<CompactionFacts>,
     pub remote: RemoteFacts,
@@ -339,6 +345,7 @@ pub fn find(facts: &Facts<'_>) -> Vec<Problem> {
         obstacles(facts, &mut found);
     }
     transports::find(facts, &mut found);
+    logs::find(facts, &mut found);
     devices(facts, &mut found);
     quorum(facts, &mut found);
     groups(facts, &mut found);

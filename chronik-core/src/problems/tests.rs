@@ -63,6 +63,7 @@ fn healthy(image: &Image) -> Facts<'_> {
         other_transports: Vec::new(),
         replication_transport: "quic",
         obstacles: Arc::default(),
+        logs: Default::default(),
         groups: Vec::new(),
         remote: Default::default(),
         compactions: Vec::new(),
@@ -85,6 +86,16 @@ fn kinds(facts: &Facts<'_>) -> Vec<Kind> {
 fn a_healthy_cluster_has_no_problem() {
     let image = image(&[("t", 1, &[1, 2, 3])], &[]);
     assert_eq!(find(&healthy(&image)), []);
+}
+
+#[test]
+fn logs_that_are_not_served_are_reported_with_the_reason() {
+    let image = image(&[], &[]);
+    let one = |name: &str| vec![(name.to_owned(), "it belongs to node 2".to_owned())];
+    let found = find(&Facts { logs: LogFacts { refused: one("t-0"), strays: one("07-0") }, ..healthy(&image) });
+    let [refused @ Problem { kind: Kind::LogsFailed, .. }, stray] = &found[..] else { panic!("{found:?}") };
+    assert_eq!(refused.what, "Partition t-0 has no usable log on node 1: it belongs to node 2.");
+    assert!(stray.kind == Kind::StrayLogs && !stray.urgent && stray.what.contains("the log 07-0"), "{stray:?}");
 }
 
 #[test]

@@ -70,6 +70,7 @@ impl Simulation {
         if self.scenario.node.moves {
             self.sim.spawn(SIMULATION, self.clone().move_topics());
         }
+        self.begin_absences();
         if self.scenario.replaces_sessions {
             self.sim.spawn(SIMULATION, self.clone().replace_sessions());
         }

@@ -9,6 +9,7 @@
 pub use chronik_base::rng;
 pub use chronik_kit::disk;
 
+pub mod absences;
 pub mod accidents;
 pub mod administration;
 pub mod check;

@@ -33,6 +33,9 @@ pub enum Part {
     Rights,
     /// No moves between storage engines.
     Moves,
+    /// No node is away while topics are erased and moved.
+    NodesAway,
+    MissingEngines,
     /// No tiered storage.
     Tiers,
     /// Tiered storage in every run.
@@ -91,6 +94,8 @@ impl Reduction {
                 Part::Compaction => scenario.compacts = false,
                 Part::Rights => scenario.node.authorizes = false,
                 Part::Moves => scenario.node.moves = false,
+                Part::NodesAway => scenario.absences.of_nodes = false,
+                Part::MissingEngines => scenario.absences.of_engines = false,
                 Part::Tiers => scenario.node.tiers.is_on = false,
                 Part::Untiered => scenario.node.tiers.is_on = true,
                 Part::Sessions => scenario.replaces_sessions = false,
@@ -124,6 +129,8 @@ impl fmt::Display for Reduction {
             Part::Compaction => "compaction".into(),
             Part::Rights => "rights".into(),
             Part::Moves => "moves".into(),
+            Part::NodesAway => "nodes-away".into(),
+            Part::MissingEngines => "missing-engines".into(),
             Part::Tiers => "tiers".into(),
             Part::Untiered => "untiered-runs".into(),
             Part::Sessions => "sessions".into(),
@@ -161,6 +168,8 @@ impl FromStr for Reduction {
                 "rights" => Part::Rights,
                 "link-faults" | "weather" => Part::LinkConditions,
                 "moves" => Part::Moves,
+                "nodes-away" => Part::NodesAway,
+                "missing-engines" => Part::MissingEngines,
                 "tiers" => Part::Tiers,
                 "untiered-runs" => Part::Untiered,
                 "sessions" => Part::Sessions,
@@ -224,6 +233,8 @@ pub fn reduce(
         Part::Trims,
         Part::Compaction,
         Part::Rights,
+        Part::NodesAway,
+        Part::MissingEngines,
         Part::Moves,
         Part::Tiers,
         Part::Sessions,

@@ -3,6 +3,7 @@
 //! **Swarm testing.** Each seed uses only some kinds of faults, but with a higher frequency. If all kinds occurred
 //! together, the cluster would rarely make enough progress to reach interesting states.
 
+use crate::absences::Absences;
 use crate::accidents::Accidents;
 use crate::net::LinkConditions;
 use crate::node::NodeSettings;
@@ -192,6 +193,7 @@ pub struct Scenario {
     pub compacts: bool,
     /// Nothing is produced in the second half of each [`REST_EVERY`].
     pub rests: bool,
+    pub absences: Absences,
     /// Sessions between nodes are replaced while they work.
     pub replaces_sessions: bool,
     pub procedures: Procedures,
@@ -249,6 +251,7 @@ impl Scenario {
             // Chosen last.
             authorizes: false,
             moves: false,
+            without_second_engine: Default::default(),
             disk_sizes: None,
             // Drawn from a copy, so that the rest of the scenario does not depend on it.
             tiers: Tiers::of(&mut rng.clone().fork(), administers),
@@ -290,6 +293,7 @@ impl Scenario {
             trims: rng.once_in(3),
             compacts: rng.once_in(2),
             rests: rng.once_in(3),
+            absences: Absences::of(rng),
             replaces_sessions: false,
             procedures: Procedures::default(),
             accidents: Accidents::default(),
@@ -368,7 +372,12 @@ impl Scenario {
 
     /// Whether disks fail, are full or slow, so that requests may fail or take long.
     pub fn has_bad_disks(&self) -> bool {
-        self.faults.iter().any(|fault| DISK_FAULTS.contains(fault))
+        self.lacks_engines() || self.faults.iter().any(|fault| DISK_FAULTS.contains(fault))
+    }
+
+    /// Whether nodes are started without the second storage engine.
+    pub fn lacks_engines(&self) -> bool {
+        self.absences.of_engines && self.node.moves
     }
 
     pub fn describe(&self) -> String {

@@ -460,6 +460,9 @@ impl Simulation {
             if let Some(former) = node.broker().and_then(|it| it.partitions.assigned(|log| !is_own(log)).pop()) {
                 return Some(format!("n{} keeps its former replica of {}", node.context.node, former.id));
             }
+            if let Some(why) = self.former_log(node.context.node, &image) {
+                return Some(why);
+            }
         }
         for topic in image.topics() {
             for (number, partition) in (0..).zip(&topic.partitions) {

@@ -1,12 +1,15 @@
 //! Opens and deletes the logs of replicas, and hands a replica over from one engine to another.
 
 use super::mark::{self, Candidate, Mark};
+use super::owner::{put_mark, read_mark};
 use super::paired_log::{NamedLog, PairedLog};
 use super::pairing::Pairing;
+use super::strays::Unnamed;
 use super::{Engines, LogError};
 use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, Offset};
+use chronik_core::metadata::log_marks::LogMark;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, Segmented, Wal, WalError};
 use std::collections::BTreeSet;
@@ -18,10 +21,28 @@ use std::time::Duration;
 #[derive(Default)]
 pub(super) struct Replica {
     /// Held while a log is opened or deleted, and during a handover.
-    turn: tokio::sync::Mutex<()>,
+    pub(super) turn: tokio::sync::Mutex<()>,
     /// The engines that may have a log.
     pub(super) kept_by: Mutex<BTreeSet<String>>,
     open: Mutex<Option<Arc<PairedLog>>>,
+    /// The mark of the log that was last opened or refused.
+    pub(super) mark: Mutex<Option<LogMark>>,
+}
+
+/// An opened log with its marks.
+pub(super) struct Found {
+    pub named: NamedLog,
+    pub mark: Mark,
+    pub owner: Option<LogMark>,
+}
+
+/// What becomes of the logs of a replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Removal {
+    Delete,
+    SetAside,
+    /// See [`Engines::discard`].
+    Discard,
 }
 
 /// When the records that a crash has left unsynced become durable.
@@ -32,7 +53,7 @@ pub enum Unsynced {
     Later,
 }
 
-fn unmarked(id: LogId, source: WalError) -> LogError {
+pub(super) fn unmarked(id: LogId, source: WalError) -> LogError {
     LogError::Engine(match source {
         WalError::Full => EngineError::Full,
         WalError::Corrupt { offset } => EngineError::Corrupt { log: id, offset, what: source.to_string() },
@@ -81,13 +102,26 @@ impl Engines {
             // Its pending calls must end before another replica uses the log.
             let _has_failed_or_is_closed = Pending::start(|done| retired.close(done)).await;
         }
-        let mut names = vec![name.to_owned()];
-        names.extend(self.others_with(id, name));
-        names.extend(other.filter(|other| !names.iter().any(|name| name == other)).map(str::to_owned));
-        // A move compares two logs and chooses between them, so both must keep what they have.
-        let unsynced = if names.len() == 1 { unsynced } else { Unsynced::BeforeOpening };
-        let serving = self.open_serving(&names, other, id, options, unsynced).await?;
-        lock(&replica.kept_by).insert(serving.engine.clone());
+        let mut serving = self.open_serving(name, other, id, options, unsynced).await;
+        let in_the_way = match &serving {
+            _ if options.mode == OpenMode::Existing => None,
+            Err(LogError::Removed) => Some(Removal::Delete),
+            Err(LogError::Stray { engine, why, is_new: true }) => {
+                tracing::warn!(log = %id, engine, "a log is set aside, because a new replica needs its name: {why}");
+                Some(Removal::SetAside)
+            }
+            _ => None,
+        };
+        if let Some(removal) = in_the_way {
+            self.remove_in_turn(&replica, name, id, removal).await?;
+            serving = self.open_serving(name, other, id, options, unsynced).await;
+        }
+        let serving = serving?;
+        lock(&replica.kept_by).insert(serving.named.engine.clone());
+        lock(&self.absent.doubtful).remove(&id);
+        lock(&self.absent.given_up).remove(&id);
+        self.adopt(id, &replica, &serving).await?;
+        let serving = serving.named;
         let log = {
             let mut open = lock(&replica.open);
             if let Some(former) = open.take_if(|open| !Arc::ptr_eq(&open.serving().log, &serving.log)) {
@@ -95,65 +129,79 @@ impl Engines {
             }
             open.get_or_insert_with(|| Arc::new(PairedLog::new(serving))).clone()
         };
+        lock(&self.owner.to_mark).insert(id);
+        self.owner.has_work.notify_one();
         Ok(match &self.observer {
             Some(observer) => observer.opened(id, log).await,
             None => log,
         })
     }
 
-    /// `names` begins with the topic's engine.
     async fn open_serving(
         &self,
-        names: &[String],
+        name: &str,
         other: Option<&str>,
         id: LogId,
         options: OpenOptions,
         unsynced: Unsynced,
-    ) -> Result<NamedLog, LogError> {
-        let first = if names.len() == 1 { options } else { OpenOptions { mode: OpenMode::Existing, ..options } };
-        let (mut logs, mut candidates, mut failure) = (Vec::new(), Vec::new(), None);
-        for name in names {
-            match self.open_marked(name, id, first, unsynced).await {
-                Ok((log, mark)) => {
+    ) -> Result<Found, LogError> {
+        let mut names = vec![name.to_owned()];
+        names.extend(self.others_with(id, name));
+        names.extend(other.filter(|other| !names.iter().any(|name| name == other)).map(str::to_owned));
+        // A move compares two logs and chooses between them, so both must keep what they have.
+        let unsynced = if names.len() == 1 { unsynced } else { Unsynced::BeforeOpening };
+        let (mut found, mut failure) = (Vec::new(), None);
+        for name in &names {
+            match self.open_marked(name, id, OpenOptions { mode: OpenMode::Existing, ..options }, unsynced).await {
+                Ok(log) => {
                     lock(&self.replica(id).kept_by).insert(name.clone());
-                    candidates.push(Candidate { mark, is_empty: log.log.state().end == Offset::ZERO });
-                    logs.push(log);
+                    found.push(log);
                 }
                 Err(LogError::Engine(EngineError::NotFound(_))) => {}
                 Err(why) => drop(failure.get_or_insert(why)),
             }
         }
-        let Some(index) = mark::choose(&candidates, failure.is_none()) else {
-            failure.map_or(Ok(()), Err)?;
-            if options.mode == OpenMode::Existing {
-                return Err(EngineError::NotFound(id).into());
-            }
-            // What is left of a lost log may still help the operator.
-            for copy in logs {
-                self.discard(&copy.engine, id).await?;
-            }
-            return Ok(self.open_marked(&names[0], id, options, unsynced).await?.0);
+        self.check_own(id, &found)?;
+        if found.is_empty() && failure.is_none() {
+            lock(&self.owner.unnamed).remove(&id);
+        }
+        let has_records = |log: &Found| log.named.log.state().end > Offset::ZERO;
+        let candidates: Vec<_> =
+            found.iter().map(|log| Candidate { mark: log.mark, is_empty: !has_records(log) }).collect();
+        let chosen = mark::choose(&candidates, failure.is_none());
+        let Some(index) = chosen.filter(|index| !self.may_be_new_copy(id, &found[*index])) else {
+            return self.open_without_records((name, id), (options, unsynced), found, failure).await;
         };
-        let serving = logs.swap_remove(index);
-        match candidates[index].mark {
-            Mark::None if serving.engine != names[0] && Some(serving.engine.as_str()) != other => {
-                return Err(LogError::Elsewhere { name: names[0].clone(), by: serving.engine });
+        let serving = found.swap_remove(index);
+        if self.is_given_up(id) {
+            tracing::warn!(log = %id, "--serve-copy has no effect on this replica, which has its log: remove the option");
+        }
+        match serving.mark {
+            Mark::None if serving.named.engine != name && Some(serving.named.engine.as_str()) != other => {
+                return Err(LogError::Elsewhere { name: name.to_owned(), by: serving.named.engine });
             }
+            Mark::None => return Ok(serving),
             Mark::HandsOver(number) => {
-                Mark::Serves(number + 2).put(&*serving.log).await.map_err(|why| unmarked(id, why))?
+                Mark::Serves(number + 2).put(&*serving.named.log).await.map_err(|why| unmarked(id, why))?
             }
-            _ => {}
+            Mark::Serves(_) | Mark::Copy => {}
+        }
+        // No handover leaves such a log behind.
+        let has_served =
+            |log: &&Found| matches!(log.mark, Mark::Serves(_)) || log.mark == Mark::None && has_records(log);
+        for former in found.iter().filter(has_served).collect::<Vec<_>>() {
+            self.supersede(id, former).await?;
         }
         Ok(serving)
     }
 
-    async fn open_marked(
+    pub(super) async fn open_marked(
         &self,
         name: &str,
         id: LogId,
         options: OpenOptions,
         unsynced: Unsynced,
-    ) -> Result<(NamedLog, Mark), LogError> {
+    ) -> Result<Found, LogError> {
         let options = self.observer.as_ref().map_or(options, |observer| observer.options(options));
         let log = match unsynced {
             Unsynced::BeforeOpening => self.engine(name)?.open(id, options).await?,
@@ -161,7 +209,8 @@ impl Engines {
         };
         log.segmented().into_iter().for_each(|log| log.allow_format(self.format.load(Ordering::SeqCst)));
         let mark = Mark::of(&*log).await.map_err(|why| unmarked(id, why))?;
-        Ok((NamedLog { engine: name.to_owned(), log }, mark))
+        let owner = read_mark(&*log).await.map_err(|why| unmarked(id, why))?;
+        Ok(Found { named: NamedLog { engine: name.to_owned(), log }, mark, owner })
     }
 
     /// Sets a log aside, or deletes it if the engine cannot do that.
@@ -179,50 +228,89 @@ impl Engines {
         replica.into_iter().for_each(|replica| drop(lock(&replica.open).take_if(|open| open.is_retired())));
     }
 
-    /// Removes the logs of a replica from its topic's engine and from all others.
+    /// Removes the logs of a replica from its topic's engine and from all others. After a failure, [`Self::settle`] does it.
     pub async fn delete(&self, name: &str, id: LogId) -> Result<(), LogError> {
-        self.remove(name, id, false).await?;
-        lock(&self.replicas).remove(&id);
-        Ok(())
+        let replica = self.replica(id);
+        let _turn = replica.turn.lock().await;
+        if self.outlives_deletion(id) {
+            lock(&replica.open).take().into_iter().for_each(|open| open.retire(WalError::Closed));
+            return Ok(());
+        }
+        let removed = self.remove_in_turn(&replica, name, id, Removal::Delete).await;
+        if lock(&replica.kept_by).is_empty() {
+            lock(&self.replicas).remove(&id);
+            lock(&self.owner.unnamed).remove(&id);
+        } else if self.metadata().is_some_and(|(node, image)| image.replica_of(node, id).is_none()) {
+            lock(&self.owner.unnamed).insert(id, Unnamed::Removed);
+            self.owner.has_work.notify_one();
+        }
+        removed
     }
 
     /// Moves the logs of a damaged replica aside, where an operator can inspect them.
     pub async fn set_aside(&self, name: &str, id: LogId) -> Result<(), LogError> {
-        self.remove(name, id, true).await
-    }
-
-    async fn remove(&self, name: &str, id: LogId, sets_aside: bool) -> Result<(), LogError> {
         let replica = self.replica(id);
         let _turn = replica.turn.lock().await;
+        self.remove_in_turn(&replica, name, id, Removal::SetAside).await
+    }
+
+    /// Like [`Self::set_aside`], for the copies of a replica that its leader fills again. They are deleted if their engine
+    /// cannot set them aside.
+    pub async fn discard_copies(&self, name: &str, id: LogId) -> Result<(), LogError> {
+        let replica = self.replica(id);
+        let _turn = replica.turn.lock().await;
+        self.remove_in_turn(&replica, name, id, Removal::Discard).await
+    }
+
+    async fn remove_in_turn(&self, replica: &Replica, name: &str, id: LogId, how: Removal) -> Result<(), LogError> {
         lock(&replica.open).take().into_iter().for_each(|open| open.retire(WalError::Closed));
         self.observer.iter().for_each(|observer| observer.removed(id));
         let mut result = Ok(());
         for name in self.others_with(id, name).iter().map(String::as_str).chain([name]) {
             let engine = self.engine(name)?;
-            match if sets_aside { engine.set_aside(id).await } else { engine.delete(id).await } {
-                Ok(()) | Err(EngineError::NotFound(_)) => drop(lock(&replica.kept_by).remove(name)),
-                Err(failure) => result = Err(failure.into()),
+            let removed = match how {
+                Removal::Delete => engine.delete(id).await.map_err(LogError::from),
+                Removal::SetAside => engine.set_aside(id).await.map_err(LogError::from),
+                Removal::Discard => self.discard(name, id).await,
+            };
+            match removed {
+                Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => drop(lock(&replica.kept_by).remove(name)),
+                Err(failure) => {
+                    lock(&replica.kept_by).insert(name.to_owned());
+                    result = Err(failure);
+                }
             }
         }
-        result
+        result?;
+        lock(&replica.mark).take();
+        lock(&self.owner.unnamed).remove(&id);
+        lock(&self.absent.doubtful).remove(&id);
+        lock(&self.absent.given_up).remove(&id);
+        Ok(())
     }
 
     /// Opens or creates the log in the second engine of a move, marked as a copy.
     pub async fn open_copy(&self, name: &str, id: LogId, of: &PairedLog, bytes: u64) -> Result<NamedLog, LogError> {
         let replica = lock(&self.replicas).get(&id).cloned().ok_or(EngineError::NotFound(id))?;
         let _turn = replica.turn.lock().await;
+        self.engine(name)?;
         self.mark_serving(id, of).await?;
         lock(&replica.kept_by).insert(name.to_owned());
         let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: bytes };
-        let (copy, mark) = match self.open_marked(name, id, options, Unsynced::BeforeOpening).await {
-            Err(LogError::Engine(EngineError::Corrupt { .. })) => {
-                self.discard(name, id).await?;
-                self.open_marked(name, id, options, Unsynced::BeforeOpening).await?
-            }
-            opened => opened?,
-        };
+        let Found { named: copy, mark, owner } =
+            match self.open_marked(name, id, options, Unsynced::BeforeOpening).await {
+                Err(LogError::Engine(EngineError::Corrupt { .. })) => {
+                    self.discard(name, id).await?;
+                    self.open_marked(name, id, options, Unsynced::BeforeOpening).await?
+                }
+                opened => opened?,
+            };
         if mark != Mark::Copy {
             Mark::Copy.put(&*copy.log).await.map_err(|why| unmarked(id, why))?;
+        }
+        let wanted = lock(&replica.mark).clone();
+        if let Some(wanted) = wanted.filter(|wanted| owner.as_ref() != Some(wanted)) {
+            put_mark(&*copy.log, &wanted).await.map_err(|why| unmarked(id, why))?;
         }
         Ok(copy)
     }

@@ -7,12 +7,18 @@
 //! - [`logs`]: opens and deletes the logs of replicas.
 //! - [`paired_log`], [`pairing`]: a log that passes its changes to a second engine.
 //! - [`mark`]: which of a replica's logs has its records.
+//! - [`absent`]: replicas whose records may be in an engine that this process lacks.
+//! - [`owner`], [`strays`]: whether a log belongs to a replica, and what becomes of the others.
 
+mod absent;
 mod logs;
 mod mark;
+mod owner;
 pub mod paired_log;
 pub mod pairing;
+mod strays;
 
+pub use absent::Orders;
 pub use logs::Unsynced;
 
 use crate::observer::LogObserver;
@@ -20,11 +26,12 @@ use crate::runtime::lock;
 use async_trait::async_trait;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::engines::{EngineTraits, StorageEngines};
+use chronik_core::metadata::log_marks::Stray;
 use chronik_core::metadata::second_engine::Shadow;
 use chronik_core::wal::{EngineError, Survives, Usage, WalEngine};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI16;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// The storage engine of a topic, or the default one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,14 +63,39 @@ pub enum LogError {
          did not choose"
     )]
     Elsewhere { name: String, by: String },
+    /// `is_new`: the replica has never used that log, and nothing depends on its records.
+    #[error("the log in {engine} is not that of this replica: {why}. Put the right log back, or move this one away")]
+    Stray { engine: String, why: Stray, is_new: bool },
+    #[error("its log is that of a former replica, and has not been deleted yet")]
+    Removed,
+    /// `absent` are the engines that may have the log.
+    #[error("{}", incomplete(.copy.as_deref(), .absent))]
+    Incomplete { copy: Option<String>, absent: Vec<String> },
+    /// Unlike [`Self::Incomplete`], its leader cannot fill the replica again, because the topic still names that engine.
+    #[error("{}", incomplete(Some(.copy), std::slice::from_ref(.absent)))]
+    MoveLacksEngine { copy: String, absent: String },
     #[error(transparent)]
     Engine(#[from] EngineError),
+}
+
+fn incomplete(copy: Option<&str>, absent: &[String]) -> String {
+    let cause = match absent {
+        [] => "the log with its records is missing. Put it back".to_owned(),
+        _ => format!(
+            "its records may be in the storage engine {}, which this broker lacks. Configure that engine again",
+            absent.join(" or ")
+        ),
+    };
+    let left = copy.map_or("an empty log".to_owned(), |engine| format!("the copy in {engine}, which may lack records"));
+    format!("{cause}, or start the broker with --serve-copy TOPIC to serve {left}")
 }
 
 /// A configured engine.
 struct Configured {
     /// The engine, or why it cannot be used.
     engine: Result<Arc<dyn WalEngine>, String>,
+    /// Why an engine that has started is not used.
+    refused: OnceLock<String>,
     stored: Stored,
     segments: bool,
     replaces_segments: bool,
@@ -77,6 +109,9 @@ pub struct Engines {
     replicas: Mutex<BTreeMap<LogId, Arc<logs::Replica>>>,
     /// The format that the logs of replicas may use.
     format: AtomicI16,
+    owner: owner::Owner,
+    absent: absent::Absent,
+    pub orders: Orders,
     /// `None` if this program cannot start processes for shadows.
     pub shadows: Option<Box<dyn Shadows>>,
     pub observer: Option<Box<dyn LogObserver>>,
@@ -101,7 +136,13 @@ impl Configured {
         let capabilities = engine.capabilities();
         let stored = Stored { engine: label, survives: capabilities.survives };
         let replaces_segments = capabilities.segments && engine.replaces_segments();
-        Self { engine: Ok(engine), stored, segments: capabilities.segments, replaces_segments }
+        Self {
+            engine: Ok(engine),
+            refused: OnceLock::new(),
+            stored,
+            segments: capabilities.segments,
+            replaces_segments,
+        }
     }
 }
 
@@ -115,6 +156,9 @@ impl Engines {
             metadata: engine,
             replicas: Mutex::default(),
             format: AtomicI16::new(0),
+            owner: owner::Owner::default(),
+            absent: absent::Absent::default(),
+            orders: Orders::default(),
             shadows: None,
             observer: None,
         }
@@ -133,8 +177,26 @@ impl Engines {
     /// Adds an engine that cannot be used, with the reason. Its topics are offline.
     pub fn add_unusable(&mut self, name: &str, why: String) {
         let stored = Stored { engine: name.to_owned(), survives: Survives::Nothing };
-        let unusable = Configured { engine: Err(why), stored, segments: false, replaces_segments: false };
+        let unusable = Configured {
+            engine: Err(why),
+            refused: OnceLock::new(),
+            stored,
+            segments: false,
+            replaces_segments: false,
+        };
         self.configured.insert(name.to_owned(), unusable);
+    }
+
+    /// Opens and deletes no logs in an engine that has started, for this reason. Call it before any log is opened.
+    pub fn refuse(&self, name: &str, why: String) {
+        self.configured.get(name).into_iter().for_each(|configured| drop(configured.refused.set(why.clone())));
+        lock(&self.replicas).values().for_each(|replica| lock(&replica.kept_by).retain(|engine| engine != name));
+        self.set_absent(name);
+    }
+
+    /// Whether logs were found in this engine.
+    pub fn has_found_logs_in(&self, name: &str) -> bool {
+        lock(&self.replicas).values().any(|replica| lock(&replica.kept_by).contains(name))
     }
 
     /// Records the engine in which these logs were found at the start.
@@ -198,9 +260,9 @@ impl Engines {
     }
 
     fn engine(&self, name: &str) -> Result<&Arc<dyn WalEngine>, LogError> {
-        match self.configured.get(name).map(|configured| &configured.engine) {
-            Some(Ok(engine)) => Ok(engine),
-            Some(Err(why)) => Err(LogError::Unusable { name: name.to_owned(), why: why.clone() }),
+        match self.configured.get(name).map(|configured| (&configured.engine, configured.refused.get())) {
+            Some((Ok(engine), None)) => Ok(engine),
+            Some((Err(why), _) | (_, Some(why))) => Err(LogError::Unusable { name: name.to_owned(), why: why.clone() }),
             None => Err(LogError::NotConfigured { name: name.to_owned(), has: self.names().join(", ") }),
         }
     }

@@ -24,6 +24,8 @@ pub struct Snapshot {
     pub storage: Option<Usage>,
     /// The logs of deleted topics, and hidden records.
     pub kept_bytes: u64,
+    /// The number of logs that are kept although the metadata does not name them.
+    pub stray_logs: u64,
     /// The number of shadows and copies of moves in each phase.
     pub second_logs: Vec<(&'static str, usize)>,
     pub remote: super::RemoteSample,

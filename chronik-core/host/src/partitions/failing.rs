@@ -22,6 +22,8 @@ pub(crate) struct Failures {
     pub reads_of_values: AtomicBool,
     /// `meta_put`, with `Full`.
     pub writes_of_values: AtomicBool,
+    /// Deletions of logs.
+    pub deletions: AtomicBool,
     /// The number of further appends, syncs, truncations and writes of values. All later ones fail, as if the process had ended.
     pub writes_left: Mutex<Option<usize>>,
 }
@@ -140,6 +142,9 @@ impl WalEngine for FailingEngine {
         self.inner.list().await
     }
     async fn delete(&self, id: LogId) -> Result<(), EngineError> {
+        if self.failures.deletions.load(Ordering::Relaxed) {
+            return Err(EngineError::Full);
+        }
         self.inner.delete(id).await
     }
     fn usage(&self) -> Usage {

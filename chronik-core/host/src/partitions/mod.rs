@@ -33,4 +33,4 @@ impl chronik_core::replication::ReplicationChannel for NoPeers {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

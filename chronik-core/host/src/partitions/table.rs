@@ -1,7 +1,7 @@
 //! All replicas on this broker, by log id.
 //!
 //! The metadata defines the replicas and their roles; [`PartitionTable::assign`] and [`PartitionTable::delete`] apply
-//! it. Logs that the metadata does not contain are not deleted: deletion needs a committed decision.
+//! it. Logs that the metadata does not name are deleted only if their marks prove a committed deletion: see [`marking`].
 //!
 //! Failed logs, and logs that could not be opened, are reopened automatically: see [`reopening`]. Those of deleted
 //! topics stay for some time: see [`kept`].
@@ -10,7 +10,9 @@
 //! are reported under the same lock.
 
 pub mod kept;
+pub mod marking;
 mod opening;
+mod refused;
 pub mod reopening;
 
 use super::Partition;
@@ -85,11 +87,12 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Whether the log is damaged, so that a retry will not help.
+    /// Whether the log is damaged or not the replica's, so that a retry will not help.
     fn is_damage(&self) -> bool {
         matches!(
             self,
             Self::Engine { source: LogError::Engine(EngineError::Corrupt { .. }), .. }
+                | Self::Engine { source: LogError::Stray { .. } | LogError::Removed | LogError::Incomplete { .. }, .. }
                 | Self::Log { source: WalError::Corrupt { .. }, .. }
                 | Self::NotBatches { .. }
                 | Self::Lost { .. }
@@ -108,8 +111,8 @@ pub struct PartitionTable {
     damaged: Mutex<Vec<LogId>>,
     /// Assigned logs that are missing and were not to be created.
     missing: Mutex<BTreeSet<LogId>>,
-    /// Assigned logs that could not be opened, and whether a retry is pointless.
-    unopened: Mutex<BTreeMap<LogId, bool>>,
+    /// Assigned logs that could not be opened, with the reason if a retry is pointless.
+    unopened: Mutex<BTreeMap<LogId, Option<String>>>,
     /// The last assignment of each replica.
     wanted: Mutex<BTreeMap<LogId, Assignment>>,
     /// Logs that the controller has recorded as offline on this broker.
@@ -217,6 +220,10 @@ impl PartitionTable {
         for wanted in latest.into_values() {
             lock(&self.wanted).insert(wanted.id, wanted.clone());
             match self.get(wanted.id.topic, wanted.id.partition) {
+                Some(_) if !self.engines.is_own(wanted.id) => {
+                    self.remove(wanted.id);
+                    waiting.push((wanted, Opening::Existing));
+                }
                 Some(open) if open.is_damaged() && self.is_replaced(&wanted) => {
                     waiting.push((wanted, Opening::Replace))
                 }
@@ -346,7 +353,7 @@ impl PartitionTable {
         let is_idle = wanted.role_change.epoch < LeaderEpoch(0);
         let is_alone =
             matches!(&wanted.role_change.part, Part::Lead { membership, .. } if membership.in_sync.len() <= 1);
-        is_idle || is_alone || lock(&self.damaged).contains(&wanted.id)
+        is_idle || is_alone || self.engines.is_given_up(wanted.id) || lock(&self.damaged).contains(&wanted.id)
     }
 
     /// Handles an event of the replication channel.
@@ -387,7 +394,7 @@ impl PartitionTable {
     /// Damaged logs, and logs that cannot be opened for another reason that a retry does not remove.
     pub fn unusable(&self) -> Vec<LogId> {
         let mut unusable: Vec<LogId> =
-            lock(&self.unopened).iter().filter(|(_, is_permanent)| **is_permanent).map(|(id, _)| *id).collect();
+            lock(&self.unopened).iter().filter(|(_, why)| why.is_some()).map(|(id, _)| *id).collect();
         unusable.extend(self.all().iter().filter(|partition| partition.is_damaged()).map(|partition| partition.id()));
         unusable
     }
@@ -422,21 +429,22 @@ impl PartitionTable {
         lock(&self.sessions).get(&peer).copied()
     }
 
-    /// Deletes replicas that the metadata has removed from this broker, with their logs.
+    /// Deletes replicas that the metadata has removed from this broker, with their logs. A log whose deletion
+    /// fails is deleted later.
     pub async fn delete(&self, storage: &str, ids: impl IntoIterator<Item = LogId>) -> Result<(), LogError> {
         // Wait for replicas that are being reopened: they would outlive their logs.
         let _guard = self.assigning.lock().await;
+        let mut result = Ok(());
         for id in ids {
             self.remove(id);
             self.unassign(id);
             if let Some(kept) = self.kept.get(id) {
                 kept.abandon().await;
             }
-            let deleted = self.engines.delete(storage, id).await;
+            result = result.and(self.engines.delete(storage, id).await);
             self.kept.forget(id);
-            deleted?;
         }
-        Ok(())
+        result
     }
 
     fn unassign(&self, id: LogId) {
@@ -471,6 +479,7 @@ impl PartitionTable {
             self.is_stopping.store(true, Ordering::Relaxed);
             let _guard = self.assigning.lock().await;
             self.second_logs.forget_all();
+            self.mark(self.engines.to_mark(0), OPENING_MAX).await;
             for partition in self.all() {
                 if partition.uncheckpointed_bytes() > 0
                     && let Err(failure) = partition.save_checkpoint().await

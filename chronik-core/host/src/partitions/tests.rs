@@ -29,7 +29,7 @@ use std::time::Duration;
 
 const ME: NodeId = NodeId(1);
 
-pub(super) fn context(clock: Clock) -> PartitionContext {
+pub(crate) fn context(clock: Clock) -> PartitionContext {
     PartitionContext {
         node: ME,
         channel: Arc::new(NoPeers),
@@ -131,7 +131,7 @@ fn maintain(
     tokio::spawn(async move { maintenance::run(table, retention_every, settings, |_| Some(rules())).await });
 }
 
-async fn wait_until(condition: impl Fn() -> bool) {
+pub(crate) async fn wait_until(condition: impl Fn() -> bool) {
     let wait = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(1)).await;

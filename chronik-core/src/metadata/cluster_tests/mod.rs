@@ -5,6 +5,7 @@ mod balance;
 mod balance_fixture;
 mod brokers;
 mod in_sync;
+mod log_marks;
 mod moves;
 mod obstacles;
 mod placement;

@@ -157,6 +157,10 @@ pub(super) fn next_state(
     if unclean {
         is.unclean_epoch = Some(is.leader_epoch);
     }
+    // A log from before this epoch is not that of the added replica.
+    is.adding_since.retain(|node, _| is.adding.contains(node));
+    let added = is.adding.iter().filter(|node| !was.replicas.contains(node) && image.has_marks());
+    is.adding_since.extend(added.map(|node| (*node, was.partition_epoch.saturating_add(1))));
     if is == *was {
         return None;
     }

@@ -8,6 +8,7 @@ pub mod clients;
 pub mod cluster_state;
 pub mod committed;
 pub mod compaction;
+pub mod former_logs;
 pub mod groups;
 pub mod leaders;
 pub mod metadata;
@@ -59,6 +60,7 @@ impl Default for Rules {
                 Box::new(committed::Durable),
                 Box::new(committed::Flushed),
                 Box::new(committed::InSync),
+                Box::new(former_logs::NewReplicas::default()),
                 Box::new(compaction::Compactions),
                 Box::new(clients::AcknowledgedBatches::default()),
                 Box::new(clients::Reads::default()),

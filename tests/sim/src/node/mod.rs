@@ -24,7 +24,7 @@ use chronik_core::coordinator::snapshot;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::controller::supported_features;
 use chronik_core::metadata::raft::{Member, Settings};
-use chronik_core::metadata::{Image, Listener};
+use chronik_core::metadata::{EngineTraits, Image, Listener, StorageEngines};
 use chronik_core::replication::ReplicationChannel;
 use chronik_core::security::Principal;
 use chronik_core::wal::WalEngine;
@@ -42,14 +42,14 @@ use chronik_host::metadata::settings::cluster_defaults;
 use chronik_host::metrics::Metrics;
 use chronik_host::partitions::NoPeers;
 use chronik_host::partitions::compaction::Timing;
-use chronik_host::runtime::{Runtime, watch};
+use chronik_host::runtime::{Runtime, lock, watch};
 use chronik_host::start::{self, ClusterParts, Parts};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use network::{SimChannel, SimNetwork};
 use observed::{NodeObserver, ObservedLogs, RecordsObserver, Reporter};
 use sized::{DiskSizes, SizedEngine};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -114,6 +114,8 @@ pub struct NodeSettings {
     pub authorizes: bool,
     /// Topics move between two storage engines.
     pub moves: bool,
+    /// The nodes that are started without [`SECOND_ENGINE`] at present.
+    pub without_second_engine: Arc<Mutex<BTreeSet<NodeId>>>,
     /// Set if disks are balanced.
     pub disk_sizes: Option<DiskSizes>,
     pub tiers: Tiers,
@@ -332,7 +334,9 @@ impl Node {
             segment_bytes: settings.segment_bytes,
             rng: Mutex::new(sim.roll(crate::rng::Rng::fork)),
         }));
-        if let Some(disk) = disks.second {
+        if lock(&settings.without_second_engine).contains(&context.node) {
+            engines.set_absent(SECOND_ENGINE);
+        } else if let Some(disk) = disks.second {
             let second = SegmentEngine::over(Arc::new(disk), lanes.clone(), settings.engine.clone())?;
             engines.set_found(SECOND_ENGINE, second.list().await?);
             engines.set_found(ENGINE, engines.for_metadata().list().await?);
@@ -427,6 +431,10 @@ impl Node {
         // The images of all nodes are compared.
         let mut defaults = cluster_defaults(&config, &engines);
         defaults.node = None;
+        if let Some(traits) = defaults.storage.traits(ENGINE).filter(|_| settings.moves) {
+            let named = |name: &str| (name.to_owned(), Ok(EngineTraits { label: name.to_owned(), ..traits.clone() }));
+            defaults.storage = StorageEngines::new(ENGINE, [ENGINE, SECOND_ENGINE].map(named).into());
+        }
         let records = engines.for_metadata().clone();
         let directory = Directory { runtime: runtime.clone(), node, defaults, records, raft: Arc::new(raft) };
         let metrics = Arc::new(Metrics::default());

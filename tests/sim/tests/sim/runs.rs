@@ -1,5 +1,6 @@
 //! Tests of the simulator itself, and a few runs. `chronik-sim` does thousands.
 
+use chronik_sim::absences::{ENGINE_MISSING, NODE_AWAY};
 use chronik_sim::accidents::Accidents;
 use chronik_sim::own_engine::OwnEngine;
 use chronik_sim::procedures::Procedures;
@@ -104,4 +105,21 @@ fn clusters_survive_rollbacks_and_are_recovered_from_one_node() {
     };
     check(|it| it.rolls_back, "disk rolled back");
     check(|it| it.loses_majority, "majority lost");
+}
+
+#[test]
+fn nodes_return_after_their_replicas_have_moved_and_after_they_lacked_an_engine() {
+    let short = Reduction(vec![Part::Shares, Part::Group, Part::Transactions, Part::Clients, Part::Tiers]);
+    let seeds = (1..).filter(|seed| {
+        let scenario = Scenario::of(&mut Rng::new(*seed));
+        scenario.absences.of_nodes && scenario.administers && scenario.lacks_engines()
+    });
+    for seed in seeds.take(2) {
+        let outcome = run_reduced(seed, TraceOutput::Silent, &short, None);
+        assert_eq!(outcome.violation, None, "seed {seed}: {}", outcome.described);
+        if [NODE_AWAY, ENGINE_MISSING].iter().all(|fault| outcome.faults.contains_key(fault)) {
+            return;
+        }
+    }
+    panic!("no run has both faults");
 }

@@ -168,7 +168,15 @@ pub(super) fn move_storage(args: &MoveArgs) -> Result<(), Failure> {
                 return Err(Failure::failed(format!("not all replicas have moved: {}", report.progress())));
             }
             change(&mut client, name, &[(MOVE, None)])?;
-            format!("topic {name} is kept by {storage} alone; its records in {} are deleted", moves.other_than(storage))
+            let other = moves.other_than(storage);
+            match report.is_served_by_its_engine() {
+                true => format!("topic {name} is kept by {storage} alone; its records in {other} are deleted"),
+                false => format!(
+                    "the move of topic {name} has ended, but {storage} does not serve all replicas yet: {}\n  \
+                     The brokers need {other} until it does.",
+                    report.progress()
+                ),
+            }
         }
         (None, Some(moves)) => {
             if !args.client.json {

@@ -107,7 +107,7 @@ fn entries(
         let def = broker_config::definition(STORAGE_SURVIVES);
         entries.extend(def.map(|def| ConfigEntry::read_only(def.name, survives.to_owned(), def.documentation)));
         entries.extend(image.topic(name).filter(|_| is_named(REPORT)).map(|topic| {
-            let report = call.broker.partitions.second_logs.report(topic.id).to_string();
+            let report = call.broker.partitions.storage_report(topic.id).to_string();
             ConfigEntry::read_only(REPORT, report, "The state of the topic's shadow or move on this broker, as JSON.")
         }));
         entries.sort_by(|one, other| one.name.cmp(&other.name));

@@ -6,6 +6,7 @@ use crate::runtime::Runtime;
 use chronik_core::batch::batches;
 use chronik_core::compaction::progress;
 use chronik_core::ids::Offset;
+use chronik_core::metadata::log_marks;
 use chronik_core::partition::checkpoint;
 use chronik_core::pending::{Done, Pending, Started};
 use chronik_core::wal::{Chunk, LogState, ReadRange, Refused, Run, Wal, WalError};
@@ -18,7 +19,7 @@ pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// The pause after the second log was too busy for an append.
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
 /// The values that the broker stores with a log.
-const KEYS: [&str; 2] = [checkpoint::META_KEY, progress::META_KEY];
+const KEYS: [&str; 3] = [checkpoint::META_KEY, progress::META_KEY, log_marks::META_KEY];
 
 /// Why the work on a second log has stopped.
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 use super::{Entry, SecondLogs};
 use crate::engines::pairing::Timings;
 use crate::metrics::stages::StageTimes;
+use crate::partitions::table::Assignment;
 use crate::runtime::lock;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::second_engine::SecondEngine;
@@ -88,6 +89,11 @@ impl SecondLogs {
 
     /// The report on this broker's replicas of a topic.
     pub fn report(&self, topic: TopicId) -> Value {
+        self.report_with(topic, &[])
+    }
+
+    /// `refused` are the replicas that cannot be opened, with the reasons.
+    pub(in crate::partitions) fn report_with(&self, topic: TopicId, refused: &[(Assignment, String)]) -> Value {
         let entries = lock(&self.entries);
         let range = LogId { topic, partition: 0 }..=LogId { topic, partition: i32::MAX };
         let all: Vec<_> = entries.range(range).filter(|(_, entry)| entry.wanted.is_some()).collect();
@@ -97,14 +103,15 @@ impl SecondLogs {
         }
         let sum = |of: fn(&Progress) -> u64| all.iter().map(|(_, entry)| of(&entry.progress)).sum::<u64>();
         let phases = Phase::ALL.map(|phase| (phase.word(), all.iter().filter(|(_, it)| it.phase() == phase).count()));
-        let failures = all.iter().filter_map(|(id, entry)| {
-            let why: String = entry.progress.failure.as_ref()?.chars().take(FAILURE_CHARS_MAX).collect();
-            Some(json!({ "partition": id.partition, "why": why }))
+        let failures = all.iter().filter_map(|(id, entry)| Some((**id, entry.progress.failure.as_ref()?)));
+        let failures = refused.iter().map(|(replica, why)| (replica.id, why)).chain(failures).map(|(id, why)| {
+            json!({ "partition": id.partition, "why": why.chars().take(FAILURE_CHARS_MAX).collect::<String>() })
         });
         let timed = |of: fn(&Timings) -> &[StageTimes; 2]| {
             [0, 1].map(|log| durations(all.iter().map(|(_, entry)| &of(&entry.timings)[log])))
         };
         let wanted = all.first().and_then(|(_, entry)| entry.wanted.as_ref()?.second.as_ref());
+        let wanted = wanted.or_else(|| refused.first()?.0.second_engine.as_ref());
         json!({
             "of": wanted.map(SecondEngine::to_string),
             "phases": BTreeMap::from(phases),

@@ -99,6 +99,9 @@ impl KeptLog {
     /// Carries out the next step. Afterwards the log is closed.
     async fn settle(&self, engines: &Engines, id: LogId, now: Timestamp) {
         let mut next = self.next.lock().await;
+        if let Some(Step::Close(..)) = &*next {
+            let _is_marked_when_it_is_opened_again = engines.mark(id).await;
+        }
         match next.take() {
             None => return,
             Some(Step::Close(partition, checkpoint)) => match partition.close_log(checkpoint).await {
@@ -118,6 +121,7 @@ impl KeptLog {
                 Ok(Opened { log, .. }) => {
                     let state = log.state();
                     *lock(&self.known) = Known { bytes: state.bytes, promised: Some(state.end), is_missing: false };
+                    let _is_marked_when_it_is_opened_again = engines.mark(id).await;
                     let _is_checked_at_a_restore = Pending::start(|done| log.close(done)).await;
                 }
                 // Other errors are found again at a restore.

@@ -50,6 +50,7 @@ pub(super) async fn open_log(
             None => open_existing(&engines, wanted.clone(), now).await,
         }),
     };
+    let mut has_only_copies = false;
     if let Some(found) = found {
         let found = match found {
             Ok(opened) if opened.recovered.is_damaged() && !may_lack_records => {
@@ -62,8 +63,13 @@ pub(super) async fn open_log(
             outcome => return outcome,
         };
         tracing::error!(error = &failure as &dyn std::error::Error, "the log is damaged");
+        has_only_copies = matches!(failure, OpenError::Engine { source: LogError::Incomplete { .. }, .. });
     }
-    if let Err(source) = engines.set_aside(&wanted.storage, id).await {
+    let removed = match has_only_copies {
+        true => engines.discard_copies(&wanted.storage, id).await,
+        false => engines.set_aside(&wanted.storage, id).await,
+    };
+    if let Err(source) = removed {
         return Err(OpenError::Engine { topic, index: id.partition, source });
     }
     tracing::warn!(

@@ -13,6 +13,7 @@ use crate::engines::{Engines, LogError};
 use crate::metadata::MetadataLog;
 use crate::runtime::lock;
 use bytes::Bytes;
+use chronik_core::causes::with_causes;
 use chronik_core::driver::reopening::{ConfirmedState, Others, Resumed};
 use chronik_core::ids::{LeaderEpoch, LogId};
 use chronik_core::metadata::controller;
@@ -119,7 +120,7 @@ impl PartitionTable {
     pub(super) fn record_failure(&self, id: LogId, failure: &OpenError) {
         let open = self.get(id.topic, id.partition);
         match open {
-            None => drop(lock(&self.unopened).insert(id, !failure.is_retriable())),
+            None => drop(lock(&self.unopened).insert(id, (!failure.is_retriable()).then(|| with_causes(failure)))),
             Some(open) if failure.is_damage() && !matches!(failure, OpenError::Lost { .. }) => open.set_damaged(),
             Some(_) => {}
         }
@@ -135,7 +136,7 @@ impl PartitionTable {
         let wanted = lock(&self.wanted).get(&id).cloned()?;
         let is_replaced = self.is_replaced(&wanted);
         let Some(open) = self.get(id.topic, id.partition) else {
-            let is_permanent = *lock(&self.unopened).get(&id)?;
+            let is_permanent = lock(&self.unopened).get(&id)?.is_some();
             return (!is_permanent || is_replaced).then_some((wanted, Opening::Existing));
         };
         if !open.has_failed() || open.is_closed() {

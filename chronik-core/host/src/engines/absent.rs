@@ -1,0 +1,146 @@
+//! Replicas whose records may be in a storage engine that this process lacks.
+//!
+//! A copy from a move may lack records, and a new log lacks all. So such a replica stays offline until the engine returns, its
+//! leader fills it again, or the operator gives up the records ([`Orders::serve_copies`]). The log that serves from then on
+//! gets a number in its [`Mark`] that is higher than any in the absent engine.
+
+use super::logs::{Found, Unsynced, unmarked};
+use super::mark::Mark;
+use super::{Engines, LogError};
+use crate::runtime::lock;
+use chronik_core::ids::{LogId, NodeId, Offset};
+use chronik_core::metadata::engines::STORAGE;
+use chronik_core::metadata::second_engine::MOVE;
+use chronik_core::metadata::{ConfigResource, Image, Topic};
+use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Survives};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+
+/// The number of a log that replaces an absent one is the position of the metadata, shifted by this. Handovers count in the
+/// lower bits.
+const POSITION_SHIFT: u32 = 24;
+
+/// What the operator has ordered for this start.
+#[derive(Clone, Debug, Default)]
+pub struct Orders {
+    /// `--serve-copy`: the topics whose replicas serve what is left, if the logs with their records are gone.
+    pub serve_copies: Vec<String>,
+    /// `--delete-log`: the ids of logs that are deleted if the metadata does not name them.
+    pub delete_logs: Vec<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Absent {
+    /// The engines that have files, and cannot be used or are not configured.
+    pub engines: Mutex<BTreeSet<String>>,
+    /// The replicas that one of them may have served before this start, and whether logs had marks then.
+    pub doubtful: Mutex<BTreeMap<LogId, bool>>,
+    /// The replicas of [`Orders::serve_copies`] that have not been opened.
+    pub given_up: Mutex<BTreeSet<LogId>>,
+}
+
+impl Engines {
+    /// Notes an engine that has files, and cannot be used or is not configured.
+    pub fn set_absent(&self, name: &str) {
+        lock(&self.absent.engines).insert(name.to_owned());
+    }
+
+    /// Whether an absent engine may have logs of the topic. A topic without these configurations has never left `segment`.
+    fn may_be_absent(&self, image: &Image, topic: &Topic) -> bool {
+        if lock(&self.absent.engines).is_empty() {
+            return false;
+        }
+        let own = image.overrides(&ConfigResource::Topic(topic.name.to_string()));
+        let is_volatile = self.stored(&topic.config.storage).is_some_and(|it| it.survives == Survives::Nothing);
+        [STORAGE, MOVE].iter().any(|name| own.contains_key(*name)) && !is_volatile
+    }
+
+    /// Notes the replicas that this node had before its start. Call it before their logs are opened.
+    pub fn expect_replicas(&self, node: NodeId, image: &Image) {
+        for topic in image.topics() {
+            let own = (0..).zip(&topic.partitions).filter(|(_, state)| state.replicas.contains(&node));
+            let closed = own.map(|(partition, _)| LogId { topic: topic.id, partition });
+            let closed = closed.filter(|id| self.paired_log(*id).is_none());
+            if self.may_be_absent(image, topic) {
+                lock(&self.absent.doubtful).extend(closed.clone().map(|id| (id, image.has_marks())));
+            }
+            if self.orders.serve_copies.iter().any(|name| **name == *topic.name) {
+                lock(&self.absent.given_up).extend(closed);
+            }
+        }
+    }
+
+    /// Whether the replica may serve a log that lacks records.
+    pub fn is_given_up(&self, id: LogId) -> bool {
+        lock(&self.absent.given_up).contains(&id)
+    }
+
+    /// Takes back [`Orders::serve_copies`] for the other replicas.
+    pub fn give_up_only(&self, logs: &[LogId]) {
+        lock(&self.absent.given_up).retain(|id| logs.contains(id));
+    }
+
+    /// Whether the log may be a copy that a crash has left before it was marked as one.
+    pub(super) fn may_be_new_copy(&self, id: LogId, log: &Found) -> bool {
+        let is_blank = log.mark == Mark::None && log.owner.is_none() && log.named.log.state().end == Offset::ZERO;
+        is_blank && lock(&self.absent.doubtful).get(&id) == Some(&true)
+    }
+
+    /// Opens a replica of which no log is known to have the records. `found` are its other logs, and `failure` is why one
+    /// could not be opened.
+    pub(super) async fn open_without_records(
+        &self,
+        (name, id): (&str, LogId),
+        (options, unsynced): (OpenOptions, Unsynced),
+        found: Vec<Found>,
+        failure: Option<LogError>,
+    ) -> Result<Found, LogError> {
+        let copy = found.into_iter().max_by_key(|log| (log.mark.number(), log.named.log.state().end));
+        // An engine that is configured may work again at the next start.
+        let is_gone = |why: &LogError| matches!(why, LogError::NotConfigured { .. }) && copy.is_some();
+        let is_given_up = self.is_given_up(id) && failure.as_ref().is_none_or(is_gone);
+        match (failure, &copy) {
+            (Some(LogError::NotConfigured { name, .. }), Some(copy)) if !is_given_up => {
+                return Err(LogError::MoveLacksEngine { copy: copy.named.engine.clone(), absent: name });
+            }
+            (Some(failure), _) if !is_given_up => return Err(failure),
+            _ => {}
+        }
+        let absent: Vec<String> = lock(&self.absent.engines).iter().cloned().collect();
+        let may_return = lock(&self.absent.doubtful).contains_key(&id) || copy.is_some() && !absent.is_empty();
+        if options.mode == OpenMode::Existing && (is_given_up || !may_return) {
+            return Err(EngineError::NotFound(id).into());
+        }
+        if !is_given_up && (may_return || copy.is_some()) {
+            return Err(LogError::Incomplete { copy: copy.map(|copy| copy.named.engine), absent });
+        }
+        let mut log = match copy {
+            Some(copy) => copy,
+            None => self.open_marked(name, id, options, unsynced).await?,
+        };
+        let Some((_, image)) = self.metadata() else { return Ok(log) };
+        if is_given_up || image.topic_by_id(id.topic).is_some_and(|topic| self.may_be_absent(&image, topic)) {
+            log.mark = Mark::Serves(image.position().next.0.unsigned_abs() << POSITION_SHIFT);
+            log.mark.put(&*log.named.log).await.map_err(|why| unmarked(id, why))?;
+        }
+        if is_given_up {
+            let (engine, log_end) = (&log.named.engine, log.named.log.state().end.0);
+            tracing::warn!(log = %id, engine, log_end, "the remaining copy is served, and later records are given up");
+        }
+        Ok(log)
+    }
+
+    /// Removes a log from its replica that has served before another one replaced it.
+    pub(super) async fn supersede(&self, id: LogId, log: &Found) -> Result<(), LogError> {
+        let engine = &log.named.engine;
+        match self.engine(engine)?.set_aside(id).await {
+            Ok(()) => tracing::warn!(log = %id, engine, "a log was set aside, because another one has replaced it"),
+            Err(EngineError::CannotSetAside) => {
+                tracing::warn!(log = %id, engine, "a log is not used, because another one has replaced it");
+            }
+            Err(failure) => return Err(failure.into()),
+        }
+        lock(&self.replica(id).kept_by).remove(engine);
+        Ok(())
+    }
+}

@@ -1,0 +1,147 @@
+//! Compares logs with the metadata ([`chronik_core::metadata::log_marks`]), and writes their marks.
+//!
+//! The log of a replica that a reassignment adds is marked before it is used. All others are marked soon after they were
+//! opened, so that the creation of a partition does not wait for that.
+
+use super::logs::{Found, Replica, unmarked};
+use super::strays::Unnamed;
+use super::{Engines, LogError};
+use crate::runtime::lock;
+use bytes::Bytes;
+use chronik_core::ids::{LogId, NodeId, Offset};
+use chronik_core::metadata::Image;
+use chronik_core::metadata::log_marks::{LogMark, META_KEY, Stray, Verdict};
+use chronik_core::pending::Pending;
+use chronik_core::wal::{Wal, WalError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
+
+/// What the engines know about the owner of their logs.
+#[derive(Default)]
+pub(super) struct Owner {
+    /// `None` until the metadata contains the registration of this process. Until then it may lag, and no log is judged.
+    metadata: Mutex<Option<(NodeId, Arc<Image>)>>,
+    /// Open logs whose marks may be missing or outdated.
+    pub to_mark: Mutex<BTreeSet<LogId>>,
+    pub unnamed: Mutex<BTreeMap<LogId, Unnamed>>,
+    /// Notified when there may be a log to mark or to delete.
+    pub has_work: Notify,
+}
+
+pub(super) async fn read_mark(log: &dyn Wal) -> Result<Option<LogMark>, WalError> {
+    Ok(Pending::start(|done| log.meta_get(META_KEY, done)).await?.and_then(|bytes| LogMark::from_bytes(&bytes)))
+}
+
+/// Durable on return.
+pub(super) async fn put_mark(log: &dyn Wal, mark: &LogMark) -> Result<(), WalError> {
+    Pending::start(|done| log.meta_put(vec![(META_KEY.to_owned(), Some(Bytes::from(mark.to_bytes())))], done)).await
+}
+
+fn is_empty(log: &dyn Wal) -> bool {
+    log.state().end == Offset::ZERO
+}
+
+impl Engines {
+    /// Sets the metadata that logs are compared with. It must be committed, and contain the registration of this process.
+    pub fn follow(&self, node: NodeId, image: &Arc<Image>) {
+        let before = lock(&self.owner.metadata).replace((node, image.clone()));
+        if before.is_none_or(|(_, before)| before.has_marks() != image.has_marks()) {
+            self.owner.has_work.notify_one();
+        }
+    }
+
+    pub(super) fn metadata(&self) -> Option<(NodeId, Arc<Image>)> {
+        lock(&self.owner.metadata).clone()
+    }
+
+    /// Returns when there may be a log to mark or to delete.
+    pub async fn has_work(&self) {
+        self.owner.has_work.notified().await;
+    }
+
+    pub(super) fn judge(&self, id: LogId, mark: Option<&LogMark>, log: &dyn Wal) -> Verdict {
+        self.metadata().map_or(Verdict::Own, |(node, image)| image.judge_log(node, id, mark, is_empty(log)))
+    }
+
+    /// Whether the open log still belongs to the replica. It may have been opened before the registration, or its replica may
+    /// have been removed and added again between two images.
+    pub fn is_own(&self, id: LogId) -> bool {
+        let Some(log) = self.paired_log(id) else { return true };
+        let mark = lock(&self.replica(id).mark).clone();
+        self.judge(id, mark.as_ref(), &*log) == Verdict::Own
+    }
+
+    /// Refuses logs that do not belong to the replica.
+    pub(super) fn check_own(&self, id: LogId, found: &[Found]) -> Result<(), LogError> {
+        // The metadata may have removed the replica since it was assigned. Its deletion follows.
+        let Some((node, image)) = self.metadata().filter(|(node, image)| image.replica_of(*node, id).is_some()) else {
+            return Ok(());
+        };
+        let unnamed = lock(&self.owner.unnamed).get(&id).cloned();
+        let is_new = unnamed.is_some() || image.is_new_replica(node, id);
+        let mut is_removed = false;
+        for log in found {
+            let verdict = match (&unnamed, self.judge(id, log.owner.as_ref(), &*log.named.log)) {
+                (Some(Unnamed::Removed), _) => Verdict::Removed,
+                (Some(Unnamed::Kept(why)), _) => Verdict::Stray(why.clone()),
+                (Some(Unnamed::Unchecked(why)), Verdict::Own) => Verdict::Stray(Stray::Unreadable(why.clone())),
+                (_, verdict) => verdict,
+            };
+            match verdict {
+                Verdict::Own => {}
+                Verdict::Removed => is_removed = true,
+                Verdict::Stray(why) => {
+                    lock(&self.replica(id).mark).clone_from(&log.owner);
+                    return Err(LogError::Stray { engine: log.named.engine.clone(), why, is_new });
+                }
+            }
+        }
+        if is_removed { Err(LogError::Removed) } else { Ok(()) }
+    }
+
+    /// Notes the mark of the log that serves a replica, and marks the log of a new replica.
+    pub(super) async fn adopt(&self, id: LogId, replica: &Replica, serving: &Found) -> Result<(), LogError> {
+        let new = self.metadata().filter(|(node, image)| serving.owner.is_none() && image.is_new_replica(*node, id));
+        let mark = new.and_then(|(node, image)| image.log_mark(node, id));
+        if let Some(mark) = &mark {
+            put_mark(&*serving.named.log, mark).await.map_err(|why| unmarked(id, why))?;
+        }
+        *lock(&replica.mark) = mark.or_else(|| serving.owner.clone());
+        Ok(())
+    }
+
+    /// The open log of a replica with the mark that it lacks.
+    fn lacking_mark(&self, id: LogId) -> Option<(Arc<dyn Wal>, LogMark)> {
+        let ((node, image), log) = (self.metadata()?, self.paired_log(id).filter(|log| !log.is_retired())?);
+        let (wanted, has) = (image.log_mark(node, id)?, lock(&self.replica(id).mark).clone());
+        let is_own = image.judge_log(node, id, has.as_ref(), is_empty(&*log)) == Verdict::Own;
+        (is_own && has.is_none_or(|has| !has.is_as_good_as(&wanted))).then_some((log, wanted))
+    }
+
+    /// The open logs that lack their marks: all with records, and then at most `empty_max` others.
+    pub fn to_mark(&self, empty_max: usize) -> Vec<LogId> {
+        if self.metadata().is_none_or(|(_, image)| !image.has_marks()) {
+            return Vec::new();
+        }
+        let (mut logs, mut empty) = (Vec::new(), Vec::new());
+        lock(&self.owner.to_mark).retain(|id| {
+            let Some((log, _)) = self.lacking_mark(*id) else { return false };
+            if is_empty(&*log) { &mut empty } else { &mut logs }.push(*id);
+            true
+        });
+        logs.extend(empty.into_iter().take(empty_max));
+        logs
+    }
+
+    /// Marks the open log of a replica, if it lacks its mark.
+    pub async fn mark(&self, id: LogId) -> Result<(), WalError> {
+        let Some(replica) = lock(&self.replicas).get(&id).cloned() else { return Ok(()) };
+        let _turn = replica.turn.lock().await;
+        if let Some((log, mark)) = self.lacking_mark(id) {
+            put_mark(&*log, &mark).await?;
+            *lock(&replica.mark) = Some(mark);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,146 @@
+//! The logs that the metadata does not name. Each is deleted if its deletion is proved, and otherwise kept and reported.
+
+use super::logs::{Unsynced, unmarked};
+use super::owner::put_mark;
+use super::{Engines, LogError};
+use crate::runtime::lock;
+use chronik_core::causes::with_causes;
+use chronik_core::ids::{LogId, TopicId};
+use chronik_core::metadata::history::Standing;
+use chronik_core::metadata::log_marks::{Stray, Verdict};
+use chronik_core::pending::Pending;
+use chronik_core::wal::{EngineError, OpenMode, OpenOptions};
+
+/// Nothing is appended to these logs, so the size of segments has no effect.
+const OPTIONS: OpenOptions = OpenOptions { mode: OpenMode::Existing, segment_bytes: 1 << 30 };
+const NOT_YET: &str = "it has not been opened yet";
+
+/// The state of a log that the metadata does not name.
+#[derive(Clone, Debug)]
+pub(super) enum Unnamed {
+    /// Its mark has not been read, for this reason.
+    Unchecked(String),
+    /// It is to be deleted.
+    Removed,
+    Kept(Stray),
+}
+
+impl Engines {
+    /// Notes the logs of all engines that the metadata does not name. Call it once, before logs are created.
+    pub async fn find_unnamed(&self) {
+        let Some((node, image)) = self.metadata() else { return };
+        let mut to_delete: Vec<&String> = self.orders.delete_logs.iter().collect();
+        for name in self.names() {
+            let Ok(engine) = self.engine(name) else { continue };
+            let logs = engine.list().await.unwrap_or_else(|why| {
+                tracing::warn!(engine = name, "former logs stay, because they cannot be listed: {}", with_causes(&why));
+                Vec::new()
+            });
+            for id in logs.into_iter().filter(|id| id.topic != TopicId::METADATA) {
+                if image.replica_of(node, id).is_none() {
+                    let (text, replica) = (id.to_string(), self.replica(id));
+                    to_delete.retain(|ordered| **ordered != text);
+                    lock(&replica.kept_by).insert(name.to_owned());
+                    let mut unnamed = lock(&self.owner.unnamed);
+                    let state = unnamed.entry(id).or_insert_with(|| Unnamed::Unchecked(NOT_YET.into()));
+                    if self.orders.delete_logs.contains(&text) {
+                        *state = Unnamed::Removed;
+                    }
+                }
+            }
+        }
+        for id in to_delete {
+            tracing::warn!("--delete-log {id} has no effect: there is no such log, or a replica uses it");
+        }
+    }
+
+    /// The logs for [`Self::settle`].
+    pub fn unsettled(&self) -> Vec<LogId> {
+        let unnamed = lock(&self.owner.unnamed);
+        unnamed.iter().filter(|(_, state)| !matches!(state, Unnamed::Kept(_))).map(|(id, _)| *id).collect()
+    }
+
+    /// The logs that are kept although the metadata does not name them.
+    pub fn strays(&self) -> Vec<(LogId, Stray)> {
+        let reason = |(id, state): (&LogId, &Unnamed)| match state {
+            Unnamed::Kept(why) => Some((*id, why.clone())),
+            Unnamed::Unchecked(why) => Some((*id, Stray::Unreadable(why.clone()))),
+            Unnamed::Removed => None,
+        };
+        lock(&self.owner.unnamed).iter().filter_map(reason).collect()
+    }
+
+    /// Whether a deletion in the metadata is about another log with this id. Such a log is noted as unnamed.
+    pub(super) fn outlives_deletion(&self, id: LogId) -> bool {
+        let mark = lock(&self.replica(id).mark).clone();
+        let standing = mark.zip(self.metadata()).map(|(mark, (_, image))| image.standing(&mark.mark));
+        let mut unnamed = lock(&self.owner.unnamed);
+        if matches!(standing, Some(Standing::Foreign | Standing::Rival)) {
+            unnamed.entry(id).or_insert_with(|| Unnamed::Unchecked(NOT_YET.into()));
+            self.owner.has_work.notify_one();
+        }
+        !matches!(unnamed.get(&id), None | Some(Unnamed::Removed | Unnamed::Kept(Stray::Unmarked)))
+    }
+
+    /// Deletes an unnamed log, or decides to keep it. After an error it is still unsettled.
+    pub async fn settle(&self, id: LogId) -> Result<(), LogError> {
+        let replica = self.replica(id);
+        let _turn = replica.turn.lock().await;
+        // If the metadata names it now, the new replica removes it.
+        let is_named = self.metadata().is_some_and(|(node, image)| image.replica_of(node, id).is_some());
+        let is_removed = match lock(&self.owner.unnamed).get(&id).filter(|_| !is_named) {
+            None | Some(Unnamed::Kept(_)) => return Ok(()),
+            Some(state) => matches!(state, Unnamed::Removed),
+        };
+        let (names, mut kept) = (lock(&replica.kept_by).clone(), None);
+        for name in names {
+            let verdict = if is_removed { Ok(Verdict::Removed) } else { self.inspect(&name, id).await };
+            let verdict = verdict.inspect_err(|why| {
+                lock(&self.owner.unnamed).insert(id, Unnamed::Unchecked(with_causes(why)));
+            });
+            match verdict? {
+                // The metadata has changed meanwhile.
+                Verdict::Own => return Ok(()),
+                Verdict::Stray(why) => {
+                    tracing::warn!(log = %id, engine = name, "a log that the metadata does not name is kept: {why}");
+                    kept = Some(why);
+                }
+                Verdict::Removed => {
+                    self.observer.iter().for_each(|observer| observer.removed(id));
+                    match self.engine(&name)?.delete(id).await {
+                        Ok(()) | Err(EngineError::NotFound(_)) => drop(lock(&replica.kept_by).remove(&name)),
+                        Err(failure) => return Err(failure.into()),
+                    }
+                    tracing::info!(log = %id, engine = name, "the log of a former replica was deleted");
+                }
+            }
+        }
+        let mut unnamed = lock(&self.owner.unnamed);
+        match kept {
+            Some(why) => unnamed.insert(id, Unnamed::Kept(why)),
+            None => unnamed.remove(&id),
+        };
+        Ok(())
+    }
+
+    /// Opens a log, compares its mark with the metadata, and closes it if it stays.
+    async fn inspect(&self, name: &str, id: LogId) -> Result<Verdict, LogError> {
+        let found = match self.open_marked(name, id, OPTIONS, Unsynced::Later).await {
+            Err(LogError::Engine(EngineError::NotFound(_))) => return Ok(Verdict::Removed),
+            Err(LogError::Engine(damage @ EngineError::Corrupt { .. })) => {
+                return Ok(Verdict::Stray(Stray::Unreadable(damage.to_string())));
+            }
+            found => found?,
+        };
+        let log = &*found.named.log;
+        let verdict = self.judge(id, found.owner.as_ref(), log);
+        if let Some(mut mark) = found.owner.filter(|mark| !mark.was_newer && verdict == Verdict::Stray(Stray::Newer)) {
+            mark.was_newer = true;
+            put_mark(log, &mark).await.map_err(|why| unmarked(id, why))?;
+        }
+        if verdict != Verdict::Removed {
+            let _has_nothing_to_write = Pending::start(|done| log.close(done)).await;
+        }
+        Ok(verdict)
+    }
+}

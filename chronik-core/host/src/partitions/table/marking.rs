@@ -1,0 +1,61 @@
+//! Marks the logs of replicas, and settles the logs that the metadata does not name.
+
+use super::{OPENING_MAX, PartitionTable};
+use chronik_core::causes::with_causes;
+use chronik_core::ids::LogId;
+use futures_util::{StreamExt, stream};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Logs that are marked concurrently. Each takes two syncs, and other logs wait for the same threads.
+const MARKING_MAX: usize = 2;
+/// Logs without records that are marked in one round. Those with records do not wait for more of them.
+const EMPTY_PER_ROUND_MAX: usize = 64;
+/// The pause before each round, and after a round with a failure.
+const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(5);
+
+impl PartitionTable {
+    /// Deletes or keeps the logs that the metadata does not name. Returns whether none has failed.
+    pub async fn settle_unnamed(&self) -> bool {
+        let settled = stream::iter(self.engines.unsettled()).map(|id| self.engines.settle(id)).buffered(OPENING_MAX);
+        let failures: Vec<_> = settled.collect::<Vec<_>>().await.into_iter().filter_map(Result::err).collect();
+        if let Some(first) = failures.first() {
+            let (logs, why) = (failures.len(), with_causes(first));
+            tracing::warn!(logs, "logs that the metadata does not name cannot be checked or deleted; retrying: {why}");
+        }
+        failures.is_empty()
+    }
+
+    /// Marks these logs, `concurrent` at a time. Returns whether none has failed.
+    pub(super) async fn mark(&self, logs: Vec<LogId>, concurrent: usize) -> bool {
+        let marked = stream::iter(logs).map(|id| self.mark_one(id)).buffered(concurrent);
+        marked.collect::<Vec<_>>().await.into_iter().all(|is_marked| is_marked)
+    }
+
+    async fn mark_one(&self, id: LogId) -> bool {
+        let Err(why) = self.engines.mark(id).await else { return true };
+        tracing::debug!(log = %id, "a log was not marked; retrying: {}", with_causes(&why));
+        if let Some(partition) = self.get(id.topic, id.partition) {
+            partition.check_log().await;
+        }
+        false
+    }
+}
+
+/// Runs forever. It sleeps while there is nothing to do.
+pub async fn run(table: Arc<PartitionTable>) {
+    loop {
+        table.runtime().sleep(PAUSE).await;
+        // Logs that are being created go first.
+        let is_busy = table.assigning.try_lock().is_err();
+        let logs = table.engines.to_mark(if is_busy { 0 } else { EMPTY_PER_ROUND_MAX });
+        let is_done = logs.is_empty() && !is_busy;
+        let is_marked = table.mark(logs, MARKING_MAX).await;
+        if !table.settle_unnamed().await || !is_marked {
+            table.runtime().sleep(PAUSE_AFTER_FAILURE).await;
+        } else if is_done {
+            table.engines.has_work().await;
+        }
+    }
+}

@@ -1,14 +1,18 @@
-//! Checks what a cluster has uploaded to its object store, and restores a single broker from it. Neither needs a running broker.
+//! Checks what a cluster has uploaded to its object store, restores a single broker from it, and grants it to a cluster.
 
 use super::target::Target;
 use super::{BackupError, Progress, Report};
 use crate::assemble::{self, Purpose};
 use crate::config::Config;
 use chronik_core::ids::{LogId, Offset};
-use chronik_core::metadata::backup::{NotABackup, Restored};
+use chronik_core::metadata::backup::{FromStore, NotABackup, Restored};
 use chronik_core::metadata::names::CONSUMER_OFFSETS;
+use chronik_core::metadata::ownership::Ownership;
 use chronik_core::metadata::{Image, Topic};
 use chronik_core::remote::Pointer;
+use chronik_core::remote::earlier::Earlier;
+use chronik_core::remote::keys::{self, Name};
+use chronik_core::remote::owner::{Claim, generation_of, next_generation};
 use chronik_core::remote::store::{RemoteStore, StoreError};
 use chronik_host::remote::RemoteError;
 use chronik_host::remote::objects::Objects;
@@ -16,7 +20,8 @@ use chronik_host::restore::Restore;
 use chronik_host::runtime::Runtime;
 use chronik_host::runtime::clock::Clock;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Partitions or objects that are read at the same time.
@@ -38,6 +43,15 @@ pub struct Contents {
     pub bytes: u64,
     /// One line for each object that is missing or damaged.
     pub damage: Vec<String>,
+    /// One line for each group of objects that is not used.
+    pub unused: Vec<String>,
+}
+
+/// What a restored broker does with the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Owner,
+    Reader,
 }
 
 impl Contents {
@@ -64,40 +78,105 @@ async fn folders(store: &dyn RemoteStore, timeout: Duration) -> Result<Vec<Strin
     Ok(names)
 }
 
-impl Bucket {
-    /// Without `cluster_id`, the store must have exactly one cluster.
-    pub async fn open(config: &Config, cluster_id: Option<String>) -> Result<Self, BackupError> {
-        let refused = BackupError::Refused;
-        let store = assemble::remote::store(config, Purpose::Trial).map_err(|why| refused(why.to_string()))?;
-        let Some((store, url)) = store.zip(config.remote.url.as_ref()) else {
-            return Err(refused("remote.url is not set: name the configuration of a node with --config".into()));
-        };
-        let ids = match cluster_id {
-            Some(id) => Ok(vec![id]),
-            None => folders(&*store, config.remote.request_timeout_ms.duration()).await,
-        };
-        let mut found = BTreeMap::new();
-        for id in ids.map_err(|why| refused(format!("cannot list {url}: {why}")))? {
-            let objects =
-                Objects::new(Some(store.clone()), &id, &config.remote, Runtime::tokio_without_writes(Clock::start()));
-            match objects.metadata().await {
-                Err(why) if why.is_missing() => {}
-                metadata => drop(found.insert(id, (objects, metadata))),
-            }
+/// The store of the configuration, with its URL.
+fn store(config: &Config) -> Result<(Arc<dyn RemoteStore>, &String), BackupError> {
+    let store = assemble::remote::store(config, Purpose::Trial).map_err(|why| BackupError::Refused(why.to_string()))?;
+    let unset = "remote.url is not set: name the configuration of a node with --config";
+    store.zip(config.remote.url.as_ref()).ok_or_else(|| BackupError::Refused(unset.into()))
+}
+
+fn objects(store: Arc<dyn RemoteStore>, cluster_id: &str, config: &Config) -> Objects {
+    Objects::new(Some(store), cluster_id, &config.remote, Runtime::tokio_without_writes(Clock::start()))
+}
+
+/// The objects of a cluster that has a state in the store. Without `cluster_id`, the store must have exactly one such cluster.
+pub async fn find(config: &Config, cluster_id: Option<String>) -> Result<Objects, BackupError> {
+    let ((store, url), refused) = (store(config)?, BackupError::Refused);
+    let ids = match cluster_id {
+        Some(id) => Ok(vec![id]),
+        None => folders(&*store, config.remote.request_timeout_ms.duration()).await,
+    };
+    let mut found = BTreeMap::new();
+    for id in ids.map_err(|why| refused(format!("cannot list {url}: {why}")))? {
+        let objects = objects(store.clone(), &id, config);
+        let is_missing = objects.metadata().await.is_err_and(|why| why.is_missing());
+        if !is_missing || !objects.earlier_states().await?.is_empty() {
+            found.insert(id, objects);
         }
-        if found.len() > 1 {
-            let ids = found.into_keys().collect::<Vec<_>>().join(", ");
-            return Err(refused(format!("{url} has several clusters. Name one with --cluster-id: {ids}")));
-        }
-        let (_, (objects, metadata)) = found.pop_first().ok_or_else(|| {
-            refused(format!("{url} has no metadata of such a cluster. A cluster uploads it while a topic has remote.storage.enable=true"))
-        })?;
-        Ok(Self { objects, image: Image::from_backup(&metadata?)? })
+    }
+    if found.len() > 1 {
+        let ids = found.into_keys().collect::<Vec<_>>().join(", ");
+        return Err(refused(format!("{url} has several clusters. Name one with --cluster-id: {ids}")));
+    }
+    found.into_values().next().ok_or_else(|| {
+        refused(format!(
+            "{url} has no metadata of such a cluster. A cluster uploads it while a topic has remote.storage.enable=true"
+        ))
+    })
+}
+
+/// A store that a running cluster is to own.
+pub struct Adoption {
+    objects: Objects,
+    pub claims: Vec<Claim>,
+}
+
+impl Adoption {
+    pub async fn open(config: &Config, cluster_id: &str) -> Result<Self, BackupError> {
+        let objects = objects(store(config)?.0, cluster_id, config);
+        Ok(Self { claims: objects.claims().await?, objects })
     }
 
-    /// The partitions of existing topics that have a remote tier.
+    /// What the store lacks of these manifests. Each has the name of its partition.
+    pub async fn lacks(&self, manifests: &[(String, LogId, Name)]) -> Result<Vec<String>, BackupError> {
+        let lost = stream::iter(manifests).map(async |(partition, log, name)| {
+            let lost = match if_intact(self.objects.manifest_or_later(*log, *name).await)? {
+                Ok(manifest) => self.objects.lost(*log, &manifest).await?,
+                Err(why) => vec![why],
+            };
+            Ok::<Vec<_>, RemoteError>(lost.iter().map(|why| format!("{partition}, {why}")).collect())
+        });
+        Ok(lost.buffered(CONCURRENT).try_concat().await?)
+    }
+
+    /// Writes the grant that the cluster has reported, with the next generation. Returns that generation.
+    pub async fn grant(&self, reported: Claim) -> Result<u32, BackupError> {
+        let generation = next_generation(self.claims.iter().copied().chain([reported]), reported.history);
+        self.objects.put_claim(Claim { generation, ..reported }).await?;
+        Ok(generation)
+    }
+}
+
+impl Bucket {
+    /// Reads this earlier state, or the last one.
+    pub async fn at(mut objects: Objects, state: Option<Earlier>) -> Result<Self, BackupError> {
+        let read = async {
+            if let Some(state) = state {
+                objects.go_back_to(state).await?;
+            }
+            objects.metadata().await
+        };
+        let metadata = if_intact(read.await)?.map_err(|why| {
+            BackupError::Refused(format!("{why}\n  Choose a state of `chronik remote states` with --state."))
+        })?;
+        Ok(Self { objects, image: Image::from_backup(&metadata)? })
+    }
+
+    /// The partitions with a remote tier, of topics that exist or can be restored.
     fn partitions(&self) -> impl Iterator<Item = (&Topic, LogId, Pointer)> {
-        self.image.pointers().filter_map(|(log, known)| Some((&**self.image.topic_by_id(log.topic)?, log, known)))
+        let with_topic = |(log, known): (LogId, _)| Some((&**self.image.existing_or_kept(log.topic)?, log, known));
+        self.image.pointers().filter_map(with_topic)
+    }
+
+    /// Describes the objects after the last manifest of a partition.
+    async fn unnamed(&self, topic: &Topic, log: LogId, pointer: &Pointer) -> Result<Option<String>, RemoteError> {
+        let end = self.objects.unnamed_end(log, &pointer.head).await?.filter(|end| *end > pointer.floor());
+        Ok(end.map(|end| {
+            let (name, partition, first, last) = (&topic.name, log.partition, pointer.floor(), end + -1);
+            format!(
+                "{name}-{partition}, offsets {first} to {last}: their upload has not ended, or its manifest is lost"
+            )
+        }))
     }
 
     /// Reads and checks every object of this topic, or of all. The cluster may be running.
@@ -109,7 +188,7 @@ impl Bucket {
         }
         let (mut contents, mut bytes) = (Contents::default(), 0);
         for &(topic, log, known) in &wanted {
-            let (pointer, _uncommitted) = self.objects.newest(log, known).await?;
+            let (pointer, skipped) = self.objects.newest(log, known).await?;
             let mut lost = Vec::new();
             let entries = if_intact(self.objects.checked_entries(log, &pointer.head).await)?.unwrap_or_else(|why| {
                 lost.push((pointer.start..pointer.head.end, why));
@@ -134,6 +213,10 @@ impl Bucket {
                     )
                 },
             ));
+            if skipped.is_empty() {
+                contents.unused.extend(self.unnamed(topic, log, &pointer).await?);
+            }
+            contents.damage.extend(skipped.iter().map(|why| format!("{}-{}, {why}", topic.name, log.partition)));
             contents.add(&pointer);
         }
         for partition in self.offset_partitions().filter(|_| only.is_none()) {
@@ -147,7 +230,7 @@ impl Bucket {
     /// A running cluster deletes expired objects during a check.
     async fn current_start(&self, log: LogId) -> Result<Offset, BackupError> {
         let image = Image::from_backup(&self.objects.metadata().await?)?;
-        match image.topic_by_id(log.topic).and(image.pointer(log)) {
+        match image.existing_or_kept(log.topic).and(image.pointer(log)) {
             Some(known) => Ok(self.objects.newest(log, known).await?.0.start),
             None => Ok(Offset(i64::MAX)),
         }
@@ -158,22 +241,71 @@ impl Bucket {
     }
 
     /// Writes the data directory of a single broker whose logs are empty, and begin after the uploaded records. Damage does not
-    /// prevent that: it concerns single partitions.
-    pub async fn restore(&self, target: &Target) -> Result<(Restored, Contents), BackupError> {
+    /// prevent that: it concerns single partitions. Only the restore of an owner writes to the store.
+    pub async fn restore(&self, role: Role, target: &Target) -> Result<(Restored, Contents), BackupError> {
+        // A directory that is refused must not cost the present owner its store.
+        target.write(async |restore| self.fill(restore, role, target).await).await
+    }
+
+    /// The generation after all that the store has seen.
+    async fn next_generation(&self) -> Result<u32, RemoteError> {
+        let claims = self.objects.claims().await?.into_iter().map(|claim| claim.generation);
+        let states = self.objects.earlier_states().await?.into_iter().map(|state| state.generation);
+        let pointers = self.image.pointers().map(|(_, pointer)| generation_of(pointer.head.stamp.version));
+        Ok(claims.chain(states).chain(pointers).fold(self.image.history().generation, u32::max).saturating_add(1))
+    }
+
+    /// The pointers to the newest manifests.
+    async fn newest(&self) -> Result<(BTreeMap<LogId, Pointer>, Contents), RemoteError> {
         let (mut pointers, mut contents) = (self.image.pointers().collect::<BTreeMap<_, _>>(), Contents::default());
+        // The state of an earlier release does not show whether a deleted topic was erased.
+        if !self.image.has_marks() {
+            let deleted: BTreeSet<_> = self.image.erased_remote_topics().collect();
+            pointers.retain(|log, _| !deleted.contains(&log.topic));
+            let folder = |id| format!("{}/{}: a deleted topic", self.image.cluster_id(), keys::topic_folder(id));
+            contents.unused.extend(deleted.into_iter().map(folder));
+        }
         let newest = stream::iter(self.partitions()).map(async |(topic, log, known)| {
-            let (pointer, skipped) = self.objects.newest(log, known).await?;
-            let damage =
-                if_intact(self.objects.checked_entries(log, &pointer.head).await)?.err().or(skipped.into_iter().next());
-            Ok::<_, RemoteError>((log, pointer, damage.map(|why| format!("{}-{}: {why}", topic.name, log.partition))))
+            let (pointer, mut lost) = self.objects.newest(log, known).await?;
+            let unnamed = if lost.is_empty() { self.unnamed(topic, log, &pointer).await? } else { None };
+            if let Some(name) = pointer.head.manifest().filter(|_| pointer.has_records()) {
+                match if_intact(self.objects.checked_entries(log, &pointer.head).await)? {
+                    Ok(_) => lost.extend(self.objects.lost(log, &self.objects.manifest(log, name).await?).await?),
+                    Err(why) => lost.push(why.at(pointer.start..pointer.head.end)),
+                }
+            }
+            let damage: Vec<_> = lost.iter().map(|why| format!("{}-{}, {why}", topic.name, log.partition)).collect();
+            Ok::<_, RemoteError>((log, pointer, damage, unnamed))
         });
-        for (log, pointer, damage) in newest.buffered(CONCURRENT).try_collect::<Vec<_>>().await? {
+        for (log, pointer, damage, unnamed) in newest.buffered(CONCURRENT).try_collect::<Vec<_>>().await? {
             pointers.insert(log, pointer);
             contents.add(&pointer);
             contents.damage.extend(damage);
+            contents.unused.extend(unnamed);
         }
+        Ok((pointers, contents))
+    }
+
+    async fn fill(
+        &self,
+        restore: Restore<'_>,
+        role: Role,
+        target: &Target,
+    ) -> Result<(Restored, Contents), BackupError> {
         let broker = target.new_broker();
-        let restored = self.image.restored_with(&broker, Some(&pointers)).map_err(NotABackup::from)?;
+        let grant = Claim::of_restore(self.next_generation().await?, broker.cluster_id);
+        let ownership = match role {
+            Role::Reader => Ownership::READ_ONLY,
+            Role::Owner => {
+                self.objects.keep_state(grant.generation - 1).await?;
+                // From here on, a former owner commits no manifest that is not in the store yet.
+                self.objects.put_claim(grant).await?;
+                Ownership::of(grant)
+            }
+        };
+        let (pointers, mut contents) = self.newest().await?;
+        let store = FromStore { pointers: &pointers, history: grant.history, ownership, now: Clock::start().wall() };
+        let restored = self.image.restored_from(&broker, store).map_err(NotABackup::from)?;
         let mut offsets = BTreeMap::new();
         for partition in self.offset_partitions() {
             match if_intact(self.objects.restored_offsets(partition, &restored.image).await)? {
@@ -181,8 +313,8 @@ impl Bucket {
                 Err(why) => contents.damage.push(format!("the offsets of some groups: {why}")),
             }
         }
-        let write = async |restore: Restore<'_>| {
-            for topic in restored.image.topics() {
+        let write = async {
+            for topic in restored.image.topics().chain(restored.image.kept_topics()) {
                 for (partition, _) in (0..).zip(&topic.partitions) {
                     let id = LogId { topic: topic.id, partition };
                     let mut log = restore.log(id, restored.image.floor(id).offset, topic.config.segment_bytes).await?;
@@ -196,7 +328,7 @@ impl Bucket {
             }
             restore.finish(&restored.image, broker.directory_id).await
         };
-        target.write(async |restore| write(restore).await.map_err(|why| target.failed(why))).await?;
+        write.await.map_err(|why| target.failed(why))?;
         Ok((restored, contents))
     }
 }

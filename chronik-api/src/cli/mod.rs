@@ -286,9 +286,7 @@ impl LeadingOptions {
             Command::Config(
                 config::ConfigCommand::Check { source, .. } | config::ConfigCommand::Print { source, .. },
             ) => (Some(&mut source.config), Some(&mut source.set)),
-            Command::Remote(
-                remote::RemoteCommand::Verify { store, .. } | remote::RemoteCommand::Restore { store, .. },
-            ) => (Some(&mut store.source.config), Some(&mut store.source.set)),
+            Command::Remote(command) => command.source().map(|it| (&mut it.config, &mut it.set)).unzip(),
             Command::Dev(args) => (None, Some(&mut args.set)),
             _ => (None, None),
         };

@@ -1,15 +1,21 @@
-//! `chronik remote status|verify|restore`.
+//! `chronik remote status|verify|states|restore|adopt`.
+
+mod adopt;
 
 use super::backup::{block_on, left_out, reporter, some_of};
 use super::configs::{self, Owner};
 use super::moves::{counted, size};
 use super::output::{Failure, Table, print_json, printable};
 use super::{ClientArgs, ConfigArgs};
-use crate::backup::bucket::{Bucket, Contents};
+use crate::audit::rfc3339;
+use crate::backup::BackupError;
+use crate::backup::bucket::{self, Bucket, Contents, Role};
 use crate::backup::target::Target;
+use crate::client::Client;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::backup::Restored;
 use chronik_core::metadata::remote::REMOTE;
+use chronik_core::remote::earlier::Earlier;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -33,6 +39,14 @@ pub(super) enum RemoteCommand {
     Verify {
         /// Check only this topic
         topic: Option<String>,
+        /// Check an earlier state, from `chronik remote states`
+        #[arg(long, value_name = "NAME")]
+        state: Option<Earlier>,
+        #[command(flatten)]
+        store: StoreArgs,
+    },
+    /// List the earlier states of the cluster that the store keeps for a restore
+    States {
         #[command(flatten)]
         store: StoreArgs,
     },
@@ -42,15 +56,26 @@ pub(super) enum RemoteCommand {
     /// store. Records that were not uploaded are lost. It uses node.id and node.data_dir of the configuration, and can then grow
     /// into a cluster.
     Restore {
-        /// Confirm that no node of the old cluster runs or will be started again
+        /// Confirm that the old cluster is not used any more. The restored broker takes the store from it
         #[arg(long)]
         old_cluster_is_gone: bool,
+        /// Restore a copy that never writes to the store, for a drill or for staging. The cluster may be running
+        #[arg(long, conflicts_with = "old_cluster_is_gone")]
+        read_only: bool,
+        /// Restore an earlier state, from `chronik remote states`
+        #[arg(long, value_name = "NAME")]
+        state: Option<Earlier>,
         /// Set retention.ms and retention.bytes of all topics to -1, so that the broker does not delete old records
         #[arg(long)]
         no_retention: bool,
         #[command(flatten)]
         store: StoreArgs,
     },
+    /// Make a running cluster the owner of a store that it refuses
+    ///
+    /// This is for a copy of the bucket, for a new bucket after the loss of the old one, and for a cluster that is to continue
+    /// although another one has written to the store. It first checks that the store has the cluster's objects.
+    Adopt(adopt::AdoptArgs),
 }
 
 /// The options of commands that read the store themselves.
@@ -69,12 +94,29 @@ pub(super) struct StoreArgs {
 pub(super) fn run(command: RemoteCommand) -> Result<(), Failure> {
     match command {
         RemoteCommand::Status { topic, client } => status(topic.as_deref(), &client),
-        RemoteCommand::Verify { topic, store } => block_on(verify(topic.as_deref(), store))?,
-        RemoteCommand::Restore { old_cluster_is_gone: false, .. } => Err(Failure::usage(
-            "the restored broker takes over the objects of the old cluster. If both ran, each would delete records of the other.\n  \
-             Make sure that no old node starts again, and add --old-cluster-is-gone. For a trial, restore from a copy of the bucket.",
+        RemoteCommand::Verify { topic, state, store } => block_on(verify(topic.as_deref(), state, store))?,
+        RemoteCommand::States { store } => block_on(states(store))?,
+        RemoteCommand::Restore { old_cluster_is_gone: false, read_only: false, .. } => Err(Failure::usage(
+            "the restored broker takes over the store, and the old cluster can no longer upload to it.\n  \
+             If the old cluster is not used any more, add --old-cluster-is-gone. For a trial, add --read-only.",
         )),
-        RemoteCommand::Restore { no_retention, store, .. } => block_on(restore(no_retention, store))?,
+        RemoteCommand::Restore { read_only, state, no_retention, store, .. } => {
+            block_on(restore(if read_only { Role::Reader } else { Role::Owner }, state, no_retention, store))?
+        }
+        RemoteCommand::Adopt(args) => adopt::run(args),
+    }
+}
+
+impl RemoteCommand {
+    /// The options that name the configuration, if the command reads the store itself.
+    pub fn source(&mut self) -> Option<&mut ConfigArgs> {
+        match self {
+            Self::Status { .. } => None,
+            Self::Verify { store, .. } | Self::States { store } | Self::Restore { store, .. } => {
+                Some(&mut store.source)
+            }
+            Self::Adopt(args) => Some(&mut args.source),
+        }
     }
 }
 
@@ -82,12 +124,19 @@ fn text(value: &Value) -> String {
     printable(value.as_str().unwrap_or_default())
 }
 
-fn status(topic: Option<&str>, args: &ClientArgs) -> Result<(), Failure> {
-    let mut client = args.connect()?;
+/// What the nodes report.
+struct Reports {
+    nodes: Vec<Value>,
+    partitions: Vec<Value>,
+    /// One line for each node that has not answered.
+    problems: Vec<String>,
+}
+
+fn reports(client: &mut Client) -> Result<Reports, Failure> {
     let (mut reports, mut problems) = (Vec::<Value>::new(), Vec::new());
     client.retry_anywhere(|client| client.metadata(Some(&[]), false))?;
     for to in client.all_nodes() {
-        match configs::describe(&mut client, to, Owner::AllBrokers, Some(vec![REMOTE.into()]), || {
+        match configs::describe(client, to, Owner::AllBrokers, Some(vec![REMOTE.into()]), || {
             "asking for uploads".into()
         }) {
             Ok(entries) => reports.extend(entries.iter().filter_map(|it| it.value.as_deref()?.parse::<Value>().ok())),
@@ -95,7 +144,12 @@ fn status(topic: Option<&str>, args: &ClientArgs) -> Result<(), Failure> {
             Err(why) => return Err(why.into()),
         }
     }
-    let (nodes, mut partitions): (Vec<_>, Vec<_>) = reports.into_iter().partition(|report| report["topic"].is_null());
+    let (nodes, partitions) = reports.into_iter().partition(|report| report["topic"].is_null());
+    Ok(Reports { nodes, partitions, problems })
+}
+
+fn status(topic: Option<&str>, args: &ClientArgs) -> Result<(), Failure> {
+    let Reports { nodes, mut partitions, mut problems } = reports(&mut args.connect()?)?;
     partitions.retain(|it| topic.is_none_or(|topic| it["topic"] == topic));
     partitions.sort_by_key(|it| (text(&it["topic"]), it["partition"].as_i64()));
     for node in &nodes {
@@ -120,6 +174,9 @@ fn status(topic: Option<&str>, args: &ClientArgs) -> Result<(), Failure> {
             "Store: {}",
             urls.last().copied().flatten().map_or("none. Set remote.url on all nodes.".into(), printable)
         )?;
+        if nodes.iter().any(|node| node["read_only"] == true) {
+            writeln!(out, "This cluster is a read-only copy. Its new records stay on its disks.")?;
+        }
         match topic {
             None if partitions.is_empty() => writeln!(out, "No topic has remote.storage.enable=true.")?,
             None => topics_table(&partitions).print(&mut out)?,
@@ -175,7 +232,7 @@ fn partitions_table(partitions: &[Value]) -> Table {
 }
 
 /// The contents as a sentence and as JSON.
-fn summary(bucket: &Bucket, Contents { partitions, objects, bytes, damage }: &Contents) -> (String, Value) {
+fn summary(bucket: &Bucket, Contents { partitions, objects, bytes, damage, unused }: &Contents) -> (String, Value) {
     let id = bucket.image.cluster_id();
     (
         format!(
@@ -184,17 +241,46 @@ fn summary(bucket: &Bucket, Contents { partitions, objects, bytes, damage }: &Co
             counted(*objects as usize, "object"),
             counted(*partitions, "partition")
         ),
-        json!({ "cluster_id": id, "partitions": partitions, "objects": objects, "bytes": bytes, "damage": damage }),
+        json!({
+            "cluster_id": id,
+            "partitions": partitions,
+            "objects": objects,
+            "bytes": bytes,
+            "damage": damage,
+            "unused": unused,
+        }),
     )
 }
 
-async fn verify(topic: Option<&str>, args: StoreArgs) -> Result<(), Failure> {
-    let bucket = Bucket::open(&args.source.load()?.config, args.cluster_id).await?;
+async fn states(args: StoreArgs) -> Result<(), Failure> {
+    let objects = bucket::find(&args.source.load()?.config, args.cluster_id).await?;
+    let (states, mut out) = (objects.earlier_states().await.map_err(BackupError::from)?, io::stdout().lock());
+    if args.json {
+        let state =
+            |it: &Earlier| json!({ "state": it.to_string(), "generation": it.generation, "time_ms": it.time.0 });
+        return Ok(print_json(&mut out, &json!({ "states": states.iter().map(state).collect::<Value>() }))?);
+    }
+    if states.is_empty() {
+        return Ok(writeln!(out, "The store has only the last state.")?);
+    }
+    let mut table = Table::new(&["STATE", "GENERATION", "KEPT AT"]);
+    for state in &states {
+        table.row([state, &state.generation, &rfc3339(state.time)]);
+    }
+    Ok(table.print(&mut out)?)
+}
+
+async fn verify(topic: Option<&str>, state: Option<Earlier>, args: StoreArgs) -> Result<(), Failure> {
+    let bucket = Bucket::at(bucket::find(&args.source.load()?.config, args.cluster_id).await?, state).await?;
     let contents = bucket.verify(topic, &mut reporter("checked", None)).await?;
     let (text, json) = summary(&bucket, &contents);
     let printed = match args.json {
         true => print_json(&mut io::stdout(), &json),
-        false => writeln!(io::stdout(), "Checked {text}. Missing or damaged: {}.", contents.damage.len()),
+        false => {
+            let unused = Some(some_of(&contents.unused, "; ")).filter(|unused| !unused.is_empty());
+            let unused = unused.map(|unused| format!("\nNot checked: {unused}.")).unwrap_or_default();
+            writeln!(io::stdout(), "Checked {text}. Missing or damaged: {}.{unused}", contents.damage.len())
+        }
     };
     match contents.damage.is_empty() {
         true => Ok(printed?),
@@ -205,27 +291,41 @@ async fn verify(topic: Option<&str>, args: StoreArgs) -> Result<(), Failure> {
     }
 }
 
-async fn restore(keeps_all_records: bool, args: StoreArgs) -> Result<(), Failure> {
+async fn restore(role: Role, state: Option<Earlier>, keeps_all_records: bool, args: StoreArgs) -> Result<(), Failure> {
     let config = args.source.load()?.config;
     let target =
         Target { data_directory: config.node.data_dir.clone(), node: NodeId(config.node.id), keeps_all_records };
-    let bucket = Bucket::open(&config, args.cluster_id).await?;
-    let (Restored { image, left_out: configs }, contents) = bucket.restore(&target).await?;
+    let bucket = Bucket::at(bucket::find(&config, args.cluster_id).await?, state).await?;
+    let (Restored { image, left_out: configs }, contents) = bucket.restore(role, &target).await?;
+    let deleted: Vec<_> = image.kept_topics().map(|topic| topic.name.to_string()).collect();
+    let lost = bucket.image.kept_topics().filter(|topic| image.kept_topic(topic.id).is_none());
+    let lost: Vec<_> = lost.map(|topic| topic.name.to_string()).collect();
     let empty = image.topics().filter(|topic| !topic.internal && topic.config.tiering.is_none());
     let (empty, configs) = (empty.map(|topic| topic.name.to_string()).collect::<Vec<_>>(), left_out(&configs));
     let ((text, mut json), mut out) = (summary(&bucket, &contents), io::stdout());
     if args.json {
         (json["empty_topics"], json["configs_left_out"]) = (empty.into(), configs.into());
+        (json["deleted_topics"], json["deleted_topics_lost"]) = (deleted.into(), lost.into());
+        (json["generation"], json["read_only"]) = (image.history().generation.into(), (role == Role::Reader).into());
         return Ok(print_json(&mut out, &json)?);
     }
     writeln!(out, "Restored node {} to {}. The store has {text}.", target.node, target.data_directory.display())?;
     for (what, names) in [
         ("Empty, because they have no remote tier", &empty),
         ("Left out, because they are about other nodes or storage engines", &configs),
+        ("Deleted, and kept for `chronik topic restore` until chronik.undo.ms from now", &deleted),
+        ("Deleted, and not restorable because they have no remote tier", &lost),
+        ("Not restored, and left in the store", &contents.unused),
         ("Warning: not readable", &contents.damage),
     ] {
         if !names.is_empty() {
             writeln!(out, "{what}: {}.", some_of(names, "; "))?;
+        }
+    }
+    match role {
+        Role::Owner => writeln!(out, "The broker owns the store now. The old cluster can no longer upload to it.")?,
+        Role::Reader => {
+            writeln!(out, "The broker never changes the store. It reads records until their owner deletes them.")?
         }
     }
     if !keeps_all_records {

@@ -19,6 +19,8 @@ const FORMAT_2: &[u8] = include_bytes!("format_2.zst");
 pub const UNDO: &[u8] = include_bytes!("undo.zst");
 /// The directories `data` and `store`. Topic `t` has 40 uploaded records, each with its offset in 10,000 digits.
 pub const TIERS: &[u8] = include_bytes!("tiers.zst");
+/// Like [`TIERS`], with a claim and earlier states. The broker was restored from the store after the first 20 records.
+pub const OWNERS: &[u8] = include_bytes!("owners.zst");
 const MEDIUM_BYTES: usize = 9_000;
 const KEYS: i64 = 50;
 const RECORDS: i64 = 2_000;

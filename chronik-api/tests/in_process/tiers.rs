@@ -336,11 +336,13 @@ async fn a_lost_log_begins_again_after_the_uploaded_records() {
 }
 
 #[tokio::test]
-async fn the_objects_of_the_data_set_are_read_and_continued() {
-    let home = tempfile::tempdir().expect("a directory");
-    data_sets::unpack(data_sets::TIERS, home.path());
-    let mut test = Test::open(home, Uuid::ZERO).await;
-    test.upload(40..44).await;
-    test.check(0..44).await;
-    test.broker.stop().await;
+async fn the_objects_of_the_data_sets_are_read_and_continued() {
+    for data_set in [data_sets::TIERS, data_sets::OWNERS] {
+        let home = tempfile::tempdir().expect("a directory");
+        data_sets::unpack(data_set, home.path());
+        let mut test = Test::open(home, Uuid::ZERO).await;
+        test.upload(40..44).await;
+        test.check(0..44).await;
+        test.broker.stop().await;
+    }
 }

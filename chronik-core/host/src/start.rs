@@ -305,7 +305,7 @@ impl Begun {
                 let (broker, partitions) = (broker.clone(), partitions.clone());
                 let retention_every = config.topics.retention_check_interval_ms.duration();
                 async move {
-                    let rules = |log| maintenance::Rules::of(&broker.metadata.image(), log);
+                    let rules = |log| broker.remote.local_rules(log);
                     maintenance::run(partitions, retention_every, || broker.maintenance_settings(), rules).await;
                 }
             }));

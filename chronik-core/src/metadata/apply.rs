@@ -237,6 +237,7 @@ impl Image {
             Record::Remote(pointer) => self.apply_remote(pointer, delta)?,
             Record::RemotePurged(topic) => drop(Arc::make_mut(&mut self.remote).remove(&topic_id(&topic.topic_id)?)),
             Record::History(history) => self.apply_history(history)?,
+            Record::Ownership(ownership) => self.apply_ownership(ownership)?,
             Record::Config(config) => self.apply_config(config, delta)?,
             Record::ClusterSecret(secret) => self.apply_secret(secret)?,
             Record::ScramCredential(credential) => self.apply_scram(credential)?,

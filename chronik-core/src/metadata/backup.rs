@@ -6,19 +6,22 @@
 use super::apply::{ApplyError, Delta};
 use super::controller::{self, Lost, Registration};
 use super::engines::STORAGE;
-use super::history::finalize_marks;
-use super::image::{ClusterDefaults, ConfigResource, Image, Partition};
+use super::history::{History, finalize_marks};
+use super::image::{ClusterDefaults, ConfigResource, Image, Partition, Topic};
 use super::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE_NEEDED, REPLICAS};
 use super::names::{self, TRANSACTION_STATE};
+use super::ownership::Ownership;
 use super::rebalancing::{DONE, PLAN};
 use super::records::{ClusterRecord, Facts, METADATA_VERSION, NotARecord, ProducerIdsRecord, Record};
 use super::remote::pointer_record;
 use super::second_engine::{MOVE, SHADOW};
-use super::snapshot::{config_record, partition_record, topic_record};
+use super::snapshot::{config_record, partition_record, push_topic, topic_record};
 use super::topic_config::{self, REMOTE_ENABLE, table_default};
 use super::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT};
+use super::undo::{Hidden, Lowered, Marks, Undo};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use crate::remote::Pointer;
+use crate::time::Timestamp;
 use std::collections::BTreeMap;
 
 /// Clients of the old cluster may know leader epochs from after the backup, and ignore leaders with lower ones. So the
@@ -62,6 +65,16 @@ pub struct NewBroker {
     pub keeps_all_records: bool,
 }
 
+/// What a broker gets that is restored from the object store.
+#[derive(Clone, Copy, Debug)]
+pub struct FromStore<'a> {
+    pub pointers: &'a BTreeMap<LogId, Pointer>,
+    pub history: History,
+    pub ownership: Ownership,
+    /// The time for an undo counts from here, if that is later.
+    pub now: Timestamp,
+}
+
 /// The metadata of a restored broker.
 #[derive(Clone, Debug)]
 pub struct Restored {
@@ -87,19 +100,33 @@ fn applied(records: impl IntoIterator<Item = Record>) -> Result<Image, ApplyErro
 impl Image {
     /// The metadata for a backup. It contains the hashes of passwords and the secret of the delegation tokens.
     pub fn to_backup(&self) -> Vec<u8> {
-        Facts { term: 0, records: self.backup_records() }.to_bytes()
+        Facts { term: 0, records: [self.first_records(), self.topic_records()].concat() }.to_bytes()
     }
 
-    /// Like [`Image::to_backup`], for the object store: with the pointers to its manifests.
+    /// Like [`Image::to_backup`], for the object store: with the pointers to its manifests, and with what can be undone.
     pub fn to_remote_backup(&self) -> Vec<u8> {
-        let records = self.backup_records().into_iter().chain(self.pointers().map(pointer_record));
-        Facts { term: 0, records: records.collect() }.to_bytes()
+        let mut records = self.first_records();
+        // Each deleted topic frees its name before the next topic needs it.
+        for kept in self.kept.values() {
+            push_topic(&mut records, &kept.topic, &kept.configs);
+        }
+        records.extend(self.topic_records());
+        let with_undo = self.topics().filter(|topic| *topic.undo != Undo::default());
+        records.extend(with_undo.map(|topic| topic.undo.to_record(topic.id)));
+        records.extend(self.pointers().map(pointer_record));
+        Facts { term: 0, records }.to_bytes()
     }
 
-    fn backup_records(&self) -> Vec<Record> {
+    fn first_records(&self) -> Vec<Record> {
         let mut records = vec![Record::Cluster(ClusterRecord { cluster_id: self.cluster_id.to_string() })];
         records.extend(self.settings_and_access(self.next_producer_id));
         records.extend(self.history_record());
+        records
+    }
+
+    /// The records of the existing topics, and of all configurations.
+    fn topic_records(&self) -> Vec<Record> {
+        let mut records = Vec::new();
         for topic in self.topics() {
             records.push(topic_record(topic.id, &topic.name));
             records
@@ -149,13 +176,24 @@ impl Image {
         broker: &NewBroker,
         pointers: Option<&BTreeMap<LogId, Pointer>>,
     ) -> Result<Restored, ApplyError> {
+        let (history, ownership) = (self.history().next(broker.cluster_id), Ownership::default());
+        self.restore(broker, pointers.map(|pointers| FromStore { pointers, history, ownership, now: Timestamp::NONE }))
+    }
+
+    /// The metadata of a single broker that continues with the objects of this cluster. It keeps the deleted topics that have
+    /// pointers, and the removed records.
+    pub fn restored_from(&self, broker: &NewBroker, store: FromStore<'_>) -> Result<Restored, ApplyError> {
+        self.restore(broker, Some(store))
+    }
+
+    fn restore(&self, broker: &NewBroker, store: Option<FromStore<'_>>) -> Result<Restored, ApplyError> {
         let node = broker.node;
-        let cluster_id = pointers.map_or(names::cluster_id_text(broker.cluster_id), |_| self.cluster_id.to_string());
+        let cluster_id = store.map_or(names::cluster_id_text(broker.cluster_id), |_| self.cluster_id.to_string());
         let mut records = vec![Record::Cluster(ClusterRecord { cluster_id })];
         records.extend(self.settings_and_access(self.next_producer_id.saturating_add(PRODUCER_IDS_SKIPPED)));
-        if pointers.is_some() {
+        if let Some(FromStore { history, ownership, .. }) = store {
             records.extend(finalize_marks(self));
-            records.push(self.history().next(broker.cluster_id).to_record());
+            records.extend([history.to_record(), ownership.to_record()]);
         }
         // With it, the data directory belongs to this node, and the broker can grow before it has ever run alone.
         let registration = Registration {
@@ -171,25 +209,11 @@ impl Image {
             after: None,
         };
         records.extend(controller::register_broker(&registration).records);
-        let topics = || self.topics().filter(|topic| is_backed_up(&topic.name));
-        for topic in topics() {
-            records.push(topic_record(topic.id, &topic.name));
-            records.extend((0..).zip(&topic.partitions).map(|(number, was)| {
-                let pointer = pointers.and_then(|pointers| pointers.get(&LogId { topic: topic.id, partition: number }));
-                let latest = pointer.map_or(was.leader_epoch, |pointer| pointer.head.stamp.epoch.max(was.leader_epoch));
-                let leader_epoch = LeaderEpoch(latest.0.saturating_add(EPOCHS_SKIPPED));
-                let (replicas, isr) = (vec![node], vec![node]);
-                let alone = Partition { leader: Some(node), leader_epoch, replicas, isr, ..Partition::default() };
-                partition_record(topic.id, number, &alone)
-            }));
-        }
-        records.extend(pointers.into_iter().flatten().map(|(log, pointer)| pointer_record((*log, *pointer))));
         let mut left_out = Vec::new();
-        for (resource, values) in self.configs.iter() {
-            for (name, value) in values.iter() {
+        let mut configs = |records: &mut Vec<Record>, resource: &ConfigResource, values: &BTreeMap<String, String>| {
+            for (name, value) in values {
                 let is_left_out = match resource {
-                    ConfigResource::Topic(topic) if !is_backed_up(topic) => continue,
-                    ConfigResource::Topic(_) if name == REMOTE_ENABLE => pointers.is_none(),
+                    ConfigResource::Topic(_) if name == REMOTE_ENABLE => store.is_none(),
                     ConfigResource::Topic(_) => TOPIC_CONFIGS_LEFT_OUT.contains(&name.as_str()),
                     ConfigResource::AllBrokers if name.starts_with(DONE) => continue,
                     ConfigResource::AllBrokers => CLUSTER_CONFIGS_LEFT_OUT.contains(&name.as_str()),
@@ -202,12 +226,58 @@ impl Image {
                     records.push(config_record(resource, name, Some(value.clone())));
                 }
             }
-        }
-        for topic in topics().filter(|topic| broker.keeps_all_records && !topic.internal) {
+        };
+        // Each deleted topic frees its name before the next topic needs it.
+        let kept = self.kept.values().filter(|kept| store.is_some() && self.remote.contains_key(&kept.topic.id));
+        let existing = self.topics().filter(|topic| is_backed_up(&topic.name));
+        for (topic, of_kept) in kept.map(|it| (&it.topic, Some(&*it.configs))).chain(existing.map(|it| (it, None))) {
+            records.push(topic_record(topic.id, &topic.name));
+            records.extend((0..).zip(&topic.partitions).map(|(partition, was)| {
+                let pointer = store.and_then(|store| store.pointers.get(&LogId { topic: topic.id, partition }));
+                partition_record(topic.id, partition, &alone(node, was, pointer, of_kept.is_some()))
+            }));
             let resource = ConfigResource::Topic(topic.name.to_string());
-            records.extend(RETENTION.map(|name| config_record(&resource, name, Some("-1".into()))));
+            configs(&mut records, &resource, of_kept.unwrap_or(self.overrides(&resource)));
+            if broker.keeps_all_records && !topic.internal {
+                records.extend(RETENTION.map(|name| config_record(&resource, name, Some("-1".into()))));
+            }
+            let undo = store.map(|store| store.undo_of(topic)).filter(|undo| *undo != Undo::default());
+            records.extend(undo.map(|undo| undo.to_record(topic.id)));
+        }
+        let pointers = store.into_iter().flat_map(|store| store.pointers);
+        records.extend(pointers.map(|(log, pointer)| pointer_record((*log, *pointer))));
+        for (resource, values) in self.configs.iter().filter(|(it, _)| !matches!(it, ConfigResource::Topic(_))) {
+            configs(&mut records, resource, values);
         }
         Ok(Restored { image: applied(records)?, left_out })
+    }
+}
+
+/// A partition whose only replica is on this node. That of a deleted topic has no leader.
+fn alone(node: NodeId, was: &Partition, pointer: Option<&Pointer>, is_deleted: bool) -> Partition {
+    let latest = pointer.map_or(was.leader_epoch, |pointer| pointer.head.stamp.epoch.max(was.leader_epoch));
+    let leader_epoch = LeaderEpoch(latest.0.saturating_add(EPOCHS_SKIPPED));
+    let idle = Partition { leader_epoch, replicas: vec![node], ..Partition::default() };
+    match is_deleted {
+        true => Partition { elr: vec![node], ..idle },
+        false => Partition { leader: Some(node), isr: vec![node], ..idle },
+    }
+}
+
+impl FromStore<'_> {
+    /// What can be undone of a topic that has only its uploaded records. New records get the offsets after them, so these offsets
+    /// must not be hidden.
+    fn undo_of(&self, topic: &Topic) -> Undo {
+        let marks = topic.undo.marks.iter().filter_map(|(&partition, marks)| {
+            let (hidden, pointer) = (marks.hidden?, self.pointers.get(&LogId { topic: topic.id, partition })?);
+            let hidden = Some(Hidden { below: hidden.below.min(pointer.floor()), ..hidden });
+            Some((partition, Marks { hidden, restored: None }))
+        });
+        Undo {
+            deleted: topic.undo.deleted.map(|at| at.max(self.now)),
+            lowered: topic.undo.lowered.map(|lowered| Lowered { at: lowered.at.max(self.now), ..lowered }),
+            marks: marks.collect(),
+        }
     }
 }
 

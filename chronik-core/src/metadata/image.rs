@@ -318,6 +318,7 @@ pub struct Image {
     /// Deleted topics that can be restored. They are in none of the other maps.
     pub(super) kept: Arc<BTreeMap<TopicId, KeptTopic>>,
     pub(super) remote: Arc<super::remote::Pointers>,
+    pub(super) ownership: super::ownership::Ownership,
     /// The parsed value of [`super::moves::DRAIN`].
     pub(super) drained: Arc<BTreeSet<NodeId>>,
     /// The parsed value of [`super::rebalancing::PLAN`].
@@ -347,6 +348,7 @@ impl Image {
             configs: Arc::default(),
             kept: Arc::default(),
             remote: Arc::default(),
+            ownership: super::ownership::Ownership::default(),
             drained: Arc::default(),
             rebalancing: Arc::default(),
             client_quotas: Arc::default(),

@@ -28,6 +28,7 @@ pub mod log_marks;
 pub mod moves;
 pub mod names;
 pub mod obstacles;
+pub mod ownership;
 pub mod raft;
 pub mod rebalancing;
 pub mod records;

@@ -18,6 +18,7 @@ pub use super::credentials::{
 };
 use super::features;
 pub use super::history::HistoryRecord;
+pub use super::ownership::OwnershipRecord;
 pub use super::remote::RemoteRecord;
 pub use super::undo::UndoRecord;
 use prost::Message;
@@ -325,13 +326,15 @@ pub enum Record {
     RemotePurged(TopicDeletedRecord),
     #[prost(message, tag = "24")]
     History(HistoryRecord),
+    #[prost(message, tag = "25")]
+    Ownership(OwnershipRecord),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Envelope {
     #[prost(
         oneof = "Record",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
     )]
     record: Option<Record>,
 }
@@ -409,9 +412,11 @@ impl Record {
             | Record::ClusterSecret(_) => 31,
             Record::Acl(_) | Record::AclRemoved(_) => ACLS_SINCE,
             Record::OldScramCredential(_) => OLD_PASSWORDS_SINCE,
-            Record::Undo(_) | Record::Remote(_) | Record::RemotePurged(_) | Record::History(_) => {
-                features::GROUPS_SINCE
-            }
+            Record::Undo(_)
+            | Record::Remote(_)
+            | Record::RemotePurged(_)
+            | Record::History(_)
+            | Record::Ownership(_) => features::GROUPS_SINCE,
         }
     }
 

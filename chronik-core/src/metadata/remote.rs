@@ -119,7 +119,7 @@ pub fn commit(image: &Image, from: NodeId, asked: &Commit) -> Decision<bool> {
         let leads =
             topic.partition(log.partition).is_some_and(|it| (it.leader, it.leader_epoch) == (Some(from), epoch));
         let follows = |head: Head| {
-            let is_next = (head.stamp.epoch, head.stamp.version) == (epoch, was.head.stamp.version + 1);
+            let is_next = (head.stamp.epoch, head.stamp.version) == (epoch, image.next_version(&was.head));
             head == was.head || is_next && (head.objects == 0 || topic.config.tiering.is_some())
         };
         leads && head.is_none_or(follows)

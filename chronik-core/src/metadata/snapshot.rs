@@ -51,6 +51,7 @@ impl Image {
             records.extend(values.iter().map(|(name, value)| config_record(resource, name, Some(value.clone()))));
         }
         records.extend(self.pointers().map(pointer_record));
+        records.extend(self.ownership_record());
         records.extend(self.client_quotas.to_records());
         if self.next_producer_id > 0 {
             records.push(Record::ProducerIds(ProducerIdsRecord { next: self.next_producer_id }));
@@ -72,7 +73,7 @@ impl Image {
 }
 
 /// Adds a topic with its partitions, these configurations, and its undo state.
-fn push_topic(records: &mut Vec<Record>, topic: &Topic, configs: &BTreeMap<String, String>) {
+pub(super) fn push_topic(records: &mut Vec<Record>, topic: &Topic, configs: &BTreeMap<String, String>) {
     records.push(topic_record(topic.id, &topic.name));
     records.extend((0..).zip(&topic.partitions).map(|(number, state)| partition_record(topic.id, number, state)));
     let resource = || ConfigResource::Topic(topic.name.to_string());

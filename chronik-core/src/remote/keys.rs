@@ -2,6 +2,9 @@
 //!
 //! ```text
 //! topics/TOPIC-ID/PARTITION/{records,pages,manifests}/END-VERSION-EPOCH-NONCE
+//! owners/GENERATION-POSITION-NONCE-HISTORY
+//! owners/node-NODE
+//! earlier/GENERATION-TIME
 //! state/check/NODE
 //! state/metadata
 //! state/offsets/PARTITION
@@ -15,14 +18,20 @@ pub const STATE: &str = "state";
 /// The folder in which each node writes and deletes an object when it starts.
 pub const CHECK: &str = "state/check";
 pub const METADATA: &str = "state/metadata";
+pub const OFFSETS: &str = "state/offsets";
+/// The folder of [`super::owner`].
+pub const OWNERS: &str = "owners";
+/// The folder of [`super::earlier`].
+pub const EARLIER: &str = "earlier";
+pub const TOPICS: &str = "topics";
 
 /// The committed offsets of the groups in this partition of `__consumer_offsets`.
 pub fn offsets(partition: i32) -> String {
-    format!("{STATE}/offsets/{partition}")
+    format!("{OFFSETS}/{partition}")
 }
 
 pub fn topic_folder(topic: TopicId) -> String {
-    format!("topics/{topic}")
+    format!("{TOPICS}/{topic}")
 }
 
 /// One attempt of a leader to commit a version of the manifest. All objects of the attempt have it in their names.
@@ -71,6 +80,14 @@ impl Name {
     pub fn key(&self, log: LogId) -> String {
         let Stamp { epoch, version, nonce } = self.stamp;
         format!("{}/{:020}-{version}-{epoch}-{nonce:016x}", self.kind.folder(log), self.end.0)
+    }
+
+    /// The partition and the name of the manifest with this key.
+    pub fn of_manifest(key: &str) -> Option<(LogId, Self)> {
+        let mut parts = key.split('/').skip(1);
+        let topic = TopicId(u128::from_str_radix(parts.next()?, 16).ok()?.to_be_bytes());
+        let log = LogId { topic, partition: parts.next()?.parse().ok()? };
+        Some((log, Self::parse(log, Kind::Manifest, key)?))
     }
 
     /// `None` if [`Name::key`] does not return such a key.

@@ -30,6 +30,11 @@ impl Entry {
         Name { kind, end: self.end, stamp: self.stamp }
     }
 
+    /// Whether this entry of a later manifest was in this earlier one, too.
+    pub fn is_part_of(&self, head: &Head) -> bool {
+        self.end <= head.end && self.stamp.version <= head.stamp.version
+    }
+
     /// The sum of successive entries.
     fn sum(stamp: Stamp, entries: impl Iterator<Item = Entry>) -> Option<Entry> {
         let sum = entries.reduce(|sum, next| Entry {
@@ -92,6 +97,13 @@ impl Manifest {
         let Entry { max_timestamp, bytes, objects, .. } = all.unwrap_or_default();
         let last_epoch = self.epochs.latest().unwrap_or_default();
         Head { stamp, generation, start, end: self.end(), last_epoch, max_timestamp, bytes, objects }
+    }
+
+    /// This manifest without pages, and with only these first objects.
+    pub fn with_only(&self, objects: Vec<Entry>) -> Self {
+        let mut part = Self { pages: Vec::new(), objects, epochs: self.epochs.clone(), ..*self };
+        part.epochs.truncate_suffix(part.end());
+        part
     }
 
     /// Adds objects that begin at the end. `local` are the epochs of the log that they were read from.

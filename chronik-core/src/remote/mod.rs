@@ -15,15 +15,18 @@
 //! - **A local log is trimmed only below [`Pointer::floor`]** of applied metadata. Each later leader knows that pointer.
 //! - **Below the floor the remote tier counts.** A replica whose log does not continue it is reset before it leads ([`Floor`]).
 //! - **An object is deleted only if no current or future manifest can name it** ([`garbage`]).
+//! - **Only the owner of the store writes to it, deletes in it, and trims its local logs** ([`owner`]).
 //!
-//! [`store`]: the contract of object stores. [`keys`], [`manifest`], [`object`], [`offsets`]: what is stored. [`plan`]: when records are
-//! uploaded, and when they expire.
+//! [`store`]: the contract of object stores. [`keys`], [`manifest`], [`object`], [`offsets`], [`earlier`]: what is stored.
+//! [`plan`]: when records are uploaded, and when they expire.
 
+pub mod earlier;
 pub mod garbage;
 pub mod keys;
 pub mod manifest;
 pub mod object;
 pub mod offsets;
+pub mod owner;
 pub mod plan;
 #[cfg(test)]
 mod tests;

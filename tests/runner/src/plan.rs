@@ -98,6 +98,7 @@ pub const PARTS: &[Part] = &[
         "chronik plugin_check::wrong_repairs",
     ])) },
     long("long-simulations", Full, Tests(&[
+        "chronik-sim runs::a_cluster_spares",
         "chronik-sim runs::a_few_runs",
         "chronik-sim runs::another_storage_engine",
         "chronik-sim runs::clusters_survive_rollbacks",
@@ -125,6 +126,7 @@ pub const PARTS: &[Part] = &[
     Part { optimised: true, load: PerProcessor(1), ..long("sequences", Ci, Tests(&["chronik accidents::sequences::fixed"])) },
     Part { optimised: true, load: PerProcessor(1), ..long("random-sequences", Full, Tests(&["chronik accidents::sequences::drawn"])) },
     part("backup-accidents", Ci, Tests(&["chronik accidents::backups::"])),
+    part("store-accidents", Ci, Tests(&["chronik stores::"])),
 
     real("clients", Ci, 2, Tests(e2e!["clients::", "clients_admin::", "metrics::"])),
     real("groups", Ci, 3, Tests(e2e!["clients_groups::"])),

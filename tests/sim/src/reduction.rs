@@ -40,6 +40,10 @@ pub enum Part {
     Tiers,
     /// Tiered storage in every run.
     Untiered,
+    /// No node reaches another object store.
+    WrongStore,
+    /// No other cluster takes the object store.
+    SecondOwner,
     /// No sessions are replaced while they work.
     Sessions,
     /// The cluster does not grow from one broker.
@@ -98,6 +102,8 @@ impl Reduction {
                 Part::MissingEngines => scenario.absences.of_engines = false,
                 Part::Tiers => scenario.node.tiers.is_on = false,
                 Part::Untiered => scenario.node.tiers.is_on = true,
+                Part::WrongStore => scenario.node.tiers.accidents.wrong_store = false,
+                Part::SecondOwner => scenario.node.tiers.accidents.second_owner = false,
                 Part::Sessions => scenario.replaces_sessions = false,
                 Part::Growth => scenario.procedures.grows = false,
                 Part::Drains => scenario.procedures.drains = false,
@@ -133,6 +139,8 @@ impl fmt::Display for Reduction {
             Part::MissingEngines => "missing-engines".into(),
             Part::Tiers => "tiers".into(),
             Part::Untiered => "untiered-runs".into(),
+            Part::WrongStore => "wrong-store".into(),
+            Part::SecondOwner => "second-owner".into(),
             Part::Sessions => "sessions".into(),
             Part::Growth => "growth".into(),
             Part::Drains => "drains".into(),
@@ -172,6 +180,8 @@ impl FromStr for Reduction {
                 "missing-engines" => Part::MissingEngines,
                 "tiers" => Part::Tiers,
                 "untiered-runs" => Part::Untiered,
+                "wrong-store" => Part::WrongStore,
+                "second-owner" => Part::SecondOwner,
                 "sessions" => Part::Sessions,
                 "growth" => Part::Growth,
                 "drains" => Part::Drains,
@@ -237,6 +247,8 @@ pub fn reduce(
         Part::MissingEngines,
         Part::Moves,
         Part::Tiers,
+        Part::WrongStore,
+        Part::SecondOwner,
         Part::Sessions,
         Part::LinkConditions,
         Part::Drift,

@@ -4,7 +4,8 @@ use super::{Remote, RemoteError};
 use crate::metrics::{RemoteFailure, RemotePartition, RemoteSample};
 use crate::runtime::{Runtime, lock};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
-use chronik_core::remote::plan;
+use chronik_core::remote::owner::{Claim, Verdict};
+use chronik_core::remote::{Pointer, plan};
 use chronik_core::time::Monotonic;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ const LOG_EVERY: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Activity {
     Check,
+    Owner,
     Upload,
     Read,
     Retention,
@@ -31,6 +33,7 @@ impl Activity {
     fn name(self) -> &'static str {
         match self {
             Self::Check => "check",
+            Self::Owner => "owner",
             Self::Upload => "upload",
             Self::Read => "read",
             Self::Retention => "retention",
@@ -69,6 +72,10 @@ impl Health {
         let (key, now, mut known) = ((activity, of.map(|(log, _)| log)), self.runtime.monotonic(), lock(&self.known));
         let why = match (outcome, of) {
             (Err(RemoteError::Outdated), _) => return,
+            // It stops all activities, and is reported once.
+            (Err(RemoteError::NotOwner(_)), _) if activity != Activity::Owner => {
+                return drop(known.failures.remove(&key));
+            }
             (Err(why), Some((log, topic))) => format!("{topic}-{}: {why}", log.partition),
             (Err(why), None) => why.to_string(),
             (Ok(_), _) => {
@@ -158,14 +165,26 @@ impl Remote {
         let RemoteSample { partitions, failures, erased_topics, .. } = self.sample();
         let failure =
             |it: RemoteFailure| json!({ "activity": it.activity, "seconds": it.lasts.as_secs(), "why": it.why });
+        let image = self.metadata.image();
+        let ownership = image.ownership();
         let node = json!({
+            "cluster_id": image.cluster_id(),
+            "read_only": ownership.is_read_only,
+            "generation": ownership.generation(),
+            "owner": self.verdict().map(|verdict| !matches!(verdict, Verdict::Refused(_))),
+            "claim": ownership.planned.map(|claim| claim.key()),
+            // `chronik remote adopt` writes it with the next generation.
+            "grant": image.has_marks().then(|| Claim::grant(ownership.generation(), image.history(), ownership.planned).key()),
             "node": self.metadata.node().0,
             "url": self.config.url,
             "failures": failures.into_iter().map(failure).collect::<Value>(),
             "erased_topics": erased_topics,
         });
         let partitions = partitions.into_iter().map(|it| {
+            let log = image.topic(&it.topic).map(|topic| LogId { topic: topic.id, partition: it.partition });
+            let manifest = |log| Some(image.pointer(log).filter(Pointer::has_records)?.head.manifest()?.key(log));
             json!({
+                "manifest": log.and_then(manifest),
                 "topic": it.topic,
                 "partition": it.partition,
                 "leader": self.metadata.node().0,

@@ -60,11 +60,21 @@ impl Index {
         lock(&self.manifests).get((log, head.manifest()?))
     }
 
+    /// The manifest for reads. It has a later stamp if it stands in for a deleted one ([`Objects::manifest_or_later`]).
     pub async fn manifest(&self, log: LogId, head: &Head) -> Result<Arc<Manifest>, RemoteError> {
         let Some(name) = head.manifest() else { return Ok(Arc::new(Manifest::empty(head.stamp, head.end))) };
         match self.known_manifest(log, head) {
             Some(known) => Ok(known),
-            None => Ok(self.add_manifest(log, name, self.objects.manifest(log, name).await?)),
+            None => Ok(self.add_manifest(log, name, self.objects.manifest_or_later(log, name).await?)),
+        }
+    }
+
+    /// The manifest that the next one and deletions are based on.
+    pub async fn committed_manifest(&self, log: LogId, head: &Head) -> Result<Arc<Manifest>, RemoteError> {
+        let manifest = self.manifest(log, head).await?;
+        match head.manifest().filter(|name| name.stamp != manifest.stamp) {
+            Some(name) => self.objects.manifest(log, name).await.map(Arc::new),
+            None => Ok(manifest),
         }
     }
 
@@ -101,6 +111,11 @@ impl Index {
         time: Option<Timestamp>,
     ) -> Result<Option<Place>, RemoteError> {
         let manifest = self.manifest(log, head).await?;
+        // The owner of the store has deleted these records.
+        let is_deleted = manifest.stamp != head.stamp && from < manifest.start && time.is_none();
+        if let Some(name) = head.manifest().filter(|_| is_deleted) {
+            return Err(self.objects.missing(&name.key(log)).at(head.start..manifest.start));
+        }
         let is_recent = |max_timestamp| time.is_none_or(|time| max_timestamp >= time);
         let first =
             |entries: &[Entry], from| from_offset(entries, from).iter().find(|it| is_recent(it.max_timestamp)).copied();

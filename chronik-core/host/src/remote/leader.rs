@@ -13,6 +13,7 @@ use chronik_core::metadata::remote::Commit;
 use chronik_core::partition::retention::Retention;
 use chronik_core::remote::keys::Stamp;
 use chronik_core::remote::manifest::{Manifest, from_offset};
+use chronik_core::remote::owner::NotOwner;
 use chronik_core::remote::{Head, Pointer, plan};
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::SegmentInfo;
@@ -74,10 +75,10 @@ impl Leading {
     }
 
     async fn run_uploads(&self) {
-        let mut pause = PAUSE;
+        let (mut pause, mut inherited) = (PAUSE, None);
         loop {
             // Most partitions have nothing to upload most of the time, and need not hold the memory of a step.
-            let outcome = Box::pin(self.step()).await;
+            let outcome = Box::pin(self.step(&mut inherited)).await;
             self.note(Activity::Upload, &outcome);
             if outcome != Ok(true) {
                 self.remote.runtime.sleep(if outcome.is_ok() { PAUSE } else { pause }).await;
@@ -87,8 +88,8 @@ impl Leading {
         }
     }
 
-    /// Returns whether it has changed the pointer.
-    async fn step(&self) -> Result<bool, RemoteError> {
+    /// Returns whether it has changed the pointer. `inherited` is the version for which nothing is left to inherit.
+    async fn step(&self, inherited: &mut Option<i64>) -> Result<bool, RemoteError> {
         let partition = self.replica()?;
         if partition.awaits_repair() == Some(self.epoch) {
             return self.repair(&partition).await.map(|()| false);
@@ -97,14 +98,26 @@ impl Leading {
         // Read before the pointer, which allows each trim of the log.
         let local_start = partition.log_state().start;
         let Rules { tier: Some(pointer), tiering, .. } = self.rules()? else { return Ok(false) };
-        let stamp =
-            || Stamp { epoch: self.epoch, version: pointer.head.stamp.version + 1, nonce: self.remote.runtime.seed() };
+        let image = self.remote.metadata.image();
+        let (version, may_lack_versions) = (image.next_version(&pointer.head), image.may_lack_versions(&pointer.head));
+        let is_read_only = image.ownership().is_read_only;
+        drop(image);
+        let stamp = || Stamp { epoch: self.epoch, version, nonce: self.remote.runtime.seed() };
+        if tiering.is_some() && may_lack_versions && *inherited != Some(version) {
+            if self.inherit(&partition, &pointer, stamp()).await? {
+                return Ok(true);
+            }
+            *inherited = Some(version);
+        }
         let start = pointer.start.max(local_start);
         let begins_again = pointer.head.stamp.version == 0 || !pointer.has_records() && start > pointer.head.start;
         let Some(tiering) = tiering.filter(|_| !begins_again) else {
             // This needs no store, so it also ends the use of objects that are lost.
             return self.commit(start, Some(Manifest::empty(stamp(), start).head())).await.map(|()| true);
         };
+        if is_read_only {
+            return Ok(false);
+        }
         let (local, stable) = (only_local(&partition, &pointer).await, partition.stored_status().last_stable_offset);
         let due =
             if tiering.uploads { plan::due(&local, stable, &tiering.lag, self.remote.runtime.wall()) } else { &[] };
@@ -112,6 +125,7 @@ impl Leading {
         if due.is_empty() && pointer.start == pointer.head.start {
             return Ok(false);
         }
+        self.remote.check_owns().await?;
         let uploaded = self.upload(&partition, &pointer, stamp(), due).await;
         self.may_have_orphans.fetch_or(uploaded.is_err(), Ordering::Relaxed);
         uploaded.map(|()| true)
@@ -120,8 +134,14 @@ impl Leading {
     async fn repair(&self, partition: &Arc<Partition>) -> Result<(), RemoteError> {
         let pointer = self.remote.metadata.image().pointer(self.log).unwrap_or_default();
         let producers = match self.producers(&pointer).await {
-            // Waiting would not help. Reads of these records report the loss.
-            Err(why) if why.is_loss() => Bytes::new(),
+            Err(why) if why.is_loss() => match self.remote.check_owns().await {
+                // The right store has the object.
+                Err(RemoteError::NotOwner(NotOwner::OtherStore | NotOwner::OlderCopy) | RemoteError::Store { .. }) => {
+                    return Err(why);
+                }
+                // Waiting would not help. Reads of these records report the loss.
+                _ => Bytes::new(),
+            },
             outcome => outcome?,
         };
         tracing::warn!(
@@ -143,11 +163,23 @@ impl Leading {
     }
 
     /// The manifest without the objects below the log start.
-    pub async fn manifest(&self, pointer: &Pointer) -> Result<Manifest, RemoteError> {
+    async fn manifest(&self, pointer: &Pointer) -> Result<Manifest, RemoteError> {
         if !pointer.has_records() {
             return Ok(Manifest::empty(pointer.head.stamp, pointer.start));
         }
-        let mut manifest = Manifest::clone(&*self.remote.index.manifest(self.log, &pointer.head).await?);
+        self.without_expired(&*self.remote.index.manifest(self.log, &pointer.head).await?, pointer).await
+    }
+
+    /// Like [`Leading::manifest`], as the basis of the next one.
+    pub async fn committed_manifest(&self, pointer: &Pointer) -> Result<Manifest, RemoteError> {
+        if !pointer.has_records() {
+            return self.manifest(pointer).await;
+        }
+        self.without_expired(&*self.remote.index.committed_manifest(self.log, &pointer.head).await?, pointer).await
+    }
+
+    async fn without_expired(&self, manifest: &Manifest, pointer: &Pointer) -> Result<Manifest, RemoteError> {
+        let mut manifest = manifest.clone();
         if pointer.start > manifest.start {
             let page = match from_offset(&manifest.pages, pointer.start).first() {
                 Some(page) => self.remote.index.page(self.log, page).await?,

@@ -3,15 +3,19 @@
 //! - [`objects`]: requests to the store, with deadlines. [`index`]: finds the chunk with an offset or a time.
 //! - [`reads`]: downloads chunks for clients, and keeps them in memory.
 //! - [`leader`]: what the leader of a partition does. [`upload`] writes what [`log_reader`] reads, and [`sweep`] deletes.
-//! - [`state`]: uploads the state of the cluster, and deletes the objects of erased topics.
+//! - [`state`]: uploads the state of the cluster, and deletes the objects of erased topics. [`earlier`] keeps copies of the state.
+//! - [`owner`]: whether this cluster may change the store. [`inherited`]: the last uploads of a former owner.
 //! - [`health`]: what fails, and what lags. [`inspect`]: reads a store without a running cluster.
 
+mod earlier;
 mod health;
 mod index;
+mod inherited;
 pub mod inspect;
 mod leader;
 mod log_reader;
 pub mod objects;
+mod owner;
 pub mod reads;
 mod state;
 mod sweep;
@@ -29,14 +33,17 @@ use chronik_core::metadata::Image;
 use chronik_core::metadata::remote::{self, Commit};
 use chronik_core::metadata::requests::{Answer, Request};
 use chronik_core::remote::Damage;
+use chronik_core::remote::owner::NotOwner;
 use chronik_core::remote::store::{RemoteStore, StoreError};
 use health::Health;
 use index::Index;
 use leader::Leading;
 use objects::Objects;
+use owner::Owner;
 use reads::Reads;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use upload::Uploads;
@@ -68,6 +75,11 @@ pub enum RemoteError {
     Metadata(String),
     #[error("the leader, the start or the configuration of the partition has changed")]
     Outdated,
+    #[error(transparent)]
+    NotOwner(NotOwner),
+    /// A missing or damaged object, with the offsets of its records.
+    #[error("offsets {} to {}: {why}", .offsets.start, .offsets.end.0 - 1)]
+    Lost { offsets: Range<Offset>, why: Box<RemoteError> },
 }
 
 impl RemoteError {
@@ -77,7 +89,12 @@ impl RemoteError {
 
     /// Whether an object is missing or damaged, while the store works.
     pub fn is_loss(&self) -> bool {
-        self.is_missing() || matches!(self, Self::Damaged { .. })
+        self.is_missing() || matches!(self, Self::Damaged { .. } | Self::Lost { .. })
+    }
+
+    /// Adds the offsets of the records that are lost with the object.
+    pub fn at(self, offsets: Range<Offset>) -> Self {
+        Self::Lost { offsets, why: Box::new(self) }
     }
 }
 
@@ -93,6 +110,7 @@ pub struct Remote {
     objects: Arc<Objects>,
     uploads: Uploads,
     health: Arc<Health>,
+    owner: Owner,
     index: Arc<Index>,
     pub reads: Arc<Reads>,
 }
@@ -123,6 +141,7 @@ impl Remote {
             retention_every: config.topics.retention_check_interval_ms.duration(),
             uploads: Uploads::new(half, u64::try_from(remote.upload_bytes_per_second.0).ok()),
             reads: Reads::new(index.clone(), health.clone(), half),
+            owner: Owner::default(),
             runtime,
             metadata,
             controller,
@@ -139,7 +158,8 @@ impl Remote {
             return self.lead().await;
         }
         let (check, purge, save) = (state::check(&self), state::purge(&self), state::save(&self, &groups));
-        futures_util::future::join5(self.lead(), self.release_idle(), check, purge, save).await;
+        let watch = futures_util::future::join(self.watch_owner(), self.release_idle());
+        futures_util::future::join5(self.lead(), watch, check, purge, save).await;
     }
 
     async fn release_idle(&self) {

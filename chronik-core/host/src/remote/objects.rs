@@ -41,6 +41,8 @@ pub struct Objects {
     read: Operation,
     delete: Operation,
     list: Operation,
+    /// The generation and the content of the state that replaces the present one.
+    pub(super) earlier: Option<(u32, super::earlier::State)>,
 }
 
 impl Objects {
@@ -55,7 +57,7 @@ impl Objects {
             Operation { verb, turns: Semaphore::new(REQUESTS_MAX), requests, errors, bytes }
         });
         let (prefix, timeout) = (format!("{cluster_id}/"), config.request_timeout_ms.duration());
-        Self { store, prefix, timeout, runtime, write, read, delete, list }
+        Self { store, prefix, timeout, runtime, write, read, delete, list, earlier: None }
     }
 
     pub(super) fn has_store(&self) -> bool {
@@ -135,6 +137,32 @@ impl Objects {
         let listing = self.request(&self.list, &folder, self.store()?.list(&folder, after.as_deref())).await?;
         let keys = listing.keys.iter().filter_map(|key| key.strip_prefix(&self.prefix)).map(str::to_owned);
         Ok(Listing { keys: keys.collect(), ..listing })
+    }
+
+    /// All keys below a folder.
+    pub(super) async fn keys(&self, folder: &str) -> Result<Vec<String>, RemoteError> {
+        let mut all = Vec::<String>::new();
+        loop {
+            let Listing { keys, has_more } = self.list(folder, all.last().map(String::as_str)).await?;
+            let is_last = !has_more || keys.is_empty();
+            all.extend(keys);
+            if is_last {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Whether a small object exists.
+    pub(super) async fn has(&self, key: &str) -> Result<bool, RemoteError> {
+        match self.get(key, None).await {
+            Err(why) if why.is_missing() => Ok(false),
+            outcome => outcome.map(|_| true),
+        }
+    }
+
+    /// The error for an object that does not exist.
+    pub(super) fn missing(&self, key: &str) -> RemoteError {
+        RemoteError::Store { verb: self.read.verb, key: self.full(key), why: StoreError::NotFound }
     }
 
     /// The objects of this kind, up to one for which `is_enough` holds.

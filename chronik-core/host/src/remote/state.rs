@@ -4,9 +4,10 @@ use super::health::Activity;
 use super::{PAUSE, Remote, RemoteError};
 use crate::groups::Groups;
 use bytes::Bytes;
-use chronik_core::crc32c::crc32c;
-use chronik_core::ids::TopicId;
+use chronik_core::ids::{LogId, Offset, TopicId};
+use chronik_core::metadata::Image;
 use chronik_core::metadata::remote::purged;
+use chronik_core::remote::owner::Verdict;
 use chronik_core::remote::{keys, offsets, seal};
 use chronik_core::time::Monotonic;
 use std::collections::BTreeMap;
@@ -15,12 +16,21 @@ use std::time::Duration;
 
 /// The pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// An earlier state is kept for this many times `remote.state_interval_ms`: one for each hour by default.
+const INTERVALS_PER_EARLIER: u32 = 60;
 
 /// Tries each kind of request until all have succeeded once. So a wrong configuration is reported before a topic needs it.
 pub(super) async fn check(remote: &Remote) {
     let (objects, key) = (&remote.objects, format!("{}/{}", keys::CHECK, remote.metadata.node()));
     loop {
         let attempt = async {
+            let image = remote.metadata.image();
+            if image.ownership().is_read_only {
+                return objects.list(keys::CHECK, None).await.map(drop);
+            }
+            if image.uses_store() {
+                remote.check_owns().await?;
+            }
             objects.put(&key, seal(&key)).await?;
             objects.sealed::<String>(&key, None).await?;
             objects.list(keys::CHECK, None).await?;
@@ -35,32 +45,70 @@ pub(super) async fn check(remote: &Remote) {
     }
 }
 
-/// The checksums of the last two contents that this node has written, by key.
-type Saved = BTreeMap<String, [Option<u32>; 2]>;
+/// The last content that this node has written, and whether it has done so twice, by key.
+type Saved = BTreeMap<String, (Bytes, bool)>;
+
+/// What was removed from topics, as far as only the metadata shows it. A restore would otherwise serve these records again.
+fn removals(image: &Image) -> Vec<(LogId, Option<Offset>)> {
+    let removals = image.pointers().filter_map(|(log, pointer)| {
+        let Some(topic) = image.topic_by_id(log.topic) else { return Some((log, None)) };
+        let hidden = topic.undo.marks_of(log.partition).hidden.map(|hidden| hidden.below);
+        Some((log, Some(hidden.max((!pointer.has_records()).then_some(pointer.start))?)))
+    });
+    removals.collect()
+}
 
 /// While topics have a remote tier, writes the metadata on the controller, and the offsets of groups on their coordinators.
 pub(super) async fn save(remote: &Remote, groups: &Groups) {
     let (mut saved, mut next, mut last_duties) = (Saved::new(), Monotonic::default(), None);
-    let interval = remote.config.state_interval_ms.duration();
+    let (interval, mut last_removals) = (remote.config.state_interval_ms.duration(), Vec::new());
+    let (keep_every, mut next_kept) = (interval * INTERVALS_PER_EARLIER, Monotonic::default());
     loop {
         remote.runtime.sleep(PAUSE).await;
         // A restore finds the objects of a new partition only through the metadata.
-        let duties = Some((remote.is_controller(), remote.metadata.image().pointers().count()));
+        let (is_controller, image) = (remote.is_controller(), remote.metadata.image());
+        let (ownership, has_topics) = (image.ownership(), image.has_remote_topics());
+        if ownership.is_read_only {
+            return;
+        }
+        let duties = Some((is_controller, image.pointers().count(), ownership.generation()));
+        let removals = if is_controller { removals(&image) } else { Vec::new() };
+        let has_removals = std::mem::replace(&mut last_removals, removals) != last_removals;
+        let keeps = is_controller && has_topics && image.has_marks();
+        drop(image);
         if std::mem::replace(&mut last_duties, duties) != duties {
             saved.clear();
-        } else if remote.runtime.monotonic() < next {
+        } else if remote.runtime.monotonic() < next && !has_removals {
             continue;
         }
-        let outcome = save_once(remote, groups, &mut saved).await;
+        let mut outcome = save_once(remote, groups, &mut saved).await;
+        if outcome.is_ok() && keeps && next_kept <= remote.runtime.monotonic() {
+            outcome = keep(remote, keep_every).await;
+            next_kept = remote.runtime.monotonic() + if outcome.is_ok() { keep_every } else { Duration::ZERO };
+        }
         remote.health.note(Activity::State, None, &outcome);
-        next = remote.runtime.monotonic() + if outcome.is_ok() { interval } else { interval.min(RETRY_PAUSE) };
+        let pause = match outcome {
+            Ok(()) => interval,
+            Err(RemoteError::Outdated) => PAUSE,
+            Err(_) => interval.min(RETRY_PAUSE),
+        };
+        next = remote.runtime.monotonic() + pause;
     }
+}
+
+async fn keep(remote: &Remote, every: Duration) -> Result<(), RemoteError> {
+    remote.check_owns().await?;
+    remote.objects.keep_state_if_due(remote.metadata.image().ownership().generation(), every).await
 }
 
 async fn save_once(remote: &Remote, groups: &Groups, saved: &mut Saved) -> Result<(), RemoteError> {
     let (image, before) = (remote.metadata.image(), std::mem::take(saved));
     if !image.has_remote_topics() {
         return Ok(());
+    }
+    // A node that does not own the store would encode the state in vain.
+    if remote.verdict().is_some_and(|verdict| verdict != Verdict::Owns) {
+        return Err(RemoteError::Outdated);
     }
     let mut contents = Vec::new();
     if remote.is_controller() {
@@ -77,12 +125,13 @@ async fn save_once(remote: &Remote, groups: &Groups, saved: &mut Saved) -> Resul
         if !is_connected || !remote.metadata.image().has_remote_topics() {
             return Err(RemoteError::Outdated);
         }
-        let (crc, written) = (Some(crc32c(&content)), before.get(&key).copied().unwrap_or_default());
+        let written_twice = before.get(&key).filter(|(written, _)| *written == content).map(|(_, twice)| *twice);
         // Each content is written twice, in case an earlier write arrives after the first one.
-        if written != [crc; 2] {
-            remote.objects.put(&key, content).await?;
+        if written_twice != Some(true) {
+            remote.check_owns().await?;
+            remote.objects.put(&key, content.clone()).await?;
         }
-        saved.insert(key, [crc, written[0]]);
+        saved.insert(key, (content, written_twice.is_some()));
     }
     Ok(())
 }
@@ -123,8 +172,20 @@ pub(super) async fn purge(remote: &Remote) {
 
 /// Deletes the topic's objects. Returns whether there were any. The state is deleted after those of the last topic.
 async fn delete_all(remote: &Remote, topic: TopicId) -> Result<bool, RemoteError> {
-    if remote.objects.delete_folder(&keys::topic_folder(topic)).await? {
+    if remote.metadata.image().ownership().is_read_only {
+        return Ok(false);
+    }
+    let objects = &remote.objects;
+    remote.check_owns().await?;
+    if objects.delete_folder(&keys::topic_folder(topic)).await? {
         return Ok(true);
     }
-    Ok(!remote.metadata.image().has_remote_topics() && remote.objects.delete_folder(keys::STATE).await?)
+    if remote.metadata.image().has_remote_topics() {
+        return Ok(false);
+    }
+    remote.check_owns().await?;
+    let had_state = objects.delete_folder(keys::STATE).await?;
+    // Topics of a former owner can only be restored with its state.
+    let has_others = !objects.list(keys::TOPICS, None).await?.keys.is_empty();
+    Ok(!has_others && objects.delete_folder(keys::EARLIER).await? || had_state)
 }

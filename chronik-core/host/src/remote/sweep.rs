@@ -9,6 +9,7 @@ use super::leader::Leading;
 use chronik_core::remote::Head;
 use chronik_core::remote::garbage::Sweep;
 use chronik_core::remote::keys::Kind;
+use chronik_core::remote::owner::may_delete;
 use std::sync::atomic::Ordering;
 
 /// One of this many sweeps lists all objects, for writes that arrived late: once a day by default.
@@ -16,6 +17,9 @@ const FULL_EVERY: u64 = 144;
 
 impl Leading {
     pub(super) async fn run_sweeps(&self) {
+        if self.remote.metadata.image().ownership().is_read_only {
+            return;
+        }
         let mut swept: Option<Head> = None;
         for round in 0.. {
             let head = self.remote.metadata.image().pointer(self.log).unwrap_or_default().head;
@@ -36,15 +40,20 @@ impl Leading {
         let (objects, log) = (&self.remote.objects, self.log);
         let mut sweep = Sweep { epoch: self.epoch, head, named: None };
         if is_full {
-            let manifest = self.remote.index.manifest(log, &head).await?;
+            let manifest = self.remote.index.committed_manifest(log, &head).await?;
             let records = objects.entries(log, &manifest).await?.into_iter().map(|entry| entry.name(Kind::Records));
             sweep.named = Some(records.chain(manifest.pages.iter().map(|page| page.name(Kind::Page))).collect());
         }
         for kind in Kind::ALL {
-            let names = objects.names(log, kind, |name| sweep.ends_at(name)).await?;
-            let garbage: Vec<_> =
-                names.iter().filter(|name| sweep.is_garbage(name)).map(|name| name.key(log)).collect();
-            objects.delete(&garbage).await?;
+            let mut garbage = objects.names(log, kind, |name| sweep.ends_at(name)).await?;
+            garbage.retain(|name| sweep.is_garbage(name));
+            if garbage.is_empty() {
+                continue;
+            }
+            self.remote.check_owns().await?;
+            let generation = self.remote.metadata.image().ownership().generation();
+            garbage.retain(|name| may_delete(name, &head, generation));
+            objects.delete(&garbage.iter().map(|name| name.key(log)).collect::<Vec<_>>()).await?;
         }
         Ok(())
     }

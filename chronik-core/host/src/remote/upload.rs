@@ -103,10 +103,15 @@ impl Leading {
         stamp: Stamp,
         due: &[SegmentInfo],
     ) -> Result<(), RemoteError> {
-        let mut manifest = Manifest { stamp, ..self.manifest(pointer).await? };
+        let mut manifest = Manifest { stamp, ..self.committed_manifest(pointer).await? };
         let epochs = partition.with_leader(|leader| leader.epochs().clone()).ok_or(RemoteError::Outdated)?;
         let objects = self.put_records(partition, stamp, manifest.end(), due).await?;
         manifest.append(objects, &epochs);
+        self.publish(manifest).await
+    }
+
+    /// Writes a manifest whose objects of records are in the store, and commits it.
+    pub(super) async fn publish(&self, mut manifest: Manifest) -> Result<(), RemoteError> {
         let page_entries = (self.remote.uploads.object_bytes / OBJECT_BYTES_PER_ENTRY).max(PAGE_ENTRIES_MIN);
         while let Some((name, page)) = manifest.take_page(page_entries) {
             self.put(name, seal(&page)).await?;
@@ -117,9 +122,16 @@ impl Leading {
             self.remote.index.add_manifest(self.log, name, manifest);
         }
         loop {
-            match self.commit(head.start, Some(head)).await {
+            let commit = async {
+                // The commit allows the local copies to be deleted.
+                self.remote.check_still_owns().await?;
+                self.commit(head.start, Some(head)).await
+            };
+            match commit.await {
                 // Another attempt would write the same records again.
-                unknown @ Err(RemoteError::Metadata(_)) => self.note(Activity::Upload, &unknown),
+                unknown @ Err(RemoteError::Metadata(_) | RemoteError::Store { .. }) => {
+                    self.note(Activity::Upload, &unknown)
+                }
                 outcome => return outcome,
             }
             self.remote.runtime.sleep(PAUSE).await;
@@ -202,8 +214,12 @@ impl Leading {
             // Changes nothing. A node with outdated metadata would otherwise write to a topic whose objects were all deleted.
             self.commit(Offset::ZERO, None).await?;
             attempts_left -= 1;
-            match self.remote.objects.put(&name.key(self.log), content.clone()).await {
-                failed @ Err(_) if attempts_left > 0 => self.note(Activity::Upload, &failed),
+            let write = async {
+                self.remote.check_owns().await?;
+                self.remote.objects.put(&name.key(self.log), content.clone()).await
+            };
+            match write.await {
+                failed @ Err(RemoteError::Store { .. }) if attempts_left > 0 => self.note(Activity::Upload, &failed),
                 outcome => return outcome,
             }
             self.remote.runtime.sleep(PAUSE).await;

@@ -450,7 +450,7 @@ impl Node {
         };
         self.started.borrow_mut().metadata = Some(metadata.clone());
         let authorizer = authorizer::of(&config.authorization, &metadata);
-        let store = SimStore { model: settings.tiers.model.clone(), runtime: runtime.clone() };
+        let store = SimStore::new(settings.tiers.model.clone(), runtime.clone());
         let begun = start::begin(Parts {
             remote_store: settings.tiers.is_on.then(|| Arc::new(store) as _),
             config,

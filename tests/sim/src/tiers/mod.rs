@@ -1,5 +1,6 @@
 //! Tiered storage in a run: its settings, what an operator does with it, and the rules about the objects in its [`store`].
 
+pub mod owners;
 pub mod store;
 
 use crate::check::cluster_state::ClusterState;
@@ -42,6 +43,7 @@ pub struct Tiers {
     /// `remote.memory_bytes`, which also decides the sizes of objects and chunks.
     pub memory_bytes: i64,
     pub delete_delay: Duration,
+    pub accidents: owners::Accidents,
 }
 
 impl Tiers {
@@ -53,6 +55,7 @@ impl Tiers {
             model: Arc::new(Mutex::new(Model::new(faults, rng.fork()))),
             memory_bytes: 1 << rng.between(15, 18),
             delete_delay: Duration::from_millis(if erases { 12_000 } else { rng.between(500, 3_000) }),
+            accidents: owners::Accidents::of(rng.fork()),
         }
     }
 }
@@ -121,6 +124,7 @@ impl Simulation {
 
     /// Runs the store. Checks the named objects after each commit and each deletion.
     pub async fn run_store(self: Rc<Self>) {
+        self.sim.spawn(SIMULATION, self.clone().run_store_accidents());
         let mut checked = BTreeMap::new();
         loop {
             self.sim.sleep(SIMULATION, TICK).await;

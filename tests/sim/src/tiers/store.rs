@@ -1,5 +1,6 @@
 //! An object store in memory, with all faults that [`chronik_core::remote::store`] allows.
 
+use super::owners::Accident;
 use crate::rng::Rng;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use std::time::Duration;
 /// `remote.request_timeout_ms`.
 pub const TIMEOUT: Duration = Duration::from_secs(1);
 /// The most by which a change is late, and by which listings lag behind it. Brokers rely on a bound below two time-outs.
-const LATE_MAX: Duration = Duration::from_millis(600);
+pub(super) const LATE_MAX: Duration = Duration::from_millis(600);
 const LATENCY_MAX: Duration = Duration::from_millis(40);
 const BURST_MAX: Duration = Duration::from_secs(6);
 /// Small, so that most listings have several parts.
@@ -35,6 +36,7 @@ pub struct Model {
     rng: Rng,
     pub deletions: u64,
     pub happened: Vec<&'static str>,
+    pub accident: Option<Arc<Accident>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,7 +52,7 @@ enum Fate {
 impl Model {
     pub fn new(faults: u64, rng: Rng) -> Self {
         let (objects, listed, late, lagging, refuses_until, now, deletions, happened) = Default::default();
-        Self { objects, listed, late, lagging, faults, refuses_until, now, rng, deletions, happened }
+        Self { objects, listed, late, lagging, faults, refuses_until, now, rng, deletions, happened, accident: None }
     }
 
     /// Carries out what is due at this time.
@@ -96,14 +98,29 @@ impl Model {
 
 /// The store, as one process reaches it.
 pub struct SimStore {
-    pub model: Arc<Mutex<Model>>,
-    pub runtime: Runtime,
+    model: Arc<Mutex<Model>>,
+    runtime: Runtime,
+    /// The one during which the process has started.
+    accident: Option<Arc<Accident>>,
 }
 
 impl SimStore {
+    pub fn new(model: Arc<Mutex<Model>>, runtime: Runtime) -> Self {
+        let mut locked = lock(&model);
+        let accident = locked.accident.clone();
+        locked.happened.extend(accident.is_some().then_some("node starts with a store that it does not own"));
+        drop(locked);
+        Self { model, runtime, accident }
+    }
+
+    /// The accident of this process, while it lasts.
+    fn accident(&self) -> Option<&Arc<Accident>> {
+        self.accident.as_ref().filter(|own| lock(&self.model).accident.as_ref().is_some_and(|it| Arc::ptr_eq(it, own)))
+    }
+
     async fn request<T>(&self, serve: impl FnOnce(&mut Model, Fate) -> T) -> Result<T, StoreError> {
         let (fate, result, latency) = {
-            let mut model = lock(&self.model);
+            let mut model = lock(self.accident().and_then(|it| it.wrong.as_ref()).unwrap_or(&self.model));
             let fate = model.fate();
             (fate, serve(&mut model, fate), model.rng.span(Duration::ZERO, LATENCY_MAX))
         };
@@ -117,6 +134,9 @@ impl SimStore {
     }
 
     async fn change(&self, key: &str, content: Option<Bytes>) -> Result<(), StoreError> {
+        if let Some(accident) = self.accident() {
+            lock(&accident.changed).get_or_insert_with(|| key.to_owned());
+        }
         let serve = |model: &mut Model, fate| match fate {
             Fate::Works | Fate::Unanswered => model.change(key.to_owned(), content),
             Fate::Late => {

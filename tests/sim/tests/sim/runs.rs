@@ -6,7 +6,7 @@ use chronik_sim::own_engine::OwnEngine;
 use chronik_sim::procedures::Procedures;
 use chronik_sim::reduction::{Part, Reduction};
 use chronik_sim::rng::Rng;
-use chronik_sim::scenario::Scenario;
+use chronik_sim::scenario::{Fault, Scenario};
 use chronik_sim::simulation::{Outcome, run, run_reduced};
 use chronik_sim::trace::TraceOutput;
 
@@ -72,6 +72,29 @@ fn each_procedure_ends_despite_power_cuts_at_its_steps() {
     check(|it| it.drains, ["drained node has left", "power cut when a copy begins"]);
     check(|it| it.rebalances, ["replica moved for balance", "power cut when a rebalance begins or ends"]);
     check(|it| it.upgrades, ["features finalized", "power cut when features are finalized"]);
+}
+
+#[test]
+fn a_cluster_spares_a_store_that_it_does_not_own() {
+    /// Not every run starts a node at the right time.
+    const RUNS_MAX: usize = 10;
+    let short = "shares,group,transactions,clients,rights,moves,growth,drains,upgrades,rebalances,after=25000";
+    let short: Reduction = short.parse().expect("these parts exist");
+    let mut missing = vec!["wrong store", "store adopted", "node starts with a store that it does not own"];
+    let seeds = (1..).filter(|seed| {
+        let scenario = Scenario::of(&mut Rng::new(*seed));
+        let (tiers, kills) = (&scenario.node.tiers, scenario.faults.contains(&Fault::Kill));
+        kills && tiers.is_on && tiers.accidents.wrong_store && tiers.accidents.second_owner
+    });
+    for seed in seeds.take(RUNS_MAX) {
+        let outcome = run_reduced(seed, TraceOutput::Silent, &short, None);
+        assert_eq!(outcome.violation, None, "seed {seed}: {}", outcome.described);
+        missing.retain(|event| !outcome.seen.contains_key(event) && !outcome.faults.contains_key(event));
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no run has {missing:?}");
 }
 
 #[test]

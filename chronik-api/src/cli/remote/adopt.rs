@@ -1,0 +1,117 @@
+//! `chronik remote adopt`: writes a grant for a running cluster to the store, which its controller then commits.
+
+use super::{Reports, reports, text};
+use crate::backup::bucket::Adoption;
+use crate::cli::backup::{block_on, some_of};
+use crate::cli::output::{Failure, print_json, printable};
+use crate::cli::{ClientArgs, ConfigArgs};
+use crate::config::Config;
+use chronik_core::remote::keys::Name;
+use chronik_core::remote::owner::Claim;
+use clap::Args;
+use serde_json::{Value, json};
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+
+const POLL_EVERY: Duration = Duration::from_millis(250);
+
+#[derive(Args, Debug)]
+pub(in crate::cli) struct AdoptArgs {
+    /// Confirm that the cluster that has last written to the store is not used any more
+    #[arg(long)]
+    old_cluster_is_gone: bool,
+    /// Adopt the store although it lacks objects of the cluster
+    #[arg(long)]
+    allow_loss: bool,
+    #[command(flatten)]
+    pub source: ConfigArgs,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+pub(super) fn run(
+    AdoptArgs { old_cluster_is_gone, allow_loss, source, client: args }: AdoptArgs,
+) -> Result<(), Failure> {
+    let (config, mut client) = (source.load()?.config, args.connect()?);
+    let before = reports(&mut client)?;
+    let (node, grant) = receiver(&before, &config).map_err(Failure::failed)?;
+    let manifests = before.partitions.iter().filter_map(|it| {
+        let (log, name) = Name::of_manifest(it["manifest"].as_str()?)?;
+        Some((format!("{}-{}", text(&it["topic"]), log.partition), log, name))
+    });
+    let (manifests, cluster_id) = (manifests.collect::<Vec<_>>(), text(&node["cluster_id"]));
+    let (generation, lacks) = block_on(async {
+        let store = Adoption::open(&config, &cluster_id).await?;
+        let own = node["claim"].as_str().and_then(Claim::parse);
+        if let Some(other) = store.claims.iter().max().filter(|last| Some(**last) > own && !old_cluster_is_gone) {
+            return Err(Failure::failed(format!(
+                "another cluster or a later state of this one has written to the store: {}.\n  This cluster does not serve what \
+                 only that one has uploaded. If that one is not used any more, add --old-cluster-is-gone.",
+                other.history
+            )));
+        }
+        let lacks = store.lacks(&manifests).await?;
+        if !lacks.is_empty() && !allow_loss {
+            return Err(Failure::failed(format!(
+                "the store lacks objects of this cluster:\n  {}\n  Correct remote.url, or copy them. If they are lost, add \
+                 --allow-loss.",
+                some_of(&lacks, "\n  ")
+            )));
+        }
+        Ok((store.grant(grant).await?, lacks))
+    })??;
+    let began = Instant::now();
+    let owns = |node: &Value| node["generation"] == generation && node["owner"] == true;
+    while !reports(&mut client)?.nodes.iter().all(owns) {
+        if began.elapsed() > Duration::from_secs(args.timeout.into()) {
+            return Err(Failure::failed(
+                "the store is granted to the cluster, but not all nodes have taken it over yet: see `chronik remote status`",
+            ));
+        }
+        std::thread::sleep(POLL_EVERY);
+    }
+    let mut out = io::stdout();
+    if args.json {
+        return Ok(print_json(
+            &mut out,
+            &json!({ "cluster_id": cluster_id, "generation": generation, "damage": lacks }),
+        )?);
+    }
+    writeln!(out, "Cluster {cluster_id} owns {} now, in generation {generation}.", text(&node["url"]))?;
+    if !lacks.is_empty() {
+        writeln!(out, "Warning: not readable: {}.", some_of(&lacks, "; "))?;
+        writeln!(
+            out,
+            "Give these records up with `chronik topic delete-records`. Without its manifest, a partition uploads nothing."
+        )?;
+    }
+    Ok(())
+}
+
+/// The report of a node with its grant, if all nodes have the store of the configuration and refuse it.
+fn receiver<'a>(reports: &'a Reports, config: &Config) -> Result<(&'a Value, Claim), String> {
+    let Reports { nodes, problems, .. } = reports;
+    let Some(first) = nodes.first().filter(|_| problems.is_empty()) else {
+        return Err(format!("all nodes must answer: {}", some_of(problems, "; ")));
+    };
+    if let Some(node) = nodes.iter().find(|node| node["url"].as_str() != config.remote.url.as_deref()) {
+        let url = config.remote.url.as_deref().map_or("none".into(), printable);
+        return Err(format!(
+            "node {} has remote.url {}, and this command has {url}: name the configuration of the nodes with --config",
+            node["node"], node["url"]
+        ));
+    }
+    if first["read_only"] == true {
+        return Err("this cluster is a read-only copy: run `chronik remote restore` without --read-only".into());
+    }
+    let grant = first["grant"].as_str().and_then(Claim::parse);
+    let grant = grant.ok_or("the cluster lacks the feature chronik.marks: run `chronik cluster upgrade --finalize`")?;
+    match nodes.iter().find(|node| node["owner"] != false) {
+        None => Ok((first, grant)),
+        Some(node) => Err(format!(
+            "node {} does not refuse its store, so nothing was changed. If other nodes refuse theirs, give all nodes the same store: \
+             see `chronik remote status`",
+            node["node"]
+        )),
+    }
+}

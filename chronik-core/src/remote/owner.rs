@@ -1,0 +1,263 @@
+//! Decides whether a cluster may write to an object store, delete in it, and rely on it.
+//!
+//! The owner leaves a [`Claim`] in the store, and renews it while its metadata changes. It commits each claim before it writes
+//! it ([`Ownership`]). So a claim that the metadata lacks is another cluster's or a later state's, however far the metadata
+//! advances afterwards. And a store that lacks the claim is another store, or an older copy.
+//!
+//! No claim is overwritten, and the greatest one counts. So the store needs no conditional writes.
+//!
+//! Each new owner begins a **generation** of the store with a **grant**: a claim that someone has written for its metadata. The
+//! versions of its manifests begin at [`first_version`], so the name of each object shows its generation.
+
+use super::Head;
+use super::keys::{Name, OWNERS};
+use crate::ids::{NodeId, Offset};
+use crate::metadata::Image;
+use crate::metadata::history::{History, Mark, Standing};
+use crate::metadata::ownership::Ownership;
+use std::cmp::Ordering;
+
+/// The bits of a version that count the manifests of one generation.
+const VERSION_BITS: u32 = 40;
+/// The versions of later generations would be negative.
+const GENERATION_MAX: u32 = (i64::MAX >> VERSION_BITS) as u32;
+
+/// The [`Mark`] of an owner in the store. Its key has all fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Claim {
+    pub generation: u32,
+    /// Zero in a grant.
+    pub position: Offset,
+    /// Random. A grant repeats that of the last claim of its receiver.
+    pub nonce: u64,
+    pub history: History,
+}
+
+impl Claim {
+    /// The grant for a restored broker, whose history and store have this generation. `id` is random.
+    pub fn of_restore(generation: u32, id: [u8; 16]) -> Self {
+        Self::grant(generation, History { generation, id }, None)
+    }
+
+    /// The grant for metadata with this history, whose last claim is `planned`.
+    pub fn grant(generation: u32, history: History, planned: Option<Claim>) -> Self {
+        Self { generation, position: Offset::ZERO, nonce: planned.map_or(0, |planned| planned.nonce), history }
+    }
+
+    pub fn key(&self) -> String {
+        let Self { generation, position, nonce, history } = self;
+        let id = u128::from_be_bytes(history.id);
+        format!("{OWNERS}/{generation}-{position}-{nonce:016x}-{}-{id:032x}", history.generation)
+    }
+
+    /// `None` if [`Claim::key`] does not return such a key.
+    pub fn parse(key: &str) -> Option<Self> {
+        let mut parts = key.rsplit_once('/')?.1.split('-');
+        let (generation, position) = (parts.next()?.parse().ok()?, Offset(parts.next()?.parse().ok()?));
+        let (nonce, of_history) = (u64::from_str_radix(parts.next()?, 16).ok()?, parts.next()?.parse().ok()?);
+        let id = u128::from_str_radix(parts.next()?, 16).ok()?.to_be_bytes();
+        let claim = Self { generation, position, nonce, history: History { generation: of_history, id } };
+        (claim.key() == key && generation <= GENERATION_MAX).then_some(claim)
+    }
+}
+
+/// The key that a node writes when it has found the claim of its cluster. It shows the others that it uses the same store.
+pub fn node_key(node: NodeId) -> String {
+    format!("{OWNERS}/node-{node}")
+}
+
+/// The generation after all these claims. It is not below that of the history.
+pub fn next_generation(claims: impl IntoIterator<Item = Claim>, history: History) -> u32 {
+    let last = claims.into_iter().map(|claim| claim.generation).max().unwrap_or(0);
+    (last + 1).max(history.generation)
+}
+
+/// No manifest of this generation has a lower version.
+pub fn first_version(generation: u32) -> i64 {
+    i64::from(generation) << VERSION_BITS
+}
+
+/// The generation in which an object with this version was written.
+pub fn generation_of(version: i64) -> u32 {
+    (version >> VERSION_BITS) as u32
+}
+
+/// Whether the owner of this generation may delete an object that [`super::garbage`] has selected. A former owner may have
+/// committed objects that the metadata does not know. They stay until their offsets have expired.
+pub fn may_delete(name: &Name, head: &Head, generation: u32) -> bool {
+    match generation_of(name.stamp.version).cmp(&generation) {
+        Ordering::Less => name.end <= head.start,
+        Ordering::Equal => true,
+        Ordering::Greater => false,
+    }
+}
+
+const STOPPED: &str = "This node uploads, trims and deletes nothing";
+
+/// Why a node must not change the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotOwner {
+    #[error("this cluster is a read-only copy")]
+    ReadOnly,
+    #[error(
+        "another cluster owns the store: {} of this cluster, which a restore or a recovery has made. {STOPPED}. Stop one of the two \
+         clusters. To keep this one, run `chronik remote adopt`",
+        .0.history
+    )]
+    Other(Claim),
+    #[error(
+        "the store was written with metadata that this cluster lacks (offset {}): its data directory is an older copy, or a copy \
+         of it has run. {STOPPED}. Start the newest data directory or run `chronik remote restore`. To keep this one, run \
+         `chronik remote adopt`",
+        .0.position
+    )]
+    Newer(Claim),
+    #[error(
+        "the store of remote.url is an older copy of this cluster's store. {STOPPED}. Correct remote.url, or copy the rest of the \
+         objects. To accept the copy, run `chronik remote adopt`"
+    )]
+    OlderCopy,
+    #[error(
+        "the store of remote.url is not the one that this cluster has written to. {STOPPED}. Correct remote.url or remote.endpoint, \
+         or mount the same volume on all nodes. If that store is lost, run `chronik remote adopt`"
+    )]
+    OtherStore,
+}
+
+/// What the claims in a store mean for a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Owns,
+    /// The controller must write the first claim.
+    Unclaimed,
+    /// The metadata was recovered from that of the owner. The controller must write this grant.
+    Inherits(Claim),
+    /// The controller must commit this grant.
+    Granted(Claim),
+    Refused(NotOwner),
+}
+
+/// Compares the claims in a store with the metadata.
+pub fn judge(image: &Image, claims: &[Claim]) -> Verdict {
+    let (Ownership { planned, written, is_read_only }, history) = (image.ownership(), image.history());
+    if is_read_only {
+        return Verdict::Refused(NotOwner::ReadOnly);
+    }
+    if let Some(&last) = claims.iter().max().filter(|last| Some(**last) > planned) {
+        if last.history == history {
+            let is_granted = image.has_marks() && last == Claim::grant(last.generation, history, planned);
+            return if is_granted { Verdict::Granted(last) } else { Verdict::Refused(NotOwner::Newer(last)) };
+        }
+        let mark = Mark { cluster_id: image.cluster_id().to_owned(), history: last.history, position: last.position };
+        let is_former = matches!(image.standing(&mark), Standing::Known | Standing::Former)
+            && planned.is_none_or(|planned| last.history >= planned.history);
+        if !(image.has_unclaimed_history() && is_former) {
+            return Verdict::Refused(NotOwner::Other(last));
+        }
+    } else if written.is_some() && !claims.iter().any(|claim| [written, planned].contains(&Some(*claim))) {
+        return Verdict::Refused(if claims.is_empty() { NotOwner::OtherStore } else { NotOwner::OlderCopy });
+    }
+    if image.has_unclaimed_history() {
+        let generation = next_generation(claims.iter().copied().chain(planned), history);
+        Verdict::Inherits(Claim::grant(generation, history, planned))
+    } else if written.is_none() && image.has_marks() {
+        Verdict::Unclaimed
+    } else {
+        Verdict::Owns
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::LeaderEpoch;
+    use crate::metadata::controller::{FirstStart, bootstrap, bootstrap_cluster};
+    use crate::metadata::records::Record;
+    use crate::metadata::{ClusterDefaults, Delta, history};
+    use crate::remote::keys::{Kind, Stamp};
+
+    const FIRST: FirstStart = FirstStart { cluster_id: [1; 16] };
+
+    fn after(image: &Image, records: &[Record]) -> Image {
+        let mut next = image.clone();
+        next.apply_entry(image.position().next, LeaderEpoch(1), records, &mut Delta::default()).expect("consistent");
+        next
+    }
+
+    fn new_cluster() -> Image {
+        let empty = Image::empty(ClusterDefaults::default());
+        after(&empty, &bootstrap(&empty, FIRST).records)
+    }
+
+    fn with(image: &Image, claim: Claim) -> (Image, Claim) {
+        assert_eq!(Claim::parse(&claim.key()), Some(claim));
+        (after(image, &[Ownership::of(claim).to_record()]), claim)
+    }
+
+    fn renewed(image: &Image, nonce: u64) -> (Image, Claim) {
+        with(image, image.next_claim(nonce))
+    }
+
+    #[test]
+    fn only_the_store_with_the_last_claim_is_used() {
+        assert_eq!(judge(&new_cluster(), &[]), Verdict::Unclaimed);
+        let (old, first) = renewed(&new_cluster(), 7);
+        let (new, second) = renewed(&old, 3);
+        assert_eq!([judge(&new, &[second]), judge(&new, &[first, second])], [Verdict::Owns; 2]);
+        assert_eq!(judge(&new, &[]), Verdict::Refused(NotOwner::OtherStore));
+        assert_eq!(judge(&new, &[first]), Verdict::Refused(NotOwner::OlderCopy));
+        let writing = after(&old, &[Ownership { planned: Some(second), ..old.ownership() }.to_record()]);
+        assert_eq!([judge(&writing, &[first]), judge(&writing, &[second])], [Verdict::Owns; 2]);
+        assert!(after(&Image::empty(ClusterDefaults::default()), &writing.to_records()).has_same_content(&writing));
+    }
+
+    #[test]
+    fn older_metadata_stays_refused_until_it_gets_a_grant() {
+        let (old, _) = renewed(&new_cluster(), 7);
+        let (new, last) = renewed(&old, 3);
+        let advanced = (0..10).fold(old.clone(), |image, _| after(&image, &[]));
+        assert_eq!(judge(&advanced, &[last]), Verdict::Refused(NotOwner::Newer(last)));
+        let (twin, of_twin) = renewed(&old, 4);
+        assert_eq!(judge(&twin, &[last, of_twin]), Verdict::Owns);
+        assert_eq!(judge(&new, &[last, of_twin]), Verdict::Refused(NotOwner::Newer(of_twin)));
+        let grant = Claim::grant(1, old.history(), old.ownership().planned);
+        assert_eq!(judge(&advanced, &[last, grant]), Verdict::Granted(grant));
+        assert_eq!(judge(&new, &[last, grant]), Verdict::Refused(NotOwner::Newer(grant)));
+    }
+
+    #[test]
+    fn a_recovered_cluster_inherits_the_store_unless_a_restore_has_taken_it() {
+        let (old, first) = renewed(&new_cluster(), 7);
+        let (new, last) = renewed(&old, 3);
+        let recovered = after(&old, &history::branch(&old, [2; 16]).records);
+        let grant = Claim::grant(1, recovered.history(), Some(first));
+        assert_eq!([judge(&recovered, &[first]), judge(&recovered, &[last])], [Verdict::Inherits(grant); 2]);
+        assert_eq!(judge(&recovered, &[]), Verdict::Refused(NotOwner::OtherStore));
+        assert_eq!(judge(&new, &[last, grant]), Verdict::Refused(NotOwner::Other(grant)));
+        let restore = Claim::of_restore(1, [3; 16]);
+        assert_eq!(judge(&recovered, &[last, restore]), Verdict::Refused(NotOwner::Other(restore)));
+        let (owner, _) = with(&recovered, grant);
+        assert_eq!(judge(&owner, &[last, grant]), Verdict::Owns);
+        let back = Claim::grant(2, new.history(), Some(last));
+        assert_eq!(judge(&owner, &[grant, back]), Verdict::Refused(NotOwner::Other(back)));
+    }
+
+    #[test]
+    fn a_cluster_without_marks_uses_only_a_store_without_claims() {
+        let empty = Image::empty(ClusterDefaults::default());
+        let unmarked = after(&empty, &bootstrap_cluster(&empty, FIRST).records);
+        let restore = Claim::of_restore(1, [3; 16]);
+        assert_eq!(judge(&unmarked, &[]), Verdict::Owns);
+        assert_eq!(judge(&unmarked, &[restore]), Verdict::Refused(NotOwner::Other(restore)));
+    }
+
+    #[test]
+    fn objects_of_other_generations_stay() {
+        let head = Head { start: Offset(10), ..Head::default() };
+        let deletes = |(generation, end)| {
+            let stamp = Stamp { version: first_version(generation) + 5, ..Stamp::default() };
+            may_delete(&Name { kind: Kind::Records, end: Offset(end), stamp }, &head, 1)
+        };
+        assert_eq!([(0, 10), (0, 11), (1, 11), (2, 10)].map(deletes), [true, false, true, false]);
+    }
+}

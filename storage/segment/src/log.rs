@@ -25,6 +25,7 @@ mod preallocate;
 mod read;
 mod replace;
 mod rewrite;
+mod start;
 mod sync;
 mod timestamps;
 mod transfer;
@@ -201,6 +202,7 @@ struct Directory {
     deleted: bool,
     /// Data that was found when the log was opened and is not durable yet.
     unsynced: Vec<Unsynced>,
+    moved: start::MovedStart,
 }
 
 /// State of a log as found on disk.
@@ -265,7 +267,12 @@ impl SegmentLog {
             shared,
             me: me.clone(),
             inner: Mutex::new(inner),
-            directory: Mutex::new(Directory { control: found.control, deleted: false, unsynced: found.unsynced }),
+            directory: Mutex::new(Directory {
+                control: found.control,
+                deleted: false,
+                unsynced: found.unsynced,
+                moved: start::MovedStart::default(),
+            }),
             changing: Mutex::new(()),
         })
     }

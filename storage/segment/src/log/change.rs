@@ -100,7 +100,10 @@ impl SegmentLog {
         let changing = self.changing();
         let advanced = match self.plan_advance(upto) {
             Ok(Some(advanced)) => advanced,
-            Ok(None) => return Started::Now(Ok(())),
+            Ok(None) => {
+                drop(changing);
+                return self.repeat_advance(done);
+            }
             Err(error) => return Started::Now(Err(error)),
         };
         let mut inner = self.inner();
@@ -116,6 +119,19 @@ impl SegmentLog {
         drop(changing);
         self.start_writer(inner);
         self.evict_tail(upto, u64::MAX);
+        Started::Later
+    }
+
+    /// The start is where it should be, but an earlier call may have failed to store it.
+    fn repeat_advance(&self, done: Done<Answer<()>>) -> Started<Answer<()>> {
+        let mut inner = self.inner();
+        let (start, epoch_before_start) = (inner.offsets.start, inner.offsets.epoch_before_start);
+        if start <= inner.offsets.durable_start {
+            return Started::Now(Ok(()));
+        }
+        let advance = Change::Advance { start, epoch_before_start, removed: Vec::new(), done };
+        inner.writer.queue.push_back(Op::Change(advance));
+        self.start_writer(inner);
         Started::Later
     }
 
@@ -187,7 +203,7 @@ impl SegmentLog {
                 }
                 Ok(())
             }
-            // The files are unchanged, and the next advance writes the start again.
+            // The next change of the files stores the start.
             (Err(_), None) if is_refused => Err(WalError::Full),
             // The outcome is unknown, and later appends depend on it.
             (Err(error), failed) => {
@@ -231,6 +247,7 @@ impl SegmentLog {
     ) -> io::Result<()> {
         self.shared.journal.void(&self.shared, self.id, Before::Cut)?;
         let mut directory = self.directory();
+        self.store_start(&mut directory)?;
         self.rewrite(&mut directory)?;
         // Truncating or deleting a single file is atomic. Clearing slots is another step: without the intent, slots that
         // remain after a crash would show durable data as missing.
@@ -254,26 +271,10 @@ impl SegmentLog {
         Ok(())
     }
 
-    fn advance_files(
-        &self,
-        start: Offset,
-        epoch_before_start: LeaderEpoch,
-        removed: &[Arc<SegmentFile>],
-    ) -> io::Result<()> {
-        let mut directory = self.directory();
-        self.change_control(&mut directory, |control| {
-            control.start = start;
-            control.epoch_before_start = epoch_before_start;
-        })?;
-        // Opening the log removes segments below the start, so these deletions need not be durable.
-        removed.iter().try_for_each(|segment| self.remove_segment(segment))?;
-        self.free_below_start(&directory);
-        Ok(())
-    }
-
     fn reset_files(&self, start: Offset, removed: &[Arc<SegmentFile>]) -> io::Result<()> {
         self.shared.journal.void(&self.shared, self.id, Before::Cut)?;
         let mut directory = self.directory();
+        self.store_start(&mut directory)?;
         directory.unsynced.clear();
         self.change_control(&mut directory, |control| {
             control.start = start;
@@ -296,7 +297,7 @@ impl SegmentLog {
         self.shared.disk.sync_dir(&self.dir)
     }
 
-    fn remove_segment(&self, segment: &SegmentFile) -> io::Result<()> {
+    pub(super) fn remove_segment(&self, segment: &SegmentFile) -> io::Result<()> {
         self.shared.handles.forget(segment.number);
         remove_if_there(&*self.shared.disk, &segment.index_path())?;
         remove_if_there(&*self.shared.disk, &segment.path())

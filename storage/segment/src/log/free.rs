@@ -39,18 +39,19 @@ impl SegmentLog {
         if directory.deleted || !self.shared.can_free.load(Ordering::Relaxed) {
             return;
         }
-        if self.try_free().is_err_and(|error| error.kind() == io::ErrorKind::Unsupported) {
+        if self.try_free(directory.control.start).is_err_and(|error| error.kind() == io::ErrorKind::Unsupported) {
             self.shared.can_free.store(false, Ordering::Relaxed);
         }
     }
 
-    /// The caller holds the directory lock, so no segment is replaced meanwhile.
-    fn try_free(&self) -> io::Result<()> {
-        let (view, start, freed_bytes) = {
+    /// The caller holds the directory lock, so no segment is replaced meanwhile. `start` is the stored one: a later one is
+    /// lost in a crash.
+    fn try_free(&self, start: Offset) -> io::Result<()> {
+        let (view, freed_bytes) = {
             let inner = self.inner();
-            let first = inner.segments.front().filter(|first| first.file.base < inner.offsets.start);
+            let first = inner.segments.front().filter(|first| first.file.base < start);
             let Some(first) = first.filter(|first| first.size() >= FREED_BYTES_MIN) else { return Ok(()) };
-            (View::from(first), inner.offsets.start, first.freed_bytes)
+            (View::from(first), first.freed_bytes)
         };
         let entries = self.all_entries(&view, Wait::Yes).map_err(as_io)?;
         let kept = block_of(&entries, start + -1).map_or(0, |place| entries[place].position);

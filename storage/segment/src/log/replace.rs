@@ -163,6 +163,13 @@ impl SegmentLog {
         if directory.deleted {
             return Err(InstallError::Unchanged(WalError::Closed));
         }
+        // The new segment may lack records that only the start in memory has deleted.
+        {
+            let inner = self.inner();
+            inner.may_replace(&new.old).ok_or_else(changed)?;
+            directory.moved.raise(inner.offsets.start, inner.offsets.epoch_before_start);
+        }
+        self.store_start(&mut directory).map_err(unchanged)?;
         self.keep_files(&new.old)?;
 
         // From here on the first old segment has no index file.

@@ -16,6 +16,7 @@ mod portable;
 mod set_aside;
 mod shortages;
 mod sim_conformance;
+mod start;
 mod tables;
 mod torn;
 mod transfer;

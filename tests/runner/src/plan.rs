@@ -79,8 +79,8 @@ pub const PARTS: &[Part] = &[
     command("macos", Full, "tests/macos"),
     command("dependent", Full, "tests/dependent"),
     search("fixed-seeds-twice", r#""$OPTIMISED/chronik-sim" --from 908927562000 --seeds 100 --twice --without moves,sessions,shares"#),
-    search("random-seeds", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 200 --without transactions,compaction,rights"#),
-    search("random-seeds-twice", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 30 --twice --without transactions,compaction,rights"#),
+    search("random-seeds", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 200"#),
+    search("random-seeds-twice", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 30 --twice"#),
     search("fuzzing", r#""$OPTIMISED/chronik-fuzz" --executions 1000000000 --seconds 120"#),
 
     Part { load: Alone, needs: &["seaweedfs"], ..real("measurements", Named, 1, Tests(&[

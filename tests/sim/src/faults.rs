@@ -82,7 +82,7 @@ impl Simulation {
         });
     }
 
-    fn inject(self: &Rc<Self>, fault: Fault, node: NodeId) {
+    pub(crate) fn inject(self: &Rc<Self>, fault: Fault, node: NodeId) {
         let span = self.span();
         match fault {
             Fault::Wipe => return self.wipe(node),

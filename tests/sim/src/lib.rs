@@ -26,11 +26,14 @@ pub mod net;
 pub mod node;
 pub mod own_engine;
 pub mod procedures;
+mod progress;
 pub mod rebuilt_groups;
 pub mod reduction;
 pub mod replaced_nodes;
 pub mod rt;
 pub mod scenario;
+#[cfg(test)]
+mod script;
 pub mod simulation;
 pub mod tiers;
 pub mod trace;

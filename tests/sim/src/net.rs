@@ -269,7 +269,7 @@ impl Net {
     }
 
     /// Whether replication sessions work on this link.
-    fn carries_records(&self, from: NodeId, to: NodeId) -> bool {
+    pub fn carries_records(&self, from: NodeId, to: NodeId) -> bool {
         self.is_open(from, to) && !self.state.borrow().cut_for_records.contains(&(from, to))
     }
 
@@ -293,6 +293,10 @@ impl Net {
         state.cut.remove(&(from, to));
         state.cut_for_records.remove(&(from, to));
         state.clogged.remove(&(from, to));
+    }
+
+    pub fn unclog_all(&self) {
+        self.state.borrow_mut().clogged.clear();
     }
 
     pub fn mend_all(&self) {

@@ -63,6 +63,8 @@ pub enum Part {
     Clients,
     /// No pauses of all producers.
     Rests,
+    /// The last faults end at once, without the check of progress.
+    Progress,
     /// All clocks run at the same rate.
     Drift,
     /// No faults before this time.
@@ -115,6 +117,7 @@ impl Reduction {
                 Part::LinkConditions => scenario.link_conditions = crate::net::LinkConditions::fair(),
                 Part::Clients => (scenario.producers, scenario.consumers, scenario.in_flight) = (1, 1, 1),
                 Part::Rests => scenario.rests = false,
+                Part::Progress => scenario.checks_progress = false,
                 Part::Drift => scenario.drift_ppm = 0,
                 Part::Before(at) => scenario.quiet_until = at,
                 Part::After(at) => scenario.span = scenario.span.min(at),
@@ -152,6 +155,7 @@ impl fmt::Display for Reduction {
             Part::LinkConditions => "link-faults".into(),
             Part::Clients => "clients".into(),
             Part::Rests => "rests".into(),
+            Part::Progress => "progress".into(),
             Part::Drift => "drift".into(),
             Part::Before(at) => format!("before={}", at.as_millis()),
             Part::After(at) => format!("after={}", at.as_millis()),
@@ -192,6 +196,7 @@ impl FromStr for Reduction {
                 "power-cuts-at-steps" => Part::StepCuts,
                 "clients" => Part::Clients,
                 "rests" => Part::Rests,
+                "progress" => Part::Progress,
                 "drift" => Part::Drift,
                 _ => match word.split_once('=') {
                     Some(("before", at)) => Part::Before(millis(at)?),

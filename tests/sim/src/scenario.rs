@@ -198,6 +198,8 @@ pub struct Scenario {
     pub replaces_sessions: bool,
     pub procedures: Procedures,
     pub accidents: Accidents,
+    /// The last faults last until the partitions have accepted writes.
+    pub checks_progress: bool,
     /// No faults occur before this time.
     pub quiet_until: Duration,
 }
@@ -297,6 +299,7 @@ impl Scenario {
             replaces_sessions: false,
             procedures: Procedures::default(),
             accidents: Accidents::default(),
+            checks_progress: true,
             quiet_until: Duration::ZERO,
         };
         scenario.node.authorizes = rng.once_in(3);
@@ -329,6 +332,8 @@ impl Scenario {
             // As for other topics with one replica, the rules allow no loss.
             (self.nodes, self.may_lose, self.unsynced) = (3, false, false);
         }
+        // The objects of erased topics are only all deleted if no node stalls for long.
+        self.checks_progress &= !(self.node.tiers.is_on && self.administers);
         self.node.disk_sizes = self.procedures.rebalances.then(Default::default);
         if self.procedures.drains || self.procedures.rebalances {
             // These faults need voters that have all replicas, and a dead node has lost its data already.

@@ -1,7 +1,8 @@
 //! The simulation of a cluster: its nodes, and the end of a run.
 //!
-//! During the first part of a run, the scenario's faults occur. Then all faults end. Within a limited time all replicas
-//! must be in sync with the same committed records, and all batches of the producers must be stored.
+//! During the first part of a run, the scenario's faults occur. The last ones last until progress is checked. Then
+//! all faults end. Within a limited time all replicas must be in sync with the same committed records, and all batches of the
+//! producers must be stored.
 
 use crate::check::{Rules, Violation};
 use crate::clients::transactions::Ledger;
@@ -103,6 +104,17 @@ impl Simulation {
             scenario.use_engine(engine.survives(), engine.replaces_segments());
         }
         scenario.fit_procedures();
+        let simulation = Self::of(scenario, rng, trace_output, engine);
+        simulation.sim.log(|| format!("seed {seed}: {}", simulation.scenario.describe()));
+        simulation
+    }
+
+    pub(crate) fn of(
+        scenario: Scenario,
+        mut rng: Rng,
+        trace_output: TraceOutput,
+        engine: Option<&OwnEngine>,
+    ) -> Rc<Self> {
         let sim = Sim::new(rng.fork(), Trace::new(trace_output));
         let net = Net::new(sim.clone(), scenario.link_conditions);
         let (voters, procedures) = (scenario.voters(), scenario.procedures);
@@ -145,7 +157,6 @@ impl Simulation {
         simulation.rules.borrow_mut().cluster.is_volatile =
             engine.is_some_and(|engine| engine.survives() == Survives::Nothing);
         simulation.rules.borrow_mut().cluster.is_reassigned = simulation.scenario.administers;
-        simulation.sim.log(|| format!("seed {seed}: {}", simulation.scenario.describe()));
         simulation
     }
 
@@ -163,6 +174,7 @@ impl Simulation {
         self.clients.get()
     }
 
+    /// Whether the first part of the run is over: no new faults begin, and clients finish their work.
     pub fn is_ending(&self) -> bool {
         self.is_ending.get()
     }
@@ -394,8 +406,28 @@ impl Simulation {
         }
     }
 
+    /// Runs until the task has ended. Returns `None` after a violation.
+    pub(crate) fn run_task<T: 'static>(&self, task: impl Future<Output = T> + 'static) -> Option<T> {
+        let result = Rc::new(Cell::new(None));
+        let done = result.clone();
+        self.sim.spawn(SIMULATION, async move { done.set(Some(task.await)) });
+        while self.run_until(self.sim.elapsed() + Duration::from_millis(100)) {
+            if let Some(result) = result.take() {
+                return Some(result);
+            }
+        }
+        None
+    }
+
+    /// Runs a check that takes time. Returns false after a violation.
+    fn run_check(&self, check: impl Future<Output = Result<(), Violation>> + 'static) -> bool {
+        let Some(checked) = self.run_task(check) else { return false };
+        let mut rules = self.rules.borrow_mut();
+        rules.report(&self.sim, checked);
+        rules.violation.is_none()
+    }
+
     fn heal(&self) {
-        self.is_ending.set(true);
         self.net.mend_all();
         self.net.set_link_conditions(LinkConditions::fair());
         for id in self.ids() {
@@ -499,7 +531,7 @@ impl Simulation {
         group_lacks.or_else(|| if self.scenario.transactions > 0 { self.transactions_lack() } else { None })
     }
 
-    fn stands(&self, log: LogId) -> String {
+    pub(crate) fn stands(&self, log: LogId) -> String {
         let one = |node: Rc<Node>| {
             let Some(partition) = node.broker().and_then(|broker| broker.partitions.get(log.topic, log.partition))
             else {
@@ -543,7 +575,7 @@ impl Simulation {
         None
     }
 
-    fn finish(self: Rc<Self>) -> Outcome {
+    pub(crate) fn finish(self: Rc<Self>) -> Outcome {
         let (violation, seen) = {
             let rules = self.rules.borrow();
             (rules.violation.clone(), rules.seen.clone())
@@ -604,12 +636,15 @@ pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, 
     if simulation.scenario.node.tiers.is_on {
         simulation.sim.spawn(SIMULATION, simulation.clone().run_store());
     }
-    let span = simulation.scenario.span;
-    if !simulation.run_until(span) {
+    if !simulation.run_until(simulation.scenario.span) {
+        return simulation.finish();
+    }
+    simulation.is_ending.set(true);
+    if simulation.scenario.checks_progress && !simulation.run_check(simulation.clone().check_progress()) {
         return simulation.finish();
     }
     simulation.heal();
-    let deadline = span + CONVERGE_WITHIN;
+    let deadline = simulation.sim.elapsed() + CONVERGE_WITHIN;
     loop {
         let next = simulation.sim.elapsed() + Duration::from_millis(500);
         if !simulation.run_until(next) {
@@ -628,21 +663,13 @@ pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, 
         simulation.rules.borrow_mut().violation = Some(violation);
         return simulation.finish();
     }
-    let has_read = Rc::new(Cell::new(false));
-    let (reading, done) = (simulation.clone(), has_read.clone());
-    simulation.sim.spawn(SIMULATION, async move {
-        let mut checked = reading.read_compacted_logs().await;
-        if checked.is_ok() && reading.scenario.members > 0 {
-            checked = reading.rebuild_group().await;
+    let reading = simulation.clone();
+    simulation.run_check(async move {
+        reading.read_compacted_logs().await?;
+        if reading.scenario.members > 0 {
+            reading.rebuild_group().await?;
         }
-        if checked.is_ok() {
-            checked = reading.empty_store().await;
-        }
-        if let Err(violation) = checked {
-            reading.rules.borrow_mut().violation = Some(violation);
-        }
-        done.set(true);
+        reading.empty_store().await
     });
-    while !has_read.get() && simulation.run_until(simulation.sim.elapsed() + Duration::from_millis(100)) {}
     simulation.finish()
 }

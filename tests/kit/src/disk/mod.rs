@@ -161,6 +161,12 @@ impl SimDisk {
         self.state().is_full = is_full;
     }
 
+    /// Whether it is not full, and its syncs do not all fail.
+    pub fn works(&self) -> bool {
+        let state = self.state();
+        !state.is_full && !state.fails_syncs
+    }
+
     /// The disk for the next process. Handles of the previous process no longer work.
     pub fn after_kill(&self) -> SimDisk {
         let mut state = std::mem::take(&mut *self.state());

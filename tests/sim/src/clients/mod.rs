@@ -261,16 +261,20 @@ impl Simulation {
                 leader = self.leader_of(&client, log).await;
             }
             let Some(known) = &leader else { continue };
-            let mut builder = Builder::new(Timestamp(1));
-            let value = format!("{}:{number}", client.number());
-            number += 1;
-            let key = self.sim.roll(any_key);
-            builder.push(&RecordOut { key: Some(&key), value: Some(value.as_bytes()), ..RecordOut::default() });
-            let batch = builder.build();
-            if self.announce(log, &batch) && self.store(&client, known.node, log, &batch, 1).await != Answer::Stored {
+            if !self.store_one(&client, known.node, log, number, 1).await {
                 leader = None;
             }
+            number += 1;
         }
+    }
+
+    /// Sends a new record without idempotence. Returns whether it was stored.
+    pub(crate) async fn store_one(&self, client: &Client, to: NodeId, log: LogId, number: u64, acks: i16) -> bool {
+        let mut builder = Builder::new(Timestamp(1));
+        let (key, value) = (self.sim.roll(any_key), format!("{}:{number}", client.number()));
+        builder.push(&RecordOut { key: Some(&key), value: Some(value.as_bytes()), ..RecordOut::default() });
+        let batch = builder.build();
+        self.announce(log, &batch) && self.store(client, to, log, &batch, acks).await == Answer::Stored
     }
 
     /// Tells the rules about a new batch. They tell the batches of a log apart by their checksums: if another batch has the

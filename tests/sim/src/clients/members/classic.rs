@@ -159,6 +159,8 @@ impl Member {
                 _ => {}
             }
             self.beaten = sim.elapsed();
+            // A topic may have been restored.
+            self.find_positions().await;
             let may_stay = self.read().await;
             let news = self.news();
             let answer = if news.is_empty() { self.beat().await } else { self.commit_news(&news).await };

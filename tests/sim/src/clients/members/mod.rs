@@ -5,6 +5,8 @@
 
 mod classic;
 mod consumer_protocol;
+#[cfg(test)]
+mod tests;
 
 use super::connection::Client;
 use super::consumer::Consumer;
@@ -291,14 +293,16 @@ impl Member {
     }
 
     /// Finds the positions in new partitions. Returns false if the committed offsets are not available now.
+    ///
+    /// A partition of a deleted topic gets no position: an error does not mean that the group has no offset, and the topic may
+    /// be restored.
     async fn find_positions(&mut self) -> bool {
         let new: BTreeSet<LogId> = self.owned.iter().filter(|log| !self.consumers.contains_key(log)).copied().collect();
         if new.is_empty() {
             return true;
         }
         let Some(known) = self.fetch_committed(&new).await else { return false };
-        for log in new {
-            let (offset, epoch) = known.get(&log).copied().unwrap_or((Offset::ZERO, None));
+        for (log, (offset, epoch)) in known {
             self.consumers.insert(log, Consumer::new(self.simulation.clone(), log, offset, epoch, false));
             self.committed.insert(log, offset);
         }
@@ -401,7 +405,7 @@ impl Member {
         Some(self.noted(of_others.or(failed.first()).copied().unwrap_or(0)))
     }
 
-    /// The group's committed offsets. `None` if they are not available now.
+    /// The group's committed offsets, or zero, without deleted topics. `None` if they are not available now.
     async fn fetch_committed(&mut self, logs: &BTreeSet<LogId>) -> Option<BTreeMap<LogId, Position>> {
         let topic = |(id, partition_indexes): (TopicId, _)| OffsetFetchRequestTopics {
             topic_id: Uuid(id.0),
@@ -431,11 +435,10 @@ impl Member {
         if self.noted(code) != ErrorCode::NONE {
             return None;
         }
-        let known = committed(&response)?.into_iter().filter(|(_, offset, _)| *offset >= 0);
         let position = |(log, offset, epoch): (LogId, i64, i32)| {
-            (log, (Offset(offset), Some(LeaderEpoch(epoch)).filter(|epoch| epoch.0 >= 0)))
+            (log, (Offset(offset.max(0)), Some(LeaderEpoch(epoch)).filter(|epoch| epoch.0 >= 0)))
         };
-        Some(known.map(position).collect())
+        Some(committed(&response)?.into_iter().map(position).collect())
     }
 }
 

@@ -66,6 +66,9 @@ struct Arguments {
     /// Continue after a violation.
     #[arg(long)]
     keep_going: bool,
+    /// Do not look for a smaller scenario after a violation, which takes up to a minute.
+    #[arg(long)]
+    no_reduction: bool,
     /// Stop after this number of violations, and print only the number of runs until each; used by --mutants.
     #[arg(long)]
     terse: Option<usize>,
@@ -136,7 +139,7 @@ pub fn run(engine: Option<OwnEngine>) -> ExitCode {
             true => TraceOutput::Print { about: arguments.about },
             false => TraceOutput::KeepTail,
         };
-        return one(seed, trace_output, arguments.without.as_ref(), engine);
+        return one(seed, trace_output, arguments.without.as_ref(), !arguments.no_reduction, engine);
     }
     let drawn = || {
         let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -162,7 +165,13 @@ pub fn run(engine: Option<OwnEngine>) -> ExitCode {
     if sum.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn one(seed: u64, trace_output: TraceOutput, reduction: Option<&Reduction>, engine: Option<&OwnEngine>) -> ExitCode {
+fn one(
+    seed: u64,
+    trace_output: TraceOutput,
+    reduction: Option<&Reduction>,
+    reduces: bool,
+    engine: Option<&OwnEngine>,
+) -> ExitCode {
     let reduction = reduction.cloned().unwrap_or_default();
     let is_loud = trace_output != TraceOutput::KeepTail;
     let outcome = attempt(seed, trace_output, &reduction, engine);
@@ -171,7 +180,7 @@ fn one(seed: u64, trace_output: TraceOutput, reduction: Option<&Reduction>, engi
             if is_loud {
                 println!("trace hash {:016x}", outcome.trace_hash);
             } else {
-                print_violation(seed, &outcome, &reduction, engine);
+                print_violation(seed, &outcome, &reduction, reduces, engine);
             }
             ExitCode::FAILURE
         }
@@ -207,11 +216,12 @@ fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', "'\\''"))
 }
 
-fn print_violation(seed: u64, outcome: &Outcome, left_out: &Reduction, engine: Option<&OwnEngine>) {
+fn print_violation(seed: u64, outcome: &Outcome, left_out: &Reduction, reduces: bool, engine: Option<&OwnEngine>) {
     let Some(violation) = &outcome.violation else { return };
     println!("\nseed {seed} breaks a rule: {}\n  {}", violation.rule, violation.what);
     println!("  scenario: {}", outcome.described);
-    let (reduction, outcome) = &reduce(seed, outcome, left_out, violation, engine);
+    let (reduction, outcome) =
+        &if reduces { reduce(seed, outcome, left_out, violation, engine) } else { (left_out.clone(), outcome.clone()) };
     let is_smaller = reduction != left_out;
     if is_smaller {
         println!("  the same rule is broken without {reduction}:\n  {}", outcome.described);
@@ -284,7 +294,7 @@ fn many(arguments: &Arguments, first: u64, engine: Option<&OwnEngine>) -> (Sum, 
                 // Repeat the run to get its trace, and reduce it. Other threads continue meanwhile.
                 let _one_at_a_time = lock(&speaker);
                 let outcome = attempt(seed, TraceOutput::KeepTail, &left_out, engine);
-                print_violation(seed, &outcome, &left_out, engine);
+                print_violation(seed, &outcome, &left_out, !arguments.no_reduction, engine);
             }
             let mut sum = lock(&sum);
             if outcome.violation.is_some() {

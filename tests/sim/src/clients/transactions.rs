@@ -146,11 +146,13 @@ impl Simulation {
         take: fn(&Self, LogId, Offset, PartitionData) -> Offset,
     ) {
         let client = Client::new(self.clone());
-        let (mut position, mut leader) = (Offset::ZERO, None);
+        let (mut position, mut before, mut leader) = (Offset::ZERO, Offset::ZERO, None);
         self.begin_late().await;
         loop {
-            let pause = self.sim.roll(|rng| rng.span(Duration::ZERO, self.scenario.consume_every));
-            self.sim.sleep(SIMULATION, pause).await;
+            // At the end, a long backlog must be read in time.
+            let hurries = std::mem::replace(&mut before, position) < position && self.is_ending();
+            let pause_most = if hurries { Duration::from_millis(5) } else { self.scenario.consume_every };
+            self.sim.sleep(SIMULATION, self.sim.roll(|rng| rng.span(Duration::ZERO, pause_most))).await;
             if leader.is_none() {
                 leader = self.leader_of(&client, log).await;
             }

@@ -61,14 +61,15 @@ impl Obstacles {
         !self.brokers.contains_key(&node) && !self.is_cut_off(node, replicas)
     }
 
-    /// Whether most of the replicas cannot replicate from this one, but could from another. With two replicas, or if all
-    /// links are cut, no replica is better than the others.
+    /// Whether this replica reaches at most half of the replicas, and another one reaches more than it. With two replicas, or if
+    /// all links are cut, no replica is better than the others.
     pub fn is_cut_off(&self, node: NodeId, replicas: &[NodeId]) -> bool {
-        let reaches_most = |one: NodeId| {
-            let reached = replicas.iter().filter(|other| !self.is_cut(one, **other)).count();
-            2 * reached > replicas.len()
-        };
-        !self.cut_links.is_empty() && !reaches_most(node) && replicas.iter().any(|other| reaches_most(*other))
+        if self.cut_links.is_empty() {
+            return false;
+        }
+        let reached = |one: NodeId| replicas.iter().filter(|other| !self.is_cut(one, **other)).count();
+        let own = reached(node);
+        2 * own <= replicas.len() && replicas.iter().any(|other| reached(*other) > own)
     }
 
     fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
@@ -115,6 +116,8 @@ mod tests {
         assert_eq!(cut_off(&[(1, 2), (1, 3), (2, 3)], &[1, 2, 3]), [0; 0], "all are cut off");
         assert_eq!(cut_off(&[(1, 2), (1, 3)], &[1, 2, 3, 4, 5]), [0; 0], "a majority reaches 1");
         assert_eq!(cut_off(&[(1, 3), (1, 4), (2, 3), (2, 4)], &[1, 2, 3, 4]), [0; 0], "two halves");
+        let two_alone = [(2, 1), (2, 3), (2, 4), (4, 1), (4, 3)];
+        assert_eq!(cut_off(&two_alone, &[1, 2, 3, 4]), [2, 4], "1 and 3 can commit records without a majority");
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! Ordinary mistakes with commands that cannot be undone, and with the configuration.
 
+use crate::broker::{Client, start};
 use crate::executable::Broker;
+use crate::group_test::at_once;
+use crate::producer::{Producer, Protocol};
+use chronik_proto_kafka::ErrorCode;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -118,6 +122,22 @@ fn a_dry_run_names_the_cluster_and_the_amount_and_changes_nothing() {
     }
     test.run("topic delete c --dry-run").fails_with("topic c");
     test.run("topic delete c --dry-run --if-exists").ok();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_aborts_no_transaction() {
+    let broker = start(at_once).await;
+    Client::to(&broker).await.create_topic("t", 1, &[]).await;
+    let mut producer = Producer::new(&broker, Protocol::V2).await;
+    producer.become_producer("billing").await;
+    producer.write("t", &["open"]).await;
+    let said = |line: &str| run(Path::new("."), &[], &format!("{line} --bootstrap {}", broker.address)).ok();
+    for which in ["billing", "--topic t --partition 0 --offset 0"] {
+        assert!(said(&format!("transaction abort {which} --dry-run")).err.contains("would abort the transaction of"));
+    }
+    assert!(said("topic describe t --json").out.contains(r#""high_watermark": 1,"#), "there is no marker");
+    assert_eq!(producer.end(true).await, ErrorCode::NONE);
+    broker.stop().await;
 }
 
 #[test]

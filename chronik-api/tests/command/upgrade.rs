@@ -76,6 +76,11 @@ async fn an_upgrade_is_shown_with_its_age_until_the_command_finalizes_it() {
 
     let Done(code, _, why) = upgrade(&broker, &other, &["--finalize"]);
     assert!(code == Some(2) && why.contains("different clusters"), "{why}");
+    let Done(_, printed, said) = upgrade(&broker, &broker, &["--finalize", "--dry-run"]);
+    assert!(
+        said.contains("would finalize group.version 1, share.version 2.") && !printed.contains("Finalized:"),
+        "{said}"
+    );
     assert_has(&shown(&broker, &["--finalize"]), &["Finalized: group.version 1, share.version 2.", "are finalized."]);
     until("the note is removed", async || !file.exists()).await;
     assert_eq!(seconds(&broker).await, 0);

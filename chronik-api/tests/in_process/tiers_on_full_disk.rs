@@ -3,6 +3,8 @@
 use crate::broker::*;
 use crate::undo::{delete, listed, restore};
 use chronik_api::config::{ByteSize, Millis};
+use chronik_proto_kafka::Uuid;
+use std::path::Path;
 
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
@@ -19,13 +21,14 @@ async fn write(client: &mut Client, topic: &str, count: i64) {
     }
 }
 
-#[tokio::test]
-async fn a_deleted_topic_loses_only_the_local_copies_of_its_uploaded_records() {
-    let store = tempfile::tempdir().expect("a directory");
+/// A broker with 20 MiB, whose topic `tiered` is deleted. Eight of its ten records are uploaded.
+async fn with_deleted_topic(store: &Path) -> (Running, Client, Uuid) {
     let broker = start(|config| {
         config.storage.memory.bytes = ByteSize::mib(20);
         (config.topics.segment_bytes, config.topics.retention_ms) = (ByteSize::mib(1), Millis(-1));
-        config.remote.url = Some(format!("file://{}", store.path().display()));
+        (config.admin.enabled, config.admin.listen.port) = (true, 0);
+        config.remote.url = Some(format!("file://{}", store.display()));
+        config.remote.state_interval_ms = Millis(1_000);
     })
     .await;
     let mut client = Client::to(&broker).await;
@@ -33,16 +36,27 @@ async fn a_deleted_topic_loses_only_the_local_copies_of_its_uploaded_records() {
     write(&mut client, "tiered", 10).await;
     until("four segments are uploaded", async || client.offset_at(11, "tiered", LATEST_TIERED).await.offset == 7).await;
     delete(&mut client, "tiered").await;
+    (broker, client, tiered)
+}
+
+/// Writes so many records that another deleted topic is erased.
+async fn make_room(client: &mut Client, records: i64) {
     for topic in ["local", "growing"] {
         client.create_topic(topic, 1, &[]).await;
     }
-    write(&mut client, "local", 4).await;
-    delete(&mut client, "local").await;
-    // These fit only without the uploaded records.
-    write(&mut client, "growing", 36).await;
-    until("the later topic is erased", async || !listed(&mut client).await.contains(&"local".into())).await;
-    assert_eq!(listed(&mut client).await, ["tiered"]);
+    write(client, "local", 4).await;
+    delete(client, "local").await;
+    write(client, "growing", records).await;
+    until("the later topic is erased", async || !listed(client).await.contains(&"local".into())).await;
+    assert_eq!(listed(client).await, ["tiered"]);
+}
 
+#[tokio::test]
+async fn a_deleted_topic_loses_only_the_local_copies_of_its_uploaded_records() {
+    let store = tempfile::tempdir().expect("a directory");
+    let (broker, mut client, tiered) = with_deleted_topic(store.path()).await;
+    // These fit only without the uploaded records.
+    make_room(&mut client, 36).await;
     restore(&mut client, "tiered", tiered).await;
     until("the uploaded records are not local", async || {
         client.offset_at(11, "tiered", EARLIEST_LOCAL).await.offset == 8
@@ -55,5 +69,26 @@ async fn a_deleted_topic_loses_only_the_local_copies_of_its_uploaded_records() {
     })
     .await;
     assert!(read.into_iter().eq((0..10).map(value)));
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn a_deleted_topic_keeps_its_local_records_while_the_store_is_another_one() {
+    let home = tempfile::tempdir().expect("a directory");
+    let store = home.path().join("store");
+    std::fs::create_dir(&store).expect("created");
+    let (broker, mut client, tiered) = with_deleted_topic(&store).await;
+    std::fs::rename(&store, home.path().join("away")).expect("moved");
+    std::fs::create_dir(&store).expect("created");
+    until("the broker has noticed it", async || {
+        broker.metrics().await.lines().any(|line| {
+            line.strip_prefix("chronik_remote_failing_seconds ")
+                .is_some_and(|seconds| seconds.parse().is_ok_and(|seconds: f64| seconds >= 2.0))
+        })
+    })
+    .await;
+    make_room(&mut client, 28).await;
+    restore(&mut client, "tiered", tiered).await;
+    until("all records are local", async || client.offset_at(11, "tiered", EARLIEST_LOCAL).await.offset == 0).await;
     broker.stop().await;
 }

@@ -8,7 +8,8 @@ use super::objects::Objects;
 use super::{CHANGES_EVERY, PAUSE, Remote, RemoteError};
 use crate::partitions::maintenance::Rules;
 use crate::runtime::lock;
-use chronik_core::ids::{LogId, Offset};
+use chronik_core::ids::{LogId, NodeId, Offset};
+use chronik_core::metadata::Image;
 use chronik_core::metadata::ownership::{self, Ownership};
 use chronik_core::partition::retention::Retention;
 use chronik_core::remote::owner::{Claim, NotOwner, Verdict, judge, node_key};
@@ -106,20 +107,23 @@ impl Remote {
     pub fn local_rules(&self, log: LogId) -> Option<Rules> {
         let image = self.metadata.image();
         let mut rules = Rules::of(&image, log)?;
-        if let Some(tiering) = &mut rules.tiering {
-            let is_safe = lock(&self.owner.answered).as_ref().is_some_and(|Answered { look, at, .. }| {
-                let mut in_sync = image.partition(log.topic, log.partition).into_iter().flat_map(|it| &it.isr);
-                let is_shared =
-                    in_sync.all(|node| *node == self.metadata.node() || look.keys.contains(&node_key(*node)));
-                look.verdict == Verdict::Owns
-                    && self.runtime.monotonic() < *at + TRIMS_FOR
-                    && (is_shared || !image.has_marks())
-            });
-            if !is_safe {
-                tiering.local = Retention::default();
-            }
+        if let Some(tiering) = &mut rules.tiering
+            && !self.may_trim(&image, image.partition(log.topic, log.partition).map_or(&[], |it| &it.isr))
+        {
+            tiering.local = Retention::default();
         }
         Some(rules)
+    }
+
+    /// Whether local copies of uploaded records may be deleted: the cluster owns the store, and these replicas use it.
+    pub fn may_trim(&self, image: &Image, replicas: &[NodeId]) -> bool {
+        lock(&self.owner.answered).as_ref().is_some_and(|Answered { look, at, .. }| {
+            let is_shared =
+                replicas.iter().all(|node| *node == self.metadata.node() || look.keys.contains(&node_key(*node)));
+            look.verdict == Verdict::Owns
+                && self.runtime.monotonic() < *at + TRIMS_FOR
+                && (is_shared || !image.has_marks())
+        })
     }
 
     /// The last verdict of this node.

@@ -181,8 +181,12 @@ async fn make_room(broker: &Broker, image: &Image, refusing: BTreeSet<&str>) -> 
 async fn trim_uploaded(broker: &Broker, image: &Image, kept: &[Restorable<'_>]) -> bool {
     let mut has_trimmed = false;
     for topic in kept.iter().filter(|kept| kept.is_topic()).map(|kept| kept.topic) {
-        for log in (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition }) {
-            if let Some(pointer) = image.pointer(log).filter(|pointer| pointer.has_records()) {
+        for (partition, state) in (0..).zip(&topic.partitions) {
+            let log = LogId { topic: topic.id, partition };
+            // The eligible replicas are those that a restore puts in sync.
+            if let Some(pointer) = image.pointer(log).filter(|pointer| pointer.has_records())
+                && broker.remote.may_trim(image, &state.elr)
+            {
                 has_trimmed |= broker.partitions.trim_kept(log, pointer.floor()).await;
             }
         }

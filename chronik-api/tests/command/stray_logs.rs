@@ -98,13 +98,13 @@ fn older_metadata_deletes_no_log_however_far_it_gets() {
 fn a_running_broker_marks_its_logs() {
     let dir = tempfile::tempdir().expect("a directory");
     let broker = start(dir.path(), &[]);
-    run(&broker, "topic create t --partitions 70", "");
+    run(&broker, "topic create t --partitions 300", "");
     let is_marked = |log: &String| {
         let control = fs::read(dir.path().join("data/logs").join(log).join("control")).unwrap_or_default();
         String::from_utf8_lossy(&control).contains("log.mark")
     };
     let began = Instant::now();
-    while logs(dir.path()).iter().filter(|log| is_marked(log)).count() < 70 {
+    while logs(dir.path()).iter().filter(|log| is_marked(log)).count() < 300 {
         assert!(began.elapsed() < TIMEOUT, "some logs have no mark");
         std::thread::sleep(Duration::from_millis(50));
     }

@@ -126,11 +126,16 @@ impl Engines {
         }
         let (mut logs, mut empty) = (Vec::new(), Vec::new());
         lock(&self.owner.to_mark).retain(|id| {
-            let Some((log, _)) = self.lacking_mark(*id) else { return false };
-            if is_empty(&*log) { &mut empty } else { &mut logs }.push(*id);
-            true
+            let Some(is_empty) = self.paired_log(*id).map(|log| is_empty(&*log)) else { return false };
+            // Thousands of new logs may wait, so they are not compared in each round.
+            if is_empty && empty.len() == empty_max {
+                return true;
+            }
+            let lacks = self.lacking_mark(*id).is_some();
+            if is_empty { &mut empty } else { &mut logs }.extend(lacks.then_some(*id));
+            lacks
         });
-        logs.extend(empty.into_iter().take(empty_max));
+        logs.append(&mut empty);
         logs
     }
 

@@ -10,9 +10,10 @@ use std::time::Duration;
 /// Logs that are marked concurrently. Each takes two syncs, and other logs wait for the same threads.
 const MARKING_MAX: usize = 2;
 /// Logs without records that are marked in one round. Those with records do not wait for more of them.
-const EMPTY_PER_ROUND_MAX: usize = 64;
-/// The pause before each round, and after a round with a failure.
+const EMPTY_PER_ROUND_MAX: usize = 256;
+/// The pause before each round, and the further ones while logs are being opened and after a failure.
 const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_WHILE_BUSY: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 impl PartitionTable {
@@ -48,7 +49,7 @@ pub async fn run(table: Arc<PartitionTable>) {
     loop {
         table.runtime().sleep(PAUSE).await;
         // Logs that are being created go first.
-        let is_busy = table.assigning.try_lock().is_err();
+        let is_busy = table.runtime().timeout(PAUSE_WHILE_BUSY, table.assigning.lock()).await.is_err();
         let logs = table.engines.to_mark(if is_busy { 0 } else { EMPTY_PER_ROUND_MAX });
         let is_done = logs.is_empty() && !is_busy;
         let is_marked = table.mark(logs, MARKING_MAX).await;

@@ -64,7 +64,8 @@ fn a_broker_that_is_restored_from_the_store_does_not_continue_the_backup() {
     write(&site, ("plain", 0), 0..3);
     write(&site, T, 0..3);
     site.admin("backup create backup");
-    until(|| ensure(!files_with(&site, "store", "state/metadata").is_empty(), || "no state is uploaded".into()));
+    let has_state = || files(&site.path("store")).iter().any(|path| path.ends_with("state/metadata"));
+    until(|| ensure(has_state(), || "no state is uploaded".into()));
     site.restore_store();
     let before = manifest(&site);
     site.refused("backup create backup --timeout 60", "has the backup of another history");

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `CHRONIK_SEQUENCE_SEED` | the seed of the first sequence; the next ones count up | drawn |
 //! | `CHRONIK_SEQUENCES` | the number of sequences | 24 |
-//! | `CHRONIK_SEQUENCES_AT_ONCE` | how many run at the same time | 6 |
+//! | `CHRONIK_SEQUENCES_AT_ONCE` | how many run at the same time | 8 |
 //!
 //! A seed chooses the steps. How far an upload has come at a loss depends on timing, so later steps may differ between runs.
 
@@ -42,7 +42,7 @@ fn run(seeds: Range<u64>) {
     let (left, failed) = (Mutex::new(seeds), Mutex::new(Vec::new()));
     let next = || left.lock().expect("no thread fails with it").next();
     std::thread::scope(|scope| {
-        for _ in 0..variable("CHRONIK_SEQUENCES_AT_ONCE").unwrap_or(6) {
+        for _ in 0..variable("CHRONIK_SEQUENCES_AT_ONCE").unwrap_or(8) {
             scope.spawn(|| {
                 while let Some(seed) = next() {
                     // The message of a failure has the name of its thread.

@@ -2,6 +2,7 @@
 //!
 //! - [`controller`]: the controller, on the node that leads the group.
 //! - [`members`]: the members of the group and their addresses.
+//! - [`messages`]: what other nodes send.
 //! - [`moves`]: drains, topics that get more replicas, and rebalances.
 //! - [`older_copy`]: a data directory that was put back to a snapshot, or cloned.
 //! - [`sole_voter`]: a group with one voter.
@@ -11,6 +12,7 @@
 
 mod controller;
 mod members;
+mod messages;
 mod moves;
 mod older_copy;
 mod sole_voter;
@@ -18,7 +20,7 @@ mod sole_voter;
 pub use self::older_copy::Evidence;
 
 use self::controller::{ControllerState, Reply};
-use self::members::{ASK_THE_LEADER, AddressProbes};
+use self::members::AddressProbes;
 use self::older_copy::Comparisons;
 use super::alter_partition;
 use super::controller_client::ControllerClient;
@@ -36,16 +38,16 @@ use chronik_core::metadata::controller::{CoordinatorReplicas, FirstUser};
 use chronik_core::metadata::in_sync_changes::in_sync_changes;
 use chronik_core::metadata::raft::{
     Committed, Effect, Input, Joining, Kind, Mark, Member, MetadataRaft, OpenError, Persist, Progress, RaftError,
-    Recovered, Report, Role, Settings, Snapshot,
+    Recovered, Role, Settings, Snapshot,
 };
 use chronik_core::metadata::records::{Facts, NotARecord};
-use chronik_core::metadata::requests::{Answer, ForwardedClient, Request, RequestError};
+use chronik_core::metadata::requests::{Answer, ForwardedClient, Request};
 use chronik_core::metadata::starts::Starts;
 use chronik_core::metadata::{ApplyError, ClusterDefaults, Delta, Image, Position};
 use chronik_core::raft_transport::Replaced;
 use chronik_core::raft_transport::{Event, Message, Peer};
 use chronik_core::time::Monotonic;
-use chronik_proto_cluster::frames::{ASK_CONTROLLER, ASK_IDENTITY, ASK_REGISTRATION, ASK_TO_JOIN};
+use chronik_proto_cluster::frames::ASK_TO_JOIN;
 use chronik_proto_kafka::Uuid;
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, VecDeque};
@@ -468,99 +470,6 @@ impl Node {
     fn snapshot(&self) -> Bytes {
         let term = u64::try_from(self.image.position().epoch.0).unwrap_or(0);
         encode(&self.image, term)
-    }
-
-    fn handle_event(&mut self, event: Event) {
-        let now = self.now();
-        match event {
-            Event::Unreachable { peer } => {
-                self.controller_client.session_lost(peer);
-                self.raft.handle(now, Input::Unreachable { node: peer });
-                if self.lost.add(now, peer) {
-                    self.publish();
-                }
-            }
-            // Ignored if there is a new session already.
-            Event::Gone { peer } if !self.transport.is_up(peer) => {
-                if let Some(state) = &mut self.controller {
-                    state.process_exited(now, peer);
-                }
-                // If it was the controller, its successor does not wait for its heartbeats.
-                self.heard.remove(&peer);
-                self.raft.handle(now, Input::Gone { node: peer });
-            }
-            Event::Gone { .. } => {}
-            Event::Message { from, message } => {
-                self.heard.insert(from, now);
-                match message {
-                    Message::Raft(message) => self.receive(from, Input::Message { from, message }),
-                    Message::Ask { number, body } => self.handle_request(from, number, body),
-                    Message::Answer { number, body } => self.handle_answer(from, number, body),
-                }
-            }
-        }
-    }
-
-    fn handle_request(&mut self, from: NodeId, number: u64, mut body: Bytes) {
-        if body.is_empty() {
-            return;
-        }
-        let kind = body.split_to(1)[0];
-        match kind {
-            ASK_IDENTITY => {
-                let (member, members) = (self.raft.own().clone(), self.raft.membership().members.clone());
-                let report = if members.is_empty() {
-                    Report::Blank { member, token: None }
-                } else {
-                    Report::Started { member, members }
-                };
-                self.answer(from, number, ASK_IDENTITY, &report.to_bytes());
-            }
-            ASK_CONTROLLER => match Request::from_bytes(body) {
-                Ok(request) => self.request(from, request, Reply::Remote { to: from, number }),
-                Err(why) => {
-                    let refused = Answer::Refused(RequestError::Invalid(why.to_string()));
-                    self.answer(from, number, ASK_CONTROLLER, &refused.to_bytes());
-                }
-            },
-            ASK_TO_JOIN => self.handle_join_request(from, number, &body),
-            ASK_REGISTRATION => self.handle_registration_request(from, number),
-            // A request of a later release. It is not answered, and the sender falls back to an older request.
-            _ => {}
-        }
-    }
-
-    fn answer(&self, to: NodeId, number: u64, kind: u8, body: &[u8]) {
-        let body = [&[kind], body].concat().into();
-        self.transport.send(to, Message::Answer { number, body });
-    }
-
-    fn handle_answer(&mut self, from: NodeId, number: u64, mut body: Bytes) {
-        if body.is_empty() {
-            return;
-        }
-        match body.split_to(1)[0] {
-            ASK_IDENTITY => {
-                if let Some(report) = Report::from_bytes(&body)
-                    && report.member().node() == from
-                {
-                    let member = report.member().clone();
-                    self.raft.handle(self.now(), Input::Introduced(member));
-                }
-            }
-            ASK_CONTROLLER => self.controller_client.deliver(number, body),
-            ASK_REGISTRATION => self.handle_registration_answer(from, &body),
-            ASK_TO_JOIN if body.first() == Some(&ASK_THE_LEADER) => self.handle_leader_address(&body[1..]),
-            // Earlier releases may refuse without a reason.
-            ASK_TO_JOIN if self.joining && body.len() > 1 => {
-                let why = String::from_utf8_lossy(&body[1..]).chars().filter(|c| !c.is_control()).collect();
-                if self.refusal.as_ref() != Some(&why) {
-                    tracing::error!("this node may not join the cluster: {why}");
-                }
-                self.refusal = Some(why);
-            }
-            _ => {}
-        }
     }
 
     fn report(&mut self) -> Result<(), NodeError> {

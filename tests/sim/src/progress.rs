@@ -209,7 +209,8 @@ mod tests {
 
     #[test]
     fn a_partition_accepts_writes_without_its_leader() {
-        let faults: [fn(&Rc<Simulation>, NodeId, Vec<NodeId>); 3] = [
+        type Inject = fn(&Rc<Simulation>, NodeId, Vec<NodeId>);
+        let faults: [Inject; 3] = [
             |simulation, leader, _| simulation.end(leader, true, false, true),
             |simulation, leader, _| simulation.with_disks(leader, |disks| disks.records.set_full(true)),
             |simulation, leader, others| others.into_iter().for_each(|it| simulation.net.cut_for_records(leader, it)),

@@ -7,14 +7,14 @@ use super::{Setup, TIME_LIMIT, identity, listener, within_limit};
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::raft_transport::RaftTransport;
 use chronik_core::replication::Event;
-use chronik_link::handshake::{HELLO, PING, PONG, Place, Plane, greet};
+use chronik_link::handshake::{HELLO, Identity, PING, PONG, Place, Plane, greet};
 use chronik_link::raft::RaftLanes;
 use chronik_link::replication::{Events, ReplicationLanes, encode, settings};
 use chronik_link::session::Settings;
 use chronik_link::{Endpoint, Frame, Lane, LaneClass, LinkError};
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -27,7 +27,10 @@ pub fn with_long_time_out(settings: Settings) -> Settings {
 pub async fn test_peer_lane(setup: &Setup, node: i32, plane: Plane, at: &Endpoint, place: Place) -> Lane {
     let link = (setup.node)(node);
     let mut lane = link.dial(at, plane.class(place.lane)).await.expect("it is reached");
-    let own = identity(node, plane, "c");
+    // The lanes of a session must name the same process.
+    static PEERS: Mutex<BTreeMap<(i32, Plane), Identity>> = Mutex::new(BTreeMap::new());
+    let own =
+        PEERS.lock().expect("no panic").entry((node, plane)).or_insert_with(|| identity(node, plane, "c")).clone();
     within_limit("a greeting", greet(&mut lane, &own, at, place)).await.expect("it is welcome");
     lane.receiver.set_frame_bytes_max(64 << 20);
     lane

@@ -94,10 +94,10 @@ async fn hand_over(
     let mut images = requests.serve.broker.metadata.subscribe();
     let elected =
         images.wait_for(|it| it.partition(log.topic, log.partition).is_none_or(|now| now.leader_epoch > epoch));
-    tokio::time::timeout(CHANGE_TIMEOUT, elected)
-        .await
-        .map(drop)
-        .map_err(|_| "the controller has elected no other".into())
+    match tokio::time::timeout(CHANGE_TIMEOUT, elected).await {
+        Ok(Ok(_)) => Ok(()),
+        _ => Err("the controller has elected no other".into()),
+    }
 }
 
 /// The caller sees the result in the metadata.

@@ -402,7 +402,7 @@ impl Running {
         self.wants_shutdown.send_replace(true);
         let Broker { runtime, config, .. } = &*self.broker;
         let handed_over = self.may_stop.wait_for(|may_stop| *may_stop);
-        runtime.timeout(config.limits.shutdown_ms.duration(), handed_over).await.is_ok()
+        runtime.timeout(config.limits.shutdown_ms.duration(), handed_over).await.is_ok_and(|done| done.is_ok())
     }
 
     /// Stops the periodic work and the coordinators.

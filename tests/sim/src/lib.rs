@@ -17,6 +17,8 @@ pub mod cli;
 pub mod clients;
 pub mod compacted_logs;
 pub mod facts;
+#[cfg(test)]
+mod failed_metadata_tests;
 pub mod faults;
 pub mod keyed;
 pub mod logs;

@@ -102,8 +102,11 @@ pub async fn run(
                 Ok(_) | Err(_) => {}
             }
             // Wait for the decision in the metadata. If it does not arrive, repeat the request.
-            if partitions.runtime().timeout(REQUEST_TIMEOUT, images.wait_for(|image| is_over(image))).await.is_ok() {
-                break;
+            match partitions.runtime().timeout(REQUEST_TIMEOUT, images.wait_for(|image| is_over(image))).await {
+                Ok(Ok(_)) => break,
+                // The metadata log has ended. The request may have been carried out, so the requested sets stay in effect.
+                Ok(Err(_)) => return,
+                Err(_) => {}
             }
         }
         let image = metadata.image();

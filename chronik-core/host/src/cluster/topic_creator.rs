@@ -43,7 +43,7 @@ impl TopicCreator {
         let expected = names.iter().filter(|name| !refused.iter().any(|(refused, _)| refused == *name));
         let mut images = self.metadata.subscribe();
         let known = images.wait_for(|image| expected.clone().all(|name| image.topic(name).is_some()));
-        let is_known = self.runtime.timeout(VISIBLE_TIMEOUT, known).await.is_ok();
+        let is_known = self.runtime.timeout(VISIBLE_TIMEOUT, known).await.is_ok_and(|known| known.is_ok());
         if !is_known {
             tracing::warn!("topics that were just created are not visible on this broker yet");
         }

@@ -1,0 +1,45 @@
+//! A leader whose node cannot write its metadata log any more.
+
+use crate::clients::connection::Client;
+use crate::rt::SIMULATION;
+use crate::script::{self, TOPIC};
+use chronik_core::ids::{LogId, Offset};
+use std::time::Duration;
+
+#[test]
+fn a_leader_whose_metadata_log_ends_still_waits_for_the_follower_that_it_has_added() {
+    let ends = script::run(async |simulation| {
+        let until = async |condition: &dyn Fn() -> bool| {
+            while !condition() {
+                simulation.sim.sleep(SIMULATION, Duration::from_millis(10)).await;
+            }
+        };
+        let topic = simulation.create_kept(TOPIC, 3, &[]).await;
+        simulation.until_all_nodes_have(true).await;
+        let partition = |log: LogId| simulation.image()?.partition(log.topic, log.partition).cloned();
+        let controller = simulation.controller().expect("all nodes run").context.node;
+        let logs = (0..3).map(|partition| LogId { topic, partition });
+        let mut led = logs.filter_map(|log| Some((log, partition(log)?.leader?)));
+        let (log, leader) = led.find(|(_, leader)| *leader != controller).expect("each node leads a partition");
+        let follower = simulation.ids().into_iter().find(|id| ![leader, controller].contains(id)).expect("a third");
+        let is_in_sync = || partition(log).is_some_and(|it| it.isr.contains(&follower));
+        let client = Client::new(simulation.clone());
+
+        simulation.net.cut_for_records(leader, follower);
+        while !simulation.store_one(&client, leader, log, 1, -1).await {}
+        assert!(!is_in_sync());
+        // The controller adds the follower, and the leader never learns of that.
+        simulation.with_disks(leader, |disks| disks.metadata.set_fails_syncs(true));
+        simulation.net.mend(leader, follower);
+        until(&is_in_sync).await;
+        simulation.net.cut_for_records(leader, follower);
+        let node = simulation.node(leader).expect("it runs");
+        let replica = node.broker().and_then(|it| it.partitions.get(log.topic, log.partition)).expect("it leads");
+        let committed = replica.status().high_watermark;
+        assert!(simulation.store_one(&client, leader, log, 2, 1).await);
+        until(&|| node.context.gave_up.borrow().is_some()).await;
+        simulation.sim.sleep(SIMULATION, Duration::from_secs(1)).await;
+        [replica.status().high_watermark, replica.status().log_end].map(|end| Offset(end.0 - committed.0))
+    });
+    assert_eq!(ends, [Offset(0), Offset(1)]);
+}

@@ -29,6 +29,8 @@ use std::time::Duration;
 
 /// Time limit for the cluster to recover after the faults have ended.
 const CONVERGE_WITHIN: Duration = Duration::from_secs(90);
+/// Time limit for the next commit of a group that still reads its backlog. A slow object store allows about 70 records a second.
+const COMMITS_WITHIN: Duration = Duration::from_secs(20);
 /// More steps than this per simulated second on average indicate an endless loop.
 const TURNS_PER_SECOND_MAX: u64 = 3_000_000;
 /// More steps than this without progress of time indicate an endless loop, for example a timer that is due and sets
@@ -644,7 +646,8 @@ pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, 
         return simulation.finish();
     }
     simulation.heal();
-    let deadline = simulation.sim.elapsed() + CONVERGE_WITHIN;
+    let mut deadline = simulation.sim.elapsed() + CONVERGE_WITHIN;
+    let mut read_most = 0;
     loop {
         let next = simulation.sim.elapsed() + Duration::from_millis(500);
         if !simulation.run_until(next) {
@@ -652,6 +655,10 @@ pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, 
         }
         simulation.repair();
         let Some(wrong) = simulation.what_is_wrong() else { break };
+        let read: i64 = simulation.rules.borrow().cluster.committed_offsets.values().map(|offset| offset.0).sum();
+        if read > read_most && simulation.group_lacks().as_ref() == Some(&wrong) {
+            (read_most, deadline) = (read, deadline.max(next + COMMITS_WITHIN));
+        }
         if next >= deadline {
             let violation = Violation { rule: "the cluster recovers in time", what: wrong };
             simulation.sim.log(|| format!("!! {}: {}", violation.rule, violation.what));

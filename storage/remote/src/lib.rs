@@ -151,7 +151,7 @@ impl Store {
         let (mut task, progress) = (JoinSet::new(), Progress::start());
         let of_job = progress.clone();
         task.spawn_blocking_on(move || job(&of_job), &self.handle);
-        progress.watch(self.timeout, outcome(task)).await?
+        progress.watch(&self.handle, self.timeout, outcome(task)).await?
     }
 
     /// Runs a request on the threads of the store. Dropping the future cancels it.
@@ -173,7 +173,7 @@ impl Store {
             request(store).await.map_err(|why| failed(&why))
         };
         task.spawn_on(progress.clone().within(work.boxed()), &self.handle);
-        progress.watch(self.timeout, outcome(task)).await?
+        progress.watch(&self.handle, self.timeout, outcome(task)).await?
     }
 
     /// Warns once if the bucket keeps what the broker deletes.

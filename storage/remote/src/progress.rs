@@ -4,6 +4,7 @@ use chronik_base::remote::store::StoreError;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
 tokio::task_local! {
@@ -37,12 +38,21 @@ impl Progress {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for a request until it has made no progress for `limit`.
-    pub async fn watch<T>(&self, limit: Duration, request: impl Future<Output = T>) -> Result<T, StoreError> {
+    /// Waits for a request until it has made no progress for `limit`. The timer belongs to `runtime`: the caller needs none.
+    pub async fn watch<T>(
+        &self,
+        runtime: &Handle,
+        limit: Duration,
+        request: impl Future<Output = T>,
+    ) -> Result<T, StoreError> {
         let mut request = pin!(request);
         loop {
             let last = self.last();
-            match timeout_at(last + limit, &mut request).await {
+            let limited = {
+                let _entered = runtime.enter();
+                timeout_at(last + limit, &mut request)
+            };
+            match limited.await {
                 Ok(outcome) => return Ok(outcome),
                 Err(_) if self.last() > last => {}
                 Err(_) => {

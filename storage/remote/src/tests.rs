@@ -74,6 +74,16 @@ async fn a_directory_takes_content_of_any_alignment_beside_an_unfinished_write()
 }
 
 #[test]
+fn a_caller_needs_no_tokio_runtime() {
+    use futures_util::FutureExt;
+    let home = tempfile::tempdir().expect("a directory");
+    let store = open(&options(&format!("file://{}", home.path().display()), &[])).expect("valid");
+    let mut read = async { store.put("key", "abc".into()).await.and(store.get("key", None).await) }.boxed();
+    let polls = std::iter::repeat_with(|| (&mut read).now_or_never()).inspect(|_| std::thread::yield_now());
+    assert_eq!(polls.flatten().next(), Some(Ok("abc".into())));
+}
+
+#[test]
 fn incomplete_credentials_are_refused_before_any_request() {
     let halves = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", ""), ("AZURE_CLIENT_ID", "id")];
     for (url, wanted) in

@@ -18,9 +18,18 @@ const SCRIPT_MAX: Duration = Duration::from_secs(120);
 
 /// Returns the script's result. Panics if it does not end, or if a rule is broken.
 pub fn run<T: 'static>(script: impl AsyncFnOnce(Rc<Simulation>) -> T + 'static) -> T {
+    run_with(|_| {}, script)
+}
+
+/// Like [`run`], with a changed scenario.
+pub fn run_with<T: 'static>(
+    change: impl FnOnce(&mut Scenario),
+    script: impl AsyncFnOnce(Rc<Simulation>) -> T + 'static,
+) -> T {
     let mut rng = Rng::new(1);
     let mut scenario = Scenario { nodes: 3, faults: Vec::new(), ..Scenario::of(&mut rng) };
     LEFT_OUT.parse::<Reduction>().expect("they are parts").apply(&mut scenario);
+    change(&mut scenario);
     let simulation = Simulation::of(scenario, rng, TraceOutput::KeepTail, None);
     simulation.ids().into_iter().for_each(|id| simulation.start(id));
     let own = simulation.clone();

@@ -187,3 +187,45 @@ impl Simulation {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clients::connection::Client;
+    use crate::scenario::Scenario;
+    use crate::script;
+
+    #[test]
+    fn a_cluster_that_loses_the_store_during_an_upload_does_not_commit_it() {
+        let with_store = |scenario: &mut Scenario| {
+            scenario.node.tiers.is_on = true;
+            lock(&scenario.node.tiers.model).faults = 0;
+        };
+        let is_committed = script::run_with(with_store, async |simulation| {
+            while simulation.any_tiering(false).is_empty() {
+                simulation.sim.sleep(SIMULATION, TICK).await;
+            }
+            let log = simulation.create_for_script().await;
+            let image = simulation.image().expect("the topic exists");
+            let leader = image.partition(log.topic, log.partition).and_then(|it| it.leader).expect("all nodes run");
+            let writer = simulation.clone();
+            simulation.sim.spawn(SIMULATION, async move {
+                let client = Client::new(writer.clone());
+                for number in 0..200 {
+                    writer.store_one(&client, leader, log, number, -1).await;
+                }
+            });
+            // The store has the manifest, and the leader still waits for the response.
+            let manifests = key(&image, &Kind::Manifest.folder(log));
+            while !simulation.store_model().objects.keys().any(|key| key.starts_with(&manifests)) {
+                simulation.sim.sleep(SIMULATION, Duration::from_millis(1)).await;
+            }
+            let grant = Claim::of_restore(image.history().generation + 1, [2; 16]);
+            simulation.store_model().change(key(&image, &grant.key()), Some(Bytes::new()));
+            simulation.sim.sleep(SIMULATION, LASTS_MAX).await;
+            let pointer = simulation.image().and_then(|image| image.pointer(log));
+            pointer.is_some_and(|pointer| pointer.has_records())
+        });
+        assert!(!is_committed);
+    }
+}

@@ -199,14 +199,41 @@ fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
     assert!(!status.contains("Older releases"), "{status}");
 
     eprintln!("the new metadata format is enabled");
+    let has_command = |words: &[&str]| {
+        client::run(
+            &[&[&*earlier.display().to_string()], words, &["--help"]]
+                .concat()
+                .into_iter()
+                .map(String::from)
+                .collect::<Vec<_>>(),
+            b"",
+        )
+        .ok
+    };
     // A cluster of a release that has users has the format for them already.
-    if !client::run(&[&earlier.display().to_string(), "user", "--help"].map(String::from), b"").ok {
+    if !has_command(&["user"]) {
         let administrator = Administrator::prepare(&mut cluster);
         raise_the_level(&cluster, &administrator);
         Administrator::reset(&mut cluster);
     }
-    enable_new_groups(&cluster);
-    enable_log_format_2(&cluster);
+    // A cluster of a release that has `cluster upgrade` has the new groups and log format 2 already.
+    let refusal = if has_command(&["cluster", "upgrade"]) {
+        let (ok, said) = cluster.run(&[
+            "cluster",
+            "upgrade",
+            "--finalize",
+            "--admin",
+            &cluster.admin(1),
+            "--bootstrap",
+            &cluster.bootstrap(),
+        ]);
+        assert!(ok && said.contains("chronik.marks"), "{said}");
+        "the feature chronik.marks at level 1, which this release does not know"
+    } else {
+        enable_new_groups(&cluster);
+        enable_log_format_2(&cluster);
+        "is not among the levels"
+    };
     clients.librdkafka.join("java", Protocol::Consumer);
     clients.go_on("with the new metadata format and both protocols");
 
@@ -215,9 +242,7 @@ fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
     cluster.install(2, &earlier);
     cluster.restart(2);
     // It does not exit, but waits without serving.
-    cluster.wait("the earlier release says why it does not serve", |cluster| {
-        cluster.log(2).contains("is not among the levels")
-    });
+    cluster.wait("the earlier release says why it does not serve", |cluster| cluster.log(2).contains(refusal));
     clients.go_on("without node 2");
     assert!(!cluster.is_ready(2));
     cluster.kill(2);

@@ -306,3 +306,20 @@ fn the_only_copy_on_a_dead_node_is_not_given_up() {
     cluster.settle();
     assert!(!cluster.state(only).replicas.contains(&NodeId(1)) && cluster.state(only).unclean_epoch.is_none());
 }
+
+#[test]
+fn a_cancelled_drain_keeps_a_new_replica_that_min_insync_replicas_needs() {
+    for (in_sync, replicas) in [(&[1, 4][..], [2, 3, 4]), (&[1], [1, 2, 3]), (&[1, 2], [1, 2, 3])] {
+        let mut cluster = Cluster::of(&[1, 2, 3, 4]);
+        let log = cluster.one(&[1, 2, 3], MIN_2);
+        cluster.in_sync(log, &[1]);
+        cluster.drain(1).expect("accepted");
+        cluster.plan();
+        assert_eq!(cluster.state(log).adding, nodes(&[4]));
+        cluster.in_sync(log, in_sync);
+        cluster.alter("", DRAIN, AlterOp::Delete).expect("accepted");
+        assert_eq!(cluster.state(log).isr, nodes(in_sync));
+        cluster.settle();
+        assert_eq!(cluster.state(log).replicas.iter().copied().collect::<BTreeSet<_>>(), ids(&replicas));
+    }
+}

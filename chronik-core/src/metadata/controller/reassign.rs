@@ -93,6 +93,17 @@ pub(super) fn moving(was: &Partition, goal: Vec<NodeId>) -> Result<Partition, Re
     Ok(Partition { replicas, isr, adding, removing, ..was.clone() })
 }
 
+/// The state after the controller has cancelled a move. `None` if the move must finish, because without its new replicas too few
+/// would have all committed records.
+pub(super) fn taken_back(image: &Image, log: LogId) -> Option<Partition> {
+    let topic = image.topic_by_id(log.topic)?;
+    let was = topic.partition(log.partition)?;
+    let target = moving(was, original(was)).ok()?;
+    let complete = || was.isr.iter().chain(&was.elr);
+    let remaining = complete().filter(|node| target.replicas.contains(node)).count();
+    (remaining >= target.in_sync_min(&topic.config).min(complete().count())).then_some(target)
+}
+
 /// A reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassigning {

@@ -7,7 +7,7 @@
 use super::super::Decision;
 use super::super::draft::Draft;
 use super::super::partition_state::Lead;
-use super::super::reassign::{moving, original};
+use super::super::reassign::{moving, taken_back};
 use super::Planned;
 use super::planner::{Planner, can_receive};
 use crate::ids::{LogId, NodeId};
@@ -116,8 +116,8 @@ pub(super) fn continue_plan(image: &Image) -> Decision<Planned> {
         planned.ends_rebalance = true;
     } else if is_outdated {
         let mut rest = without_waiting(plan, image);
-        for (log, _, state) in steps(Step::is_running).filter(|(_, step, _)| is_lost(*step)) {
-            if let Ok(target) = moving(state, original(state)) {
+        for (log, ..) in steps(Step::is_running).filter(|(_, step, _)| is_lost(*step)) {
+            if let Some(target) = taken_back(image, log) {
                 draft.update_from(log, target, None, Lead::Keep);
                 rest.0.remove(&log);
             }

@@ -2,7 +2,7 @@
 
 use super::super::draft::Draft;
 use super::super::partition_state::Lead;
-use super::super::reassign::{moving, original};
+use super::super::reassign::taken_back;
 use super::rebalance::{check_rebalance, note_done};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::image::{Image, Partition, Topic};
@@ -111,7 +111,7 @@ pub fn cancel_withdrawn(before: &Image, draft: &mut Draft) {
     for (log, step, state) in before.rebalancing().steps(before) {
         if stops_rebalance
             && step.is_running(state)
-            && let Ok(target) = moving(state, original(state))
+            && let Some(target) = taken_back(draft.image(), log)
         {
             draft.update_from(log, target, None, Lead::Keep);
         }
@@ -129,9 +129,9 @@ pub fn cancel_withdrawn(before: &Image, draft: &mut Draft) {
             let Some(state) = draft.image().partition(was.id, partition) else { continue };
             let grows = !state.adding.is_empty() && state.removing.is_empty();
             let is_withdrawn = stops_growing && grows || state.removing.iter().any(|node| undrained.contains(node));
-            // A move whose new replica is the only one in sync must finish.
-            if is_withdrawn && let Ok(target) = moving(state, original(state)) {
-                draft.update_from(LogId { topic: was.id, partition }, target, None, Lead::Keep);
+            let log = LogId { topic: was.id, partition };
+            if is_withdrawn && let Some(target) = taken_back(draft.image(), log) {
+                draft.update_from(log, target, None, Lead::Keep);
             }
         }
     }

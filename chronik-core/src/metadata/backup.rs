@@ -4,7 +4,7 @@
 //! their ids, which the records of groups contain.
 
 use super::apply::{ApplyError, Delta};
-use super::controller::{self, Lost, Registration};
+use super::controller::{self, Registration};
 use super::engines::STORAGE;
 use super::history::{History, finalize_marks};
 use super::image::{ClusterDefaults, ConfigResource, Image, Partition, Topic};
@@ -196,18 +196,7 @@ impl Image {
             records.extend([history.to_record(), ownership.to_record()]);
         }
         // With it, the data directory belongs to this node, and the broker can grow before it has ever run alone.
-        let registration = Registration {
-            node,
-            incarnation: broker.directory_id,
-            directory_id: broker.directory_id,
-            rack: None,
-            listeners: Vec::new(),
-            clean: true,
-            lost: Lost::NOTHING,
-            replication_address: None,
-            features: controller::supported_features(),
-            after: None,
-        };
+        let registration = Registration::of_directory(node, broker.directory_id);
         records.extend(controller::register_broker(&registration).records);
         let mut left_out = Vec::new();
         let mut configs = |records: &mut Vec<Record>, resource: &ConfigResource, values: &BTreeMap<String, String>| {

@@ -4,7 +4,7 @@
 //! epochs that clients may know from these changes.
 
 use super::backup::{EPOCHS_SKIPPED, PRODUCER_IDS_SKIPPED};
-use super::controller::{self, Lost, Registration};
+use super::controller::{self, Registration};
 use super::history::{branch, finalize_marks};
 use super::image::{ConfigResource, Image, Partition};
 use super::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE_NEEDED, REPLICAS};
@@ -82,18 +82,7 @@ pub fn continue_alone(image: &Image, survivor: &Survivor) -> Vec<Record> {
             records.push(partition_record(topic.id, number, &alone));
         }
     }
-    let registration = Registration {
-        node,
-        incarnation: directory_id,
-        directory_id,
-        rack: None,
-        listeners: Vec::new(),
-        clean: true,
-        lost: Lost::NOTHING,
-        replication_address: None,
-        features: controller::supported_features(),
-        after: None,
-    };
+    let registration = Registration::of_directory(node, directory_id);
     records.extend(controller::register_broker(&registration).records);
     let next = image.next_producer_id().saturating_add(PRODUCER_IDS_SKIPPED);
     records.push(Record::ProducerIds(ProducerIdsRecord { next }));

@@ -122,6 +122,24 @@ pub struct Registration {
     pub after: Option<Offset>,
 }
 
+impl Registration {
+    /// Assigns a restored or recovered data directory to a node that has not started with it yet.
+    pub(in crate::metadata) fn of_directory(node: NodeId, directory_id: [u8; 16]) -> Self {
+        Self {
+            node,
+            incarnation: directory_id,
+            directory_id,
+            rack: None,
+            listeners: Vec::new(),
+            clean: true,
+            lost: Lost::NOTHING,
+            replication_address: None,
+            features: super::supported_features(),
+            after: None,
+        }
+    }
+}
+
 /// The features that this release supports.
 pub fn supported_features() -> BTreeMap<String, RangeInclusive<i16>> {
     FEATURES.iter().map(|feature| (feature.name.to_owned(), feature.levels())).collect()

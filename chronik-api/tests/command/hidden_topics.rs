@@ -1,4 +1,4 @@
-//! Commands of an operator who has all rights on the cluster, and none on a topic.
+//! Tests commands of an operator whose ACLs allow all operations on the cluster resource, but no operation on a topic.
 
 use crate::executable::TIMEOUT;
 use crate::mistakes::run;

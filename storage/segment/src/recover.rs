@@ -12,7 +12,8 @@
 //! Data that is kept and was not known to be durable is written again and synced, because the page cache may show data that
 //! the device never stored: see [`crate::unsynced`]. Recovery is idempotent, wherever it was interrupted.
 //!
-//! Invalid data below the start of the log is skipped: the space of deleted records may have been freed.
+//! Invalid data below the start of the log is skipped: the space of deleted records may have been freed. A deleted segment may
+//! also return after a power cut, without the frames that only the journal held.
 
 use crate::control::{Control, Intent};
 use crate::disk::{Disk, DiskFile, Shortage, Wait, read_full, remove_if_there, was_disk_full};
@@ -253,7 +254,7 @@ impl Recovery<'_> {
             if scanned != Scanned::Complete && cut_at.is_none() {
                 let later = files.range((Excluded(base), Unbounded)).map(|(&base, _)| base);
                 let later = later.filter(|_| scanned == Scanned::Torn);
-                self.check_torn(&segment, &*open, bytes, later, previous_end)?;
+                self.check_torn(&segment, &*open, bytes, later, previous_end, start)?;
             }
             let is_repaired = scanned == Scanned::Torn || !self.is_zeros(&*open, segment.boundary.free_slots())?;
             // Free slots that read as zeros may have headers on the device, if a sync has failed.
@@ -403,7 +404,7 @@ impl Recovery<'_> {
     }
 
     /// Returns an error if a header after the valid frames, or at the beginning of a `later` segment, shows that more had been
-    /// reported as durable.
+    /// reported as durable. The headers of a segment that ends at or below `start` do not count.
     fn check_torn(
         &self,
         segment: &Segment,
@@ -411,15 +412,19 @@ impl Recovery<'_> {
         bytes: u64,
         later: impl Iterator<Item = Offset>,
         previous_end: Option<Offset>,
+        start: Offset,
     ) -> Result<(), RecoverError> {
         let end = end_after(segment, previous_end).unwrap_or(segment.file.base);
         let reading = |error| self.io("reading a segment", error);
         let knows = |header: &FrameHeader| header.durable_end > end;
-        for range in [segment.boundary.free_slots(), segment.boundary.data..bytes] {
-            if find_frame(open, range, segment.file.salt, Wait::Yes, knows).map_err(reading)?.is_some() {
-                let what = format!("durable data is damaged at byte {}", segment.boundary.header);
-                return Err(self.corrupt(end, what).into());
-            }
+        let has_header = |is: &dyn Fn(&FrameHeader) -> bool| {
+            let find = |range| find_frame(open, range, segment.file.salt, Wait::Yes, is).map_err(reading);
+            let found = find(segment.boundary.free_slots())?.is_some() || find(segment.boundary.data..bytes)?.is_some();
+            Ok::<_, EngineError>(found)
+        };
+        if has_header(&knows)? && (end >= start || has_header(&|header| header.next_offset > start)?) {
+            let what = format!("durable data is damaged at byte {}", segment.boundary.header);
+            return Err(self.corrupt(end, what).into());
         }
         for base in later {
             let file = SegmentFile::new(0, self.id, base, self.dir.clone());

@@ -214,3 +214,30 @@ fn a_frame_that_extends_past_its_log_is_reported_as_damage() {
 fn a_frame_that_is_longer_than_its_file_is_reported_as_damage() {
     check_changed_second_header(|header| header.payload_bytes = u32::MAX);
 }
+
+#[test]
+fn a_deleted_segment_may_return_without_some_of_its_frames() {
+    // With the last run above the start, the segment is not deleted, and the same hole is damage.
+    for kept in [0, 1] {
+        let disk = SimDisk::with_holes();
+        let bench = Bench::open(&disk, 1).expect("an empty disk is usable");
+        let mut runs = bench.fill(4);
+        bench.sync().expect("the disk works");
+        runs.extend(bench.fill(2));
+        bench.sync().expect("the disk works");
+        let mut bytes = disk.file(&path(SEGMENT)).expect("the segment was written");
+        let start = runs[runs.len() - 1 - kept].next_offset;
+        bench.truncate_prefix(start.0).expect("the disk works");
+        // This start empties the journal.
+        let restarted = Bench::open(&disk.if_killed(), 2).expect("the log is intact");
+
+        let returned = restarted.disk.if_killed();
+        let second = HEADER_BYTES + runs[0].bytes.len();
+        bytes[second..second + HEADER_BYTES].fill(0);
+        returned.put_file(&path(SEGMENT), bytes);
+        match Bench::open(&returned, 3).map(|bench| bench.log.state()) {
+            Ok(state) => assert_eq!((kept, state.start, state.end), (0, start, start)),
+            Err(error) => assert!(kept == 1 && matches!(error, EngineError::Corrupt { .. }), "{error:?}"),
+        }
+    }
+}

@@ -62,7 +62,7 @@ struct Logs {
     /// All existing logs, each with its open handle, if any.
     known: BTreeMap<LogId, Option<Arc<SegmentLog>>>,
     /// Logs that could not be opened. A sync of their own files may have failed, so these may lack data that is durable
-    /// only in the journal.
+    /// only in the journal. Those that are not `known` could not be created, and may have an empty directory.
     untrusted: BTreeSet<LogId>,
 }
 
@@ -274,11 +274,11 @@ impl Engine {
         may_have_failed: bool,
         effort: Effort,
     ) -> Result<Arc<SegmentLog>, EngineError> {
+        // The log is listed here until it is open.
+        self.usable()?.untrusted.insert(id);
         if !exists {
             self.create(id)?;
         }
-        // The log is listed here until it is open.
-        self.usable()?.untrusted.insert(id);
         if may_have_failed {
             let replayed = self.shared.journal.replay_log(&self.shared, id);
             replayed.map_err(|error| io_error(format!("reading the journal for log {id}"), error))?;
@@ -313,10 +313,22 @@ impl Engine {
         self.shared.disk.sync_dir(Path::new(ROOT))
     }
 
+    /// Removes the directories of a log that does not exist: its creation may have failed, or it may have been set aside.
+    fn remove_remains(&self, id: LogId) -> io::Result<()> {
+        if self.logs().untrusted.contains(&id) {
+            self.remove_if_there(id, Path::new(&id.to_string()))?;
+            self.logs().forget(id);
+        }
+        self.remove_set_aside(id)
+    }
+
     fn remove_set_aside(&self, id: LogId) -> io::Result<()> {
-        let aside = set_aside_of(id);
-        match self.shared.disk.entries(&aside) {
-            Ok(_) => self.remove(id, &aside),
+        self.remove_if_there(id, &set_aside_of(id))
+    }
+
+    fn remove_if_there(&self, id: LogId, dir: &Path) -> io::Result<()> {
+        match self.shared.disk.entries(dir) {
+            Ok(_) => self.remove(id, dir),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(error),
         }
@@ -371,8 +383,7 @@ impl WalEngine for SegmentEngine {
         let delete = move || {
             let deleted = match known {
                 Some(log) => worker.abandon(id, log).and_then(|()| worker.delete_dir(id)).map(Ok),
-                // The log may have been set aside and not created again since.
-                None => worker.remove_set_aside(id).map(|()| Err(EngineError::NotFound(id))),
+                None => worker.remove_remains(id).map(|()| Err(EngineError::NotFound(id))),
             };
             drop(open_lock);
             deleted.unwrap_or_else(|error| Err(io_error(format!("deleting log {id}"), error)))

@@ -7,6 +7,7 @@ use chronik_base::pending::Pending;
 use chronik_base::wal::{EngineError, OpenMode, OpenOptions, WalEngine, WalError};
 use chronik_conformance::wal::{Log, run_of};
 use chronik_kit::disk::{Kind, SimDisk};
+use chronik_storage_segment::disk::Disk;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
 use std::io::ErrorKind;
@@ -290,4 +291,17 @@ fn unsynced_data_that_has_changed_since_its_check_fails_the_log() {
     killed.put_file(&name, bytes);
     assert!(matches!(bench.sync(), Err(WalError::Failed(_))));
     assert!(bench.log.state().durable_end < end);
+}
+
+#[test]
+fn a_deletion_removes_the_directory_of_a_log_whose_creation_has_failed() {
+    let bench = Bench::open(&SimDisk::with_holes(), 1).expect("an empty disk is usable");
+    let id = LogId { partition: 1, ..LOG };
+    let has_directory = || bench.disk.entries(id.to_string().as_ref()).is_ok();
+    bench.disk.fail(Kind::SyncDir, Some(ErrorKind::Other));
+    let options = OpenOptions { mode: OpenMode::CreateIfMissing, ..EXISTING };
+    assert!(bench.threads.drive(bench.engine.open(id, options)).is_err() && has_directory());
+    bench.disk.fail(Kind::SyncDir, None);
+    assert!(matches!(bench.threads.drive(bench.engine.delete(id)), Err(EngineError::NotFound(_))));
+    assert!(!has_directory());
 }

@@ -334,7 +334,10 @@ fn topics_change(name: &'static str, topics: &str, recreates: bool) {
             std::thread::sleep(Duration::from_millis(20));
         }
         wait_until_committed(&broker, topic);
-        assert_eq!(read(), count, "{name}: {what}: every record once");
+        // Reading begins at offset 0, so these events show which partition was read again, and after which rebalance.
+        let is_start = |event: &Value| event["event"] != "record" || event["offset"] == 0;
+        let starts = || members.iter().flat_map(Running::events).filter(is_start).map(|event| format!("\n{event}"));
+        assert_eq!(read(), count, "{name}: {what}: every record once{}", starts().collect::<String>());
     };
     wait_for("the partitions are distributed", &[("work-a", 4)]);
     fill_and_wait("work-a", "the first topic is read", RECORDS);

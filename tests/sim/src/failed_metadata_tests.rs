@@ -1,4 +1,4 @@
-//! A leader whose node cannot write its metadata log any more.
+//! A node that cannot write its metadata log any more.
 
 use crate::clients::connection::Client;
 use crate::rt::SIMULATION;
@@ -42,4 +42,47 @@ fn a_leader_whose_metadata_log_ends_still_waits_for_the_follower_that_it_has_add
         [replica.status().high_watermark, replica.status().log_end].map(|end| Offset(end.0 - committed.0))
     });
     assert_eq!(ends, [Offset(0), Offset(1)]);
+}
+
+#[test]
+fn a_node_that_cannot_write_its_metadata_log_hands_over_before_it_exits() {
+    for (is_controller, is_full) in [(false, false), (false, true), (true, false), (true, true)] {
+        script::run(async move |simulation| {
+            let topic = simulation.create_kept(TOPIC, 3, &[]).await;
+            simulation.until_all_nodes_have(true).await;
+            let controller = || simulation.controller().map(|node| node.context.node);
+            let leader = |log: LogId| simulation.image()?.partition(log.topic, log.partition)?.leader;
+            let logs = (0..3).map(|partition| LogId { topic, partition });
+            let mut led = logs.filter_map(|log| Some((log, leader(log)?)));
+            let (log, failing) =
+                led.find(|(_, it)| (controller() == Some(*it)) == is_controller).expect("each leads one");
+            let set_broken = |is_broken| {
+                simulation.with_disks(failing, |disks| match is_full {
+                    true => disks.metadata.set_full(is_broken),
+                    false => disks.metadata.set_fails_syncs(is_broken),
+                })
+            };
+            let client = Client::new(simulation.clone());
+            let process = simulation.node(failing).expect("it runs");
+
+            set_broken(true);
+            // The write needs a smaller in-sync set, and so a change of the metadata.
+            let follower = simulation.ids().into_iter().find(|id| *id != failing).expect("there are three");
+            simulation.net.cut_for_records(failing, follower);
+            let mut number = 1;
+            while !simulation.store_one(&client, leader(log).unwrap_or(failing), log, number, -1).await {
+                number += 1;
+                simulation.sim.sleep(SIMULATION, Duration::from_millis(200)).await;
+            }
+            assert_eq!(*process.context.gave_up.borrow(), None);
+            assert!(![controller(), leader(log)].contains(&Some(failing)));
+            assert_eq!(simulation.image().map(|image| image.is_active(failing)), Some(is_full));
+
+            set_broken(false);
+            simulation.net.mend(failing, follower);
+            while leader(log) != Some(failing) {
+                simulation.sim.sleep(SIMULATION, Duration::from_millis(200)).await;
+            }
+        });
+    }
 }

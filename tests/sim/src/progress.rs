@@ -147,14 +147,6 @@ impl Simulation {
         let runs = |member: &Member| {
             nodes.iter().any(|node| node.network().is_some_and(|network| network.own().id() == member.id()))
         };
-        // A controller that cannot write its metadata log does not hand over. It exits, but later than the time limit.
-        let mut is_blocked = false;
-        for node in nodes.iter().filter(|node| node.controls()) {
-            self.with_disks(id(node), |disks| is_blocked |= !disks.metadata.works());
-        }
-        if is_blocked {
-            return Vec::new();
-        }
         // A single broker has no voters.
         let mut controllers: Vec<NodeId> =
             nodes.iter().filter(|node| node.quorum().is_none() && node.controls()).map(id).collect();

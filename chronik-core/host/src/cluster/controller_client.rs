@@ -7,6 +7,7 @@
 
 use super::network::RaftNetwork;
 use super::node::LocalRequest;
+use crate::metadata::outage::Unwritable;
 use crate::runtime::{Runtime, lock, watch};
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
@@ -64,6 +65,8 @@ pub struct ControllerClient {
     next: AtomicU64,
     /// The obstacles of all brokers, from the controller's last answer to a heartbeat.
     obstacles: Mutex<Arc<Obstacles>>,
+    /// The state of this node's metadata log, for its heartbeats.
+    pub(super) unwritable: Mutex<Option<Unwritable>>,
 }
 
 impl ControllerClient {
@@ -85,6 +88,7 @@ impl ControllerClient {
             pending: Mutex::default(),
             next: AtomicU64::new(first + 1),
             obstacles: Mutex::default(),
+            unwritable: Mutex::default(),
         })
     }
 

@@ -8,7 +8,7 @@
 //! limit on retries. After other errors the logs are opened again, which verifies their content. Nothing is confirmed
 //! to other nodes before all steps succeed. If the device keeps failing, the process exits.
 
-use crate::metadata::outage::{Outage, is_engine_error_retriable, is_wal_error_retriable};
+use crate::metadata::outage::{HAND_OVER_AFTER, Outage, Unwritable, is_engine_error_retriable, is_wal_error_retriable};
 use crate::runtime::{Runtime, lock};
 use bytes::Bytes;
 use chronik_core::ids::{NodeId, Offset};
@@ -17,16 +17,20 @@ use chronik_core::metadata::raft::{FIRST_TERM, Found, Member, PREPARED, Persist,
 use chronik_core::metadata::starts::Starts;
 use chronik_core::payload::Payload;
 use chronik_core::pending::{Pending, Started};
-use chronik_core::time::Timestamp;
+use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions, ReadRange, Refused, Run, Wal, WalEngine, WalError};
 use futures_util::future::BoxFuture;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// Small segments, so that space is freed soon after a snapshot.
 const SEGMENT_BYTES: u64 = 8 << 20;
 /// Bytes read at a time.
 const READ_BYTES: usize = 1 << 20;
+/// If the disk fills up after the engine has accepted an append, the append waits for room without an error. Otherwise it is
+/// complete when the queue has been written.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
 const DIRECTORY_ID: &str = "directory.id";
 /// The id of the node that owns the directory: four bytes, big-endian. Earlier releases do not write it.
 const NODE_ID: &str = "node.id";
@@ -134,6 +138,8 @@ pub struct Disk {
     reserve: Arc<dyn Reserve>,
     engine: Arc<dyn WalEngine>,
     logs: Mutex<Logs>,
+    /// While a write is retried: when it first failed, and why it last failed.
+    failed: Mutex<Option<(Monotonic, Unwritable)>>,
 }
 
 const OPEN_OPTIONS: OpenOptions = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: SEGMENT_BYTES };
@@ -158,7 +164,7 @@ impl Disk {
     async fn of(runtime: Runtime, engine: Arc<dyn WalEngine>, reserve: Arc<dyn Reserve>) -> Result<Self, DiskError> {
         let entries = engine.open(ENTRIES_LOG, OPEN_OPTIONS).await?;
         let snapshots = engine.open(SNAPSHOTS_LOG, OPEN_OPTIONS).await?;
-        Ok(Self { runtime, reserve, engine, logs: Mutex::new(Logs { entries, snapshots }) })
+        Ok(Self { runtime, reserve, engine, logs: Mutex::new(Logs { entries, snapshots }), failed: Mutex::default() })
     }
 
     /// Writes the first state of the cluster that a single broker grows into, in place of a state that has never run.
@@ -280,8 +286,7 @@ impl Disk {
         let mut outcome = self.try_to_persist(persist, now).await;
         while let Err(why) = outcome {
             let Some(is_full) = why.is_retriable() else { return Err(why) };
-            if is_full && self.reserve.release() {
-                tracing::warn!("the disk is full: the metadata log uses its reserve; make room on the disk soon");
+            if is_full && self.release_reserve() {
                 // Wait until the engine checks the free space again.
                 outage.wait(is_full).await;
                 outcome = self.repeat(persist, durable_end, now).await;
@@ -291,11 +296,13 @@ impl Disk {
                 error = &why as &dyn std::error::Error,
                 "the metadata log cannot be written: this node confirms no metadata change until it can"
             );
+            self.note_failure(if is_full { Unwritable::Full } else { Unwritable::Failing });
             if !outage.wait(is_full).await {
                 return Err(why);
             }
             outcome = self.repeat(persist, durable_end, now).await;
         }
+        *lock(&self.failed) = None;
         if self.reserve.is_due() {
             let reserve = self.reserve.clone();
             self.runtime.spawn({
@@ -304,6 +311,24 @@ impl Disk {
             });
         }
         Ok(())
+    }
+
+    fn release_reserve(&self) -> bool {
+        let is_released = self.reserve.release();
+        if is_released {
+            tracing::warn!("the disk is full: the metadata log uses its reserve; make room on the disk soon");
+        }
+        is_released
+    }
+
+    fn note_failure(&self, why: Unwritable) {
+        let mut failed = lock(&self.failed);
+        *failed = Some((failed.map_or(self.runtime.monotonic(), |(since, _)| since), why));
+    }
+
+    pub(super) fn unwritable(&self) -> Option<Unwritable> {
+        let (since, why) = (*lock(&self.failed))?;
+        (since + HAND_OVER_AFTER <= self.runtime.monotonic()).then_some(why)
     }
 
     async fn repeat(&self, persist: &Persist, durable_end: Offset, now: Timestamp) -> Result<(), DiskError> {
@@ -392,8 +417,16 @@ impl Disk {
                 self.runtime.blocking(move || wal.write_queued()).await;
             }
         }
-        for (_, appending) in appended.drain(..) {
-            appending.await?;
+        for (_, mut appending) in appended.drain(..) {
+            let written = match self.runtime.timeout(STALLED_AFTER, &mut appending).await {
+                Ok(written) => written,
+                Err(_) => {
+                    self.release_reserve();
+                    self.note_failure(Unwritable::Full);
+                    appending.await
+                }
+            };
+            written?;
         }
         Ok(())
     }

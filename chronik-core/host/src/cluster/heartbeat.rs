@@ -2,12 +2,13 @@
 
 use super::controller_client::{ControllerClient, ControllerError};
 use crate::metadata::MetadataLog;
+use crate::metadata::outage::Unwritable;
 use crate::partitions::PartitionTable;
-use crate::runtime::{Runtime, watch};
+use crate::runtime::{Runtime, lock, watch};
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::access::Rights;
 use chronik_core::metadata::controller::{self, Heartbeat, Registration};
-use chronik_core::metadata::obstacles::BrokerObstacles;
+use chronik_core::metadata::obstacles::{BrokerObstacles, Obstacle};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::metadata::{Broker, Image};
 use std::collections::BTreeSet;
@@ -105,9 +106,15 @@ impl HeartbeatTask {
         let mut obstacles = self.obstacles.clone();
         let mut fenced = true;
         loop {
+            let unwritable = *lock(&self.controller_client.unwritable);
+            // A controller that has no successor must not fence itself.
+            if unwritable == Some(Unwritable::Failing) && !self.controller_client.is_controller() {
+                self.partitions.runtime().sleep(self.every).await;
+                continue;
+            }
             let rights = images.borrow().rights();
             let image = images.borrow_and_update().clone();
-            let heartbeat = Heartbeat {
+            let mut heartbeat = Heartbeat {
                 broker_epoch: self.broker_epoch,
                 applied: image.position().next,
                 offline: self.partitions.offline(),
@@ -115,6 +122,10 @@ impl HeartbeatTask {
                 obstacles: obstacles.borrow_and_update().clone(),
                 unreachable: self.unreachable(&image),
             };
+            if unwritable == Some(Unwritable::Full) {
+                let text = || "the disk with the metadata log is full".to_owned();
+                heartbeat.obstacles.entry(Obstacle::NoRoom).or_insert_with(text);
+            }
             // A late heartbeat is dropped: the next one contains newer state.
             match self.controller_client.send(&Request::Heartbeat(heartbeat), self.every.max(REQUEST_TIMEOUT_MIN)).await
             {

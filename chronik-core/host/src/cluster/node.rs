@@ -485,6 +485,7 @@ impl Node {
         self.compare_directory();
         self.await_voters();
         self.maintain_members();
+        self.hand_over_if_unwritable();
         // The node was unregistered and has been started again.
         self.joining |= self.transport.is_removed();
         if self.joining && self.join_at <= now {

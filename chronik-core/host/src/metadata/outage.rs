@@ -1,8 +1,8 @@
 //! How long failed writes to the metadata log are retried.
 //!
 //! If the disk is full, the broker retries without a limit and serves all requests that need no metadata change. If the
-//! device keeps failing for another reason, the process exits after [`GIVE_UP_AFTER`], so that other nodes of the
-//! cluster take over.
+//! device keeps failing for another reason, the process exits after [`GIVE_UP_AFTER`]. In a cluster, other nodes take over
+//! earlier ([`Unwritable`]).
 
 use crate::runtime::Runtime;
 use chronik_core::time::Monotonic;
@@ -14,6 +14,19 @@ const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// A device counts as broken after this time.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
+
+/// After this time other nodes take over. A shorter outage is not worth a change of leaders.
+pub const HAND_OVER_AFTER: Duration = Duration::from_secs(3);
+
+/// Why a node has not been able to write its metadata log for [`HAND_OVER_AFTER`]. It applies no further changes, so as a leader
+/// it cannot change an in-sync set, and as the controller it cannot complete a decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unwritable {
+    /// The node reports that as an obstacle. It keeps the partitions that no other node can lead, so that they can be read.
+    Full,
+    /// The node sends no heartbeats, so that the controller fences it.
+    Failing,
+}
 
 /// A period in which the log cannot be written.
 pub struct Outage {

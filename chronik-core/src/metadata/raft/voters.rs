@@ -10,7 +10,7 @@
 
 use super::Membership;
 use super::configuration::Change;
-use super::members::RaftId;
+use super::members::{Members, RaftId};
 use super::node::{MetadataRaft, Progress};
 use crate::ids::NodeId;
 
@@ -77,6 +77,20 @@ impl MetadataRaft {
     pub fn voter_next(&self, wish: &VoterChange) -> VoterNext {
         next(self.membership(), &self.progress(), self.own().id(), self.committed(), wish)
     }
+
+    /// The node that should lead in place of this one. `None` if this node does not lead, or if the other voters that are
+    /// reachable are no majority.
+    pub fn successor(&self) -> Option<NodeId> {
+        let (membership, mut others) = (self.membership(), self.progress());
+        others.retain(|progress| progress.is_voter && progress.is_active && progress.id != self.own().id());
+        let is_majority = others.len() > membership.configuration.voters.len() / 2;
+        most_complete(&membership.members, &others).filter(|_| is_majority)
+    }
+}
+
+fn most_complete<'a>(members: &Members, among: impl IntoIterator<Item = &'a Progress>) -> Option<NodeId> {
+    let best = among.into_iter().max_by_key(|progress| (progress.matched, progress.id))?;
+    Some(members.get(best.id)?.node())
 }
 
 fn next(membership: &Membership, progress: &[Progress], own: RaftId, committed: u64, wish: &VoterChange) -> VoterNext {
@@ -119,9 +133,7 @@ fn next(membership: &Membership, progress: &[Progress], own: RaftId, committed: 
         return say(VoterStep::Refused(VoterChangeError::NoMajority));
     }
     if id == own && !wish.votes {
-        let best = at_work.into_iter().max_by_key(|progress| (progress.matched, progress.id));
-        let to = best.and_then(|progress| members.get(progress.id));
-        return to.map_or(say(VoterStep::NotYet(VoterDelay::Behind)), |to| VoterNext::HandOver(to.node()));
+        return most_complete(members, at_work).map_or(say(VoterStep::NotYet(VoterDelay::Behind)), VoterNext::HandOver);
     }
     VoterNext::Change(change)
 }

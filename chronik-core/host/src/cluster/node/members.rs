@@ -2,6 +2,7 @@
 
 use super::{Node, place};
 use crate::cluster::network::RaftNetwork;
+use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::{
@@ -174,6 +175,21 @@ impl Node {
                 tracing::debug!(%why, "a change of the voters was refused");
                 false
             }
+        }
+    }
+
+    /// Gives up the controller's role while the metadata log cannot be written, and informs the heartbeats.
+    pub(super) fn hand_over_if_unwritable(&mut self) {
+        let unwritable = self.disk.unwritable();
+        let before = std::mem::replace(&mut *lock(&self.controller_client.unwritable), unwritable);
+        if unwritable.is_none() {
+            return;
+        }
+        if before.is_none() {
+            tracing::warn!("the metadata log still cannot be written: other nodes take over from this one if they can");
+        }
+        if let Some(to) = self.raft.successor() {
+            self.raft.handle(self.now(), Input::TransferLeader { to });
         }
     }
 

@@ -93,11 +93,28 @@ fn no_command_reports_a_success_that_a_hidden_topic_lacks() {
     by("admin", "topic replicas t 2 --rate 1KiB --no-wait").ok();
     by("ops", "topic replicas --all --cancel").fails_with("still added to 1 topic");
     by("admin", "topic replicas --all --cancel").ok();
-    let end = Instant::now() + TIMEOUT;
-    while replicas() != "[1] [2]" {
-        assert!(Instant::now() < end, "the copies are taken back: {}", replicas());
-        std::thread::sleep(Duration::from_millis(100));
+    let until_copying = |copies: bool| {
+        let end = Instant::now() + TIMEOUT;
+        while (replicas() != "[1] [2]") != copies {
+            assert!(Instant::now() < end, "copying is {copies}: {}", replicas());
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    };
+    until_copying(false);
+
+    // The right on the topic is removed while the command waits for the copies.
+    for (topics, said) in [("t", "TOPIC_AUTHORIZATION_FAILED"), ("--all", "topics or rights have changed meanwhile")] {
+        by("admin", "acl add --principal ops --topic t --operation all").ok();
+        std::thread::scope(|scope| {
+            let command = scope.spawn(|| by("ops", &format!("topic replicas {topics} 2 --rate 1KiB")));
+            until_copying(true);
+            by("admin", "acl remove --principal ops --topic t").ok();
+            command.join().expect("it ends").fails_with(said);
+        });
+        by("admin", "topic replicas --all --cancel").ok();
+        until_copying(false);
     }
+    by("admin", "broker configure default.replication.factor=1").ok();
 
     let said = by("ops", "cluster drain 2 --rate 1MiB").ok();
     assert!(said.out.contains("Node 2 has 1 replica, leads 1 partition") && said.out.contains("is empty"), "{said:?}");

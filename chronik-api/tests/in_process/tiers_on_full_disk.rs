@@ -4,6 +4,7 @@ use crate::broker::*;
 use crate::undo::{delete, listed, restore};
 use chronik_api::config::{ByteSize, Millis};
 use chronik_proto_kafka::Uuid;
+use chronik_proto_kafka::api::{delete_records, delete_topics};
 use std::path::Path;
 
 const EARLIEST_LOCAL: i64 = -4;
@@ -21,16 +22,21 @@ async fn write(client: &mut Client, topic: &str, count: i64) {
     }
 }
 
-/// A broker with 20 MiB, whose topic `tiered` is deleted. Eight of its ten records are uploaded.
-async fn with_deleted_topic(store: &Path) -> (Running, Client, Uuid) {
-    let broker = start(|config| {
+/// A broker with 20 MiB.
+async fn start_with_store(store: &Path) -> Running {
+    start(|config| {
         config.storage.memory.bytes = ByteSize::mib(20);
         (config.topics.segment_bytes, config.topics.retention_ms) = (ByteSize::mib(1), Millis(-1));
         (config.admin.enabled, config.admin.listen.port) = (true, 0);
         config.remote.url = Some(format!("file://{}", store.display()));
         config.remote.state_interval_ms = Millis(1_000);
     })
-    .await;
+    .await
+}
+
+/// A broker whose topic `tiered` is deleted. Eight of its ten records are uploaded.
+async fn with_deleted_topic(store: &Path) -> (Running, Client, Uuid) {
+    let broker = start_with_store(store).await;
     let mut client = Client::to(&broker).await;
     let tiered = client.create_topic("tiered", 1, &[("remote.storage.enable", "true")]).await;
     write(&mut client, "tiered", 10).await;
@@ -90,5 +96,34 @@ async fn a_deleted_topic_keeps_its_local_records_while_the_store_is_another_one(
     make_room(&mut client, 28).await;
     restore(&mut client, "tiered", tiered).await;
     until("all records are local", async || client.offset_at(11, "tiered", EARLIEST_LOCAL).await.offset == 0).await;
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn a_topic_with_uploaded_records_is_not_erased_because_its_undo_does_not_fit() {
+    let store = tempfile::tempdir().expect("a directory");
+    let broker = start_with_store(store.path()).await;
+    let mut client = Client::to(&broker).await;
+    // The metadata shares the engine. It needs room for each partition to keep a topic, but not to erase it.
+    client.create_topic("tiered", 200, &[("remote.storage.enable", "true")]).await;
+    client.create_topic("local", 200, &[]).await;
+    client.create_topic("filling", 1, &[]).await;
+    write(&mut client, "tiered", 3).await;
+    until("a segment is uploaded", async || client.offset_at(11, "tiered", LATEST_TIERED).await.offset == 1).await;
+    let small = sealed(batch(&[&"s".repeat(2_000)]));
+    assert_eq!(client.produce("filling", -1, small).await.error_code, 0);
+    for bytes in [500_000, 20_000, 500] {
+        while client.produce("filling", -1, sealed(batch(&[&"f".repeat(bytes)]))).await.error_code == 0 {}
+    }
+    let partitions = vec![delete_records::DeleteRecordsPartition { partition_index: 0, offset: 1 }];
+    let topics = vec![delete_records::DeleteRecordsTopic { name: "filling".into(), partitions }];
+    let freed = client.ask(delete_records::DeleteRecordsRequest { topics, timeout_ms: 10_000 }).await;
+    assert_eq!(freed.topics[0].partitions[0].error_code, 0);
+
+    let request = delete_topics::DeleteTopicsRequest { topic_names: vec!["tiered".into()], ..Default::default() };
+    assert_ne!(client.ask_in(5, request).await.responses[0].error_code, 0);
+    delete(&mut client, "local").await;
+    assert!(listed(&mut client).await.is_empty());
+    assert_eq!(client.offset_at(11, "tiered", LATEST_TIERED).await.offset, 1);
     broker.stop().await;
 }

@@ -5,7 +5,7 @@ use super::replace::Layout;
 use super::{Answer, SegmentLog};
 use crate::buffers::with_scratch;
 use crate::disk::{DiskFile, Wait, read_full};
-use crate::extent::Boundary;
+use crate::extent::{Boundary, Span};
 use crate::frame::{FrameHeader, HEADER_BYTES, find_magic};
 use crate::handles::Handle;
 use crate::index::{Entry, block_of};
@@ -254,7 +254,7 @@ impl SegmentLog {
         Ok(runs)
     }
 
-    /// Position of the first frame in a range of the piece's file that extends past `from`.
+    /// The first frame in a range of the piece's file that extends past `from`.
     pub(super) fn find_in(
         &self,
         piece: &Piece,
@@ -262,14 +262,14 @@ impl SegmentLog {
         range: Range<u64>,
         from: Offset,
         wait: Wait,
-    ) -> Result<Option<u64>, LookupError> {
+    ) -> Result<Option<Span>, LookupError> {
         let mut found = None;
         let range = range.start.min(piece.end.header)..range.end.min(piece.end.header);
         self.visit_frames(&piece.file, handle, range, piece.layout, wait, |position, header| {
             if header.next_offset <= from {
                 return ControlFlow::Continue(());
             }
-            found = Some(position);
+            found = Some(header.span(position));
             ControlFlow::Break(())
         })?;
         Ok(found)

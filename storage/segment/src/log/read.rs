@@ -4,6 +4,8 @@
 //! A read first runs on the calling thread with operations that do not wait for the device. If that is not possible, it
 //! runs on a reader thread. One answer may combine several parts, from files and then from the tail. The frame headers
 //! are removed without another copy: the payloads are slices of one buffer, and adjacent ones share a slice.
+//!
+//! A read from a file ends at its limit of bytes, or at its last offset, which the index locates.
 
 use super::in_files::RUN_BYTES_MIN;
 use super::lookup::{LookupError, block_range};
@@ -150,6 +152,8 @@ pub(super) struct Piece {
     /// End offset of the last of these frames.
     pub log_end: Offset,
     pub layout: Layout,
+    /// The first run that is not wanted, if it is in the same file.
+    limit: Option<RunPosition>,
 }
 
 /// Next step of a read.
@@ -242,7 +246,11 @@ impl SegmentLog {
             }
             return Ok(Step::Finished);
         }
-        Ok(inner.piece(from).map_or(Step::Finished, Step::Read))
+        let Some(piece) = inner.piece(from) else { return Ok(Step::Finished) };
+        let upto = gathered.range.upto;
+        // A limit within the tail is near the end of the file.
+        let segment = (upto < piece.log_end && !inner.tail.covers(upto)).then(|| inner.segment_of(piece.file.number));
+        Ok(Step::Read(Piece { limit: segment.flatten().map(|segment| place_of(segment, upto)), ..piece }))
     }
 
     /// Adds runs from the file. Returns whether to continue.
@@ -260,7 +268,7 @@ impl SegmentLog {
         from: Offset,
         wait: Wait,
     ) -> Result<u64, LookupError> {
-        let within = |range: Range<u64>| self.find_in(piece, handle, range, from, wait);
+        let within = |range| self.find_in(piece, handle, range, from, wait).map(|found| found.map(|span| span.header));
         let found = match &piece.place {
             RunPosition::At(position) => Some(*position),
             RunPosition::Within(range) => within(range.clone())?,
@@ -280,6 +288,30 @@ impl SegmentLog {
             (None, RunPosition::Covered(bytes)) => *bytes,
             (None, RunPosition::At(position)) => *position,
         })
+    }
+
+    /// Position of the first payload that extends past `upto`. Its header and all earlier frames lie before it. `None` if there
+    /// is none in the block of `upto`, or if that block does not begin before `read_end`.
+    fn position_of_limit(
+        &self,
+        piece: &Piece,
+        handle: &Handle,
+        upto: Offset,
+        read_end: u64,
+        wait: Wait,
+    ) -> Result<Option<u64>, LookupError> {
+        let block = match &piece.limit {
+            Some(RunPosition::Within(block)) => block.clone(),
+            &Some(RunPosition::Covered(bytes)) => {
+                let entries = self.entries(&piece.file, handle, bytes, wait)?;
+                block_range(&entries, block_of(&entries, upto).unwrap_or(0), bytes)
+            }
+            Some(RunPosition::At(_)) | None => return Ok(None),
+        };
+        if block.start >= read_end {
+            return Ok(None);
+        }
+        Ok(self.find_in(piece, handle, block, upto, wait)?.map(|span| span.payload))
     }
 
     /// Adds the frames from `position` on that fit.
@@ -318,6 +350,14 @@ impl SegmentLog {
         let file = &piece.file;
         let wanted = gathered.bytes_left().saturating_add(gathered.bytes_left() / 16 + HEADERS_BYTES);
         let mut bytes = wanted.min(piece.end.data - at);
+        if bytes > SCRATCH_BYTES as u64 {
+            match self.position_of_limit(piece, handle, gathered.range.upto, at + bytes, wait) {
+                Ok(Some(limit)) => bytes = bytes.min(limit.saturating_sub(at).max(HEADER_BYTES as u64)),
+                Err(LookupError::WouldBlock) => return Err(LookupError::WouldBlock),
+                // The wanted frames may be readable although later ones are not.
+                Ok(None) | Err(_) => {}
+            }
+        }
         // Cached bytes that were verified before are not verified again. A read that waits may get them from the device.
         let verified_end = match wait {
             Wait::No if self.shared.options.send_from_files => {
@@ -419,12 +459,12 @@ impl SegmentLog {
             };
             let span = header.span(next.header);
             let payload = (span.payload - window.at) as usize..(span.end() - window.at) as usize;
-            if payload.end > window.bytes.len() {
-                break;
-            }
             let is_first = gathered.is_empty() && frames.last.is_none();
             if !takes(&gathered.range, bytes_left, is_first, header.next_offset, payload.len()) {
                 frames.more = false;
+                break;
+            }
+            if payload.end > window.bytes.len() {
                 break;
             }
             if span.end() > verified_end && crc32c::crc32c(&window.bytes[payload.clone()]) != header.payload_crc {
@@ -477,6 +517,7 @@ impl super::Inner {
             has_tables: self.values.tables == Tables::Yes,
             log_end: segment.end,
             layout: self.layout(),
+            limit: None,
         })
     }
 

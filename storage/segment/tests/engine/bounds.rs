@@ -1,9 +1,9 @@
 //! Limits of the engine: memory, open files, and the work of opening a log.
 
-use crate::bench::{Bench, LOG, options};
+use crate::bench::{Bench, LOG, bytes_of, options};
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
-use chronik_base::wal::{OpenMode, OpenOptions, Refused, WalEngine};
+use chronik_base::wal::{OpenMode, OpenOptions, ReadRange, Refused, WalEngine};
 use chronik_conformance::wal::{Log, run_of};
 use chronik_kit::disk::{Kind, SimDisk};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions, StartError};
@@ -175,4 +175,37 @@ fn a_lost_index_file_is_rebuilt() {
     let again = Bench::open(&disk.if_killed(), 1).expect("the disk works");
     let (bytes, _, error) = again.read_from(Offset(0));
     assert!(error.is_none() && bytes == crate::bench::bytes_of(&runs), "the reopened log must be readable");
+}
+
+#[test]
+fn a_read_takes_little_more_from_the_file_than_its_offsets_need() {
+    // Extents of one run, tables, and both.
+    for sizes in [&[1_000][..], &[16_000], &[1_000, 200_000, 30_000, 9_000, 20]] {
+        let (disk, options) = (SimDisk::with_holes(), SegmentOptions { format: 2, write_ahead_bytes: 0, ..options() });
+        let open = || Bench::open_with(&disk, 1, options.clone()).expect("the disk works");
+        let bench = open();
+        bench.log.segmented().expect("segments").set_segment_bytes(1 << 30);
+        let count = 1_500_000 * sizes.len() / sizes.iter().sum::<usize>();
+        let runs: Vec<_> = (0..count).map(|n| run_of(2 * n as i64, 2, 0, 0, sizes[n % sizes.len()])).collect();
+        for run in &runs {
+            bench.append(run.clone()).expect("the disk works");
+            bench.threads.settle();
+        }
+        let check = |bench: &Bench| {
+            // An odd limit lies within a run.
+            for (from, offsets) in (0..count - 10).step_by(count / 15).flat_map(|n| [1, 2, 7, 20].map(|it| (n, it))) {
+                let (base, before) = (runs[from].base, disk.read_bytes());
+                let range = ReadRange { from: base, upto: base + offsets, max_bytes: 2 << 20, min_one: true };
+                let chunk = bench.threads.drive(Pending::start(|done| bench.log.wal.read(range, done))).expect("read");
+                let (wanted, read) = (bytes_of(&runs[from..from + offsets as usize / 2]), disk.read_bytes() - before);
+                assert!(chunk.bytes.to_bytes() == wanted.to_bytes(), "{sizes:?} {range:?}");
+                assert!(read < wanted.len() + (100 << 10), "{sizes:?} {range:?}: {read} bytes were read");
+            }
+        };
+        check(&bench);
+        // An index file covers the runs from now on.
+        bench.close().expect("the disk works");
+        drop(bench);
+        check(&open());
+    }
 }

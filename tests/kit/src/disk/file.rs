@@ -70,7 +70,9 @@ impl DiskFile for SimFile {
         if wait == Wait::No && state.properties.nothing_cached {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        Ok(self.inode(&mut state)?.read(buffer, position))
+        let read = self.inode(&mut state)?.read(buffer, position);
+        state.script.read_bytes += read;
+        Ok(read)
     }
 
     fn sync_data(&self) -> io::Result<()> {

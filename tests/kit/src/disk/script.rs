@@ -38,6 +38,7 @@ pub(super) struct Script {
     faults: [Option<Fault>; KINDS],
     pub meanwhile: Option<(Kind, Box<dyn FnOnce() + Send>)>,
     pub written_back: Vec<Range<u64>>,
+    pub read_bytes: usize,
 }
 
 impl Script {
@@ -65,6 +66,10 @@ impl SimDisk {
 
     pub fn operations(&self) -> u64 {
         self.state().script.operations
+    }
+
+    pub fn read_bytes(&self) -> usize {
+        self.state().script.read_bytes
     }
 
     pub fn count(&self, kind: Kind) -> usize {

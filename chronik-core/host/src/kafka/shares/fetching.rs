@@ -24,13 +24,10 @@ use chronik_proto_kafka::{ErrorCode, Records, Str};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::sync::Notify;
 
 /// The most bytes from one partition, apart from a first batch that is larger. This much memory is reserved for a read.
 const PARTITION_BYTES_MAX: usize = 2 << 20;
-/// Smaller reads save no time, and would be too small more often if the records differ in size.
-const READ_BYTES_MIN: usize = 64 << 10;
 
 /// What a member wants.
 pub struct Wanted {
@@ -153,7 +150,7 @@ async fn read(
         records.next(end, room.records, &wanted.config.limits)
     });
     let Some((available, next)) = planned.filter(|_| room.is_first || room.bytes > 0) else { return Ok(None) };
-    let (from, max_bytes) = (Offset(next.start), expected_bytes(&led, &next).min(room.bytes));
+    let (from, max_bytes) = (Offset(next.start), room.bytes.min(PARTITION_BYTES_MAX));
     let within = ReadRange { from, upto: Offset(next.end), max_bytes, min_one: room.is_first };
     // If no batch ends within the wanted records, the one that has the first of them is read.
     let one_batch = ReadRange { from, upto: readable, max_bytes: 0, min_one: true };
@@ -166,25 +163,12 @@ async fn read(
             led.change(|records| records.skip(from.0..offsets.start));
         }
         if !records.is_empty() {
-            led.record_bytes.store(records.len().div_ceil(count(&offsets)), Ordering::Relaxed);
             let fits = room.is_first || records.len() <= room.bytes;
             let available = available.min(offsets.end - from.0);
             return Ok(fits.then_some(Read { led, records, available, has_more: offsets.end < readable.0, offsets }));
         }
     }
     Ok(None)
-}
-
-fn count(offsets: &Range<i64>) -> usize {
-    usize::try_from(offsets.end - offsets.start).unwrap_or(0).max(1)
-}
-
-/// About the bytes of these records. An engine reads as many bytes from its file as a read allows, also if it needs fewer.
-fn expected_bytes(led: &Led, offsets: &Range<i64>) -> usize {
-    match led.record_bytes.load(Ordering::Relaxed).saturating_mul(count(offsets)) {
-        0 => PARTITION_BYTES_MAX,
-        bytes => bytes.saturating_add(bytes / 16).clamp(READ_BYTES_MIN, PARTITION_BYTES_MAX),
-    }
 }
 
 /// Returns batches and their offsets. `None` if they cannot be read now.

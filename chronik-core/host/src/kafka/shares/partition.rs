@@ -16,7 +16,7 @@ use chronik_core::share::state::{Delivery, NOT_STARTED, ShareState};
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -43,8 +43,6 @@ pub struct Led {
     pub key: ShareKey,
     pub replica: Arc<Partition>,
     pub epoch: LeaderEpoch,
-    /// The bytes for each offset in the last read; 0 before the first.
-    pub record_bytes: AtomicUsize,
     state: Mutex<State>,
     /// Wakes the task, and its part that writes dead letters.
     changed: Notify,
@@ -94,8 +92,7 @@ impl Led {
         counts: Arc<Mutex<Counts>>,
     ) -> Self {
         let state = Mutex::new(State { last_fetch: replica.runtime().monotonic(), ..State::default() });
-        let record_bytes = AtomicUsize::new(0);
-        Self { key, replica, epoch, record_bytes, state, changed: Notify::new(), failed: Notify::new(), budget, counts }
+        Self { key, replica, epoch, state, changed: Notify::new(), failed: Notify::new(), budget, counts }
     }
 
     /// Changes the records, if they are loaded.

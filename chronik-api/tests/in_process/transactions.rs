@@ -224,6 +224,25 @@ async fn wrong_identities_get_kafkas_errors_and_change_nothing() {
 }
 
 #[tokio::test]
+async fn a_commit_that_arrives_before_its_records_can_be_repeated() {
+    let broker = start(at_once).await;
+    let mut other = Client::to(&broker).await;
+    other.create_topic("t", 1, &[]).await;
+    let mut producer = Producer::new(&broker, Protocol::V2).await;
+    let early = end_txn::EndTxnRequest {
+        transactional_id: ID.into(),
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        committed: true,
+    };
+    assert_eq!(ErrorCode(other.ask_in(5, early).await.error_code), ErrorCode::CONCURRENT_TRANSACTIONS);
+    producer.write("t", &["a"]).await;
+    assert_eq!(producer.end(true).await, ErrorCode::NONE);
+    assert_eq!(all_ended(&mut other, "t", 2).await, [0i64; 0], "its record and its marker");
+    broker.stop().await;
+}
+
+#[tokio::test]
 async fn the_next_transaction_waits_until_the_previous_one_is_complete() {
     for protocol in [Protocol::V1, Protocol::V2] {
         let broker = start(at_once).await;

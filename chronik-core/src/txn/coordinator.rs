@@ -15,6 +15,7 @@ mod requests;
 pub use self::requests::EndRequest;
 
 use self::requests::Request;
+use super::early_commits::EarlyCommit;
 use super::held::Held;
 use super::records::Change;
 use super::state::{Decision, Partitions, State, Transaction};
@@ -75,6 +76,7 @@ struct Entry {
     decided: Option<Transaction>,
     /// The number of the transaction whose markers are being written, and the partitions without one.
     unmarked: Option<(u64, Partitions)>,
+    early_commit: EarlyCommit,
 }
 
 impl LiveRecords<Change> for BTreeMap<String, Entry> {

@@ -1,6 +1,7 @@
 //! The coordinator of transactions (KIP-98, KIP-890).
 //!
 //! - [`coordinator`]: the state machine of one `__transaction_state` partition, and its commands.
+//! - [`early_commits`]: commits that arrive before their records.
 //! - [`held`]: the requests that wait for a change of their transactional id.
 //! - [`transitions`]: the decisions about a single transactional id, as pure functions.
 //! - [`state`]: the state of a transactional id.
@@ -16,6 +17,7 @@
 //! that late requests of earlier transactions are recognised.
 
 pub mod coordinator;
+pub mod early_commits;
 pub mod held;
 pub mod records;
 pub mod state;

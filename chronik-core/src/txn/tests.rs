@@ -1,9 +1,11 @@
 //! Tests of the transaction coordinator with a simulated log and clock.
 
+mod early_commits;
 mod holding;
 mod random;
 
 use super::coordinator::{Coordinator, EndRequest, Markers, Reply, Settings};
+use super::early_commits::EARLY_COMMIT_MAX;
 use super::held::HOLD_MAX;
 use super::records;
 use super::state::{Decision, EPOCH_MAX, Partitions, State, Transaction};
@@ -155,6 +157,8 @@ fn a_transaction_with_v2_ends_with_a_new_epoch() {
     assert_eq!(sim.write_markers()[0].producer, second);
     assert_eq!(sim.end(first, 2, Decision::Commit), Ok(second), "a repeated request gets the same answer");
     assert_eq!(sim.end(first, 2, Decision::Abort), Err(TransactionError::InvalidState));
+    assert_eq!(sim.end(second, 2, Decision::Commit), Err(TransactionError::Concurrent), "its records may follow");
+    sim.pass(EARLY_COMMIT_MAX.as_millis() as u64);
     assert_eq!(sim.end(second, 2, Decision::Commit), Err(TransactionError::InvalidState), "there is none");
     assert_eq!(sim.end(second, 2, Decision::Abort), Ok(identity(7, 2)), "the client may not know");
     assert_eq!(sim.state(), Some(State::CompleteAbort));

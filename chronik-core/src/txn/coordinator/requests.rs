@@ -37,6 +37,8 @@ enum Step {
     Store(Transaction, Identity),
     /// Store this state, which aborts the transaction of the former producer. The request waits until that is complete.
     Abort(Transaction),
+    /// This producer commits without an open transaction: see [`crate::txn::early_commits`].
+    EarlyCommit(Identity),
     Wait,
 }
 
@@ -116,6 +118,7 @@ impl<K> Coordinator<K> {
         };
         match step {
             Step::Reply(reply) => return self.reply(key, reply),
+            Step::EarlyCommit(producer) => return self.refuse_early_commit(now, id, producer, key),
             Step::Store(next, answer) => return self.write(id, Some(next), OnCommit::Answer(key, answer)),
             Step::Abort(next) => self.write(id, Some(next), OnCommit::Nothing),
             Step::Wait if may_be_held => {}
@@ -134,6 +137,10 @@ impl<K> Coordinator<K> {
                     let Some((_, key)) = self.held.pop(id) else { return };
                     self.reply(key, reply);
                 }
+                Step::EarlyCommit(producer) => {
+                    let Some((_, key)) = self.held.pop(id) else { return };
+                    self.refuse_early_commit(now, id, producer, key);
+                }
                 Step::Store(next, answer) => {
                     let Some((_, key)) = self.held.pop(id) else { return };
                     self.write(id, Some(next), OnCommit::Answer(key, answer));
@@ -142,6 +149,11 @@ impl<K> Coordinator<K> {
                 Step::Wait => return,
             }
         }
+    }
+
+    fn refuse_early_commit(&mut self, now: Now, id: &str, producer: Identity, key: K) {
+        let error = self.entries.get_mut(id).map(|entry| entry.early_commit.refuse(producer, now.monotonic));
+        self.reply(key, Err(error.unwrap_or(TransactionError::InvalidState)));
     }
 
     /// A record of this id was not stored. Its held requests fail too, and their clients look up the coordinator again.
@@ -176,6 +188,11 @@ impl<K> Coordinator<K> {
         }
         match (request, next) {
             (_, Err(TransactionError::Concurrent)) => Step::Wait,
+            (Request::End { request, .. }, Err(TransactionError::InvalidState))
+                if request.decision == Decision::Commit && request.client_version >= EPOCH_PER_TRANSACTION =>
+            {
+                Step::EarlyCommit(request.producer)
+            }
             (_, Err(error)) => Step::Reply(Err(error)),
             (_, Ok(Next::Done(identity))) => Step::Reply(Ok(identity)),
             (Request::Initialise { .. }, Ok(Next::Store(next))) if next.state == State::PrepareAbort => {

@@ -266,7 +266,10 @@ async fn topics_stay_in_their_storage_engine() {
     // Unknown engines and unsupported settings are refused with the reason.
     for (configs, why) in [
         (&[("chronik.storage", "plane")][..], "which has memory, plain, segment"),
-        (&[("chronik.storage", "memory")], "the storage engine (memory) keeps does not survive the process"),
+        (
+            &[("chronik.storage", "memory"), ("chronik.durability", "fsync")],
+            "the storage engine (memory) keeps does not survive the process",
+        ),
         (&[("chronik.storage", "plain"), ("cleanup.policy", "compact")], "(plain plain-c 1.0.0) keeps no segments"),
         (&[("chronik.storage", "plain"), ("retention.bytes", "9")], "(plain plain-c 1.0.0) keeps no segments"),
     ] {

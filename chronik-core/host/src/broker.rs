@@ -5,6 +5,7 @@ use crate::metadata::MetadataListener;
 use crate::metrics::Metrics;
 use crate::partitions::PartitionTable;
 use crate::partitions::compaction::Compactions;
+use crate::partitions::maintenance::Rules;
 use crate::partitions::table::Assignment;
 use crate::share_states::ShareStates;
 use crate::transactions::Transactions;
@@ -317,7 +318,13 @@ impl MetadataListener for ReplicaManager {
                 | Change::ProducerIds => {}
             }
         }
+        let new: Vec<LogId> = assigned.keys().copied().filter(|log| !self.partitions.is_assigned(*log)).collect();
         self.assign(assigned.into_values().collect()).await;
+        for log in new {
+            if let Some((replica, rules)) = self.partitions.get(log.topic, log.partition).zip(Rules::of(image, log)) {
+                replica.first_limits.get_or_init(|| rules.limits());
+            }
+        }
         if coordinators_moved {
             self.update_coordinators(image);
         }

@@ -5,6 +5,9 @@
 //! after they were written. It also runs within a second when a topic's limits change, and when a follower is elected after
 //! such a change. The other tasks have their own, shorter intervals.
 //!
+//! An engine in memory is small compared with a segment and with what is written in an interval. So its segments cover only a part of
+//! the retention time, and retention runs every second while more than half of the engine is used.
+//!
 //! With a remote tier, only the local limits apply here, and also after each upload. [`crate::remote`] applies the others.
 
 use super::table::kept::Kept;
@@ -18,8 +21,8 @@ use chronik_core::partition::retention::{AppendTimes, Retention, Rolling, drop_o
 use chronik_core::pending::Pending;
 use chronik_core::remote::Pointer;
 use chronik_core::time::Timestamp;
-use chronik_core::wal::{SegmentInfo, SegmentTimes, Segmented, WalError};
-use std::collections::BTreeMap;
+use chronik_core::wal::{SegmentInfo, SegmentTimes, Segmented, Survives, WalError};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +37,9 @@ const ROLL_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) const FIRST_RETENTION_WITHIN: Duration = Duration::from_secs(5 * 60);
 /// Longer intervals have no practical effect, and timers cannot represent all of them.
 const RETENTION_EVERY_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// In an engine in memory, the retention time is spread over at least this many segments.
+const SEGMENTS_IN_MEMORY_MIN: i64 = 8;
 
 /// The relevant metadata of a partition. All parts are from the same image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +65,13 @@ impl Rules {
             true => config.segment_ms.min(config.max_compaction_lag_ms),
             false => config.segment_ms,
         };
+        let engine = image.defaults().storage.traits(&config.storage);
+        let is_in_memory = engine.is_some_and(|engine| engine.survives == Survives::Nothing);
+        let local = config.tiering.map_or(config.retention(), |tiering| tiering.local);
+        let segment_ms = match local.age_ms_max.filter(|_| is_in_memory && config.cleanup_policy.delete) {
+            Some(age_ms) => segment_ms.min((age_ms / SEGMENTS_IN_MEMORY_MIN).max(1)),
+            None => segment_ms,
+        };
         Some(Self {
             retention: config.retention(),
             rolling: Rolling { segment_ms, jitter_ms: config.segment_jitter_ms },
@@ -74,6 +87,11 @@ impl Rules {
     pub(crate) fn limits(&self) -> [Retention; 2] {
         [self.deletes.then_some(self.retention), self.lowered.map(|lowered| lowered.limits())]
             .map(Option::unwrap_or_default)
+    }
+
+    /// Whether the replica was created with other limits.
+    pub(crate) fn have_changed_for(&self, partition: &Partition) -> bool {
+        partition.first_limits.get().is_some_and(|first| *first != self.limits())
     }
 
     /// Returns the offset below which records are deleted, given those below which they exceed [`Rules::limits`]. While a lower
@@ -118,10 +136,13 @@ struct Known {
 }
 
 impl Known {
-    /// Notes the topic's limits. A change before the first call is visible only while it can be undone.
-    fn note_limits(&mut self, rules: &Rules) {
+    /// Notes the topic's limits.
+    fn note_limits(&mut self, partition: &Partition, rules: &Rules) {
         let limits = (rules.retention, rules.deletes, rules.lowered, rules.tiering);
-        self.is_outdated |= self.limits.replace(limits).map_or(rules.lowered.is_some(), |before| before != limits);
+        self.is_outdated |= match self.limits.replace(limits) {
+            Some(before) => before != limits,
+            None => rules.lowered.is_some() || rules.have_changed_for(partition),
+        };
     }
 }
 
@@ -156,6 +177,7 @@ pub async fn run(
         };
         let partitions = table.all();
         logs.retain(|id, _| partitions.binary_search_by_key(id, |partition| partition.id()).is_ok());
+        let in_full_memory = if due == Due::Rolling { logs_in_half_full_memory(&table) } else { BTreeSet::new() };
         for partition in partitions {
             let Some(rules) = rules(partition.id()) else { continue };
             if partition.is_closed() || partition.has_failed() {
@@ -170,6 +192,7 @@ pub async fn run(
                     roll_if_due(&partition, &rules.rolling, known, now).await;
                     // A full disk may have refused the markers.
                     partition.abort_after_restore();
+                    known.is_outdated |= in_full_memory.contains(&partition.id());
                     retain_if_outdated(replica, &rules, known, now).await
                 }
                 Due::Rest => save_state(&partition, &settings(), now).await,
@@ -190,6 +213,18 @@ pub async fn run(
     }
 }
 
+/// The logs of the engines in memory of which more than half is used.
+fn logs_in_half_full_memory(table: &PartitionTable) -> BTreeSet<LogId> {
+    let engines = table.engines();
+    let mut names = engines.names();
+    names.retain(|name| {
+        engines.stored(name).is_some_and(|stored| stored.survives == Survives::Nothing)
+            && engines.device(name).is_some_and(|(total, free)| free < total / 2)
+    });
+    let assigned = if names.is_empty() { Vec::new() } else { table.assigned(|_| true) };
+    assigned.into_iter().filter(|replica| names.contains(&replica.storage.as_str())).map(|replica| replica.id).collect()
+}
+
 /// Applies changed limits without waiting for the interval.
 async fn retain_if_outdated(
     replica @ (partition, _): (&Arc<Partition>, &Kept),
@@ -197,7 +232,7 @@ async fn retain_if_outdated(
     known: &mut Known,
     now: Timestamp,
 ) -> Result<(), WalError> {
-    known.note_limits(rules);
+    known.note_limits(partition, rules);
     known.is_outdated |= known.is_outdated_as_leader && partition.stored_status().leads;
     known.is_outdated |= has_erased_records(partition, rules);
     if known.is_outdated {

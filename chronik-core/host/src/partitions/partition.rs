@@ -51,6 +51,7 @@ use chronik_core::partition::follower::{Offline, Phase};
 use chronik_core::partition::leader::{Abandoned, Durability, Leader};
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::partition::replicas::{InSyncRequest, Membership};
+use chronik_core::partition::retention::Retention;
 use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::pending::Pending;
 use chronik_core::remote::Pointer;
@@ -124,6 +125,8 @@ pub struct Partition {
     is_tiered: AtomicBool,
     /// The log has refused records because there is no room.
     has_refused: AtomicBool,
+    /// The retention when the replica was created. The maintenance may look at it only after a change.
+    pub(crate) first_limits: OnceLock<[Retention; 2]>,
 }
 
 impl Partition {
@@ -184,6 +187,7 @@ impl Partition {
             tier: Mutex::default(),
             is_tiered: AtomicBool::new(false),
             has_refused: AtomicBool::new(false),
+            first_limits: OnceLock::new(),
         });
         partition.note_durability(durability, flush);
         // Completions that arrived earlier are still in the queue.

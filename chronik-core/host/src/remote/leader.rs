@@ -199,7 +199,8 @@ impl Leading {
             let limits = Rules { tier: None, ..rules };
             // A former leader may not have finished an undo.
             let has_undo = rules.lowered.is_some() || rules.hidden.is_some();
-            if expiry.rules.replace(limits).map_or(has_undo, |before| before != limits) {
+            let is_due = || has_undo || self.replica().is_ok_and(|replica| rules.have_changed_for(&replica));
+            if expiry.rules.replace(limits).map_or_else(is_due, |before| before != limits) {
                 expiry.at = runtime.monotonic();
             }
             if expiry.at <= runtime.monotonic() {

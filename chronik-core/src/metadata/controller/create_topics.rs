@@ -9,7 +9,10 @@ use crate::metadata::names::{self, BadTopicName};
 use crate::metadata::second_engine;
 use crate::metadata::snapshot::{config_record, partition_record, topic_record};
 use crate::metadata::topic_config::{self, InvalidConfig, TopicConfigDef};
+use crate::wal::Survives;
 use std::collections::{BTreeMap, BTreeSet};
+
+const DURABILITY: &str = "chronik.durability";
 
 /// A topic to be created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -200,7 +203,8 @@ fn assigned(image: &Image, topic: &NewTopic, partitions_left: usize) -> Result<V
 
 /// If a configuration is given several times, the last value is used, as in Kafka.
 ///
-/// The storage engine is stored with the topic unless it is the built-in one, because the default may change later.
+/// The storage engine is stored with the topic unless it is the built-in one, because the default may change later. A topic in an
+/// engine that keeps nothing across a restart does not get the default `fsync`.
 fn check_configs(image: &Image, topic: &NewTopic) -> Result<BTreeMap<String, String>, InvalidConfig> {
     let mut configs = BTreeMap::new();
     for (name, value) in &topic.configs {
@@ -218,6 +222,12 @@ fn check_configs(image: &Image, topic: &NewTopic) -> Result<BTreeMap<String, Str
         if engine != BUILT_IN {
             configs.insert(STORAGE.to_owned(), engine.to_owned());
         }
+    }
+    let engine = configs.get(STORAGE).and_then(|name| engines.traits(name.trim()));
+    if engine.is_some_and(|engine| engine.survives == Survives::Nothing)
+        && topic_config::definition(DURABILITY).is_some_and(|def| image.topic_default(def) == "fsync")
+    {
+        configs.entry(DURABILITY.to_owned()).or_insert_with(|| "replicated".to_owned());
     }
     topic_config::check(&configs, |def| image.topic_default(def))?;
     topic_config::check_tiering(image, &topic.name, &image.effective_config(&configs))?;

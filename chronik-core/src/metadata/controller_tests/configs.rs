@@ -290,9 +290,20 @@ fn the_storage_engine_of_a_topic_does_not_follow_the_default() {
             .contains("no storage engine of that name is configured on this broker, which has memory, plain, segment")
     );
     assert!(refusal(&[("chronik.storage", "../etc")]).contains("Not an engine's name"));
-    assert!(refusal(&[("chronik.storage", "memory")]).contains("chronik.durability=fsync cannot be kept"));
+    let synced = [("chronik.storage", "memory"), ("chronik.durability", "fsync")];
+    assert!(refusal(&synced).contains("chronik.durability=fsync cannot be kept"));
     assert!(refusal(&[("cleanup.policy", "compact")]).contains("the storage engine (plain) keeps no segments"));
     assert!(refusal(&[("retention.bytes", "1")]).contains("dropped by size"));
+}
+
+#[test]
+fn only_a_topic_in_memory_gets_another_durability_than_the_default() {
+    let mut cluster = with_engines();
+    for (engine, durability) in [("memory", Some("replicated")), ("plain", None), ("segment", None)] {
+        cluster.create(configured(engine, &[("chronik.storage", engine)])).expect("created");
+        let own = cluster.image.overrides(&crate::metadata::image::ConfigResource::Topic(engine.to_owned()));
+        assert_eq!(own.get("chronik.durability").map(String::as_str), durability, "{engine}");
+    }
 }
 
 #[test]

@@ -197,3 +197,13 @@ groups:
         annotations:
           summary: "{{ $value }} dead letters of share group {{ $labels.group }} cannot be written: its partitions of {{ $labels.topic }} will stand still"
           action: "the log of {{ $labels.instance }} names the reason; `chronik cluster status` shows whether the dead-letter topic can be written to"
+      - alert: ChronikQueueStandsStill
+        # For a group whose workers run only at certain times, exclude it by its label or raise `for`.
+        expr: >
+          chronik_share_lag > 0
+          and changes(chronik_share_start_offset[5m]) == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} records wait for share group {{ $labels.group }} in partition {{ $labels.partition }} of {{ $labels.topic }}, and the oldest one does not get finished"
+          action: "`chronik group describe {{ $labels.group }}` shows whether the group has workers; see the manual's page on queues"

@@ -12,6 +12,8 @@ use async_trait::async_trait;
 use chronik_core::problems::Quorum;
 use chronik_core::time::Timestamp;
 use chronik_host::kafka::broker::Broker;
+use chronik_host::kafka::own_requests::OwnRequests;
+use chronik_host::kafka::share_lag;
 use chronik_host::metrics::{MetricsSource, Snapshot};
 use serde_json::{Value, json};
 use std::sync::{Arc, OnceLock};
@@ -139,12 +141,12 @@ impl MetricsSource for Observed {
                     self.certificates.get().map(|certificates| certificates.samples(broker.runtime.wall()));
                 let unfinalized = self.upgrade.unfinalized_for(broker.runtime.wall());
                 let unfinalized_seconds = i64::try_from(unfinalized.as_secs()).unwrap_or(i64::MAX);
-                Snapshot {
-                    cluster,
-                    certificates: certificates.unwrap_or_default(),
-                    unfinalized_seconds,
-                    ..broker.snapshot()
+                let mut snapshot = broker.snapshot();
+                if let Some(listener) = self.node_requests().and_then(|it| it.serve.listeners.values().next()) {
+                    let own = OwnRequests::new(broker.clone(), listener.clone());
+                    snapshot.share_lags = share_lag::collect(&own, &snapshot.groups).await;
                 }
+                Snapshot { cluster, certificates: certificates.unwrap_or_default(), unfinalized_seconds, ..snapshot }
             }
             None => Snapshot::default(),
         }

@@ -36,6 +36,7 @@ impl MetricsSource for MockBroker {
             second_logs: Vec::new(),
             partitions: vec![partition(0, 42), partition(1, 7)],
             shares: Vec::new(),
+            share_lags: Default::default(),
             groups: vec![GroupSample {
                 kind: "classic",
                 group: "bil\"l\ning\\".into(),

@@ -9,7 +9,7 @@ use super::{Control, OBSERVER, effects};
 use bytes::Bytes;
 use chronik_host::kafka::answer::{Answer, Close, Dispatch, Encoded, Working};
 use chronik_host::kafka::dispatch::Dispatcher;
-use chronik_host::kafka::{file_parts, handlers};
+use chronik_host::kafka::{file_parts, first_batches, handlers};
 use chronik_host::partitions::ack_latency::AckSampleSlot;
 use chronik_host::sasl::newcomers::Newcomer;
 use chronik_proto_kafka::api::fetch::{FetchRequest, FetchResponse};
@@ -174,7 +174,12 @@ impl WithFaults {
         self.control.broker().metrics.api(subject.api).error(code.0);
         subject.parts.retain(|part| !selection.contains(&part.topic, part.partition));
         let rest = rest.map(|rest| self.pass(rest, &subject)).transpose()?.unwrap_or(Answer::Nothing);
-        if self.read::<ProduceRequest>(&frame).is_some_and(|request| request.acks == 0) {
+        let produce = self.read::<ProduceRequest>(&frame);
+        if let Some(request) = &produce {
+            let is_refused = |topic: &str, partition| selection.contains(topic, Some(partition));
+            first_batches::note_refused_by_rule(self.control.broker(), request, is_refused, code);
+        }
+        if produce.is_some_and(|request| request.acks == 0) {
             // As in Kafka: it is the only way to tell the producer.
             return Ok(close(rest, "a rule of /faults has refused records with acks=0"));
         }

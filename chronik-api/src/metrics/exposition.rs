@@ -107,6 +107,7 @@ impl Collector for Scrape {
         self.groups(&mut families)?;
         remote::encode(&self.snapshot.remote, &mut families)?;
         shares::encode(&self.snapshot.shares, &mut families)?;
+        shares::encode_lags(&self.snapshot.share_lags, &mut families)?;
         self.transactions(&mut families)
     }
 }

@@ -119,10 +119,11 @@ fn the_rights_of_every_api_are_documented() {
 #[test]
 fn alert_rules_match_problems() {
     // They are about something that no running node can show: that it does not run, and events in the past or their absence.
-    const WITHOUT_PROBLEM: [&str; 5] = [
+    const WITHOUT_PROBLEM: [&str; 6] = [
         "ChronikDeadLettersLost",
         "ChronikDeadLettersWait",
         "ChronikDown",
+        "ChronikQueueStandsStill",
         "ChronikTransactionalIdsRefused",
         "ChronikUncleanElection",
     ];

@@ -13,7 +13,7 @@ struct Limit {
 }
 
 /// At most four fifths of the memory in total. The rest is for connections, partitions and the program itself.
-const LIMITS: [Limit; 9] = [
+const LIMITS: [Limit; 10] = [
     // Half of the memory for all requests, which is an eighth.
     Limit { key: "limits.request_bytes", part: 16, of: |config| &mut config.limits.request_bytes },
     Limit { key: "limits.fetch_bytes", part: 16, of: |config| &mut config.limits.fetch_bytes },
@@ -28,6 +28,7 @@ const LIMITS: [Limit; 9] = [
         part: 32,
         of: |config| &mut config.storage.segment.tail_cache_bytes,
     },
+    Limit { key: "groups.share.memory_bytes", part: 16, of: |config| &mut config.groups.share.memory_bytes },
     Limit { key: "remote.memory_bytes", part: 8, of: |config| &mut config.remote.memory_bytes },
     Limit { key: "storage.memory.bytes", part: 4, of: |config| &mut config.storage.memory.bytes },
 ];
@@ -101,6 +102,7 @@ mod tests {
         adapt(&mut config, memory(192), &mut origins);
         assert_eq!((config.limits.request_bytes, config.limits.memory_bytes), (ByteSize::mib(12), ByteSize::mib(48)));
         assert_eq!(origins["limits.memory_bytes"], "default: 1/4 of the memory limit of the container, 192MiB");
+        assert_eq!(config.groups.share.memory_bytes, ByteSize::mib(12));
         assert_eq!(warning(&config, memory(192)), None);
         config.limits.memory_bytes = ByteSize::mib(256);
         let said = warning(&config, memory(192)).expect("it is too much");

@@ -267,15 +267,15 @@ impl Begun {
             if let Some(balancing) = &balancing {
                 let _ = metadata.listen(balancing.memory()).await;
             }
+            let producer_ids =
+                ProducerIds::new(runtime.clone(), metadata.clone(), controller_client.clone().zip(broker_epoch));
+            let _ = metadata.listen(producer_ids.listener()).await;
             let processors = std::thread::available_parallelism().map_or(1, usize::from);
             let broker = Arc::new(Broker {
                 node,
                 runtime: runtime.clone(),
-                producer_ids: ProducerIds::new(
-                    runtime.clone(),
-                    metadata.clone(),
-                    controller_client.clone().zip(broker_epoch),
-                ),
+                producer_ids,
+                first_batches: Default::default(),
                 creation,
                 cluster,
                 balancing: balancing.clone(),

@@ -22,7 +22,8 @@
 //! coordinator, whose predecessor may still have markers on the way: with V1 these look like the marker of the producer's
 //! next transaction.
 //!
-//! A producer without state here, because it is new or its state has expired, may start at any sequence number. State
+//! A producer without state here, because it is new or its state has expired, may start at any sequence number. The
+//! host makes two exceptions, so that a new producer's first batch is not overtaken. State
 //! is only removed after a time ([`Producers::expire`]) or, for the longest inactive producers, when there are too many
 //! producers; never because a segment was deleted.
 

@@ -1,7 +1,8 @@
-//! The metrics of share groups, by group and topic, for the partitions that this broker leads.
+//! The metrics of share groups, by group and topic, for the partitions that this broker leads, and the lag of the groups
+//! that it coordinates.
 
-use super::{Families, Series};
-use chronik_host::metrics::ShareSample;
+use super::{Families, GROUP_PARTITIONS_MAX, Series};
+use chronik_host::metrics::{PartitionLag, ShareLags, ShareSample};
 use std::fmt;
 
 /// The maximum number of pairs of group and topic with their own series, about a dozen each.
@@ -32,4 +33,27 @@ pub(super) fn encode(all: &[ShareSample], out: &mut Families<'_>) -> fmt::Result
     out.counters("chronik_share_records", "What has happened to the records of a share group", events)?;
     let omitted = all.len().saturating_sub(PAIRS_MAX) as i64;
     out.gauge("chronik_share_topics_omitted", "Topics of share groups too many to be shown one by one", omitted)
+}
+
+pub(super) fn encode_lags(lags: &ShareLags, out: &mut Families<'_>) -> fmt::Result {
+    let all = || lags.groups.iter().flat_map(|(group, partitions)| partitions.iter().map(move |it| (group, it)));
+    let gauges: [Series<PartitionLag, i64>; 2] = [
+        ("chronik_share_lag", "Records that a share group has not finished", |it| it.lag),
+        ("chronik_share_start_offset", "Offset before which a share group has finished all records", |it| it.committed),
+    ];
+    for (name, help, value) in gauges {
+        let series = all().take(GROUP_PARTITIONS_MAX).map(|(group, it)| {
+            let partition = it.partition.to_string();
+            ([("group", group.clone()), ("topic", it.topic.clone()), ("partition", partition)], value(it))
+        });
+        out.gauges(name, help, series)?;
+    }
+    let omitted = all().count().saturating_sub(GROUP_PARTITIONS_MAX) as i64;
+    out.gauge(
+        "chronik_share_partitions_omitted",
+        "Partitions of share groups too many to be shown one by one",
+        omitted,
+    )?;
+    let help = "Share groups whose lag is unknown in some or all partitions";
+    out.gauge("chronik_share_groups_without_lag", help, lags.incomplete as i64)
 }

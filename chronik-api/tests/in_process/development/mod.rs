@@ -2,6 +2,7 @@
 
 mod copies;
 mod faults;
+mod first_batches;
 mod guards;
 mod page;
 mod topics;

@@ -10,6 +10,7 @@ use crate::groups::Groups;
 use crate::kafka::authorizer::Authorizer;
 use crate::kafka::commit_hold::CommitHold;
 use crate::kafka::fetch_sessions::FetchSessions;
+use crate::kafka::first_batches::FirstBatches;
 use crate::kafka::quotas::Quotas;
 use crate::kafka::shares::Shares;
 use crate::metadata::{MetadataLog, ProposeError};
@@ -43,6 +44,7 @@ pub struct Broker {
     pub compactions: Arc<Compactions>,
     pub remote: Arc<Remote>,
     pub producer_ids: ProducerIds,
+    pub first_batches: FirstBatches,
     pub creation: TopicCreator,
     pub groups: Arc<Groups>,
     pub transactions: Arc<Transactions>,
@@ -177,6 +179,7 @@ impl Broker {
             partitions: self.partitions.all().into_iter().map(sample).collect(),
             groups: self.groups.samples(&image),
             shares: self.shares.samples(),
+            share_lags: Default::default(),
             transactions: self.transactions.sample(),
             storage: Some(self.partitions.engines().usage()),
             kept_bytes: self.partitions.kept_bytes().values().flat_map(|topics| topics.values()).sum(),

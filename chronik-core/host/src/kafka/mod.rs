@@ -11,6 +11,7 @@
 //! - [`resolve`]: looks up topics and partitions. [`fetch_sessions`], [`reading`], [`recode`]: parts of Fetch and Produce. [`coordination`],
 //!   [`committing`]: parts of the group APIs. [`transactional`]: parts of the APIs of transactions.
 //!   [`commit_hold`]: delays commits for a backup. [`failover`]: delays Metadata responses until a lost node is fenced.
+//!   [`first_batches`]: keeps a new producer's batches in order. [`share_lag`]: the lag of share groups, for metrics.
 //! - [`shares`]: the share partitions that this broker leads. [`own_requests`]: requests of this broker itself.
 
 pub mod answer;
@@ -28,6 +29,7 @@ pub mod dispatch;
 mod failover;
 pub mod fetch_sessions;
 pub mod file_parts;
+pub mod first_batches;
 pub mod forwarded;
 mod frames;
 pub mod handler;
@@ -45,6 +47,7 @@ pub mod requests;
 pub mod resolve;
 pub mod rights;
 pub mod send;
+pub mod share_lag;
 pub mod shares;
 pub mod stream;
 pub mod tls;

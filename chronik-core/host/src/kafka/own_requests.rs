@@ -1,7 +1,7 @@
 //! Requests of this broker itself, to the handlers of any broker. They have all rights.
 
 use super::broker::Broker;
-use super::context::{ConnectionContext, RequestContext};
+use super::context::{ConnectionContext, ListenerContext, RequestContext};
 use super::handler::{Call, Handler, Reply};
 use crate::coordinators::peers::Peers;
 use crate::identity::Identity;
@@ -21,10 +21,14 @@ pub struct OwnRequests {
 impl OwnRequests {
     /// Does not keep the client's connection.
     pub fn of(call: &Call) -> Self {
-        let (listener, nowhere) =
-            (call.context.connection.listener.clone(), SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
+        Self::new(call.broker.clone(), call.context.connection.listener.clone())
+    }
+
+    /// Responses have the addresses of this listener.
+    pub fn new(broker: Arc<Broker>, listener: Arc<ListenerContext>) -> Self {
+        let nowhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let connection = Arc::new(ConnectionContext::new(listener, nowhere, u64::MAX));
-        Self { broker: call.broker.clone(), connection, identity: Arc::new(Identity::node()) }
+        Self { broker, connection, identity: Arc::new(Identity::node()) }
     }
 
     /// Sends a request in its latest version. `None` if there is no response in time. A request to this broker is not encoded.

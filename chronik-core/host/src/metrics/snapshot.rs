@@ -20,6 +20,7 @@ pub struct Snapshot {
     pub partitions: Vec<PartitionSample>,
     pub groups: Vec<GroupSample>,
     pub shares: Vec<ShareSample>,
+    pub share_lags: ShareLags,
     pub transactions: TransactionSample,
     pub storage: Option<Usage>,
     /// The logs of deleted topics, and hidden records.
@@ -180,6 +181,15 @@ pub struct ShareSample {
     pub archiving: u64,
     /// Since the broker has started.
     pub counts: Counts,
+}
+
+/// The share groups that this broker coordinates.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShareLags {
+    /// The unfinished records of each group. [`PartitionLag::committed`] is the start offset.
+    pub groups: BTreeMap<String, Vec<PartitionLag>>,
+    /// The number of groups whose lag is unknown in some or all partitions.
+    pub incomplete: usize,
 }
 
 /// The transactions that this broker coordinates.

@@ -7,7 +7,7 @@
 //! when the write returns. Only large compressed batches, and batches that must be converted, are processed in another
 //! thread ([`crate::kafka::recode`]); the connection's next request waits for them.
 //!
-//! [`transactional`]: batches of transactions.
+//! [`transactional`]: batches of transactions. [`first_batches`] must learn of each refused batch before the next request.
 
 mod transactional;
 
@@ -16,14 +16,15 @@ pub use chronik_proto_kafka::api::produce::ProduceRequest;
 use self::transactional::{Transaction, Waiting};
 use crate::error_codes::KafkaError;
 use crate::kafka::answer::Close;
+use crate::kafka::broker::Broker;
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::recode::{self, AT_ONCE_BYTES, BatchCheck, BatchRequirements, Recode};
-use crate::kafka::{nodes, resolve};
+use crate::kafka::{first_batches, nodes, resolve};
 use crate::partitions::Partition;
 use crate::partitions::ack_latency::AckSampleSlot;
 use crate::partitions::partition::{AckReceiver, AppendOptions};
-use chronik_core::batch::{CheckedBatch, Rejection, Rules};
+use chronik_core::batch::{CheckedBatch, Header, Rejection, Rules};
 use chronik_core::driver::{AppendError, Found};
 use chronik_core::metadata::{Topic, TopicConfig};
 use chronik_core::partition::leader::{Abandoned, Acks};
@@ -140,8 +141,9 @@ impl Handler for ProduceRequest {
         if entries.iter().any(|entry| matches!(entry.slot, Slot::Recode(..))) {
             let broker = call.broker.clone();
             let recoded = async move {
-                let entries = recode::in_pool(&broker, move || recode_all(entries, now.wall)).await;
-                let entries = append(entries, transaction.as_ref(), &AckSampleSlot::default(), acks, now);
+                let in_pool = broker.clone();
+                let entries = recode::in_pool(&broker, move || recode_all(&in_pool, entries, now.wall)).await;
+                let entries = append(&broker, entries, transaction.as_ref(), &AckSampleSlot::default(), acks, now);
                 match transaction {
                     Some(transaction) => (names, transaction.append_waiting(entries, acks, &call).await, call),
                     None => (names, entries, call),
@@ -159,7 +161,8 @@ impl Handler for ProduceRequest {
                 })
             };
         }
-        let mut entries = append(entries, transaction.as_ref(), &call.context.connection.ack_sample, acks, now);
+        let mut entries =
+            append(&call.broker, entries, transaction.as_ref(), &call.context.connection.ack_sample, acks, now);
         if let Some(transaction) = transaction
             && entries.iter().any(|entry| matches!(entry.slot, Slot::Waiting(_)))
         {
@@ -221,6 +224,9 @@ fn check(request: &ProduceRequest, call: &Call, now: Timestamp) -> (Names, Vec<E
                 Ok(topic) => check_partition(topic, partition, call, &mut at_once_bytes, now),
                 Err(code) => Slot::Done(Err(PartitionError::bare(*code))),
             };
+            if let Slot::Done(Err(refusal)) = &slot {
+                first_batches::note_refused_data(&call.broker, &wanted, partition, refusal.code);
+            }
             entries.push(Entry { topic: at, index: partition.index, slot });
         }
     }
@@ -275,19 +281,29 @@ fn rules(config: &TopicConfig, version: i16) -> Rules {
     }
 }
 
-fn recode_all(entries: Vec<Entry>, now: Timestamp) -> Vec<Entry> {
+fn recode_all(broker: &Broker, entries: Vec<Entry>, now: Timestamp) -> Vec<Entry> {
     let recode = |slot| match slot {
-        Slot::Recode(partition, recode) => match recode.run(now) {
-            Ok(batch) => Slot::Ready(partition, batch),
-            Err(rejection) => Slot::Done(Err(rejection.into())),
-        },
+        Slot::Recode(partition, recode) => {
+            let header = *recode.header();
+            match recode.run(now) {
+                Ok(batch) => Slot::Ready(partition, batch),
+                Err(rejection) => Slot::Done(Err(refused(broker, &partition, &header, rejection.into()))),
+            }
+        }
         other => other,
     };
     entries.into_iter().map(|entry| Entry { slot: recode(entry.slot), ..entry }).collect()
 }
 
+/// Notes that a batch was not appended, and returns its error.
+fn refused(broker: &Broker, partition: &Partition, header: &Header, error: PartitionError) -> PartitionError {
+    first_batches::note_refused(broker, partition, header, error.code);
+    error
+}
+
 /// Appends all checked batches that do not have to wait for their transaction, then writes them.
 fn append(
+    broker: &Broker,
     entries: Vec<Entry>,
     transaction: Option<&Transaction>,
     measured: &AckSampleSlot,
@@ -304,7 +320,7 @@ fn append(
         .map(|Entry { topic, index, slot }| {
             let slot = match slot {
                 Slot::Ready(partition, batch) => {
-                    let stored = append_one(&partition, measured, batch, acks.into(), now);
+                    let stored = append_one(broker, &partition, measured, batch, acks.into(), now);
                     if stored.is_ok() {
                         appended.push(partition);
                     }
@@ -322,6 +338,7 @@ fn append(
 }
 
 fn append_one(
+    broker: &Broker,
     partition: &Arc<Partition>,
     measured: &AckSampleSlot,
     batch: CheckedBatch,
@@ -330,11 +347,12 @@ fn append_one(
 ) -> Result<Stored, PartitionError> {
     let log_append_time = batch.header().attributes.is_log_append_time();
     let log_append_time_ms = if log_append_time { batch.header().max_timestamp.0 } else { Timestamp::NONE.0 };
+    first_batches::check(broker, partition, batch.header(), now.monotonic)?;
     let appended = match partition.append_measured(measured, batch.clone(), options, now) {
         Err(AppendError::Log(Refused::Busy)) => {
             // Too many bytes are queued: write them and retry once.
             partition.write();
-            partition.append_measured(measured, batch, options, now)
+            partition.append_measured(measured, batch.clone(), options, now)
         }
         other => other,
     };
@@ -345,7 +363,7 @@ fn append_one(
             "the disk is full: records are refused until there is room; make some, shorten a topic's retention, or delete one"
         );
     }
-    let (placed, ack) = appended?;
+    let (placed, ack) = appended.map_err(|error| refused(broker, partition, batch.header(), error.into()))?;
     Ok(Stored {
         base_offset: placed.base_offset.0,
         log_append_time_ms,

@@ -6,7 +6,7 @@ use crate::partitions::ack_latency::{AckSampleSlot, AppendedBatch};
 use crate::runtime::lock;
 use chronik_core::batch::CheckedBatch;
 use chronik_core::driver::{AppendError, Found, Placed};
-use chronik_core::ids::LeaderEpoch;
+use chronik_core::ids::{LeaderEpoch, ProducerId};
 use chronik_core::partition::leader::{Acks, Leader};
 use chronik_core::partition::producers::MarkerRequest;
 use chronik_core::partition::verification::VerificationToken;
@@ -120,6 +120,15 @@ impl Partition {
         });
         let placed = placed.map_err(|why| self.refusal(why))?;
         Ok((placed, Some(receiver)))
+    }
+
+    /// Whether this replica has appended a producer's batch since it was opened. Takes no lock.
+    pub fn has_been_produced_to(&self) -> bool {
+        self.traffic[0].get() > 0
+    }
+
+    pub fn knows_producer(&self, producer: ProducerId) -> bool {
+        lock(&self.driver).producers().epoch_of(producer).is_some()
     }
 
     /// The reason for the caller whose append was refused.

@@ -4,7 +4,7 @@
 //! partition belongs to the transaction, or has added it (KIP-890). Batches of the same producer that arrive meanwhile are
 //! appended after it. All others are appended immediately. The coordinator is asked once for the partitions of a request.
 
-use super::{Entry, PartitionError, Slot, append_one};
+use super::{Entry, PartitionError, Slot, append_one, refused};
 use crate::kafka::handler::Call;
 use crate::partitions::Partition;
 use crate::partitions::ack_latency::AckSampleSlot;
@@ -149,13 +149,15 @@ impl Transaction {
         call: &Call,
     ) -> Slot {
         let Waiting { partition, batch, turn } = waiting;
+        let refuse = |error| Slot::Done(Err(refused(&call.broker, &partition, batch.header(), error)));
         let verified = match verified {
             Ok(verified) => verified,
-            Err(TurnError::Append(error)) => return Slot::Done(Err(error.into())),
-            Err(TurnError::NotVerified(code)) => return Slot::Done(Err(self.refusal(code))),
+            Err(TurnError::Append(error)) => return refuse(error.into()),
+            Err(TurnError::NotVerified(code)) => return refuse(self.refusal(code)),
         };
         let options = AppendOptions { verified, ..acks.into() };
-        let stored = append_one(&partition, &AckSampleSlot::default(), batch, options, call.broker.runtime.now());
+        let now = call.broker.runtime.now();
+        let stored = append_one(&call.broker, &partition, &AckSampleSlot::default(), batch, options, now);
         partition.write();
         // The producer's next batch can be appended now.
         drop(turn);

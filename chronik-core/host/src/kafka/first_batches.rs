@@ -1,0 +1,245 @@
+//! Keeps a producer's first batch in a partition from being overtaken.
+//!
+//! A partition accepts any sequence number from a producer that it does not know: the producer's state may have expired, or
+//! the topic may have been created again. But clients send several batches at once. If the first one got a retriable error and
+//! the second one were appended, each retry of the first would be out of order. So there are two exceptions:
+//!
+//! - A partition that has never had records accepts only sequence 0 from a producer whose id was issued after the partition
+//!   was created. This producer cannot have written to an earlier partition of the same name.
+//! - For [`REMEMBERED_FOR`] after this broker has refused a batch that the client will send again, it refuses the later ones.
+//!
+//! Refusals are kept by the broker and not by the partition: the log may not be open yet, and the topic may be unknown.
+
+use super::broker::Broker;
+use super::fetch_sessions::TopicRef;
+use super::resolve;
+use crate::partitions::Partition;
+use crate::runtime::lock;
+use chronik_core::batch::Header;
+use chronik_core::driver::AppendError;
+use chronik_core::ids::{Offset, ProducerId};
+use chronik_core::metadata::names::check_topic_name;
+use chronik_core::partition::producers::Refused;
+use chronik_core::time::Monotonic;
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest};
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// The default request time-out of clients. They give up requests that have been in flight for longer.
+const REMEMBERED_FOR: Duration = Duration::from_secs(30);
+/// Further refusals are not remembered. Each takes about 100 bytes.
+const REFUSALS_MAX: usize = 20_000;
+/// How often expired refusals are removed, while new ones are added.
+const REMOVE_EVERY: Duration = Duration::from_secs(1);
+
+/// A producer in a partition. The topic is named by its id if this broker knows it.
+type Key = (ProducerId, TopicRef, i32);
+
+/// The earliest refused batch of a producer.
+#[derive(Clone, Copy)]
+struct Refusal {
+    epoch: i16,
+    sequence: i32,
+    until: Monotonic,
+}
+
+impl Refusal {
+    /// Whether this batch must wait for the refused one. Sequence numbers wrap around.
+    fn precedes(&self, header: &Header, now: Monotonic) -> bool {
+        let distance = header.base_sequence.wrapping_sub(self.sequence) & i32::MAX;
+        now < self.until && self.epoch == header.producer_epoch && (1..i32::MAX / 2).contains(&distance)
+    }
+}
+
+#[derive(Default)]
+struct Refusals {
+    by_key: BTreeMap<Key, Refusal>,
+    next_removal: Monotonic,
+}
+
+/// The recently refused batches of producers that their partitions do not know.
+#[derive(Default)]
+pub struct FirstBatches {
+    refusals: Mutex<Refusals>,
+    /// When the last refusal expires, in milliseconds. From then on, appends take no lock here.
+    until_ms: AtomicU64,
+}
+
+fn millis(time: Monotonic) -> u64 {
+    u64::try_from(time.0.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl FirstBatches {
+    fn has_refusals(&self, now: Monotonic) -> bool {
+        millis(now) < self.until_ms.load(Ordering::Relaxed)
+    }
+
+    /// The sequence number of the refused batch that this one must wait for. Otherwise the refusal is forgotten.
+    fn awaited(&self, key: &Key, header: &Header, now: Monotonic) -> Option<i32> {
+        let mut refusals = lock(&self.refusals);
+        let refusal = refusals.by_key.get(key)?;
+        if refusal.precedes(header, now) {
+            return Some(refusal.sequence);
+        }
+        refusals.by_key.remove(key);
+        if refusals.by_key.is_empty() {
+            self.until_ms.store(0, Ordering::Relaxed);
+        }
+        None
+    }
+
+    fn note(&self, key: Key, header: &Header, code: ErrorCode, now: Monotonic) {
+        // Java's producer splits a batch that is too large, and sends the parts with the same sequence numbers.
+        let comes_again = code.is_retriable() || code == ErrorCode::MESSAGE_TOO_LARGE;
+        if self.awaited(&key, header, now).is_some() || !comes_again {
+            return;
+        }
+        let mut refusals = lock(&self.refusals);
+        if refusals.next_removal <= now {
+            refusals.next_removal = now + REMOVE_EVERY;
+            refusals.by_key.retain(|_, refusal| now < refusal.until);
+        }
+        if refusals.by_key.len() < REFUSALS_MAX {
+            let until = now + REMEMBERED_FOR;
+            refusals
+                .by_key
+                .insert(key, Refusal { epoch: header.producer_epoch, sequence: header.base_sequence, until });
+            self.until_ms.fetch_max(millis(until), Ordering::Relaxed);
+        }
+    }
+}
+
+/// Refuses a batch that would overtake its producer's first one. To be called before each append.
+pub(super) fn check(
+    broker: &Broker,
+    partition: &Partition,
+    header: &Header,
+    now: Monotonic,
+) -> Result<(), AppendError> {
+    let has_refusals = broker.first_batches.has_refusals(now);
+    let may_be_empty = header.base_sequence > 0 && !partition.has_been_produced_to();
+    if !(has_refusals || may_be_empty) || !header.is_idempotent() || partition.knows_producer(header.producer_id) {
+        return Ok(());
+    }
+    let awaited = |topic| broker.first_batches.awaited(&(header.producer_id, topic, partition.index()), header, now);
+    let by_id = awaited(TopicRef::Id(partition.id().topic));
+    let awaited = by_id.or_else(|| awaited(TopicRef::Name(partition.topic().into())));
+    match awaited.or_else(|| (may_be_empty && is_first_use(broker, partition, header.producer_id)).then_some(0)) {
+        Some(first) => {
+            Err(AppendError::Leader(Refused::OutOfOrder { sent: header.base_sequence, last: first - 1 }.into()))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Whether the partition has never had records, and the producer is newer than the partition.
+fn is_first_use(broker: &Broker, partition: &Partition, producer: ProducerId) -> bool {
+    let (image, log, status) = (broker.metadata.image(), partition.id(), partition.stored_status());
+    // After an unclean election, the log may be empty because the producer's records were lost. A new leader may get its role
+    // before the image of its election is published.
+    let is_complete = image
+        .partition(log.topic, log.partition)
+        .is_some_and(|it| it.unclean_epoch.is_none() && it.leader_epoch == status.epoch);
+    is_complete && status.log_end == Offset::ZERO && broker.producer_ids.is_newer_than(producer, log.topic)
+}
+
+/// Notes that a batch for this replica was not appended.
+pub(super) fn note_refused(broker: &Broker, partition: &Partition, header: &Header, code: ErrorCode) {
+    if header.is_idempotent() && !partition.knows_producer(header.producer_id) {
+        let key = (header.producer_id, TopicRef::Id(partition.id().topic), partition.index());
+        broker.first_batches.note(key, header, code, broker.runtime.monotonic());
+    }
+}
+
+/// Like [`note_refused`], for a batch that was refused before it reached a replica.
+pub(super) fn note_refused_data(broker: &Broker, topic: &TopicRef, data: &PartitionProduceData, code: ErrorCode) {
+    let bytes = data.records.as_ref().map(|records| records.to_bytes()).unwrap_or_default();
+    let Some(header) = Header::parse_beginning(&bytes).ok().filter(Header::is_idempotent) else { return };
+    let topic = match (resolve::topic(&broker.metadata.image(), topic), topic) {
+        (Ok(known), _) => match broker.partitions.get(known.id, data.index) {
+            Some(partition) => return note_refused(broker, &partition, &header, code),
+            None => TopicRef::Id(known.id),
+        },
+        // The topic of a running producer was deleted. The client may drop these records and continue after them.
+        (Err(_), _) if header.base_sequence != 0 => return,
+        (Err(_), TopicRef::Name(name)) if check_topic_name(name).is_err() => return,
+        (Err(_), unknown) => unknown.clone(),
+    };
+    broker.first_batches.note((header.producer_id, topic, data.index), &header, code, broker.runtime.monotonic());
+}
+
+/// Notes the batches that a fault rule has refused. `is_refused` gets the name of a topic and a partition.
+pub fn note_refused_by_rule(
+    broker: &Broker,
+    request: &ProduceRequest,
+    is_refused: impl Fn(&str, i32) -> bool,
+    code: ErrorCode,
+) {
+    let image = broker.metadata.image();
+    for data in &request.topic_data {
+        let topic = match &*data.name {
+            "" => TopicRef::Id(resolve::topic_id(data.topic_id)),
+            name => TopicRef::Name(name.into()),
+        };
+        let name: &str = resolve::topic(&image, &topic).map_or(&data.name, |known| &known.name);
+        for partition in data.partition_data.iter().filter(|partition| is_refused(name, partition.index)) {
+            note_refused_data(broker, &topic, partition, code);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_core::batch::{Builder, RecordOut};
+    use chronik_core::time::Timestamp;
+
+    const RETRIABLE: ErrorCode = ErrorCode::NOT_ENOUGH_REPLICAS;
+    const START: Monotonic = Monotonic(Duration::ZERO);
+
+    fn key(producer: usize) -> Key {
+        (ProducerId(producer as i64), TopicRef::Name("t".into()), 0)
+    }
+
+    fn header(epoch: i16, sequence: i32) -> Header {
+        let mut builder = Builder::new(Timestamp(1)).idempotent(ProducerId(0), epoch, sequence);
+        builder.push(&RecordOut::default());
+        builder.build().header
+    }
+
+    #[test]
+    fn later_batches_wait_until_the_retry_a_new_epoch_a_final_error_or_the_time_limit() {
+        let ends: [fn(&FirstBatches) -> Option<i32>; 4] = [
+            |first| first.awaited(&key(0), &header(0, i32::MAX), START),
+            |first| first.awaited(&key(0), &header(1, 3), START),
+            |first| first.awaited(&key(0), &header(0, 3), START + REMEMBERED_FOR),
+            |first| {
+                first.note(key(0), &header(0, i32::MAX), ErrorCode::INVALID_RECORD, START);
+                None
+            },
+        ];
+        for end in ends {
+            let first = FirstBatches::default();
+            first.note(key(0), &header(0, i32::MAX), RETRIABLE, START);
+            first.note(key(0), &header(0, 0), RETRIABLE, START);
+            first.note(key(0), &header(0, 1), ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, START);
+            assert!(first.has_refusals(START) && !first.has_refusals(START + REMEMBERED_FOR));
+            assert_eq!(first.awaited(&key(0), &header(0, 0), START), Some(i32::MAX));
+            assert_eq!(first.awaited(&key(1), &header(0, 0), START), None, "another producer");
+            assert_eq!(end(&first), None);
+            assert!(!first.has_refusals(START));
+        }
+    }
+
+    #[test]
+    fn refusals_are_bounded_and_expired_ones_make_room() {
+        let (first, header) = (FirstBatches::default(), header(0, 0));
+        (0..=REFUSALS_MAX).for_each(|producer| first.note(key(producer), &header, RETRIABLE, START));
+        assert_eq!(lock(&first.refusals).by_key.len(), REFUSALS_MAX);
+        first.note(key(REFUSALS_MAX), &header, RETRIABLE, START + REMEMBERED_FOR);
+        assert_eq!(lock(&first.refusals).by_key.len(), 1);
+    }
+}

@@ -4,6 +4,7 @@
 //! response has both results. Other APIs can only be delayed and lost.
 
 mod parts;
+mod shares;
 mod whole;
 
 use super::rule::Selection;
@@ -17,13 +18,14 @@ use chronik_proto_kafka::{
 };
 
 pub use parts::fetched;
+pub use shares::acquired;
 
 /// A topic or a partition in a request.
 #[derive(Clone, Debug)]
 pub struct Part {
     pub topic: String,
     pub partition: Option<i32>,
-    /// In a produce request or a fetch response.
+    /// In a produce request, or in the response of a fetch or a share fetch.
     pub records: u64,
 }
 
@@ -132,6 +134,10 @@ pub static APIS: &[Api] = &[
     api::<end_txn::EndTxnRequest>(),
     api::<txn_offset_commit::TxnOffsetCommitRequest>(),
     api::<consumer_group_heartbeat::ConsumerGroupHeartbeatRequest>(),
+    api::<share_group_heartbeat::ShareGroupHeartbeatRequest>(),
+    api::<share_fetch::ShareFetchRequest>(),
+    api::<share_acknowledge::ShareAcknowledgeRequest>(),
+    api::<streams_group_heartbeat::StreamsGroupHeartbeatRequest>(),
 ];
 
 pub fn find(key: i16) -> Option<&'static Api> {

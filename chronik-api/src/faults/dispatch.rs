@@ -5,6 +5,7 @@
 
 use super::apis::{self, Reading, Refused, Subject};
 use super::rule::{Effect, Lost, Selection};
+use super::share_sessions::ShareSessions;
 use super::{Control, OBSERVER, effects};
 use bytes::Bytes;
 use chronik_host::kafka::answer::{Answer, Close, Dispatch, Encoded, Working};
@@ -14,6 +15,7 @@ use chronik_host::partitions::ack_latency::AckSampleSlot;
 use chronik_host::sasl::newcomers::Newcomer;
 use chronik_proto_kafka::api::fetch::{FetchRequest, FetchResponse};
 use chronik_proto_kafka::api::produce::ProduceRequest;
+use chronik_proto_kafka::api::share_fetch::ShareFetchRequest;
 use chronik_proto_kafka::{Decoder, ErrorCode, Part, Request, RequestHeader, decode_response, encode_response};
 use std::future::{Future, ready};
 use std::sync::Arc;
@@ -26,21 +28,28 @@ const NO_SESSION: i32 = -1;
 pub struct WithFaults {
     pub inner: Dispatcher,
     pub control: Arc<Control>,
+    share_sessions: ShareSessions,
 }
 
 impl Dispatch for WithFaults {
     fn dispatch(&mut self, frame: Bytes) -> Result<Answer, Close> {
         // A client that has not logged in may send frames that are no requests.
-        if !self.control.rules().are_live(Instant::now()) || self.inner.newcomer()?.is_some() {
+        if self.inner.newcomer()?.is_some() {
+            return self.inner.dispatch(frame);
+        }
+        let has_rules = self.control.rules().are_live(Instant::now());
+        let frame = self.with_share_session(&frame, has_rules).unwrap_or(frame);
+        if !has_rules {
             return self.inner.dispatch(frame);
         }
         // The ordinary dispatcher reports what is malformed.
         let described = self.describe(&frame).filter(|(_, subject)| subject.client_id != OBSERVER);
         let Some((header, subject)) = described else { return self.inner.dispatch(frame) };
-        if header.api_key == FetchRequest::KEY {
-            return self.fetch(frame, header, subject);
+        match header.api_key {
+            FetchRequest::KEY => self.fetch(frame, header, subject),
+            ShareFetchRequest::KEY => self.apply_and_count::<ShareFetchRequest>(frame, header, subject, apis::acquired),
+            _ => self.apply_rules(frame, subject),
         }
-        self.apply_rules(frame, subject)
     }
 
     fn pause(&self) -> Duration {
@@ -57,6 +66,20 @@ impl Dispatch for WithFaults {
 }
 
 impl WithFaults {
+    pub fn new(inner: Dispatcher, control: Arc<Control>) -> Self {
+        Self { inner, control, share_sessions: ShareSessions::default() }
+    }
+
+    /// A ShareFetch with all partitions of its session. `None` if the frame can stay as it is.
+    fn with_share_session(&mut self, frame: &Bytes, has_rules: bool) -> Option<Bytes> {
+        let is_share_fetch = frame.starts_with(&ShareFetchRequest::KEY.to_be_bytes());
+        let (header, body) = is_share_fetch.then(|| self.open(frame))??;
+        let mut request = apis::read(&header, body)?;
+        // Each partition may need an element for its topic, too.
+        let is_changed = self.share_sessions.complete(&mut request, has_rules, self.inner.elements_max / 2);
+        is_changed.then(|| apis::frame(&header, &request))
+    }
+
     /// The header of a request, and a decoder for its body.
     fn open(&self, frame: &Bytes) -> Option<(RequestHeader, Decoder)> {
         let mut input = Decoder::new(frame.clone()).with_elements_max(self.inner.elements_max);
@@ -83,10 +106,7 @@ impl WithFaults {
 
     /// While a rule needs the partitions of fetches, the client gets no session, as if the broker had no room for one.
     fn fetch(&mut self, mut frame: Bytes, header: RequestHeader, subject: Subject) -> Result<Answer, Close> {
-        let (needs_full, counts) = {
-            let (rules, now) = (self.control.rules(), Instant::now());
-            (rules.need_full_fetches(&subject, now), rules.await_fetched_records(now))
-        };
+        let needs_full = self.control.rules().need_full_fetches(&subject, Instant::now());
         match self.read::<FetchRequest>(&frame).filter(|_| needs_full) {
             Some(request) if request.session_epoch > 0 => {
                 let response =
@@ -100,6 +120,18 @@ impl WithFaults {
             Some(request) => frame = apis::frame(&header, &FetchRequest { session_epoch: NO_SESSION, ..request }),
             None => {}
         }
+        self.apply_and_count::<FetchRequest>(frame, header, subject, apis::fetched)
+    }
+
+    /// Applies the rules to a request for records, and counts those of the response if a rule waits for them.
+    fn apply_and_count<R: Request + 'static>(
+        &mut self,
+        frame: Bytes,
+        header: RequestHeader,
+        subject: Subject,
+        parts_of: fn(Reading<'_>, &R::Response) -> Vec<apis::Part>,
+    ) -> Result<Answer, Close> {
+        let counts = self.control.rules().await_fetched_records(R::KEY, Instant::now());
         let answer = self.apply_rules(frame, subject.clone())?;
         if !counts {
             return Ok(answer);
@@ -107,9 +139,8 @@ impl WithFaults {
         let control = self.control.clone();
         Ok(then(answer, async move |encoded| {
             let Some(response) = in_memory(encoded).await? else { return Ok(None) };
-            if let Ok((_, read)) = decode_response::<FetchRequest>(response.slice(4..), header.api_version) {
-                let parts =
-                    apis::fetched(Reading { header: &header, image: &control.broker().metadata.image() }, &read);
+            if let Ok((_, read)) = decode_response::<R>(response.slice(4..), header.api_version) {
+                let parts = parts_of(Reading { header: &header, image: &control.broker().metadata.image() }, &read);
                 control.rules().count(&Subject { parts, ..subject });
             }
             Ok(Some([Part::Bytes(response)].into_iter().collect()))

@@ -5,6 +5,7 @@ use crate::cluster::node_requests::NodeRequests;
 use chronik_core::group::state::Group;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
 use chronik_core::metadata::controller;
+use chronik_core::metadata::group_config::GroupType;
 use chronik_host::groups::GroupShard;
 use chronik_host::kafka::broker::Broker;
 use chronik_proto_kafka::api::alter_partition_reassignments::*;
@@ -26,6 +27,12 @@ pub fn group_of(broker: &Broker, named: Option<&str>, member: &str) -> Option<St
             shard.read(|all| all.groups().find(|(_, group)| has(group)).map(|(id, _)| id.to_owned()))
         }),
     }
+}
+
+/// The type of a group, which is `None` for a classic one. Unknown if it has no members here, since it may then get another.
+pub fn type_of(broker: &Broker, id: &str) -> Option<Option<GroupType>> {
+    let shard = broker.groups.find(id).ok()?;
+    shard.read(|all| all.group(id).filter(|group| group.member_ids().next().is_some()).map(|group| group.roster_type()))
 }
 
 /// Removes members from their group, without telling them.

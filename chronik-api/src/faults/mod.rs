@@ -2,6 +2,7 @@
 //!
 //! - [`rule`]: what a test asks for, and which request a rule hits. [`apis`]: what requests concern, and their error responses.
 //! - [`dispatch`]: applies the rules to the requests of a connection. [`effects`]: leader changes and expired members.
+//! - [`share_sessions`]: the partitions that a ShareFetch reads without naming them.
 //! - [`copies`]: further brokers in this process, with the same topics and records.
 //! - [`routes`]: the HTTP interface. [`guard`]: where the option is refused.
 //!
@@ -14,6 +15,7 @@ mod effects;
 pub mod guard;
 pub mod routes;
 pub mod rule;
+mod share_sessions;
 
 use crate::cluster::node_requests::NodeRequests;
 use chronik_host::kafka::broker::Broker;
@@ -90,6 +92,11 @@ impl Control {
     pub fn add_rule(&self, text: &[u8]) -> Result<Value, Refusal> {
         let wanted: Wanted = serde_json::from_slice(text).map_err(|why| Refusal::Invalid(format!("no rule: {why}")))?;
         let mut rule = wanted.checked().map_err(Refusal::Invalid)?;
+        if let Some(group) = &rule.wanted.group
+            && let Some(kind) = effects::type_of(self.broker(), group)
+        {
+            rule.check_group(group, kind).map_err(Refusal::Invalid)?;
+        }
         let mut rules = self.rules();
         rules.check_room().map_err(Refusal::Impossible)?;
         if let Effect::Expire(Member::Named(member)) = &rule.effect {

@@ -1,9 +1,12 @@
 //! The rules for faults, and the decision which request a rule hits. No clock, no randomness: the same requests in the same order
 //! get the same faults.
 
+use super::OBSERVER;
 use super::apis::{self, Part, Subject};
+use chronik_core::metadata::group_config::GroupType;
+use chronik_core::metadata::names::check_topic_name;
 use chronik_host::kafka::handlers::APIS;
-use chronik_proto_kafka::api::{fetch::FetchRequest, produce::ProduceRequest};
+use chronik_proto_kafka::api::{fetch::FetchRequest, produce::ProduceRequest, share_fetch::ShareFetchRequest};
 use chronik_proto_kafka::{ErrorCode, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -15,6 +18,11 @@ use tokio::time::Instant;
 const RULES_MAX: usize = 1_000;
 /// Longer than any time-out of a client.
 const DELAY_MAX: Duration = Duration::from_secs(3_600);
+
+/// The APIs that only members of one type of groups send. Classic and consumer groups count as one, since they convert.
+const OF_SHARE_GROUPS: [&str; 3] = ["ShareGroupHeartbeat", "ShareFetch", "ShareAcknowledge"];
+const OF_STREAMS_GROUPS: [&str; 1] = ["StreamsGroupHeartbeat"];
+const OF_OTHER_GROUPS: [&str; 5] = ["JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup", "ConsumerGroupHeartbeat"];
 
 /// A rule as a test writes it.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -143,6 +151,32 @@ impl Wanted {
         }
     }
 
+    /// Refuses names that no request has which rules see.
+    fn check_names(&self) -> Result<(), String> {
+        if let Some(topic) = &self.topic {
+            let exact = "Write the whole name of one topic, or leave out \"topic\" for all";
+            check_topic_name(topic).map_err(|why| format!("no topic can have the name {topic:?}: {why}. {exact}"))?;
+        }
+        if self.group.as_deref() == Some("") {
+            return Err("group is empty. Write the id of one group, or leave out \"group\" for all".into());
+        }
+        if self.client_id.as_deref() == Some(OBSERVER) {
+            return Err(format!(
+                "no rule hits the client id {OBSERVER:?}, which `chronik dev` uses. Give the client another"
+            ));
+        }
+        let api = self.api.as_deref().unwrap_or_default();
+        match api.to_ascii_lowercase() {
+            name if name.starts_with("sasl") => Err(format!(
+                "no rule hits {api}, since rules apply only after the login. Write an API like \"Metadata\""
+            )),
+            name if name.contains("sharegroupstate") => Err(format!(
+                "no rule hits {api}, since clients do not send it. Write \"ShareFetch\" or \"ShareAcknowledge\""
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// Refuses a rule that could never hit a request.
     pub fn checked(self) -> Result<Rule, String> {
         let effect = self.effect()?;
@@ -151,6 +185,7 @@ impl Wanted {
             found.map(|api| api.key).ok_or(format!("this broker serves no API {name:?}. Write a name like \"Produce\""))
         };
         let api = self.api.as_ref().map(served).transpose()?;
+        self.check_names()?;
         let needs = |what: &str, has: fn(&apis::Api) -> bool, is_optional: bool| match api {
             None if is_optional => Ok(()),
             Some(key) if apis::find(key).is_some_and(has) => Ok(()),
@@ -183,6 +218,24 @@ impl Wanted {
 }
 
 impl Rule {
+    /// Refuses an API that the members of the rule's group do not send. `kind` is `None` for a classic group.
+    pub(super) fn check_group(&self, group: &str, kind: Option<GroupType>) -> Result<(), String> {
+        let Some(api) = self.api.and_then(apis::find).map(|api| api.name) else { return Ok(()) };
+        let (kind, own, commits_offsets) = match kind {
+            Some(GroupType::Share) => ("share", &OF_SHARE_GROUPS[..], false),
+            Some(GroupType::Streams) => ("streams", &OF_STREAMS_GROUPS[..], true),
+            Some(GroupType::Consumer) | None => ("consumer", &OF_OTHER_GROUPS[..], true),
+        };
+        let is_of_one_type = [&OF_SHARE_GROUPS[..], &OF_STREAMS_GROUPS, &OF_OTHER_GROUPS].concat().contains(&api);
+        match own.contains(&api) || api == "FindCoordinator" || commits_offsets && !is_of_one_type {
+            true => Ok(()),
+            false => Err(format!(
+                "{group:?} is a {kind} group, whose members do not send {api}. Write one of {}",
+                own.join(", ")
+            )),
+        }
+    }
+
     pub(super) fn waits_for_a_request(&self) -> bool {
         let Wanted { api, topic, partition, client_id, after_records, skip, .. } = &self.wanted;
         [api, topic, client_id].iter().any(|filter| filter.is_some())
@@ -204,6 +257,10 @@ impl Rule {
         self.wanted.client_id.as_ref().is_none_or(|id| *id == subject.client_id)
     }
 
+    fn is_for_group(&self, subject: &Subject) -> bool {
+        self.wanted.group.as_ref().is_none_or(|group| subject.groups.contains(group))
+    }
+
     fn matches(&self, subject: &Subject) -> bool {
         let Selection { topic, partition } = &self.selection;
         // These effects are visible only in the parts of a response.
@@ -212,7 +269,7 @@ impl Rule {
         let needs_part = topic.is_some() || partition.is_some() || is_in_parts;
         self.api.is_none_or(|api| api == subject.api)
             && self.is_for_client(subject)
-            && self.wanted.group.as_ref().is_none_or(|group| subject.groups.contains(group))
+            && self.is_for_group(subject)
             && (!needs_part || self.selection.of(&subject.parts).next().is_some())
             && match &self.effect {
                 Effect::Expire(Member::Sender) => subject.member.is_some(),
@@ -282,16 +339,19 @@ impl Rules {
         self.live(now).any(|rule| needs(rule) && rule.is_for_client(subject))
     }
 
-    /// Whether a rule waits for records in fetch responses.
-    pub(super) fn await_fetched_records(&self, now: Instant) -> bool {
-        self.live(now).any(|rule| rule.api == Some(FetchRequest::KEY) && rule.awaits_records())
+    /// Whether a rule waits for records in the responses of this API.
+    pub(super) fn await_fetched_records(&self, api: i16, now: Instant) -> bool {
+        self.live(now).any(|rule| rule.api == Some(api) && rule.awaits_records())
     }
 
-    /// Counts the records of a produce request or of a fetch response. Rules for fetches count the latter, all others the former.
+    /// Counts the records of a produce request or of a fetch response. Rules for Fetch and ShareFetch count their own responses,
+    /// all others the produce requests.
     pub(super) fn count(&mut self, subject: &Subject) {
         for rule in &mut self.all {
-            let counted = if rule.api == Some(FetchRequest::KEY) { FetchRequest::KEY } else { ProduceRequest::KEY };
-            if subject.api == counted && (rule.api != Some(counted) || rule.is_for_client(subject)) {
+            let fetches = rule.api.filter(|api| [FetchRequest::KEY, ShareFetchRequest::KEY].contains(api));
+            let counted = fetches.unwrap_or(ProduceRequest::KEY);
+            let is_own = rule.is_for_client(subject) && rule.is_for_group(subject);
+            if subject.api == counted && (rule.api != Some(counted) || is_own) {
                 let records: u64 = rule.selection.of(&subject.parts).map(|part| part.records).sum();
                 rule.records = rule.records.saturating_add(records);
             }
@@ -380,6 +440,13 @@ mod tests {
             (json!({"api": "Heartbeat", "topic": "a", "delay_ms": 1}), "with topic"),
             (json!({"api": "Produce", "group": "g", "delay_ms": 1}), "with group"),
             (json!({"api": "Produce", "expire_member": true}), "with expire_member"),
+            (json!({"api": "ShareGroupHeartbeat", "topic": "a", "delay_ms": 1}), "with topic"),
+            (json!({"topic": "orders-*", "delay_ms": 1}), "no topic can have the name"),
+            (json!({"topic": "", "delay_ms": 1}), "no topic can have the name"),
+            (json!({"group": "", "delay_ms": 1}), "group is empty"),
+            (json!({"client_id": OBSERVER, "delay_ms": 1}), "`chronik dev` uses"),
+            (json!({"api": "SaslAuthenticate", "lose": "request"}), "only after the login"),
+            (json!({"api": "WriteShareGroupState", "delay_ms": 1}), "clients do not send it"),
             (json!({"expire_member": false}), "the id of a member"),
             (json!({"delay_ms": 1, "times": 0}), "at least 1"),
             (json!({"delay_ms": u64::MAX}), "at most"),

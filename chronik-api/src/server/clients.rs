@@ -143,8 +143,7 @@ pub fn accept(
         let Some(control) = control.cloned() else {
             return tokio::spawn(listener::run(listener, shared.clone(), dispatcher));
         };
-        let with_faults =
-            move |peer, identity| Ok(WithFaults { inner: dispatcher(peer, identity)?, control: control.clone() });
+        let with_faults = move |peer, identity| Ok(WithFaults::new(dispatcher(peer, identity)?, control.clone()));
         tokio::spawn(listener::run(listener, shared.clone(), with_faults))
     };
     listeners.into_iter().map(accept).collect()

@@ -13,6 +13,8 @@ use chronik_proto_kafka::api::init_producer_id::{InitProducerIdRequest, InitProd
 use chronik_proto_kafka::api::join_group::{JoinGroupRequest, JoinGroupResponse};
 use chronik_proto_kafka::api::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
 use chronik_proto_kafka::api::offset_fetch::*;
+use chronik_proto_kafka::api::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use chronik_proto_kafka::api::streams_group_heartbeat::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use chronik_proto_kafka::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
 const GROUPS: Names = Names { groups: true, ..Names::NOTHING };
@@ -43,6 +45,8 @@ one_error! {
     HeartbeatRequest => HeartbeatResponse, group: group_id, member: member_id;
     LeaveGroupRequest => LeaveGroupResponse, group: group_id;
     ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse, group: group_id, member: member_id;
+    ShareGroupHeartbeatRequest => ShareGroupHeartbeatResponse, group: group_id, member: member_id;
+    StreamsGroupHeartbeatRequest => StreamsGroupHeartbeatResponse, group: group_id, member: member_id;
     AddOffsetsToTxnRequest => AddOffsetsToTxnResponse, group: group_id;
     InitProducerIdRequest => InitProducerIdResponse;
     EndTxnRequest => EndTxnResponse;

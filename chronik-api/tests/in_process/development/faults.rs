@@ -8,12 +8,12 @@ use chronik_proto_kafka::{ErrorCode, Request};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-async fn add(broker: &Running, rule: Value) {
+pub(super) async fn add(broker: &Running, rule: Value) {
     http(broker.address, "POST /faults", rule).await;
 }
 
 /// Removes all rules, and returns their hits.
-async fn hits(broker: &Running) -> Vec<u64> {
+pub(super) async fn hits(broker: &Running) -> Vec<u64> {
     let removed = http(broker.address, "DELETE /faults", Value::Null).await;
     removed.as_array().expect("a list").iter().filter_map(|rule| rule["hits"].as_u64()).collect()
 }
@@ -214,6 +214,8 @@ async fn each_api_has_its_error_in_each_version() {
         heartbeat::HeartbeatRequest,
         leave_group::LeaveGroupRequest,
         consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
+        share_group_heartbeat::ShareGroupHeartbeatRequest,
+        streams_group_heartbeat::StreamsGroupHeartbeatRequest,
         init_producer_id::InitProducerIdRequest,
         add_offsets_to_txn::AddOffsetsToTxnRequest,
         end_txn::EndTxnRequest

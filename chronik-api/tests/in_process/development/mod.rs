@@ -5,6 +5,7 @@ mod faults;
 mod first_batches;
 mod guards;
 mod page;
+mod queues;
 mod topics;
 
 use crate::broker::{Client, Running, send_http, try_run_with};

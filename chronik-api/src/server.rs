@@ -3,7 +3,7 @@
 //! 1. [`bind`]: the listeners and the admin endpoint. Binding first lets the start fail immediately if a port is in use.
 //! 2. [`open`]: storage, metadata, the node's part in its cluster, partitions and coordinators. The metadata is read and this
 //!    process registered before any replica gets a role.
-//! 3. [`serve`]: the [`topics`] of the configuration, and then clients.
+//! 3. [`serve`]: the [`users`] and [`topics`] of the configuration, and then clients.
 //!
 //! At shutdown, other brokers of a cluster take over the leadership first. Then the broker stops reading requests, answers the
 //! pending ones, and syncs and closes everything.
@@ -15,6 +15,7 @@ mod open;
 mod serve;
 mod topics;
 pub mod trial;
+mod users;
 
 use crate::admin::access::TokenError;
 use crate::assemble;
@@ -74,6 +75,8 @@ pub enum ServeError {
     Faults(#[from] faults::guard::GuardError),
     #[error("topic {name} of topics.create cannot be created: {why}")]
     Topic { name: String, why: String },
+    #[error("the users in the variables of Kafka cannot be created: {0}")]
+    Users(String),
     #[error("a thread cannot be started")]
     Thread(#[source] std::io::Error),
     #[error("the logs were not closed cleanly")]

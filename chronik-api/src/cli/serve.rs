@@ -36,6 +36,13 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
     }
     loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     loaded.notes.iter().chain(&platform::note(&config)).for_each(|note| tracing::info!("{note}"));
+    // The image always passes --faults.
+    let has_faults = args.faults && !loaded.additions.is_secured;
+    if args.faults && !has_faults {
+        tracing::info!("faults and copies are off, since the variables ask for SASL or an authorizer");
+        // A later start without these variables must accept the volume. If it is refused, that start says why.
+        let _ = crate::faults::guard::claim_directory(&config);
+    }
     let runtime =
         crate::server::threads(&config).map_err(|why| Failure::failed(format!("cannot start threads: {why}")))?;
     let must_start_again = Arc::default();
@@ -49,7 +56,8 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
             first_user,
             replace: args.replace,
             orders: Orders { serve_copies: args.serve_copy.clone(), delete_logs: args.delete_log.clone() },
-            faults: args.faults.then(|| crate::faults::Options { copy_ports: args.copy_ports, shared: None }),
+            additions: loaded.additions.clone(),
+            faults: has_faults.then(|| crate::faults::Options { copy_ports: args.copy_ports, shared: None }),
             development: args.development,
             manager: ServiceManager::of_process(),
             must_start_again: Arc::clone(&must_start_again),

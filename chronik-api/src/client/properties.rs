@@ -4,7 +4,7 @@
 //! the command that converts them.
 
 use super::security::{BadSecurity, Login, Mechanism, Secret, Security, TlsSettings, certificates, private_key};
-use crate::config::properties;
+use crate::config::{jaas, properties};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -118,8 +118,8 @@ fn login(properties: &Properties) -> Result<Login, BadSecurity> {
         return file.map(|path| Login::Token(PathBuf::from(path))).ok_or_else(|| BadSecurity(why.into()));
     }
     let missing = || BadSecurity("sasl.jaas.config has no username and password".into());
-    let options = jaas_options(properties.get("sasl.jaas.config").ok_or_else(missing)?);
-    let option = |name: &str| options.get(name).cloned();
+    let modules = jaas::parse(properties.get("sasl.jaas.config").ok_or_else(missing)?);
+    let option = |name: &str| modules.iter().find_map(|module| module.options.get(name).cloned());
     Ok(Login::Password {
         user: option("username").ok_or_else(missing)?,
         password: Secret::new(option("password").ok_or_else(missing)?),
@@ -128,66 +128,9 @@ fn login(properties: &Properties) -> Result<Login, BadSecurity> {
     })
 }
 
-/// The options of a login module: `MODULE required name="value" …;`. Values are quoted if they contain spaces.
-fn jaas_options(text: &str) -> BTreeMap<String, String> {
-    let mut options = BTreeMap::new();
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once('=') {
-        let name = before.trim_end().rsplit(char::is_whitespace).next().unwrap_or_default();
-        let after = after.trim_start();
-        let (value, behind) = match after.chars().next().filter(|first| matches!(first, '"' | '\'')) {
-            Some(quote) => quoted(&after[1..], quote),
-            None => {
-                let end = after.find(|c: char| c.is_whitespace() || c == ';').unwrap_or(after.len());
-                (after[..end].to_owned(), &after[end..])
-            }
-        };
-        options.insert(name.to_owned(), value);
-        rest = behind;
-    }
-    options
-}
-
-/// The text up to a quotation mark, with the escapes of Java's `StreamTokenizer`, and what is behind it.
-fn quoted(text: &str, quote: char) -> (String, &str) {
-    let mut value = String::new();
-    let mut characters = text.chars();
-    while let Some(character) = characters.next().filter(|character| *character != quote) {
-        let escaped = if character == '\\' { characters.next() } else { None };
-        value.push(match escaped {
-            None => character,
-            Some('a') => '\x07',
-            Some('b') => '\x08',
-            Some('t') => '\t',
-            Some('n') => '\n',
-            Some('v') => '\x0b',
-            Some('f') => '\x0c',
-            Some('r') => '\r',
-            Some(first @ '0'..='7') => {
-                // Up to three octal digits, and not more than 255.
-                let more = characters.as_str().chars().take_while(|next| matches!(next, '0'..='7'));
-                let more: String = more.take(if first <= '3' { 2 } else { 1 }).collect();
-                characters = characters.as_str()[more.len()..].chars();
-                u8::from_str_radix(&format!("{first}{more}"), 8).map_or(first, char::from)
-            }
-            Some(other) => other,
-        });
-    }
-    (value, characters.as_str())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn options_of_login_modules_are_read_as_by_java() {
-        let text = r#"Module required username = "al ice"  password='a\tb\"\101\\';  "#;
-        let expected = [("password", "a\tb\"A\\"), ("username", "al ice")];
-        let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        assert_eq!(jaas_options(text), BTreeMap::from(expected));
-        assert_eq!(jaas_options("Module required a=b;")["a"], "b");
-    }
 
     #[test]
     fn logins_are_read_from_jaas_configurations() {

@@ -77,6 +77,8 @@ pub struct StartOptions {
     pub orders: chronik_host::engines::Orders,
     /// `--faults`: the broker is for tests.
     pub faults: Option<crate::faults::Options>,
+    /// `--kafka-variables`: the users and the configurations of topics that the variables name.
+    pub additions: crate::config::kafka_variables::Additions,
     /// `--development`: the page may change topics and groups.
     pub development: bool,
     pub manager: ServiceManager,

@@ -1,6 +1,6 @@
 //! Refuses `--faults` where the broker may be one that matters. Everyone who can connect to it can make it lose requests.
 
-use crate::config::{Config, Engine, Listener, is_loopback};
+use crate::config::{Config, Listener, is_loopback};
 use std::path::PathBuf;
 use std::{fs, io};
 
@@ -46,7 +46,13 @@ pub fn check(config: &Config) -> Result<(), GuardError> {
         if let Some(listener) = listeners.iter().find(|listener| !listener.listen.is_loopback()) {
             return Err(GuardError::BeyondLoopback { key: "kafka.listen", address: listener.listen.to_string() });
         }
-    } else if config.storage.engine == Engine::Memory {
+    }
+    claim_directory(config)
+}
+
+/// Marks a new data directory as one for tests, and refuses one with other data.
+pub fn claim_directory(config: &Config) -> Result<(), GuardError> {
+    if !config.has_data_dir() {
         return Ok(());
     }
     let directory = &config.node.data_dir;

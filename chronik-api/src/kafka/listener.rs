@@ -67,7 +67,8 @@ pub async fn run<D: Dispatch>(
             () = stopped(&mut shutdown) => return,
             accepted = socket.accept() => accepted,
         };
-        match accepted {
+        // A socket on `[::]` reports a client of IPv4 as `::ffff:a.b.c.d`.
+        match accepted.map(|(stream, peer)| (stream, SocketAddr::new(peer.ip().to_canonical(), peer.port()))) {
             Ok((stream, peer)) => match admission.admit(peer.ip()) {
                 Ok((place, wait)) => {
                     shared.metrics.connections_accepted.one();

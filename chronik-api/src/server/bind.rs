@@ -6,6 +6,7 @@ use super::monitoring::Monitoring;
 use crate::audit::Audit;
 use crate::cluster::StartOptions;
 use crate::config::Config;
+use crate::config::kafka_variables::Additions;
 use crate::faults;
 use crate::service_manager::ServiceManager;
 use chronik_host::metrics::Metrics;
@@ -23,6 +24,8 @@ pub struct Bound {
     pub memory: Arc<MemoryEngine>,
     /// Set for a broker for tests.
     pub faults: Option<faults::Options>,
+    /// The users and the configurations of topics in the variables of Kafka's images.
+    pub additions: Additions,
     /// Empty once the broker accepts connections.
     pub listeners: Vec<BoundListener>,
     pub metrics: Arc<Metrics>,
@@ -50,7 +53,19 @@ pub async fn bind(config: &Config, options: &StartOptions) -> Result<Bound, Serv
     let parts = (metrics.clone(), audit.log.clone());
     let monitoring = Monitoring::start(config, options, clock, &listeners, parts, stopping).await?;
     tokio::spawn(manager.clone().follow(monitoring.readiness.clone()));
-    Ok(Bound { clock, runtime, memory, faults, listeners, metrics, audit, monitoring, manager, stop })
+    Ok(Bound {
+        clock,
+        runtime,
+        memory,
+        faults,
+        additions: options.additions.clone(),
+        listeners,
+        metrics,
+        audit,
+        monitoring,
+        manager,
+        stop,
+    })
 }
 
 impl Bound {

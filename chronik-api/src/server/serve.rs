@@ -2,7 +2,7 @@
 
 use super::bind::Bound;
 use super::open::Opened;
-use super::{ServeError, Up, clients, topics};
+use super::{ServeError, Up, clients, topics, users};
 use crate::cluster::node_requests::NodeRequests;
 use crate::config::{Config, Engine, Listener, reach};
 use crate::faults::copies::{self, Copies};
@@ -78,9 +78,13 @@ pub async fn serve(
     }
     let mut failure = None;
     if !stops_early {
+        let create = async {
+            users::create(broker, &bound.additions).await.map_err(ServeError::Users)?;
+            topics::create(broker, &bound.additions, &readiness).await
+        };
         tokio::select! {
             biased;
-            created = topics::create(broker, &readiness) => failure = created.err(),
+            created = create => failure = created.err(),
             () = &mut shutdown => stops_early = true,
         }
     }

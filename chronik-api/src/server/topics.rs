@@ -2,32 +2,37 @@
 
 use super::ServeError;
 use crate::config::TopicAtStart;
+use crate::config::kafka_variables::Additions;
 use crate::readiness::Readiness;
 use chronik_core::metadata::controller::{self, NewTopic};
 use chronik_host::kafka::broker::Broker;
 use chronik_proto_kafka::ErrorCode;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The longest pause between two attempts. A change of the metadata, such as a broker that joins, ends it.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-fn new_topic(topic: &TopicAtStart) -> NewTopic {
-    let policy = topic.cleanup_policy.map(|policy| ("cleanup.policy".to_owned(), Some(policy.to_string())));
+fn new_topic(topic: &TopicAtStart, additions: &Additions) -> NewTopic {
+    let policy = topic.cleanup_policy.map(|policy| ("cleanup.policy".to_owned(), policy.to_string()));
+    let added = additions.topic_configs.get(&topic.name).into_iter().flatten().cloned();
+    // Of two values, the later one counts.
+    let configs: BTreeMap<String, String> = policy.into_iter().chain(added).collect();
     NewTopic {
         partitions: topic.partitions.unwrap_or(-1),
         replication_factor: topic.replicas.unwrap_or(-1),
-        configs: policy.into_iter().collect(),
+        configs: configs.into_iter().map(|(name, value)| (name, Some(value))).collect(),
         ..NewTopic::with_defaults(&topic.name)
     }
 }
 
 /// Returns when all topics exist. In a cluster, it waits for a controller and for enough brokers.
-pub async fn create(broker: &Broker, readiness: &Readiness) -> Result<(), ServeError> {
+pub async fn create(broker: &Broker, additions: &Additions, readiness: &Readiness) -> Result<(), ServeError> {
     let mut images = broker.metadata.subscribe();
     loop {
         let image = broker.metadata.image();
         let missing = broker.config.topics.create.0.iter().filter(|topic| image.topic(&topic.name).is_none());
-        let missing: Vec<NewTopic> = missing.map(new_topic).collect();
+        let missing: Vec<NewTopic> = missing.map(|topic| new_topic(topic, additions)).collect();
         if missing.is_empty() {
             return Ok(());
         }

@@ -27,6 +27,8 @@ mod shadows;
 mod stores;
 // They use `/proc`, and options that `env` and `script` have only on Linux.
 mod dev;
+#[cfg(target_os = "linux")]
+mod image_tools;
 mod many_commits;
 #[cfg(target_os = "linux")]
 mod signals;

@@ -1,22 +1,25 @@
 //! Translates the environment variables of Kafka's container images (Apache, Confluent, Bitnami, wurstmeister) to settings.
 //!
 //! `KAFKA_NUM_PARTITIONS` and Bitnami's `KAFKA_CFG_NUM_PARTITIONS` both stand for Kafka's `num.partitions`. [`VARIABLES`] says what
-//! happens to each name.
+//! happens to each name. [`security`] reads further ones if a listener has SASL, or if there is an authorizer.
 //!
 //! **Invariant:** each variable has its effect, is refused, or is named in a note for the log.
 
 mod container;
 mod listeners;
+mod one_broker;
+mod security;
 #[cfg(test)]
 mod tests;
+mod topics;
 
 pub use container::Container;
 
 use super::kafka_names;
 use super::problem::Problem;
 use super::sources::unreadable;
-use super::topics_at_start::{TopicAtStart, cleanup_policy};
-use super::{ByteSize, Config};
+use super::topics_at_start::cleanup_policy;
+use super::{ByteSize, Config, Millis, Secret};
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -31,14 +34,12 @@ enum Treatment {
     Listeners,
     /// It is read together with other variables or with the volumes.
     WithOthers,
-    /// The start is refused, for this reason.
-    Refused(&'static str),
 }
 
-use Treatment::{By, Listeners, Refused, Same, WithOthers};
+use Treatment::{By, Listeners, Same, WithOthers};
 
-const ONE_BROKER: &str = "this image runs one broker. Keep one service, or run a cluster with `chronik dev --nodes 3`";
-const NO_SECURITY: &str = "this image has no TLS, logins or rights. `chronik dev --secure` runs a cluster with them";
+/// A year, since the key has no value for "never".
+const IDLE_WITHOUT_LIMIT: Millis = Millis::hours(365 * 24);
 
 /// All variables that have an effect, by Kafka's name. Of two names for one key, the later one counts. A name that ends with a dot
 /// stands for those that begin with it and have a key in [`kafka_names`].
@@ -55,7 +56,7 @@ const VARIABLES: &[(&str, Treatment)] = &[
     ("broker.rack", Same),
     ("log.dir", WithOthers),
     ("log.dirs", WithOthers),
-    ("create.topics", By(topics)),
+    ("create.topics", By(topics::translate)),
     ("create.topics.separator", WithOthers),
     ("auto.create.topics.enable", Same),
     ("num.partitions", Same),
@@ -73,7 +74,7 @@ const VARIABLES: &[(&str, Treatment)] = &[
     ("message.max.bytes", Same),
     ("socket.request.max.bytes", Same),
     ("fetch.max.bytes", Same),
-    ("connections.max.idle.ms", Same),
+    ("connections.max.idle.ms", By(idle_time)),
     ("group.", Same),
     ("offset.metadata.max.bytes", Same),
     ("offsets.retention.", Same),
@@ -82,11 +83,12 @@ const VARIABLES: &[(&str, Treatment)] = &[
     ("transaction.max.timeout.ms", Same),
     ("transaction.state.log.num.partitions", Same),
     ("transactional.id.expiration.ms", Same),
-    ("process.roles", By(roles)),
-    ("controller.quorum.voters", By(voters)),
-    ("controller.quorum.bootstrap.servers", By(voters)),
-    ("zookeeper.connect", By(zookeeper)),
-    ("authorizer.class.name", Refused(NO_SECURITY)),
+    ("process.roles", By(one_broker::roles)),
+    ("controller.quorum.voters", By(one_broker::voters)),
+    ("controller.quorum.bootstrap.servers", By(one_broker::voters)),
+    ("initial.controllers", By(one_broker::voters)),
+    ("zookeeper.connect", By(one_broker::separate_controller)),
+    ("authorizer.class.name", WithOthers),
 ];
 
 /// Where the images keep their data if no variable says it.
@@ -125,6 +127,17 @@ pub(super) struct Setting {
     pub value: String,
 }
 
+/// What the variables ask for and no key can say.
+#[derive(Clone, Debug, Default)]
+pub struct Additions {
+    /// They turn on logins or the authorizer.
+    pub is_secured: bool,
+    /// The passwords that each start sets, by user.
+    pub users: BTreeMap<String, Secret>,
+    /// Configurations for topics of `topics.create`, by topic.
+    pub topic_configs: BTreeMap<String, Vec<(String, String)>>,
+}
+
 /// The result of [`translate`].
 #[derive(Default)]
 pub(super) struct Translated {
@@ -132,6 +145,7 @@ pub(super) struct Translated {
     pub settings: Vec<Setting>,
     pub problems: Vec<Problem>,
     pub notes: Vec<String>,
+    pub additions: Additions,
 }
 
 struct Translation<'a> {
@@ -154,6 +168,20 @@ impl Translation<'_> {
 
     fn refuse(&mut self, variable: &Variable, why: impl std::fmt::Display) {
         self.result.problems.push(unreadable(variable.origin(), format!("is {:?}, but {why}", variable.value)));
+    }
+
+    /// Like [`Self::refuse`], for a value that may contain passwords.
+    fn refuse_secret(&mut self, variable: &Variable, what: String) {
+        self.result.problems.push(unreadable(variable.origin(), what));
+    }
+
+    /// Reads a variable that [`VARIABLES`] does not list, so that it does not count as ignored. Only letters and digits are compared,
+    /// since the images have several ways to write `_` and `-`.
+    fn take(&mut self, name: &str) -> Option<Variable> {
+        let letters = |name: &str| name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "");
+        let (_, variable) = self.variables.iter().find(|(known, _)| letters(known) == letters(name))?;
+        self.ignored.retain(|ignored| *ignored != variable.name);
+        Some(variable.clone())
     }
 
     fn ignore(&mut self, variable: &Variable) {
@@ -191,13 +219,13 @@ pub(super) fn translate(container: &Container) -> Translated {
             match treatment {
                 Same => same(&mut translation, &name, &variable),
                 By(read) => read(&mut translation, &variable),
-                Refused(why) => translation.refuse(&variable, why),
                 Listeners | WithOthers => {}
             }
         }
     }
     left.values().for_each(|variable| translation.ignore(variable));
     listeners::translate(&mut translation);
+    security::finish(&mut translation);
     data_directory(&mut translation);
     fit_sizes(&mut translation);
     let Translation { mut ignored, mut result, .. } = translation;
@@ -228,40 +256,11 @@ fn policy(translation: &mut Translation<'_>, variable: &Variable) {
     translation.set(variable.origin(), "topics.cleanup_policy", value);
 }
 
-/// Each topic gets one replica, since there is one broker.
-fn topics(translation: &mut Translation<'_>, variable: &Variable) {
-    let separator = translation.get("create.topics.separator").map(|separator| separator.value);
-    // A compose file writes a line break as `$$'\n'`.
-    let separator = separator.map_or(",".into(), |text| if text.contains("\\n") { "\n".into() } else { text });
-    let mut lines = String::new();
-    for item in variable.value.split(&separator).flat_map(str::lines).filter(|item| !item.trim().is_empty()) {
-        // `topics.create` reports what is invalid.
-        let topic = item.parse().map(|topic| TopicAtStart { replicas: None, ..topic }.to_string());
-        lines += &(topic.unwrap_or_else(|_| item.to_owned()) + "\n");
-    }
-    translation.set(variable.origin(), "topics.create", lines);
-}
-
-fn roles(translation: &mut Translation<'_>, variable: &Variable) {
-    match variable.items().any(|role| role == "broker") {
-        true => translation.ignore(variable),
-        false => translation.refuse(variable, "this broker needs no separate controller. Remove this service"),
-    }
-}
-
-fn voters(translation: &mut Translation<'_>, variable: &Variable) {
-    match variable.items().count() {
-        ..=1 => translation.ignore(variable),
-        _ => translation.refuse(variable, ONE_BROKER),
-    }
-}
-
-/// With ZooKeeper, only the number of replicas shows that there are several brokers. They would not know of each other here.
-fn zookeeper(translation: &mut Translation<'_>, variable: &Variable) {
-    translation.ignore(variable);
-    let replicas = translation.get("offsets.topic.replication.factor");
-    if let Some(replicas) = replicas.filter(|replicas| replicas.value.parse().is_ok_and(|count: i32| count > 1)) {
-        translation.refuse(&replicas, ONE_BROKER);
+/// In Kafka, a negative time means no limit.
+fn idle_time(translation: &mut Translation<'_>, variable: &Variable) {
+    match variable.value.parse::<i64>() {
+        Ok(..0) => translation.set(variable.origin(), "limits.connection_idle_ms", IDLE_WITHOUT_LIMIT.0),
+        _ => same(translation, "connections.max.idle.ms", variable),
     }
 }
 

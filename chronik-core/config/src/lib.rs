@@ -14,6 +14,7 @@ mod delegation_tokens;
 pub mod expressions;
 mod file;
 mod group_times;
+pub mod jaas;
 mod kafka_names;
 pub mod kafka_variables;
 mod later;
@@ -72,6 +73,8 @@ pub struct Loaded {
     pub memory: Option<Memory>,
     /// Lines for the log, about variables of Kafka's images.
     pub notes: Vec<String>,
+    /// What these variables ask for besides keys.
+    pub additions: kafka_variables::Additions,
     /// Values that are valid, but probably not meant.
     pub warnings: Vec<Problem>,
     origins: BTreeMap<String, String>,
@@ -108,7 +111,7 @@ pub fn load_text(name: &str, text: &str, sources: &Sources) -> Result<Loaded, Co
 }
 
 fn read(layers: sources::Layers, memory: Option<Memory>) -> Result<Loaded, ConfigError> {
-    let sources::Layers { figment, lines, mut problems, incomplete, notes } = layers;
+    let sources::Layers { figment, lines, mut problems, incomplete, notes, additions } = layers;
     let mut report = problem::Report::new(&figment, &lines);
     let mut config = Config::default();
     let values = figment::Provider::data(&figment)
@@ -143,7 +146,7 @@ fn read(layers: sources::Layers, memory: Option<Memory>) -> Result<Loaded, Confi
         memory::adapt(&mut config, memory, &mut origins);
     }
     if problems.is_empty() {
-        Ok(Loaded { config, memory, notes, warnings, origins })
+        Ok(Loaded { config, memory, notes, additions, warnings, origins })
     } else {
         Err(ConfigError { problems })
     }

@@ -5,7 +5,7 @@
 
 use super::file::{self, Lines};
 use super::kafka_names;
-use super::kafka_variables::{self, Container};
+use super::kafka_variables::{self, Additions, Container};
 use super::problem::{Problem, all_keys};
 use crate::memory_limit::{self, Memory};
 use figment::value::{Dict, Map, Value};
@@ -32,6 +32,7 @@ pub(super) struct Layers {
     pub incomplete: bool,
     /// See [`crate::Loaded::notes`].
     pub notes: Vec<String>,
+    pub additions: Additions,
 }
 
 /// The sources of a configuration.
@@ -72,7 +73,8 @@ impl Sources {
 
     /// Like [`Sources::layers`], with the name and text of a file that was already read.
     pub(super) fn layers_over(&self, file: Option<(String, Result<String, Problem>)>) -> Layers {
-        let Layers { mut figment, mut lines, mut problems, mut incomplete, mut notes } = Layers::default();
+        let Layers { mut figment, mut lines, mut problems, mut incomplete, mut notes, mut additions } =
+            Layers::default();
         if let Some((name, text)) = file {
             match text {
                 Ok(text) => {
@@ -94,7 +96,7 @@ impl Sources {
                 }
             }
             problems.extend(translated.problems);
-            notes = translated.notes;
+            (notes, additions) = (translated.notes, translated.additions);
         }
         for (name, value) in &self.environment {
             let Some(rest) = name.strip_prefix(ENVIRONMENT_PREFIX) else { continue };
@@ -129,7 +131,7 @@ impl Sources {
                 _ => problems.push(unreadable(format!("--set {set}"), "must be written key=value".into())),
             }
         }
-        Layers { figment, lines, problems, incomplete, notes }
+        Layers { figment, lines, problems, incomplete, notes, additions }
     }
 }
 

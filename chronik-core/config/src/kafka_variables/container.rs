@@ -14,6 +14,8 @@ pub struct Container {
     pub host_name: String,
     /// The mount points of its file systems.
     pub mounts: Vec<PathBuf>,
+    /// Whether one socket can accept both IPv6 and IPv4.
+    pub has_dual_stack: bool,
 }
 
 impl Container {
@@ -22,7 +24,12 @@ impl Container {
         let text = |os: std::ffi::OsString| os.to_string_lossy().into_owned();
         let all = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
         let variables = all.filter(|(name, _)| name.starts_with("KAFKA_") || OTHER_VARIABLES.contains(&name.as_str()));
-        Self { variables: variables.collect(), host_name: platform::host_name(), mounts: platform::mounts() }
+        Self {
+            variables: variables.collect(),
+            host_name: platform::host_name(),
+            mounts: platform::mounts(),
+            has_dual_stack: platform::has_dual_stack(),
+        }
     }
 
     /// Whether a directory is in a volume. `/tmp` is none: a container with a read-only root gets a new one at each start.

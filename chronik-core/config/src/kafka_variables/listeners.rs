@@ -1,7 +1,8 @@
 //! Translates the variables for listeners.
 
-use super::{NO_SECURITY, Translation, Variable};
-use crate::{AdvertisedAddress, ListenAddress};
+use super::{Translation, Variable, security};
+use crate::{AdvertisedAddress, ListenAddress, SaslMechanism};
+use toml::Value;
 
 const DEFAULT_NAME: &str = "PLAINTEXT";
 const DEFAULT_PORT: u16 = 9092;
@@ -40,7 +41,6 @@ fn port(translation: &mut Translation<'_>, name: &str) -> Option<u16> {
 
 pub(super) fn translate(translation: &mut Translation<'_>) {
     let (listen, advertise) = (translation.get("listeners"), translation.get("advertised.listeners"));
-    let origin = listen.as_ref().or(advertise.as_ref()).map_or("the default of the image".into(), Variable::origin);
     let host_name = translation.container.host_name.clone();
     let mut listening = listen.as_ref().map(|variable| endpoints(translation, variable, EVERY_ADDRESS));
     let mut advertised = advertise.as_ref().map(|variable| endpoints(translation, variable, &host_name));
@@ -63,7 +63,7 @@ pub(super) fn translate(translation: &mut Translation<'_>) {
     advertised.retain(is_for_clients);
 
     let Some(variable) = listen.as_ref().or(advertise.as_ref()) else {
-        return set(translation, origin, &listening, &advertised);
+        return set(translation, None, &listening, &advertised);
     };
     if listening.is_empty() && translation.result.problems.is_empty() {
         translation.refuse(variable, "no listener is for clients. Add one like PLAINTEXT://:9092");
@@ -73,64 +73,82 @@ pub(super) fn translate(translation: &mut Translation<'_>) {
             translation.refuse(variable, format!("listener {name} is advertised, too. Add it here"));
         }
     }
-    refuse_security(translation, variable, &listening);
-    set(translation, origin, &listening, &advertised);
+    set(translation, Some(variable), &listening, &advertised);
 }
 
-/// The advertised addresses according to the variables from before `advertised.listeners`. Without them, clients on the
-/// container's host can connect, as with Apache's image.
+/// The advertised addresses according to the variables from before `advertised.listeners`. Without them, a listener that names no
+/// host advertises the container's name, as in Kafka. `localhost` remains for what Kafka refuses (`0.0.0.0`), and for a container without a
+/// configuration of its own, as in Apache's image.
 fn without_advertised_listeners(
     translation: &mut Translation<'_>,
     listening: &mut Option<Vec<Endpoint>>,
 ) -> Vec<Endpoint> {
     let host = translation.get("advertised.host.name").map(|host| host.value);
     let (own_port, advertised_port) = (port(translation, "port"), port(translation, "advertised.port"));
+    let listeners = translation.get("listeners");
+    let is_configured = ["zookeeper.connect", "process.roles"].iter().any(|name| translation.get(name).is_some());
+    let names_no_host = |name: &str| match &listeners {
+        Some(listeners) => listeners.items().any(|item| item.to_ascii_uppercase().starts_with(&format!("{name}://:"))),
+        None => is_configured,
+    };
+    let host_name = translation.container.host_name.as_str();
     let listening = listening.get_or_insert_with(|| {
         let address = ListenAddress { host: EVERY_ADDRESS.into(), port: own_port.unwrap_or(DEFAULT_PORT) };
         vec![Endpoint { name: DEFAULT_NAME.into(), address }]
     });
     let advertised = |Endpoint { name, address }: &Endpoint| {
-        let own = if address.is_wildcard() { "localhost" } else { &address.host };
+        let own = match address.is_wildcard() {
+            true if names_no_host(name) && !host_name.is_empty() => host_name,
+            true => "localhost",
+            false => &address.host,
+        };
         let port = advertised_port.filter(|_| name == DEFAULT_NAME).unwrap_or(address.port);
         Endpoint { name: name.clone(), address: ListenAddress { host: host.clone().unwrap_or(own.into()), port } }
     };
     listening.iter().map(advertised).collect()
 }
 
-/// A listener has the protocol that the map gives it, or that of its name.
-fn refuse_security(translation: &mut Translation<'_>, listeners: &Variable, listening: &[Endpoint]) {
-    let map = translation.get("listener.security.protocol.map");
-    for Endpoint { name, .. } in listening {
-        let mapped = map.as_ref().and_then(|map| {
-            let mut pairs = map.items().filter_map(|pair| pair.split_once(':'));
-            Some((map, pairs.find(|(mapped, _)| mapped.trim().eq_ignore_ascii_case(name))?.1.trim()))
-        });
-        let (variable, protocol) = mapped.unwrap_or((listeners, name));
-        if ["SSL", "SASL_PLAINTEXT", "SASL_SSL"].iter().any(|secure| protocol.eq_ignore_ascii_case(secure)) {
-            translation.refuse(variable, format!("listener {name} cannot use {protocol}: {NO_SECURITY}"));
-        }
-    }
-}
-
 /// One listener uses the short keys, so that `CHRONIK_KAFKA__ADVERTISE` can override its address.
-fn set(translation: &mut Translation<'_>, origin: String, listening: &[Endpoint], advertised: &[Endpoint]) {
+fn set(
+    translation: &mut Translation<'_>,
+    variable: Option<&Variable>,
+    listening: &[Endpoint],
+    advertised: &[Endpoint],
+) {
+    let origin = variable.map_or("the default of the image".into(), Variable::origin);
     let advertised = |name: &str| {
         let ListenAddress { host, port } = advertised.iter().find(|endpoint| endpoint.name == name)?.address.clone();
         Some(AdvertisedAddress { host, port: Some(port).filter(|port| *port != 0) }.to_string())
     };
-    if let [Endpoint { name, address }] = listening {
-        translation.set(origin.clone(), "kafka.listen", address);
-        if let Some(address) = advertised(name) {
-            let origin = translation.get("advertised.listeners").map_or(origin, |variable| variable.origin());
-            translation.set(origin, "kafka.advertise", address);
+    let mut tables = Vec::new();
+    for Endpoint { name, address } in listening {
+        // Java opens a socket for IPv6 and IPv4 in place of one for all addresses of IPv4.
+        let both = address.host == EVERY_ADDRESS && translation.container.has_dual_stack;
+        let listen = if both { format!("[::]:{}", address.port) } else { address.to_string() };
+        let mechanisms = security::mechanisms(translation, variable, name);
+        let sasl = (!mechanisms.is_empty()).then(|| {
+            let has_plain = mechanisms.contains(&SaslMechanism::Plain.word());
+            let keys = [("mechanisms", Value::from(mechanisms)), ("unsafe_plain_without_tls", has_plain.into())];
+            Value::Table(keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
+        });
+        if listening.len() == 1 {
+            translation.set(origin.clone(), "kafka.listen", listen);
+            if let Some(address) = advertised(name) {
+                let named = translation.get("advertised.listeners").map(|variable| variable.origin());
+                translation.set(named.unwrap_or(origin.clone()), "kafka.advertise", address);
+            }
+            if let Some(sasl) = sasl {
+                translation.set(origin, "kafka.sasl", sasl);
+            }
+            return;
         }
-        return;
+        let keys = [
+            ("name", Some(Value::from(name.as_str()))),
+            ("listen", Some(listen.into())),
+            ("advertise", advertised(name).map(Value::from)),
+            ("sasl", sasl),
+        ];
+        tables.push(Value::Table(keys.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()));
     }
-    let table = |Endpoint { name, address }: &Endpoint| {
-        let keys =
-            [("name", Some(name.clone())), ("listen", Some(address.to_string())), ("advertise", advertised(name))];
-        let keys = keys.into_iter().filter_map(|(key, value)| Some((key.to_owned(), toml::Value::String(value?))));
-        toml::Value::Table(keys.collect())
-    };
-    translation.set(origin, "kafka.listeners", toml::Value::Array(listening.iter().map(table).collect()));
+    translation.set(origin, "kafka.listeners", Value::Array(tables));
 }

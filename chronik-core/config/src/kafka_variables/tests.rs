@@ -1,14 +1,15 @@
 //! Tests of the translation, with variables as compose files and Testcontainers write them.
 
 use super::*;
-use crate::{CleanupPolicy, Engine, Loaded, Millis, Sources};
+use crate::{AdminRecords, CleanupPolicy, Engine, Loaded, Sources};
 
-/// `variables` are `NAME=value`, separated by spaces.
+/// `variables` are `NAME=value`, separated by spaces. A `~` stands for a space in a value.
 fn sources(variables: &str, mounts: &[&str]) -> Sources {
     let pairs = variables.split(' ').filter_map(|pair| pair.split_once('='));
-    let variables: Vec<_> = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let variables: Vec<_> = pairs.map(|(name, value)| (name.to_owned(), value.replace('~', " "))).collect();
     let (environment, variables) = variables.into_iter().partition(|(name, _)| name.starts_with("CHRONIK_"));
-    let container = Container { variables, host_name: "box".into(), mounts: mounts.iter().map(Into::into).collect() };
+    let mounts = mounts.iter().map(Into::into).collect();
+    let container = Container { variables, host_name: "box".into(), mounts, has_dual_stack: false };
     Sources { environment, container: Some(container), ..Sources::default() }
 }
 
@@ -28,7 +29,10 @@ fn listeners_are_translated_from_each_form() {
         ("KAFKA_PORT=tcp://10.0.0.1:9092", "0.0.0.0:9092 as localhost:9092"),
         ("KAFKA_ADVERTISED_HOST_NAME=kafka KAFKA_ADVERTISED_PORT=19092", "0.0.0.0:9092 as kafka:19092"),
         ("KAFKA_PORT=9095 CHRONIK_KAFKA__ADVERTISE=other:1", "0.0.0.0:9095 as other:1"),
-        ("KAFKA_CFG_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093", "0.0.0.0:9092 as localhost:9092"),
+        ("KAFKA_CFG_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093", "0.0.0.0:9092 as box:9092"),
+        ("KAFKA_CFG_ZOOKEEPER_CONNECT=z:1", "0.0.0.0:9092 as box:9092"),
+        ("KAFKA_LISTENERS=PLAINTEXT://:9092 KAFKA_ADVERTISED_HOST_NAME=a", "0.0.0.0:9092 as a:9092"),
+        ("KAFKA_LISTENERS=a://:1,B://0.0.0.0:2", "0.0.0.0:1 as box:1, 0.0.0.0:2 as localhost:2"),
         ("KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://:9092", "0.0.0.0:9092 as box:9092"),
         (
             "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:29092,PLAINTEXT_HOST://localhost:9092,",
@@ -104,10 +108,19 @@ fn what_the_image_cannot_do_is_refused_with_the_variable() {
     for (variables, said) in [
         ("KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1", "this image runs one broker"),
         ("KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3 KAFKA_ZOOKEEPER_CONNECT=z:1", "this image runs one broker"),
+        ("KAFKA_DEFAULT_REPLICATION_FACTOR=2 KAFKA_ZOOKEEPER_CONNECT=z:1", "this image runs one broker"),
+        ("KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3 KAFKA_PROCESS_ROLES=broker", "this image runs one broker"),
+        ("KAFKA_BROKER_ID=2 KAFKA_ZOOKEEPER_CONNECT=zoo1:1 KAFKA_ADVERTISED_LISTENERS=A://kafka2:1", "name kafka2"),
+        ("KAFKA_NODE_ID=103 KAFKA_PROCESS_ROLES=broker KAFKA_ADVERTISED_HOST_NAME=b-3.test", "one of several"),
+        ("KAFKA_INITIAL_CONTROLLERS=1@a:1:x,2@b:1:y", "this image runs one broker"),
         ("KAFKA_PROCESS_ROLES=controller", "needs no separate controller"),
         ("KAFKA_ADVERTISED_LISTENERS=SSL://a:1", "listener SSL cannot use SSL"),
         ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:SASL_SSL KAFKA_LISTENERS=A://:1", "listener A cannot use SASL_SSL"),
-        ("KAFKA_AUTHORIZER_CLASS_NAME=x", "no TLS, logins or rights"),
+        ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SSL", "has no TLS"),
+        ("KAFKA_AUTHORIZER_CLASS_NAME=x", "only the authorizer for Kafka's ACLs"),
+        ("KAFKA_AUTHORIZER_CLASS_NAME=a.StandardAuthorizer", "Set KAFKA_SUPER_USERS"),
+        ("KAFKA_CREATE_TOPICS=a:1:1~--config~x", "NAME=VALUE"),
+        ("KAFKA_CREATE_TOPICS=a:1:1~--force", "--force is no option"),
         ("KAFKA_LISTENERS=localhost:9092", "NAME://HOST:PORT"),
         ("KAFKA_LISTENERS=CONTROLLER://:9093", "no listener is for clients"),
         ("KAFKA_LISTENERS=A://:1 KAFKA_ADVERTISED_LISTENERS=B://b:1", "listener B is advertised"),
@@ -118,5 +131,134 @@ fn what_the_image_cannot_do_is_refused_with_the_variable() {
         let why = try_load(variables, &[]).expect_err(variables);
         let name = variables.split('=').next().expect("a name");
         assert!(why.contains(said) && why.contains(name), "{variables}: {why}");
+    }
+}
+
+#[test]
+fn a_single_broker_is_not_taken_for_one_of_several() {
+    for variables in [
+        "KAFKA_PROCESS_ROLES=broker KAFKA_NODE_ID=2 KAFKA_ADVERTISED_LISTENERS=A://kafka:9092,B://10.0.0.2:2",
+        "KAFKA_ZOOKEEPER_CONNECT=z:1 KAFKA_BROKER_ID=1 KAFKA_ADVERTISED_LISTENERS=A://kafka1:1",
+        "KAFKA_ZOOKEEPER_CONNECT=zoo2:1 KAFKA_BROKER_ID=2 KAFKA_ADVERTISED_LISTENERS=A://kafka2:1",
+        "KAFKA_PROCESS_ROLES=broker,controller KAFKA_NODE_ID=2 KAFKA_ADVERTISED_HOST_NAME=kafka2 KAFKA_DEFAULT_REPLICATION_FACTOR=3",
+    ] {
+        load(variables);
+    }
+}
+
+#[test]
+fn all_addresses_include_ipv6_if_the_container_has_it() {
+    let mut sources = sources("KAFKA_LISTENERS=A://:1,B://0.0.0.0:2,C://127.0.0.1:3", &[]);
+    sources.container.as_mut().expect("it was set").has_dual_stack = true;
+    let listeners = crate::load(&sources).expect("valid").config.listeners();
+    assert_eq!(
+        listeners.iter().map(|it| it.listen.to_string()).collect::<Vec<_>>(),
+        ["[::]:1", "[::]:2", "127.0.0.1:3"]
+    );
+}
+
+#[test]
+fn a_negative_idle_time_means_no_limit() {
+    assert_eq!(load("KAFKA_CONNECTIONS_MAX_IDLE_MS=-1").config.limits.connection_idle_ms, IDLE_WITHOUT_LIMIT);
+    assert_eq!(load("KAFKA_CONNECTIONS_MAX_IDLE_MS=5000").config.limits.connection_idle_ms, Millis(5_000));
+}
+
+#[test]
+fn topics_are_read_in_each_form() {
+    for (value, expected) in [
+        (
+            "a:1:1:delete~--config=retention.ms=6~--config~segment.ms=7,b:2:1",
+            "a:1:delete retention.ms=6 segment.ms=7; b:2",
+        ),
+        ("a:1:1~--if-not-exists~--config=cleanup.policy=compact,delete,b", "a:1 cleanup.policy=compact,delete; b"),
+        ("a:1:1:compact,delete,b:1:1,delete", "a:1:compact,delete; b:1; delete"),
+        ("\"a:1:1:,~b:~2:~1~:~compact,\n~c:3:1,\"", "a:1; b:2:compact; c:3"),
+        ("a:1:1~b:2:1,a:3:1~--config=x=y", "a:1; b:2"),
+    ] {
+        let Loaded { config, additions, .. } = load(&format!("KAFKA_CREATE_TOPICS={value}"));
+        let shown = config.topics.create.0.iter().map(|topic| {
+            let configs = additions.topic_configs[&topic.name].iter();
+            configs.fold(topic.to_string(), |text, (name, value)| format!("{text} {name}={value}"))
+        });
+        assert_eq!(shown.collect::<Vec<_>>().join("; "), expected, "{value}");
+    }
+}
+
+const SASL: &str = "KAFKA_LISTENERS=IN://:1,SASL_OUT://:2 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=SASL_OUT:SASL_PLAINTEXT";
+
+#[test]
+fn users_are_read_from_each_place() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let text = "KafkaServer { x.PlainLoginModule required username=\"b\" password=\"c\"\n user_a=\"1\"; };\n\
+                Client { x.PlainLoginModule required user_z=\"2\"; };";
+    std::fs::write(file.path(), text).expect("written");
+    let options = format!("KAFKA_OPTS=-Xmx1g~-Djava.security.auth.login.config={}", file.path().display());
+    let all = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512";
+    for (variables, mechanisms, users) in [
+        (&*options, all, "a=1"),
+        (
+            "KAFKA_CLIENT_USERS=a,b KAFKA_CLIENT_PASSWORDS=1;2 KAFKA_INTER_BROKER_USER=c KAFKA_INTER_BROKER_PASSWORD=3",
+            all,
+            "a=1 b=2 c=3",
+        ),
+        (
+            "KAFKA_ADD_SCRAM=SCRAM-SHA-256=[name=a,password=1=]\nSCRAM-SHA-512=[name=\"b\",password=\"2\"]",
+            all,
+            "a=1= b=2",
+        ),
+        ("KAFKA_SASL_JAAS_CONFIG=x.PlainLoginModule~required~user_a=\\\"1\\\";", all, "a=1"),
+        (
+            "KAFKA_SASL_ENABLED_MECHANISMS=plain \
+             KAFKA_LISTENER_NAME_SASL__OUT_PLAIN_SASL_JAAS_CONFIG=x.PlainLoginModule~required~\\\n~user_a=\"1~1\"~user_b_c=\"2\";",
+            "PLAIN",
+            "a=1 1 b_c=2",
+        ),
+        (
+            "KAFKA_LISTENER_NAME_SASL_OUT_SASL_ENABLED_MECHANISMS=SCRAM-SHA-512 \
+             KAFKA_LISTENER_NAME_SASL_OUT_SCRAM-SHA-512_SASL_JAAS_CONFIG=x.ScramLoginModule~required~username=a~password=1;",
+            "SCRAM-SHA-512",
+            "a=1",
+        ),
+    ] {
+        let Loaded { config, additions, notes, .. } = load(&format!("{SASL} {variables}"));
+        let offered: Vec<_> = config.listeners().iter().map(|it| it.sasl.mechanisms.to_string()).collect();
+        let named: Vec<_> = additions.users.iter().map(|(name, password)| format!("{name}={}", password.0)).collect();
+        assert_eq!((offered, named.join(" ")), (vec![String::new(), mechanisms.into()], users.into()), "{variables}");
+        assert!(additions.is_secured && notes.is_empty(), "{variables}: {notes:?}");
+    }
+    let Loaded { additions, notes, .. } =
+        load("KAFKA_CLIENT_USERS=a KAFKA_OPTS=-Djava.security.auth.login.config=/missing");
+    assert!(!additions.is_secured && notes[0].ends_with("KAFKA_CLIENT_USERS, KAFKA_OPTS"), "without SASL: {notes:?}");
+    assert!(load("KAFKA_LISTENERS=SASL_PLAINTEXT://:1").notes[0].contains("no user for SASL"));
+}
+
+#[test]
+fn mistakes_with_users_are_refused_without_their_passwords() {
+    for (variables, said) in [
+        ("KAFKA_SASL_ENABLED_MECHANISMS=PLAIN,GSSAPI", "only PLAIN, SCRAM-SHA-256"),
+        ("KAFKA_CLIENT_USERS=a,b KAFKA_CLIENT_PASSWORDS=hunter2", "there are 1 passwords"),
+        ("KAFKA_CLIENT_USERS=a,a KAFKA_CLIENT_PASSWORDS=hunter2,hunter3", "a second password"),
+        ("KAFKA_ADD_SCRAM=SCRAM-SHA-256=[name=a,saltedpassword=hunter2]", "needs a name and a password"),
+        ("KAFKA_OPTS=-Dpassword=hunter2~-Djava.security.auth.login.config=/missing", "/missing, which cannot be read"),
+        ("KAFKA_LISTENER_NAME_SASL_OUT_PLAIN_SASL_SERVER_CALLBACK_HANDLER_CLASS=x", "no Java classes"),
+    ] {
+        let why = try_load(&format!("{SASL} {variables}"), &[]).expect_err(variables);
+        assert!(why.matches(said).count() == 1 && !why.contains("hunter"), "{variables}: {why}");
+    }
+}
+
+#[test]
+fn security_turns_on_the_authorizer_and_hides_the_records_on_the_page() {
+    let class = "KAFKA_AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    for (variables, super_users, allows) in
+        [("KAFKA_SUPER_USERS=User:a;User:ANONYMOUS", 2, false), ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true", 1, true)]
+    {
+        let Loaded { config: Config { authorization: it, .. }, additions, .. } = load(&format!("{class} {variables}"));
+        assert_eq!((it.super_users.0.len(), it.allow_everyone_if_no_acl_found), (super_users, allows));
+        assert!(it.enabled && additions.is_secured);
+    }
+    for (variables, records) in [("KAFKA_SUPER_USERS=wrong", AdminRecords::All), (SASL, AdminRecords::Local)] {
+        let loaded = crate::load_text("image", "admin.records = \"all\"", &sources(variables, &[])).expect(variables);
+        assert_eq!(loaded.config.admin.records, records);
     }
 }

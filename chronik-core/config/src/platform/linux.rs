@@ -14,6 +14,11 @@ pub fn mounts() -> Vec<PathBuf> {
     mounts.lines().filter_map(|line| line.split(' ').nth(4)).map(unescape).collect()
 }
 
+/// Whether a socket on `[::]` can be opened, and also accepts IPv4. Without IPv6, the file is missing.
+pub fn has_dual_stack() -> bool {
+    std::fs::read_to_string("/proc/sys/net/ipv6/bindv6only").is_ok_and(|only| only.trim() == "0")
+}
+
 /// The limit of the control group, or the memory of the machine.
 pub fn memory() -> Option<Memory> {
     under(Path::new("/"))

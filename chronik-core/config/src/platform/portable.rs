@@ -9,6 +9,11 @@ pub fn mounts() -> Vec<PathBuf> {
     Vec::new()
 }
 
+/// It is unknown whether a socket on `[::]` also accepts IPv4.
+pub fn has_dual_stack() -> bool {
+    false
+}
+
 /// The memory of the machine.
 pub fn memory() -> Option<Memory> {
     // SAFETY: the call takes a number and returns one.

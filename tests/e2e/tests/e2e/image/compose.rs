@@ -142,6 +142,11 @@ files! {
         check: "kafka-topics.sh --bootstrap-server kafka:9092 --describe && test -d /bitnami/kafka/data/chronik/logs",
         more: "volumes: ['data:/bitnami']",
     }
+    bitnami_with_its_entry_script {
+        variables: &[BITNAMI_KRAFT, BITNAMI_EXTERNAL],
+        check: "kafka-topics.sh --bootstrap-server :9092 --list",
+        more: "command: [/opt/bitnami/scripts/kafka/entrypoint.sh, /opt/bitnami/scripts/kafka/run.sh]",
+    }
     bitnami_with_zookeeper {
         variables: &["KAFKA_CFG_ZOOKEEPER_CONNECT=zookeeper:2181 ALLOW_PLAINTEXT_LISTENER=yes",
             "KAFKA_CFG_LISTENERS=CLIENT://:9092,EXTERNAL://:{port} KAFKA_INTER_BROKER_LISTENER_NAME=CLIENT",

@@ -113,10 +113,11 @@ fn faults_and_copies_are_reached_from_the_host() {
 
     // Health checks fail while the broker does not answer, and what the tools cannot do is an error.
     request(&original, "POST /faults", &json!({"lose": "request", "for_ms": 600_000}));
+    succeed(&["podman", "exec", &container.0, "sh", "-c", "echo default.api.timeout.ms=1000 >/tmp/short"]);
     for check in [
-        "kafka-topics --list --bootstrap-server localhost:9092",
+        "kafka-topics --list --bootstrap-server localhost:9092 --command-config /tmp/short",
         "kafka-broker-api-versions --bootstrap-server localhost:9092",
-        "kafka-cluster cluster-id --bootstrap-server localhost:9092",
+        "kafka-cluster cluster-id --bootstrap-server localhost:9092 --config /tmp/short",
         "cub kafka-ready -b localhost:9092 1 1",
         "nc -z localhost 1",
         "kafka-console-consumer --topic trial",

@@ -3,7 +3,10 @@
 //! `\w`, `\d`, `\s` and `\b` mean ASCII characters in Java (`\b` since version 19) and RE2, but all of Unicode in `regex`. With Java, this also
 //! applies to case-insensitive matching, `\p{Alpha}` and similar classes; the flags `(?u)` and `(?U)` switch to Unicode.
 //!
-//! The translation replaces only the parts that have another meaning. Constructs that `regex` does not know are refused.
+//! For Java, the translation replaces only the parts that have another meaning. Constructs that `regex` does not know are refused.
+//! RE2/J has a parser of its own: [`re2`].
+
+pub mod re2;
 
 use regex_syntax::ast::{
     AssertionKind, Ast, ClassAsciiKind, ClassBracketed, ClassPerl, ClassPerlKind, ClassSet, ClassSetItem, ClassUnicode,
@@ -22,10 +25,13 @@ pub enum Dialect {
 
 /// Returns the expression with the same meaning for `regex`, or why it is not valid.
 pub fn translate(pattern: &str, dialect: Dialect) -> Result<String, String> {
+    if dialect == Dialect::Re2 {
+        return re2::translate(pattern, re2::Alphabet::Unicode);
+    }
     let pattern = &unquote(pattern);
     let WithComments { ast, comments } =
         parse::Parser::new().parse_with_comments(pattern).map_err(|why| why.kind().to_string())?;
-    let mut translation = Translation { pattern, dialect, translated: String::new(), copied: 0, mode: Mode::default() };
+    let mut translation = Translation { pattern, translated: String::new(), copied: 0, mode: Mode::default() };
     translation.visit(&ast);
     // With `(?x)`, a comment at the end would hide what the caller adds.
     let is_last = |comment: &&Comment| comment.span.end.offset == pattern.len();
@@ -33,7 +39,7 @@ pub fn translate(pattern: &str, dialect: Dialect) -> Result<String, String> {
     Ok(translation.translated)
 }
 
-/// Escapes each part between `\Q` and `\E`, which both libraries take literally.
+/// Escapes each part between `\Q` and `\E`, which Java takes literally.
 fn unquote(pattern: &str) -> String {
     let (mut unquoted, mut rest) = (String::with_capacity(pattern.len()), pattern);
     while let Some((before, after)) = rest.split_once('\\') {
@@ -69,7 +75,6 @@ struct Mode {
 
 struct Translation<'a> {
     pattern: &'a str,
-    dialect: Dialect,
     translated: String,
     /// The part of the pattern that is in `translated`.
     copied: usize,
@@ -98,16 +103,14 @@ impl Translation<'_> {
 
     /// The parser limits the depth.
     fn visit(&mut self, ast: &Ast) {
-        let is_java = self.dialect == Dialect::Java;
         match ast {
             Ast::Empty(_) => {}
-            Ast::Flags(set) if is_java => {
+            Ast::Flags(set) => {
                 let flags = self.set_flags(&set.flags);
                 self.replace(&set.span, &format!("(?{flags}{})", if flags.is_empty() { ":" } else { "" }));
             }
-            Ast::Flags(_) => {}
             Ast::Literal(literal) => self.literal(literal),
-            Ast::Dot(span) if is_java && !self.mode.dot_matches_line_end => {
+            Ast::Dot(span) if !self.mode.dot_matches_line_end => {
                 self.replace(span, &format!("[^{JAVA_LINE_ENDS}]"));
             }
             Ast::Dot(_) => {}
@@ -123,7 +126,7 @@ impl Translation<'_> {
             Ast::ClassUnicode(class) => self.unicode_class(class),
             Ast::ClassPerl(class) => self.perl_class(class),
             Ast::ClassBracketed(class) => {
-                let ignores_unicode_case = is_java && self.mode.ignores_case && self.mode.unicode_case;
+                let ignores_unicode_case = self.mode.ignores_case && self.mode.unicode_case;
                 self.copy_until(class.span.start.offset);
                 self.translated.push_str(if ignores_unicode_case { "(?i:" } else { "" });
                 self.bracketed(class);
@@ -133,7 +136,7 @@ impl Translation<'_> {
             Ast::Repetition(repetition) => self.visit(&repetition.ast),
             Ast::Group(group) => {
                 let outer = self.mode;
-                if let (GroupKind::NonCapturing(flags), true) = (&group.kind, is_java) {
+                if let GroupKind::NonCapturing(flags) = &group.kind {
                     let text = self.set_flags(flags);
                     self.replace(&flags.span, &text);
                 }
@@ -181,9 +184,8 @@ impl Translation<'_> {
     }
 
     fn literal(&mut self, literal: &Literal) {
-        let is_java = self.dialect == Dialect::Java;
         match literal {
-            Literal { span, kind: LiteralKind::Special(SpecialLiteralKind::VerticalTab), .. } if is_java => {
+            Literal { span, kind: LiteralKind::Special(SpecialLiteralKind::VerticalTab), .. } => {
                 self.replace(span, &format!(r"[\x0B\f{JAVA_LINE_ENDS}]"));
             }
             Literal { span, c, .. } if self.ignores_ascii_case() && c.is_ascii_alphabetic() => {
@@ -201,11 +203,10 @@ impl Translation<'_> {
         if self.mode.unicode_classes {
             return;
         }
-        let characters = match (&class.kind, self.dialect) {
-            (ClassPerlKind::Digit, _) => "0-9",
-            (ClassPerlKind::Word, _) => "0-9A-Z_a-z",
-            (ClassPerlKind::Space, Dialect::Java) => r"\t-\r\x20",
-            (ClassPerlKind::Space, Dialect::Re2) => r"\t\n\f\r\x20",
+        let characters = match class.kind {
+            ClassPerlKind::Digit => "0-9",
+            ClassPerlKind::Word => "0-9A-Z_a-z",
+            ClassPerlKind::Space => r"\t-\r\x20",
         };
         self.replace(&class.span, &format!("[{}{characters}]", if class.negated { "^" } else { "" }));
     }
@@ -213,7 +214,7 @@ impl Translation<'_> {
     /// `\p{…}`: Java's names for ASCII classes.
     fn unicode_class(&mut self, class: &ClassUnicode) {
         let ClassUnicodeKind::Named(name) = &class.kind else { return };
-        if self.dialect != Dialect::Java || self.mode.unicode_classes {
+        if self.mode.unicode_classes {
             return;
         }
         let characters = match name.as_str() {

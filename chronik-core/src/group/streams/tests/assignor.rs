@@ -42,6 +42,20 @@ fn a_new_member_gets_its_share_of_the_tasks_with_state() {
 }
 
 #[test]
+fn a_second_instance_gets_half_of_each_subtopology() {
+    for (threads, tasks, has_state) in [(1, 6, false), (1, 6, true), (4, 4, false), (4, 12, true), (3, 2, false)] {
+        let work = ["0", "1", "2", "3"].map(|subtopology| Work { subtopology, tasks, has_state });
+        let first = next(&members(&vec!["a"; threads]), &work, 0);
+        let at_once = next(&[first.clone(), members(&vec!["b"; threads])].concat(), &work, 0);
+        let in_turn = (0..threads).fold(first, |all, _| next(&[all, members(&["b"])].concat(), &work, 0));
+        for (all, one) in [&at_once, &in_turn].into_iter().flat_map(|all| work.map(|one| (all, one))) {
+            let of_first: usize = counts(all, one.subtopology)[..threads].iter().sum();
+            assert_eq!(2 * of_first, tasks as usize, "{threads} threads, {one:?}");
+        }
+    }
+}
+
+#[test]
 fn few_tasks_are_spread_over_the_processes() {
     let assigned = next(&members(&["a", "a", "a", "b", "b", "b"]), &work(0, 2), 0);
     assert_eq!(counts(&assigned, ""), [1, 0, 0, 1, 0, 0]);
@@ -80,22 +94,29 @@ fn random_changes_keep_the_assignment_complete_and_balanced() {
     for seed in 0..300 {
         let (_seed, mut rng) = (Seed(seed), Rng(seed));
         let (mut all, standbys) = (Members::new(), rng.below(3) as usize);
-        let [mut without_state, with_state] = [0; 2].map(|_| rng.below(12) as usize);
+        // The first character of an id says whether the subtopology has state.
+        let mut work = ["0a", "0b", "0c", "1a", "1b", "1c", "1d"].map(|id| Work {
+            subtopology: id,
+            tasks: rng.below(12) as i32,
+            has_state: id.starts_with('1'),
+        });
         for _ in 0..12 {
             match rng.below(5) {
                 0 if all.len() > 1 => drop(all.remove(rng.below(all.len() as u64) as usize)),
-                1 if !all.is_empty() => without_state += 1,
+                1 if !all.is_empty() => work[rng.below(7) as usize].tasks += 1,
                 _ => {
                     let process = ["a", "b", "c", "d"][rng.below(4) as usize];
                     all.insert(rng.below(all.len() as u64 + 1) as usize, (process, Partitions::new()));
                 }
             }
-            let work = work(without_state as i32, with_state as i32);
+            let [without_state, with_state] = [false, true].map(|has_state| {
+                work.iter().filter(|it| it.has_state == has_state).map(|it| it.tasks as usize).sum::<usize>()
+            });
             all = next(&all, &work, standbys);
             let copies = standbys.min(BTreeSet::from_iter(all.iter().map(|(process, _)| process)).len() - 1);
             let found = count_tasks(all.iter().map(|(process, tasks)| (*process, tasks)));
             assert_eq!(found, (without_state + with_state, with_state * copies));
-            for counts in [counts(&all, ""), counts(&all, "1")] {
+            for counts in ["", "1"].into_iter().chain(work.map(|it| it.subtopology)).map(|id| counts(&all, id)) {
                 assert!(counts.iter().all(|one| counts.iter().all(|other| *one <= other + 1)), "{counts:?}");
             }
             assert_eq!(active(&next(&all, &work, standbys)), active(&all), "nothing moves without a reason");

@@ -18,6 +18,7 @@ mod disks;
 mod groups_by_command;
 mod hidden_topics;
 mod hostile;
+mod large_groups;
 mod mistakes;
 mod packaging;
 mod plugin_check;

@@ -174,6 +174,50 @@ async fn changes_of_topics_above_the_quota_are_refused() {
 }
 
 #[tokio::test]
+async fn internal_topics_of_streams_groups_count_for_the_quota_and_errors_name_the_setting() {
+    use streams_group_heartbeat::{KeyValue, StreamsGroupHeartbeatRequest, Subtopology, TopicInfo, Topology};
+    let broker = start(|config| config.groups.offsets_partitions = 1).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("in", 100, &[]).await;
+    crate::group_test::find(&mut client, 0, &["app"]).await;
+    limit_greedy(&broker, "controller_mutation_rate", 1.0).await;
+    let mut greedy = Named::to(&broker, "greedy").await;
+    let mut join = async |group: &str, retention: &str| {
+        let topic_configs = vec![KeyValue { key: "retention.ms".into(), value: retention.into() }];
+        let changelog = |n| TopicInfo {
+            name: format!("{group}-{n}").into(),
+            topic_configs: topic_configs.clone(),
+            ..Default::default()
+        };
+        let state_changelog_topics = vec![changelog(1), changelog(2)];
+        let subtopologies =
+            vec![Subtopology { source_topics: vec!["in".into()], state_changelog_topics, ..Default::default() }];
+        let request = StreamsGroupHeartbeatRequest {
+            group_id: group.into(),
+            member_id: "m".into(),
+            rebalance_timeout_ms: 60_000,
+            topology: Some(Topology { epoch: 0, subtopologies }),
+            active_tasks: Some(Vec::new()),
+            standby_tasks: Some(Vec::new()),
+            warmup_tasks: Some(Vec::new()),
+            ..Default::default()
+        };
+        loop {
+            let answer = greedy.ask(0, &request).await;
+            if ErrorCode(answer.error_code) != ErrorCode::COORDINATOR_LOAD_IN_PROGRESS {
+                assert_eq!((answer.error_code, answer.throttle_time_ms), (0, 0), "heartbeats do not pause");
+                return answer.status.iter().flatten().map(|status| status.status_detail.as_str()).collect::<String>();
+            }
+        }
+    };
+    let status = join("wrong", "soon").await;
+    assert!(status.contains("wrong-1") && status.contains("retention.ms") && status.contains("soon"), "{status}");
+    let status = join("app", "1000").await;
+    assert!(status.contains("Creation failed: app-2") && status.contains("controller_mutation_rate"), "{status}");
+    broker.stop().await;
+}
+
+#[tokio::test]
 async fn quotas_are_described_as_they_were_set() {
     let broker = start(|_| {}).await;
     let mut client = Client::to(&broker).await;

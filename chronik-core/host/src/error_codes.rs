@@ -288,7 +288,9 @@ impl KafkaError for AckError {
 impl KafkaError for GroupError {
     fn code(&self) -> ErrorCode {
         match self {
-            GroupError::TopologyChanged | GroupError::UnknownTask => ErrorCode::INVALID_REQUEST,
+            GroupError::TopologyChanged | GroupError::UnknownTask | GroupError::TooManyExpressions => {
+                ErrorCode::INVALID_REQUEST
+            }
             GroupError::InvalidGroupId => ErrorCode::INVALID_GROUP_ID,
             GroupError::InvalidSessionTimeout => ErrorCode::INVALID_SESSION_TIMEOUT,
             GroupError::InconsistentProtocol => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
@@ -299,7 +301,7 @@ impl KafkaError for GroupError {
             GroupError::IllegalGeneration => ErrorCode::ILLEGAL_GENERATION,
             GroupError::RebalanceInProgress => ErrorCode::REBALANCE_IN_PROGRESS,
             GroupError::NotEmpty => ErrorCode::NON_EMPTY_GROUP,
-            GroupError::NotFound => ErrorCode::GROUP_ID_NOT_FOUND,
+            GroupError::NotFound | GroupError::OtherType | GroupError::NotConverted(_) => ErrorCode::GROUP_ID_NOT_FOUND,
             GroupError::SubscribedToTopic => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
             GroupError::MetadataTooLarge => ErrorCode::OFFSET_METADATA_TOO_LARGE,
             GroupError::CommitTooLarge => ErrorCode::INVALID_COMMIT_OFFSET_SIZE,

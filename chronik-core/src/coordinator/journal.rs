@@ -16,6 +16,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum bytes of records that one command may store atomically. A batch is written and read as a unit.
 pub const COMMAND_BYTES_MAX: u64 = 16 << 20;
+/// Maximum bytes of any batch. Replication sends a batch as one frame of at most 128 MiB. Only a single record can exceed
+/// [`COMMAND_BYTES_MAX`], for example one that an earlier release has accepted.
+pub const APPEND_BYTES_MAX: usize = 120 << 20;
 /// Maximum bytes of records in a batch that does not need to be atomic. Small enough to be held in memory twice for a
 /// short time.
 pub const BATCH_BYTES: u64 = 1 << 20;

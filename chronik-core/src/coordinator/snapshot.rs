@@ -129,13 +129,23 @@ impl<C: Change, F> Journal<C, F> {
         follow_up: F,
     ) -> Option<Effect<K, R, A>> {
         let snapshot = self.snapshot.as_mut().filter(|snapshot| matches!(snapshot.phase, Phase::Waiting))?;
-        let released: Vec<C::Key> = snapshot.skipped.difference(unstable).cloned().collect();
-        if released.is_empty() {
+        let (mut part, mut bytes, mut is_released) = (Vec::new(), 0, false);
+        // If some remain, the next part follows when this one is committed.
+        for key in snapshot.skipped.extract_if(.., |key| !unstable.contains(key)) {
+            is_released = true;
+            if let Some(change) = live.get(&key) {
+                bytes += change.weight_bytes();
+                part.push(change);
+            }
+            if bytes >= self.settings.part_bytes {
+                break;
+            }
+        }
+        if !is_released {
             return None;
         }
-        snapshot.skipped.retain(|key| unstable.contains(key));
         snapshot.phase = Phase::Copying { upto: None };
-        Some(self.copy(released.iter().filter_map(|key| live.get(key)).collect(), follow_up))
+        Some(self.copy(part, follow_up))
     }
 
     /// Writes the part after the key `after`.

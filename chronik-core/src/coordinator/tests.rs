@@ -1,10 +1,11 @@
 //! Tests of the journal with numbers as records.
 
 use super::journal::{Change, Journal};
-use super::snapshot::Settings;
+use super::snapshot::{LiveRecords, Settings};
 use super::{Effect, RawRecord};
+use crate::ids::Offset;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Sets a number, or deletes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,4 +105,28 @@ fn a_value_that_takes_effect_by_another_record_is_older_than_pending_writes() {
     assert_eq!((numbers.state.get(&1), numbers.committed(1)), (Some(&2), Some(1)));
     numbers.fail(ticket);
     assert_eq!(numbers.state.get(&1), Some(&1));
+}
+
+impl LiveRecords<Set> for BTreeMap<u8, u8> {
+    fn after(&self, key: Option<&u8>) -> impl Iterator<Item = Set> {
+        self.iter().filter(move |(own, _)| Some(*own) > key).map(|(key, value)| Set(*key, Some(*value)))
+    }
+
+    fn get(&self, key: &u8) -> Option<Set> {
+        BTreeMap::get(self, key).map(|value| Set(*key, Some(*value)))
+    }
+}
+
+#[test]
+fn the_records_of_ended_transactions_are_copied_in_parts() {
+    let state: BTreeMap<u8, u8> = (0..5).zip(0..).collect();
+    let mut journal = Journal::new(Settings { part_bytes: 2, ..Settings::default() });
+    let _: Effect<(), ()> = journal.begin_snapshot(&state, &(0..5).collect(), ());
+    let mut parts = Vec::new();
+    while let Some(Effect::<(), ()>::Write { records, .. }) =
+        journal.continue_snapshot(Offset(0), &state, &BTreeSet::new(), ())
+    {
+        parts.push(records.len());
+    }
+    assert_eq!(parts, [2, 2, 1]);
 }

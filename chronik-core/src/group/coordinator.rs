@@ -7,6 +7,7 @@
 //! **Cost.** A heartbeat only changes its member, and a command only accesses its own group.
 
 use super::consumer::{self, heartbeat::Answer};
+use super::limits::{CONVERSION_BYTES_MAX, EXPRESSIONS_MAX, FIELD_BYTES_MAX};
 use super::records::Change;
 use super::state::{Group, State};
 use super::transactions::PendingOffsets;
@@ -90,6 +91,32 @@ pub enum GroupError {
     TopologyChanged,
     #[error("the member names a task that its topology does not have")]
     UnknownTask,
+    #[error("The group has {EXPRESSIONS_MAX} different regular expressions, which is the limit. Use another group.")]
+    TooManyExpressions,
+    #[error("The group id belongs to a group of another type. Use another id, or stop its members and delete it.")]
+    OtherType,
+    #[error(
+        "The classic group cannot change to the new protocol while it has members: {0}. Stop all its members first, or set \
+         group.protocol=classic."
+    )]
+    NotConverted(NotConverted),
+}
+
+/// Why a classic group with members stays one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum NotConverted {
+    #[error("groups.consumer.migration_policy allows no upgrade")]
+    Policy,
+    #[error("they are not consumers")]
+    NotConsumers,
+    #[error("the subscription of a member cannot be read")]
+    Subscription,
+    #[error("an assignment cannot be read, or has data of a custom assignor")]
+    Assignment,
+    #[error("its records would exceed {CONVERSION_BYTES_MAX} bytes, or those of a member {FIELD_BYTES_MAX}")]
+    TooLarge,
+    #[error("streams groups have no members with the classic protocol")]
+    Streams,
 }
 
 /// The response to a JoinGroup request.

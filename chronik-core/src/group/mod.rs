@@ -4,6 +4,7 @@
 //! - [`joining`], [`membership`]: members of classic groups. [`offsets`]: committed offsets of all groups.
 //! - [`consumer`]: groups of the new protocol (KIP-848). [`share`]: share groups (KIP-932). [`streams`]: streams groups (KIP-1071).
 //!   [`roster`]: what these three have in common.
+//! - [`limits`]: how much a member can make the coordinator keep.
 //! - [`transactions`]: offsets that are committed in transactions.
 //! - [`writes`]: writes changes to the log, and continues when they are committed.
 //! - [`state`], [`members`], [`committed`]: a single group.
@@ -19,6 +20,7 @@ pub mod consumer;
 pub mod coordinator;
 pub mod joining;
 pub mod kept_offsets;
+pub mod limits;
 pub mod members;
 pub mod membership;
 pub mod offsets;

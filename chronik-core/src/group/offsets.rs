@@ -115,8 +115,10 @@ impl<K> Coordinator<K> {
             return check_member_epoch(&group.consumers, commit, since);
         }
         if let Some(topology) = group.streams.topology() {
+            // Only commits with an older epoch need them.
+            let readers = std::cell::LazyCell::new(|| topology.readers());
             return check_member_epoch(&group.streams, commit, |current, offset| {
-                current.held_since(&topology.active_tasks_of(&offset.topic)?, offset.partition)
+                current.held_since(&readers.get(offset.topic.as_str())?.first()?.active_tasks(), offset.partition)
             });
         }
         check_member(group, &commit.member_id, commit.instance_id.as_deref())?;

@@ -23,6 +23,7 @@ use crate::partitions::Partition;
 use crate::partitions::partition::{AckReceiver, AppendOptions};
 use crate::runtime::lock;
 use chronik_core::batch::{Builder, CheckedBatch, RecordOut};
+use chronik_core::coordinator::journal::APPEND_BYTES_MAX;
 use chronik_core::coordinator::{Effect, RawRecord, StateMachine, WriteTransaction};
 use chronik_core::driver::AppendError;
 use chronik_core::ids::{LeaderEpoch, Offset};
@@ -86,13 +87,18 @@ struct Appended {
 enum Append {
     Batch(CheckedBatch, Option<VerificationToken>),
     Marker(MarkerRequest),
+    /// A batch that replication could not send. Followers would never get past it.
+    TooLarge,
 }
 
-fn build(mut builder: Builder, records: &[RawRecord]) -> CheckedBatch {
+fn build(mut builder: Builder, records: &[RawRecord], verified: Option<VerificationToken>) -> Append {
     for (key, value) in records {
+        if builder.size_bytes() + key.len() + value.as_ref().map_or(0, |value| value.len()) > APPEND_BYTES_MAX {
+            return Append::TooLarge;
+        }
         builder.push(&RecordOut { key: Some(key), value: value.as_deref(), ..RecordOut::default() });
     }
-    CheckedBatch::trusted(builder.build())
+    Append::Batch(CheckedBatch::trusted(builder.build()), verified)
 }
 
 /// The event that the task has waited for.
@@ -207,14 +213,13 @@ impl<K: Kind> Shard<K> {
                 // The client may have disconnected.
                 Effect::Reply { key, reply } => drop(key.send(reply)),
                 Effect::Write { ticket, records } => {
-                    let batch = build(Builder::new(now.wall), &records);
-                    self.append(state, ticket, Append::Batch(batch, None), now);
+                    self.append(state, ticket, build(Builder::new(now.wall), &records, None), now);
                     active = true;
                 }
                 Effect::WriteInTransaction { ticket, transaction, records } => {
                     let WriteTransaction { producer, epoch, verified } = transaction;
-                    let batch = build(Builder::new(now.wall).in_transaction(producer, epoch), &records);
-                    self.append(state, ticket, Append::Batch(batch, verified), now);
+                    let batch = build(Builder::new(now.wall).in_transaction(producer, epoch), &records, verified);
+                    self.append(state, ticket, batch, now);
                     active = true;
                 }
                 Effect::WriteMarker { ticket, request } => {
@@ -243,6 +248,16 @@ impl<K: Kind> Shard<K> {
                     self.partition.append(batch, options, now)
                 }
                 Append::Marker(request) => self.partition.append_marker(&request, Some(self.epoch), now),
+                Append::TooLarge => {
+                    let partition = self.partition.index();
+                    tracing::warn!(
+                        partition,
+                        "records of {} cannot be stored: they exceed {APPEND_BYTES_MAX} bytes",
+                        K::WHAT
+                    );
+                    state.refused_until = now.monotonic + REFUSED_PAUSE;
+                    return state.refused.push(ticket);
+                }
             };
             match appended {
                 Ok((placed, ack)) => {
@@ -388,5 +403,18 @@ impl<K: Kind> Shard<K> {
                 false
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+    use chronik_core::time::Timestamp;
+
+    #[test]
+    fn a_batch_that_replication_cannot_send_is_not_built() {
+        let with = |bytes| build(Builder::new(Timestamp(0)), &[(Bytes::new(), Some(vec![0; bytes].into()))], None);
+        assert!(matches!(with(1 << 20), Append::Batch(..)) && matches!(with(APPEND_BYTES_MAX), Append::TooLarge));
     }
 }

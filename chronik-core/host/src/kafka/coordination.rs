@@ -5,6 +5,7 @@ use super::limits::with_warning;
 use crate::error_codes::KafkaError;
 use crate::groups::GroupShard;
 use chronik_config::Config;
+use chronik_core::group::limits::{ELEMENT_BYTES, FIELD_BYTES_MAX, SHARE_GROUP_ID_BYTES_MAX};
 use chronik_core::group::state::Group;
 use chronik_core::group::{Coordinator, GroupError, Reply};
 use chronik_core::metadata::Image;
@@ -65,7 +66,35 @@ pub fn coordinator_of_heartbeat(
         return Err(Refusal::invalid("GroupId can't be empty."));
     }
     check()?;
-    Ok(with_room(call, loaded(call, group)?, group, joins)?)
+    let shard = loaded(call, group)?;
+    if group_type == GroupType::Share
+        && group.len() > SHARE_GROUP_ID_BYTES_MAX
+        && shard.read(|groups| groups.group(group).is_none())
+    {
+        return Err(too_large("The id of the share group", group.len(), SHARE_GROUP_ID_BYTES_MAX, "Use a shorter one"));
+    }
+    Ok(with_room(call, shard, group, joins)?)
+}
+
+/// The refusal of a part of a request that exceeds its limit.
+pub fn too_large(what: &str, bytes: usize, bytes_max: usize, remedy: &str) -> Refusal {
+    let message = format!("{what} has {bytes} bytes, and the limit is {bytes_max}. {remedy}.");
+    Refusal(ErrorCode::INVALID_REQUEST, Some(message.into()))
+}
+
+/// The size of a list of texts, for [`FIELD_BYTES_MAX`].
+pub fn texts_bytes<'a>(texts: impl IntoIterator<Item = &'a Str>) -> usize {
+    texts.into_iter().map(|text| ELEMENT_BYTES + text.len()).sum()
+}
+
+/// Refuses a subscription that is too large, or has a topic that the client may not describe.
+pub fn check_subscription(call: &Call, topics: Option<&[Str]>) -> Result<(), Refusal> {
+    let topics = topics.unwrap_or_default();
+    let bytes = texts_bytes(topics);
+    if bytes > FIELD_BYTES_MAX {
+        return Err(too_large("The list of subscribed topics", bytes, FIELD_BYTES_MAX, "Subscribe to fewer topics"));
+    }
+    authorize_topics(call, topics.iter().map(Str::as_str))
 }
 
 /// Refuses a client that may not describe all of these topics.

@@ -12,6 +12,7 @@
 //!   [`committing`]: parts of the group APIs. [`transactional`]: parts of the APIs of transactions.
 //!   [`commit_hold`]: delays commits for a backup. [`failover`]: delays Metadata responses until a lost node is fenced.
 //!   [`first_batches`]: keeps a new producer's batches in order. [`share_lag`]: the lag of share groups, for metrics.
+//! - `internal_topics`: creates the topics of streams groups.
 //! - [`shares`]: the share partitions that this broker leads. [`own_requests`]: requests of this broker itself.
 
 pub mod answer;
@@ -34,6 +35,7 @@ pub mod forwarded;
 mod frames;
 pub mod handler;
 pub mod handlers;
+mod internal_topics;
 mod last_topic;
 pub mod limits;
 pub mod loggers;

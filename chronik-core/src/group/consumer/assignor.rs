@@ -48,24 +48,43 @@ pub struct Subscriber<'a> {
     pub previous: Option<&'a Partitions>,
 }
 
+/// The topics that each set of members is subscribed to.
+fn by_subscribers(members: &[Subscriber<'_>], topics: &BTreeMap<TopicId, i32>) -> BTreeMap<Vec<usize>, Vec<TopicId>> {
+    // Members with the same subscription share its set, so that it is visited once. Addresses do not affect the result.
+    let mut sharing: BTreeMap<*const BTreeSet<TopicId>, Vec<usize>> = BTreeMap::new();
+    for (at, member) in members.iter().enumerate() {
+        sharing.entry(std::ptr::from_ref(member.topics)).or_default().push(at);
+    }
+    let sharing: Vec<Vec<usize>> = sharing.into_values().collect();
+    let mut subscriptions: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
+    for (subscription, alike) in sharing.iter().enumerate() {
+        for topic in members[alike[0]].topics.iter().filter(|topic| topics.contains_key(topic)) {
+            subscriptions.entry(*topic).or_default().push(subscription);
+        }
+    }
+    let mut alike: BTreeMap<Vec<usize>, Vec<TopicId>> = BTreeMap::new();
+    subscriptions.into_iter().for_each(|(topic, subscriptions)| alike.entry(subscriptions).or_default().push(topic));
+    let subscribers = |subscriptions: Vec<usize>| {
+        let mut subscribers: Vec<usize> = subscriptions.iter().flat_map(|at| &sharing[*at]).copied().collect();
+        subscribers.sort_unstable();
+        subscribers
+    };
+    alike.into_iter().map(|(subscriptions, topics)| (subscribers(subscriptions), topics)).collect()
+}
+
 fn range(members: &[Subscriber<'_>], topics: &BTreeMap<TopicId, i32>) -> Vec<Partitions> {
-    // Static members come first, because they return with the same place in the order.
-    let mut order: Vec<usize> = (0..members.len()).collect();
-    order.sort_by_key(|at| (members[*at].instance_id.is_none(), members[*at].instance_id, members[*at].id));
     let mut assigned = vec![Partitions::new(); members.len()];
-    for (topic, count) in topics {
-        let subscribers: Vec<usize> = order.iter().copied().filter(|at| members[*at].topics.contains(topic)).collect();
-        let (each, extra) = match i32::try_from(subscribers.len()) {
-            Ok(len) if len > 0 => (count / len, count % len),
-            _ => continue,
-        };
-        let mut next = 0;
-        for (nth, at) in (0..).zip(subscribers) {
-            let end = next + each + i32::from(nth < extra);
-            if next < end {
-                assigned[at].insert(*topic, (next..end).collect());
+    for (mut subscribers, subscribed) in by_subscribers(members, topics) {
+        // Static members come first, because they return with the same place in the order.
+        subscribers.sort_by_key(|at| (members[*at].instance_id.is_none(), members[*at].instance_id, members[*at].id));
+        let len = i32::try_from(subscribers.len()).unwrap_or(i32::MAX);
+        for topic in subscribed {
+            let (count, mut next) = (topics[&topic], 0);
+            for (nth, at) in (0..count).zip(&subscribers) {
+                let end = next + count / len + i32::from(nth < count % len);
+                assigned[*at].insert(topic, (next..end).collect());
+                next = end;
             }
-            next = end;
         }
     }
     assigned
@@ -111,21 +130,17 @@ fn uniform(members: &[Subscriber<'_>], topics: &BTreeMap<TopicId, i32>) -> Vec<P
 
 /// All partitions, with their previous owners. `load` gets the number of partitions that each member keeps.
 fn pools(members: &[Subscriber<'_>], topics: &BTreeMap<TopicId, i32>, load: &mut [usize]) -> Vec<Pool> {
-    let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
     let mut owners: BTreeMap<Partition, usize> = BTreeMap::new();
     for (at, member) in members.iter().enumerate() {
-        for topic in member.topics.iter().filter(|topic| topics.contains_key(topic)) {
-            subscribers.entry(*topic).or_default().push(at);
-        }
         let previous = member.previous.into_iter().flatten().filter(|(topic, _)| member.topics.contains(topic));
         for (topic, partitions) in previous {
             owners.extend(partitions.iter().map(|partition| ((*topic, *partition), at)));
         }
     }
-    let mut pools: BTreeMap<Vec<usize>, Pool> = BTreeMap::new();
-    for (topic, subscribers) in subscribers {
-        let pool = pools.entry(subscribers).or_default();
-        for partition in (0..topics.get(&topic).copied().unwrap_or(0)).map(|partition| (topic, partition)) {
+    let mut pools = Vec::new();
+    for (subscribers, subscribed) in by_subscribers(members, topics) {
+        let mut pool = Pool { subscribers, ..Pool::default() };
+        for partition in subscribed.into_iter().flat_map(|topic| (0..topics[&topic]).map(move |at| (topic, at))) {
             match owners.get(&partition) {
                 Some(owner) => {
                     pool.shares.entry(*owner).or_default().push(partition);
@@ -134,8 +149,9 @@ fn pools(members: &[Subscriber<'_>], topics: &BTreeMap<TopicId, i32>, load: &mut
                 None => pool.free.push(partition),
             }
         }
+        pools.push(pool);
     }
-    pools.into_iter().map(|(subscribers, pool)| Pool { subscribers, ..pool }).collect()
+    pools
 }
 
 impl Pool {

@@ -6,6 +6,8 @@ use super::records::{ClassicMember, ClassicProtocol, Consumers, Metadata};
 use super::state::ConsumerGroup;
 use crate::group::coordinator::{Coordinator, GroupError, Joined, Reply, Synced};
 use crate::group::joining::{Join, after, member_id};
+use crate::group::limits::{ELEMENT_BYTES, FIELD_BYTES_MAX};
+use crate::group::members::Protocol;
 use crate::group::membership::{Leaver, Sync};
 use crate::group::roster::edit::Edit;
 use crate::group::roster::members::replace_member;
@@ -14,6 +16,7 @@ use crate::group::state::Group;
 use crate::group::subscription::CONSUMER;
 use crate::group::writes::OnCommit;
 use crate::time::Now;
+use std::collections::BTreeSet;
 
 impl<K> Coordinator<K> {
     /// Handles a JoinGroup request to a group of the new protocol that has members.
@@ -49,10 +52,11 @@ impl<K> Coordinator<K> {
         let (Some(first), true) = (join.protocols.first(), join.protocol_type == CONSUMER) else {
             return Err(refuse(GroupError::InconsistentProtocol));
         };
-        let classic = || group.members().values().filter_map(|member| member.classic.as_ref());
-        let is_common = |name: &str| classic().all(|other| other.protocols.iter().any(|one| one.name == name));
-        let subscription = Subscription::decode(&first.metadata);
-        let (Some(subscription), true) = (subscription, join.protocols.iter().any(|one| is_common(&one.name))) else {
+        if protocols_bytes(&join.protocols) > FIELD_BYTES_MAX {
+            return Err(refuse(GroupError::GroupTooLarge));
+        }
+        let common = common_protocol(group, join.protocols.iter().map(|one| one.name.as_str()));
+        let (Some(subscription), Some(_)) = (Subscription::decode(&first.metadata), common) else {
             return Err(refuse(GroupError::InconsistentProtocol));
         };
         if is_new && join.instance_id.is_none() && join.requires_known_member_id {
@@ -66,10 +70,7 @@ impl<K> Coordinator<K> {
                 Some(_) | None => {}
             }
         }
-        let protocol = |one: &crate::group::members::Protocol| ClassicProtocol {
-            name: one.name.clone(),
-            metadata: one.metadata.clone(),
-        };
+        let protocol = |one: &Protocol| ClassicProtocol { name: one.name.clone(), metadata: one.metadata.clone() };
         let metadata = Metadata {
             instance_id: join.instance_id.clone(),
             rack_id: subscription.rack_id.clone(),
@@ -100,8 +101,9 @@ impl<K> Coordinator<K> {
             // A static member has returned with the classic protocol, and was the last one with the new protocol.
             let group = &edit.group.consumers;
             let is_outdated = group.target_epoch().epoch < group.epoch().epoch;
-            self.convert_to_classic(now, edit, edit.group.consumers.epoch().epoch, is_outdated);
-            return Ok(joined);
+            if self.convert_to_classic(now, edit, edit.group.consumers.epoch().epoch, is_outdated) {
+                return Ok(joined);
+            }
         }
         // The member must ask for its assignment.
         edit.group.consumers.session(id).must_act_by = Some(after(now, join.rebalance_timeout_ms));
@@ -203,6 +205,23 @@ impl<K> Coordinator<K> {
         self.write_edit(edit, OnCommit::Nothing);
         found.into_iter().map(|found| found.map(drop)).collect()
     }
+}
+
+/// The size of a member's protocols, for [`FIELD_BYTES_MAX`].
+pub(super) fn protocols_bytes(protocols: &[Protocol]) -> usize {
+    protocols.iter().map(|one| ELEMENT_BYTES + one.name.len() + one.metadata.len()).sum()
+}
+
+/// The first of these protocols that all classic members support.
+pub(super) fn common_protocol<'a>(
+    group: &ConsumerGroup,
+    mut names: impl Iterator<Item = &'a str> + Clone,
+) -> Option<&'a str> {
+    let mut common: BTreeSet<&str> = names.clone().collect();
+    for member in group.members().values().filter_map(|member| member.classic.as_ref()) {
+        common = member.protocols.iter().map(|one| one.name.as_str()).filter(|name| common.contains(name)).collect();
+    }
+    names.find(|name| common.contains(name))
 }
 
 /// A member that uses the classic protocol, in this generation.

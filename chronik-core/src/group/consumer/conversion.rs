@@ -1,16 +1,19 @@
 //! Makes a classic group one of the new protocol, and back, without stopping its members.
 //!
 //! All records of the old kind are deleted, and those of the new kind written, in one batch. The members keep their partitions.
-//! Classic members see their epoch as the generation.
+//! Classic members see their epoch as the generation. A group whose records are too large for that batch keeps its kind.
 
+use super::classic::{common_protocol, protocols_bytes};
 use super::protocol::{Subscription, decode_assignment, encode_assignment};
 use super::records::{Change, ClassicMember, ClassicProtocol, Metadata};
 use super::state::ConsumerGroup;
-use crate::group::coordinator::{Coordinator, GroupError, Reply};
+use crate::coordinator::journal::Change as _;
+use crate::group::coordinator::{Coordinator, GroupError, NotConverted, Reply};
+use crate::group::limits::{CONVERSION_BYTES_MAX, FIELD_BYTES_MAX};
 use crate::group::members::{Member, Protocol};
 use crate::group::records::{Change as GroupChange, StoredGroup, StoredMember};
 use crate::group::roster::edit::Edit;
-use crate::group::roster::records::{Current, GroupEpoch, Target, TargetEpoch, with_epoch};
+use crate::group::roster::records::{AnyChange, Current, GroupEpoch, Target, TargetEpoch, with_epoch};
 use crate::group::state::{Group, State};
 use crate::group::subscription::CONSUMER;
 use crate::group::writes::OnCommit;
@@ -26,6 +29,9 @@ impl<K> Coordinator<K> {
             edit.apply(GroupChange::Generation { group: edit.id.to_owned(), stored: None });
         }
         changes.into_iter().for_each(|change| edit.set(change));
+        if edit.weight_bytes() > CONVERSION_BYTES_MAX {
+            return Err(GroupError::NotConverted(NotConverted::TooLarge));
+        }
         // The members rejoin, and get their assignment from the coordinator.
         self.abort_classic(edit.group, GroupError::RebalanceInProgress);
         self.start_sessions(now, edit.id, edit.group);
@@ -34,8 +40,16 @@ impl<K> Coordinator<K> {
 
     /// The records of a group of the new protocol with the members of a classic one.
     fn converted(&self, group: &Group<K>) -> Result<Vec<Change>, GroupError> {
-        if !self.settings.consumer.migration.upgrades || group.protocol_type.as_deref() != Some(CONSUMER) {
-            return Err(GroupError::NotFound);
+        if !self.settings.consumer.migration.upgrades {
+            return Err(GroupError::NotConverted(NotConverted::Policy));
+        }
+        if group.protocol_type.as_deref() != Some(CONSUMER) {
+            return Err(GroupError::NotConverted(NotConverted::NotConsumers));
+        }
+        // Before anything is decoded.
+        let sizes = || group.members.iter().map(|(_, it)| protocols_bytes(it.protocols()).max(it.assignment.len()));
+        if sizes().any(|bytes| bytes > FIELD_BYTES_MAX) || sizes().sum::<usize>() as u64 > CONVERSION_BYTES_MAX {
+            return Err(GroupError::NotConverted(NotConverted::TooLarge));
         }
         if group.members.len() >= self.settings.consumer.members_max {
             // There is no room for the member that joins.
@@ -47,13 +61,12 @@ impl<K> Coordinator<K> {
             Change::TargetEpoch(Some(TargetEpoch { epoch, calculated: 0 })),
         ];
         for (id, member) in group.members.iter() {
-            let (metadata, partitions) = (|| {
-                let protocol = group.protocol.as_deref().or(Some(member.protocols().first()?.name.as_str()))?;
-                let subscription = Subscription::decode(&member.metadata(protocol))?;
-                let partitions = decode_assignment(&member.assignment, &self.image)?;
-                Some((metadata_of(member, subscription), partitions))
-            })()
-            .ok_or(GroupError::NotFound)?;
+            let protocol = group.protocol.as_deref().or(member.protocols().first().map(|one| one.name.as_str()));
+            let subscription = protocol.and_then(|protocol| Subscription::decode(&member.metadata(protocol)));
+            let metadata =
+                metadata_of(member, subscription.ok_or(GroupError::NotConverted(NotConverted::Subscription))?);
+            let partitions = decode_assignment(&member.assignment, &self.image);
+            let partitions = partitions.ok_or(GroupError::NotConverted(NotConverted::Assignment))?;
             let assigned = with_epoch(partitions.clone(), epoch);
             let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::NEW.clone() };
             changes.push(Change::Member(id.to_owned(), Some(metadata)));
@@ -96,20 +109,18 @@ impl<K> Coordinator<K> {
             && group.members().values().all(|member| member.classic.is_some())
     }
 
-    /// Makes a group with only classic members a classic group.
+    /// Makes a group with only classic members a classic group. Returns false if it is too large for that.
     pub(super) fn convert_to_classic(
         &mut self,
         now: Now,
         edit: &mut Edit<'_, K>,
         generation: i32,
         mut must_rebalance: bool,
-    ) {
+    ) -> bool {
         let group = &edit.group.consumers;
-        let protocols = group.members().values().filter_map(|member| member.classic.as_ref());
-        let supports = |member: &ClassicMember, name: &str| member.protocols.iter().any(|other| other.name == name);
-        let first = protocols.clone().next().into_iter().flat_map(|member| &member.protocols);
-        let common = first.map(|protocol| &protocol.name).find(|name| protocols.clone().all(|one| supports(one, name)));
-        let protocol = common.cloned();
+        let first = group.members().values().find_map(|member| member.classic.as_ref());
+        let names = first.into_iter().flat_map(|member| &member.protocols).map(|one| one.name.as_str());
+        let protocol = common_protocol(group, names).map(str::to_owned);
         let mut members = Vec::new();
         for (id, member) in group.members() {
             let Some(classic) = &member.classic else { continue };
@@ -137,6 +148,12 @@ impl<K> Coordinator<K> {
             state_since: now.wall,
             members,
         };
+        let change = GroupChange::Generation { group: edit.id.to_owned(), stored: Some(Box::new(stored)) };
+        let deletion = |change: AnyChange| GroupChange::Roster { group: edit.id.to_owned(), change: change.deletion() };
+        let deletions: u64 = edit.group.roster_records().map(|change| deletion(change).weight_bytes()).sum();
+        if edit.weight_bytes() + deletions + change.weight_bytes() > CONVERSION_BYTES_MAX {
+            return false;
+        }
         // The members can support other protocols than the stored one when they join again.
         let protocols: Vec<(String, Vec<ClassicProtocol>)> = group
             .members()
@@ -144,7 +161,7 @@ impl<K> Coordinator<K> {
             .map(|(id, member)| (id.clone(), member.classic.clone().unwrap_or_default().protocols))
             .collect();
         edit.delete_rosters();
-        edit.apply(GroupChange::Generation { group: edit.id.to_owned(), stored: Some(Box::new(stored)) });
+        edit.apply(change);
         edit.group.restore(now.monotonic);
         for (id, protocols) in protocols {
             let protocol = |one: ClassicProtocol| Protocol { name: one.name, metadata: one.metadata };
@@ -154,6 +171,7 @@ impl<K> Coordinator<K> {
         if must_rebalance {
             self.rebalance(now, edit.id, edit.group);
         }
+        true
     }
 }
 

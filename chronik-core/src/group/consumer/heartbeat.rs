@@ -9,6 +9,7 @@ use super::state::ConsumerGroup;
 use super::target::topic_ids;
 use crate::group::coordinator::{Coordinator, GroupError, Reply};
 use crate::group::joining::member_id;
+use crate::group::limits::EXPRESSIONS_MAX;
 use crate::group::roster::edit::Edit;
 use crate::group::roster::members::{self, LEAVE, LEAVE_FOR_A_WHILE, Sender};
 use crate::group::roster::records::{Partitions, without_epochs};
@@ -64,7 +65,7 @@ impl Heartbeat {
 
 impl<K> Coordinator<K> {
     /// Handles a heartbeat. Returns the regular expressions for which topics must be searched: see
-    /// [`Coordinator::topics_found`].
+    /// [`Coordinator::topics_found`], which must get a result for each of them.
     pub fn consumer_heartbeat(&mut self, now: Now, image: &Arc<Image>, beat: Heartbeat, key: K) -> Vec<String> {
         self.set_image(image);
         let mut due = Vec::new();
@@ -103,14 +104,23 @@ impl<K> Coordinator<K> {
         match edit.group.roster_type() {
             Some(GroupType::Consumer) => {}
             None if beat.epoch == 0 => self.convert_to_consumers(now, edit)?,
+            Some(_) if beat.epoch == 0 => return Err(GroupError::OtherType),
             _ => return Err(GroupError::NotFound),
         }
         let chosen = beat.member_id.is_empty().then(|| member_id("", beat.fresh));
         let id = chosen.as_ref().unwrap_or(&beat.member_id);
         members::admit::<Consumers, K>(edit, &beat.sender(id), self.settings.consumer.members_max)?;
-        let before = edit.group.consumers.members().get(id).cloned();
-        let metadata = updated(before.clone().unwrap_or_default(), beat);
-        self.change_subscription(edit, id, before, metadata);
+        let before = edit.group.consumers.members().get(id);
+        if before.is_some_and(|before| is_unchanged(before, beat)) {
+            self.update_epoch(edit, false);
+        } else {
+            let (before, expressions) = (before.cloned(), edit.group.consumers.expressions().len());
+            let metadata = updated(before.clone().unwrap_or_default(), beat);
+            self.change_subscription(edit, id, before, metadata);
+            if edit.group.consumers.expressions().len() > expressions.max(EXPRESSIONS_MAX) {
+                return Err(GroupError::TooManyExpressions);
+            }
+        }
         let is_changed = self.adopt(now, edit, id, beat.owned.as_ref());
         let times = self.image.group_times(GroupType::Consumer, edit.id);
         self.renew_session::<Consumers>(now, edit, id, times.session_timeout_ms);
@@ -168,6 +178,7 @@ impl<K> Coordinator<K> {
             let mut edit = Edit::new(id, group);
             let mut is_changed = false;
             for (regex, topics) in found {
+                edit.group.consumers.volatile.sought.remove(&regex);
                 let known = edit.group.consumers.resolved(&regex).map(|known| &known.topics);
                 if !edit.group.consumers.expressions().contains_key(&regex) || known == Some(&topics) {
                     continue;
@@ -183,6 +194,19 @@ impl<K> Coordinator<K> {
             this.write_edit(edit, OnCommit::Nothing);
         });
     }
+}
+
+/// Whether [`updated`] would return the same. A subscription can be large, so most heartbeats must not copy it.
+fn is_unchanged(before: &Metadata, beat: &Heartbeat) -> bool {
+    let keeps = |known: &Option<String>, sent: &Option<String>| sent.is_none() || sent == known;
+    keeps(&before.instance_id, &beat.instance_id)
+        && keeps(&before.rack_id, &beat.rack_id)
+        && keeps(&before.regex, &beat.regex)
+        && keeps(&before.assignor, &beat.assignor)
+        && (&before.client_id, &before.client_host) == (&beat.client_id, &beat.client_host)
+        && beat.topics.as_ref().is_none_or(|topics| *topics == before.topics)
+        && beat.rebalance_timeout_ms.is_none_or(|ms| ms == before.rebalance_timeout_ms)
+        && before.classic.is_none()
 }
 
 fn updated(before: Metadata, beat: &Heartbeat) -> Metadata {
@@ -208,22 +232,32 @@ fn forget_unused_regex<K>(edit: &mut Edit<'_, K>, regex: Option<String>) {
     }
 }
 
-/// The regular expressions for which topics must be searched now.
+/// The regular expressions for which topics must be searched now. Each has at most one search at a time.
 fn searches(now: Now, image: &Image, settings: &Settings, group: &mut ConsumerGroup) -> Vec<String> {
     if group.expressions().is_empty() {
         return Vec::new();
     }
     let version = image.position().next;
-    let mut unknown = group.expressions().keys().filter(|regex| group.resolved(regex).is_none());
-    let is_new = unknown.clone().any(|regex| !group.volatile.sought.contains(regex));
-    let is_due = group.volatile.searched.is_none_or(|(at, searched)| {
-        let age = now.monotonic.0.saturating_sub(at.0);
-        age >= SEARCH_PAUSE && (searched != version || unknown.next().is_some()) || age >= settings.regex_refresh
-    });
+    let sought = &group.volatile.sought;
+    let idle = group.expressions().keys().filter(|regex| !sought.contains(*regex));
+    let is_new = idle.clone().any(|regex| group.resolved(regex).is_none());
+    // Searches for expressions that members have dropped may still run.
+    if sought.len() >= EXPRESSIONS_MAX {
+        return Vec::new();
+    }
+    // A search that still runs has older metadata. So all must have ended before the group counts as searched again.
+    let is_due = sought.is_empty()
+        && group.volatile.searched.is_none_or(|(at, searched)| {
+            let age = now.monotonic.0.saturating_sub(at.0);
+            age >= SEARCH_PAUSE && searched != version || age >= settings.regex_refresh
+        });
     if !is_new && !is_due {
         return Vec::new();
     }
-    group.volatile.searched = Some((now.monotonic, version));
-    group.volatile.sought = group.expressions().keys().cloned().collect();
-    group.volatile.sought.iter().cloned().collect()
+    let due: Vec<String> = idle.filter(|regex| is_due || group.resolved(regex).is_none()).cloned().collect();
+    if is_due {
+        group.volatile.searched = Some((now.monotonic, version));
+    }
+    group.volatile.sought.extend(due.iter().cloned());
+    due
 }

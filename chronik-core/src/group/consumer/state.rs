@@ -17,7 +17,7 @@ pub struct Subscriptions {
     pub(super) expressions: BTreeMap<String, usize>,
     /// When topics were last searched for regular expressions, and in which metadata.
     pub(super) searched: Option<(Monotonic, Offset)>,
-    /// The regular expressions of that search.
+    /// The regular expressions whose search has not ended.
     pub(super) sought: BTreeSet<String>,
 }
 

@@ -1,5 +1,6 @@
 //! Groups of the new protocol, with members that behave like the Java client.
 
+mod limits;
 mod migration;
 mod random;
 mod rules;

@@ -2,14 +2,14 @@
 
 use super::records::{self, Key};
 use super::{Protocol, Roster};
-use crate::coordinator::journal::Applied;
+use crate::coordinator::journal::{Applied, COMMAND_BYTES_MAX, Change as _};
 use crate::group::coordinator::{Coordinator, GroupError, Reply};
 use crate::group::records::Change;
 use crate::group::state::Group;
 use crate::group::writes::OnCommit;
 
 /// Applies changes of a group one after the other, so that each decision is based on the previous one. They are written as one
-/// batch, or undone together.
+/// batch, or undone together. Only more than [`COMMAND_BYTES_MAX`] are written as several batches.
 pub struct Edit<'a, K> {
     pub id: &'a str,
     pub group: &'a mut Group<K>,
@@ -36,6 +36,11 @@ impl<'a, K> Edit<'a, K> {
     pub fn apply(&mut self, change: Change) {
         let undo = self.group.apply(change.clone());
         self.applied.push(Applied { change, undo });
+    }
+
+    /// The approximate size of the changes in the log.
+    pub fn weight_bytes(&self) -> u64 {
+        self.applied.iter().map(|applied| applied.change.weight_bytes()).sum()
     }
 
     /// Deletes the records of a member.
@@ -104,9 +109,32 @@ impl<K> Coordinator<K> {
     /// Writes the changes, if there are any. Otherwise an answer waits only for earlier changes of the group.
     pub(in crate::group) fn write_edit(&mut self, edit: Edit<'_, K>, on_commit: OnCommit<K>) {
         if !edit.applied.is_empty() {
-            self.effects.push_back(self.journal.write_applied(edit.id, edit.applied, on_commit));
+            let last = self.write_first_batches(edit.id, edit.weight_bytes(), edit.applied);
+            self.effects.push_back(self.journal.write_applied(edit.id, last, on_commit));
         } else if let OnCommit::Reply(key, reply) = on_commit {
             self.reply_after_pending_writes(edit.id, key, reply);
         }
+    }
+
+    /// Writes changes until the rest fits into one batch, and returns the rest.
+    ///
+    /// The later batches can get lost. So the group epoch comes first. The epoch of the target assignment follows the targets, and
+    /// is then behind it: the next heartbeat calculates the assignment again.
+    fn write_first_batches(&mut self, id: &str, bytes: u64, mut applied: Vec<Applied<Change>>) -> Vec<Applied<Change>> {
+        if bytes <= COMMAND_BYTES_MAX {
+            return applied;
+        }
+        applied.sort_by_key(|it| !matches!(&it.change, Change::Roster { change, .. } if change.key().1 == Key::Epoch));
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for one in applied {
+            let weight = one.change.weight_bytes();
+            if bytes + weight > COMMAND_BYTES_MAX && !batch.is_empty() {
+                self.effects.push_back(self.journal.write_applied(id, std::mem::take(&mut batch), OnCommit::Nothing));
+                bytes = 0;
+            }
+            bytes += weight;
+            batch.push(one);
+        }
+        batch
     }
 }

@@ -51,6 +51,11 @@ pub trait Protocol: Copy + Debug + Default + Eq + 'static {
 
     fn any(change: Change<Self>) -> AnyChange;
 
+    /// The approximate size of a unit in a record.
+    fn unit_bytes(_unit: &Self::Unit) -> usize {
+        16
+    }
+
     /// Set for a static member.
     fn instance_id(member: &Self::Member) -> Option<&String>;
 

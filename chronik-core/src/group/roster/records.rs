@@ -280,11 +280,12 @@ impl<P: Protocol> Change<P> {
             Change::Target(id, None) | Change::Current(id, None) => id.len(),
             Change::Member(id, member) => id.len() + size(encoded(member.as_ref())),
             Change::Target(id, Some(target)) => {
-                id.len() + target.partitions.values().map(|partitions| 16 + 4 * partitions.len()).sum::<usize>()
+                id.len()
+                    + target.partitions.iter().map(|(unit, all)| P::unit_bytes(unit) + 4 * all.len()).sum::<usize>()
             }
             Change::Current(id, Some(current)) => {
-                let units = current.assigned.values().chain(current.revoking.values());
-                id.len() + units.map(|partitions| 16 + 8 * partitions.len()).sum::<usize>()
+                let units = current.assigned.iter().chain(&current.revoking);
+                id.len() + units.map(|(unit, all)| P::unit_bytes(unit) + 8 * all.len()).sum::<usize>()
             }
             Change::Own(name, own) => name.len() + size(encoded(own.as_ref())),
         }

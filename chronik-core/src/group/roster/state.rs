@@ -4,7 +4,7 @@
 //! which start again when a coordinator is rebuilt.
 
 use super::Protocol;
-use super::records::{Change, Current, GroupEpoch, Key, Progress, Target, TargetEpoch, partitions};
+use super::records::{Change, Current, GroupEpoch, Key, Progress, Target, TargetEpoch};
 use crate::ids::Offset;
 use crate::time::Monotonic;
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ pub struct Roster<P: Protocol> {
     /// Static members: instance id to member id.
     instances: BTreeMap<String, String>,
     /// The number of members that have a partition or are revoking it.
-    holders: BTreeMap<(P::Unit, i32), usize>,
+    holders: Holders<P::Unit>,
     pub sessions: BTreeMap<String, Session>,
     /// The position of the metadata with which the subscribed topics were last compared.
     pub checked: Option<Offset>,
@@ -82,9 +82,18 @@ fn replace<T>(map: &mut BTreeMap<String, T>, key: &str, value: Option<T>) -> Opt
     }
 }
 
-fn count_partitions<U: Clone + Ord>(holders: &mut BTreeMap<(U, i32), usize>, current: &Current<U>, is_added: bool) {
-    let all = partitions(&current.assigned).chain(partitions(&current.revoking));
-    all.for_each(|(unit, partition)| count(holders, &(unit.clone(), partition), is_added));
+/// A unit is stored once, since it can be long.
+type Holders<U> = BTreeMap<U, BTreeMap<i32, usize>>;
+
+fn count_partitions<U: Clone + Ord>(holders: &mut Holders<U>, current: &Current<U>, is_added: bool) {
+    let all = current.assigned.iter().chain(&current.revoking);
+    for (unit, partitions) in all {
+        let of_unit = holders.entry(unit.clone()).or_default();
+        partitions.keys().for_each(|partition| count(of_unit, partition, is_added));
+        if of_unit.is_empty() {
+            holders.remove(unit);
+        }
+    }
 }
 
 impl<P: Protocol> Roster<P> {
@@ -196,7 +205,7 @@ impl<P: Protocol> Roster<P> {
 
     /// Whether another member has the partition, or is still revoking it.
     pub fn is_held_by_another(&self, member: &str, unit: &P::Unit, partition: i32) -> bool {
-        let holders = self.holders.get(&(unit.clone(), partition)).copied().unwrap_or(0);
+        let holders = self.holders.get(unit).and_then(|all| all.get(&partition)).copied().unwrap_or(0);
         holders > usize::from(self.current(member).held_since(unit, partition).is_some())
     }
 

@@ -21,7 +21,8 @@ pub fn assign(members: &[Subscriber<'_>], topics: &Partitions) -> Vec<Partitions
         let sharing = subscribers.len().div_ceil(partitions.len());
         let quota = sharing * partitions.len() / subscribers.len();
         let mut counts = vec![0; members.len()];
-        let had = |at: usize, partition| members[at].previous.and_then(|all| all.get(topic)?.get(partition)).is_some();
+        let previous: Vec<_> = members.iter().map(|member| member.previous.and_then(|all| all.get(topic))).collect();
+        let had = |at: usize, partition| previous[at].is_some_and(|all| all.contains(partition));
         let mut owners: Vec<Vec<usize>> = Vec::with_capacity(partitions.len());
         for partition in partitions {
             let keep = subscribers.iter().copied().filter(|at| counts[*at] < quota && had(*at, partition));
@@ -30,13 +31,15 @@ pub fn assign(members: &[Subscriber<'_>], topics: &Partitions) -> Vec<Partitions
             owners.push(keep);
         }
         for (partition, mut owners) in partitions.iter().zip(owners) {
-            while owners.len() < sharing {
-                let others = subscribers.iter().copied().filter(|at| !owners.contains(at));
-                let Some(next) = others.min_by_key(|at| (counts[*at], !had(*at, partition), totals[*at])) else {
-                    break;
-                };
-                counts[next] += 1;
-                owners.push(next);
+            let lacking = sharing - owners.len();
+            if lacking > 0 {
+                let others = subscribers.iter().copied().filter(|at| owners.binary_search(at).is_err());
+                let mut others: Vec<_> = others.map(|at| (counts[at], !had(at, partition), totals[at], at)).collect();
+                others.select_nth_unstable(lacking - 1);
+                for (.., next) in others.into_iter().take(lacking) {
+                    counts[next] += 1;
+                    owners.push(next);
+                }
             }
             for at in owners {
                 assigned[at].entry(*topic).or_default().insert(*partition);

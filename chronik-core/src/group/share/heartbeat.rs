@@ -6,7 +6,7 @@ use super::records::{Change, Worker, Workers};
 use super::states::{self, StateChanges};
 use crate::group::consumer::assignor::Subscriber;
 use crate::group::consumer::heartbeat::Answer;
-use crate::group::coordinator::{Coordinator, Reply};
+use crate::group::coordinator::{Coordinator, GroupError, Reply};
 use crate::group::roster::edit::Edit;
 use crate::group::roster::epochs;
 use crate::group::roster::members::{self, LEAVE, Sender};
@@ -79,7 +79,8 @@ impl<K> Coordinator<K> {
                 members::remove::<Workers, K>(edit, std::slice::from_ref(&beat.member_id));
                 return Ok(Answer { member_id: beat.member_id.clone(), epoch: LEAVE, ..Answer::default() });
             }
-            states::check_type(edit, beat.epoch == 0)?;
+            let refusal = if beat.epoch == 0 { GroupError::OtherType } else { GroupError::NotFound };
+            states::check_type(edit, beat.epoch == 0).map_err(|_| refusal)?;
             members::admit::<Workers, K>(edit, &sender, this.settings.share_members_max)?;
             let is_changed = subscribe(edit, &beat);
             changes = states::due(now, &this.image, edit, is_changed);
@@ -135,6 +136,15 @@ impl<K> Coordinator<K> {
 /// Stores what a member has sent about itself. Returns whether it is new or has other topics.
 fn subscribe<K>(edit: &mut Edit<'_, K>, beat: &Heartbeat) -> bool {
     let before = edit.group.share.members().get(&beat.member_id);
+    // A subscription can be large, so most heartbeats must not copy it.
+    let is_unchanged = |before: &Worker| {
+        beat.topics.is_none()
+            && beat.rack_id.is_none()
+            && (&before.client_id, &before.client_host) == (&beat.client_id, &beat.client_host)
+    };
+    if before.is_some_and(is_unchanged) {
+        return false;
+    }
     let worker = Worker {
         rack_id: beat.rack_id.clone().or_else(|| before?.rack_id.clone()),
         client_id: beat.client_id.clone(),

@@ -138,7 +138,7 @@ fn a_share_group_takes_no_consumers_and_no_offsets() {
     world.beat("a", LEAVE).unwrap();
     let beat = consumer::Heartbeat { group: "g".into(), member_id: "c".into(), ..Default::default() };
     world.sim.coordinator.consumer_heartbeat(world.sim.now(), &world.image, beat, 0);
-    assert_eq!(world.reply(), Reply::Heartbeat(Err(GroupError::NotFound)));
+    assert_eq!(world.reply(), Reply::Heartbeat(Err(GroupError::OtherType)));
     assert_eq!(world.sim.coordinator.check_fetch("g", None, -1), Ok(()), "tools get an empty list, as from Kafka");
     let commit = Commit { group: "g".into(), generation: -1, ..Commit::default() };
     assert_eq!(world.sim.coordinator.commit(world.sim.now(), commit, 0), Err((GroupError::NotFound, 0)));

@@ -3,7 +3,7 @@
 use super::assignor::{self, Candidate, Work};
 use super::records::{Change, Endpoint, InternalTopic, KeyValue, Member, Role, Streams, Tasks, Topology};
 use super::{StreamsGroup, TaskOffsets, Volatile};
-use crate::group::coordinator::{Coordinator, GroupError, Reply};
+use crate::group::coordinator::{Coordinator, GroupError, NotConverted, Reply};
 use crate::group::joining::after;
 use crate::group::records::Change as GroupChange;
 use crate::group::roster::edit::Edit;
@@ -15,6 +15,9 @@ use crate::metadata::group_config::GroupType;
 use crate::time::Now;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// The most internal topics that one heartbeat creates. Later heartbeats create the others.
+const CREATED_MAX: usize = 500;
 
 /// A StreamsGroupHeartbeat request. Fields that have not changed are `None`.
 #[derive(Clone, Debug, Default)]
@@ -133,6 +136,8 @@ impl<K> Coordinator<K> {
                 edit.set(Change::Epoch(Some(GroupEpoch { epoch: 1, topics_hash: 0 })));
                 edit.set(Change::TargetEpoch(Some(TargetEpoch { epoch: 1, calculated: 0 })));
             }
+            None if joins => return Err(GroupError::NotConverted(NotConverted::Streams)),
+            Some(_) if joins => return Err(GroupError::OtherType),
             _ => return Err(GroupError::NotFound),
         }
         if joins && edit.group.is_empty() {
@@ -183,7 +188,7 @@ impl<K> Coordinator<K> {
             statuses: statuses(group, id, is_delayed),
             assignment: is_sent.then(assignment),
             endpoints: Some(endpoints),
-            missing: group.volatile.layout.iter().flat_map(|layout| layout.missing.clone()).collect(),
+            missing: group.volatile.layout.iter().flat_map(|it| &it.missing).take(CREATED_MAX).cloned().collect(),
         })
     }
 }
@@ -203,6 +208,14 @@ fn store_topology<K>(edit: &mut Edit<'_, K>, beat: &Heartbeat) -> Result<(), Gro
 /// Stores what a member has sent about itself. Returns whether the assignment may depend on the change.
 fn store_member<K>(edit: &mut Edit<'_, K>, beat: &Heartbeat) -> bool {
     let known = edit.group.streams.members().get(&beat.member_id);
+    let sends_nothing = beat.epoch != 0
+        && [&beat.instance_id, &beat.rack_id, &beat.process_id].iter().all(|field| field.is_none())
+        && (beat.rebalance_timeout_ms, &beat.topology, &beat.endpoint, &beat.tags) == (None, &None, &None, &None);
+    // The tags can be large, so most heartbeats must not copy them.
+    if sends_nothing && known.is_some_and(|it| (&it.client_id, &it.client_host) == (&beat.client_id, &beat.client_host))
+    {
+        return false;
+    }
     let before = known.cloned().unwrap_or_default();
     let member = Member {
         instance_id: beat.instance_id.clone().or(before.instance_id),
@@ -296,8 +309,7 @@ fn endpoints(group: &StreamsGroup) -> Endpoints {
         for (tasks, partitions) in group.current(member).assigned.iter().filter(|(tasks, _)| tasks.role == role) {
             for topic in topology.subtopology(&tasks.subtopology).into_iter().flat_map(|one| one.input_topics()) {
                 let count = layout.partitions.get(topic).copied().unwrap_or(0);
-                let existing: BTreeSet<i32> =
-                    partitions.keys().copied().filter(|partition| *partition < count).collect();
+                let existing: BTreeSet<i32> = partitions.range(..count).map(|(partition, _)| *partition).collect();
                 inputs.insert(topic.clone(), existing);
             }
         }

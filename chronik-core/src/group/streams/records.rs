@@ -266,6 +266,10 @@ impl Protocol for Streams {
         AnyChange::Streams(change)
     }
 
+    fn unit_bytes(tasks: &Tasks) -> usize {
+        16 + tasks.subtopology.len()
+    }
+
     fn instance_id(member: &Member) -> Option<&String> {
         member.instance_id.as_ref()
     }
@@ -281,6 +285,9 @@ impl Protocol for Streams {
         }
         let Some(own) = roster.members().get(member) else { return false };
         let roles = [Role::Active, Role::Standby].map(|role| Tasks { role, ..tasks.clone() });
+        if !roles.iter().any(|tasks| roster.is_held_by_another(member, tasks, partition)) {
+            return false;
+        }
         let mut others = roster.members().iter().filter(|(id, it)| it.process_id == own.process_id && *id != member);
         others.any(|(id, _)| roles.iter().any(|tasks| roster.current(id).held_since(tasks, partition).is_some()))
     }

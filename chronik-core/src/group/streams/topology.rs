@@ -7,6 +7,7 @@
 
 use super::heartbeat::{Status, StatusCode};
 use super::records::{Copartitioned, InternalTopic, Role, Subtopology, Tasks, Topology};
+use crate::group::limits::REPEATED_PARTITIONS_MAX;
 use crate::metadata::{Image, names};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,6 +32,10 @@ impl Subtopology {
         self.sources.iter().chain(self.repartition_sources.iter().map(|topic| &topic.name))
     }
 
+    pub fn active_tasks(&self) -> Tasks {
+        Tasks { role: Role::Active, subtopology: self.id.clone() }
+    }
+
     /// The partitions of the largest input; `None` unless all inputs have a number.
     fn task_count(&self, counts: &Counts) -> Option<i32> {
         self.input_topics().try_fold(0, |most, topic| Some(most.max(*counts.get(topic)?)))
@@ -45,7 +50,7 @@ impl Subtopology {
 }
 
 /// At most three names, for a message.
-fn some_of<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> String {
+pub fn some_of<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> String {
     let more = names.len().saturating_sub(3);
     let first = names.take(3).map(String::as_str).collect::<Vec<_>>().join(", ");
     if more == 0 { first } else { format!("{first} and {more} additional topics") }
@@ -67,13 +72,21 @@ impl Topology {
     }
 
     pub fn subtopology(&self, id: &str) -> Option<&Subtopology> {
-        self.subtopologies.iter().find(|one| one.id == id)
+        self.subtopologies.get(self.subtopologies.binary_search_by(|one| one.id.as_str().cmp(id)).ok()?)
     }
 
     /// The active tasks that consume a topic.
     pub fn active_tasks_of(&self, topic: &str) -> Option<Tasks> {
-        let found = self.subtopologies.iter().find(|one| one.input_topics().any(|input| input == topic))?;
-        Some(Tasks { role: Role::Active, subtopology: found.id.clone() })
+        self.readers().get(topic).map(|readers| readers[0].active_tasks())
+    }
+
+    /// The subtopologies that consume each topic.
+    pub fn readers(&self) -> BTreeMap<&str, Vec<&Subtopology>> {
+        let mut readers: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for one in &self.subtopologies {
+            one.input_topics().for_each(|topic| readers.entry(topic).or_default().push(one));
+        }
+        readers
     }
 
     /// Refuses a topology that cannot work with any topics. The error is a message for the client.
@@ -115,23 +128,37 @@ impl Topology {
         let fixed: Counts =
             repartition().filter(|it| it.partitions > 0).map(|it| (it.name.clone(), it.partitions)).collect();
         counts.extend(fixed.clone());
-        // The numbers only increase, and each is that of a source or a fixed topic. So this ends.
-        loop {
-            let mut is_changed = false;
-            for one in &self.subtopologies {
-                let Some(most) = one.input_topics().filter_map(|topic| counts.get(topic)).max().copied() else {
-                    continue;
-                };
-                for sink in one.repartition_sinks.iter().filter(|sink| !fixed.contains_key(*sink)) {
-                    if counts.get(sink).is_none_or(|count| *count < most) {
-                        counts.insert(sink.clone(), most);
-                        is_changed = true;
+        // The largest numbers come first, so the first visit of a subtopology has the number of its largest input.
+        let mut starts: Vec<(i32, String)> = counts.iter().map(|(topic, count)| (*count, topic.clone())).collect();
+        starts.sort_unstable();
+        let (mut readers, mut visited) = (self.readers(), BTreeSet::new());
+        for (most, start) in starts.iter().rev() {
+            let mut reached = vec![start];
+            while let Some(topic) = reached.pop() {
+                for one in readers.remove(topic.as_str()).into_iter().flatten().filter(|one| visited.insert(&one.id)) {
+                    for sink in one.repartition_sinks.iter().filter(|sink| !fixed.contains_key(*sink)) {
+                        if counts.get(sink).is_none_or(|count| count < most) {
+                            counts.insert(sink.clone(), *most);
+                            reached.push(sink);
+                        }
                     }
                 }
             }
-            if !is_changed {
-                return counts;
-            }
+        }
+        counts
+    }
+
+    /// Refuses a topology with far more tasks than its topics have partitions.
+    fn check_repeated_inputs(&self, counts: &Counts) -> Result<(), Status> {
+        let repeated = |(topic, readers): (&str, Vec<_>)| {
+            i64::from(counts.get(topic).copied().unwrap_or(0)) * (readers.len() as i64 - 1)
+        };
+        match self.readers().into_iter().map(repeated).sum::<i64>() {
+            ..=REPEATED_PARTITIONS_MAX => Ok(()),
+            repeated => Err(incorrectly_partitioned(format!(
+                "The topology reads topics more than once, which adds {repeated} partitions. The limit is \
+                 {REPEATED_PARTITIONS_MAX}. Read each topic in one subtopology."
+            ))),
         }
     }
 
@@ -141,9 +168,8 @@ impl Topology {
                 let count = |topic: &String| counts.get(topic).copied().unwrap_or(0);
                 let (fixed, flexible): (Vec<&InternalTopic>, _) = repartition.iter().partition(|it| it.partitions > 0);
                 let given: Vec<&String> = sources.into_iter().chain(fixed.iter().map(|topic| &topic.name)).collect();
-                if given.iter().any(|topic| count(topic) != count(given[0])) {
-                    let all: Vec<_> = given.iter().map(|topic| format!("{topic}={}", count(topic))).collect();
-                    let all = all.join(", ");
+                if let Some(other) = given.iter().find(|topic| count(topic) != count(given[0])) {
+                    let all = [given[0], other].map(|topic| format!("{topic}={}", count(topic))).join(", ");
                     return Err(incorrectly_partitioned(format!(
                         "Joined topics have different numbers of partitions: {all}."
                     )));
@@ -172,6 +198,7 @@ impl Topology {
         let counts = sources.iter().filter_map(|topic| Some(((*topic).clone(), existing(topic)?))).collect();
         let mut partitions = self.with_repartition_topics(counts);
         self.copartition(&mut partitions)?;
+        self.check_repeated_inputs(&partitions)?;
         let count = |one: &Subtopology| (one.id.clone(), one.task_count(&partitions).unwrap_or(0));
         let mut tasks: Counts = self.subtopologies.iter().map(count).collect();
         for one in &self.subtopologies {

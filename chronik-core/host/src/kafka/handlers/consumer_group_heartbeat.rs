@@ -2,7 +2,7 @@
 //! (KIP-848).
 
 use crate::groups::regex;
-use crate::kafka::coordination::{Refusal, authorize_topics, coordinator_of_heartbeat};
+use crate::kafka::coordination::{Refusal, check_subscription, coordinator_of_heartbeat};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::resolve;
 use chronik_core::group::Reply as GroupReply;
@@ -19,6 +19,9 @@ pub use chronik_proto_kafka::api::consumer_group_heartbeat::ConsumerGroupHeartbe
 
 /// From this version on, the client chooses the member id.
 const MEMBER_ID_SINCE: i16 = 1;
+
+/// How much of an expression an error repeats.
+const QUOTED_BYTES_MAX: usize = 1_000;
 
 type Response = ConsumerGroupHeartbeatResponse;
 
@@ -46,7 +49,7 @@ impl Handler for ConsumerGroupHeartbeatRequest {
             runtime.spawn(async move {
                 let image = call.broker.metadata.image();
                 let may_describe = |topic: &str| call.shows(Operation::Describe, Resource::Topic(topic));
-                let found = regex::find(&image, searches, may_describe);
+                let found = regex::search(&image, searches, may_describe).await;
                 shard.with(|coordinator, now| coordinator.topics_found(now, &image, &group, found));
             });
         }
@@ -94,10 +97,12 @@ fn check(request: &ConsumerGroupHeartbeatRequest, call: &Call) -> Result<(), Ref
         let message = format!("ServerAssignor {name} is not supported. Supported assignors: {}.", names.join(", "));
         return Err(Refusal(ErrorCode::UNSUPPORTED_ASSIGNOR, Some(message.into())));
     }
-    authorize_topics(call, request.subscribed_topic_names.iter().flatten().map(Str::as_str))?;
+    check_subscription(call, request.subscribed_topic_names.as_deref())?;
     if let Some(text) = &request.subscribed_topic_regex
         && let Err(why) = regex::compile(text)
     {
+        // The cause must fit into the message.
+        let text = &text.as_str()[..text.floor_char_boundary(QUOTED_BYTES_MAX)];
         let message = format!("SubscribedTopicRegex `{text}` is not a valid regular expression: {why}.");
         return Err(Refusal(ErrorCode::INVALID_REGULAR_EXPRESSION, Some(message.into())));
     }

@@ -2,7 +2,7 @@
 //! members of share groups (KIP-932).
 
 use super::{consumer_group_describe, consumer_group_heartbeat};
-use crate::kafka::coordination::{Refusal, authorize_topics, coordinator_of_heartbeat, describe};
+use crate::kafka::coordination::{Refusal, check_subscription, coordinator_of_heartbeat, describe};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::own_requests::OwnRequests;
 use crate::kafka::shares::changes;
@@ -84,7 +84,7 @@ fn check(request: &ShareGroupHeartbeatRequest, call: &Call) -> Result<(), Refusa
     if request.member_epoch < LEAVE {
         return Err(Refusal::invalid("MemberEpoch is invalid."));
     }
-    authorize_topics(call, request.subscribed_topic_names.iter().flatten().map(Str::as_str))
+    check_subscription(call, request.subscribed_topic_names.as_deref())
 }
 
 impl Handler for ShareGroupDescribeRequest {

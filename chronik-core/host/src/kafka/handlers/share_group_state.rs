@@ -5,7 +5,7 @@ use crate::coordinators::shard::Shard;
 use crate::error_codes::KafkaError;
 use crate::identity::AuthenticationMethod;
 use crate::kafka::coordination::Refusal;
-use crate::kafka::coordination::check_enabled;
+use crate::kafka::coordination::{check_enabled, too_large};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::resolve::{by_topic, log_id};
 use crate::kafka::shares::states::{batches_to_wire, state_of_wire};
@@ -17,12 +17,16 @@ use chronik_core::share::coordinator::{Command, ShareKey, Stored};
 use chronik_core::share::state::NOT_STARTED;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::share_group_state::*;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use chronik_proto_kafka::api::share_group_state::{
     DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
     ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest,
 };
+
+/// Each partition of a request has a copy of the group's id. This is the limit for all copies.
+const IDS_BYTES_MAX: usize = 4 << 20;
 
 fn check(call: &Call) -> Result<(), Refusal> {
     // The requests of nodes would fill the audit log.
@@ -31,6 +35,19 @@ fn check(call: &Call) -> Result<(), Refusal> {
         return Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED.into());
     }
     check_enabled(&call.broker.metadata.image(), GroupType::Share)
+}
+
+/// Refuses a client's request that would cost far more than its size. Those of nodes follow from groups that are limited.
+fn check_size(call: &Call, group: &str, logs: impl ExactSizeIterator<Item = LogId>) -> Result<(), Refusal> {
+    if call.context.identity.method == AuthenticationMethod::Node {
+        return Ok(());
+    }
+    let (count, bytes) = (logs.len(), group.len().saturating_mul(logs.len()));
+    if bytes > IDS_BYTES_MAX {
+        return Err(too_large("The group id, once for each partition,", bytes, IDS_BYTES_MAX, "Name fewer partitions"));
+    }
+    let is_repeated = logs.collect::<BTreeSet<_>>().len() < count;
+    if is_repeated { Err(Refusal::invalid("The request names a partition twice.")) } else { Ok(()) }
 }
 
 fn coordinator(call: &Call, key: &ShareKey) -> Result<Arc<Shard<ShareKind>>, Refusal> {
@@ -44,7 +61,8 @@ fn execute(
     group: &str,
     commands: Vec<(LogId, Command)>,
 ) -> impl Future<Output = Vec<(LogId, Result<Option<Stored>, Refusal>)>> + use<> {
-    let (image, checked) = (call.broker.metadata.image(), check(call));
+    let image = call.broker.metadata.image();
+    let checked = check(call).and_then(|()| check_size(call, group, commands.iter().map(|(log, _)| *log)));
     let start = |log: LogId, command: Command| {
         checked.clone()?;
         if image.partition(log.topic, log.partition).is_none() && !matches!(command, Command::Delete) {
@@ -144,9 +162,11 @@ impl Handler for ReadShareGroupStateRequest {
 
 impl Handler for ReadShareGroupStateSummaryRequest {
     fn handle(self, call: Call) -> Reply<ReadShareGroupStateSummaryResponse> {
-        let checked = check(&call);
-        let partitions = for_partitions!(self, it => ()).into_iter().map(|(log, ())| {
-            let key = ShareKey { group: self.group_id.to_string(), log };
+        let logs = for_partitions!(self, it => ());
+        let checked = check(&call).and_then(|()| check_size(&call, &self.group_id, logs.iter().map(|(log, ())| *log)));
+        let mut key = ShareKey { group: self.group_id.to_string(), ..ShareKey::default() };
+        let partitions = logs.into_iter().map(|(log, ())| {
+            key.log = log;
             let shard = checked.clone().and_then(|()| coordinator(&call, &key));
             let (error_code, error_message) = Refusal::fields(&shard);
             let numbers = |it: &Stored| (it.state_epoch, it.leader_epoch, it.start, it.complete);

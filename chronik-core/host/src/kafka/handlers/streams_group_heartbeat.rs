@@ -2,17 +2,17 @@
 //!
 //! The broker creates the internal topics of the topology, if the client may create them.
 
-use crate::kafka::coordination::{Refusal, authorize_topics, coordinator_of_heartbeat};
+use crate::kafka::coordination::{Refusal, authorize_topics, coordinator_of_heartbeat, texts_bytes, too_large};
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::internal_topics;
 use chronik_core::group::Reply as GroupReply;
+use chronik_core::group::limits::{ELEMENT_BYTES, FIELD_BYTES_MAX, SUBTOPOLOGY_ID_BYTES_MAX};
 use chronik_core::group::roster::members::LEAVE_FOR_A_WHILE;
 use chronik_core::group::roster::records::Partitions;
 use chronik_core::group::streams::TaskOffsets;
 use chronik_core::group::streams::heartbeat::{Answer, Heartbeat, StatusCode};
 use chronik_core::group::streams::records::{self, InternalTopic, Role, Tasks, in_role, with_roles};
-use chronik_core::metadata::controller::NewTopic;
 use chronik_core::metadata::group_config::GroupType;
-use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::streams_group_heartbeat::*;
 use chronik_proto_kafka::{ErrorCode, Str};
 
@@ -30,9 +30,13 @@ fn refused(Refusal(code, error_message): Refusal) -> Response {
 
 impl Handler for StreamsGroupHeartbeatRequest {
     fn handle(self, call: Call) -> Reply<Response> {
-        let (image, beat) = (call.broker.metadata.image(), heartbeat(&self, &call));
-        let check = || check(&self, beat.topology.as_ref(), &call);
-        let shard = match coordinator_of_heartbeat(&call, GroupType::Streams, &self.group_id, beat.epoch == 0, check) {
+        let (image, joins, mut beat) = (call.broker.metadata.image(), self.member_epoch == 0, Heartbeat::default());
+        let check = || {
+            check_sizes(&self)?;
+            beat = heartbeat(&self, &call);
+            check(&self, beat.topology.as_ref(), &call)
+        };
+        let shard = match coordinator_of_heartbeat(&call, GroupType::Streams, &self.group_id, joins, check) {
             Ok(shard) => shard,
             Err(refusal) => return Reply::Now(refused(refusal)),
         };
@@ -48,7 +52,7 @@ impl Handler for StreamsGroupHeartbeatRequest {
             if let Some(status) =
                 answer.statuses.iter_mut().find(|status| status.code == StatusCode::MissingInternalTopics)
             {
-                status.detail += &create(&call, &answer.missing).await;
+                status.detail += &internal_topics::create(&call, &answer.missing).await;
             }
             response(self, answer)
         })
@@ -92,23 +96,39 @@ fn check(
     authorize_topics(call, topology.topics().into_iter().map(String::as_str))
 }
 
-/// Creates internal topics. Returns what the client must know of errors.
-async fn create(call: &Call, missing: &[InternalTopic]) -> String {
-    let allows_all = call.suffices(Operation::Create, Resource::Cluster);
-    let names = missing.iter().map(|topic| topic.name.as_str());
-    let forbidden: Vec<&str> =
-        names.filter(|name| !allows_all && !call.allows(Operation::Create, Resource::Topic(name))).collect();
-    if !forbidden.is_empty() {
-        return format!("; Unauthorized to CREATE on topics {}.", forbidden.join(", "));
+/// Refuses what is too large to keep, before it is copied.
+fn check_sizes(request: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
+    let tags = request.client_tags.as_deref().map_or(0, key_values_bytes);
+    if tags > FIELD_BYTES_MAX {
+        return Err(too_large("The list of client tags", tags, FIELD_BYTES_MAX, "Use fewer tags"));
     }
-    let wanted = missing.iter().map(|topic| NewTopic {
-        partitions: topic.partitions,
-        replication_factor: if topic.replication_factor == 0 { -1 } else { topic.replication_factor },
-        configs: topic.configs.iter().map(|config| (config.key.clone(), Some(config.value.clone()))).collect(),
-        ..NewTopic::with_defaults(&topic.name)
-    });
-    let failed = call.broker.creation.create(wanted.collect()).await;
-    failed.first().map(|(name, code)| format!("; Creation failed: {name} ({code}).")).unwrap_or_default()
+    let all = || request.topology.iter().flat_map(|topology| &topology.subtopologies);
+    let longest_id = all().map(|one| one.subtopology_id.len()).max().unwrap_or(0);
+    let bytes = all().map(subtopology_bytes).sum();
+    let Refusal(_, message) = if longest_id > SUBTOPOLOGY_ID_BYTES_MAX {
+        too_large("The id of a subtopology", longest_id, SUBTOPOLOGY_ID_BYTES_MAX, "Use a shorter one")
+    } else if bytes > FIELD_BYTES_MAX {
+        too_large("The topology", bytes, FIELD_BYTES_MAX, "Split the application")
+    } else {
+        return Ok(());
+    };
+    Err(Refusal(ErrorCode::STREAMS_INVALID_TOPOLOGY, message))
+}
+
+fn key_values_bytes(all: &[KeyValue]) -> usize {
+    texts_bytes(all.iter().flat_map(|it| [&it.key, &it.value]))
+}
+
+fn subtopology_bytes(one: &Subtopology) -> usize {
+    let names = one.source_topics.iter().chain(&one.source_topic_regex).chain(&one.repartition_sink_topics);
+    let internal = one.state_changelog_topics.iter().chain(&one.repartition_source_topics);
+    let internal = internal.map(|topic| texts_bytes([&topic.name]) + key_values_bytes(&topic.topic_configs));
+    let indexes = |it: &CopartitionGroup| {
+        1 + it.source_topics.len() + it.source_topic_regex.len() + it.repartition_source_topics.len()
+    };
+    texts_bytes(names.chain([&one.subtopology_id]))
+        + internal.sum::<usize>()
+        + ELEMENT_BYTES * one.copartition_groups.iter().map(indexes).sum::<usize>()
 }
 
 fn strings(names: &[Str]) -> Vec<String> {

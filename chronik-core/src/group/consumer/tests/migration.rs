@@ -1,7 +1,9 @@
 //! Groups with members of both protocols.
 
 use super::*;
+use crate::group::coordinator::NotConverted;
 use crate::group::joining::Join;
+use crate::group::limits::FIELD_BYTES_MAX;
 use crate::group::members::Protocol;
 use crate::group::membership::Sync;
 use crate::record_fields::{Field, Reader, key};
@@ -193,7 +195,59 @@ fn members_with_data_of_a_custom_assignor_are_not_converted() {
     };
     world.sim.coordinator.sync(world.sim.now(), sync, 999);
     world.sim.commit_writes();
-    assert_eq!(world.beat(Client::new("new", &["t"]).request()), Err(GroupError::NotFound));
+    assert_eq!(
+        world.beat(Client::new("new", &["t"]).request()),
+        Err(GroupError::NotConverted(NotConverted::Assignment))
+    );
+}
+
+/// A request with a second protocol of this size.
+fn padded(fresh: u64, bytes: usize) -> Join {
+    let mut join = Classic::default().request(fresh);
+    join.protocols.push(Protocol { name: "other".into(), metadata: vec![0; bytes].into() });
+    join
+}
+
+#[test]
+fn a_refused_conversion_names_its_cause() {
+    let plain = || Classic::default().request(1);
+    let unreadable = vec![Protocol { name: "range".into(), metadata: Bytes::new() }];
+    // The ids are repeated in three records of each member.
+    let long_ids = (0..70).map(|fresh| Join { client_id: "c".repeat(32_000), ..padded(fresh, 100_000) });
+    for (joins, cause) in [
+        (vec![plain()], NotConverted::Policy),
+        (vec![Join { protocol_type: "connect".into(), ..plain() }], NotConverted::NotConsumers),
+        (vec![Join { protocols: unreadable, ..plain() }], NotConverted::Subscription),
+        (vec![padded(1, FIELD_BYTES_MAX)], NotConverted::TooLarge),
+        (long_ids.collect(), NotConverted::TooLarge),
+    ] {
+        let mut world = World::new(&[("t", 4)]);
+        world.sim.coordinator.settings.consumer.migration.upgrades = cause != NotConverted::Policy;
+        let count = joins.len();
+        joins.into_iter().for_each(|join| world.sim.coordinator.join(world.sim.now(), join, 999));
+        assert_eq!(world.beat(Client::new("new", &["t"]).request()), Err(GroupError::NotConverted(cause)));
+        let group = world.sim.coordinator.group(GROUP).expect("the group");
+        assert_eq!((group.roster_type(), group.members.len()), (None, count));
+    }
+}
+
+#[test]
+fn large_classic_members_are_refused_or_keep_their_group_from_becoming_classic() {
+    let mut world = World::new(&[("t", 4)]);
+    let client = Client::new("new", &["t"]);
+    world.beat(client.request()).expect("it joins");
+    let mut join = |fresh, bytes| {
+        let mut join = Classic::default().request(fresh);
+        join.protocols[0].metadata = [&join.protocols[0].metadata[..], &vec![0; bytes]].concat().into();
+        world.sim.coordinator.join(world.sim.now(), join, 999);
+        world.sim.commit_writes();
+        let Some(Reply::Joined(joined)) = world.sim.replies.remove(&999) else { panic!("no answer") };
+        joined.error
+    };
+    assert_eq!(join(0, FIELD_BYTES_MAX), Some(GroupError::GroupTooLarge));
+    (0..13).for_each(|fresh| assert_eq!(join(fresh, 1_000_000), None));
+    world.beat(Heartbeat { epoch: LEAVE, ..client.request() }).expect("it leaves");
+    assert_eq!(world.sim.coordinator.group(GROUP).map(|group| group.consumers.members().len()), Some(13));
 }
 
 #[test]

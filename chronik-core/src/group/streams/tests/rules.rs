@@ -1,6 +1,7 @@
 //! The rules of heartbeats and commits, one at a time.
 
 use super::*;
+use crate::group::coordinator::NotConverted;
 use crate::group::joining::Join;
 use crate::group::members::Protocol;
 use crate::group::membership::{Leaver, Sync};
@@ -245,7 +246,7 @@ fn an_empty_classic_group_becomes_a_streams_group_and_back_with_its_offsets() {
     let offsets = |world: &World| world.sim.coordinator.group(GROUP).expect("the group").offsets.clone();
     let member_id = join_classic(&mut world).expect("a new group");
     let committed = offsets(&world);
-    assert_eq!(world.beat(clients[0].request()), Err(GroupError::NotFound), "the classic group has a member");
+    assert_eq!(world.beat(clients[0].request()), Err(GroupError::NotConverted(NotConverted::Streams)));
     world.sim.coordinator.leave(world.sim.now(), GROUP, &[Leaver { member_id, instance_id: None }]);
     world.settle(&mut clients);
     world.restart();
@@ -264,4 +265,22 @@ fn an_empty_classic_group_becomes_a_streams_group_and_back_with_its_offsets() {
     world.restart();
     assert!(world.group().is_some_and(StreamsGroup::is_deleted));
     assert_eq!((world.state(), offsets(&world).get("re", 1)), ("Stable", Some(&of_streams)));
+}
+
+/// The handler of heartbeats refuses such a topology, but earlier releases have stored it.
+#[test]
+fn a_stored_group_above_the_limits_is_loaded_and_served() {
+    let mut world = World::ready(0, 2);
+    let subtopologies = (100..400).map(|n| subtopology(&format!("{n:x<30000}"), &["in"], &[])).collect();
+    let mut clients = [Client::new("a")];
+    let joined = world.beat(Heartbeat { topology: Some(Topology { epoch: 0, subtopologies }), ..clients[0].request() });
+    clients[0].epoch = joined.expect("it joins").epoch;
+    world.sim.pass(3_000);
+    world.sim.coordinator.streams_heartbeat(world.sim.now(), &world.image, clients[0].request(), 0);
+    world.sim.collect();
+    assert_eq!(world.sim.log.appended.len(), 2, "the target and the current assignment have 9 MB each");
+    world.restart();
+    clients[0].must_report = true;
+    world.settle(&mut clients);
+    assert_eq!(owned(&clients), (600, 0));
 }

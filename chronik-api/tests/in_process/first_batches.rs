@@ -83,6 +83,51 @@ async fn a_later_batch_waits_for_one_that_the_client_sends_again() {
 }
 
 #[tokio::test]
+async fn after_a_refusal_a_new_epoch_begins_with_sequence_0() {
+    let broker = start(|_| {}).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 1, &[("max.message.bytes", "200")]).await;
+    assert_eq!(send_value(&mut client, "t", 7, 5, &"v".repeat(200)).await, ErrorCode::MESSAGE_TOO_LARGE);
+    for (epoch, sequence, code) in [(0, 6, OUT_OF_ORDER), (1, 1, OUT_OF_ORDER), (1, 0, STORED), (1, 1, STORED)] {
+        let answer = client.produce("t", -1, sealed(idempotent(7, epoch, sequence, &["v"]))).await;
+        assert_eq!(ErrorCode(answer.error_code), code, "epoch {epoch}, sequence {sequence}");
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn the_leader_recognises_a_new_id_of_another_broker() {
+    let home = tempfile::tempdir().expect("a directory");
+    let brokers = crate::new_leader::three(home.path()).await;
+    let (mut leader, mut other) = (Client::to(&brokers[0]).await, Client::to(&brokers[1]).await);
+    let older = new_producer(&mut other).await;
+    let topic = |name: &str| create_topics::CreatableTopic {
+        name: name.into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: vec![create_topics::CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1] }],
+        ..Default::default()
+    };
+    let topics = vec![topic("a"), topic("b")];
+    let request = create_topics::CreateTopicsRequest { topics, timeout_ms: 60_000, ..Default::default() };
+    assert!(other.ask(request).await.topics.iter().all(|created| created.error_code == 0));
+    let knows = async |client: &mut Client, count| {
+        let all = metadata::MetadataRequest { topics: None, ..Default::default() };
+        client.ask(all).await.topics.len() == count
+    };
+    until("both know the topics", async || knows(&mut leader, 2).await && knows(&mut other, 2).await).await;
+    let newer = new_producer(&mut other).await;
+    // The leader applies the reservation of the id before this topic.
+    other.create_topic("c", 1, &[]).await;
+    until("the leader knows the id", async || knows(&mut leader, 3).await).await;
+    assert_eq!(send(&mut leader, "a", older, &[1]).await, [STORED]);
+    assert_eq!(send(&mut leader, "b", newer, &[1, 0]).await, [OUT_OF_ORDER, STORED]);
+    for broker in brokers {
+        broker.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn a_later_batch_waits_for_one_that_the_log_has_refused() {
     let broker = start(|config| config.storage.memory.bytes = chronik_api::config::ByteSize::mib(1)).await;
     let mut client = Client::to(&broker).await;

@@ -14,7 +14,7 @@ fn at(port: u16) -> ListenAddress {
 }
 
 /// Starts brokers 1 to 3 of one cluster with the memory engine.
-async fn three(home: &std::path::Path) -> Vec<Running> {
+pub async fn three(home: &std::path::Path) -> Vec<Running> {
     let voter = |node| Voter { node, address: at(chronik_kit::ports::free_port().expect("some are free")) };
     let voters: Vec<Voter> = (1..=3).map(voter).collect();
     let start = |voter: &Voter| {

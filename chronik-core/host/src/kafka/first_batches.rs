@@ -47,10 +47,16 @@ struct Refusal {
 }
 
 impl Refusal {
-    /// Whether this batch must wait for the refused one. Sequence numbers wrap around.
-    fn precedes(&self, header: &Header, now: Monotonic) -> bool {
+    /// The sequence number that must be appended before this batch, if there is one.
+    fn awaited_by(&self, header: &Header) -> Option<i32> {
+        if header.producer_epoch > self.epoch {
+            // A client that gives up a batch numbers the others again from 0, in a new epoch. Java's producer sends further
+            // batches before it repeats these.
+            return (header.base_sequence > 0).then_some(0);
+        }
+        // Sequence numbers wrap around.
         let distance = header.base_sequence.wrapping_sub(self.sequence) & i32::MAX;
-        now < self.until && self.epoch == header.producer_epoch && (1..i32::MAX / 2).contains(&distance)
+        (header.producer_epoch < self.epoch || (1..i32::MAX / 2).contains(&distance)).then_some(self.sequence)
     }
 }
 
@@ -77,12 +83,12 @@ impl FirstBatches {
         millis(now) < self.until_ms.load(Ordering::Relaxed)
     }
 
-    /// The sequence number of the refused batch that this one must wait for. Otherwise the refusal is forgotten.
+    /// The sequence number that this batch must wait for. Otherwise the refusal is forgotten.
     fn awaited(&self, key: &Key, header: &Header, now: Monotonic) -> Option<i32> {
         let mut refusals = lock(&self.refusals);
         let refusal = refusals.by_key.get(key)?;
-        if refusal.precedes(header, now) {
-            return Some(refusal.sequence);
+        if let Some(awaited) = refusal.awaited_by(header).filter(|_| now < refusal.until) {
+            return Some(awaited);
         }
         refusals.by_key.remove(key);
         if refusals.by_key.is_empty() {
@@ -214,7 +220,7 @@ mod tests {
     fn later_batches_wait_until_the_retry_a_new_epoch_a_final_error_or_the_time_limit() {
         let ends: [fn(&FirstBatches) -> Option<i32>; 4] = [
             |first| first.awaited(&key(0), &header(0, i32::MAX), START),
-            |first| first.awaited(&key(0), &header(1, 3), START),
+            |first| first.awaited(&key(0), &header(1, 0), START),
             |first| first.awaited(&key(0), &header(0, 3), START + REMEMBERED_FOR),
             |first| {
                 first.note(key(0), &header(0, i32::MAX), ErrorCode::INVALID_RECORD, START);
@@ -228,6 +234,7 @@ mod tests {
             first.note(key(0), &header(0, 1), ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, START);
             assert!(first.has_refusals(START) && !first.has_refusals(START + REMEMBERED_FOR));
             assert_eq!(first.awaited(&key(0), &header(0, 0), START), Some(i32::MAX));
+            assert_eq!(first.awaited(&key(0), &header(1, 3), START), Some(0), "a new epoch");
             assert_eq!(first.awaited(&key(1), &header(0, 0), START), None, "another producer");
             assert_eq!(end(&first), None);
             assert!(!first.has_refusals(START));

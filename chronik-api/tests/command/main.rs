@@ -25,6 +25,7 @@ mod plugin_check;
 mod records_by_command;
 mod secure_commands;
 mod shadows;
+mod share_limits;
 mod stores;
 // They use `/proc`, and options that `env` and `script` have only on Linux.
 mod dev;

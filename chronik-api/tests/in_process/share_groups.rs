@@ -1,10 +1,13 @@
 //! Share groups over the network.
 
-use crate::broker::{self, Client, Running, batch, sealed, warnings};
+use crate::broker::{self, Client, Running, batch, now_ms, produce_to, sealed, until, warnings};
 use crate::group_test::on_disk;
 use crate::producer::{Producer, Protocol, all_ended, coordinator};
 use chronik_api::config::{Config, Millis};
-use chronik_core::batch::{Batch, Records};
+use chronik_core::batch::{Batch, Builder, Compression, RecordOut, Records};
+use chronik_core::time::Timestamp;
+use chronik_host::compression::deflate;
+use chronik_proto_kafka::api::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
 use chronik_proto_kafka::api::incremental_alter_configs::*;
 use chronik_proto_kafka::api::share_acknowledge::*;
@@ -30,6 +33,13 @@ fn small(config: &mut Config) {
 async fn prepare(broker: &Running, configs: &[(&str, &str)]) -> (Client, Uuid) {
     let mut client = Client::to(broker).await;
     let topic = client.create_topic("t", 1, &[]).await;
+    configure(&mut client, configs).await;
+    while coordinator(&mut client, 0, GROUP).await.is_error() {}
+    join_and_leave(&mut client, 1).await;
+    (client, topic)
+}
+
+async fn configure(client: &mut Client, configs: &[(&str, &str)]) {
     let config = |(name, value): &(&str, &str)| AlterableConfig {
         name: (*name).into(),
         config_operation: 0,
@@ -42,7 +52,10 @@ async fn prepare(broker: &Running, configs: &[(&str, &str)]) -> (Client, Uuid) {
     };
     let altered = client.ask(IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false }).await;
     assert_eq!(altered.responses[0].error_code, 0, "{altered:?}");
-    while coordinator(&mut client, 0, GROUP).await.is_error() {}
+}
+
+/// A member stays until it has this many partitions of `t`.
+async fn join_and_leave(client: &mut Client, partitions: usize) {
     let topics = Some(vec!["t".into()]);
     let mut beat = ShareGroupHeartbeatRequest {
         group_id: GROUP.into(),
@@ -53,14 +66,54 @@ async fn prepare(broker: &Running, configs: &[(&str, &str)]) -> (Client, Uuid) {
     loop {
         let answer = client.ask(beat.clone()).await;
         assert_eq!(answer.error_code, 0);
-        if answer.assignment.is_some_and(|assignment| !assignment.topic_partitions.is_empty()) {
+        if answer
+            .assignment
+            .is_some_and(|assignment| assignment.topic_partitions.iter().any(|it| it.partitions.len() == partitions))
+        {
             break;
         }
         beat.member_epoch = answer.member_epoch;
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert_eq!(client.ask(ShareGroupHeartbeatRequest { member_epoch: -1, ..beat }).await.error_code, 0);
-    (client, topic)
+}
+
+async fn grow(client: &mut Client, count: i32) {
+    let topics = vec![CreatePartitionsTopic { name: "t".into(), count, assignments: None }];
+    let grown = client.ask(CreatePartitionsRequest { topics, timeout_ms: 60_000, validate_only: false }).await;
+    assert_eq!(grown.results[0].error_code, 0);
+}
+
+/// Writes a batch of one record to a partition of `t`.
+async fn produce_in(client: &mut Client, partition: i32) {
+    let mut request = produce_to("t", -1, sealed(batch(&["job"])));
+    request.topic_data[0].partition_data[0].index = partition;
+    assert_eq!(client.ask_in(9, request).await.responses[0].partition_responses[0].error_code, 0);
+}
+
+/// A compressed batch with these keys. An empty one stands for none.
+fn keyed(keys: &[&str]) -> bytes::Bytes {
+    let mut builder = Builder::new(Timestamp(now_ms()));
+    for key in keys {
+        let key = Some(key.as_bytes()).filter(|key| !key.is_empty());
+        builder.push(&RecordOut { key, value: Some(b"job"), ..RecordOut::default() });
+    }
+    let batch = builder.build();
+    let records = deflate(Compression::Lz4, &batch.records, None).unwrap();
+    sealed(batch.with_records(Compression::Lz4, records))
+}
+
+/// The headers and the value of each letter in `dlq.t`, sorted.
+async fn letters(client: &mut Client) -> Vec<String> {
+    let (mut bytes, mut letters) = (client.fetch("dlq.t", 0, 0).await.records.unwrap().to_bytes(), Vec::new());
+    while let Ok(batch) = Batch::split_from(&mut bytes) {
+        for record in Records::new(&batch.records).flatten() {
+            let parts = record.headers().map(|header| header.value).chain([record.value]);
+            letters.push(parts.map(|part| String::from_utf8_lossy(part.unwrap_or(b"-"))).collect::<Vec<_>>().join("|"));
+        }
+    }
+    letters.sort();
+    letters
 }
 
 async fn start_and_lag(client: &mut Client) -> Option<(i64, i64)> {
@@ -244,18 +297,149 @@ async fn failed_records_get_dead_letters_if_the_topic_takes_them() {
     assert_eq!(worker.fetch().await, [(2, 2, 2)]);
     drop(worker);
     until_start(&mut client, 4).await;
-    let (mut bytes, mut letters) = (client.fetch("dlq.t", 0, 0).await.records.unwrap().to_bytes(), Vec::new());
-    while let Ok(batch) = Batch::split_from(&mut bytes) {
-        for record in Records::new(&batch.records).flatten() {
-            let parts = record.headers().map(|header| header.value).chain([record.value]);
-            letters.push(parts.map(|part| String::from_utf8_lossy(part.unwrap_or(b"-"))).collect::<Vec<_>>().join("|"));
-        }
-    }
-    letters.sort();
     let expected = [
         "t|0|1|queue|1|Offset rejected by client.|rejected",
         "t|0|2|queue|2|Offset delivery count exceeded the threshold.|exhausted",
         "t|0|3|queue|1|Offset rejected by client.|-",
     ];
-    assert_eq!(letters, expected);
+    assert_eq!(letters(&mut client).await, expected);
+}
+
+#[tokio::test]
+async fn only_the_refused_letter_is_lost_and_each_letter_names_its_cause() {
+    let broker = broker::start(small).await;
+    let dead_letters =
+        [("errors.deadletterqueue.topic.name", "dlq.t"), ("errors.deadletterqueue.copy.record.enable", "true")];
+    let (mut client, topic) =
+        prepare(&broker, &[EARLIEST, ("share.delivery.count.limit", "2"), dead_letters[0], dead_letters[1]]).await;
+    let configs = [("errors.deadletterqueue.group.enable", "true"), ("cleanup.policy", "compact")];
+    client.create_topic("dlq.t", 1, &configs).await;
+    client.produce("t", -1, keyed(&["a", "", "b", "c"])).await;
+    let mut worker = Worker::new(&broker, topic, "a").await;
+    for answers in [[RELEASE; 4], [REJECT, REJECT, RELEASE, REJECT]] {
+        worker.fetch().await;
+        assert_eq!(worker.acknowledge(0, &answers).await, ErrorCode::NONE);
+    }
+    until_start(&mut client, 4).await;
+    let expected = [
+        "t|0|0|queue|2|Offset rejected by client.|job",
+        "t|0|2|queue|2|Offset delivery count exceeded the threshold.|job",
+        "t|0|3|queue|2|Offset rejected by client.|job",
+    ];
+    assert_eq!(letters(&mut client).await, expected);
+}
+
+#[tokio::test]
+async fn an_added_partition_begins_at_its_first_record() {
+    let broker = broker::start(small).await;
+    let (mut client, topic) = prepare(&broker, &[]).await;
+    // The session may name the partition before it exists.
+    let mut worker = Worker::new(&broker, topic, "a").await;
+    worker.request.topics[0].partitions[0].partition_index = 1;
+    let early = worker.client.ask(worker.request.clone()).await;
+    assert_eq!(ErrorCode(early.responses[0].partitions[0].error_code), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    grow(&mut client, 2).await;
+    produce_in(&mut client, 1).await;
+    join_and_leave(&mut client, 2).await;
+    (worker.request.share_session_epoch, worker.request.topics) = (1, Vec::new());
+    assert_eq!(worker.fetch().await, [(0, 0, 1)]);
+}
+
+#[tokio::test]
+async fn partitions_with_a_backlog_take_turns() {
+    let broker = broker::start(small).await;
+    let (mut client, topic_id) = prepare(&broker, &[EARLIEST]).await;
+    grow(&mut client, 4).await;
+    join_and_leave(&mut client, 4).await;
+    for record in 0..4 * 50 {
+        produce_in(&mut client, record % 4).await;
+    }
+    let mut worker = Worker::new(&broker, topic_id, "a").await;
+    let partition = |partition_index| AcknowledgePartition { partition_index, ..Default::default() };
+    worker.request.max_records = 1;
+    // Loads each partition.
+    for index in 0..4 {
+        (worker.request.share_session_epoch, worker.request.topics[0].partitions) = (0, vec![partition(index)]);
+        worker.fetch().await;
+    }
+    let mut turn = async |epoch| {
+        let topics = vec![AcknowledgeTopic { topic_id, partitions: (0..4).map(partition).collect() }];
+        let request = ShareFetchRequest { share_session_epoch: epoch, topics, ..worker.request.clone() };
+        let fetched = worker.client.ask(request).await.responses.remove(0).partitions;
+        let ShareFetchRequest { group_id, member_id, .. } = worker.request.clone();
+        let commit =
+            ShareAcknowledgeRequest { group_id, member_id, share_session_epoch: epoch + 1, ..Default::default() };
+        assert_eq!(worker.client.ask(commit).await.error_code, 0);
+        fetched.iter().position(|it| !it.acquired_records.is_empty()).unwrap()
+    };
+    let (mut in_one_session, mut in_new_sessions) = ([0; 4], [0; 4]);
+    for round in 0..20 {
+        in_one_session[turn(2 * round).await] += 1;
+    }
+    for _ in 0..20 {
+        in_new_sessions[turn(0).await] += 1;
+    }
+    assert_eq!(in_one_session, [5; 4]);
+    assert!(!in_new_sessions.contains(&0), "{in_new_sessions:?}");
+}
+
+#[tokio::test]
+async fn only_offsets_with_records_are_acquired() {
+    let broker = broker::start(small).await;
+    let (mut client, topic) = prepare(&broker, &[EARLIEST]).await;
+    client.alter_topic("t", "cleanup.policy", "compact").await;
+    for keys in [&["often", "first", "often", "often", "second", "often"][..], &["often"; 5_000], &["often", "last"]] {
+        assert_eq!(client.produce("t", -1, keyed(keys)).await.error_code, 0);
+    }
+    client.alter_topic("t", "chronik.compact.request", "1").await;
+    until("the topic is compacted", async || client.consume("t", 5_008).await.len() == 4).await;
+    client.alter_topic("t", "cleanup.policy", "delete").await;
+    let mut producer = Producer::new(&broker, Protocol::V2).await;
+    producer.write("t", &["before a marker"]).await;
+    assert_eq!(producer.end(true).await, ErrorCode::NONE);
+    all_ended(&mut client, "t", 5_010).await;
+    client.produce("t", -1, keyed(&["after it"])).await;
+    let mut worker = Worker::new(&broker, topic, "a").await;
+    (worker.request.share_acquire_mode, worker.request.max_records) = (1, 1);
+    for offset in [1, 4, 5_006, 5_007, 5_008, 5_010] {
+        assert_eq!(worker.fetch().await, [(offset, offset, 1)]);
+        assert_eq!(worker.acknowledge(offset, &[ACCEPT]).await, ErrorCode::NONE);
+    }
+    assert_eq!(start_and_lag(&mut client).await, Some((5_011, 0)));
+}
+
+#[tokio::test]
+async fn a_waiting_fetch_ends_with_its_session() {
+    let broker = broker::start(small).await;
+    let (mut client, topic) = prepare(&broker, &[EARLIEST]).await;
+    // The session is closed, or replaced by a new one.
+    for (offset, epoch) in [(0, -1), (1, 0)] {
+        client.produce("t", -1, sealed(batch(&["job"]))).await;
+        let (mut a, mut b) = (Worker::new(&broker, topic, "a").await, Worker::new(&broker, topic, "b").await);
+        assert_eq!(a.fetch().await, [(offset, offset, 1)]);
+        let began = std::time::Instant::now();
+        a.client.send(2, 1, &a.request).await;
+        a.client
+            .send(2, 2, &ShareFetchRequest { share_session_epoch: epoch, max_records: 0, ..a.request.clone() })
+            .await;
+        let (_, waited) = a.client.receive::<ShareFetchRequest>(2).await;
+        assert_eq!(waited.responses[0].partitions[0].acquired_records, []);
+        assert!(began.elapsed() < Duration::from_secs(19), "it does not wait for its deadline");
+        // A member that opens a new session keeps its records, until its connection ends.
+        let _connection = (epoch == -1).then_some(a);
+        assert_eq!(b.fetch().await, [(offset, offset, 2)]);
+        assert_eq!(b.acknowledge(offset, &[ACCEPT]).await, ErrorCode::NONE);
+    }
+}
+
+#[tokio::test]
+async fn a_session_follows_the_configuration_of_its_group() {
+    let broker = broker::start(small).await;
+    let (mut client, topic) = prepare(&broker, &[]).await;
+    let mut worker = Worker::new(&broker, topic, "a").await;
+    for (share_session_epoch, lock_ms) in [(0, 2_000), (1, 3_000)] {
+        configure(&mut client, &[("share.record.lock.duration.ms", &lock_ms.to_string())]).await;
+        let request = ShareFetchRequest { share_session_epoch, max_wait_ms: 0, ..worker.request.clone() };
+        assert_eq!(worker.client.ask(request).await.acquisition_lock_timeout_ms, lock_ms);
+    }
 }

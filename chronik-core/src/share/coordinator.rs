@@ -29,6 +29,9 @@ const VERSION: i16 = 0;
 /// The most batches of a state. A leader has at most one for each record of its window, and some for skipped offsets.
 const BATCHES_MAX: usize = 4 * WINDOW_MAX as usize;
 
+/// The state epoch of a partition that was added to a topic of its group. The epochs of operators' changes are higher.
+pub const FIRST_STATE_EPOCH: i32 = 0;
+
 /// Identifies a share partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShareKey {
@@ -146,7 +149,7 @@ pub type Reply = Result<Option<Stored>, StateError>;
 /// A request about one share partition. The leader epoch −1 is not checked.
 #[derive(Clone, Debug)]
 pub enum Command {
-    /// With [`NOT_STARTED`], an existing state stays: the request may be a late repetition.
+    /// With [`NOT_STARTED`] or [`FIRST_STATE_EPOCH`], an existing state stays: the request may be a late repetition.
     Initialize {
         state_epoch: i32,
         start: i64,
@@ -242,7 +245,7 @@ fn decide(now: Now, known: Option<&Stored>, command: Command) -> Result<Option<S
             new.with_state(ShareState::starting_at(start))
         }
         (Command::Initialize { state_epoch, start }, Some(known)) => match state_epoch.cmp(&known.state_epoch) {
-            _ if start == NOT_STARTED => known.clone(),
+            _ if start == NOT_STARTED || state_epoch == FIRST_STATE_EPOCH => known.clone(),
             std::cmp::Ordering::Less => return Err(StateError::FencedStateEpoch),
             std::cmp::Ordering::Equal => known.clone(),
             std::cmp::Ordering::Greater => {

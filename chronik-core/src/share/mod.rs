@@ -1,6 +1,7 @@
 //! Queues on topics (KIP-932): the members of a share group acquire single records, and acknowledge them.
 //!
-//! - [`partition`]: the records of one group in one partition. It runs on the partition's leader.
+//! - [`partition`]: the records of one group in one partition. It runs on the partition's leader. `portions`: which of them are
+//!   delivered together.
 //! - [`state`]: what of that survives the leader.
 //! - [`coordinator`]: stores these states in `__share_group_state`.
 //!
@@ -8,6 +9,7 @@
 
 pub mod coordinator;
 pub mod partition;
+mod portions;
 pub mod state;
 
 #[cfg(test)]

@@ -14,6 +14,7 @@
 //! increased, and answers an acknowledgement only when its version is stored. A crash before that leads to another delivery, never
 //! to a loss. A failed record is complete only after it is in the dead-letter topic.
 
+use super::portions::{Lots, Selection};
 use super::state::{Delivery, ShareState, StateBatch};
 use crate::time::Monotonic;
 use std::collections::VecDeque;
@@ -24,7 +25,7 @@ use std::time::Duration;
 /// The most records in a window: Kafka's highest limit. A window exceeds its own limit only to include a whole record batch.
 pub const WINDOW_MAX: i64 = 10_000;
 /// The most memory that a record in a window needs.
-pub const RECORD_BYTES: usize = size_of::<Span>();
+pub const RECORD_BYTES: usize = size_of::<Span>() + size_of::<i64>();
 
 /// The settings of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +67,14 @@ pub struct Delivered {
     pub deliveries: i16,
 }
 
+/// Why a record was given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    Rejected,
+    /// Its last delivery was released or has expired.
+    Exhausted,
+}
+
 /// What has happened to records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
@@ -104,12 +113,16 @@ impl Counts {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum State {
-    Acquired { member: Arc<str>, until: Monotonic },
+    Acquired {
+        member: Arc<str>,
+        until: Monotonic,
+    },
+    /// Stored as [`Delivery::Archiving`], without the cause.
+    Failed(Cause),
     Stored(Delivery),
 }
 
 const AVAILABLE: State = State::Stored(Delivery::Available);
-const ARCHIVING: State = State::Stored(Delivery::Archiving);
 const ARCHIVED: State = State::Stored(Delivery::Archived);
 
 #[derive(Clone, Debug)]
@@ -136,8 +149,16 @@ impl Span {
         matches!(&self.state, State::Acquired { member, .. } if **member == *by)
     }
 
-    fn fail(&mut self, limits: &Limits) {
-        self.state = if limits.has_dead_letters { ARCHIVING } else { ARCHIVED };
+    fn needs_letters(&self) -> bool {
+        matches!(self.state, State::Failed(_) | State::Stored(Delivery::Archiving))
+    }
+
+    fn delivered(&self) -> Delivered {
+        Delivered { offsets: self.offsets.clone(), deliveries: self.deliveries }
+    }
+
+    fn fail(&mut self, cause: Cause, limits: &Limits) {
+        self.state = if limits.has_dead_letters { State::Failed(cause) } else { ARCHIVED };
     }
 
     fn release(&mut self, limits: &Limits, counts: &mut Counts) {
@@ -145,7 +166,7 @@ impl Span {
             self.state = AVAILABLE;
         } else {
             counts.exhausted += self.records();
-            self.fail(limits);
+            self.fail(Cause::Exhausted, limits);
         }
     }
 }
@@ -155,14 +176,17 @@ impl Span {
 pub struct SharePartition {
     start: i64,
     spans: VecDeque<Span>,
+    lots: Lots,
     version: u64,
     counts: Counts,
 }
 
 impl SharePartition {
     pub fn new(state: &ShareState) -> Self {
-        let mut this = Self { start: state.start, spans: VecDeque::new(), version: 0, counts: Counts::default() };
+        let (start, lots) = (state.start, Lots::new(state.start));
+        let mut this = Self { start, spans: VecDeque::new(), lots, version: 0, counts: Counts::default() };
         for batch in &state.batches {
+            this.lots.add(batch.first..batch.last + 1);
             this.extend(batch.last + 1);
             this.change(batch.first..batch.last + 1, |span, _| {
                 (span.state, span.deliveries) = (State::Stored(batch.state), batch.deliveries);
@@ -192,6 +216,7 @@ impl SharePartition {
         for span in &self.spans {
             let (state, deliveries) = match span.state {
                 State::Acquired { .. } => (Delivery::Available, span.deliveries - 1),
+                State::Failed(_) => (Delivery::Archiving, span.deliveries),
                 State::Stored(state) => (state, span.deliveries),
             };
             if (state, deliveries) != (Delivery::Available, 0) {
@@ -215,38 +240,23 @@ impl SharePartition {
     /// that includes them.
     pub fn next(&self, readable_end: i64, wanted: i64, limits: &Limits) -> Option<(i64, Range<i64>)> {
         let end = readable_end.min(self.end().max(self.start.saturating_add(limits.window_max)));
-        let selected = self.select(self.start..end, wanted, limits);
-        Some((selected.iter().map(len).sum(), selected.first()?.start..selected.last()?.end))
+        let Selection { records, lot_end } = self.select(self.start..end, wanted, limits);
+        let count = records.iter().map(len).sum();
+        // A portion can end inside a batch, and a read returns only the batches that end in its range.
+        let upto = lot_end.filter(|_| count > 1).map_or(records.last()?.end, |lot_end| lot_end.min(end));
+        Some((count, records.first()?.start..upto))
     }
 
     /// The first available records in a range.
-    fn select(&self, within: Range<i64>, mut wanted: i64, limits: &Limits) -> Vec<Range<i64>> {
-        let available = self.spans.iter().filter(|span| span.state == AVAILABLE);
-        let available =
-            available.map(|span| (span.offsets.clone(), span.deliveries)).chain([(self.end()..i64::MAX, 0)]);
-        let suspect_from = ((limits.deliveries_max + 1) / 2).max(2);
-        let mut selected = Vec::new();
-        for (offsets, deliveries) in available {
-            let size = len(&offsets);
-            let offsets = offsets.start.max(within.start)..offsets.end.min(within.end);
-            if offsets.is_empty() {
-                continue;
-            }
-            let is_suspect = deliveries >= suspect_from;
-            if wanted <= 0 || is_suspect && !selected.is_empty() {
-                break;
-            }
-            // A record that ends its worker must not use up the deliveries of its neighbours.
-            let portion = match is_suspect {
-                false => size,
-                true if deliveries + 1 >= limits.deliveries_max => 1,
-                true => (size >> (deliveries - suspect_from + 1).min(62)).max(1),
-            };
-            let taken = portion.min(len(&offsets)).min(wanted);
-            selected.push(offsets.start..offsets.start + taken);
-            wanted = if is_suspect { 0 } else { wanted - taken };
-        }
-        selected
+    fn select(&self, within: Range<i64>, wanted: i64, limits: &Limits) -> Selection {
+        let available = self.spans.iter().filter(|span| span.state == AVAILABLE).map(Span::delivered);
+        let new = Delivered { offsets: self.end()..i64::MAX, deliveries: 0 };
+        self.lots.select(available.chain([new]), within, wanted, limits.deliveries_max)
+    }
+
+    /// No record from it on may be acquired now, also if its batch has begun.
+    fn reach(&self) -> i64 {
+        self.end().max(self.start.saturating_add(WINDOW_MAX))
     }
 
     /// Locks at most `wanted` available records of a range that was read from the log.
@@ -258,9 +268,12 @@ impl SharePartition {
         now: Monotonic,
         limits: &Limits,
     ) -> Vec<Delivered> {
-        let end = read.end.min(self.end().max(self.start.saturating_add(WINDOW_MAX)));
+        let end = read.end.min(self.reach());
         let mut acquired: Vec<Delivered> = Vec::new();
-        for offsets in self.select(read.start..end, wanted, limits) {
+        for offsets in self.select(read.start..end, wanted, limits).records {
+            if offsets.end > self.lots.end() {
+                self.lots.add(offsets.start..end);
+            }
             self.extend(offsets.end);
             self.change(offsets, |span, counts| {
                 span.state = State::Acquired { member: member.clone(), until: now + limits.lock };
@@ -278,20 +291,32 @@ impl SharePartition {
         acquired
     }
 
-    /// Archives the available records of a range, because they were deleted from the log or belong to an aborted transaction.
+    /// Archives the available records of a range, because they were deleted from the log.
     pub fn skip(&mut self, offsets: Range<i64>) {
-        if offsets.is_empty() || offsets.end <= self.start {
-            return;
-        }
-        let mut is_changed = false;
-        self.extend(offsets.end);
-        self.change(offsets, |span, _| {
-            if span.state == AVAILABLE {
-                (span.state, is_changed) = (ARCHIVED, true);
+        self.skip_gaps(std::slice::from_ref(&offsets));
+    }
+
+    /// Archives the available offsets of these ranges, which have no records for members. The ranges must be in order. Those
+    /// that begin after all that may be acquired now are ignored.
+    pub fn skip_gaps(&mut self, gaps: &[Range<i64>]) {
+        let (mut is_split, mut is_changed) = (false, false);
+        for offsets in gaps.iter().filter(|offsets| !offsets.is_empty()) {
+            if offsets.end <= self.start || offsets.start >= self.reach() {
+                continue;
             }
-        });
+            self.extend(offsets.end);
+            self.change(offsets.clone(), |span, _| {
+                if span.state == AVAILABLE {
+                    (span.state, is_changed) = (ARCHIVED, true);
+                }
+            });
+            self.move_start();
+            is_split = true;
+        }
         self.version += u64::from(is_changed);
-        self.tidy();
+        if is_split {
+            self.tidy();
+        }
     }
 
     /// Applies all verdicts or none. They must not overlap. Those about records before the start are ignored, as in Kafka.
@@ -332,7 +357,7 @@ impl SharePartition {
                 }
                 Verdict::Reject => {
                     counts.rejected += span.records();
-                    span.fail(limits);
+                    span.fail(Cause::Rejected, limits);
                 }
                 Verdict::Renew => {
                     if let State::Acquired { until, .. } = &mut span.state {
@@ -378,15 +403,20 @@ impl SharePartition {
 
     /// The records that must be written to the dead-letter topic.
     pub fn dead_letters(&self) -> impl Iterator<Item = Delivered> {
-        let failed = self.spans.iter().filter(|span| span.state == ARCHIVING);
-        failed.map(|span| Delivered { offsets: span.offsets.clone(), deliveries: span.deliveries })
+        self.failures().map(|(records, _)| records)
+    }
+
+    /// Like [`SharePartition::dead_letters`], with the cause. It is unknown for records that failed before this was loaded.
+    pub fn failures(&self) -> impl Iterator<Item = (Delivered, Option<Cause>)> {
+        let cause = |span: &Span| if let State::Failed(cause) = span.state { Some(cause) } else { None };
+        self.spans.iter().filter(|span| span.needs_letters()).map(move |span| (span.delivered(), cause(span)))
     }
 
     /// These records are in the dead-letter topic, or can never be written to it.
     pub fn archive(&mut self, written: impl IntoIterator<Item = Range<i64>>) {
         for offsets in written {
             self.change(offsets, |span, _| {
-                if span.state == ARCHIVING {
+                if span.needs_letters() {
                     span.state = ARCHIVED;
                 }
             });
@@ -419,11 +449,16 @@ impl SharePartition {
         self.spans.range_mut(first..next).for_each(|span| change(span, &mut self.counts));
     }
 
-    /// Moves the start over complete records, and joins equal neighbours.
-    fn tidy(&mut self) {
+    fn move_start(&mut self) {
         while let Some(span) = self.spans.pop_front_if(|span| span.is_complete()) {
             self.start = span.offsets.end;
         }
+    }
+
+    /// Moves the start over complete records, and joins equal neighbours.
+    fn tidy(&mut self) {
+        self.move_start();
+        self.lots.forget_before(self.start);
         let mut spans = Vec::from(std::mem::take(&mut self.spans));
         spans.dedup_by(|next, span| {
             let is_equal = (next.deliveries, &next.state) == (span.deliveries, &span.state);

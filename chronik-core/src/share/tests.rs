@@ -1,7 +1,7 @@
 //! Share partitions and their coordinator.
 
-use super::coordinator::{Command, Coordinator, ShareKey, StateError, Stored};
-use super::partition::{AckError, Limits, SharePartition, Verdict, WINDOW_MAX};
+use super::coordinator::{Command, Coordinator, FIRST_STATE_EPOCH, ShareKey, StateError, Stored};
+use super::partition::{AckError, Cause, Limits, SharePartition, Verdict, WINDOW_MAX};
 use super::state::{Delivery, NOT_STARTED, ShareState, StateBatch};
 use crate::coordinator::simulation::Simulation;
 use crate::coordinator::snapshot;
@@ -101,6 +101,61 @@ fn a_record_that_ends_its_workers_does_not_take_its_neighbours_with_it() {
     assert_eq!(records.start(), 1_000);
 }
 
+/// The deliveries of a log with 64 records, whose worker ends whenever it gets offset 20. Kafka 4.4 makes the same ones.
+#[test]
+fn suspect_records_come_in_portions_of_their_first_delivery() {
+    let (mut records, mut deliveries, limits) = (new(), Vec::new(), Limits { deliveries_max: 10, ..LIMITS });
+    while records.next(64, 500, &limits).is_some() {
+        let acquired = records.acquire(&"a".into(), 0..64, i64::MAX, at(0), &limits);
+        let all = acquired[0].offsets.start..acquired[acquired.len() - 1].offsets.end;
+        let verdict = if all.contains(&20) { Verdict::Release } else { Verdict::Accept };
+        records.acknowledge("a", &[(all.clone(), verdict)], at(0), &limits).unwrap();
+        deliveries.push((all.start, all.end));
+    }
+    let (whole, portions) = deliveries.split_at(5);
+    assert_eq!(whole, [(0, 64); 5]);
+    let expected = [(0, 32), (0, 16), (16, 32), (16, 24), (16, 20), (20, 24), (20, 21), (21, 22), (22, 23), (23, 24)];
+    assert_eq!(portions, [&expected[..], &[(24, 32), (32, 64)]].concat());
+    assert_eq!(records.dead_letters().map(|it| (it.offsets, it.deliveries)).collect::<Vec<_>>(), [(20..21, 10)]);
+}
+
+#[test]
+fn a_suspect_lot_is_delivered_without_other_records() {
+    let mut records = new();
+    assert_eq!([take(&mut records, "a", 10), take(&mut records, "b", 20)], [[(0, 10, 1)], [(10, 30, 1)]]);
+    for _ in 0..2 {
+        records.release_member("b", &LIMITS);
+        take(&mut records, "b", 20);
+    }
+    say(&mut records, "b", 12..14, Verdict::Accept).unwrap();
+    ["a", "b"].into_iter().for_each(|member| records.release_member(member, &LIMITS));
+    assert_eq!(take(&mut records, "a", 500), [(0, 10, 2)]);
+    assert_eq!(records.next(1_000, 500, &LIMITS), Some((10, 10..30)), "all batches of the lot are read");
+    assert_eq!(take(&mut records, "a", 500), [(10, 12, 4), (14, 22, 4)]);
+    assert_eq!(take(&mut records, "a", 500), [(22, 30, 4)]);
+    assert_eq!(take(&mut records, "a", 5), [(30, 35, 1)]);
+}
+
+#[test]
+fn the_cause_of_a_failure_is_kept_while_the_partition_is_loaded() {
+    let (mut records, limits) = (new(), Limits { deliveries_max: 1, ..LIMITS });
+    take(&mut records, "a", 2);
+    records.acknowledge("a", &[(0..1, Verdict::Reject), (1..2, Verdict::Release)], at(0), &limits).unwrap();
+    let causes = |records: &SharePartition| records.failures().map(|(_, cause)| cause).collect::<Vec<_>>();
+    assert_eq!(causes(&records), [Some(Cause::Rejected), Some(Cause::Exhausted)]);
+    assert_eq!(causes(&SharePartition::new(&records.state())), [None]);
+}
+
+#[test]
+fn gaps_extend_a_window_only_up_to_its_limit() {
+    let mut records = new();
+    let gaps: Vec<_> = (0..10 * WINDOW_MAX).map(|at| 2 * at..2 * at + 1).collect();
+    records.skip_gaps(&gaps);
+    assert_eq!((records.start(), records.end()), (1, WINDOW_MAX + 1));
+    let acquired = records.acquire(&"a".into(), 0..20 * WINDOW_MAX, i64::MAX, at(0), &LIMITS);
+    assert!(acquired.iter().all(|it| it.offsets.start % 2 == 1 && it.offsets.end == it.offsets.start + 1));
+}
+
 #[test]
 fn deleted_records_are_skipped_unless_a_member_has_them() {
     let mut records = new();
@@ -189,6 +244,7 @@ fn former_leaders_and_late_requests_change_nothing() {
     execute(&mut sim, 0, Command::Initialize { state_epoch: 1, start: NOT_STARTED }).unwrap();
     execute(&mut sim, 0, write(1, 0, 5)).unwrap();
     execute(&mut sim, 0, Command::Initialize { state_epoch: 2, start: NOT_STARTED }).unwrap();
+    execute(&mut sim, 0, Command::Initialize { state_epoch: FIRST_STATE_EPOCH, start: 0 }).unwrap();
     execute(&mut sim, 0, write(1, 0, 3)).unwrap();
     assert_eq!(execute(&mut sim, 0, Command::Read { leader_epoch: 1 }).unwrap().map(|it| it.start), Some(5));
     assert_eq!(execute(&mut sim, 0, write(1, 0, 9)), Err(StateError::FencedLeaderEpoch));

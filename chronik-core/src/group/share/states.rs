@@ -9,11 +9,11 @@ use crate::group::coordinator::{Coordinator, GroupError, Reply};
 use crate::group::roster::edit::Edit;
 use crate::group::roster::records::{GroupEpoch, Partitions};
 use crate::group::writes::OnCommit;
-use crate::ids::TopicId;
+use crate::ids::{LogId, TopicId};
 use crate::metadata::Image;
 use crate::metadata::group_config::GroupType;
 use crate::time::Now;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,12 +26,26 @@ pub struct StateChanges {
     /// The epoch of the initialised states.
     pub state_epoch: i32,
     pub initialize: Partitions,
+    /// The topics of `initialize` whose other partitions have states. Their new partitions begin at offset 0, since the group
+    /// would otherwise skip what was written before its first fetch.
+    pub grown: BTreeSet<TopicId>,
     pub delete: Partitions,
 }
 
 impl StateChanges {
     pub fn is_empty(&self) -> bool {
         self.initialize.is_empty() && self.delete.is_empty()
+    }
+
+    /// Removes a change that has failed. `is_chosen`: an operator has chosen the partition's start offset.
+    pub fn leave_out(&mut self, log: LogId, is_chosen: bool) {
+        if is_chosen || self.grown.contains(&log.topic) {
+            self.initialize.entry(log.topic).or_default().remove(&log.partition);
+        } else {
+            // A new topic is repeated as a whole. Otherwise its remaining partitions would count as added ones.
+            self.initialize.remove(&log.topic);
+        }
+        self.delete.remove(&log.topic);
     }
 }
 
@@ -57,15 +71,13 @@ impl ShareGroup {
     }
 }
 
-fn has(topics: &[SharedTopic], id: TopicId, partition: i32) -> bool {
-    topics.iter().any(|topic| topic.id == id && topic.partitions.contains(&partition))
-}
-
-fn add(topics: &mut Vec<SharedTopic>, id: TopicId, name: &str, partitions: BTreeSet<i32>) {
-    match topics.iter_mut().find(|topic| topic.id == id) {
-        _ if partitions.is_empty() => {}
-        Some(topic) => topic.partitions.extend(partitions),
-        None => topics.push(SharedTopic { id, name: name.to_owned(), partitions }),
+fn add(topics: &mut Vec<SharedTopic>, more: Vec<SharedTopic>) {
+    let places: BTreeMap<TopicId, usize> = topics.iter().map(|topic| topic.id).zip(0..).collect();
+    for topic in more.into_iter().filter(|topic| !topic.partitions.is_empty()) {
+        match places.get(&topic.id) {
+            Some(at) => topics[*at].partitions.extend(topic.partitions),
+            None => topics.push(topic),
+        }
     }
 }
 
@@ -75,13 +87,15 @@ fn all_partitions(image: &Image, id: TopicId) -> BTreeSet<i32> {
 }
 
 impl SharedTopics {
-    fn begin_initializing(&mut self, id: TopicId, name: &str, mut partitions: BTreeSet<i32>) {
-        partitions.retain(|partition| !has(&self.initialized, id, *partition));
-        add(&mut self.initializing, id, name, partitions);
-    }
-
-    fn is_deleting(&self, id: TopicId) -> bool {
-        self.deleting.iter().any(|topic| topic.id == id)
+    /// `topics` has each topic once.
+    fn begin_initializing(&mut self, mut topics: Vec<SharedTopic>) {
+        let initialized: BTreeMap<_, _> = self.initialized.iter().map(|topic| (topic.id, &topic.partitions)).collect();
+        for topic in &mut topics {
+            if let Some(known) = initialized.get(&topic.id) {
+                topic.partitions.retain(|partition| !known.contains(partition));
+            }
+        }
+        add(&mut self.initializing, topics);
     }
 
     fn forget(&mut self, is_gone: impl Fn(TopicId) -> bool) {
@@ -115,17 +129,22 @@ pub(super) fn due<K>(now: Now, image: &Image, edit: &mut Edit<'_, K>, subscripti
         return StateChanges::default();
     }
     let (before, mut shared) = (group.shared(), group.shared());
-    for topic in group.topics().into_iter().filter_map(|name| image.topic(name)) {
-        if !shared.is_deleting(topic.id) {
-            shared.begin_initializing(topic.id, &topic.name, all_partitions(image, topic.id));
-        }
-    }
+    let deleting: BTreeSet<TopicId> = shared.deleting.iter().map(|topic| topic.id).collect();
+    let subscribed = group.topics().into_iter().filter_map(|name| image.topic(name));
+    let wanted = subscribed.filter(|topic| !deleting.contains(&topic.id)).map(|topic| SharedTopic {
+        id: topic.id,
+        name: topic.name.to_string(),
+        partitions: all_partitions(image, topic.id),
+    });
+    shared.begin_initializing(wanted.collect());
     if !repeats && shared == before {
         return StateChanges::default();
     }
+    let initialize: Partitions = shared.initializing.iter().map(|topic| (topic.id, topic.partitions.clone())).collect();
     let changes = StateChanges {
         state_epoch: group.epoch().epoch,
-        initialize: shared.initializing.iter().map(|topic| (topic.id, topic.partitions.clone())).collect(),
+        grown: shared.initialized.iter().map(|topic| topic.id).filter(|id| initialize.contains_key(id)).collect(),
+        initialize,
         delete: shared.deleting.iter().map(|topic| (topic.id, all_partitions(image, topic.id))).collect(),
     };
     edit.group.share.volatile = Some(now.monotonic);
@@ -145,10 +164,12 @@ impl<K> Coordinator<K> {
             let mut shared = edit.group.share.shared();
             // The new start offsets replace what an unfinished deletion has left.
             shared.deleting.retain(|topic| !partitions.contains_key(&topic.id));
-            for (topic, partitions) in &partitions {
-                let name = this.image.topic_by_id(*topic).map_or("", |topic| &topic.name);
-                shared.begin_initializing(*topic, name, partitions.clone());
-            }
+            let topics = partitions.iter().map(|(id, partitions)| SharedTopic {
+                id: *id,
+                name: this.image.topic_by_id(*id).map(|topic| topic.name.to_string()).unwrap_or_default(),
+                partitions: partitions.clone(),
+            });
+            shared.begin_initializing(topics.collect());
             store(edit, shared);
             // The higher epoch fences the leaders that have loaded the old states.
             let GroupEpoch { epoch, topics_hash } = edit.group.share.epoch();
@@ -167,7 +188,8 @@ impl<K> Coordinator<K> {
             if !edit.group.is_empty() {
                 return Err(GroupError::NotEmpty);
             }
-            let is_named = |id: TopicId| only.is_none_or(|only| only.contains(&id));
+            let only: Option<BTreeSet<TopicId>> = only.map(|only| only.iter().copied().collect());
+            let is_named = |id: TopicId| only.as_ref().is_none_or(|only| only.contains(&id));
             let mut shared = edit.group.share.shared();
             let known = shared.initializing.iter().chain(&shared.initialized).map(|topic| (topic.id, &topic.name));
             let known = known.chain(shared.deleting.iter().map(|topic| (topic.id, &topic.name)));
@@ -187,11 +209,12 @@ impl<K> Coordinator<K> {
         self.decide(id, false, key, Reply::Stored, |_, edit| {
             check_type(edit, false)?;
             let mut shared = edit.group.share.shared();
-            for topic in &mut shared.initializing {
-                let Some(partitions) = done.initialize.get(&topic.id) else { continue };
-                let finished = topic.partitions.extract_if(.., |partition| partitions.contains(partition)).collect();
-                add(&mut shared.initialized, topic.id, &topic.name, finished);
-            }
+            let finished = shared.initializing.iter_mut().filter_map(|topic| {
+                let done = done.initialize.get(&topic.id)?;
+                let partitions = topic.partitions.extract_if(.., |partition| done.contains(partition)).collect();
+                Some(SharedTopic { id: topic.id, name: topic.name.clone(), partitions })
+            });
+            add(&mut shared.initialized, finished.collect());
             shared.initializing.retain(|topic| !topic.partitions.is_empty());
             shared.deleting.retain(|topic| !done.delete.contains_key(&topic.id));
             store(edit, shared);

@@ -11,6 +11,7 @@ use crate::group::coordinator::{Coordinator, GroupError, Reply};
 use crate::group::offsets::Commit;
 use crate::group::roster::members::LEAVE;
 use crate::group::roster::records::Partitions;
+use crate::ids::LogId;
 use crate::metadata::{ClusterDefaults, Image};
 use crate::time::Timestamp;
 use std::collections::BTreeSet;
@@ -53,6 +54,7 @@ impl World {
     fn join(&mut self) -> i32 {
         let (first, changes) = self.beat("a", 0).unwrap();
         assert_eq!((first.assignment, first.interval_ms, &changes.initialize), (Some([].into()), 200, &partitions(2)));
+        assert!(changes.grown.is_empty());
         self.done(&changes);
         let (second, _) = self.beat("a", first.epoch).unwrap();
         assert_eq!((second.assignment, second.interval_ms), (Some(partitions(2)), 5_000));
@@ -75,6 +77,7 @@ fn new_partitions_are_assigned_when_they_have_a_state() {
     world.sim.pass(1_000);
     let (answer, changes) = world.beat("a", epoch).unwrap();
     assert_eq!((answer.assignment, &changes.initialize), (None, &[(topic("t"), [2].into())].into()));
+    assert_eq!(changes.grown, [topic("t")].into());
     assert!(world.beat("a", epoch).unwrap().1.is_empty());
     world.sim.pass(5_000);
     assert_eq!(world.beat("a", epoch).unwrap().1, changes, "it is repeated after a pause");
@@ -88,6 +91,17 @@ fn new_partitions_are_assigned_when_they_have_a_state() {
         "the response may have been lost"
     );
     assert_eq!(world.beat("a", epoch + 2), Err(GroupError::FencedMemberEpoch));
+}
+
+#[test]
+fn a_partition_whose_first_state_has_failed_is_no_added_one() {
+    let mut world = World::new();
+    let (first, mut changes) = world.beat("a", 0).unwrap();
+    changes.leave_out(LogId { topic: topic("t"), partition: 1 }, false);
+    world.done(&changes);
+    world.sim.pass(5_000);
+    let (_, repeated) = world.beat("a", first.epoch).unwrap();
+    assert_eq!((repeated.initialize, repeated.grown), (partitions(2), [].into()));
 }
 
 #[test]

@@ -7,12 +7,12 @@ use crate::kafka::coordination::Refusal;
 use crate::kafka::coordination::{authorize, check_enabled};
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::limits::with_warning;
 use crate::kafka::nodes;
 use crate::kafka::resolve::{self, by_topic, log_id};
 use crate::kafka::shares::acknowledging::{self, Acknowledged, Acknowledger};
+use crate::kafka::shares::check_group_id;
 use crate::kafka::shares::fetching::{self, Wanted};
-use crate::kafka::shares::sessions::{CLOSE, OPEN, SessionRequest};
+use crate::kafka::shares::sessions::{CLOSE, OPEN, Session, SessionRequest};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::group_config::{GroupType, ShareGroupConfig};
 use chronik_core::security::Operation;
@@ -44,10 +44,8 @@ struct Common<'a> {
 /// A request whose acknowledgements have taken effect.
 struct Begun {
     group: Str,
-    member: Arc<str>,
-    config: ShareGroupConfig,
-    /// The partitions of the session.
-    logs: Vec<LogId>,
+    session: Arc<Session>,
+    config: Arc<ShareGroupConfig>,
     acknowledged: Acknowledged,
 }
 
@@ -59,18 +57,18 @@ fn begin(call: &Call, request: &Common<'_>, check: Result<(), Refusal>) -> Resul
     authorize(call, &group, Operation::Read)?;
     let member = request.member.as_ref().filter(|id| (1..=MEMBER_ID_BYTES_MAX).contains(&id.len()));
     let member = member.ok_or(Refusal::invalid("MemberId must have 1 to 36 characters."))?;
+    check_group_id(&group)?;
     check?;
     let Common { epoch, added, forgotten, renews, .. } = *request;
-    let session =
-        call.broker.shares.continue_session(call, &SessionRequest { group: &group, member, epoch, added, forgotten });
-    let (member, logs) = session.map_err(|code| with_warning(&call.broker.config, code))?;
-    let config = image.share_group_config(&group);
-    let by = Acknowledger { group: &group, member: &member, limits: &config.limits, renews };
+    let change = SessionRequest { group: &group, member, epoch, added, forgotten };
+    let session = call.broker.shares.continue_session(call, &image, &change)?;
+    let config = session.config(&image, &group);
+    let by = Acknowledger { group: &group, member, limits: &config.limits, renews };
     let acknowledged = acknowledging::apply(call, &by, request.topics);
     if epoch == CLOSE {
-        call.broker.shares.close_session(&group, &member);
+        call.broker.shares.close_session(&group, &session);
     }
-    Ok(Begun { group, member, config, logs, acknowledged })
+    Ok(Begun { group, session, config, acknowledged })
 }
 
 fn named(topics: &[AcknowledgeTopic]) -> Vec<LogId> {
@@ -136,7 +134,7 @@ impl Handler for ShareFetchRequest {
         };
         let wait = Duration::from_millis(self.max_wait_ms.max(0).unsigned_abs().into());
         let wait = wait.min(broker.config.limits.fetch_wait_ms.duration());
-        let Begun { group, member, config, logs, acknowledged } = match begin(&call, &common, check_fetch(&self)) {
+        let Begun { group, session, config, acknowledged } = match begin(&call, &common, check_fetch(&self)) {
             Ok(begun) => begun,
             Err(Refusal(code, error_message)) => {
                 let response = ShareFetchResponse { error_code: code.0, error_message, ..Default::default() };
@@ -150,7 +148,7 @@ impl Handler for ShareFetchRequest {
                 });
             }
         };
-        let image = broker.metadata.image();
+        let (image, logs) = (broker.metadata.image(), session.turns());
         // One event for each topic in the audit log. The fetch checks the right again whenever it reads.
         for topic in logs.iter().map(|log| log.topic).collect::<BTreeSet<_>>() {
             let _ = resolve::authorized_topic(&call, &image, &TopicRef::Id(topic), Operation::Read);
@@ -160,7 +158,7 @@ impl Handler for ShareFetchRequest {
         let max_bytes = usize::try_from(self.max_bytes).unwrap_or(0).min(bytes_max);
         let wanted = Wanted {
             group,
-            member,
+            session,
             config,
             logs,
             max_records: self.max_records.into(),

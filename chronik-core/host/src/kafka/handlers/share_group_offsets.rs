@@ -8,7 +8,7 @@ use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::own_requests::OwnRequests;
 use crate::kafka::resolve;
 use crate::kafka::shares::changes::{carry_out, decided};
-use crate::kafka::shares::states;
+use crate::kafka::shares::{check_group_id, states};
 use chronik_core::group::roster::records::Partitions;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::Image;
@@ -18,7 +18,7 @@ use chronik_core::security::{Operation, Resource};
 use chronik_core::share::state::NOT_STARTED;
 use chronik_proto_kafka::api::share_group_offsets::*;
 use chronik_proto_kafka::{ErrorCode, Str};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use chronik_proto_kafka::api::share_group_offsets::{
@@ -27,7 +27,12 @@ pub use chronik_proto_kafka::api::share_group_offsets::{
 
 fn coordinator(call: &Call, group: &str, operation: Operation) -> Result<Arc<GroupShard>, Refusal> {
     check_enabled(&call.broker.metadata.image(), GroupType::Share)?;
-    Ok(coordinator_of_members(call, group, operation)?)
+    let shard = coordinator_of_members(call, group, operation)?;
+    // An earlier release may have accepted a longer id.
+    if shard.read(|groups| groups.group(group).is_none()) {
+        check_group_id(group)?;
+    }
+    Ok(shard)
 }
 
 fn topic_id(call: &Call, image: &Image, name: &str, operation: Operation) -> Result<TopicId, ErrorCode> {
@@ -69,16 +74,18 @@ async fn describe(call: &Call, group: &str, named: Option<Vec<DescribeTopic>>) -
     let (image, own) = (call.broker.metadata.image(), OwnRequests::of(call));
     let shard = coordinator(call, group, Operation::Describe)?;
     let topics = named.unwrap_or_else(|| initialized(call, &image, &shard, group));
+    let has_states = shard.read(|groups| groups.group(group).is_some_and(|it| it.share.has_states()));
     drop(shard);
     let topics: Vec<_> =
         topics.into_iter().map(|it| (topic_id(call, &image, &it.topic_name, Operation::Describe), it)).collect();
-    let mut logs = Vec::new();
+    let mut logs = BTreeSet::new();
     // A question must not create the topic of the states.
-    for (id, topic) in topics.iter().filter(|_| image.topic(SHARE_GROUP_STATE).is_some()) {
-        logs.extend(
-            topic.partitions.iter().filter_map(|partition| Some(LogId { topic: id.ok()?, partition: *partition })),
-        );
+    for (id, topic) in topics.iter().filter(|_| has_states && image.topic(SHARE_GROUP_STATE).is_some()) {
+        let named =
+            topic.partitions.iter().filter_map(|partition| Some(LogId { topic: id.ok()?, partition: *partition }));
+        logs.extend(named.filter(|log| image.partition(log.topic, log.partition).is_some()));
     }
+    let logs = Vec::from_iter(logs);
     let summaries = states::summaries(&own, group, logs.clone()).await;
     let ends = states::list_offsets(&own, &logs, states::LATEST, false).await;
     let partition = |topic: Result<TopicId, ErrorCode>, partition: i32| {
@@ -190,12 +197,15 @@ async fn delete(call: &Call, group: &str, topics: Vec<DeleteTopic>) -> Result<Ve
     let answer = shard.request(|groups, now, key| groups.delete_share_states(now, &image, group, Some(&ids), key));
     drop(shard);
     let results = carry_out(&OwnRequests::of(call), group, decided(answer).await?, &BTreeMap::new()).await?;
+    let mut of_topics: BTreeMap<TopicId, Result<(), ErrorCode>> = BTreeMap::new();
+    for (log, result) in results {
+        of_topics.entry(log.topic).and_modify(|first| *first = first.and(result)).or_insert(result);
+    }
     let deleted = topics.into_iter().map(|(id, DeleteTopic { topic_name })| {
         let result = id.map_err(Refusal::from).and_then(|id| {
-            let mut of_topic = results.iter().filter(|(log, _)| log.topic == id).peekable();
             let message = Str::from_static("The group has no offsets of this topic.");
-            of_topic.peek().ok_or(Refusal(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(message)))?;
-            Ok(of_topic.try_for_each(|(_, result)| *result)?)
+            let result = of_topics.get(&id).ok_or(Refusal(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(message)))?;
+            result.map_err(Refusal::from)
         });
         let (error_code, error_message) = Refusal::fields(&result);
         DeletedTopic { topic_name, topic_id: resolve::uuid(id.unwrap_or_default()), error_code, error_message }

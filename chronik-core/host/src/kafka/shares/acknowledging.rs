@@ -5,7 +5,7 @@ use crate::kafka::coordination::Refusal;
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::Call;
 use crate::kafka::resolve;
-use chronik_core::ids::LogId;
+use chronik_core::ids::{LogId, TopicId};
 use chronik_core::security::Operation;
 use chronik_core::share::partition::{Limits, Verdict};
 use chronik_proto_kafka::ErrorCode;
@@ -38,30 +38,29 @@ impl Acknowledged {
                 },
                 Err(refusal) => Err(refusal),
             };
-            // A partition that is named twice has its first error.
-            if results.get(&log).is_none_or(Result::is_ok) {
-                results.insert(log, result);
-            }
+            results.insert(log, result);
         }
         results
     }
 }
 
-/// Applies the acknowledgements of a request.
+/// Applies the acknowledgements of a request. Those of a partition are applied together, also if it is named several times.
 pub fn apply(call: &Call, by: &Acknowledger<'_>, topics: &[AcknowledgeTopic]) -> Acknowledged {
     let (image, now) = (call.broker.metadata.image(), call.broker.runtime.monotonic());
-    let mut all = Vec::new();
-    for named in topics {
-        let mut partitions = named.partitions.iter().filter(|it| !it.acknowledgement_batches.is_empty()).peekable();
-        if partitions.peek().is_none() {
-            continue;
+    let mut by_topic: BTreeMap<TopicId, BTreeMap<i32, Vec<&AcknowledgementBatch>>> = BTreeMap::new();
+    for topic in topics {
+        for it in topic.partitions.iter().filter(|it| !it.acknowledgement_batches.is_empty()) {
+            let partitions = by_topic.entry(resolve::topic_id(topic.topic_id)).or_default();
+            partitions.entry(it.partition_index).or_default().extend(&it.acknowledgement_batches);
         }
-        let id = resolve::topic_id(named.topic_id);
+    }
+    let mut all = Vec::new();
+    for (id, partitions) in by_topic {
         let topic = resolve::authorized_topic(call, &image, &TopicRef::Id(id), Operation::Read);
-        for partition in partitions {
-            let log = LogId { topic: id, partition: partition.partition_index };
+        for (partition, batches) in partitions {
+            let log = LogId { topic: id, partition };
             let apply = || {
-                let verdicts = verdicts(&partition.acknowledgement_batches, by.renews)?;
+                let verdicts = verdicts(batches, by.renews)?;
                 let replica = resolve::leader(&call.broker, topic?, log.partition)?;
                 let led = call.broker.shares.find(by.group, log, replica.status().epoch);
                 let changed =
@@ -78,7 +77,10 @@ pub fn apply(call: &Call, by: &Acknowledger<'_>, topics: &[AcknowledgeTopic]) ->
 }
 
 /// Checks the batches of a partition. Returns ranges with the same verdict, in order.
-fn verdicts(batches: &[AcknowledgementBatch], renews: bool) -> Result<Vec<(Range<i64>, Verdict)>, Refusal> {
+fn verdicts<'a>(
+    batches: impl IntoIterator<Item = &'a AcknowledgementBatch>,
+    renews: bool,
+) -> Result<Vec<(Range<i64>, Verdict)>, Refusal> {
     let mut all: Vec<(Range<i64>, Verdict)> = Vec::new();
     for AcknowledgementBatch { first_offset, last_offset, acknowledge_types } in batches {
         let after = all.last().map_or(0, |(offsets, _)| offsets.end);

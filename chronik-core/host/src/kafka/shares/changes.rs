@@ -1,6 +1,6 @@
 //! Carries out the changes of states that a group coordinator has decided.
 
-use super::states::{self, Results};
+use super::states::{self, Results, Start};
 use crate::error_codes::KafkaError;
 use crate::groups::stored;
 use crate::kafka::coordination::Refusal;
@@ -8,6 +8,7 @@ use crate::kafka::own_requests::OwnRequests;
 use chronik_core::group::Reply;
 use chronik_core::group::share::states::StateChanges;
 use chronik_core::ids::LogId;
+use chronik_core::share::coordinator::FIRST_STATE_EPOCH;
 use chronik_core::share::state::NOT_STARTED;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeMap;
@@ -29,13 +30,16 @@ pub async fn carry_out(
     mut changes: StateChanges,
     starts: &BTreeMap<LogId, i64>,
 ) -> Result<Results<()>, ErrorCode> {
-    let start = |log| (log, starts.get(&log).copied().unwrap_or(NOT_STARTED));
-    let starts = states::logs(&changes.initialize).into_iter().map(start).collect();
-    let mut results = states::initialize(own, group, changes.state_epoch, &starts).await;
+    let start = |log: LogId| match starts.get(&log) {
+        Some(offset) => Start { state_epoch: changes.state_epoch, offset: *offset },
+        None if changes.grown.contains(&log.topic) => Start { state_epoch: FIRST_STATE_EPOCH, offset: 0 },
+        None => Start { state_epoch: changes.state_epoch, offset: NOT_STARTED },
+    };
+    let all = states::logs(&changes.initialize).into_iter().map(|log| (log, start(log))).collect();
+    let mut results = states::initialize(own, group, &all).await;
     results.extend(states::delete(own, group, states::logs(&changes.delete)).await);
     for (log, _) in results.iter().filter(|(_, result)| result.is_err()) {
-        changes.initialize.entry(log.topic).or_default().remove(&log.partition);
-        changes.delete.remove(&log.topic);
+        changes.leave_out(*log, starts.contains_key(log));
     }
     let shard =
         own.broker.groups.find(group).ok().filter(|shard| shard.is_loaded()).ok_or(ErrorCode::NOT_COORDINATOR)?;

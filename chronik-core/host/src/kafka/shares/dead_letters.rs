@@ -2,7 +2,7 @@
 //!
 //! A record stays unfinished until its letter is committed, and temporary errors are retried without a limit. So no letter is
 //! lost if a broker fails, but one may be written twice. If the topic can never take a letter, its record is archived with a
-//! warning.
+//! warning. A batch that the topic refuses is halved until the refused letters are alone, so the others are written.
 
 use super::partition::Led;
 use crate::compression::records::{inflate_batch, stamped_records};
@@ -15,7 +15,7 @@ use chronik_core::ids::Offset;
 use chronik_core::metadata::Topic;
 use chronik_core::metadata::controller::NewTopic;
 use chronik_core::metadata::group_config::ShareGroupConfig;
-use chronik_core::share::partition::{Counts, Delivered};
+use chronik_core::share::partition::{Cause, Counts, Delivered};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::ReadRange;
 use chronik_proto_kafka::ErrorCode;
@@ -39,8 +39,12 @@ const LETTER_OVERHEAD_BYTES: usize = 320;
 
 enum Failure {
     Temporary(String),
+    /// The topic takes no letters, or not all of a batch.
     Permanent(String),
 }
+
+/// Records that need letters.
+type Failed = (Delivered, Option<Cause>);
 
 /// The keys and values of records, by offset.
 type Originals = BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>;
@@ -59,15 +63,15 @@ pub(super) async fn run(led: &Led, own: &OwnRequests) -> Infallible {
                 continue;
             }
             Err(Failure::Permanent(why)) => {
-                let records: i64 = failed.iter().map(|it| it.offsets.end - it.offsets.start).sum();
-                let first = failed.first().map(|it| it.offsets.start);
+                let records: i64 = failed.iter().map(|(it, _)| it.offsets.end - it.offsets.start).sum();
+                let first = failed.first().map(|(it, _)| it.offsets.start);
                 tracing::warn!(group, topic, partition, first, records, "failed records get no dead letters: {why}");
                 led.count(Counts { lost_letters: records.unsigned_abs(), ..Counts::default() });
                 i64::MAX
             }
         };
         led.change(|records| {
-            records.archive(failed.into_iter().map(|it| it.offsets.start..it.offsets.end.min(done_before)))
+            records.archive(failed.into_iter().map(|(it, _)| it.offsets.start..it.offsets.end.min(done_before)))
         });
     }
 }
@@ -109,7 +113,7 @@ async fn write_some(
     led: &Led,
     own: &OwnRequests,
     config: &ShareGroupConfig,
-    failed: &[Delivered],
+    failed: &[Failed],
 ) -> Result<i64, Failure> {
     let topic = find_topic(own, &config.dead_letter_topic).await?;
     let (originals, read_end) = match config.copies_records {
@@ -118,21 +122,20 @@ async fn write_some(
     };
     let room = topic.config.max_message_bytes.min(LETTER_BYTES_MAX);
     let overhead = LETTER_OVERHEAD_BYTES + led.key.group.len() + led.replica.topic().len();
-    let (mut builder, mut counts, mut next) = (Builder::new(own.broker.runtime.wall()), Counts::default(), read_end);
-    let offsets = failed.iter().flat_map(|it| it.offsets.clone().map(|offset| (offset, it.deliveries)));
-    for (offset, deliveries) in offsets.take_while(|(offset, _)| *offset < read_end) {
+    let (mut letters, mut size, mut next) = (Vec::new(), HEADER_BYTES, read_end);
+    let offsets =
+        failed.iter().flat_map(|(it, cause)| it.offsets.clone().map(|offset| (offset, it.deliveries, *cause)));
+    for (offset, deliveries, cause) in offsets.take_while(|(offset, ..)| *offset < read_end) {
         let (key, value) =
             originals.get(&offset).map_or((None, None), |(key, value)| (key.as_deref(), value.as_deref()));
         let bytes = overhead + key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
-        if !builder.is_empty() && builder.size_bytes() + bytes > room.min(BATCH_BYTES) {
+        size += bytes;
+        if !letters.is_empty() && size > room.min(BATCH_BYTES) {
             next = offset;
             break;
         }
         let fits = HEADER_BYTES + bytes <= room;
-        if fits {
-            counts.dead_letters += 1;
-        } else {
-            counts.lost_letters += 1;
+        if !fits {
             tracing::warn!(
                 group = led.key.group,
                 topic = led.replica.topic(),
@@ -143,27 +146,71 @@ async fn write_some(
             );
         }
         let key = key.filter(|key| HEADER_BYTES + overhead + key.len() <= room);
-        let is_exhausted = deliveries >= config.limits.deliveries_max;
-        push(&mut builder, led, Letter { offset, deliveries, is_exhausted, key, value: value.filter(|_| fits) });
+        // The cause is not stored. Before its last delivery, a record can only have been rejected.
+        let cause = cause.or((deliveries < config.limits.deliveries_max).then_some(Cause::Rejected));
+        letters.push(Letter { offset, deliveries, cause, key, value: value.filter(|_| fits), is_whole: fits });
     }
-    produce(led, own, &topic, builder.build()).await?;
-    led.count(counts);
-    Ok(next)
+    Ok(write_letters(led, own, &topic, &letters).await?.unwrap_or(next))
 }
 
+/// Writes letters in order. If a temporary error follows some of them, returns the offset of the first that is still needed.
+async fn write_letters(
+    led: &Led,
+    own: &OwnRequests,
+    topic: &Topic,
+    letters: &[Letter<'_>],
+) -> Result<Option<i64>, Failure> {
+    let (mut parts, mut has_progress) = (vec![letters], false);
+    while let Some(part @ [first, ..]) = parts.pop() {
+        let mut builder = Builder::new(own.broker.runtime.wall());
+        part.iter().for_each(|letter| push(&mut builder, led, letter));
+        let written = match produce(led, own, topic, builder.build()).await {
+            Ok(()) => part.iter().filter(|letter| letter.is_whole).count(),
+            Err(Failure::Permanent(_)) if part.len() > 1 => {
+                let (first_half, second_half) = part.split_at(part.len() / 2);
+                parts.extend([second_half, first_half]);
+                continue;
+            }
+            Err(Failure::Permanent(why)) => {
+                let (group, topic, partition) = (&led.key.group, led.replica.topic(), led.replica.index());
+                tracing::warn!(
+                    group,
+                    topic,
+                    partition,
+                    offset = first.offset,
+                    "a failed record gets no dead letter: {why}"
+                );
+                0
+            }
+            Err(Failure::Temporary(_)) if has_progress => return Ok(Some(first.offset)),
+            Err(temporary) => return Err(temporary),
+        };
+        let (dead_letters, lost_letters) = (written as u64, (part.len() - written) as u64);
+        led.count(Counts { dead_letters, lost_letters, ..Counts::default() });
+        has_progress = true;
+    }
+    Ok(None)
+}
+
+#[derive(Clone, Copy)]
 struct Letter<'a> {
     offset: i64,
     deliveries: i16,
-    is_exhausted: bool,
+    cause: Option<Cause>,
     key: Option<&'a [u8]>,
     value: Option<&'a [u8]>,
+    /// False if the record is too large for the topic.
+    is_whole: bool,
 }
 
 /// Adds a letter with Kafka's headers.
-fn push(builder: &mut Builder, led: &Led, letter: Letter<'_>) {
-    let Letter { offset, deliveries, is_exhausted, key, value } = letter;
-    let message =
-        if is_exhausted { "Offset delivery count exceeded the threshold." } else { "Offset rejected by client." };
+fn push(builder: &mut Builder, led: &Led, letter: &Letter<'_>) {
+    let Letter { offset, deliveries, cause, key, value, .. } = *letter;
+    let message = match cause {
+        Some(Cause::Rejected) => "Offset rejected by client.",
+        Some(Cause::Exhausted) => "Offset delivery count exceeded the threshold.",
+        None => "Offset failed in its last delivery.",
+    };
     let [partition, offset, deliveries] =
         [led.replica.index().into(), offset, deliveries.into()].map(|it| it.to_string());
     let headers = [
@@ -179,8 +226,8 @@ fn push(builder: &mut Builder, led: &Led, letter: Letter<'_>) {
 }
 
 /// Reads the first failed records. Returns those that still exist, and the offset up to which the log was read.
-async fn read_originals(led: &Led, own: &OwnRequests, failed: &[Delivered]) -> Result<(Originals, i64), String> {
-    let (from, status) = (Offset(failed.first().map_or(0, |it| it.offsets.start)), led.replica.status());
+async fn read_originals(led: &Led, own: &OwnRequests, failed: &[Failed]) -> Result<(Originals, i64), String> {
+    let (from, status) = (Offset(failed.first().map_or(0, |(it, _)| it.offsets.start)), led.replica.status());
     if from < status.log_start {
         return Ok((Originals::new(), status.log_start.0));
     }
@@ -202,7 +249,7 @@ async fn read_originals(led: &Led, own: &OwnRequests, failed: &[Delivered]) -> R
     }
     let (failed, inflated_max) = (failed.to_vec(), own.broker.config.limits.inflated_batch_bytes.as_usize());
     let copy = move || {
-        let has_failed = |first, last| failed.iter().any(|it| it.offsets.start <= last && first < it.offsets.end);
+        let has_failed = |first, last| failed.iter().any(|(it, _)| it.offsets.start <= last && first < it.offsets.end);
         let (mut originals, mut bytes) = (Originals::new(), 0);
         for batch in batches(&chunk.bytes).flatten().filter(|batch| !batch.header.attributes.is_control()) {
             if bytes >= BATCH_BYTES {
@@ -253,7 +300,7 @@ async fn produce(led: &Led, own: &OwnRequests, topic: &Topic, mut batch: Batch) 
         ErrorCode::NONE => Ok(()),
         code @ (ErrorCode::INVALID_RECORD | ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE) => {
             Err(Failure::Permanent(format!(
-                "{name} refuses them with {code}; check its cleanup.policy and max.message.bytes"
+                "{name} refuses it with {code}; check its cleanup.policy and max.message.bytes"
             )))
         }
         code => Err(Failure::Temporary(format!("{name} answers {code}"))),

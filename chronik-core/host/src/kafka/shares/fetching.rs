@@ -2,20 +2,20 @@
 //!
 //! A fetch reads first and acquires afterwards, without a lock in between. If another fetch was faster, it reads again. So a
 //! fetch that waits for a disk does not delay others. As in an ordinary fetch, the batches are shared with the log or sent from
-//! its files, and are not parsed unless they include an aborted transaction.
+//! its files. Batches from files are not searched for [`gaps`]. So they are used only for first deliveries, and only if nothing
+//! shows that the log was compacted.
 
+use super::gaps;
 use super::partition::Led;
+use super::sessions::{Session, Turns};
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::Call;
 use crate::kafka::reading::{self, sent_from_files, with_permit};
 use crate::kafka::resolve;
 use crate::partitions::partition::Source;
 use crate::runtime::yield_now;
-use chronik_core::batch::batches;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::group_config::ShareGroupConfig;
-use chronik_core::partition::transactions::AbortedTransaction;
-use chronik_core::payload::Payload;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::share::partition::Delivered;
 use chronik_core::time::Monotonic;
@@ -24,6 +24,7 @@ use chronik_proto_kafka::{ErrorCode, Records, Str};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::Notify;
 
 /// The most bytes from one partition, apart from a first batch that is larger. This much memory is reserved for a read.
@@ -32,9 +33,9 @@ const PARTITION_BYTES_MAX: usize = 2 << 20;
 /// What a member wants.
 pub struct Wanted {
     pub group: Str,
-    pub member: Arc<str>,
-    pub config: ShareGroupConfig,
-    pub logs: Vec<LogId>,
+    pub session: Arc<Session>,
+    pub config: Arc<ShareGroupConfig>,
+    pub logs: Turns,
     pub max_records: i64,
     /// Whether `max_records` also applies within a batch.
     pub is_exact: bool,
@@ -50,11 +51,17 @@ pub struct Fetched {
     pub acquired: Vec<Delivered>,
 }
 
+/// Batches, their offsets, and those of these that have no record for the member.
+struct Batches {
+    records: Records,
+    offsets: Range<i64>,
+    gaps: Vec<Range<i64>>,
+}
+
 /// Batches that were read.
 struct Read {
     led: Arc<Led>,
-    records: Records,
-    offsets: Range<i64>,
+    batches: Batches,
     /// About how many of their records can be acquired.
     available: i64,
     /// Whether the log has more.
@@ -69,17 +76,18 @@ struct Room {
     is_first: bool,
 }
 
-/// Waits until records are acquired, a partition has an error, or the deadline has passed. Omits partitions without a result.
+/// Waits until records are acquired, a partition has an error, the session is closed, or the deadline has passed. Omits
+/// partitions without a result.
 pub async fn fetch(call: &Call, wanted: &Wanted) -> BTreeMap<LogId, Result<Fetched, ErrorCode>> {
     let (runtime, wake) = (&call.broker.runtime, Arc::new(Notify::new()));
     loop {
         let (mut results, mut reads) = (BTreeMap::new(), Vec::new());
         let mut room = Room { records: wanted.max_records, bytes: wanted.max_bytes, is_first: true };
-        for log in &wanted.logs {
+        for log in wanted.logs.iter() {
             match read(call, wanted, *log, room, &wake).await {
                 Ok(Some(read)) => {
                     let (records, bytes) =
-                        (room.records - read.available, room.bytes.saturating_sub(read.records.len()));
+                        (room.records - read.available, room.bytes.saturating_sub(read.batches.records.len()));
                     room = Room { records, bytes, is_first: false };
                     reads.push(read);
                 }
@@ -87,13 +95,16 @@ pub async fn fetch(call: &Call, wanted: &Wanted) -> BTreeMap<LogId, Result<Fetch
                 Err(code) => drop(results.insert(*log, Err(code))),
             }
         }
-        let is_due =
-            !results.is_empty() || runtime.monotonic() >= wanted.deadline || !call.broker.partitions.may_fetches_wait();
-        let bytes: usize = reads.iter().map(|read| read.records.len()).sum();
+        let is_due = !results.is_empty()
+            || wanted.session.is_closed()
+            || runtime.monotonic() >= wanted.deadline
+            || !call.broker.partitions.may_fetches_wait();
+        let bytes: usize = reads.iter().map(|read| read.batches.records.len()).sum();
         let is_enough = bytes >= wanted.min_bytes.max(1) || room.records <= 0 || reads.iter().any(|read| read.has_more);
         if !is_due && !is_enough {
             // A waiting fetch must not hold memory.
             drop(reads);
+            wanted.session.wake_when_closed(&wake);
             let _ = runtime.timeout_at(wanted.deadline, wake.notified()).await;
             continue;
         }
@@ -114,10 +125,22 @@ fn acquire(
     reads: Vec<Read>,
 ) -> impl Iterator<Item = (LogId, Result<Fetched, ErrorCode>)> {
     let mut left = if wanted.is_exact { wanted.max_records } else { i64::MAX };
-    reads.into_iter().filter_map(move |Read { led, records, offsets, .. }| {
-        let acquired = led.change(|it| it.acquire(&wanted.member, offsets, left, now, &wanted.config.limits))?;
+    let (session, mut is_first) = (&wanted.session, true);
+    reads.into_iter().filter_map(move |Read { led, batches: Batches { records, offsets, gaps }, .. }| {
+        let acquired = led.change(|it| {
+            // Nothing would release the records of a closed session.
+            if session.is_closed() {
+                return Vec::new();
+            }
+            // The window may have moved since the read, and offsets may have been released.
+            it.skip_gaps(&gaps);
+            it.acquire(&session.member, offsets, left, now, &wanted.config.limits)
+        })?;
         left -= acquired.iter().map(|it| it.offsets.end - it.offsets.start).sum::<i64>();
         (!acquired.is_empty()).then(|| {
+            if std::mem::take(&mut is_first) {
+                session.end_turn(led.key.log);
+            }
             led.replica.fetched(records.len());
             (led.key.log, Ok(Fetched { records, acquired }))
         })
@@ -134,8 +157,8 @@ async fn read(
 ) -> Result<Option<Read>, ErrorCode> {
     let (broker, image) = (&call.broker, call.broker.metadata.image());
     let may_read = |name: &str| call.shows(Operation::Read, Resource::Topic(name));
-    let replica =
-        resolve::replica(broker, resolve::topic_if(&image, &TopicRef::Id(log.topic), may_read)?, log.partition)?;
+    let topic = resolve::topic_if(&image, &TopicRef::Id(log.topic), may_read)?;
+    let replica = resolve::replica(broker, topic, log.partition)?;
     // Registered before the status is read, so that no change is missed.
     replica.wake_on_change(wake);
     let status = replica.status();
@@ -147,44 +170,56 @@ async fn read(
     let planned = led.plan(broker.runtime.monotonic(), wake, |records, has_room| {
         records.skip(0..status.log_start.0);
         let end = if has_room { readable.0 } else { readable.0.min(records.end()) };
-        records.next(end, room.records, &wanted.config.limits)
+        let (available, next) = records.next(end, room.records, &wanted.config.limits)?;
+        Some((available, next.start >= records.end(), next))
     });
-    let Some((available, next)) = planned.filter(|_| room.is_first || room.bytes > 0) else { return Ok(None) };
+    let Some((available, is_new, next)) = planned.filter(|_| room.is_first || room.bytes > 0) else { return Ok(None) };
+    let may_use_files = is_new && !topic.config.cleanup_policy.compact && !led.is_compacted.load(Ordering::Relaxed);
     let (from, max_bytes) = (Offset(next.start), room.bytes.min(PARTITION_BYTES_MAX));
     let within = ReadRange { from, upto: Offset(next.end), max_bytes, min_one: room.is_first };
     // If no batch ends within the wanted records, the one that has the first of them is read.
     let one_batch = ReadRange { from, upto: readable, max_bytes: 0, min_one: true };
     for range in [within, one_batch] {
-        let Some((records, offsets)) = read_range(call, &led, range, room, &wanted.config).await? else {
+        let Some(mut batches) = read_range(call, &led, range, room, &wanted.config, may_use_files).await? else {
             return Ok(None);
         };
+        let Batches { records, offsets, gaps } = &batches;
         // Compaction has removed what lies before the first batch.
         if offsets.start > from.0 {
             led.change(|records| records.skip(from.0..offsets.start));
         }
+        if !gaps.is_empty() {
+            led.change(|records| records.skip_gaps(gaps));
+        }
         if !records.is_empty() {
             let fits = room.is_first || records.len() <= room.bytes;
             let available = available.min(offsets.end - from.0);
-            return Ok(fits.then_some(Read { led, records, available, has_more: offsets.end < readable.0, offsets }));
+            let has_more = offsets.end < readable.0;
+            // The gaps before it are not known.
+            batches.offsets.start = batches.offsets.start.max(from.0);
+            return Ok(fits.then_some(Read { led, batches, available, has_more }));
         }
     }
     Ok(None)
 }
 
-/// Returns batches and their offsets. `None` if they cannot be read now.
+/// `None` if the batches cannot be read now.
 async fn read_range(
     call: &Call,
     led: &Led,
     range: ReadRange,
     room: Room,
     config: &ShareGroupConfig,
-) -> Result<Option<(Records, Range<i64>)>, ErrorCode> {
+    may_use_files: bool,
+) -> Result<Option<Batches>, ErrorCode> {
     let replica = &led.replica;
     let has_aborted = |next: Offset| config.read_committed && !replica.aborted(range.from, next).is_empty();
-    if let Some(chunk) = replica.in_files(range).filter(|chunk| !has_aborted(chunk.next_offset))
+    if may_use_files
+        && let Some(chunk) = replica.in_files(range).filter(|chunk| !has_aborted(chunk.next_offset))
         && replica.source(range.from) == Source::Local
     {
-        return Ok(Some((sent_from_files(chunk.parts), chunk.base.0..chunk.next_offset.0)));
+        let offsets = chunk.base.0..chunk.next_offset.0;
+        return Ok(Some(Batches { records: sent_from_files(chunk.parts), offsets, gaps: Vec::new() }));
     }
     // A fetch waits for memory only while it holds none.
     let (memory, bytes) = (&call.broker.answer_memory, room.bytes.min(PARTITION_BYTES_MAX));
@@ -197,18 +232,10 @@ async fn read_range(
         Ok(None) | Err(ErrorCode::OFFSET_OUT_OF_RANGE) => return Ok(None),
         Err(code) => return Err(code),
     };
-    if !aborted.is_empty() {
-        let aborted = aborted_batches(&chunk.bytes, &aborted);
-        led.change(|records| aborted.into_iter().for_each(|offsets| records.skip(offsets)));
+    let gaps = gaps::find(&call.broker, &chunk.bytes, &aborted, range.from.0).await;
+    if gaps.is_compacted {
+        led.is_compacted.store(true, Ordering::Relaxed);
     }
-    Ok(Some((with_permit(chunk.bytes, permit), chunk.base.0..chunk.next_offset.0)))
-}
-
-/// The offsets of the batches that belong to aborted transactions, including their markers.
-fn aborted_batches(bytes: &Payload, aborted: &[AbortedTransaction]) -> Vec<Range<i64>> {
-    let headers = batches(bytes).flatten().map(|batch| batch.header).filter(|header| {
-        let mut of_producer = aborted.iter().filter(|it| it.producer == header.producer_id);
-        header.attributes.is_transactional() && of_producer.any(|it| (it.first..=it.last).contains(&header.base_offset))
-    });
-    headers.map(|header| header.base_offset.0..header.next_offset().0).collect()
+    let offsets = chunk.base.0..chunk.next_offset.0;
+    Ok(Some(Batches { records: with_permit(chunk.bytes, permit), offsets, gaps: gaps.offsets }))
 }

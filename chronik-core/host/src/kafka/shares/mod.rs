@@ -1,7 +1,8 @@
 //! The share partitions that this broker leads, and the sessions of their members (KIP-932).
 //!
 //! - [`sessions`]: which member fetches which partitions.
-//! - [`fetching`]: reads and acquires records. [`acknowledging`]: applies acknowledgements.
+//! - [`fetching`]: reads and acquires records. `gaps`: the offsets that it leaves out.
+//! - [`acknowledging`]: applies acknowledgements.
 //! - [`partition`]: runs one share partition: loads it, stores its changes, and lets its locks expire.
 //! - [`dead_letters`]: writes failed records to their topic.
 //! - [`states`]: requests to share coordinators. [`changes`]: those that group coordinators need.
@@ -15,12 +16,14 @@ pub mod acknowledging;
 pub mod changes;
 pub mod dead_letters;
 pub mod fetching;
+mod gaps;
 pub mod partition;
 pub mod sessions;
 pub mod states;
 
 use self::partition::{Budget, Led};
-use self::sessions::Session;
+use self::sessions::Entry;
+use super::coordination::Refusal;
 use super::handler::Call;
 use super::limits::with_warning;
 use super::own_requests::OwnRequests;
@@ -34,16 +37,34 @@ use chronik_core::share::coordinator::ShareKey;
 use chronik_core::share::partition::Counts;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
 /// The most pairs of group and topic whose counts are kept while none of their partitions is loaded.
 const COUNTS_MAX: usize = 10_000;
+
+/// The longest name of a share group. The state of each of its partitions has a copy.
+pub const GROUP_ID_BYTES_MAX: usize = 512;
+
+/// Refuses a name that is too long for a share group.
+pub fn check_group_id(group: &str) -> Result<(), Refusal> {
+    if group.len() <= GROUP_ID_BYTES_MAX {
+        return Ok(());
+    }
+    let bytes = group.len();
+    let why = format!(
+        "The id of a share group may have {GROUP_ID_BYTES_MAX} bytes, and this has {bytes}. Use a shorter group.id."
+    );
+    Err(Refusal(ErrorCode::INVALID_REQUEST, Some(why.into())))
+}
 
 /// See the module's documentation.
 pub struct Shares {
     metadata: MetadataLog,
     sessions_max: usize,
     partitions_max: usize,
+    /// The partitions of all sessions, without foreign ones.
+    named: AtomicUsize,
     budget: Arc<Budget>,
     state: Mutex<State>,
 }
@@ -52,18 +73,19 @@ pub struct Shares {
 struct State {
     groups: BTreeMap<String, Group>,
     counts: BTreeMap<(String, TopicId), Arc<Mutex<Counts>>>,
-    /// The numbers of sessions, of their partitions, and of loaded partitions.
+    /// The numbers of sessions and of loaded partitions.
     sessions: usize,
-    named: usize,
     loaded: usize,
     /// The number of the last connection with sessions.
     connections: u64,
+    /// How many sessions were opened.
+    opened: u64,
     is_stopped: bool,
 }
 
 #[derive(Default)]
 struct Group {
-    sessions: BTreeMap<Arc<str>, Session>,
+    sessions: BTreeMap<Arc<str>, Entry>,
     partitions: BTreeMap<LogId, Running>,
 }
 
@@ -94,13 +116,14 @@ impl Shares {
             metadata,
             sessions_max: config.max_sessions as usize,
             partitions_max: config.max_partitions as usize,
+            named: AtomicUsize::new(0),
             budget: Arc::new(Budget::new(config.memory_bytes.as_usize())),
             state: Mutex::default(),
         })
     }
 
     /// The share partition, if it is loaded in this leader epoch.
-    fn find(&self, group: &str, log: LogId, epoch: LeaderEpoch) -> Option<Arc<Led>> {
+    pub fn find(&self, group: &str, log: LogId, epoch: LeaderEpoch) -> Option<Arc<Led>> {
         let state = lock(&self.state);
         let running = state.groups.get(group)?.partitions.get(&log)?;
         (running.led.epoch == epoch).then(|| running.led.clone())

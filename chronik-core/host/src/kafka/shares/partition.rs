@@ -11,12 +11,12 @@ use crate::runtime::lock;
 use chronik_core::ids::LeaderEpoch;
 use chronik_core::metadata::group_config::offset_reset::OffsetReset;
 use chronik_core::share::coordinator::ShareKey;
-use chronik_core::share::partition::{Counts, Delivered, RECORD_BYTES, SharePartition, WINDOW_MAX};
+use chronik_core::share::partition::{Cause, Counts, Delivered, Limits, RECORD_BYTES, SharePartition, WINDOW_MAX};
 use chronik_core::share::state::{Delivery, NOT_STARTED, ShareState};
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -43,6 +43,8 @@ pub struct Led {
     pub key: ShareKey,
     pub replica: Arc<Partition>,
     pub epoch: LeaderEpoch,
+    /// Whether a read has found batches that compaction has changed.
+    pub(super) is_compacted: AtomicBool,
     state: Mutex<State>,
     /// Wakes the task, and its part that writes dead letters.
     changed: Notify,
@@ -92,7 +94,8 @@ impl Led {
         counts: Arc<Mutex<Counts>>,
     ) -> Self {
         let state = Mutex::new(State { last_fetch: replica.runtime().monotonic(), ..State::default() });
-        Self { key, replica, epoch, state, changed: Notify::new(), failed: Notify::new(), budget, counts }
+        let is_compacted = AtomicBool::new(false);
+        Self { key, replica, epoch, is_compacted, state, changed: Notify::new(), failed: Notify::new(), budget, counts }
     }
 
     /// Changes the records, if they are loaded.
@@ -164,14 +167,21 @@ impl Led {
         planned
     }
 
+    /// The first offset that a fetch could acquire now, and the version of the records. Changes nothing.
+    pub fn next_offset(&self, readable_end: i64, limits: &Limits) -> Option<(i64, u64)> {
+        let state = lock(&self.state);
+        let records = state.records.as_ref().filter(|_| !state.is_failing)?;
+        Some((records.next(readable_end, 1, limits)?.1.start, records.version()))
+    }
+
     pub(super) fn wake_task(&self) {
         self.changed.notify_one();
     }
 
     /// Waits for records that must be written to the dead-letter topic.
-    pub(super) async fn dead_letters(&self) -> Vec<Delivered> {
+    pub(super) async fn dead_letters(&self) -> Vec<(Delivered, Option<Cause>)> {
         loop {
-            let failed: Vec<_> = lock(&self.state).records.iter().flat_map(SharePartition::dead_letters).collect();
+            let failed: Vec<_> = lock(&self.state).records.iter().flat_map(SharePartition::failures).collect();
             if !failed.is_empty() {
                 return failed;
             }

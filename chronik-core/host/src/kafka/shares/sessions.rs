@@ -1,23 +1,120 @@
 //! Share sessions. A member has one on each leader, with the partitions that it fetches there. When the session is closed or its
 //! connection ends, the member's records are released.
+//!
+//! The lock of [`Shares`] is held only to find a session and to check its epoch. Each session has a lock of its own for its
+//! partitions. That lock is taken second.
 
 use super::{Shares, State};
+use crate::kafka::coordination::Refusal;
 use crate::kafka::handler::Call;
+use crate::kafka::limits::with_warning;
 use crate::runtime::lock;
 use chronik_core::ids::LogId;
+use chronik_core::metadata::Image;
+use chronik_core::metadata::group_config::ShareGroupConfig;
+use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use tokio::sync::Notify;
 
 /// The epochs that open and close a session.
 pub const OPEN: i32 = 0;
 pub const CLOSE: i32 = -1;
+/// The most partitions in a session that this broker does not have, or that the client may not read. They stay in the session,
+/// since the client may know a new partition before the broker does, and names it only once. They do not count for
+/// `groups.share.max_partitions`.
+pub const FOREIGN_PARTITIONS_MAX: usize = 500;
 
-pub(super) struct Session {
+/// The entry of a session in its group.
+pub(super) struct Entry {
     connection: u64,
     /// The epoch of the next request.
     epoch: i32,
-    partitions: BTreeSet<LogId>,
+    session: Arc<Session>,
+}
+
+/// What the requests of a session share.
+pub struct Session {
+    pub member: Arc<str>,
+    /// Chooses the first partition until one has delivered.
+    seed: u64,
+    is_closed: AtomicBool,
+    content: Mutex<Content>,
+}
+
+#[derive(Default)]
+struct Content {
+    /// It is copied only if it changes while a fetch uses it.
+    partitions: Arc<BTreeSet<LogId>>,
+    /// See [`FOREIGN_PARTITIONS_MAX`].
+    foreign: BTreeSet<LogId>,
+    /// The next fetch begins at this partition, or at the next one that the session has.
+    first: Option<LogId>,
+    /// The group's configuration, and the image that it is from.
+    config: Option<(Weak<Image>, Arc<ShareGroupConfig>)>,
+    /// The fetches to wake when the session is closed.
+    fetches: Vec<Weak<Notify>>,
+}
+
+impl Content {
+    /// Its part of `groups.share.max_partitions`.
+    fn counted(&self) -> usize {
+        self.partitions.len() - self.foreign.len()
+    }
+}
+
+/// The partitions of a session, in the order in which a fetch reads them.
+#[derive(Default)]
+pub struct Turns {
+    partitions: Arc<BTreeSet<LogId>>,
+    first: LogId,
+}
+
+impl Turns {
+    pub fn iter(&self) -> impl Iterator<Item = &LogId> {
+        self.partitions.range(self.first..).chain(self.partitions.range(..self.first))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.partitions.is_empty()
+    }
+}
+
+impl Session {
+    pub fn turns(&self) -> Turns {
+        let content = lock(&self.content);
+        // Otherwise workers that end after one fetch would all read the same partition.
+        let any = || content.partitions.iter().nth(self.seed as usize % content.partitions.len().max(1)).copied();
+        Turns { partitions: content.partitions.clone(), first: content.first.or_else(any).unwrap_or_default() }
+    }
+
+    /// This partition was the first of a fetch that had records. The next fetch reads it last, so each one gets its turn.
+    pub(super) fn end_turn(&self, log: LogId) {
+        lock(&self.content).first = Some(LogId { partition: log.partition.saturating_add(1), ..log });
+    }
+
+    /// The configuration of the session's group. It is parsed once for each image.
+    pub fn config(&self, image: &Arc<Image>, group: &str) -> Arc<ShareGroupConfig> {
+        let known = &mut lock(&self.content).config;
+        known.take_if(|(of, _)| of.as_ptr() != Arc::as_ptr(image));
+        known.get_or_insert_with(|| (Arc::downgrade(image), Arc::new(image.share_group_config(group)))).1.clone()
+    }
+
+    /// It becomes true before the member's records are released. So check it under the lock of a share partition.
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    pub(super) fn wake_when_closed(&self, wake: &Arc<Notify>) {
+        let mut content = lock(&self.content);
+        content.fetches.retain(|known| known.strong_count() > 0 && known.as_ptr() != Arc::as_ptr(wake));
+        content.fetches.push(Arc::downgrade(wake));
+        if self.is_closed() {
+            wake.notify_one();
+        }
+    }
 }
 
 /// The part of a request that concerns its session.
@@ -42,77 +139,145 @@ impl Drop for ConnectionGuard {
         let mut state = lock(&shares.state);
         let mut own = Vec::new();
         for (id, group) in &state.groups {
-            let members = group.sessions.iter().filter(|(_, session)| session.connection == self.connection);
-            own.extend(members.map(|(member, _)| (id.clone(), member.clone())));
+            let members = group.sessions.iter().filter(|(_, entry)| entry.connection == self.connection);
+            own.extend(members.map(|(_, entry)| (id.clone(), entry.session.clone())));
         }
-        own.iter().for_each(|(group, member)| shares.close_in(&mut state, group, member));
+        own.iter().for_each(|(group, session)| shares.close_in(&mut state, group, session));
     }
 }
 
 impl Shares {
-    /// Checks the epoch of a request, and updates its session. Returns the member and its partitions, with another one first for
-    /// each epoch. After a request with [`CLOSE`], call [`Shares::close_session`].
+    /// Checks the epoch of a request, and updates its session. After a request with [`CLOSE`], call [`Shares::close_session`].
+    /// A session that exceeds a limit is closed: clients open a new one after that error.
     pub fn continue_session(
         self: &Arc<Self>,
         call: &Call,
+        image: &Image,
         request: &SessionRequest<'_>,
-    ) -> Result<(Arc<str>, Vec<LogId>), ErrorCode> {
+    ) -> Result<Arc<Session>, Refusal> {
+        let session = self.find_session(call, request).map_err(|code| with_warning(&call.broker.config, code))?;
+        if request.epoch != CLOSE
+            && let Err(refusal) = self.change_partitions(call, image, &session, request)
+        {
+            self.close_session(request.group, &session);
+            return Err(refusal);
+        }
+        Ok(session)
+    }
+
+    fn find_session(self: &Arc<Self>, call: &Call, request: &SessionRequest<'_>) -> Result<Arc<Session>, ErrorCode> {
         let mut state = lock(&self.state);
-        let State { groups, sessions, named, connections, .. } = &mut *state;
-        let guard = call.context.connection.share_sessions.get_or_init(|| {
+        let State { groups, sessions, connections, opened, .. } = &mut *state;
+        let ConnectionGuard { connection, .. } = *call.context.connection.share_sessions.get_or_init(|| {
             *connections += 1;
             ConnectionGuard { shares: Arc::downgrade(self), connection: *connections }
         });
-        let known = groups.get(request.group).and_then(|group| group.sessions.get_key_value(request.member));
-        let (member, before) = match known {
-            Some((_, session)) if ![OPEN, CLOSE, session.epoch].contains(&request.epoch) => {
-                return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
+        match groups.get_mut(request.group).and_then(|group| group.sessions.get_mut(request.member)) {
+            // The member keeps its records. A fetch of its former session gets no more.
+            Some(entry) if request.epoch == OPEN => self.end(&entry.session),
+            Some(entry) if request.epoch == CLOSE => return Ok(entry.session.clone()),
+            Some(entry) if request.epoch == entry.epoch => {
+                (entry.connection, entry.epoch) = (connection, entry.epoch.checked_add(1).unwrap_or(1));
+                return Ok(entry.session.clone());
             }
-            Some((member, _)) if request.epoch == CLOSE => return Ok((member.clone(), Vec::new())),
-            Some((member, session)) => (member.clone(), Some(&session.partitions)),
+            Some(_) => return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
             None if request.epoch != OPEN => return Err(ErrorCode::SHARE_SESSION_NOT_FOUND),
             None if *sessions >= self.sessions_max => return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED),
-            None => (Arc::from(request.member), None),
+            None => *sessions += 1,
+        }
+        *opened += 1;
+        let session = Arc::new(Session {
+            member: request.member.into(),
+            // Fibonacci hashing: workers that open their sessions in a fixed order do not always get the same partitions.
+            seed: opened.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32,
+            is_closed: AtomicBool::new(false),
+            content: Mutex::default(),
+        });
+        let entry = Entry { connection, epoch: 1, session: session.clone() };
+        groups.entry(request.group.to_owned()).or_default().sessions.insert(session.member.clone(), entry);
+        Ok(session)
+    }
+
+    /// Adds and removes partitions, in a time that depends on the request and not on the session.
+    fn change_partitions(
+        &self,
+        call: &Call,
+        image: &Image,
+        session: &Session,
+        request: &SessionRequest<'_>,
+    ) -> Result<(), Refusal> {
+        let mut content = lock(&session.content);
+        if request.forgotten.is_empty() && request.added.iter().all(|log| content.partitions.contains(log))
+            || session.is_closed()
+        {
+            return Ok(());
+        }
+        let is_foreign = |log: &LogId| {
+            image.topic_by_id(log.topic).is_none_or(|topic| {
+                topic.partition(log.partition).is_none_or(|it| !it.replicas.contains(&call.broker.node))
+                    || !call.shows(Operation::Read, Resource::Topic(&topic.name))
+            })
         };
-        let mut partitions = before.filter(|_| request.epoch != OPEN).cloned().unwrap_or_default();
-        partitions.extend(request.added);
-        for log in request.forgotten {
+        let (before, forgotten) = (content.counted(), request.forgotten.iter().copied().collect::<BTreeSet<_>>());
+        let Content { partitions, foreign, .. } = &mut *content;
+        let partitions = Arc::make_mut(partitions);
+        for log in &forgotten {
             partitions.remove(log);
         }
-        let all_named = *named - before.map_or(0, BTreeSet::len) + partitions.len();
-        if all_named > self.partitions_max {
-            return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+        foreign.retain(|log| partitions.contains(log) && is_foreign(log));
+        for log in request.added.iter().filter(|log| !forgotten.contains(*log)) {
+            if foreign.len() > FOREIGN_PARTITIONS_MAX {
+                break;
+            }
+            if partitions.insert(*log) && is_foreign(log) {
+                foreign.insert(*log);
+            }
         }
-        (*named, *sessions) = (all_named, *sessions + usize::from(before.is_none()));
-        let mut order: Vec<LogId> = partitions.iter().copied().collect();
-        let first = request.epoch.unsigned_abs() as usize % order.len().max(1);
-        order.rotate_left(first);
-        let session =
-            Session { connection: guard.connection, epoch: request.epoch.checked_add(1).unwrap_or(1), partitions };
-        match groups.get_mut(request.group) {
-            Some(group) => group.sessions.insert(member.clone(), session),
-            None => groups.entry(request.group.to_owned()).or_default().sessions.insert(member.clone(), session),
-        };
-        Ok((member, order))
+        let after = content.counted();
+        let change = after.wrapping_sub(before);
+        let named = self.named.fetch_add(change, Ordering::Relaxed).wrapping_add(change);
+        if content.foreign.len() > FOREIGN_PARTITIONS_MAX {
+            let why = format!(
+                "The share session names more than {FOREIGN_PARTITIONS_MAX} partitions that this broker does not have, or that \
+                 the client may not read. Fetch only assigned partitions, from their leaders."
+            );
+            tracing::warn!(group = request.group, member = request.member, "a client was refused: {why}");
+            return Err(Refusal(ErrorCode::SHARE_SESSION_LIMIT_REACHED, Some(why.into())));
+        }
+        if after > before && named > self.partitions_max {
+            return Err(with_warning(&call.broker.config, ErrorCode::SHARE_SESSION_LIMIT_REACHED).into());
+        }
+        Ok(())
     }
 
     /// Removes a session, and releases the records of its member.
-    pub fn close_session(&self, group: &str, member: &str) {
-        self.close_in(&mut lock(&self.state), group, member);
+    pub fn close_session(&self, group: &str, session: &Arc<Session>) {
+        self.close_in(&mut lock(&self.state), group, session);
     }
 
-    fn close_in(&self, state: &mut State, id: &str, member: &str) {
+    fn close_in(&self, state: &mut State, id: &str, session: &Arc<Session>) {
         let Some(group) = state.groups.get_mut(id) else { return };
-        let Some(session) = group.sessions.remove(member) else { return };
-        let limits = self.metadata.image().share_group_config(id).limits;
+        if group.sessions.get(&session.member).is_none_or(|entry| !Arc::ptr_eq(&entry.session, session)) {
+            return;
+        }
+        group.sessions.remove(&session.member);
+        self.end(session);
+        let limits = session.config(&self.metadata.image(), id).limits;
         for running in group.partitions.values() {
-            running.led.change(|records| records.release_member(member, &limits));
+            running.led.change(|records| records.release_member(&session.member, &limits));
             if group.sessions.is_empty() {
                 running.led.wake_task();
             }
         }
         state.sessions -= 1;
-        state.named -= session.partitions.len();
         state.remove_if_empty(id);
+    }
+
+    /// Ends the fetches of a session, and gives back its part of `groups.share.max_partitions`.
+    fn end(&self, session: &Session) {
+        session.is_closed.store(true, Ordering::Release);
+        let content = std::mem::take(&mut *lock(&session.content));
+        self.named.fetch_sub(content.counted(), Ordering::Relaxed);
+        content.fetches.iter().filter_map(Weak::upgrade).for_each(|fetch| fetch.notify_one());
     }
 }

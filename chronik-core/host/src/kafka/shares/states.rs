@@ -124,16 +124,19 @@ pub fn state_of_wire(start: i64, batches: &[StateBatch]) -> ShareState {
     ShareState { start, batches: batches.iter().map(batch).collect() }
 }
 
-/// Initialises states with these start offsets.
-pub async fn initialize(
-    own: &OwnRequests,
-    group: &str,
-    state_epoch: i32,
-    starts: &BTreeMap<LogId, i64>,
-) -> Results<()> {
+/// How a state begins.
+#[derive(Clone, Copy)]
+pub struct Start {
+    pub state_epoch: i32,
+    pub offset: i64,
+}
+
+pub async fn initialize(own: &OwnRequests, group: &str, starts: &BTreeMap<LogId, Start>) -> Results<()> {
     let request = |logs: Vec<LogId>| {
-        let partition =
-            |log: LogId| InitializePartition { partition: log.partition, state_epoch, start_offset: starts[&log] };
+        let partition = |log: LogId| {
+            let Start { state_epoch, offset } = starts[&log];
+            InitializePartition { partition: log.partition, state_epoch, start_offset: offset }
+        };
         let partitions = logs.into_iter().map(|log| (log, partition(log)));
         let topics = by_topic(partitions, |topic_id, partitions| InitializeTopic { topic_id, partitions });
         InitializeShareGroupStateRequest { group_id: group.into(), topics }

@@ -1,0 +1,71 @@
+//! Finds the offsets in batches at which a worker gets no record: those that compaction has removed, the markers of
+//! transactions, and aborted records.
+//!
+//! They must not be acquired. Some clients do not acknowledge a response without records, so its offsets would stay locked, and
+//! become dead letters in the end.
+
+use crate::compression::records::{inflate_batch, stamped_records};
+use crate::kafka::broker::Broker;
+use chronik_core::batch::{Batch, batches};
+use chronik_core::partition::transactions::AbortedTransaction;
+use chronik_core::payload::Payload;
+use chronik_core::share::partition::WINDOW_MAX;
+use std::ops::Range;
+
+/// The most gaps within batches that a read finds. A window has fewer.
+const GAPS_MAX: usize = WINDOW_MAX as usize;
+
+/// The gaps of a read.
+#[derive(Default)]
+pub(super) struct Gaps {
+    /// In order. Those that no window from the read's first offset reaches may be missing.
+    pub offsets: Vec<Range<i64>>,
+    /// Whether compaction has removed records of the batches.
+    pub is_compacted: bool,
+}
+
+/// Finds the gaps from offset `from` on. Only batches that have lost some of their records are decompressed.
+pub(super) async fn find(broker: &Broker, bytes: &Payload, aborted: &[AbortedTransaction], from: i64) -> Gaps {
+    let (mut gaps, mut partial) = (Gaps::default(), Vec::new());
+    for batch in batches(bytes).flatten() {
+        let header = &batch.header;
+        let mut of_producer = aborted.iter().filter(|it| it.producer == header.producer_id);
+        let is_aborted = header.attributes.is_transactional()
+            && of_producer.any(|it| (it.first..=it.last).contains(&header.base_offset));
+        let lacks_records = header.records_count <= header.last_offset_delta;
+        gaps.is_compacted |= lacks_records;
+        if is_aborted || header.attributes.is_control() || header.records_count == 0 {
+            gaps.offsets.push(header.base_offset.0..header.next_offset().0);
+        } else if lacks_records {
+            partial.push(batch.clone());
+        }
+    }
+    if !partial.is_empty() {
+        let inflated_max = broker.config.limits.inflated_batch_bytes.as_usize();
+        let search = move || {
+            let all = partial.iter().flat_map(|batch| removed(batch, from, inflated_max).unwrap_or_default());
+            all.take(GAPS_MAX).collect::<Vec<_>>()
+        };
+        gaps.offsets.extend(broker.runtime.blocking(search).await);
+        gaps.offsets.sort_unstable_by_key(|offsets| offsets.start);
+    }
+    gaps
+}
+
+/// The offsets of a batch that have no record. `None` if that cannot be told: then workers get all its offsets.
+fn removed(batch: &Batch, from: i64, inflated_max: usize) -> Option<Vec<Range<i64>>> {
+    let (header, body) = (&batch.header, inflate_batch(batch, inflated_max).ok()?);
+    let (mut gaps, mut next, end) = (Vec::new(), header.base_offset.0, header.next_offset().0);
+    let mut add = |gap: Range<i64>| {
+        if !gap.is_empty() && gap.end > from && gaps.len() < GAPS_MAX {
+            gaps.push(gap);
+        }
+    };
+    for record in stamped_records(header, &body) {
+        let offset = record.ok().map(|it| it.offset).filter(|offset| (next..end).contains(offset))?;
+        add(next..offset);
+        next = offset + 1;
+    }
+    add(next..end);
+    Some(gaps)
+}

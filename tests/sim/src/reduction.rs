@@ -25,6 +25,8 @@ pub enum Part {
     Group,
     /// No share group.
     Shares,
+    /// No partitions are added for the share group.
+    AddedPartitions,
     Transactions,
     Trims,
     /// No compacted topics.
@@ -95,6 +97,7 @@ impl Reduction {
                 Part::Administration => scenario.administers = false,
                 Part::Group => scenario.members = 0,
                 Part::Shares => scenario.shares = None,
+                Part::AddedPartitions => scenario.shares.iter_mut().for_each(|group| group.added_partitions = None),
                 Part::Transactions => scenario.transactions = 0,
                 Part::Trims => scenario.trims = false,
                 Part::Compaction => scenario.compacts = false,
@@ -133,6 +136,7 @@ impl fmt::Display for Reduction {
             Part::Administration => "administration".into(),
             Part::Group => "group".into(),
             Part::Shares => "shares".into(),
+            Part::AddedPartitions => "added-partitions".into(),
             Part::Transactions => "transactions".into(),
             Part::Trims => "trims".into(),
             Part::Compaction => "compaction".into(),
@@ -174,6 +178,7 @@ impl FromStr for Reduction {
                 "administration" => Part::Administration,
                 "group" => Part::Group,
                 "shares" => Part::Shares,
+                "added-partitions" => Part::AddedPartitions,
                 "transactions" => Part::Transactions,
                 "trims" => Part::Trims,
                 "compaction" => Part::Compaction,
@@ -244,6 +249,7 @@ pub fn reduce(
         Part::StepCuts,
         Part::Group,
         Part::Shares,
+        Part::AddedPartitions,
         Part::Administration,
         Part::Trims,
         Part::Compaction,

@@ -5,6 +5,7 @@
 
 use crate::absences::Absences;
 use crate::accidents::Accidents;
+use crate::clients::workers::growing;
 use crate::net::LinkConditions;
 use crate::node::NodeSettings;
 use crate::procedures::Procedures;
@@ -143,6 +144,8 @@ pub struct ShareGroup {
     pub has_few_locks: bool,
     /// Dead letters have keys and values.
     pub copies_records: bool,
+    /// The seed of the partitions that are added for it. Only if topics change.
+    pub added_partitions: Option<u64>,
 }
 
 /// See [`Scenario::rests`]. Consumers have read everything when the pause ends, and leaders begin without new records.
@@ -316,6 +319,7 @@ impl Scenario {
             read_committed: !rng.once_in(3),
             has_few_locks: rng.once_in(3),
             copies_records: rng.once_in(2),
+            added_partitions: growing::seed_of(&rng),
         });
         // Simulated batches are small. With the first value, logs stay in format 1; with the last, they mix both kinds of extents.
         scenario.node.engine.table_from_bytes = rng.pick(&[u32::MAX, 1, 150]).copied().unwrap_or(1);

@@ -346,7 +346,7 @@ impl Simulation {
         self.producing.set(self.producing.get().saturating_add_signed(change));
     }
 
-    fn begin_clients(self: &Rc<Self>, log: LogId, producers: u64, consumers: u64) {
+    pub(crate) fn begin_clients(self: &Rc<Self>, log: LogId, producers: u64, consumers: u64) {
         for _ in 0..producers {
             let simulation = self.clone();
             self.producing(1);

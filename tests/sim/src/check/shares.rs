@@ -7,9 +7,10 @@ use super::cluster_state::ClusterState;
 use super::compaction::last_values;
 use super::{Violation, violation};
 use crate::node::{DELIVERIES_MAX, LOCK};
-use chronik_core::ids::{LeaderEpoch, LogId};
+use chronik_core::ids::{LeaderEpoch, LogId, TopicId};
 use chronik_core::share::partition::Verdict;
 use chronik_core::time::Monotonic;
+use chronik_proto_kafka::api::share_fetch::AcquiredRecords;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -40,6 +41,14 @@ pub struct Delivery {
     pub count: i16,
     /// The time of the broker when the response leaves it.
     pub now: Monotonic,
+}
+
+/// A record that its leader could deliver. While this stays equal, nothing has happened to the record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Waiting {
+    pub epoch: LeaderEpoch,
+    pub offset: i64,
+    pub version: u64,
 }
 
 /// The latest delivery of a record.
@@ -76,6 +85,12 @@ pub struct Shares {
     overtaken: BTreeSet<u64>,
     /// The records with a dead letter, by the name of their topic, and then by partition and offset.
     letters: BTreeMap<String, BTreeSet<(i32, i64)>>,
+    /// The offsets that the batches of responses have covered, like `letters`, and whether any had a record there.
+    found: BTreeMap<String, BTreeMap<(i32, i64), bool>>,
+    /// The partitions of each topic when a worker first got one of its records. Later ones must be read from their beginning.
+    first_partitions: BTreeMap<TopicId, usize>,
+    /// For each session, the records that its latest responses with records have passed over, and how many did.
+    passed: BTreeMap<u64, BTreeMap<LogId, (Waiting, usize)>>,
     /// The partitions and offsets of the rejections that brokers have received, in any topic.
     rejected: BTreeSet<(i32, i64)>,
     /// The offsets at which workers have found records of transactions, by partition.
@@ -158,6 +173,9 @@ impl Shares {
         }
         // A late request may have changed the partitions of the session.
         let epoch = request.epochs.get(&log).copied().unwrap_or(LeaderEpoch(-1));
+        if let Some(topic) = cluster.image.as_ref().and_then(|image| image.topic_by_id(log.topic)) {
+            self.first_partitions.entry(log.topic).or_insert(topic.partitions.len());
+        }
         let queue = self.queues.entry(log).or_default();
         let is_current = is_current(cluster, log, epoch);
         queue.epoch = queue.epoch.max(Some(epoch));
@@ -188,19 +206,77 @@ impl Shares {
         Ok(())
     }
 
+    /// A response covers these offsets of a partition, with or without records, and has acquired some.
+    pub fn find(
+        &mut self,
+        cluster: &ClusterState,
+        log: LogId,
+        content: &BTreeMap<i64, bool>,
+        acquired: &[AcquiredRecords],
+    ) -> Result<(), Violation> {
+        if let Some(topic) = cluster.image.as_ref().and_then(|image| image.existing_or_kept(log.topic)) {
+            let found = self.found.entry(topic.name.to_string()).or_default();
+            content.iter().for_each(|(offset, has)| *found.entry((log.partition, *offset)).or_default() |= *has);
+        }
+        let mut offsets = acquired.iter().flat_map(|it| it.first_offset..=it.last_offset);
+        match offsets.find(|offset| content.get(offset) != Some(&true)) {
+            Some(offset) => violation("workers acquire only records that exist", format!("{log} has none at {offset}")),
+            None => Ok(()),
+        }
+    }
+
+    /// A response in a session with this many partitions has records, but not these, which its broker could deliver. That may
+    /// happen once for each other partition. The rule allows more, since a partition loses a turn if another worker is faster.
+    pub fn pass_over(
+        &mut self,
+        worker: u64,
+        session: u64,
+        partitions: usize,
+        passed: Vec<(LogId, Waiting)>,
+    ) -> Result<(), Violation> {
+        let before = self.passed.remove(&session).unwrap_or_default();
+        // A late request may have changed the partitions of the session.
+        for (log, record) in passed.into_iter().filter(|_| !self.overtaken.contains(&worker)) {
+            let times = 1 + before.get(&log).filter(|(known, _)| *known == record).map_or(0, |(_, times)| *times);
+            if times > 2 * partitions + 2 {
+                let what = format!("{log}: worker {worker} got other records {times} times, and not {record:?}");
+                return violation("the partitions of a session take turns", what);
+            }
+            self.passed.entry(session).or_default().insert(log, (record, times));
+        }
+        Ok(())
+    }
+
     /// The dead-letter topic has a committed letter for a record with this number of deliveries.
-    pub fn letter(&mut self, topic: &str, partition: i32, offset: i64, count: i64) -> Result<(), Violation> {
+    pub fn letter(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        offset: i64,
+        count: i64,
+        cause: &str,
+    ) -> Result<(), Violation> {
         self.letters.entry(topic.to_owned()).or_default().insert((partition, offset));
-        if !self.rejected.contains(&(partition, offset)) && count != i64::from(DELIVERIES_MAX) {
-            let what =
-                format!("{topic}-{partition}: {offset} was not rejected, and has a letter after {count} deliveries");
-            return violation("only failed records get dead letters", what);
+        if self.found.get(topic).and_then(|found| found.get(&(partition, offset))) == Some(&false) {
+            return violation(
+                "dead letters name records that exist",
+                format!("{topic}-{partition} has none at {offset}"),
+            );
+        }
+        let is_wrong = match cause.contains("rejected") {
+            true => !self.rejected.contains(&(partition, offset)),
+            false => count != i64::from(DELIVERIES_MAX),
+        };
+        if is_wrong {
+            let what = format!("{topic}-{partition}: {offset} has a letter after {count} deliveries: {cause}");
+            return violation("only failed records get dead letters, with their cause", what);
         }
         Ok(())
     }
 
     /// Checks a partition that the group has finished. `committed` has the offsets of committed records if it has
-    /// transactions. With `from_latest`, the group began at or before the first record that it got.
+    /// transactions. With `from_latest`, the group began at or before the first record that it got, unless the
+    /// partition was added later.
     pub fn check_finished(
         &self,
         cluster: &ClusterState,
@@ -210,7 +286,8 @@ impl Shares {
     ) -> Result<(), Violation> {
         let (Some(history), none) = (cluster.histories.get(&log), BTreeMap::new()) else { return Ok(()) };
         let records = self.queues.get(&log).map_or(&none, |queue| &queue.records);
-        let first = if from_latest { records.keys().next().copied().unwrap_or(i64::MAX) } else { 0 };
+        let is_added = self.first_partitions.get(&log.topic).is_some_and(|count| log.partition as usize >= *count);
+        let first = if from_latest && !is_added { records.keys().next().copied().unwrap_or(i64::MAX) } else { 0 };
         let kept = committed.unwrap_or_else(|| match cluster.forms.is_compacted(log) {
             true => last_values(cluster, log, history).into_iter().map(|offset| offset.0).collect(),
             false => (history.start.0..history.end.0).collect(),

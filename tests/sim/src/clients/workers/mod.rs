@@ -3,6 +3,7 @@
 //! A worker sends heartbeats, and has a [`session`] with each leader of its partitions. The rules are in
 //! [`crate::check::shares`].
 
+pub mod growing;
 mod session;
 
 use super::PATIENCE;
@@ -10,6 +11,7 @@ use super::connection::Client;
 use super::members::assigned_logs;
 use super::transactions::{GROUP, LEDGER};
 use crate::check::{Violation, violation};
+use crate::rng::Rng;
 use crate::rt::SIMULATION;
 use crate::scenario::ShareGroup;
 use crate::simulation::Simulation;
@@ -100,6 +102,9 @@ impl Simulation {
         for _ in 0..group.workers {
             self.sim.spawn(SIMULATION, self.clone().be_a_worker());
         }
+        if let Some(seed) = group.added_partitions.filter(|_| self.scenario.administers) {
+            self.sim.spawn(SIMULATION, self.clone().add_partitions(Rng::new(seed)));
+        }
     }
 
     /// Runs a worker, and starts a new one whenever it ends.
@@ -144,12 +149,14 @@ impl Simulation {
                 let number = |name| text(name)?.parse::<i64>().ok();
                 let named = || {
                     let partition = i32::try_from(number("partition")?).ok()?;
-                    Some((text("topic")?, partition, number("offset")?, number("delivery.count")?))
+                    Some((text("topic")?, partition, number("offset")?, number("delivery.count")?, text("message")?))
                 };
                 let mut rules = self.rules.borrow_mut();
                 rules.count("dead letter read");
                 let checked = match named() {
-                    Some((topic, partition, offset, count)) => rules.shares.letter(topic, partition, offset, count),
+                    Some((topic, partition, offset, count, cause)) => {
+                        rules.shares.letter(topic, partition, offset, count, cause)
+                    }
                     None => violation("dead letters name their records", format!("{letter:?}")),
                 };
                 rules.report(&self.sim, checked);

@@ -1,7 +1,7 @@
 //! The share session of a worker with one broker: it fetches records, decides about them, and acknowledges them.
 
 use super::{PAUSE, SHARE_GROUP, Worker};
-use crate::check::shares::{Delivery, Dispatched, Verdicts};
+use crate::check::shares::{Delivery, Dispatched, Verdicts, Waiting};
 use crate::clients::connection::Client;
 use crate::clients::members::by_topic;
 use crate::clients::{PATIENCE, epoch_on};
@@ -10,10 +10,11 @@ use crate::node::LOCK;
 use crate::rng::Rng;
 use crate::rt::SIMULATION;
 use chronik_core::batch::batches;
-use chronik_core::ids::{LogId, NodeId, TopicId};
+use chronik_core::ids::{LogId, NodeId, Offset, TopicId};
 use chronik_core::payload::Payload;
 use chronik_core::share::partition::Verdict;
 use chronik_host::kafka::broker::Broker;
+use chronik_host::partitions::partition::Source;
 use chronik_proto_kafka::api::share_acknowledge::*;
 use chronik_proto_kafka::api::share_fetch::*;
 use chronik_proto_kafka::{Request, Uuid};
@@ -91,6 +92,26 @@ fn topics(logs: &BTreeSet<LogId>, verdicts: &Verdicts) -> Vec<AcknowledgeTopic> 
     by_topic(logs).into_iter().map(topic).collect()
 }
 
+/// The offsets that the batches of a response cover, and whether each has a record for the application.
+fn content(answer: &FetchedPartition) -> BTreeMap<i64, bool> {
+    let (bytes, mut content): (Payload, _) = (answer.records.in_memory().into_iter().collect(), BTreeMap::new());
+    for batch in batches(&bytes).map_while(Result::ok) {
+        content.extend((batch.header.base_offset.0..batch.header.next_offset().0).map(|offset| (offset, false)));
+        let records = records_of(&batch).filter(|_| !batch.header.attributes.is_control());
+        content.extend(records.into_iter().flatten().map(|record| (record.offset.0, true)));
+    }
+    content
+}
+
+/// The record of a partition that a broker could deliver now, from its own log.
+fn waiting(broker: &Broker, log: LogId) -> Option<Waiting> {
+    let replica = broker.partitions.get(log.topic, log.partition)?;
+    let (status, config) = (replica.status(), broker.metadata.image().share_group_config(SHARE_GROUP));
+    let led = broker.shares.find(SHARE_GROUP, log, status.epoch).filter(|_| status.leads)?;
+    let (offset, version) = led.next_offset(status.readable_end(config.read_committed).0, &config.limits)?;
+    (replica.source(Offset(offset)) == Source::Local).then_some(Waiting { epoch: status.epoch, offset, version })
+}
+
 impl Session {
     /// Decides about the acquired records. Renewed ones are kept, and some never get an answer.
     fn decide(&mut self, rng: &mut Rng, is_ending: bool) -> Verdicts {
@@ -149,7 +170,9 @@ impl Worker {
         session.is_open.set(!closes);
         let share_session_epoch = if closes { CLOSE } else { session.epoch };
         session.epoch += 1;
-        let answers = if closes || !verdicts.is_empty() && sim.roll(|rng| rng.once_in(3)) {
+        // Some workers commit after each fetch, as the examples in the manual do.
+        let commits = self.client.number().is_multiple_of(2);
+        let answers = if closes || !verdicts.is_empty() && (sim.roll(|rng| rng.once_in(3)) || commits) {
             let topics = topics(&acknowledged, &verdicts);
             let request = ShareAcknowledgeRequest { group_id, member_id, share_session_epoch, is_renew_ack, topics };
             self.call(session, &request, verdicts, of_acknowledge).await?
@@ -215,6 +238,7 @@ impl Worker {
         let (simulation, broker) = (self.simulation.clone(), self.simulation.node(session.node)?.broker()?);
         let (worker, is_open) = (self.client.number(), Rc::downgrade(&session.is_open));
         let logs: Vec<LogId> = session.logs.iter().chain(verdicts.keys()).copied().collect();
+        let (in_session, number) = (session.logs.clone(), session.client.number());
         let look = move |_: &Broker| -> Box<dyn FnOnce(R::Response)> {
             let epochs = logs.into_iter().map(|log| (log, epoch_on(&broker, log))).collect();
             let at = (simulation.sim.elapsed(), broker.runtime.monotonic());
@@ -226,7 +250,24 @@ impl Worker {
             };
             Box::new(move |response| {
                 let (sim, rules) = (&simulation.sim, &mut *simulation.rules.borrow_mut());
-                for (log, answer) in answers(response).unwrap_or_default() {
+                let answers = answers(response).unwrap_or_default();
+                if answers.iter().any(|(_, answer)| !answer.acquired_records.is_empty()) {
+                    let is_served = |log: LogId| {
+                        answers
+                            .iter()
+                            .any(|(of, it)| *of == log && (it.error_code != 0 || !it.acquired_records.is_empty()))
+                    };
+                    let passed = in_session.iter().filter(|log| !is_served(**log));
+                    let passed: Vec<_> = passed.filter_map(|log| Some((*log, waiting(&broker, *log)?))).collect();
+                    if !passed.is_empty() {
+                        rules.count("partition waits for its turn");
+                    }
+                    let checked = rules.shares.pass_over(worker, number, in_session.len(), passed);
+                    rules.report(sim, checked);
+                }
+                for (log, answer) in answers {
+                    let checked = rules.shares.find(&rules.cluster, log, &content(&answer), &answer.acquired_records);
+                    rules.report(sim, checked);
                     if request.verdicts.contains_key(&log) && answer.acknowledge_error_code == 0 {
                         rules.count("acknowledgements confirmed");
                         rules.report(sim, refusals.remove(&log).map_or(Ok(()), Err));

@@ -1,5 +1,6 @@
 //! Tests of the broker for tests and laptops, with brokers in this process.
 
+mod addresses;
 mod copies;
 mod faults;
 mod first_batches;

@@ -238,7 +238,7 @@ impl Shares {
         // A late request may have changed the partitions of the session.
         for (log, record) in passed.into_iter().filter(|_| !self.overtaken.contains(&worker)) {
             let times = 1 + before.get(&log).filter(|(known, _)| *known == record).map_or(0, |(_, times)| *times);
-            if times > 2 * partitions + 2 {
+            if times > 2 * partitions {
                 let what = format!("{log}: worker {worker} got other records {times} times, and not {record:?}");
                 return violation("the partitions of a session take turns", what);
             }

@@ -114,6 +114,9 @@ impl Simulation {
             self.sim.sleep(SIMULATION, pause).await;
             let client = Client::new(self.clone());
             let (is_exact, max_records) = self.sim.roll(|rng| (rng.once_in(2), 2 << rng.below(9)));
+            // Some workers take one record at a time, so that several of their partitions have a backlog.
+            let (is_exact, max_records) =
+                if client.number().is_multiple_of(3) { (true, 1) } else { (is_exact, max_records) };
             let worker = Worker {
                 simulation: self.clone(),
                 id: format!("worker-{}", client.number()).into(),

@@ -3,7 +3,7 @@
 use crate::broker::{Client, batch, sealed};
 use crate::executable::Broker;
 use crate::producer::coordinator;
-use chronik_host::kafka::shares::GROUP_ID_BYTES_MAX;
+use chronik_core::group::limits::SHARE_GROUP_ID_BYTES_MAX;
 use chronik_host::kafka::shares::sessions::FOREIGN_PARTITIONS_MAX;
 use chronik_proto_kafka::api::share_acknowledge::*;
 use chronik_proto_kafka::api::share_fetch::*;
@@ -113,7 +113,7 @@ async fn partitions_that_do_not_exist_take_nothing_from_other_sessions() {
 #[tokio::test]
 async fn large_queues_are_served_and_repetitions_cost_little() {
     let mut queue = Queue::start(PARTITIONS, "groups.share.record_locks=4000").await;
-    let (group, topic_id) = (&"g".repeat(GROUP_ID_BYTES_MAX), queue.topic);
+    let (group, topic_id) = (&"g".repeat(SHARE_GROUP_ID_BYTES_MAX), queue.topic);
     let repeated = || (0..OFTEN).map(|index| index % PARTITIONS);
     queue.client.produce(TOPIC, -1, sealed(batch(&["job"; 4_000]))).await;
     let altered = queue.ask(alter(group, repeated())).await;
@@ -149,7 +149,7 @@ async fn long_group_ids_are_refused() {
     let mut queue = Queue::start(1, "groups.share.max_size=200").await;
     let (group, topic_id) = (&"g".repeat(32_000), queue.topic);
     let fetched = queue.ask(fetch(group, 0, topic_id, 0..1)).await;
-    assert!(fetched.error_message.is_some_and(|why| why.contains("may have 512 bytes, and this has 32000")));
+    assert!(fetched.error_message.is_some_and(|why| why.contains("has 32000 bytes, and the limit is 512")));
     let codes = [
         fetched.error_code,
         queue.ask(alter(group, 0..OFTEN)).await.error_code,

@@ -23,7 +23,7 @@ pub mod states;
 
 use self::partition::{Budget, Led};
 use self::sessions::Entry;
-use super::coordination::Refusal;
+use super::coordination::{Refusal, too_large};
 use super::handler::Call;
 use super::limits::with_warning;
 use super::own_requests::OwnRequests;
@@ -32,6 +32,7 @@ use crate::metrics::ShareSample;
 use crate::partitions::Partition;
 use crate::runtime::{TaskHandle, lock};
 use chronik_config::ShareGroups;
+use chronik_core::group::limits::SHARE_GROUP_ID_BYTES_MAX;
 use chronik_core::ids::{LeaderEpoch, LogId, TopicId};
 use chronik_core::share::coordinator::ShareKey;
 use chronik_core::share::partition::Counts;
@@ -43,19 +44,12 @@ use std::sync::{Arc, Mutex};
 /// The most pairs of group and topic whose counts are kept while none of their partitions is loaded.
 const COUNTS_MAX: usize = 10_000;
 
-/// The longest name of a share group. The state of each of its partitions has a copy.
-pub const GROUP_ID_BYTES_MAX: usize = 512;
-
-/// Refuses a name that is too long for a share group.
+/// Refuses an id that is too long for a share group.
 pub fn check_group_id(group: &str) -> Result<(), Refusal> {
-    if group.len() <= GROUP_ID_BYTES_MAX {
+    if group.len() <= SHARE_GROUP_ID_BYTES_MAX {
         return Ok(());
     }
-    let bytes = group.len();
-    let why = format!(
-        "The id of a share group may have {GROUP_ID_BYTES_MAX} bytes, and this has {bytes}. Use a shorter group.id."
-    );
-    Err(Refusal(ErrorCode::INVALID_REQUEST, Some(why.into())))
+    Err(too_large("The id of the share group", group.len(), SHARE_GROUP_ID_BYTES_MAX, "Use a shorter one"))
 }
 
 /// See the module's documentation.

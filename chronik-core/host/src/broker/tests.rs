@@ -9,7 +9,7 @@ use crate::runtime::clock::Clock;
 use bytes::Bytes;
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::ids::{Offset, TopicId};
-use chronik_core::metadata::controller::{self, FirstStart, NewTopic, Reassignment, Registration};
+use chronik_core::metadata::controller::{self, FirstStart, NewTopic, Reassignment, Registration, Verdict};
 use chronik_core::metadata::log_marks::Stray;
 use chronik_core::metadata::records::{ConfigRecord, TopicDeletedRecord};
 use chronik_core::metadata::{ClusterDefaults, Record};
@@ -89,7 +89,9 @@ impl Cluster {
     /// Starts node 1 with the engine `cold` or without it, and returns the losses that it reports.
     async fn start_with(&mut self, has_cold: bool, orders: Orders) -> (ReplicaManager, Lost) {
         let built_in = self.engine("segment");
-        let mut engines = match self.failures.deletions.load(Ordering::Relaxed) {
+        let Failures { deletions, reads_of_values, writes_of_values, .. } = &*self.failures;
+        let fails = [deletions, reads_of_values, writes_of_values].iter().any(|it| it.load(Ordering::Relaxed));
+        let mut engines = match fails {
             true => Engines::only("segment", Arc::new(FailingEngine::with(built_in, self.failures.clone()))),
             false => Engines::only("segment", built_in),
         };
@@ -296,4 +298,26 @@ async fn a_replica_that_was_filled_again_wins_against_a_returned_engine() {
     add_record(&node).await;
     stop(node).await;
     assert_eq!(end(&cluster.start().await), Some(Offset(1)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_was_filled_again_wins_after_transient_failures_of_its_mark() {
+    let mut cluster = Cluster::new(&[2, 1]);
+    let fence = vec![(ME, cluster.image.broker(ME).expect("registered").epoch)];
+    cluster.apply(controller::update_broker_states(&cluster.image, &Verdict { fence, ..Verdict::default() }).records);
+    cluster.go_back_from_cold(Some(2)).await;
+    cluster.failures.writes_of_values.store(true, Ordering::Relaxed);
+    let (node, _) = cluster.start_with(false, Orders::default()).await;
+    assert_eq!(end(&node), None);
+    cluster.failures.writes_of_values.store(false, Ordering::Relaxed);
+    node.begin(&Arc::new(cluster.image.clone())).await;
+    add_record(&node).await;
+    stop(node).await;
+
+    cluster.failures.reads_of_values.store(true, Ordering::Relaxed);
+    let node = cluster.start().await;
+    assert_eq!(end(&node), None, "the log in cold is older");
+    cluster.failures.reads_of_values.store(false, Ordering::Relaxed);
+    node.begin(&Arc::new(cluster.image.clone())).await;
+    assert_eq!(end(&node), Some(Offset(1)));
 }

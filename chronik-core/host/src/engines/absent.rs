@@ -39,6 +39,15 @@ pub(super) struct Absent {
     pub given_up: Mutex<BTreeSet<LogId>>,
 }
 
+fn is_blank(log: &Found) -> bool {
+    log.mark == Mark::None && log.owner.is_none() && log.named.log.state().end == Offset::ZERO
+}
+
+async fn mark_as_replacement(id: LogId, log: &mut Found, image: &Image) -> Result<(), LogError> {
+    log.mark = Mark::Serves(image.position().next.0.unsigned_abs() << POSITION_SHIFT);
+    log.mark.put(&*log.named.log).await.map_err(|why| unmarked(id, why))
+}
+
 impl Engines {
     /// Notes an engine that has files, and cannot be used or is not configured.
     pub fn set_absent(&self, name: &str) {
@@ -82,8 +91,17 @@ impl Engines {
 
     /// Whether the log may be a copy that a crash has left before it was marked as one.
     pub(super) fn may_be_new_copy(&self, id: LogId, log: &Found) -> bool {
-        let is_blank = log.mark == Mark::None && log.owner.is_none() && log.named.log.state().end == Offset::ZERO;
-        is_blank && lock(&self.absent.doubtful).get(&id) == Some(&true)
+        is_blank(log) && lock(&self.absent.doubtful).get(&id) == Some(&true)
+    }
+
+    /// Marks a log that this process has created, if that has failed in the first attempt.
+    pub(super) async fn complete_replacement(&self, id: LogId, log: &mut Found) -> Result<(), LogError> {
+        let Some((_, image)) = self.metadata().filter(|(_, image)| image.has_marks()) else { return Ok(()) };
+        let is_new = is_blank(log) && !lock(&self.absent.doubtful).contains_key(&id);
+        if is_new && image.topic_by_id(id.topic).is_some_and(|topic| self.may_be_absent(&image, topic)) {
+            mark_as_replacement(id, log, &image).await?;
+        }
+        Ok(())
     }
 
     /// Opens a replica of which no log is known to have the records. `found` are its other logs, and `failure` is why one
@@ -120,8 +138,7 @@ impl Engines {
         };
         let Some((_, image)) = self.metadata() else { return Ok(log) };
         if is_given_up || image.topic_by_id(id.topic).is_some_and(|topic| self.may_be_absent(&image, topic)) {
-            log.mark = Mark::Serves(image.position().next.0.unsigned_abs() << POSITION_SHIFT);
-            log.mark.put(&*log.named.log).await.map_err(|why| unmarked(id, why))?;
+            mark_as_replacement(id, &mut log, &image).await?;
         }
         if is_given_up {
             let (engine, log_end) = (&log.named.engine, log.named.log.state().end.0);

@@ -9,6 +9,7 @@ use super::{Engines, LogError};
 use crate::runtime::{Runtime, lock};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, Offset};
+use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::log_marks::LogMark;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, Segmented, Wal, WalError};
@@ -150,7 +151,7 @@ impl Engines {
         names.extend(other.filter(|other| !names.iter().any(|name| name == other)).map(str::to_owned));
         // A move compares two logs and chooses between them, so both must keep what they have.
         let unsynced = if names.len() == 1 { unsynced } else { Unsynced::BeforeOpening };
-        let (mut found, mut failure) = (Vec::new(), None);
+        let (mut found, mut failure, mut transient) = (Vec::new(), None, None);
         for name in &names {
             match self.open_marked(name, id, OpenOptions { mode: OpenMode::Existing, ..options }, unsynced).await {
                 Ok(log) => {
@@ -158,9 +159,11 @@ impl Engines {
                     found.push(log);
                 }
                 Err(LogError::Engine(EngineError::NotFound(_))) => {}
+                Err(why @ LogError::Engine(EngineError::Io { .. } | EngineError::Full)) => transient = Some(why),
                 Err(why) => drop(failure.get_or_insert(why)),
             }
         }
+        let (may_open_later, failure) = (transient.is_some(), transient.or(failure));
         self.check_own(id, &found)?;
         if found.is_empty() && failure.is_none() {
             lock(&self.owner.unnamed).remove(&id);
@@ -172,7 +175,11 @@ impl Engines {
         let Some(index) = chosen.filter(|index| !self.may_be_new_copy(id, &found[*index])) else {
             return self.open_without_records((name, id), (options, unsynced), found, failure).await;
         };
-        let serving = found.swap_remove(index);
+        let mut serving = found.swap_remove(index);
+        // The other log may have replaced this one while its engine was absent.
+        if let Some(failure) = failure.filter(|_| may_open_later && serving.named.engine != BUILT_IN) {
+            return Err(failure);
+        }
         if self.is_given_up(id) {
             tracing::warn!(log = %id, "--serve-copy has no effect on this replica, which has its log: remove the option");
         }
@@ -180,7 +187,7 @@ impl Engines {
             Mark::None if serving.named.engine != name && Some(serving.named.engine.as_str()) != other => {
                 return Err(LogError::Elsewhere { name: name.to_owned(), by: serving.named.engine });
             }
-            Mark::None => return Ok(serving),
+            Mark::None => return self.complete_replacement(id, &mut serving).await.map(|()| serving),
             Mark::HandsOver(number) => {
                 Mark::Serves(number + 2).put(&*serving.named.log).await.map_err(|why| unmarked(id, why))?
             }

@@ -8,11 +8,28 @@ use crate::identity::AuthenticationMethod;
 use crate::metadata::MetadataLog;
 use crate::runtime::watch;
 use chronik_config::Authorization;
-use chronik_core::metadata::Image;
+use chronik_core::metadata::apply::RESOURCE_BROKER;
+use chronik_core::metadata::controller::Decision;
+use chronik_core::metadata::records::ConfigRecord;
+use chronik_core::metadata::{ConfigResource, Image, Record};
 use chronik_core::security::acl::{Client, OperationSet, WithoutAcls};
-use chronik_core::security::{Operation, Principal, Resource, ResourceKind};
+use chronik_core::security::{Operation, Principal, Resource, ResourceKind, SUPER_USERS};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// Lets a change of rights without records repeat the super users. A decision without records needs no majority. So a former
+/// controller could acknowledge it, for example that there is no such ACL to delete, although its successor has created one.
+pub(super) fn with_a_record<R>(image: &Image, mut decision: Decision<R>) -> Decision<R> {
+    if decision.records.is_empty() {
+        decision.records.push(Record::Config(ConfigRecord {
+            resource_type: RESOURCE_BROKER,
+            resource_name: String::new(),
+            name: SUPER_USERS.to_owned(),
+            value: image.overrides(&ConfigResource::AllBrokers).get(SUPER_USERS).cloned(),
+        }));
+    }
+    decision
+}
 
 /// Authorizes operations.
 pub trait Authorizer: Send + Sync {

@@ -34,6 +34,23 @@ fn user() -> Principal {
     Principal::user("alice")
 }
 
+fn revocation(topic: &str) -> DeleteAclsRequest {
+    let filter = DeleteAclsFilter {
+        resource_type_filter: ResourceKind::Topic.number(),
+        resource_name_filter: Some(topic.into()),
+        pattern_type_filter: PatternType::Literal.number(),
+        principal_filter: None,
+        host_filter: None,
+        operation: AclOperation::One(Operation::Describe).number(),
+        permission_type: Permission::Allow.number(),
+    };
+    DeleteAclsRequest { filters: vec![filter] }
+}
+
+fn is_revoked(response: &DeleteAclsResponse) -> bool {
+    response.filter_results.iter().all(|result| result.error_code == 0)
+}
+
 /// What the user may describe, by topic. There is no entry while a change is in progress, or if its result is unknown.
 type Acknowledged = Rc<RefCell<BTreeMap<String, bool>>>;
 
@@ -68,19 +85,7 @@ impl Simulation {
             }
             self.pause(Duration::from_secs(2)).await;
             if self.sim.roll(|rng| rng.once_in(2)) {
-                let filter = DeleteAclsFilter {
-                    resource_type_filter: ResourceKind::Topic.number(),
-                    resource_name_filter: Some(topic.as_str().into()),
-                    pattern_type_filter: PatternType::Literal.number(),
-                    principal_filter: None,
-                    host_filter: None,
-                    operation: AclOperation::One(Operation::Describe).number(),
-                    permission_type: Permission::Allow.number(),
-                };
-                let revoke = DeleteAclsRequest { filters: vec![filter] };
-                let is_revoked =
-                    |response: &DeleteAclsResponse| response.filter_results.iter().all(|result| result.error_code == 0);
-                self.change(&client, &revoke, is_revoked, (&topic, false), &acknowledged).await;
+                self.change(&client, &revocation(&topic), is_revoked, (&topic, false), &acknowledged).await;
             }
         }
     }
@@ -171,5 +176,34 @@ impl Simulation {
                 self.facts.push(Fact::WrongAnswer { what });
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::script;
+
+    #[test]
+    fn a_controller_without_a_majority_does_not_say_that_there_is_no_right_to_revoke() {
+        let revoked = script::run_with(
+            |scenario| scenario.node.authorizes = true,
+            async |simulation| {
+                simulation.create_for_script().await;
+                simulation.sim.sleep(SIMULATION, Duration::from_secs(5)).await;
+                let controller = simulation.controller().expect("all nodes run").context.node;
+                let client = Client::of(simulation.clone(), administrator());
+                let revoke = async || {
+                    let response = client.call(controller, ACLS, &revocation("unknown"), PATIENCE).await;
+                    response.as_ref().is_some_and(is_revoked)
+                };
+                let with_majority = revoke().await;
+                for other in simulation.ids().into_iter().filter(|id| *id != controller) {
+                    simulation.net.cut(controller, other);
+                }
+                [with_majority, revoke().await]
+            },
+        );
+        assert_eq!(revoked, [true, false]);
     }
 }

@@ -8,9 +8,10 @@ pub use chronik_proto_kafka::api::delete_acls::DeleteAclsRequest;
 pub use chronik_proto_kafka::api::describe_acls::DescribeAclsRequest;
 
 use crate::error_codes::{CodeAndMessage, KafkaError, code_and_message, with_message};
+use crate::kafka::authorizer::with_a_record;
 use crate::kafka::handler::{Call, Handler, Reply};
-use chronik_core::metadata::controller;
 use chronik_core::metadata::records::ACLS_SINCE;
+use chronik_core::metadata::{Image, controller};
 use chronik_core::security::acl::{Acl, AclFilter, RawAcl, ResourcePattern, UnknownFilter};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::create_acls::*;
@@ -97,7 +98,9 @@ impl Handler for CreateAclsRequest {
         Reply::exclusive(async move {
             let acls: Vec<_> = self.creations.iter().map(acl).collect();
             let wanted: Vec<Acl> = acls.iter().flatten().cloned().collect();
-            let created = call.broker.metadata.propose(move |image| controller::create_acls(image, &wanted)).await;
+            let create =
+                move |image: &Image| controller::create_acls(image, &wanted).map(|it| with_a_record(image, it));
+            let created = call.broker.metadata.propose(create).await;
             let created = code_and_message(&call.broker.applied_by_all(created).await);
             let results = acls.iter().map(|acl| match acl {
                 Ok(_) => result(created.clone()),
@@ -142,7 +145,8 @@ impl Handler for DeleteAclsRequest {
             });
             let filters: Vec<_> = requested.collect();
             let valid: Vec<AclFilter> = filters.iter().flatten().cloned().collect();
-            let deleted = call.broker.metadata.propose(move |image| controller::delete_acls(image, &valid)).await;
+            let delete = move |image: &Image| controller::delete_acls(image, &valid).map(|it| with_a_record(image, it));
+            let deleted = call.broker.metadata.propose(delete).await;
             let deleted = call.broker.applied_by_all(deleted).await;
             let (failed, mut deleted) = (code_and_message(&deleted), deleted.unwrap_or_default().into_iter());
             let filter_results = filters.into_iter().map(|filter| match filter {

@@ -6,6 +6,7 @@ pub use chronik_proto_kafka::api::alter_configs::AlterConfigsRequest;
 use crate::audit::{self, AuditEvent, Kind};
 use crate::error_codes::{KafkaError, code_and_message};
 use crate::kafka::audited;
+use crate::kafka::authorizer::with_a_record;
 use crate::kafka::handler::{Call, Handler, Reply};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{
@@ -79,7 +80,9 @@ pub async fn alter<T: Send + 'static>(
             records.clear();
         }
         let changes = controller::config_changes(image, &records);
-        controller::keep_removed_records(image, Decision::new(records, (reply, changes)), now)
+        let changes_rights = names_super_users && !validate_only && reply.iter().any(|(_, outcome)| outcome.is_ok());
+        let decision = controller::keep_removed_records(image, Decision::new(records, (reply, changes)), now);
+        if changes_rights { with_a_record(image, decision) } else { decision }
     });
     let mut decided = decided.await.map(|(reply, changes)| {
         record(call, &reply, changes);

@@ -218,6 +218,18 @@ fn sound_frames(disk: &SimDisk) -> Frames {
     sound
 }
 
+/// Whether a segment has frames whose offsets overlap, because it is made of two files with the same name. Opening does not
+/// check what an index covers, and reads reach the second frame only when a record follows it.
+fn is_spliced(disk: &SimDisk, log: LogId) -> bool {
+    BASES.into_iter().any(|base| {
+        let path = PathBuf::from(log.to_string()).join(format!("{base:020}.log"));
+        let (bytes, salt) = (disk.file(&path).unwrap_or_default(), salt(log, Offset(base)));
+        let starts = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"cRn"));
+        let headers: Vec<_> = starts.filter_map(|at| FrameHeader::decode(&bytes[at..], salt)).collect();
+        headers.windows(2).any(|two| two[1].base < two[0].next_offset)
+    })
+}
+
 type Frames = BTreeSet<(i64, i64, Vec<u8>)>;
 
 /// Whether valid frames contain exactly these bytes. The first frame begins between `base.start` and `base.end`. Empty
@@ -272,7 +284,7 @@ fn examine(disk: &SimDisk) -> Result<Vec<(i32, Found)>, String> {
         assert!(same(before, &found), "{log} differs after a restart: {found:?} after {before:?}");
         let (Found::Log(state, mut served), Some(wal)) = (found, wal) else { continue };
         // A damaged log may refuse appends.
-        let is_whole = !served.iter().any(|one| matches!(one, Served::Error(_)));
+        let is_whole = !served.iter().any(|one| matches!(one, Served::Error(_))) && !is_spliced(disk, *log);
         if state.end.0 < i64::MAX - 10 && is_whole {
             let more = run(state.end.0, 2, state.last_epoch.0, 30);
             let bytes = more.bytes.to_bytes();

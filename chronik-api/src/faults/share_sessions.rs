@@ -3,6 +3,7 @@
 //! A ShareFetch names only the partitions that it adds or acknowledges. Rules must see all that it reads, also if the session is older
 //! than the rule. And a partition that got an error has left the broker's session, of which the client knows nothing.
 
+use chronik_host::kafka::shares::sessions::OPEN;
 use chronik_proto_kafka::api::share_acknowledge::{AcknowledgePartition, AcknowledgeTopic};
 use chronik_proto_kafka::api::share_fetch::ShareFetchRequest;
 use chronik_proto_kafka::{Str, Uuid};
@@ -10,8 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A client has one session on a connection.
 const SESSIONS_MAX: usize = 100;
-/// The epoch that opens a session. A lower one closes it.
-const OPEN: i32 = 0;
 
 #[derive(Default)]
 struct Session {

@@ -52,7 +52,7 @@ pub(super) async fn find(broker: &Broker, bytes: &Payload, aborted: &[AbortedTra
     gaps
 }
 
-/// The offsets of a batch that have no record. `None` if that cannot be told: then workers get all its offsets.
+/// The offsets of a batch that have no record. Returns `None` if the batch cannot be decoded. Workers then get all its offsets.
 fn removed(batch: &Batch, from: i64, inflated_max: usize) -> Option<Vec<Range<i64>>> {
     let (header, body) = (&batch.header, inflate_batch(batch, inflated_max).ok()?);
     let (mut gaps, mut next, end) = (Vec::new(), header.base_offset.0, header.next_offset().0);

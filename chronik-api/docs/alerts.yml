@@ -143,14 +143,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "partition {{ $labels.partition }} of {{ $labels.topic }} is not compacted on {{ $labels.instance }} ({{ $labels.reason }}), and grows"
-          action: "the broker's log names the cause; see the manual's section on compaction"
+          action: "the broker's log names the cause; see the manual's page on compaction"
       - alert: ChronikCompactionLate
         expr: chronik_compaction_due_seconds > 3600
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "partition {{ $labels.partition }} of {{ $labels.topic }} has waited for its compaction on {{ $labels.instance }} for {{ $value }} seconds"
-          action: "raise limits.compaction_bytes_per_second, or look at the load of the disk; see the manual's section on compaction"
+          action: "raise limits.compaction_bytes_per_second, or look at the load of the disk; see the manual's page on compaction"
       - alert: ChronikRemoteFails
         expr: chronik_remote_failing_seconds > 60
         for: 1m
@@ -172,7 +172,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "a transaction has been open for {{ $value }} seconds: consumers of committed records stand still in its partitions"
-          action: "`chronik transaction list` shows it; see the manual's section on consumers of committed records"
+          action: "`chronik transaction list` shows it; see the manual's page on troubleshooting"
       - alert: ChronikTransactionalIdsRefused
         expr: increase(chronik_transactional_ids_refused_total[10m]) > 0
         labels: { severity: warning }

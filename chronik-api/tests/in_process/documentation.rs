@@ -18,21 +18,13 @@ fn root() -> PathBuf {
 
 /// Compares the generated part of a page, or updates it.
 fn check(page: &str, generated: &str) {
-    check_part(page, "generated", generated);
-}
-
-/// Like [`check`], for a page with several such parts.
-fn check_part(page: &str, part: &str, generated: &str) {
-    let (begin, end) = (format!("<!-- {part}: begin -->\n"), format!("<!-- {part}: end -->\n"));
+    let (begin, end) = ("<!-- generated: begin -->\n", "<!-- generated: end -->\n");
     let path = root().join("chronik-api/docs").join(page);
-    // Tests of other parts of the page may run at the same time.
-    static WRITING: std::sync::Mutex<()> = std::sync::Mutex::new(());
-    let _one_at_a_time = WRITING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let text = fs::read_to_string(&path).expect("the page is there");
-    let (before, rest) = text.split_once(&begin).expect("its generated part begins");
-    let (present, after) = rest.split_once(&end).expect("and ends");
+    let (before, rest) = text.split_once(begin).expect("its generated part begins");
+    let (present, after) = rest.split_once(end).expect("and ends");
     if std::env::var_os("CHRONIK_UPDATE_DOCS").is_some() {
-        fs::write(&path, [before, &begin, generated, &end, after].concat()).expect("it can be written");
+        fs::write(&path, [before, begin, generated, end, after].concat()).expect("it can be written");
     } else {
         assert!(present == generated, "{page} is out of date: run this test with CHRONIK_UPDATE_DOCS=1");
     }
@@ -68,9 +60,9 @@ fn every_configuration_key_is_documented() {
             writeln!(rows, "| `{key}` | {} | {} | {} |", cell(&default), cell(&accepts), cell(&entry.documentation));
     }
     let tables = sections.into_values().map(|(section, rows)| {
-        format!("\n### `[{section}]`\n\n| Key | Default | Accepts | Meaning |\n|---|---|---|---|\n{rows}")
+        format!("\n## `[{section}]`\n\n| Key | Default | Accepts | Meaning |\n|---|---|---|---|\n{rows}")
     });
-    check("configuration.md", &(tables.collect::<String>() + "\n"));
+    check("configuration-keys.md", &(tables.collect::<String>() + "\n"));
 }
 
 #[test]
@@ -80,7 +72,7 @@ fn every_broker_configuration_that_can_change_at_run_time_is_documented() {
         let for_one = if def.is_cluster_wide() { "no" } else { "yes" };
         let _ = writeln!(table, "| `{}` | {for_one} | {} |", def.name, cell(def.documentation));
     }
-    check_part("configuration.md", "run-time configurations", &(table + "\n"));
+    check("broker-configurations.md", &(table + "\n"));
 }
 
 #[test]
@@ -91,7 +83,7 @@ fn every_configuration_of_groups_is_documented() {
         let key = in_file.or(def.fixed_default()).filter(|text| !text.is_empty()).unwrap_or("\"\"");
         let _ = writeln!(table, "| `{}` | `{key}` | {} |", def.name, cell(def.documentation));
     }
-    check_part("configuration.md", "group configurations", &(table + "\n"));
+    check("group-configurations.md", &(table + "\n"));
 }
 
 #[test]
@@ -112,7 +104,7 @@ fn the_rights_of_every_api_are_documented() {
             let _ = writeln!(table, "| {name} | {:?} | {:?} | {} |", right.operation, right.kind, right.remark);
         }
     }
-    check("security.md", &(table + "\n"));
+    check("api-rights.md", &(table + "\n"));
 }
 
 /// Each alert rule has a problem on the page and in `/cluster`, with the same limit.
@@ -195,7 +187,7 @@ fn pages(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn the_manual_names_only_loggers_that_exist() {
-    let text = fs::read_to_string(root().join("chronik-api/docs/operations.md")).expect("the page is there");
+    let text = fs::read_to_string(root().join("chronik-api/docs/running.md")).expect("the page is there");
     let commands = text.lines().filter(|line| line.contains("broker-loggers"));
     let named: Vec<&str> = commands.filter_map(|line| line.split_once("--add-config ")?.1.split('=').next()).collect();
     assert!(

@@ -527,7 +527,7 @@ fn compactions(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     let blocked = names(|log| log.is_blocked);
     if !blocked.is_empty() {
         let what = format!("Node {} cannot compact, so the log grows: {}.", facts.node, named(&blocked));
-        let todo = "Its log names the reason. See the manual's section on compaction.";
+        let todo = "Its log names the reason. See the manual's page on compaction.";
         found.push(Problem::new(Kind::CompactionBlocked, false, what, todo));
     }
     let late = names(|log| !log.is_blocked && log.due_for > COMPACTION_DUE_MAX);

@@ -358,8 +358,8 @@ section! {
         fetch_sessions: u32 = 1_000, 0..=1_000_000;
         /// The maximum number of partitions in all fetch sessions; about 100 bytes each.
         fetch_session_partitions: u32 = 500_000, 0..=100_000_000;
-        /// The maximum number of partitions of all topics. Each uses about 100 KiB of memory and a few file
-        /// descriptors while it is in use.
+        /// The maximum number of partitions of all topics. Each uses memory, and a file descriptor once it is
+        /// written to: see the manual's page on sizes.
         partitions: u32 = 20_000, 1..=10_000_000;
         /// An idempotent producer is forgotten if it writes nothing for this time. Kafka's default.
         producer_id_expiration_ms: Millis = Millis::hours(24), 1..=I32_MAX;

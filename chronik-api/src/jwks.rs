@@ -6,6 +6,7 @@
 use crate::config::OAuthBearer;
 use crate::tls::client;
 use bytes::Bytes;
+use chronik_core::time::Backoff;
 use chronik_host::sasl::KeysWanted;
 use chronik_host::sasl::bearer::keys::{BadKeySet, KeySet};
 use chronik_link::tls::TlsError;
@@ -59,7 +60,7 @@ pub async fn provide(wanted: KeysWanted) {
     let KeysWanted { listener, settings, mut owner } = wanted;
     let source = settings.jwks.clone().unwrap_or_default();
     let shown = without_secrets(&source);
-    let mut pause = RETRY_MIN;
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
         let read = tokio::time::timeout(TIMEOUT, read(&source, settings.jwks_ca.as_deref())).await;
         let read_at = Instant::now();
@@ -67,14 +68,13 @@ pub async fn provide(wanted: KeysWanted) {
             Ok(keys) => {
                 tracing::debug!(listener, keys = keys.len(), "read the keys for OAUTHBEARER from {shown}");
                 owner.publish(keys);
-                pause = RETRY_MIN;
+                backoff.reset();
                 settings.jwks_refresh_ms.duration()
             }
             Err(why) => {
                 let error = &why as &dyn std::error::Error;
                 tracing::warn!(listener, error, "the keys for OAUTHBEARER cannot be read from {shown}: retrying");
-                let next = (pause * 2).min(RETRY_MAX);
-                std::mem::replace(&mut pause, next)
+                backoff.pause()
             }
         };
         tokio::select! {

@@ -55,3 +55,41 @@ impl PauseDetector {
         now.0.saturating_sub(last.0).saturating_sub(gap_max)
     }
 }
+
+/// The pauses between attempts. They start at `first` and double up to `max`.
+#[derive(Clone, Copy, Debug)]
+pub struct Backoff {
+    first: Duration,
+    max: Duration,
+    next: Duration,
+}
+
+impl Backoff {
+    pub const fn new(first: Duration, max: Duration) -> Self {
+        Self { first, max, next: first }
+    }
+
+    /// The pause after another failed attempt.
+    pub fn pause(&mut self) -> Duration {
+        let doubled = self.next.saturating_mul(2).min(self.max);
+        std::mem::replace(&mut self.next, doubled)
+    }
+
+    /// Starts again at the first pause.
+    pub fn reset(&mut self) {
+        self.next = self.first;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_double_up_to_their_limit() {
+        let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
+        assert_eq!([(); 5].map(|()| backoff.pause().as_secs()), [1, 2, 4, 5, 5]);
+        backoff.reset();
+        assert_eq!(backoff.pause().as_secs(), 1);
+    }
+}

@@ -5,13 +5,12 @@
 //! earlier ([`Unwritable`]).
 
 use crate::runtime::Runtime;
-use chronik_core::time::Monotonic;
+use chronik_core::time::{Backoff, Monotonic};
 use chronik_core::wal::{EngineError, WalError};
 use std::time::Duration;
 
-/// The pause between two attempts. It starts at the first value and doubles up to the second.
-const PAUSE_FIRST: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The pauses between attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// A device counts as broken after this time.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 
@@ -32,12 +31,12 @@ pub enum Unwritable {
 pub struct Outage {
     runtime: Runtime,
     failing_since: Option<Monotonic>,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Outage {
     pub fn new(runtime: &Runtime) -> Self {
-        Self { runtime: runtime.clone(), failing_since: None, pause: PAUSE_FIRST }
+        Self { runtime: runtime.clone(), failing_since: None, backoff: BACKOFF }
     }
 
     /// Waits before the next attempt after a failed one. Returns `false` if the caller must stop retrying.
@@ -48,8 +47,7 @@ impl Outage {
         } else if *self.failing_since.get_or_insert(now) + GIVE_UP_AFTER <= now {
             return false;
         }
-        self.runtime.sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+        self.runtime.sleep(self.backoff.pause()).await;
         true
     }
 }

@@ -15,7 +15,7 @@ use chronik_core::remote::keys::Stamp;
 use chronik_core::remote::manifest::{Manifest, from_offset};
 use chronik_core::remote::owner::NotOwner;
 use chronik_core::remote::{Head, Pointer, plan};
-use chronik_core::time::{Monotonic, Timestamp};
+use chronik_core::time::{Backoff, Monotonic, Timestamp};
 use chronik_core::wal::SegmentInfo;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -75,16 +75,17 @@ impl Leading {
     }
 
     async fn run_uploads(&self) {
-        let (mut pause, mut inherited) = (PAUSE, None);
+        let (mut backoff, mut inherited) = (Backoff::new(PAUSE, RETRY_PAUSE_MAX), None);
         loop {
             // Most partitions have nothing to upload most of the time, and need not hold the memory of a step.
             let outcome = Box::pin(self.step(&mut inherited)).await;
             self.note(Activity::Upload, &outcome);
             if outcome != Ok(true) {
-                self.remote.runtime.sleep(if outcome.is_ok() { PAUSE } else { pause }).await;
+                self.remote.runtime.sleep(if outcome.is_ok() { PAUSE } else { backoff.pause() }).await;
             }
-            let has_failed = outcome.is_err_and(|why| why != RemoteError::Outdated);
-            pause = if has_failed { RETRY_PAUSE_MAX.min(pause * 2) } else { PAUSE };
+            if matches!(outcome, Ok(_) | Err(RemoteError::Outdated)) {
+                backoff.reset();
+            }
         }
     }
 

@@ -8,6 +8,7 @@ use crate::link::{Endpoint, Lane, LaneClass, LinkError};
 use crate::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
+use chronik_core::time::Backoff;
 use std::convert::Infallible;
 use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,14 +45,14 @@ struct Attempts {
 /// Runs as long as the hub exists.
 pub(super) async fn maintain_session(hub: Weak<Hub>, node: NodeId, endpoints: Vec<Endpoint>) {
     // The index of the address where the peer was reached last.
-    let (mut pause, mut first, mut knows_probes) = (RETRY_PAUSE_MIN, 0, false);
+    let (mut pause, mut first, mut knows_probes) = (Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX), 0, false);
     loop {
         let Some(session) = hub.upgrade().map(|hub| hub.session(node)) else { return };
         let Some(session) = session else {
             let attempts = Attempts::default();
             tokio::select! {
                 () = connect(&hub, node, &endpoints, &mut first, &mut pause, &attempts) => {}
-                () = find_other_transport(&hub, node, &endpoints, &attempts) => pause = RETRY_PAUSE_MIN,
+                () = find_other_transport(&hub, node, &endpoints, &attempts) => pause.reset(),
                 never = notice_exit(&hub, node, &endpoints), if knows_probes => match never {},
             }
             continue;
@@ -66,7 +67,7 @@ pub(super) async fn maintain_session(hub: Weak<Hub>, node: NodeId, endpoints: Ve
             Some((ready, hub)) => hub.change(&session, ready).await,
             // Something ends the sessions soon after they begin.
             None if session.age() < SHORT_LIVED => pause_before_retry(&mut pause).await,
-            None => pause = RETRY_PAUSE_MIN,
+            None => pause.reset(),
         }
     }
 }
@@ -77,7 +78,7 @@ async fn connect(
     node: NodeId,
     endpoints: &[Endpoint],
     first: &mut usize,
-    pause: &mut Duration,
+    pause: &mut Backoff,
     attempts: &Attempts,
 ) {
     while let Some(hub) = hub.upgrade() {
@@ -129,7 +130,7 @@ async fn notice_exit(hub: &Weak<Hub>, node: NodeId, endpoints: &[Endpoint]) -> I
 
 /// Returns when another transport works while there is no session. That one is dialled from then on.
 async fn find_other_transport(hub: &Weak<Hub>, node: NodeId, endpoints: &[Endpoint], attempts: &Attempts) {
-    let mut pause = OTHER_TRANSPORT_AFTER;
+    let mut pause = Backoff::new(OTHER_TRANSPORT_AFTER, RETRY_PAUSE_MAX);
     loop {
         pause_before_retry(&mut pause).await;
         let Some(hub) = hub.upgrade() else { return };
@@ -156,10 +157,10 @@ async fn find_other_transport(hub: &Weak<Hub>, node: NodeId, endpoints: &[Endpoi
     }
 }
 
-async fn pause_before_retry(pause: &mut Duration) {
+async fn pause_before_retry(backoff: &mut Backoff) {
+    let pause = backoff.pause();
     // Random variation, so that many nodes do not dial at the same time.
-    tokio::time::sleep(*pause + *pause * (random() % 32) as u32 / 64).await;
-    *pause = (*pause * 2).min(RETRY_PAUSE_MAX);
+    tokio::time::sleep(pause + pause * (random() % 32) as u32 / 64).await;
 }
 
 impl Hub {

@@ -19,7 +19,7 @@ use chronik_core::ids::{LeaderEpoch, LogId};
 use chronik_core::metadata::controller;
 use chronik_core::partition::checkpoint::META_KEY;
 use chronik_core::pending::Pending;
-use chronik_core::time::{Monotonic, Timestamp};
+use chronik_core::time::{Backoff, Monotonic, Timestamp};
 use chronik_core::wal::{EngineError, Wal, WalError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -29,14 +29,15 @@ use std::time::Duration;
 
 /// How often the table is checked for such logs. This costs almost nothing if there are none.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause between two attempts to open the same log. It starts at the first value and doubles up to the second.
-const PAUSE_FIRST: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The pauses between attempts to open the same log.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
+/// The pause after new leader epochs could not be written.
+const EPOCHS_PAUSE: Duration = Duration::from_secs(3);
 
 /// When each log is retried.
 #[derive(Debug, Default)]
 pub struct Retries {
-    at: BTreeMap<LogId, (Monotonic, Duration)>,
+    at: BTreeMap<LogId, (Monotonic, Backoff)>,
     /// Logs that were reopened without records that other replicas rely on.
     lacking: BTreeSet<LogId>,
 }
@@ -48,8 +49,8 @@ impl Retries {
 
     /// Schedules the next attempt after a failed one.
     fn delay(&mut self, id: LogId, now: Monotonic) {
-        let pause = self.at.get(&id).map_or(PAUSE_FIRST, |(_, pause)| (*pause * 2).min(PAUSE_MAX));
-        self.at.insert(id, (now + pause, pause));
+        let (at, backoff) = self.at.entry(id).or_insert((now, BACKOFF));
+        *at = now + backoff.pause();
     }
 
     pub fn forget(&mut self, id: LogId) {
@@ -205,7 +206,7 @@ pub async fn run(table: Arc<PartitionTable>, alone: Option<MetadataLog>) {
             .propose_infallible::<_, Infallible>(move |image| controller::start_leader_epochs(image, node, &awaiting));
         if let Err(why) = begun.await {
             tracing::warn!(%why, "no new leader epochs can be written: reopened partitions wait for them");
-            epochs_at = runtime.monotonic() + PAUSE_MAX / 10;
+            epochs_at = runtime.monotonic() + EPOCHS_PAUSE;
         }
     }
 }

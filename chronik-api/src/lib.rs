@@ -8,7 +8,6 @@
 //! - [`tls`]: TLS for clients. [`certificates`]: reloads all certificates, and warns before they expire.
 //! - [`upgrade`]: the releases of the nodes, and what is not finalized since when.
 //! - [`audit`]: writes the audit log. `backup`: creates, checks and restores backups.
-//! - [`client`]: a small Kafka client, for the tools and the page.
 //! - [`readiness`]: whether the broker serves clients. [`service_manager`]: reports it to systemd or another service manager.
 //! - [`jwks`]: reads the public keys of OAuth providers.
 //! - [`faults`]: faults on demand and copies, for tests in any language. [`testing`]: a broker inside a Rust test.
@@ -20,7 +19,6 @@ pub mod audit;
 mod backup;
 pub mod certificates;
 pub mod cli;
-mod client;
 pub mod cluster;
 pub mod faults;
 mod http;

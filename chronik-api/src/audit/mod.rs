@@ -12,6 +12,7 @@ mod topic;
 
 use crate::cluster::node_requests::NodeRequests;
 use crate::config::{self, AuditEvents};
+use chronik_commands::output::rfc3339;
 use chronik_core::security::Principal;
 use chronik_core::time::Timestamp;
 use chronik_host::audit::{AuditEvent, AuditLog, Kind, NoAudit, Outcome};
@@ -30,7 +31,6 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use topic::TopicWriter;
-use x509_parser::time::ASN1Time;
 
 /// Events that wait to be written. With [`TEXT_BYTES_MAX`], they need at most about 20 MiB. Values of changed
 /// configurations are kept whole, because a cut could hide a new super user. Each of them waits for the metadata log, so
@@ -281,22 +281,6 @@ fn line(node: i32, time: Timestamp, event: &AuditEvent) -> Value {
         }
     }
     line
-}
-
-/// A time as text, such as `2026-03-01T09:30:12.345Z`.
-pub(crate) fn rfc3339(time: Timestamp) -> String {
-    let Ok(date) = ASN1Time::from_timestamp(time.0.div_euclid(1_000)) else { return time.0.to_string() };
-    let date = date.to_datetime();
-    format!(
-        "{:04}-{:02}-{:02}T{:02}:{:02}:{:02}.{:03}Z",
-        date.year(),
-        u8::from(date.month()),
-        date.day(),
-        date.hour(),
-        date.minute(),
-        date.second(),
-        time.0.rem_euclid(1_000)
-    )
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Writes events to a topic of this cluster, as requests of this node itself.
 
-use crate::client::node_stream::NodeStream;
-use crate::client::{Client, ClientError, To, Topic, check};
 use crate::cluster::node_requests::NodeRequests;
+use crate::cluster::node_stream::NodeStream;
 use bytes::Bytes;
+use chronik_client::{Client, ClientError, To, Topic, check};
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::ids::NodeId;
 use chronik_core::time::Timestamp;

@@ -12,7 +12,7 @@ use super::BackupError;
 use super::manifest::{LogCopy, Missing, Part, Stored};
 use super::source::{Led, not_now};
 use super::store::{self, Store};
-use crate::client::check;
+use chronik_client::check;
 use chronik_core::batch::{Batch, Header};
 use chronik_core::compaction::gaps;
 use chronik_core::crc32c::crc32c_append;

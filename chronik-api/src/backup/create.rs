@@ -9,7 +9,7 @@ use super::manifest::{LogCopy, Manifest, Missing, Stored};
 use super::source::{self, Led, Position, View, not_now};
 use super::store::{self, Store};
 use super::{BackupError, Progress, Report, origin, states};
-use crate::client::Client;
+use chronik_client::Client;
 use chronik_core::crc32c::crc32c;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;

@@ -13,7 +13,7 @@
 
 use super::BackupError;
 use super::source::{self, Led, Offsets, Position, View, not_now};
-use crate::client::{Client, ClientError, EARLIEST, LATEST, check, printable};
+use chronik_client::{Client, ClientError, EARLIEST, LATEST, check, printable};
 use chronik_core::batch::{Batch, Records};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;

@@ -25,7 +25,7 @@ pub mod states;
 mod store;
 pub mod target;
 
-use crate::client::ClientError;
+use chronik_client::ClientError;
 use chronik_core::metadata::backup::NotABackup;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -2,8 +2,8 @@
 
 use super::BackupError;
 use super::manifest::Missing;
-use crate::client::{Client, ClientError, Isolation, LATEST, To, check};
 use bytes::Bytes;
+use chronik_client::{Client, ClientError, Isolation, LATEST, To, check};
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::history::{History, Mark};

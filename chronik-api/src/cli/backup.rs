@@ -1,14 +1,14 @@
 //! `chronik backup create|list|verify|restore`.
 
-use super::ClientArgs;
-use super::moves::{counted, size};
-use super::output::{Failure, Table, print_json, printable};
 use crate::backup::create::{self, Created};
 use crate::backup::manifest::Manifest;
 use crate::backup::reading::{Backup, RestoredBroker, States, Verified};
 use crate::backup::target::Target;
 use crate::backup::{BackupError, Progress};
-use crate::client::ClientError;
+use chronik_client::ClientError;
+use chronik_commands::ClientArgs;
+use chronik_commands::moves::{counted, size};
+use chronik_commands::output::{Failure, Table, print_json, printable};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ConfigResource;
 use chronik_core::metadata::names::is_internal;

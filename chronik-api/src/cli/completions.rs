@@ -1,6 +1,6 @@
 //! `chronik completions` and the manual pages. Both are generated from the definition of the command line.
 
-use super::output::Failure;
+use chronik_commands::output::Failure;
 use clap::{Args, Command};
 use std::io::{self, Write};
 use std::path::PathBuf;

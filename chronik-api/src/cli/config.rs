@@ -2,9 +2,9 @@
 
 use super::ConfigArgs;
 use super::broker_user::become_owner;
-use super::output::{Failure, print_json};
 use crate::config::{self, ConfigError, Entry, Problem};
 use crate::server::trial::{self, Finding};
+use chronik_commands::output::{Failure, print_json};
 use clap::Subcommand;
 use std::io::{self, Write};
 use std::path::PathBuf;

@@ -107,7 +107,7 @@ fn greeting(config: &Config, up: &Up) -> String {
     let export = export.map(|variables| format!("export{variables}\n  ")).unwrap_or_default();
     let bootstrap = listener.map(|(_, _, advertised)| advertised.to_string());
     let bootstrap = match bootstrap.as_deref() {
-        None | Some(super::DEFAULT_BOOTSTRAP) => String::new(),
+        None | Some(chronik_commands::DEFAULT_BOOTSTRAP) => String::new(),
         Some(address) => format!(" --bootstrap {address}"),
     };
     let _ = write!(

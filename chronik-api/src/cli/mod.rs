@@ -4,8 +4,7 @@
 //! - [`serve`]: runs the broker as a process.
 //! - [`config`], [`bench`]: tools that need no broker.
 //! - [`dev`], [`cluster`]: runs a local cluster; shows and changes clusters, and creates certificates.
-//! - [`broker`], [`topic`], [`group`], [`transaction`], [`acl`], [`quota`], [`user`], [`produce`], [`consume`]: small clients over
-//!   [`crate::client`].
+//! - [`chronik_commands`]: the commands that only talk to a cluster.
 //! - [`backup`]: creates, checks and restores backups.
 //! - [`dump`]: reads a log's files.
 //! - [`plugin`]: creates and checks storage plug-ins.
@@ -14,44 +13,28 @@
 //! **Conventions.** Results go to standard output, as a table or with `--json` as JSON. Everything else goes to
 //! standard error. Exit codes: 0 success, 1 failure, 2 invalid arguments or configuration. Errors contain a hint.
 
-mod acl;
-mod announce;
 mod backup;
 mod bench;
-mod broker;
 mod broker_user;
 mod cluster;
 mod completions;
 mod config;
-mod configs;
-mod consume;
 mod dev;
 mod dump;
 pub mod greeting;
-mod group;
-mod moves;
-mod offsets;
-mod output;
 mod plugin;
-mod produce;
-mod quota;
 mod reload;
 mod remote;
-mod security;
 mod serve;
 mod signals;
-mod topic;
-mod transaction;
-mod user;
 
-use crate::client;
 use crate::config::Sources;
 use crate::config::kafka_variables::Container;
-use chronik_core::text::{BadEscape, Escapes, unescape};
+use chronik_commands::output::Failure;
+use chronik_commands::{acl, broker, consume, group, produce, quota, topic, transaction, user, with_commit};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use output::Failure;
 use std::ffi::OsString;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -127,9 +110,6 @@ enum Command {
     Manual(completions::ManualArgs),
 }
 
-/// The default address of a broker, for both the broker and the clients.
-const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
-
 /// The sources of the configuration.
 #[derive(Args, Clone, Debug)]
 struct ConfigArgs {
@@ -186,40 +166,6 @@ fn port_range(text: &str) -> Result<RangeInclusive<u16>, String> {
     match (first.trim().parse(), last.trim().parse()) {
         (Ok(first @ 1..), Ok(last)) if first <= last => Ok(first..=last),
         _ => Err("write two ports from 1 to 65535, the lower one first, like 19100-19199".into()),
-    }
-}
-
-/// Reads an option in which escapes like \t stand for characters that are hard to type.
-fn unescaped(text: &str) -> Result<String, BadEscape> {
-    unescape(text, Escapes::InOptions)
-}
-
-/// The options of all commands that are Kafka clients.
-#[derive(Args, Clone, Debug)]
-struct ClientArgs {
-    /// Addresses of one or more brokers, separated by commas [default: CHRONIK_BOOTSTRAP, bootstrap.servers of --command-config,
-    /// or 127.0.0.1:9092]
-    #[arg(long, short, value_name = "HOST:PORT")]
-    bootstrap: Option<String>,
-    /// Seconds to wait for a broker
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=3600))]
-    timeout: u16,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    security: security::SecurityArgs,
-}
-
-impl ClientArgs {
-    fn connect(&self) -> Result<client::Client, Failure> {
-        let timeout = std::time::Duration::from_secs(self.timeout.into());
-        let (addresses, security) = self.security.read(self.bootstrap.as_deref())?;
-        Ok(client::Client::connect_with(&addresses, timeout, security)?)
-    }
-
-    fn timeout_ms(&self) -> i32 {
-        i32::from(self.timeout) * 1_000
     }
 }
 
@@ -326,10 +272,6 @@ impl LeadingOptions {
 fn version() -> &'static str {
     static VERSION: OnceLock<String> = OnceLock::new();
     VERSION.get_or_init(|| with_commit(chronik_core::RELEASE, chronik_link::commit::own()))
-}
-
-fn with_commit(release: &str, commit: &str) -> String {
-    if commit.is_empty() { release.to_owned() } else { format!("{release} ({commit})") }
 }
 
 /// Runs the command line of this process.

@@ -2,16 +2,17 @@
 
 mod adopt;
 
+use super::ConfigArgs;
 use super::backup::{block_on, left_out, reporter, some_of};
-use super::configs::{self, Owner};
-use super::moves::{counted, size};
-use super::output::{Failure, Table, print_json, printable};
-use super::{ClientArgs, ConfigArgs};
-use crate::audit::rfc3339;
 use crate::backup::BackupError;
 use crate::backup::bucket::{self, Bucket, Contents, Role};
 use crate::backup::target::Target;
-use crate::client::Client;
+use chronik_client::Client;
+use chronik_commands::ClientArgs;
+use chronik_commands::configs::{self, Owner};
+use chronik_commands::moves::{counted, size};
+use chronik_commands::output::rfc3339;
+use chronik_commands::output::{Failure, Table, print_json, printable};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::backup::Restored;
 use chronik_core::metadata::remote::REMOTE;

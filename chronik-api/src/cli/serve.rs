@@ -1,9 +1,7 @@
 //! `chronik serve`: runs the broker as a process, with logging, resource limits and signals.
 
-use super::output::Failure;
 use super::reload::Reload;
 use super::signals::{Asked, HangUp, HangUps};
-use super::user::verifier;
 use super::{ServeArgs, greeting};
 use crate::assemble::descriptors;
 use crate::cluster::StartOptions;
@@ -11,6 +9,8 @@ use crate::config::{self, Config, Log, LogFormat};
 use crate::log_limit::LogLimit;
 use crate::platform;
 use crate::service_manager::ServiceManager;
+use chronik_commands::output::Failure;
+use chronik_commands::user::verifier;
 use chronik_core::wal::Cause;
 use chronik_host::engines::Orders;
 use chronik_host::log_levels;

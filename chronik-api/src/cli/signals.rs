@@ -7,57 +7,18 @@
 //! and if the process never had a terminal, it reloads the configuration. If the process was started with SIGHUP
 //! ignored, for example by `nohup`, the signal stays ignored.
 
+pub(super) use chronik_commands::signals::Asked;
+
 use std::fs::File;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
-
-/// A second signal within this time is ignored. `timeout` and other supervisors send a signal first to the process, and
-/// then to its process group, which contains it.
-const DUPLICATE_WITHIN: Duration = Duration::from_millis(500);
 
 /// How long the terminal is checked after a SIGHUP: a shell that exits sends the signal to its jobs before it closes
 /// the terminal.
 const CHECK_TIME: Duration = Duration::from_secs(3);
 /// The interval of these checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Receives SIGTERM and SIGINT instead of their default action, which ends the process.
-pub(super) struct Asked {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl Asked {
-    /// Must be called inside a runtime.
-    pub fn listen() -> std::io::Result<Self> {
-        Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
-    }
-
-    /// The next signal, and the conventional exit code for it: 128 plus its number.
-    async fn next(&mut self) -> (&'static str, i32) {
-        tokio::select! {
-            _ = self.terminate.recv() => ("SIGTERM", 143),
-            _ = self.interrupt.recv() => ("SIGINT", 130),
-        }
-    }
-
-    /// Waits for the first signal and returns its name.
-    pub async fn once(&mut self) -> &'static str {
-        self.next().await.0
-    }
-
-    /// Waits for another signal that is not a duplicate of the first.
-    pub async fn again(&mut self) -> (&'static str, i32) {
-        let first = Instant::now();
-        loop {
-            let next = self.next().await;
-            if first.elapsed() >= DUPLICATE_WITHIN {
-                return next;
-            }
-        }
-    }
-}
 
 /// The meaning of a SIGHUP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,6 +17,7 @@ pub mod directory;
 pub mod links;
 mod listeners;
 pub mod node_requests;
+pub(crate) mod node_stream;
 pub mod quorum_monitor;
 pub mod recovery;
 pub mod replication;

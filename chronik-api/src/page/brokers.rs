@@ -5,10 +5,10 @@
 //! failure, a broker gets no new request for a few seconds, so that each update of the page does not wait for its
 //! timeout.
 
-use crate::client::node_stream::NodeStream;
-use crate::client::{Client, ClientError};
+use crate::cluster::node_stream::NodeStream;
 use crate::config::Listener;
 use crate::observed::Observed;
+use chronik_client::{Client, ClientError};
 use chronik_core::ids::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

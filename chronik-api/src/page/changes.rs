@@ -5,13 +5,13 @@
 use super::guard::Visitor;
 use super::request::{Answer, refused};
 use super::{DATA, Page};
-use crate::client::offsets::Offsets;
-use crate::client::partitioner::partition_of_key;
-use crate::client::{Client, ClientError, EARLIEST, LATEST, To, check, groups};
 use crate::cluster::StartOptions;
 use crate::config::{Config, Listener};
 use crate::http::{self, BodyError};
 use bytes::Bytes;
+use chronik_client::offsets::Offsets;
+use chronik_client::partitioner::partition_of_key;
+use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, check, groups};
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_host::runtime::clock::Clock;
 use chronik_proto_kafka::ErrorCode;

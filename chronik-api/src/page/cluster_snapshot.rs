@@ -4,10 +4,10 @@
 //! over the Kafka protocol. Only the values of share groups, which that protocol lacks, always pass between the nodes.
 
 use super::brokers::Brokers;
-use crate::client::offsets::{Offsets, Progress, ProgressByPartition};
-use crate::client::{self, Client, ClientError, EARLIEST, LATEST, To, check};
 use crate::cluster::node_requests::NodeRequests;
 use bytes::Bytes;
+use chronik_client::offsets::{Offsets, Progress, ProgressByPartition};
+use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, check};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{self, Image};
 use chronik_host::kafka::broker::Broker;
@@ -336,7 +336,7 @@ fn start_offsets(
 ) -> Result<BTreeMap<String, ProgressByPartition>, ClientError> {
     let mut all = BTreeMap::new();
     for group in groups {
-        match client::shares::starts(client, To::Any, &group) {
+        match chronik_client::shares::starts(client, To::Any, &group) {
             Ok(starts) => drop(all.insert(group, starts)),
             Err(why) if why.code().is_some() => {}
             Err(why) => return Err(why),

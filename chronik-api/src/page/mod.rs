@@ -25,7 +25,6 @@ mod records;
 mod request;
 mod shares;
 
-use crate::client::{self, To, groups};
 use crate::cluster::StartOptions;
 use crate::config::{Config, Listener};
 use crate::observed::Observed;
@@ -33,6 +32,7 @@ use crate::readiness::Readiness;
 use acks::Stages;
 use brokers::Brokers;
 use bytes::Bytes;
+use chronik_client::{To, groups};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::security::{Operation, Resource};
 use chronik_host::audit::{AuditEvent, Kind, Outcome};
@@ -367,7 +367,7 @@ impl Page {
         };
         let address = self.address(broker, &now.cluster, coordinator);
         let asked = name.to_owned();
-        let describe = move |client: &mut client::Client| groups::describe(client, To::Any, &asked);
+        let describe = move |client: &mut chronik_client::Client| groups::describe(client, To::Any, &asked);
         match self.brokers.ask(coordinator, &address, MEMBERS_TIMEOUT, describe).await {
             Ok(described) => {
                 let members = described.members.into_iter().map(|member| {
@@ -433,10 +433,12 @@ impl Page {
                 Some(known) => cluster_snapshot::address(known, &self.listener.0),
                 None => continue,
             };
-            let of_leader = client::Topic { name: name.to_owned(), id: chronik_proto_kafka::Uuid(topic.id.0), leaders };
+            let of_leader =
+                chronik_client::Topic { name: name.to_owned(), id: chronik_proto_kafka::Uuid(topic.id.0), leaders };
             let (readers, filter, before) = (self.readers.clone(), filter.clone(), before.clone());
             readings.push(tokio::spawn(async move {
-                let read = move |client: &mut client::Client| records::read(client, &of_leader, &before, &filter);
+                let read =
+                    move |client: &mut chronik_client::Client| records::read(client, &of_leader, &before, &filter);
                 let read = readers.ask(leader, &address, RECORDS_TIMEOUT, read).await;
                 read.map_err(|why| format!("Node {leader} at {address} was not read: {why}"))
             }));

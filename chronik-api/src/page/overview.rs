@@ -5,7 +5,7 @@ use super::cluster_snapshot::{BrokerData, ClusterSnapshot, Lag, Log};
 use super::history::{History, SAMPLE_EVERY};
 use super::problems;
 use super::shares::Shares;
-use crate::client::offsets::Progress;
+use chronik_client::offsets::Progress;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{ConfigResource, Topic};
 use chronik_core::problems::Problem;

@@ -4,8 +4,8 @@
 //! bytes and a search needs few requests. Bytes and time are limited. The response contains the offsets where reading
 //! stopped, and the next request continues there.
 
-use crate::client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
 use bytes::Bytes;
+use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
 use chronik_core::batch::{Batch, Record};
 use chronik_host::compression::records::{StampedRecord, inflate_batch, stamped_records};
 use chronik_proto_kafka::ErrorCode;

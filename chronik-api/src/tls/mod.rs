@@ -5,12 +5,13 @@
 //! - [`distinguished_name`]: the name in a client's certificate.
 //! - [`client`]: connections that this program opens, except for those between nodes.
 
-pub mod client;
 pub mod credentials;
 pub mod distinguished_name;
 pub mod handshakes;
 pub mod host_names;
 pub mod refused;
+
+pub use chronik_commands::tls as client;
 
 use chronik_host::identity::Identity;
 use chronik_host::kafka::tls::TlsStream;

@@ -25,7 +25,6 @@
 pub mod audit;
 pub mod broker;
 pub mod cluster;
-pub mod compression;
 pub mod coordinators;
 pub mod engines;
 pub mod error_codes;
@@ -44,3 +43,5 @@ pub mod sasl;
 pub mod share_states;
 pub mod start;
 pub mod transactions;
+
+pub use chronik_client::compression;

@@ -6,8 +6,8 @@
 //! certificate, both with their key.
 
 use crate::certificates::WARN_DAYS;
-use crate::cli::output::Failure;
 use crate::tls::host_names::Hosts;
+use chronik_commands::output::Failure;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_link::tls::files::Authorities;

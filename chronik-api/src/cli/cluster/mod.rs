@@ -1,60 +1,18 @@
-//! `chronik cluster certs|status|transport|check-links|drain|rebalance|upgrade|add-voter|remove-voter|unregister|recover`.
+//! `chronik cluster`: the commands that work on files. Those that talk to a cluster are in [`chronik_commands::cluster`].
 
-mod admin;
-mod both_ports;
 pub(super) mod certs;
-mod check_links;
-mod drain;
-mod rebalance;
 mod recover;
-mod status;
-mod transport;
-mod upgrade;
-mod voters;
 
-use super::output::Failure;
+use chronik_commands::cluster;
+use chronik_commands::output::Failure;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterCommand {
     /// Create a certificate authority and certificates for the connections between nodes, and renew them
     Certs(certs::CertsArgs),
-    /// Show nodes, voters, partitions that are not fully in sync, and problems, as one node sees them
-    Status(admin::AdminArgs),
-    /// Show which transport each link between nodes uses, or change it while the cluster runs
-    ///
-    /// The links change one after the other. One that cannot change stays as it is. The change survives restarts, and takes
-    /// precedence over raft.transport and replication.transport in the configuration files.
-    Transport(Box<transport::TransportArgs>),
-    /// Test all transports between all nodes, with round trips and MTU
-    CheckLinks(admin::AdminArgs),
-    /// Empty a node, also one that is down: move its leaders, then its replicas, then its vote
-    ///
-    /// Each replica goes to a running node in the rack with the fewest replicas of its partition. If the number of voters is odd,
-    /// a node without a vote takes the vote over. The empty node leaves the cluster when it has stopped.
-    ///
-    /// The cluster continues if the command is interrupted; run it again to watch. It fails after 10 s without progress if it
-    /// knows the cause, and otherwise after 2 minutes. It needs the rights to describe and alter the cluster and its
-    /// configurations. It also waits for topics that the user may not describe.
-    Drain(Box<drain::DrainArgs>),
-    /// Show a plan that balances racks, disks and the traffic of leaders, or execute it
-    ///
-    /// The plan spreads each partition over the racks, brings the disks within 5 points of each other, and changes leaders if
-    /// a node has 1.25 times the mean traffic. It changes each partition at most once, and fills no disk beyond 75 %.
-    ///
-    /// The cluster continues if the command is interrupted; run it again with --execute to watch. It needs the same rights as
-    /// `chronik cluster drain`. `chronik broker configure chronik.rebalance=auto` makes the cluster do this by itself.
-    Rebalance(Box<rebalance::RebalanceArgs>),
-    /// Show each node's release and the features that are not finalized, or finalize them
-    ///
-    /// Until an upgrade is finalized, the nodes use only what the earlier release knows, and each can return to it.
-    Upgrade(Box<upgrade::UpgradeArgs>),
-    /// Give a node a vote on the metadata
-    AddVoter(voters::VoterArgs),
-    /// Take a node's vote on the metadata away; the node stays in the cluster
-    RemoveVoter(voters::VoterArgs),
-    /// Remove a stopped node from the cluster
-    Unregister(voters::VoterArgs),
+    #[command(flatten)]
+    Running(cluster::ClusterCommand),
     /// Make a stopped node a cluster of one, after the disks of most voters were lost
     ///
     /// Without --confirm it shows what the node has and what may be lost, and changes nothing. Run it on each node that has kept
@@ -67,15 +25,7 @@ pub(super) enum ClusterCommand {
 pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Certs(args) => certs::run(&args),
-        ClusterCommand::Status(args) => status::run(&args),
-        ClusterCommand::Transport(args) => transport::run(&args),
-        ClusterCommand::CheckLinks(args) => check_links::run(&args),
-        ClusterCommand::Drain(args) => drain::run(&args),
-        ClusterCommand::Rebalance(args) => rebalance::run(&args),
-        ClusterCommand::Upgrade(args) => upgrade::run(&args),
-        ClusterCommand::AddVoter(args) => voters::add(&args),
-        ClusterCommand::RemoveVoter(args) => voters::remove(&args),
+        ClusterCommand::Running(command) => cluster::run(command),
         ClusterCommand::Recover(args) => recover::run(*args),
-        ClusterCommand::Unregister(args) => voters::unregister(&args),
     }
 }

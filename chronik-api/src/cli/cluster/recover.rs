@@ -3,9 +3,9 @@
 use crate::assemble::Purpose;
 use crate::cli::ConfigArgs;
 use crate::cli::broker_user::become_owner;
-use crate::cli::output::{Failure, Table, print_json};
 use crate::cluster::recovery::StoppedNode;
 use crate::config::Config;
+use chronik_commands::output::{Failure, Table, print_json};
 use chronik_core::causes::with_causes;
 use chronik_core::metadata::backup::{EPOCHS_SKIPPED, PRODUCER_IDS_SKIPPED};
 use chronik_core::metadata::survivor::Holding;

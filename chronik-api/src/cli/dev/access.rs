@@ -4,9 +4,9 @@
 //! directory uses the same passwords.
 
 use crate::cli::cluster::certs::write_secret;
-use crate::cli::output::Failure;
-use crate::client::properties;
-use crate::client::security::{self, BadSecurity, Security};
+use chronik_client::security::{self, BadSecurity, Security};
+use chronik_commands::output::Failure;
+use chronik_commands::properties;
 use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};

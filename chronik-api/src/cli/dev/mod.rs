@@ -8,11 +8,11 @@ mod access;
 mod nodes;
 mod watch;
 
-use super::client::security::Security;
-use super::client::{Client, ClientError};
-use super::output::Failure;
 use super::signals::{Asked, HangUps};
 use access::Access;
+use chronik_client::security::Security;
+use chronik_client::{Client, ClientError};
+use chronik_commands::output::Failure;
 use clap::Args;
 use nodes::{Nodes, Plan};
 use std::io::{self, Write};

@@ -2,8 +2,8 @@
 
 use super::access::{Access, TOKEN_FILE};
 use super::{DevArgs, command, connect, until};
-use crate::cli::output::Failure;
-use crate::client::security::Security;
+use chronik_client::security::Security;
+use chronik_commands::output::Failure;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
@@ -246,11 +246,7 @@ impl Nodes {
                 }
                 let mut client = connect(&Plan::address(ports.kafka), &self.security)?;
                 let known = client.metadata(Some(&[]), false)?.brokers.len();
-                if known < count {
-                    Err(crate::cli::client::ClientError::not_yet("waiting for nodes"))
-                } else {
-                    Ok(Ok(()))
-                }
+                if known < count { Err(chronik_client::ClientError::not_yet("waiting for nodes")) } else { Ok(Ok(())) }
             });
             let messages =
                 |line: String| Failure::failed(format!("{line}\n  Its log: {}/node-*.log", self.plan.dir.display()));

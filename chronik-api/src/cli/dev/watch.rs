@@ -1,7 +1,7 @@
 //! Reports events in a cluster by comparing successive snapshots of its metadata.
 
-use crate::client::security::Security;
-use crate::client::{Client, ClientError, To};
+use chronik_client::security::Security;
+use chronik_client::{Client, ClientError, To};
 use chronik_proto_kafka::api::describe_quorum::{DescribeQuorumRequest, PartitionData, TopicData};
 use chronik_proto_kafka::api::metadata::MetadataResponse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@
 mod segment;
 mod show;
 
-use super::output::{Failure, Table, print_json, printable};
+use chronik_commands::output::{Failure, Table, print_json, printable};
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_proto_kafka::Uuid;
 use clap::{Args, Subcommand};

@@ -1,7 +1,7 @@
 //! Prints frames with their record batches and records: as text with one line each, or as one JSON object per batch.
 
-use super::super::output::printable;
 use super::segment::{End, Frame, Segment};
+use chronik_commands::output::printable;
 use chronik_core::batch::{Batch, Header};
 use chronik_core::ids::LogId;
 use chronik_host::compression::records::{StampedRecord, inflate_batch, stamped_records};

@@ -4,7 +4,7 @@
 //! Each rule is checked in a separate process of this program ([`chronik_plugin_check`]). The hidden last argument
 //! tells that process what to do.
 
-use super::super::output::{Failure, Table, print_json, printable};
+use chronik_commands::output::{Failure, Table, print_json, printable};
 use chronik_core::wal::Survives;
 use chronik_plugin_check::trial::{self, Introduced, Verdict};
 use chronik_plugin_check::{Again, NOT_CHECKED, Rule, Subject, bench, judge, writer};

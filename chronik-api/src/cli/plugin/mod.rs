@@ -3,7 +3,7 @@
 mod check;
 mod new;
 
-use super::output::Failure;
+use chronik_commands::output::Failure;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]

@@ -3,7 +3,7 @@
 //! Invariant: the project builds with `make` and the tools of its language only, and passes all rules of `chronik
 //! plugin check`. So authors start with a working engine and change it step by step.
 
-use super::super::output::Failure;
+use chronik_commands::output::Failure;
 use clap::{Args, ValueEnum};
 use std::fs::{self, DirBuilder};
 use std::io::{self, Write};

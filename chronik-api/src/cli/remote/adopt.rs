@@ -2,10 +2,11 @@
 
 use super::{Reports, reports, text};
 use crate::backup::bucket::Adoption;
+use crate::cli::ConfigArgs;
 use crate::cli::backup::{block_on, some_of};
-use crate::cli::output::{Failure, print_json, printable};
-use crate::cli::{ClientArgs, ConfigArgs};
 use crate::config::Config;
+use chronik_commands::ClientArgs;
+use chronik_commands::output::{Failure, print_json, printable};
 use chronik_core::remote::keys::Name;
 use chronik_core::remote::owner::Claim;
 use clap::Args;

@@ -4,11 +4,10 @@
 //! another codec (`compression.type`) or if its offset deltas must be corrected. Long computations run in the blocking
 //! pool.
 
-use crate::compression::{InflateError, deflate, has_linked_blocks, inflate, with_decompressor};
+use crate::compression::{deflate, has_linked_blocks, inflate, with_decompressor};
 use crate::kafka::broker::Broker;
 use chronik_core::batch::{
-    self, Batch, Checked, CheckedBatch, Compression, Header, Rejection, Rules, StreamError, Validation, check_records,
-    renumber,
+    self, Batch, Checked, CheckedBatch, Compression, Header, Rejection, Rules, Validation, check_records, renumber,
 };
 use chronik_core::metadata::topic_config::CompressionPolicy;
 use chronik_core::time::Timestamp;
@@ -23,15 +22,6 @@ const AT_ONCE_RATIO: usize = 4;
 /// The maximum decompressed size of a batch that is stored as it was sent: the largest record that Kafka's clients can
 /// process. The batch is decompressed in pieces, so this limits only the processing time of a small batch, not memory.
 const DECOMPRESSED_BYTES_MAX: usize = i32::MAX as usize;
-
-impl From<InflateError> for Rejection {
-    fn from(error: InflateError) -> Self {
-        match error {
-            InflateError::TooLarge { max_bytes } => Rejection::DecompressedTooLarge { max_bytes },
-            InflateError::Malformed(cause) => StreamError::Read(cause).into(),
-        }
-    }
-}
 
 /// The topic's requirements for batches.
 #[derive(Clone, Copy, Debug)]

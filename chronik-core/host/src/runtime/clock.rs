@@ -1,7 +1,6 @@
 //! The real clocks. State machines get a [`Now`]; the host's tasks read the clocks of their [`crate::runtime::Runtime`].
 
 use chronik_core::time::{Monotonic, Now, Timestamp};
-use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
 
 /// Reads the monotonic and the wall clock.
@@ -22,8 +21,7 @@ impl Clock {
 
     /// Milliseconds since 1970, or zero if the clock is set to an earlier time.
     pub fn wall(&self) -> Timestamp {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+        chronik_client::now()
     }
 
     /// Converts monotonic time to tokio's clock.

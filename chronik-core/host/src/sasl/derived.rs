@@ -6,6 +6,7 @@
 //! user exists.
 
 use super::scram;
+pub use super::scram::kafka_salt;
 use chronik_core::metadata::credentials::UserCredentials;
 use chronik_core::metadata::{ClusterSecret, Credentials};
 use chronik_core::security::{ITERATIONS_MIN, ScramCredential, ScramMechanism};
@@ -84,24 +85,6 @@ pub fn imitation(
     };
     let iterations = example.map_or(ITERATIONS_MIN, |example| example.iterations);
     (mechanism, scram::credential(mechanism, &random, &salt, iterations))
-}
-
-/// A salt like those of Kafka's tools: a number of 130 bits with digits and letters.
-pub fn kafka_salt(random: &[u8; 64]) -> String {
-    const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-    let mut number = [0u8; 17];
-    number.copy_from_slice(&random[..17]);
-    number[0] &= 0b11;
-    let mut text = Vec::new();
-    while number.iter().any(|byte| *byte != 0) {
-        let mut rest = 0;
-        for byte in &mut number {
-            let part = rest << 8 | u32::from(*byte);
-            (*byte, rest) = ((part / 36) as u8, part % 36);
-        }
-        text.push(char::from(DIGITS[rest as usize]));
-    }
-    text.iter().rev().collect()
 }
 
 #[cfg(test)]

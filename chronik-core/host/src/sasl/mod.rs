@@ -13,9 +13,10 @@ pub mod exchange;
 pub mod failures;
 pub mod newcomers;
 pub mod plain;
-pub mod scram;
 pub mod turns;
 pub mod user_connections;
+
+pub use chronik_client::scram;
 
 use crate::metadata::MetadataLog;
 use crate::runtime::{Runtime, lock};

@@ -21,8 +21,7 @@ use chronik_proto_kafka::api::remove_raft_voter::RemoveRaftVoterResponse;
 use chronik_proto_kafka::{ErrorCode, Str};
 use std::time::Duration;
 
-/// The listener name of the Raft plane.
-pub const RAFT: &str = "RAFT";
+pub use chronik_client::RAFT;
 /// The maximum duration of a change, whatever the client's timeout is. Equal to that of forwarded requests.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The duration for RemoveRaftVoter, which has no timeout: shorter than the default timeout of clients, 30 s, so that

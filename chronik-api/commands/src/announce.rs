@@ -1,0 +1,56 @@
+//! What commands that cannot be undone share: `--dry-run`, and a line that names the cluster and the amount. They never ask,
+//! and the line goes to standard error, so that scripts can use them.
+
+use super::ClientArgs;
+use super::moves::counted;
+use super::output::{Failure, print_json, printable};
+use chronik_client::{Client, ClientError, EARLIEST, LATEST, Topic};
+use clap::Args;
+use serde_json::Value;
+use std::io::{self, Write};
+
+#[derive(Args, Clone, Copy, Debug)]
+pub struct DryRun {
+    /// Only name the cluster, and show what would be changed
+    #[arg(long = "dry-run", id = "dry_run")]
+    pub is_on: bool,
+}
+
+impl DryRun {
+    /// Says what is about to happen in which cluster. `what` is like "delete 3 ACLs".
+    pub fn announce(self, client: &mut Client, what: &str) -> Result<(), Failure> {
+        let id = client.retry_anywhere(|client| client.metadata(Some(&[]), false))?.cluster_id;
+        let cluster = format!("Cluster {} at {}", id.as_deref().unwrap_or("without an id"), client.bootstrapped_at());
+        let line = match self.is_on {
+            true => format!("{cluster}: would {what}. Nothing is changed, because of --dry-run."),
+            false => format!("{cluster}: about to {what}."),
+        };
+        // A closed standard error must not end the command as a success.
+        let _ = writeln!(io::stderr(), "{}", printable(&line));
+        Ok(())
+    }
+
+    /// With `--json`, prints this object or list of objects, each with the field `dry_run`.
+    pub fn print(self, args: &ClientArgs, mut result: Value) -> Result<(), Failure> {
+        let objects = match &mut result {
+            Value::Array(objects) => &mut objects[..],
+            object => std::slice::from_mut(object),
+        };
+        objects.iter_mut().for_each(|object| object["dry_run"] = self.is_on.into());
+        Ok(if args.json { print_json(&mut io::stdout(), &result) } else { Ok(()) }?)
+    }
+}
+
+/// How much a topic has, like "3 partitions and 120 offsets".
+pub fn amount_of_topic(client: &mut Client, name: &str) -> Result<String, ClientError> {
+    let topic = Topic::new(name, &client.describe_topic(name, false)?);
+    let [starts, ends] = [EARLIEST, LATEST].map(|end| client.offsets_or_errors(&topic, end));
+    let offsets = |partition: &i32| {
+        let (start, end) = (starts.get(partition)?.as_ref().ok()?, ends.get(partition)?.as_ref().ok()?);
+        usize::try_from(end.saturating_sub(*start)).ok()
+    };
+    let known: Vec<usize> = topic.leaders.keys().filter_map(offsets).collect();
+    let at_least = if known.len() < topic.leaders.len() { "at least " } else { "" };
+    let offsets = counted(known.into_iter().fold(0, usize::saturating_add), "offset");
+    Ok(format!("{} and {at_least}{offsets}", counted(topic.leaders.len(), "partition")))
+}

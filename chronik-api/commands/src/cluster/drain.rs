@@ -1,0 +1,133 @@
+//! `chronik cluster drain`: empties a node.
+
+use crate::configs::{self, Operation, Owner};
+use crate::moves::{
+    Left, Look, MoveArgs, NOT_COUNTED, PartitionState, Progress, about, conclude, counted, follow, size, warn_of_room,
+};
+use crate::output::Failure;
+use chronik_client::Client;
+use chronik_core::metadata::moves::{DRAIN, MOVE_RATE};
+use clap::Args;
+use serde_json::json;
+use std::io::{self, Write};
+
+#[derive(Args, Debug)]
+pub struct DrainArgs {
+    /// The node's id
+    #[arg(value_parser = clap::value_parser!(i32).range(0..))]
+    node: i32,
+    #[command(flatten)]
+    moves: MoveArgs,
+}
+
+pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
+    let (node, moves) = (args.node, &args.moves);
+    let mut client = moves.client.connect()?;
+    let look = Look::take(&mut client)?;
+    let (id, rate) = (node.to_string(), moves.rate.map(|rate| rate.to_string()));
+    let mut request = |changes: &[(&str, Operation<'_>)], doing: &str| {
+        configs::alter_at_controller(&mut client, &[Owner::AllBrokers], changes, moves.dry_run, doing)
+    };
+    if moves.cancel {
+        if !look.drained.contains(&node) {
+            return Err(Failure::failed(format!("node {node} is not being drained: there is nothing to take back")));
+        }
+        request(&[(DRAIN, Operation::Subtract(&id))], "taking the drain back")?;
+        let mut text = format!("Node {node} is no longer drained. Replicas that have moved stay where they are.");
+        if !look.voters.contains(&node) {
+            text.push_str(&format!(" It has no vote; `chronik cluster add-voter {node}` gives it one."));
+        }
+        return conclude(&moves.client, json!({ "node": node, "plan": null }), "cancelled", &text);
+    }
+    let set_rate = rate.iter().map(|rate| (MOVE_RATE, Operation::Set(rate)));
+    let changes: Vec<_> = set_rate.chain([(DRAIN, Operation::Append(&id))]).collect();
+    request(&changes, &format!("draining node {node}"))?;
+    let (left, rate) = (left(&mut client, &look, node), moves.rate.unwrap_or(look.rate));
+    if !moves.client.json {
+        writeln!(
+            io::stdout(),
+            "Node {node} has {}, leads {} and has {} vote. {} to copy, {}. Producers continue.",
+            counted(left.replicas, "replica"),
+            counted(leaders(&look, node), "partition"),
+            if look.voters.contains(&node) { "a" } else { "no" },
+            size(left.bytes),
+            about(left.time(rate))
+        )?;
+    }
+    warn_of_room(left)?;
+    if look.may_lack_topics(&mut client) {
+        writeln!(io::stderr(), "Warning: node {node} may have more replicas. {NOT_COUNTED}")?;
+    } else if let hidden @ 1.. = left.replicas.saturating_sub(listed(&look, node)) {
+        let hidden = counted(hidden, "replica");
+        writeln!(io::stderr(), "The bytes and the time leave out {hidden} of topics that this user may not describe.")?;
+    }
+    let result = json!({ "node": node, "plan": left.to_json(rate) });
+    if moves.dry_run {
+        return conclude(&moves.client, result, "planned", "Nothing was changed, because of --dry-run.");
+    }
+    if moves.no_wait {
+        return conclude(
+            &moves.client,
+            result,
+            "draining",
+            "The cluster drains it. Run the command again to watch it.",
+        );
+    }
+    let look = follow(&mut client, |client, look| progress(client, look, node))?;
+    // Only the controller removes a node from the list, and only an empty one.
+    if look.drained.contains(&node) && look.may_lack_topics(&mut client) {
+        return Err(Failure::failed(format!(
+            "node {node} has no replica that this user may describe, but it may have others. {NOT_COUNTED}\n  The cluster \
+             continues the drain. Keep the node running, and repeat the command when the controller is upgraded."
+        )));
+    }
+    if look.voters.len() < 3 {
+        let voters = counted(look.voters.len(), "voter");
+        writeln!(
+            io::stderr(),
+            "Warning: the cluster has {voters}. If one fails, it decides nothing until it is back."
+        )?;
+    }
+    match look.drained.contains(&node) {
+        true => conclude(
+            &moves.client,
+            result,
+            "empty",
+            &format!("Node {node} is empty. Stop it: it then leaves the cluster."),
+        ),
+        false => conclude(&moves.client, result, "removed", &format!("Node {node} is empty and has left the cluster.")),
+    }
+}
+
+fn left(client: &mut Client, look: &Look, node: i32) -> Left {
+    let of_node = |partition: &PartitionState| usize::from(partition.replicas.contains(&node));
+    let (listed, _) = look.left(client, Some(node), of_node);
+    let counted = look.counts.as_ref().map(|counts| counts.replicas.get(&node).copied().unwrap_or(0));
+    Left { replicas: counted.unwrap_or(listed.replicas), ..listed }
+}
+
+/// The replicas of the node that the user may describe.
+fn listed(look: &Look, node: i32) -> usize {
+    look.partitions.iter().filter(|partition| partition.replicas.contains(&node)).count()
+}
+
+fn leaders(look: &Look, node: i32) -> usize {
+    match &look.counts {
+        Some(counts) => counts.leaders.get(&node).copied().unwrap_or(0),
+        None => look.partitions.iter().filter(|partition| partition.leader == node).count(),
+    }
+}
+
+fn progress(client: &mut Client, look: &Look, node: i32) -> Progress {
+    let (left, is_drained, votes) =
+        (left(client, look, node), look.drained.contains(&node), look.voters.contains(&node));
+    // A node that does not run is unregistered as the last step.
+    let is_at_end = if is_drained { look.running.contains(&node) } else { !look.nodes.contains(&node) };
+    let vote = if left.replicas == 0 && votes { "; its vote is being passed on" } else { "" };
+    Progress {
+        left,
+        is_done: left.replicas == 0 && !votes && is_at_end,
+        is_withdrawn: !is_drained,
+        note: format!("; leaders: {}{vote}", leaders(look, node)),
+    }
+}

@@ -1,0 +1,178 @@
+//! `chronik cluster upgrade`: shows the releases of the nodes and what is not finalized, and finalizes it.
+
+use super::both_ports::BothPorts;
+use super::check_links::list;
+use super::status::text;
+use crate::announce::DryRun;
+use crate::output::rfc3339;
+use crate::output::{Failure, Table, print_json, printable};
+use chronik_client::{Client, check};
+use chronik_core::time::Timestamp;
+use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
+use clap::Args;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+#[derive(Args, Debug)]
+#[command(mut_arg("dry_run", |dry_run| dry_run.requires("finalize")))]
+pub struct UpgradeArgs {
+    /// Raise all features to the levels of the asked node's release. Earlier releases then no longer serve
+    #[arg(long)]
+    finalize: bool,
+    #[command(flatten)]
+    dry_run: DryRun,
+    #[command(flatten)]
+    ports: BothPorts,
+}
+
+pub(super) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
+    let mut status = args.ports.endpoint().get("/cluster")?;
+    if !status["upgrade"].is_object() {
+        return Err(Failure::failed(format!(
+            "the broker at {} reports no upgrade: it has not started yet, or runs an earlier release\n  Name a node with the new \
+             release in --admin.",
+            args.ports.admin
+        )));
+    }
+    let mut finalized = Vec::new();
+    if args.finalize && !list(&status["upgrade"]["unfinalized"]).is_empty() {
+        check_nodes(&status["upgrade"])?;
+        let (mut client, features) = (args.ports.connect(&status)?, list(&status["upgrade"]["unfinalized"]));
+        args.dry_run.announce(&mut client, &format!("finalize {}", at_latest(features.iter())))?;
+        if !args.dry_run.is_on {
+            finalized = features.to_vec();
+            status = finalize(&args.ports, &mut client, &status)?;
+        }
+    }
+    let (mut out, upgrade) = (io::stdout().lock(), &mut status["upgrade"]);
+    if args.ports.client.json {
+        upgrade["finalized"] = json!(finalized.iter().map(|it| &it["feature"]).collect::<Vec<_>>());
+        return Ok(print_json(&mut out, upgrade)?);
+    }
+    if !finalized.is_empty() {
+        writeln!(out, "Finalized: {}.\n", at_latest(finalized.iter()))?;
+    }
+    Ok(show(upgrade, &mut out)?)
+}
+
+/// Features with their latest levels.
+fn at_latest<'a>(features: impl Iterator<Item = &'a Value>) -> String {
+    let named: Vec<_> = features.map(|it| format!("{} {}", text(&it["feature"]), it["latest"])).collect();
+    printable(&named.join(", ")).to_string()
+}
+
+/// Refuses an upgrade that some nodes have not had. The controller would, too, but names only one of them.
+fn check_nodes(upgrade: &Value) -> Result<(), Failure> {
+    let lacking = list(&upgrade["unfinalized"]).iter().flat_map(|it| list(&it["lacking"]));
+    let lacking: BTreeSet<i64> = lacking.filter_map(Value::as_i64).collect();
+    if lacking.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::failed(format!(
+        "nothing was finalized: these nodes last started with an earlier release: {}\n  Install the new release on them and start \
+         them. If one will not return, remove it from the cluster.",
+        lacking.iter().map(i64::to_string).collect::<Vec<_>>().join(", ")
+    )))
+}
+
+/// Raises all features in one change. Returns the status when the asked node has applied it.
+fn finalize(ports: &BothPorts, client: &mut Client, status: &Value) -> Result<Value, Failure> {
+    let update = |it: &Value| {
+        let (feature, max_version_level) = (it["feature"].as_str()?.into(), it["latest"].as_i64()?.try_into().ok()?);
+        Some(FeatureUpdateKey { feature, max_version_level, ..Default::default() })
+    };
+    let feature_updates = list(&status["upgrade"]["unfinalized"]).iter().filter_map(update).collect();
+    let request =
+        UpdateFeaturesRequest { timeout_ms: ports.client.timeout_ms(), feature_updates, validate_only: false };
+    client.retry(|client| {
+        let to = client.controller()?;
+        let answer = client.ask(to, &request)?;
+        check(answer.error_code, answer.error_message.as_ref(), || "finalizing the upgrade".to_owned())
+    })?;
+    let end = Instant::now() + Duration::from_secs(ports.client.timeout.into());
+    let done_but = |what: &str| Failure::failed(format!("the upgrade is finalized, but {what}"));
+    loop {
+        let status = ports.endpoint().get("/cluster").map_err(|why| done_but(why.text()))?;
+        if status["upgrade"]["unfinalized"].as_array().is_some_and(Vec::is_empty) {
+            return Ok(status);
+        }
+        if Instant::now() >= end {
+            return Err(done_but(&format!(
+                "the node at {} has not applied it: see `chronik cluster status`",
+                ports.admin
+            )));
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+}
+
+fn show(upgrade: &Value, out: &mut dyn Write) -> io::Result<()> {
+    let left = list(&upgrade["unfinalized"]);
+    let mut nodes = Table::new(&["NODE", "RELEASE", "#PROTOCOL", "LACKS"]);
+    for node in list(&upgrade["nodes"]) {
+        let revision = &node["protocol_revision"];
+        let release =
+            node["release"].as_str().unwrap_or(if revision.is_null() { "not connected" } else { "an earlier one" });
+        let release = crate::with_commit(release, node["commit"].as_str().unwrap_or_default());
+        let lacks = at_latest(left.iter().filter(|it| list(&it["lacking"]).contains(&node["node"])));
+        nodes.row([&text(&node["node"]), &release, &text(revision), &lacks]);
+    }
+    nodes.print(out)?;
+    writeln!(out, "\n{}", printable(&text(&upgrade["summary"])))?;
+    let Some(since) = upgrade["since_ms"].as_i64() else { return Ok(()) };
+    writeln!(out, "The asked node has seen this since {}.\n", rfc3339(Timestamp(since)))?;
+    let mut features = Table::new(&["FEATURE", "#LEVEL", "#LATEST", "ENABLES"]);
+    for it in left {
+        features.row([&text(&it["feature"]), &text(&it["level"]), &text(&it["latest"]), &text(&it["enables"])]);
+    }
+    features.print(out)?;
+    writeln!(
+        out,
+        "\nFinalizing ends the way back: a node whose release lacks one of the latest levels no longer serves."
+    )?;
+    let permanent = at_latest(left.iter().filter(|it| it["permanent"] == true));
+    if !permanent.is_empty() {
+        writeln!(out, "This cannot be lowered again: {permanent}.")?;
+    }
+    writeln!(out, "{}", printable(&text(&upgrade["todo"])))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_of_earlier_releases_are_shown_and_prevent_the_finalization() {
+        let upgrade = json!({
+            "nodes": [
+                { "node": 1, "release": "2.0.0", "protocol_revision": 4 },
+                { "node": 2, "release": null, "protocol_revision": 2 },
+                { "node": 3, "release": null, "protocol_revision": null },
+                { "node": 4, "release": "2.0.0", "commit": "0123456789ab", "protocol_revision": 5 },
+            ],
+            "unfinalized": [
+                { "feature": "a", "level": 31, "latest": 34, "enables": "much", "permanent": false, "lacking": [3] },
+                { "feature": "b", "level": 0, "latest": 2, "enables": "more", "permanent": true, "lacking": [2, 3] },
+            ],
+            "since_ms": 86_400_000, "summary": "Not finalized.", "todo": "Install it.",
+        });
+        let mut out = Vec::new();
+        show(&upgrade, &mut out).expect("memory takes it");
+        let text = String::from_utf8(out).expect("text").split_whitespace().collect::<Vec<_>>().join(" ");
+        for part in [
+            "1 2.0.0 4 2 an earlier one 2 b 2 3 not connected - a 34, b 2",
+            "4 2.0.0 (0123456789ab) 5",
+            "1970-01-02",
+            "a 31 34 much",
+            "lowered again: b 2.",
+        ] {
+            assert!(text.contains(part), "{part:?} in {text}");
+        }
+        let refusal = check_nodes(&upgrade).expect_err("two nodes lack levels");
+        assert!(refusal.text().contains("an earlier release: 2, 3\n"), "{}", refusal.text());
+    }
+}

@@ -1,0 +1,151 @@
+//! `chronik cluster add-voter|remove-voter|unregister`: changes the voters and members of the cluster.
+
+use crate::ClientArgs;
+use crate::output::{Failure, print_json};
+use chronik_client::RAFT;
+use chronik_client::{Client, ClientError, To, check};
+use chronik_core::metadata::names::CLUSTER_METADATA;
+use chronik_proto_kafka::api::add_raft_voter::{AddRaftVoterRequest, Listener};
+use chronik_proto_kafka::api::describe_quorum::{
+    DescribeQuorumRequest, DescribeQuorumResponse, PartitionData, ReplicaState, ResponsePartitionData, TopicData,
+};
+use chronik_proto_kafka::api::remove_raft_voter::RemoveRaftVoterRequest;
+use chronik_proto_kafka::api::unregister_broker::UnregisterBrokerRequest;
+use clap::Args;
+use serde_json::json;
+use std::io::{self, Write};
+
+/// A voter counts as failed if the leader has not heard from it for this time.
+const HEARD_WITHIN_MS: i64 = 10_000;
+
+#[derive(Args, Debug)]
+pub struct VoterArgs {
+    /// The node's id
+    node: i32,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// The voters and observers of the metadata quorum.
+struct Quorum {
+    answer: DescribeQuorumResponse,
+}
+
+impl Quorum {
+    fn fetch(client: &mut Client) -> Result<Self, ClientError> {
+        let partitions = vec![PartitionData { partition_index: 0 }];
+        let topic = TopicData { topic_name: CLUSTER_METADATA.into(), partitions };
+        let request = DescribeQuorumRequest { topics: vec![topic] };
+        let doing = || "asking who votes".to_owned();
+        let answer = client.retry(|client| {
+            let answer = client.ask(To::Any, &request)?;
+            check(answer.error_code, answer.error_message.as_ref(), doing)?;
+            Ok(answer)
+        })?;
+        let quorum = Self { answer };
+        let partition = quorum.partition().ok_or_else(|| ClientError::not_yet("asking who votes"))?;
+        check(partition.error_code, partition.error_message.as_ref(), doing)?;
+        Ok(quorum)
+    }
+
+    fn partition(&self) -> Option<&ResponsePartitionData> {
+        self.answer.topics.first()?.partitions.first()
+    }
+
+    fn voters(&self) -> &[ReplicaState] {
+        self.partition().map_or(&[], |partition| &partition.current_voters)
+    }
+
+    /// The node as an observer. If it has several data directories, the most recently active one.
+    fn observer(&self, node: i32) -> Option<&ReplicaState> {
+        let observers = self.partition()?.observers.iter().filter(|observer| observer.replica_id == node);
+        observers.max_by_key(|observer| observer.last_fetch_timestamp)
+    }
+
+    /// How many voters may fail without loss of the majority.
+    fn to_spare(&self) -> usize {
+        let voters = self.voters();
+        let newest = voters.iter().map(|voter| voter.last_fetch_timestamp).max().unwrap_or(0);
+        let heard = voters.iter().filter(|voter| newest - voter.last_fetch_timestamp < HEARD_WITHIN_MS).count();
+        heard.saturating_sub(voters.len() / 2 + 1)
+    }
+}
+
+pub(super) fn add(args: &VoterArgs) -> Result<(), Failure> {
+    let (node, mut client) = (args.node, args.client.connect()?);
+    let quorum = Quorum::fetch(&mut client)?;
+    if quorum.voters().iter().any(|voter| voter.replica_id == node) {
+        return Err(Failure::failed(format!("node {node} votes already")));
+    }
+    let absent = || {
+        Failure::failed(format!(
+            "node {node} takes no part in the cluster yet\n  Start it first, with the cluster's voters in cluster.voters."
+        ))
+    };
+    let observer = quorum.observer(node).ok_or_else(absent)?;
+    let known =
+        quorum.answer.nodes.iter().find(|known| known.node_id == node).and_then(|known| known.listeners.first());
+    let at = known.ok_or_else(absent)?;
+    let request = AddRaftVoterRequest {
+        timeout_ms: args.client.timeout_ms(),
+        voter_id: node,
+        voter_directory_id: observer.replica_directory_id,
+        listeners: vec![Listener { name: RAFT.into(), host: at.host.clone(), port: at.port }],
+        ack_when_committed: true,
+        ..Default::default()
+    };
+    let answer = client.ask(To::Any, &request)?;
+    check(answer.error_code, answer.error_message.as_ref(), || format!("giving node {node} a vote"))?;
+    print_voters(&mut client, args)
+}
+
+pub(super) fn remove(args: &VoterArgs) -> Result<(), Failure> {
+    let (node, mut client) = (args.node, args.client.connect()?);
+    let quorum = Quorum::fetch(&mut client)?;
+    let voter = quorum.voters().iter().find(|voter| voter.replica_id == node);
+    let voter = voter.ok_or_else(|| Failure::failed(format!("node {node} has no vote")))?;
+    let request =
+        RemoveRaftVoterRequest { voter_id: node, voter_directory_id: voter.replica_directory_id, ..Default::default() };
+    let answer = client.ask(To::Any, &request)?;
+    check(answer.error_code, answer.error_message.as_ref(), || format!("taking the vote of node {node} away"))?;
+    print_voters(&mut client, args)
+}
+
+/// Removes a node permanently.
+pub(super) fn unregister(args: &VoterArgs) -> Result<(), Failure> {
+    let (node, mut client) = (args.node, args.client.connect()?);
+    if Quorum::fetch(&mut client)?.voters().iter().any(|voter| voter.replica_id == node) {
+        return Err(Failure::failed(format!(
+            "node {node} votes on the metadata\n  Run `chronik cluster remove-voter {node}` first."
+        )));
+    }
+    let request = UnregisterBrokerRequest { broker_id: node };
+    let answer = client.ask(To::Any, &request)?;
+    check(answer.error_code, answer.error_message.as_ref(), || format!("unregistering node {node}"))?;
+    if !args.client.json {
+        writeln!(io::stdout(), "Node {node} is unregistered. It takes part again if it is started again.")?;
+    }
+    Ok(())
+}
+
+/// Prints the current voters, and a warning if none of them may fail.
+fn print_voters(client: &mut Client, args: &VoterArgs) -> Result<(), Failure> {
+    let quorum = Quorum::fetch(client)?;
+    let mut voters: Vec<i32> = quorum.voters().iter().map(|voter| voter.replica_id).collect();
+    voters.sort_unstable();
+    let to_spare = quorum.to_spare();
+    let mut out = io::stdout().lock();
+    if args.client.json {
+        print_json(&mut out, &json!({ "voters": voters, "voters_to_spare": to_spare }))?;
+    } else {
+        let voters: Vec<String> = voters.iter().map(i32::to_string).collect();
+        writeln!(out, "Voters: {}", voters.join(", "))?;
+    }
+    if to_spare == 0 {
+        writeln!(
+            io::stderr(),
+            "Warning: no voter can be spared now. If one fails, the cluster decides nothing until it is back."
+        )?;
+    }
+    Ok(())
+}

@@ -1,0 +1,250 @@
+//! The configurations of topics, groups and brokers, as commands read and change them.
+
+use super::ClientArgs;
+use super::announce::DryRun;
+use super::output::{Failure, Table, print_json, printable};
+use chronik_client::{Client, ClientError, To, check};
+use chronik_proto_kafka::Str;
+use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
+use chronik_proto_kafka::api::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use clap::Args;
+use serde_json::{Map, json};
+use std::fmt;
+use std::io::{self, Write};
+
+pub use chronik_proto_kafka::api::describe_configs::DescribeConfigsResourceResult as Described;
+
+/// What the configurations belong to.
+#[derive(Clone, Copy, Debug)]
+pub enum Owner<'a> {
+    Topic(&'a str),
+    Group(&'a str),
+    Broker(i32),
+    AllBrokers,
+}
+
+impl fmt::Display for Owner<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Topic(name) => write!(f, "topic {name}"),
+            Self::Group(name) => write!(f, "group {name}"),
+            Self::Broker(node) => write!(f, "broker {node}"),
+            Self::AllBrokers => write!(f, "all brokers"),
+        }
+    }
+}
+
+impl Owner<'_> {
+    /// Kafka's number for the type, and the name. An empty name stands for all brokers.
+    fn type_and_name(self) -> (i8, Str) {
+        match self {
+            Self::Topic(name) => (2, name.into()),
+            Self::Group(name) => (32, name.into()),
+            Self::Broker(node) => (4, node.to_string().into()),
+            Self::AllBrokers => (4, "".into()),
+        }
+    }
+}
+
+/// Returns the configurations with these names, or all. `doing` describes the request in errors.
+pub fn describe(
+    client: &mut Client,
+    to: To,
+    owner: Owner<'_>,
+    names: Option<Vec<Str>>,
+    doing: impl FnOnce() -> String,
+) -> Result<Vec<Described>, ClientError> {
+    let (resource_type, resource_name) = owner.type_and_name();
+    let resource = DescribeConfigsResource { resource_type, resource_name, configuration_keys: names };
+    let answer = client.ask(to, &DescribeConfigsRequest { resources: vec![resource], ..Default::default() })?;
+    let described = answer.results.into_iter().next().unwrap_or_default();
+    check(described.error_code, described.error_message.as_ref(), doing)?;
+    Ok(described.configs)
+}
+
+/// Sets a configuration. `doing` describes the request in errors.
+pub fn set(
+    client: &mut Client,
+    to: To,
+    owner: Owner<'_>,
+    name: &str,
+    value: &str,
+    doing: impl FnOnce() -> String,
+) -> Result<(), ClientError> {
+    alter(client, to, owner, &[(name, Some(value))], false, doing)
+}
+
+/// Sets configurations, and returns those without a value to their defaults. With `validate_only`, the controller only
+/// checks whether it would accept this.
+pub fn alter(
+    client: &mut Client,
+    to: To,
+    owner: Owner<'_>,
+    changes: &[(&str, Option<&str>)],
+    validate_only: bool,
+    doing: impl FnOnce() -> String,
+) -> Result<(), ClientError> {
+    let changes = changes.iter().map(|(name, value)| (*name, value.map_or(Operation::Delete, Operation::Set)));
+    send(client, to, &[owner], &changes.collect::<Vec<_>>(), validate_only, doing)
+}
+
+/// A change of one configuration.
+#[derive(Clone, Copy, Debug)]
+pub enum Operation<'a> {
+    Set(&'a str),
+    Delete,
+    /// Adds an item to a list.
+    Append(&'a str),
+    Subtract(&'a str),
+}
+
+/// Makes the same changes for all owners, also if the controller changes meanwhile.
+pub fn alter_at_controller(
+    client: &mut Client,
+    owners: &[Owner<'_>],
+    changes: &[(&str, Operation<'_>)],
+    validate_only: bool,
+    doing: &str,
+) -> Result<(), ClientError> {
+    const OWNERS_PER_REQUEST: usize = 200;
+    owners.chunks(OWNERS_PER_REQUEST).try_for_each(|some| {
+        client.retry_anywhere(|client| {
+            let to = client.controller()?;
+            send(client, to, some, changes, validate_only, || doing.to_owned())
+        })
+    })
+}
+
+/// Fails with the first refusal.
+fn send(
+    client: &mut Client,
+    to: To,
+    owners: &[Owner<'_>],
+    changes: &[(&str, Operation<'_>)],
+    validate_only: bool,
+    doing: impl FnOnce() -> String,
+) -> Result<(), ClientError> {
+    let change = |(name, operation): &(&str, Operation<'_>)| {
+        // Kafka's numbers.
+        let (config_operation, value) = match *operation {
+            Operation::Set(value) => (0, Some(value)),
+            Operation::Delete => (1, None),
+            Operation::Append(item) => (2, Some(item)),
+            Operation::Subtract(item) => (3, Some(item)),
+        };
+        AlterableConfig { name: (*name).into(), config_operation, value: value.map(Into::into) }
+    };
+    let resource = |owner: &Owner<'_>| {
+        let (resource_type, resource_name) = owner.type_and_name();
+        AlterConfigsResource { resource_type, resource_name, configs: changes.iter().map(change).collect() }
+    };
+    let resources = owners.iter().map(resource).collect();
+    let answer = client.ask(to, &IncrementalAlterConfigsRequest { resources, validate_only })?;
+    let refused = answer.responses.into_iter().find(|altered| altered.error_code != 0).unwrap_or_default();
+    check(refused.error_code, refused.error_message.as_ref(), doing)
+}
+
+/// The changes that a command makes to configurations.
+#[derive(Args, Debug)]
+pub struct ChangeArgs {
+    /// New values, like retention.ms=3600000
+    #[arg(value_name = "NAME=VALUE", value_parser = name_and_value, required_unless_present = "reset")]
+    values: Vec<(String, String)>,
+    /// Return this configuration to its default; repeatable
+    #[arg(long, value_name = "NAME")]
+    reset: Vec<String>,
+    /// Only check whether the change is possible
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl ChangeArgs {
+    pub fn is_empty(&self) -> bool {
+        self.values.is_empty() && self.reset.is_empty()
+    }
+}
+
+pub fn name_and_value(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
+    Ok((name.trim().to_owned(), value.to_owned()))
+}
+
+/// Changes the configurations and prints the values that hold afterwards.
+pub fn configure(owner: Owner<'_>, changes: &ChangeArgs, args: &ClientArgs) -> Result<(), Failure> {
+    let set = changes.values.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
+    let all: Vec<_> = set.chain(changes.reset.iter().map(|name| (name.as_str(), None))).collect();
+    let mut names: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
+    names.sort_unstable();
+    if let Some(twice) = names.windows(2).find(|pair| pair[0] == pair[1]) {
+        return Err(Failure::usage(format!("{} is given twice", twice[0])));
+    }
+    let mut client = args.connect()?;
+    let doing = || format!("changing the configuration of {owner}");
+    // Some values delete records, like a lower retention.
+    DryRun { is_on: changes.dry_run }.announce(&mut client, &format!("change {} of {owner}", names.join(", ")))?;
+    client.retry(|client| {
+        let to = client.controller()?;
+        alter(client, to, owner, &all, changes.dry_run, doing)
+    })?;
+    let mut out = io::stdout().lock();
+    if changes.dry_run {
+        return match args.json {
+            true => Ok(print_json(&mut out, &json!({ "accepted": true, "changed": false }))?),
+            false => Ok(writeln!(out, "{owner} accepts this change; nothing was changed, because of --dry-run")?),
+        };
+    }
+    // The controller knows the new values before the other nodes.
+    let to = client.controller()?;
+    let names = names.into_iter().map(Into::into).collect();
+    let now = describe(&mut client, to, owner, Some(names), || format!("asking for the configuration of {owner}"))?;
+    if args.json {
+        let values = now.iter().map(|config| (config.name.to_string(), json!(config.value.as_deref())));
+        return Ok(print_json(&mut out, &values.collect::<Map<_, _>>().into())?);
+    }
+    writeln!(out, "{owner}")?;
+    for config in &now {
+        writeln!(out, "  {} = {}", config.name, shown(config))?;
+    }
+    Ok(())
+}
+
+/// Where the value of a configuration comes from, by Kafka's number.
+fn source(number: i8) -> &'static str {
+    match number {
+        2 => "changed for this broker",
+        3 => "changed for all brokers",
+        4 => "configuration file",
+        5 => "default",
+        8 => "changed for this group",
+        _ => "other",
+    }
+}
+
+/// Prints configurations with their sources, sorted by name.
+pub fn print(mut configs: Vec<Described>, as_json: bool) -> Result<(), Failure> {
+    configs.sort_by(|a, b| a.name.cmp(&b.name));
+    let mut out = io::stdout().lock();
+    if as_json {
+        let entry = |config: &Described| {
+            let value = json!({ "value": config.value.as_deref(), "source": source(config.config_source) });
+            (config.name.to_string(), value)
+        };
+        return Ok(print_json(&mut out, &configs.iter().map(entry).collect::<Map<_, _>>().into())?);
+    }
+    let mut table = Table::new(&["NAME", "VALUE", "SOURCE"]);
+    for config in &configs {
+        table.row([&config.name, &shown(config), &source(config.config_source)]);
+    }
+    Ok(table.print(&mut out)?)
+}
+
+/// The value of a configuration for people.
+pub fn shown(config: &Described) -> String {
+    match &config.value {
+        Some(value) => printable(value),
+        None if config.is_sensitive => "(not shown)".to_owned(),
+        None => "(not set)".to_owned(),
+    }
+}

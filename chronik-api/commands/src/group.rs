@@ -1,0 +1,359 @@
+//! `chronik group list|describe|configure|delete`: groups of all types, their members and their lag. [`reset`]: `reset-offsets`.
+
+mod reset;
+
+use super::announce::DryRun;
+use super::configs::{self, ChangeArgs, Owner};
+use super::moves::counted;
+use super::output::{Failure, Table, or_dash, print_json};
+use super::{ClientArgs, acl};
+use chronik_client::groups::{self, Group, GroupMember};
+use chronik_client::offsets::{Offsets, Progress};
+use chronik_client::{Client, ClientError, LATEST, To, Topic, check};
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
+use chronik_proto_kafka::api::list_groups::{ListGroupsRequest, ListedGroup};
+use clap::Subcommand;
+use clap::builder::Resettable;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+#[derive(Debug, Subcommand)]
+pub enum GroupCommand {
+    /// List consumer groups, share groups and streams groups
+    List {
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Show a group's members, and its lag in each partition
+    Describe {
+        name: String,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Change the configuration of a group; without changes, show it
+    ///
+    /// The group need not exist yet. Example: chronik group configure workers share.auto.offset.reset=earliest
+    #[command(mut_arg("values", |values| {
+        values.required_unless_present(Resettable::Reset).help("New values, like share.delivery.count.limit=3")
+    }))]
+    Configure {
+        name: String,
+        #[command(flatten)]
+        changes: ChangeArgs,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Change where a group continues to read
+    ///
+    /// Try it with --dry-run first. Offsets outside the log are replaced by its start or end.
+    ResetOffsets(reset::ResetArgs),
+    /// Delete groups without members, and their offsets
+    Delete {
+        #[arg(required = true)]
+        names: Vec<String>,
+        #[command(flatten)]
+        dry_run: DryRun,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+}
+
+pub fn run(command: GroupCommand) -> Result<(), Failure> {
+    match command {
+        GroupCommand::List { client } => list(&client),
+        GroupCommand::Describe { name, client } => describe(&name, &client),
+        GroupCommand::Configure { name, changes, client } if changes.is_empty() => show_configs(&name, &client),
+        GroupCommand::Configure { name, changes, client } => configs::configure(Owner::Group(&name), &changes, &client),
+        GroupCommand::ResetOffsets(args) => reset::run(&args),
+        GroupCommand::Delete { names, dry_run, client } => delete(&names, dry_run, &client),
+    }
+}
+
+fn show_configs(name: &str, args: &ClientArgs) -> Result<(), Failure> {
+    let doing = || format!("asking for the configuration of group {name}");
+    configs::print(configs::describe(&mut args.connect()?, To::Any, Owner::Group(name), None, doing)?, args.json)
+}
+
+fn list(args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    client.metadata(Some(&[]), false)?;
+    let mut groups: Vec<ListedGroup> = Vec::new();
+    for node in client.all_nodes() {
+        // Each node returns the groups that it coordinates.
+        let answer = client.retry(|client| {
+            let answer = client.ask(node, &ListGroupsRequest::default())?;
+            check(answer.error_code, None, || "listing groups".into())?;
+            Ok(answer)
+        })?;
+        groups.extend(answer.groups);
+    }
+    groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
+    let mut out = io::stdout().lock();
+    if args.json {
+        let shown = groups.iter().map(|group| {
+            json!({
+                "group": group.group_id.as_str(),
+                "state": group.group_state.as_str(),
+                "type": group.group_type.as_str(),
+                "protocol_type": group.protocol_type.as_str(),
+            })
+        });
+        return Ok(print_json(&mut out, &shown.collect::<Vec<_>>().into())?);
+    }
+    if groups.is_empty() {
+        return acl::say_none(&mut client, "groups", "`chronik consume TOPIC --group NAME` makes one.");
+    }
+    let mut table = Table::new(&["GROUP", "STATE", "PROTOCOL", "TYPE"]);
+    for group in &groups {
+        table.row([&group.group_id, &group.group_state, &group.protocol_type, &group.group_type]);
+    }
+    Ok(table.print(&mut out)?)
+}
+
+/// The position of a group in one partition.
+struct Position {
+    topic: String,
+    partition: i32,
+    /// `None` if the partition is assigned but has no offset.
+    progress: Option<Progress>,
+    /// `None` if the topic was deleted, or if the partition's leader does not answer.
+    end: Option<i64>,
+    /// The member to which the partition is assigned, if the group is stable and has only one for it.
+    owner: Option<String>,
+}
+
+impl Position {
+    fn offset(&self) -> Option<i64> {
+        self.progress.map(|progress| progress.offset)
+    }
+
+    fn lag(&self) -> Option<i64> {
+        Some(self.progress?.lag_to(self.end?))
+    }
+}
+
+/// The lag of a group, as far as it is known: what it will read in a partition without a committed offset depends on its
+/// consumers.
+fn total_lag(offsets: Offsets, positions: &[Position]) -> String {
+    let known: Vec<i64> = positions.iter().filter_map(Position::lag).collect();
+    let unknown = positions.len() - known.len();
+    match (known.iter().sum::<i64>(), unknown) {
+        _ if positions.iter().all(|at| at.progress.is_none()) => match offsets {
+            Offsets::Committed => "unknown, since nothing was committed".into(),
+            Offsets::Start => "unknown, since nothing was fetched".into(),
+        },
+        (lag, 0) => lag.to_string(),
+        (lag, _) => format!("{lag}, and unknown for {unknown} of {} partitions", positions.len()),
+    }
+}
+
+fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let group = groups::find(&mut client, name)?;
+    let positions = positions(&mut client, &group)?;
+    acl::note_hidden_topics(&mut client);
+    let mut out = io::stdout().lock();
+    if args.json {
+        return Ok(print_json(&mut out, &as_json(&group, &positions))?);
+    }
+    let offsets = Offsets::of(group.kind);
+    let lag = total_lag(offsets, &positions);
+    let kind = if matches!(group.kind, "share" | "streams") { format!("{} ", group.kind) } else { String::new() };
+    writeln!(out, "{kind}group {name}: {}, members: {}, lag: {lag}", group.state, group.members.len())?;
+    if !group.members.is_empty() {
+        writeln!(out)?;
+        members_table(&group.members).print(&mut out)?;
+    }
+    if !positions.is_empty() {
+        writeln!(out)?;
+        positions_table(offsets, &positions).print(&mut out)?;
+    }
+    Ok(())
+}
+
+fn members_table(members: &[GroupMember]) -> Table {
+    let mut table = match members.iter().any(|member| member.tasks.is_some()) {
+        true => Table::new(&["MEMBER", "INSTANCE", "PROCESS", "HOST", "ACTIVE TASKS", "STANDBY TASKS"]),
+        false => Table::new(&["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"]),
+    };
+    for member in members {
+        let instance = member.instance.as_deref().unwrap_or("-");
+        if let Some(tasks) = &member.tasks {
+            let [active, standby] = [&tasks.active, &tasks.standby].map(|names| names.join(" "));
+            table.row([&member.id, &instance, &tasks.process, &member.host, &active, &standby]);
+        } else {
+            let assigned = member.partitions.iter().map(|(topic, partition)| format!("{topic}-{partition}"));
+            table.row([&member.id, &instance, &member.client, &member.host, &assigned.collect::<Vec<_>>().join(" ")]);
+        }
+    }
+    table
+}
+
+fn positions_table(offsets: Offsets, positions: &[Position]) -> Table {
+    let mut table = match offsets {
+        Offsets::Committed => Table::new(&["TOPIC", "#PARTITION", "#COMMITTED", "#END", "#LAG", "MEMBER"]),
+        Offsets::Start => Table::new(&["TOPIC", "#PARTITION", "#START", "#END", "#LAG"]),
+    };
+    for at in positions {
+        let [offset, end, lag] = [at.offset(), at.end, at.lag()].map(or_dash);
+        match offsets {
+            Offsets::Committed => {
+                table.row([&at.topic, &at.partition, &offset, &end, &lag, &at.owner.as_deref().unwrap_or("-")]);
+            }
+            Offsets::Start => table.row([&at.topic, &at.partition, &offset, &end, &lag]),
+        }
+    }
+    table
+}
+
+fn as_json(group: &Group, positions: &[Position]) -> serde_json::Value {
+    let members = group.members.iter().map(|member| {
+        let assigned = member.partitions.iter();
+        let assigned = assigned.map(|(topic, partition)| json!({ "topic": topic, "partition": partition }));
+        json!({
+            "member": member.id,
+            "instance": member.instance,
+            "client": member.client,
+            "host": member.host,
+            "partitions": assigned.collect::<Vec<_>>(),
+            "tasks": member.tasks,
+        })
+    });
+    let positions = positions.iter().map(|at| {
+        json!({
+            "topic": at.topic,
+            "partition": at.partition,
+            Offsets::of(group.kind).name(): at.offset(),
+            "end": at.end,
+            "lag": at.lag(),
+            "member": at.owner,
+        })
+    });
+    json!({
+        "group": group.name,
+        "state": group.state,
+        "type": group.kind,
+        "protocol_type": group.protocol_type,
+        "protocol": group.assignor,
+        "members": members.collect::<Vec<_>>(),
+        "partitions": positions.collect::<Vec<_>>(),
+    })
+}
+
+/// The members of a group, and the number of its offsets in the topics that the user may describe.
+fn amount(client: &mut Client, name: &str) -> Result<(usize, usize), ClientError> {
+    let group = groups::find(client, name)?;
+    Ok((group.members.len(), Offsets::of(group.kind).read(client, name)?.len()))
+}
+
+fn delete(names: &[String], dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let at_least = if acl::may_hide(&mut client) { "at least " } else { "" };
+    for name in names {
+        let offsets = match amount(&mut client, name) {
+            Ok((1.., _)) if dry_run.is_on => {
+                return Err(Failure::failed(format!("group {name} has members: stop its consumers first")));
+            }
+            Ok((_, offsets)) => format!(" with its offsets in {at_least}{}", counted(offsets, "partition")),
+            Err(why) if dry_run.is_on => return Err(why.into()),
+            // The deletion reports the cause.
+            Err(_) => String::new(),
+        };
+        dry_run.announce(&mut client, &format!("delete group {name}{offsets}"))?;
+    }
+    if dry_run.is_on {
+        return dry_run.print(args, names.iter().map(|name| json!({ "group": name, "deleted": false })).collect());
+    }
+    let mut out = io::stdout().lock();
+    let (mut shown, mut failed) = (Vec::new(), Vec::new());
+    for name in names {
+        let request = DeleteGroupsRequest { groups_names: vec![name.as_str().into()] };
+        let done = client.retry(|client| {
+            let to = client.coordinator(name)?;
+            let result = client.ask(to, &request)?.results.into_iter().next().unwrap_or_default();
+            let members = (ErrorCode(result.error_code) == ErrorCode::NON_EMPTY_GROUP)
+                .then(|| format!("stop its consumers first. `chronik group describe {name}` shows them").into());
+            check(result.error_code, members.as_ref(), || format!("deleting group {name}"))
+        });
+        shown.push(
+            json!({ "group": name, "deleted": done.is_ok(), "error": done.as_ref().err().map(ToString::to_string) }),
+        );
+        match done {
+            Ok(()) if !args.json => writeln!(out, "group {name} deleted")?,
+            Ok(()) => {}
+            Err(why) => failed.push(why.to_string()),
+        }
+    }
+    if args.json {
+        print_json(&mut out, &shown.into())?;
+    }
+    if failed.is_empty() { Ok(()) } else { Err(Failure::failed(failed.join("\n"))) }
+}
+
+/// The offsets, the ends and the owners of all partitions.
+fn positions(client: &mut Client, group: &Group) -> Result<Vec<Position>, ClientError> {
+    let owners: BTreeMap<(String, i32), String> = group
+        .members
+        .iter()
+        .flat_map(|member| member.partitions.iter().map(|partition| (partition.clone(), member.id.clone())))
+        .collect();
+    let offsets = Offsets::of(group.kind);
+    let known = offsets.read(client, &group.name)?.into_iter();
+    let mut all: BTreeMap<_, _> = known.map(|(at, progress)| (at, Some(progress))).collect();
+    for partition in owners.keys() {
+        all.entry(partition.clone()).or_insert(None);
+    }
+    let mut ends: BTreeMap<String, Option<BTreeMap<i32, i64>>> = BTreeMap::new();
+    for (topic, _) in all.keys() {
+        if !ends.contains_key(topic) {
+            ends.insert(topic.clone(), ends_of(client, topic)?);
+        }
+    }
+    let position = |((topic, partition), progress): ((String, i32), Option<Progress>)| Position {
+        end: ends.get(&topic).and_then(|ends| ends.as_ref()?.get(&partition).copied()),
+        owner: owners.get(&(topic.clone(), partition)).filter(|_| offsets == Offsets::Committed).cloned(),
+        topic,
+        partition,
+        progress,
+    };
+    Ok(all.into_iter().map(position).collect())
+}
+
+/// The known end offsets of a topic; `None` if it was deleted.
+fn ends_of(client: &mut Client, topic: &str) -> Result<Option<BTreeMap<i32, i64>>, ClientError> {
+    let topic = match client.describe_topic(topic, false) {
+        Ok(described) => Topic::new(topic, &described),
+        Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => return Ok(None),
+        Err(why) => return Err(why),
+    };
+    let ends = client.offsets_or_errors(&topic, LATEST).into_iter();
+    Ok(Some(ends.filter_map(|(partition, end)| Some((partition, end.ok()?))).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lag_is_unknown_where_nothing_was_committed() {
+        let at = |committed: Option<i64>, end| Position {
+            topic: "t".into(),
+            partition: 0,
+            progress: committed.map(Progress::committed),
+            end,
+            owner: None,
+        };
+        let lag = |all: &[(Option<i64>, Option<i64>)]| {
+            total_lag(Offsets::Committed, &all.iter().map(|(committed, end)| at(*committed, *end)).collect::<Vec<_>>())
+        };
+        assert_eq!(lag(&[]), "unknown, since nothing was committed");
+        assert_eq!(lag(&[(None, Some(300_000))]), "unknown, since nothing was committed");
+        assert_eq!(lag(&[(Some(2), Some(5)), (Some(5), Some(5))]), "3");
+        assert_eq!(
+            lag(&[(Some(2), Some(5)), (None, Some(5)), (Some(1), None)]),
+            "3, and unknown for 2 of 3 partitions"
+        );
+    }
+}

@@ -1,0 +1,176 @@
+//! `chronik group reset-offsets`: changes where a group continues to read.
+
+use crate::announce::DryRun;
+use crate::moves::counted;
+use crate::offsets::Place;
+use crate::output::{Failure, Table, or_dash, print_json};
+use crate::{ClientArgs, acl};
+use chronik_client::offsets::Offsets;
+use chronik_client::{Client, EARLIEST, LATEST, Topic, groups};
+use chronik_proto_kafka::ErrorCode;
+use clap::Args;
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+#[derive(Args, Debug)]
+pub struct ResetArgs {
+    /// The group. All its consumers must be stopped
+    name: String,
+    /// Only this topic; repeatable. Without it, all topics of which the group has offsets
+    #[arg(long, short, value_name = "TOPIC")]
+    topic: Vec<String>,
+    /// Only this partition; repeatable
+    #[arg(long, short, value_name = "PARTITION", requires = "topic")]
+    partition: Vec<i32>,
+    #[command(flatten)]
+    to: Target,
+    /// If the group does not exist, create a share group instead of a consumer group
+    #[arg(long)]
+    share: bool,
+    #[command(flatten)]
+    dry_run: DryRun,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// Where the group continues.
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+struct Target {
+    /// To the oldest record
+    #[arg(long)]
+    to_start: bool,
+    /// To the end: skip all present records
+    #[arg(long)]
+    to_end: bool,
+    /// To the first record at or after this time: how long ago, like 10m, a date like 2026-05-01T08:00:00Z, or
+    /// milliseconds since 1970
+    #[arg(long, value_name = "TIME")]
+    to_time: Option<String>,
+    /// To this offset of each partition
+    #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
+    to_offset: Option<i64>,
+    /// Back by this number of offsets
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i64).range(1..))]
+    back: Option<i64>,
+}
+
+impl Target {
+    /// The place in the log; `None` if it depends on the present offset.
+    fn place(&self, now_ms: i64) -> Result<Option<Place>, Failure> {
+        Ok(match self {
+            Self { back: Some(_), .. } => None,
+            Self { to_start: true, .. } => Some(Place::Earliest),
+            Self { to_offset: Some(offset), .. } => Some(Place::At(*offset)),
+            Self { to_time: Some(text), .. } => Some(Place::at_time("--to-time", text, now_ms)?),
+            _ => Some(Place::Latest),
+        })
+    }
+}
+
+/// The change in one partition.
+struct Reset {
+    topic: String,
+    partition: i32,
+    before: Option<i64>,
+    to: i64,
+    end: i64,
+}
+
+pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
+    let place = args.to.place(chronik_client::now().0)?;
+    let mut client = args.client.connect()?;
+    let offsets = offsets_of_empty_group(&mut client, args)?;
+    let resets = plan(&mut client, args, offsets, place)?;
+    if args.topic.is_empty() {
+        acl::note_hidden_topics(&mut client);
+    }
+    let what = format!("set the offsets of group {} in {}", args.name, counted(resets.len(), "partition"));
+    args.dry_run.announce(&mut client, &what)?;
+    if !args.dry_run.is_on {
+        offsets.set(&mut client, &args.name, resets.iter().map(|at| (at.topic.as_str(), at.partition, at.to)))?;
+    }
+    let mut out = io::stdout().lock();
+    if args.client.json {
+        let partition = |at: &Reset| {
+            let lag = at.end.saturating_sub(at.to);
+            json!({ "topic": at.topic, "partition": at.partition, format!("{}_before", offsets.name()): at.before, offsets.name(): at.to, "lag": lag })
+        };
+        let partitions: Vec<_> = resets.iter().map(partition).collect();
+        let shown = json!({ "group": args.name, "dry_run": args.dry_run.is_on, "partitions": partitions });
+        return Ok(print_json(&mut out, &shown)?);
+    }
+    let mut table = match offsets {
+        Offsets::Committed => Table::new(&["TOPIC", "#PARTITION", "#COMMITTED BEFORE", "#COMMITTED", "#LAG"]),
+        Offsets::Start => Table::new(&["TOPIC", "#PARTITION", "#START BEFORE", "#START", "#LAG"]),
+    };
+    for at in &resets {
+        let before = or_dash(at.before);
+        table.row([&at.topic, &at.partition, &before, &at.to, &at.end.saturating_sub(at.to)]);
+    }
+    Ok(table.print(&mut out)?)
+}
+
+/// Which offsets the group has. It must have no members, since they would overwrite the new offsets with their own.
+fn offsets_of_empty_group(client: &mut Client, args: &ResetArgs) -> Result<Offsets, Failure> {
+    let group = &args.name;
+    match groups::find(client, group) {
+        Ok(found) if args.share && Offsets::of(found.kind) != Offsets::Start => Err(Failure::failed(format!(
+            "group {group} is a {} group: leave out --share, or choose another name",
+            found.kind
+        ))),
+        Ok(found) if found.members.is_empty() => Ok(Offsets::of(found.kind)),
+        Ok(found) => Err(Failure::failed(format!(
+            "group {group} has {} members: stop its consumers first. `chronik group describe {group}` shows them",
+            found.members.len()
+        ))),
+        // Offsets may be set before a group has its first member.
+        Err(why) if why.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => {
+            Ok(if args.share { Offsets::Start } else { Offsets::Committed })
+        }
+        Err(why) => Err(why.into()),
+    }
+}
+
+fn plan(client: &mut Client, args: &ResetArgs, offsets: Offsets, place: Option<Place>) -> Result<Vec<Reset>, Failure> {
+    let (present, kind) = (offsets.read(client, &args.name)?, offsets.name());
+    let topics: BTreeSet<String> = match args.topic.is_empty() {
+        true => present.keys().map(|(topic, _)| topic.clone()).collect(),
+        false => args.topic.iter().cloned().collect(),
+    };
+    if topics.is_empty() {
+        return Err(Failure::failed(format!(
+            "group {} has no {kind} offsets: name the topics with --topic",
+            args.name
+        )));
+    }
+    let mut resets = Vec::new();
+    for name in topics {
+        let mut topic: Topic = match client.topic(&name, false) {
+            // The group's offsets of a deleted topic expire.
+            Err(why) if args.topic.is_empty() && why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
+            topic => topic?,
+        };
+        topic.keep(&args.partition).map_err(Failure::usage)?;
+        let (starts, ends) = (client.offsets(&topic, EARLIEST)?, client.offsets(&topic, LATEST)?);
+        let places = place.map(|place| place.offsets(client, &topic)).transpose()?;
+        for partition in topic.leaders.keys().copied() {
+            let of = |offsets: &BTreeMap<i32, i64>| offsets.get(&partition).copied().unwrap_or_default();
+            let before = present.get(&(name.clone(), partition)).map(|progress| progress.offset);
+            let wanted = match (&places, before, args.to.back) {
+                (Some(places), _, _) => of(places),
+                (None, Some(before), Some(back)) => before.saturating_sub(back),
+                // The group has read nothing here.
+                (None, _, _) => continue,
+            };
+            let (start, end) = (of(&starts), of(&ends));
+            let to = wanted.clamp(start, end.max(start));
+            resets.push(Reset { topic: name.clone(), partition, before, to, end });
+        }
+    }
+    if resets.is_empty() {
+        return Err(Failure::failed(format!("group {} has no {kind} offsets in these partitions", args.name)));
+    }
+    Ok(resets)
+}

@@ -1,0 +1,73 @@
+//! The commands that only talk to a cluster. The crate `chronik` puts them into its command line.
+//!
+//! - [`topic`], [`group`], [`transaction`], [`acl`], [`quota`], [`user`], [`broker`], [`cluster`], [`produce`], [`consume`]: one
+//!   command each.
+//! - [`ClientArgs`], [`security`], [`properties`], [`tls`]: how the commands connect and log in.
+//! - [`output`]: tables, JSON and failures. [`announce`]: says what a command will destroy. [`moves`]: follows replicas that move.
+
+pub mod acl;
+pub mod announce;
+pub mod broker;
+pub mod cluster;
+pub mod configs;
+pub mod consume;
+pub mod group;
+pub mod moves;
+mod offsets;
+pub mod output;
+pub mod produce;
+pub mod properties;
+pub mod quota;
+pub mod security;
+pub mod signals;
+pub mod tls;
+pub mod topic;
+pub mod transaction;
+pub mod user;
+
+use chronik_client::Client;
+use chronik_core::text::{BadEscape, Escapes, unescape};
+use clap::Args;
+use output::Failure;
+
+/// The default address of a broker, for both the broker and the clients.
+pub const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
+
+/// Reads an option in which escapes like \t stand for characters that are hard to type.
+fn unescaped(text: &str) -> Result<String, BadEscape> {
+    unescape(text, Escapes::InOptions)
+}
+
+/// The options of all commands that are Kafka clients.
+#[derive(Args, Clone, Debug)]
+pub struct ClientArgs {
+    /// Addresses of one or more brokers, separated by commas [default: CHRONIK_BOOTSTRAP, bootstrap.servers of --command-config,
+    /// or 127.0.0.1:9092]
+    #[arg(long, short, value_name = "HOST:PORT")]
+    pub bootstrap: Option<String>,
+    /// Seconds to wait for a broker
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=3600))]
+    pub timeout: u16,
+    /// Print JSON
+    #[arg(long)]
+    pub json: bool,
+    #[command(flatten)]
+    pub security: security::SecurityArgs,
+}
+
+impl ClientArgs {
+    pub fn connect(&self) -> Result<Client, Failure> {
+        let timeout = std::time::Duration::from_secs(self.timeout.into());
+        let (addresses, security) = self.security.read(self.bootstrap.as_deref())?;
+        Ok(Client::connect_with(&addresses, timeout, security)?)
+    }
+
+    pub fn timeout_ms(&self) -> i32 {
+        i32::from(self.timeout) * 1_000
+    }
+}
+
+/// A release, with its commit if that is known.
+pub fn with_commit(release: &str, commit: &str) -> String {
+    if commit.is_empty() { release.to_owned() } else { format!("{release} ({commit})") }
+}

@@ -1,0 +1,232 @@
+//! One look at the cluster: where the replicas are, and how much is left to copy.
+
+use crate::acl;
+use crate::configs::{self, Owner};
+use crate::output::Failure;
+use chronik_client::{Client, ClientError, To, check};
+use chronik_core::ids::TopicId;
+use chronik_core::metadata::moves::REPORT;
+use chronik_proto_kafka::Str;
+use chronik_proto_kafka::api::describe_log_dirs::{
+    DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResult,
+};
+use chronik_proto_kafka::api::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use chronik_proto_kafka::api::metadata::MetadataRequest;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The time that a replica takes besides its bytes: the controller begins a few moves per node in each round.
+const SECONDS_PER_REPLICA: f64 = 0.05;
+/// Copies should not fill a disk beyond this, so that room remains for new records.
+pub(super) const FILLED_PERCENT_MAX: u64 = 85;
+
+pub struct PartitionState {
+    pub topic: Str,
+    pub topic_id: TopicId,
+    pub number: i32,
+    pub leader: i32,
+    /// Includes `adding`.
+    pub replicas: Vec<i32>,
+    pub adding: Vec<i32>,
+    pub in_sync: Vec<i32>,
+}
+
+/// The cluster as the controller sees it.
+pub struct Look {
+    /// The registered nodes.
+    pub nodes: BTreeSet<i32>,
+    pub running: BTreeSet<i32>,
+    pub drained: BTreeSet<i32>,
+    pub voters: BTreeSet<i32>,
+    /// The number of topics that wait for more replicas.
+    pub growing_topics: u64,
+    pub default_replicas: u64,
+    pub rate: u64,
+    /// The partitions that the running rebalance has still to copy, as `TOPIC-ID/NUMBER`; `None` if there is no rebalance.
+    pub rebalancing: Option<BTreeSet<String>>,
+    pub hindrances: Vec<String>,
+    /// Only those of the topics that the user may describe.
+    pub partitions: Vec<PartitionState>,
+    /// `None` if the controller runs an earlier release.
+    pub counts: Option<Counts>,
+}
+
+/// What the controller has counted in all topics.
+pub struct Counts {
+    /// By node.
+    pub replicas: BTreeMap<i32, usize>,
+    pub leaders: BTreeMap<i32, usize>,
+    /// By the number of their complete replicas.
+    pub partitions: BTreeMap<usize, usize>,
+    /// The part of `partitions` that the user may not describe.
+    pub hidden_partitions: BTreeMap<usize, usize>,
+}
+
+impl Counts {
+    fn parse(counts: &Value) -> Option<Self> {
+        Some(Self {
+            replicas: serde_json::from_value(counts["replicas"].clone()).ok()?,
+            leaders: serde_json::from_value(counts["leaders"].clone()).ok()?,
+            partitions: serde_json::from_value(counts["partitions"].clone()).ok()?,
+            hidden_partitions: serde_json::from_value(counts["hidden_partitions"].clone()).ok()?,
+        })
+    }
+}
+
+/// What is left to copy.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Left {
+    pub replicas: usize,
+    pub bytes: u64,
+    /// The number of nodes that send, or that receive, whichever is lower.
+    pub lanes: usize,
+    /// The bytes that the receiving nodes can take together, up to [`FILLED_PERCENT_MAX`]. `None` if that is not known.
+    pub room: Option<u64>,
+}
+
+/// What the nodes report of their disks.
+#[derive(Default)]
+struct Disks {
+    /// The bytes of each replica, by topic, partition and node.
+    sizes: BTreeMap<(Str, i32, i32), u64>,
+    /// The bytes up to [`FILLED_PERCENT_MAX`], for each node that has a device.
+    rooms: BTreeMap<i32, u64>,
+}
+
+impl Left {
+    /// The seconds that this takes at a rate per node.
+    pub fn time(&self, rate: u64) -> f64 {
+        (self.bytes as f64 / rate.max(1) as f64 + self.replicas as f64 * SECONDS_PER_REPLICA) / self.lanes.max(1) as f64
+    }
+
+    pub fn to_json(self, rate: u64) -> Value {
+        json!({ "replicas": self.replicas, "bytes": self.bytes, "seconds": self.time(rate).ceil() as u64 })
+    }
+}
+
+impl Look {
+    /// Tries for the client's time-out, because the controller may change or stop.
+    pub fn take(client: &mut Client) -> Result<Self, Failure> {
+        let look = client.retry_anywhere(Self::ask)?;
+        look.ok_or_else(|| {
+            Failure::failed("the controller runs an older release, which cannot do this. Upgrade all nodes first")
+        })
+    }
+
+    fn ask(client: &mut Client) -> Result<Option<Self>, ClientError> {
+        let doing = || "asking for the moves of replicas".to_owned();
+        // One node answers all requests, so later answers are not older.
+        let to = client.controller()?;
+        let metadata = client.ask(to, &MetadataRequest { topics: None, ..Default::default() })?;
+        let moving = client.ask(to, &ListPartitionReassignmentsRequest { topics: None, ..Default::default() })?;
+        check(moving.error_code, moving.error_message.as_ref(), doing)?;
+        let entries = configs::describe(client, to, Owner::AllBrokers, Some(vec![REPORT.into()]), doing)?;
+        let report = entries.iter().find_map(|entry| serde_json::from_str::<Value>(entry.value.as_deref()?).ok());
+        let Some(report) = report else { return Ok(None) };
+        let mut adding = BTreeMap::new();
+        for topic in moving.topics {
+            let of = topic.partitions.into_iter();
+            adding.extend(of.map(|it| ((topic.name.clone(), it.partition_index), it.adding_replicas)));
+        }
+        let mut partitions = Vec::new();
+        for topic in metadata.topics {
+            let name = topic.name.unwrap_or_default();
+            partitions.extend(topic.partitions.into_iter().map(|it| PartitionState {
+                adding: adding.remove(&(name.clone(), it.partition_index)).unwrap_or_default(),
+                topic: name.clone(),
+                topic_id: TopicId(topic.topic_id.0),
+                number: it.partition_index,
+                leader: it.leader_id,
+                replicas: it.replica_nodes,
+                in_sync: it.isr_nodes,
+            }));
+        }
+        let list = |key: &str| report[key].as_array().into_iter().flatten();
+        let nodes = |key: &str| list(key).filter_map(|id| i32::try_from(id.as_i64()?).ok()).collect();
+        let number = |key: &str| report[key].as_u64().unwrap_or(0);
+        Ok(Some(Self {
+            nodes: nodes("nodes"),
+            running: metadata.brokers.iter().map(|broker| broker.node_id).collect(),
+            drained: nodes("drained"),
+            voters: nodes("voters"),
+            growing_topics: number("growing_topics"),
+            default_replicas: number("default_replicas"),
+            rate: number("rate"),
+            rebalancing: serde_json::from_value(report["rebalance"]["copies"].clone()).ok(),
+            hindrances: list("hindrances").filter_map(|why| Some(why.as_str()?.to_owned())).collect(),
+            partitions,
+            counts: Counts::parse(&report["counts"]),
+        }))
+    }
+
+    /// Whether there may be partitions that this look neither lists nor counts.
+    pub fn may_lack_topics(&self, client: &mut Client) -> bool {
+        self.counts.is_none() && acl::may_hide(client)
+    }
+
+    /// What is left in total and by topic, if each partition needs `copies` more replicas. `leaving`: a node that sends only
+    /// what no other has.
+    pub fn left(
+        &self,
+        client: &mut Client,
+        leaving: Option<i32>,
+        copies: impl Fn(&PartitionState) -> usize,
+    ) -> (Left, BTreeMap<Str, Left>) {
+        let lacking: Vec<&PartitionState> = self.partitions.iter().filter(|partition| copies(partition) > 0).collect();
+        let Disks { sizes, rooms } = self.disks(client, &lacking);
+        let (mut total, mut topics) = (Left::default(), BTreeMap::<Str, Left>::new());
+        let (mut senders, mut complete) = (BTreeSet::new(), BTreeMap::<i32, usize>::new());
+        for partition in &lacking {
+            let size =
+                |node: &i32| sizes.get(&(partition.topic.clone(), partition.number, *node)).copied().unwrap_or(0);
+            let whole = partition.replicas.iter().map(size).max().unwrap_or(0);
+            let copied = partition.adding.iter().map(size).fold(0, u64::saturating_add);
+            let bytes = whole.saturating_mul(copies(partition) as u64).saturating_sub(copied);
+            for left in [&mut total, topics.entry(partition.topic.clone()).or_default()] {
+                left.replicas += copies(partition);
+                left.bytes = left.bytes.saturating_add(bytes);
+            }
+            let successor = partition.in_sync.iter().find(|node| Some(**node) != leaving);
+            senders.insert(*successor.filter(|_| Some(partition.leader) == leaving).unwrap_or(&partition.leader));
+            for node in partition.replicas.iter().filter(|node| !partition.adding.contains(node)) {
+                *complete.entry(*node).or_default() += 1;
+            }
+        }
+        let receives = |node: &&i32| complete.get(node).copied().unwrap_or(0) < lacking.len();
+        let receivers: Vec<&i32> = self.running.difference(&self.drained).filter(receives).collect();
+        total.lanes = senders.len().min(receivers.len());
+        let room = receivers.iter().try_fold(0u64, |sum, node| Some(sum.saturating_add(*rooms.get(node)?)));
+        total.room = room.filter(|_| !receivers.is_empty());
+        (total, topics)
+    }
+
+    /// The disks of the running nodes, with the replicas of these partitions. Nodes that do not answer are left out.
+    fn disks(&self, client: &mut Client, partitions: &[&PartitionState]) -> Disks {
+        let mut by_node: BTreeMap<i32, BTreeMap<Str, Vec<i32>>> =
+            self.running.iter().map(|node| (*node, BTreeMap::new())).collect();
+        for partition in partitions {
+            for node in partition.replicas.iter().filter(|node| self.running.contains(node)) {
+                by_node.entry(*node).or_default().entry(partition.topic.clone()).or_default().push(partition.number);
+            }
+        }
+        let mut disks = Disks::default();
+        for (node, topics) in by_node {
+            let topics = topics.into_iter().map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
+            let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
+            let Ok(answer) = client.ask(To::Node(node), &request) else { continue };
+            disks.rooms.extend(answer.results.first().and_then(room).map(|room| (node, room)));
+            for topic in answer.results.into_iter().flat_map(|directory| directory.topics) {
+                for log in &topic.partitions {
+                    let bytes = u64::try_from(log.partition_size).unwrap_or(0);
+                    disks.sizes.insert((topic.name.clone(), log.partition_index, node), bytes);
+                }
+            }
+        }
+        disks
+    }
+}
+
+fn room(directory: &DescribeLogDirsResult) -> Option<u64> {
+    let (total, free) = (u64::try_from(directory.total_bytes).ok()?, u64::try_from(directory.usable_bytes).ok()?);
+    Some(free.saturating_sub(total / 100 * (100 - FILLED_PERCENT_MAX)))
+}

@@ -1,0 +1,186 @@
+//! What `chronik cluster drain`, `chronik cluster rebalance` and `chronik topic replicas` share. They only change configurations,
+//! and then watch the controller move the replicas. So they can be interrupted and repeated at any time.
+
+mod look;
+
+pub use look::{Left, Look, PartitionState};
+
+use super::ClientArgs;
+use super::output::{Failure, print_json, printable};
+use chronik_client::Client;
+use chronik_config::ByteSize;
+use clap::Args;
+use serde_json::Value;
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+
+/// The shortest pause between two looks at the cluster.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+const PRINT_EVERY: Duration = Duration::from_secs(2);
+/// The command stops waiting after this time without progress, if the cluster names a cause.
+const HINDERED_MAX: Duration = Duration::from_secs(10);
+/// The same if it names none.
+const STALLED_MAX: Duration = Duration::from_secs(120);
+/// From then on, the estimate uses the measured speed.
+const MEASURED_AFTER: Duration = Duration::from_secs(5);
+
+/// Why a command cannot tell whether it is done: see [`Look::may_lack_topics`].
+pub const NOT_COUNTED: &str =
+    "The controller runs an earlier release, which does not count the topics that this user may not describe.";
+
+#[derive(Args, Debug)]
+pub struct MoveArgs {
+    /// Bytes per second that each node sends and receives for the copies, like 200MiB. Stays set for the cluster; 100MiB at first
+    #[arg(long, value_name = "BYTES", value_parser = rate)]
+    pub rate: Option<u64>,
+    /// Only check the request and print the plan
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not wait; the cluster continues
+    #[arg(long, conflicts_with = "dry_run")]
+    pub no_wait: bool,
+    /// Take the request back. Copies that are complete stay
+    #[arg(long, conflicts_with_all = ["rate", "dry_run", "no_wait"])]
+    pub cancel: bool,
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+pub fn rate(text: &str) -> Result<u64, String> {
+    let bytes = ByteSize::parse(text).ok().and_then(|size| u64::try_from(size.0).ok()).filter(|bytes| *bytes > 0);
+    bytes.ok_or_else(|| "write a number of bytes above 0, like 1048576 or 200MiB".into())
+}
+
+/// The state of a request at one look.
+pub struct Progress {
+    pub left: Left,
+    pub is_done: bool,
+    /// The cluster no longer has the request.
+    pub is_withdrawn: bool,
+    /// What follows the numbers in a line of progress.
+    pub note: String,
+}
+
+/// Warns if the copies of a plan do not fit. It is no error: the copies wait at a full disk, and retention may make room.
+pub fn warn_of_room(left: Left) -> io::Result<()> {
+    let Some(room) = left.room.filter(|room| *room < left.bytes) else { return Ok(()) };
+    writeln!(
+        io::stderr(),
+        "Warning: the copies need {}, but the receiving nodes have only {} until their disks are {} % full. A full disk \
+         refuses writes. Add a node or make room; --cancel stops the copies.",
+        size(left.bytes),
+        size(room),
+        look::FILLED_PERCENT_MAX
+    )
+}
+
+/// Prints the progress until the request is done, and returns the last look. Fails if there is no progress.
+pub fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) -> Progress) -> Result<Look, Failure> {
+    const CONTINUES: &str = "The cluster keeps trying. Run the command again to watch it, or with --cancel to stop it.";
+    let began = Instant::now();
+    let (mut first, mut least) = (None::<Left>, (usize::MAX, u64::MAX));
+    let (mut advanced_at, mut printed_at, mut hindered_since) = (began, began, None);
+    let mut printed_hindrances = String::new();
+    loop {
+        let looked_at = Instant::now();
+        let look = Look::take(client).map_err(|why| Failure::failed(format!("{}\n  {CONTINUES}", why.text())))?;
+        let Progress { left, is_done, is_withdrawn, note } = progress(client, &look);
+        if is_done {
+            return Ok(look);
+        }
+        if left.replicas < least.0 || left.bytes < least.1 {
+            advanced_at = Instant::now();
+        }
+        // Producers add bytes, so each finished replica begins a new comparison.
+        least = if left.replicas < least.0 { (left.replicas, left.bytes) } else { (least.0, least.1.min(left.bytes)) };
+        let first = *first.get_or_insert(left);
+        let hindrances: String = look.hindrances.iter().map(|why| format!("\n  {}", printable(why))).collect();
+        if printed_at.elapsed() >= PRINT_EVERY {
+            printed_at = Instant::now();
+            let time = match hindrances.is_empty() && left.replicas > 0 {
+                true => format!(", {}", about(estimate(first.time(look.rate), left.time(look.rate), began.elapsed()))),
+                false => String::new(),
+            };
+            let (replicas, total, bytes) = (left.replicas, first.replicas.max(left.replicas), size(left.bytes));
+            writeln!(io::stderr(), "{replicas} of {total} replicas left, {bytes}{time}{note}")?;
+            if hindrances != printed_hindrances && !hindrances.is_empty() {
+                writeln!(io::stderr(), "Waiting:{hindrances}")?;
+            }
+            printed_hindrances.clone_from(&hindrances);
+        }
+        let is_hindered = is_withdrawn || !hindrances.is_empty();
+        hindered_since = is_hindered.then(|| hindered_since.unwrap_or(looked_at));
+        if hindered_since.is_some_and(|since: Instant| since.max(advanced_at).elapsed() >= HINDERED_MAX) {
+            return Err(Failure::failed(match is_withdrawn {
+                true => "the request was taken back. Run the command again to continue".to_owned(),
+                false => format!("this cannot finish now:{hindrances}\n  {CONTINUES}"),
+            }));
+        }
+        if advanced_at.elapsed() >= STALLED_MAX {
+            let hidden = match look.counts.is_some_and(|counts| !counts.hidden_partitions.is_empty()) {
+                true => " A copy of a topic that this user may not describe counts as progress only when it ends.",
+                false => "",
+            };
+            return Err(Failure::failed(format!(
+                "no progress for {} s. Producers may write faster than the copies, which are limited to {}/s: raise \
+                 --rate. Other moves, or throttles of kafka-reassign-partitions.sh, may hold them up, too.{hidden}\n  {CONTINUES}",
+                STALLED_MAX.as_secs(),
+                size(look.rate)
+            )));
+        }
+        // A look at a large cluster is work for the controller.
+        std::thread::sleep(LOOK_EVERY.max(4 * looked_at.elapsed()).min(HINDERED_MAX));
+    }
+}
+
+/// Ends a command: prints `result` with the `state` as JSON, or else the `text`.
+pub fn conclude(client: &ClientArgs, mut result: Value, state: &str, text: &str) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    if client.json {
+        result["state"] = state.into();
+        return Ok(print_json(&mut out, &result)?);
+    }
+    Ok(writeln!(out, "{text}")?)
+}
+
+/// The seconds that are left, from the planned ones at the beginning and now.
+fn estimate(first: f64, now: f64, elapsed: Duration) -> f64 {
+    if elapsed >= MEASURED_AFTER && now < first { now * elapsed.as_secs_f64() / (first - now) } else { now }
+}
+
+/// A rough duration for people.
+pub fn about(seconds: f64) -> String {
+    match seconds {
+        ..90.0 => format!("about {:.0} s", seconds.max(1.0)),
+        ..5_400.0 => format!("about {:.0} min", seconds / 60.0),
+        _ => format!("about {:.1} h", seconds / 3_600.0),
+    }
+}
+
+/// A rough number of bytes for people.
+pub fn size(bytes: u64) -> String {
+    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
+    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
+        Some((shift, unit)) => format!("{:.1} {unit}", bytes as f64 / (1u64 << shift) as f64),
+        None => format!("{bytes} B"),
+    }
+}
+
+/// A number with its noun.
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_estimate_follows_the_measured_speed() {
+        assert_eq!(estimate(100.0, 99.0, Duration::from_secs(1)), 99.0, "it is too early to measure");
+        assert_eq!(estimate(100.0, 75.0, Duration::from_secs(50)), 150.0, "half as fast as planned");
+        assert_eq!(estimate(100.0, 120.0, Duration::from_secs(50)), 120.0, "producers were faster");
+        assert_eq!([0.0, 480.0, 9_000.0].map(about), ["about 1 s", "about 8 min", "about 2.5 h"]);
+        assert_eq!([0, 1_536, 48 << 30].map(size), ["0 B", "1.5 KiB", "48.0 GiB"]);
+    }
+}

@@ -1,0 +1,172 @@
+//! Reads `client.properties`, which Kafka's tools take as `--command-config`.
+//!
+//! Only `bootstrap.servers` and the settings for security are used. Certificates and keys must be in PEM format; other key stores are refused with
+//! the command that converts them.
+
+use crate::tls::{TlsSettings, certificates, private_key};
+use chronik_client::security::{BadSecurity, Login, Mechanism, Secret, Security};
+use chronik_config::{jaas, properties};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+type Properties = BTreeMap<String, String>;
+
+/// Reads the security settings of a file.
+pub fn read(path: &Path) -> Result<Security, BadSecurity> {
+    Ok(read_with_brokers(path)?.0)
+}
+
+/// Reads the security settings of a file, and the addresses of its brokers. It may be a pipe, which can be read only once.
+pub fn read_with_brokers(path: &Path) -> Result<(Security, Option<String>), BadSecurity> {
+    let mut properties = load(path)?;
+    let security = security(&properties).map_err(|why| BadSecurity(format!("{}: {why}", path.display())))?;
+    // Kafka's clients ignore a protocol in front of an address.
+    let address = |text: &str| text.trim().rsplit("://").next().unwrap_or_default().to_owned();
+    let brokers = properties.remove("bootstrap.servers").filter(|all| !all.is_empty());
+    Ok((security, brokers.map(|all| all.split(',').map(address).collect::<Vec<_>>().join(","))))
+}
+
+fn load(path: &Path) -> Result<Properties, BadSecurity> {
+    let failed = |why: &dyn std::fmt::Display| BadSecurity(format!("{}: {why}", path.display()));
+    let bytes = std::fs::read(path).map_err(|why| failed(&why))?;
+    let text = properties::decode(&bytes).map_err(|why| failed(&why))?;
+    parse(&text).map_err(|why| failed(&why))
+}
+
+/// The last value of each property. Spaces at its end have no meaning, since passwords are in quotation marks.
+fn parse(text: &str) -> Result<Properties, properties::NotProperties> {
+    let all = properties::parse(text)?.into_iter();
+    Ok(all.map(|one| (one.name, one.value.trim_end().to_owned())).collect())
+}
+
+fn security(properties: &Properties) -> Result<Security, BadSecurity> {
+    let protocol = properties.get("security.protocol").map_or("PLAINTEXT", String::as_str).to_ascii_uppercase();
+    let (has_tls, has_login) = match protocol.as_str() {
+        "PLAINTEXT" => (false, false),
+        "SSL" => (true, false),
+        "SASL_PLAINTEXT" => (false, true),
+        "SASL_SSL" => (true, true),
+        other => {
+            let why = format!("security.protocol is {other:?}, not PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
+            return Err(BadSecurity(why));
+        }
+    };
+    Ok(Security {
+        client_id: None,
+        tls: if has_tls { Some(tls(properties)?.build()?) } else { None },
+        login: if has_login { Some(login(properties)?) } else { None },
+    })
+}
+
+fn tls(properties: &Properties) -> Result<TlsSettings, BadSecurity> {
+    let checks_host = properties.get("ssl.endpoint.identification.algorithm").is_none_or(|name| !name.is_empty());
+    Ok(TlsSettings { authorities: authorities(properties)?, identity: identity(properties)?, checks_host })
+}
+
+fn authorities(properties: &Properties) -> Result<Option<Vec<CertificateDer<'static>>>, BadSecurity> {
+    if let Some(pem) = properties.get("ssl.truststore.certificates") {
+        return certificates(pem.as_bytes(), "ssl.truststore.certificates").map(Some);
+    }
+    let Some(path) = properties.get("ssl.truststore.location") else { return Ok(None) };
+    let advice = format!("keytool -list -rfc -keystore {path} > ca.pem");
+    let pem = store(properties, "ssl.truststore", path, &advice)?;
+    certificates(&pem, path).map(Some)
+}
+
+fn identity(
+    properties: &Properties,
+) -> Result<Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>, BadSecurity> {
+    if let Some(key) = properties.get("ssl.keystore.key") {
+        let chain = properties.get("ssl.keystore.certificate.chain");
+        let chain = chain.ok_or_else(|| BadSecurity("ssl.keystore.key needs ssl.keystore.certificate.chain".into()))?;
+        let chain = certificates(chain.as_bytes(), "ssl.keystore.certificate.chain")?;
+        return Ok(Some((chain, private_key(key.as_bytes(), "ssl.keystore.key")?)));
+    }
+    let Some(path) = properties.get("ssl.keystore.location") else { return Ok(None) };
+    let advice = format!(
+        "keytool -importkeystore -srckeystore {path} -destkeystore client.p12 -deststoretype PKCS12, then openssl pkcs12 \
+         -in client.p12 -nodes -out client.pem"
+    );
+    let pem = store(properties, "ssl.keystore", path, &advice)?;
+    Ok(Some((certificates(&pem, path)?, private_key(&pem, path)?)))
+}
+
+/// Reads a store in PEM format. Its type is not required, since the content shows it.
+fn store(properties: &Properties, prefix: &str, path: &str, advice: &str) -> Result<Vec<u8>, BadSecurity> {
+    let bytes = std::fs::read(path).map_err(|why| BadSecurity(format!("{prefix}.location: {path}: {why}")))?;
+    let kind = properties.get(&format!("{prefix}.type")).map(|kind| kind.to_ascii_uppercase());
+    let is_pem = bytes.windows(11).any(|word| word == b"-----BEGIN ");
+    if is_pem && kind.as_deref().is_none_or(|kind| kind == "PEM") {
+        return Ok(bytes);
+    }
+    let kind = kind.filter(|kind| kind != "PEM").unwrap_or_else(|| "not PEM".into());
+    Err(BadSecurity(format!(
+        "{prefix}.location: {path} is {kind}, and only PEM is supported. Convert it, and set {prefix}.type=PEM: {advice}"
+    )))
+}
+
+fn login(properties: &Properties) -> Result<Login, BadSecurity> {
+    let name = properties.get("sasl.mechanism").map_or("GSSAPI", String::as_str);
+    let mechanism = Mechanism::by_name(name).ok_or_else(|| {
+        let known = Mechanism::ALL.map(Mechanism::name).join(", ");
+        BadSecurity(format!("sasl.mechanism is {name}, and the supported ones are {known}"))
+    })?;
+    if mechanism == Mechanism::OAuthBearer {
+        let url = properties.get("sasl.oauthbearer.token.endpoint.url").map(String::as_str).unwrap_or_default();
+        let file = url.strip_prefix("file:").map(|path| format!("/{}", path.trim_start_matches('/')));
+        let why = "OAUTHBEARER needs a token from a file: sasl.oauthbearer.token.endpoint.url=file:///PATH";
+        return file.map(|path| Login::Token(PathBuf::from(path))).ok_or_else(|| BadSecurity(why.into()));
+    }
+    let missing = || BadSecurity("sasl.jaas.config has no username and password".into());
+    let modules = jaas::parse(properties.get("sasl.jaas.config").ok_or_else(missing)?);
+    let option = |name: &str| modules.iter().find_map(|module| module.options.get(name).cloned());
+    Ok(Login::Password {
+        user: option("username").ok_or_else(missing)?,
+        password: Secret::new(option("password").ok_or_else(missing)?),
+        mechanism: Some(mechanism),
+        is_delegation_token: option("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logins_are_read_from_jaas_configurations() {
+        let text = r#"
+            security.protocol=SASL_PLAINTEXT
+            sasl.mechanism=SCRAM-SHA-512
+            sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
+                username="alice" \
+                password="a \\"b;=c";
+        "#;
+        let expected = Login::Password {
+            user: "alice".into(),
+            password: Secret::new("a \"b;=c"),
+            mechanism: Some(Mechanism::ScramSha512),
+            is_delegation_token: false,
+        };
+        assert_eq!(security(&parse(text).expect("right")).expect("valid").login, Some(expected));
+        let token = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
+                     sasl.oauthbearer.token.endpoint.url=file:///run/token";
+        assert_eq!(
+            security(&parse(token).expect("right")).expect("valid").login,
+            Some(Login::Token("/run/token".into()))
+        );
+        let kerberos = "security.protocol=SASL_PLAINTEXT";
+        let why = security(&parse(kerberos).expect("right")).expect_err("not supported").to_string();
+        assert!(why.contains("GSSAPI") && why.contains("SCRAM-SHA-512"), "{why}");
+    }
+
+    #[test]
+    fn other_key_stores_are_refused_with_the_command_that_converts_them() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("trust.jks");
+        std::fs::write(&path, [0xfe, 0xed, 0xfe, 0xed]).expect("written");
+        let text = format!("security.protocol=SSL\nssl.truststore.location={}", path.display());
+        let why = security(&parse(&text).expect("right")).expect_err("not PEM").to_string();
+        assert!(why.contains("keytool -list -rfc"), "{why}");
+    }
+}

@@ -1,0 +1,220 @@
+//! `chronik quota list|set|remove`: limits for users, client ids and addresses.
+
+use super::ClientArgs;
+use super::announce::DryRun;
+use super::output::{Failure, Table, print_json};
+use chronik_client::check;
+use chronik_config::ByteSize;
+use chronik_core::metadata::client_quotas::{ADDRESS, CLIENT_ID, QuotaKey, USER};
+use chronik_proto_kafka::api::alter_client_quotas::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
+use chronik_proto_kafka::api::describe_client_quotas::{self, DescribeClientQuotasRequest};
+use clap::{Args, Subcommand};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+#[derive(Debug, Subcommand)]
+pub enum QuotaCommand {
+    /// List all quotas
+    List {
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Limit a user, a client id, both together, or an address
+    ///
+    /// Clients that exceed a limit pause. Limits apply to each broker on its own. The most specific one applies: that of a
+    /// user with a client id before that of a user, and this before that of a client id.
+    Set {
+        #[command(flatten)]
+        who: WhoArgs,
+        /// Bytes per second that producers may send, like 10MiB
+        #[arg(long, value_name = "BYTES", value_parser = bytes)]
+        produce: Option<f64>,
+        /// Bytes per second that consumers may read
+        #[arg(long, value_name = "BYTES", value_parser = bytes)]
+        fetch: Option<f64>,
+        /// Time for processing requests, in per cent of one thread
+        #[arg(long, value_name = "PERCENT")]
+        request: Option<f64>,
+        /// Partitions per second that may be created or deleted
+        #[arg(long, value_name = "NUMBER")]
+        mutations: Option<f64>,
+        /// New connections per second, for addresses only
+        #[arg(long, value_name = "NUMBER")]
+        connections: Option<f64>,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Remove the quotas of a user, a client id, both together, or an address
+    Remove {
+        #[command(flatten)]
+        who: WhoArgs,
+        #[command(flatten)]
+        dry_run: DryRun,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+}
+
+#[derive(Args, Debug)]
+pub struct WhoArgs {
+    /// Whose quota: user=NAME, client-id=NAME, both of them, or ip=ADDRESS. Without a name, like `user`, it is the default
+    /// for all that have no quota of their own
+    #[arg(required = true, value_name = "WHO", value_parser = part)]
+    who: Vec<Part>,
+}
+
+/// A part of an entity: its type and its name; `None` is the default.
+type Part = (&'static str, Option<String>);
+
+fn part(text: &str) -> Result<Part, String> {
+    let (kind, name) = match text.split_once('=') {
+        Some((kind, name)) => (kind, Some(name)),
+        None => (text, None),
+    };
+    let Some(kind) = [USER, CLIENT_ID, ADDRESS].into_iter().find(|known| *known == kind) else {
+        return Err("write user=NAME, client-id=NAME or ip=ADDRESS".into());
+    };
+    match name {
+        Some("") => Err(format!("name the {kind}, or write only `{kind}` for all that have no quota of their own")),
+        name => Ok((kind, name.map(str::to_owned))),
+    }
+}
+
+fn bytes(text: &str) -> Result<f64, String> {
+    ByteSize::parse(text).map(|size| size.0 as f64).map_err(|_| "write a number of bytes, like 1048576 or 1MiB".into())
+}
+
+pub fn run(command: QuotaCommand) -> Result<(), Failure> {
+    match command {
+        QuotaCommand::List { client } => list(&client),
+        QuotaCommand::Set { who, produce, fetch, request, mutations, connections, client } => {
+            let values = [
+                (QuotaKey::ProducerByteRate, produce),
+                (QuotaKey::ConsumerByteRate, fetch),
+                (QuotaKey::RequestPercentage, request),
+                (QuotaKey::ControllerMutationRate, mutations),
+                (QuotaKey::ConnectionCreationRate, connections),
+            ];
+            let given: Vec<_> = values.into_iter().filter(|(_, value)| value.is_some()).collect();
+            if given.is_empty() {
+                return Err(Failure::usage(
+                    "say what to limit: --produce, --fetch, --request, --mutations, or --connections for an address",
+                ));
+            }
+            alter(&who.who, &given, None, &client)
+        }
+        QuotaCommand::Remove { who, dry_run, client } => {
+            let of_address = who.who.iter().any(|(kind, _)| *kind == ADDRESS);
+            let all = QuotaKey::ALL.into_iter().filter(|key| key.is_of_addresses() == of_address);
+            alter(&who.who, &all.map(|key| (key, None)).collect::<Vec<_>>(), Some(dry_run), &client)
+        }
+    }
+}
+
+/// `removal`: the option of a command that removes the quotas.
+fn alter(
+    who: &[Part],
+    values: &[(QuotaKey, Option<f64>)],
+    removal: Option<DryRun>,
+    args: &ClientArgs,
+) -> Result<(), Failure> {
+    let entity = who
+        .iter()
+        .map(|(kind, name)| EntityData { entity_type: (*kind).into(), entity_name: name.as_deref().map(Into::into) });
+    let op = |(key, value): &(QuotaKey, Option<f64>)| OpData {
+        key: key.name().into(),
+        value: value.unwrap_or_default(),
+        remove: value.is_none(),
+    };
+    let entry = EntryData { entity: entity.collect(), ops: values.iter().map(op).collect() };
+    let dry_run = removal.filter(|dry_run| dry_run.is_on);
+    let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: dry_run.is_some() };
+    let (mut client, name) = (args.connect()?, name(who.iter().map(|(kind, name)| (*kind, name.as_deref()))));
+    if let Some(removal) = removal {
+        removal.announce(&mut client, &format!("remove all quotas of {name}"))?;
+    }
+    let controller = client.controller()?;
+    let answer = client.ask(controller, &request)?;
+    for entry in &answer.entries {
+        check(entry.error_code, entry.error_message.as_ref(), || format!("changing the quotas of {name}"))?;
+    }
+    if let Some(dry_run) = dry_run {
+        return dry_run.print(args, json!({ "entity": entity_json(who) }));
+    }
+    let mut out = io::stdout().lock();
+    if args.json {
+        let mut shown = Map::from_iter([("entity".to_owned(), entity_json(who))]);
+        shown.extend(values.iter().map(|(key, value)| (key.name().to_owned(), json!(value))));
+        return Ok(print_json(&mut out, &shown.into())?);
+    }
+    let done = if values.iter().any(|(_, value)| value.is_some()) { "set" } else { "removed" };
+    Ok(writeln!(out, "quotas of {name} {done}")?)
+}
+
+fn entity_json(parts: &[Part]) -> Value {
+    parts.iter().map(|(kind, name)| ((*kind).to_owned(), json!(name))).collect::<Map<_, _>>().into()
+}
+
+/// An entity as the commands take it.
+fn name<'a>(parts: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
+    let part = |(kind, name): (&str, Option<&str>)| name.map_or(kind.to_owned(), |name| format!("{kind}={name}"));
+    parts.map(part).collect::<Vec<_>>().join(" ")
+}
+
+fn list(args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let answer = client.ask(chronik_client::To::Any, &DescribeClientQuotasRequest::default())?;
+    check(answer.error_code, answer.error_message.as_ref(), || "listing quotas".into())?;
+    let entries = answer.entries.unwrap_or_default();
+    let mut out = io::stdout().lock();
+    if args.json {
+        return Ok(print_json(&mut out, &entries.iter().map(entry_json).collect::<Vec<_>>().into())?);
+    }
+    if entries.is_empty() {
+        writeln!(io::stderr(), "There are no quotas. `chronik quota set user=NAME --produce 10MiB` makes one.")?;
+        return Ok(());
+    }
+    let headings = ["WHO", "#PRODUCE/S", "#FETCH/S", "#REQUEST %", "#MUTATIONS/S", "#CONNECTIONS/S"];
+    let mut table = Table::new(&headings);
+    for entry in &entries {
+        let parts = entry.entity.iter().map(|part| (&*part.entity_type, part.entity_name.as_deref()));
+        let values: BTreeMap<&str, f64> = entry.values.iter().map(|value| (&*value.key, value.value)).collect();
+        let shown = |key: QuotaKey| match (values.get(key.name()), key) {
+            (None, _) => "-".to_owned(),
+            (Some(rate), QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate) => ByteSize(*rate as i64).to_string(),
+            (Some(number), _) => number.to_string(),
+        };
+        let [produce, fetch, request, mutations, connections] = QuotaKey::ALL.map(shown);
+        table.row([&name(parts), &produce, &fetch, &request, &mutations, &connections]);
+    }
+    Ok(table.print(&mut out)?)
+}
+
+fn entry_json(entry: &describe_client_quotas::EntryData) -> Value {
+    let part = |part: &describe_client_quotas::EntityData| {
+        (part.entity_type.to_string(), json!(part.entity_name.as_ref().map(|name| name.to_string())))
+    };
+    let entity: Map<String, Value> = entry.entity.iter().map(part).collect();
+    let mut shown = Map::from_iter([("entity".to_owned(), entity.into())]);
+    shown.extend(entry.values.iter().map(|value| (value.key.to_string(), json!(value.value))));
+    shown.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entities_are_written_as_in_the_list() {
+        for text in ["user=alice", "client-id", "ip=10.0.0.1", "user=a=b"] {
+            let (kind, of) = part(text).expect("valid");
+            assert_eq!(name([(kind, of.as_deref())].into_iter()), text);
+        }
+        for wrong in ["alice", "user=", "group=g", ""] {
+            assert!(part(wrong).is_err(), "{wrong}");
+        }
+        assert_eq!(bytes("10MiB"), Ok(10_485_760.0));
+        assert!(bytes("much").is_err());
+    }
+}

@@ -1,0 +1,402 @@
+//! `chronik topic create|list|describe|compact|delete`. [`change`]: `configure|add-partitions|delete-records`.
+//! [`engines`]: `shadow|move-storage`. [`replicas`]: `replicas`. [`undo`]: `restore|erase`.
+
+mod change;
+mod engines;
+mod replicas;
+mod undo;
+
+use super::announce::{DryRun, amount_of_topic};
+use super::configs::{self, ChangeArgs, Owner, name_and_value, shown};
+use super::output::{Failure, Table, or_dash, print_json};
+use super::{ClientArgs, acl};
+use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
+use chronik_core::ids::TopicId;
+use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use chronik_proto_kafka::api::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use chronik_proto_kafka::api::describe_configs::DescribeConfigsResourceResult;
+use chronik_proto_kafka::{ErrorCode, Str};
+use clap::Subcommand;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+#[derive(Debug, Subcommand)]
+pub enum TopicCommand {
+    /// Create a topic
+    Create {
+        name: String,
+        /// Partitions; the broker's default if not given
+        #[arg(long, short, default_value_t = -1, hide_default_value = true)]
+        partitions: i32,
+        /// Replicas of each; the broker's default if not given
+        #[arg(long, default_value_t = -1, hide_default_value = true)]
+        replication_factor: i16,
+        /// A configuration of the topic, like --config retention.ms=3600000; repeatable
+        #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
+        config: Vec<(String, String)>,
+        /// Succeed if it exists already, whatever its partitions and configs
+        #[arg(long)]
+        if_not_exists: bool,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// List topics
+    List {
+        /// Also those that the broker keeps for itself
+        #[arg(long)]
+        internal: bool,
+        /// List what can be restored instead: deleted topics, and records that a lower retention has removed
+        #[arg(long, conflicts_with = "internal")]
+        deleted: bool,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Show a topic's partitions and the configs that are not defaults
+    Describe {
+        name: String,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Change the configuration of a topic
+    Configure {
+        name: String,
+        #[command(flatten)]
+        changes: ChangeArgs,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Add partitions to a topic
+    ///
+    /// The number cannot be reduced later. Records that are in the topic stay where they are, but new records with the
+    /// same key may go to another partition.
+    AddPartitions {
+        name: String,
+        /// How many partitions the topic has afterwards
+        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(1..))]
+        total: i32,
+        #[command(flatten)]
+        dry_run: DryRun,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Add replicas to topics while clients use them
+    ///
+    /// Prints a plan, and then the progress. The cluster continues if the command is interrupted. Partitions that have more
+    /// replicas keep them, and min.insync.replicas does not change.
+    Replicas(replicas::ReplicasArgs),
+    /// Delete the oldest records of a topic now
+    DeleteRecords(change::DeleteRecordsArgs),
+    /// Compact a topic now, on all its replicas, instead of when min.cleanable.dirty.ratio is reached
+    Compact {
+        name: String,
+        #[command(flatten)]
+        dry_run: DryRun,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Try another storage engine beside a topic's own, or show how it does
+    ///
+    /// The shadow receives the topic's records on all replicas, in a process of its own, and is read and compared in the
+    /// background. An error, a delay or a crash ends the shadow, not the partition. Without ENGINE, the command prints the
+    /// report, and fails if the shadow has failed.
+    Shadow(engines::ShadowArgs),
+    /// Move a topic to another storage engine while clients use it, or show the move
+    ///
+    /// The records are copied and compared, and then the new engine serves the topic. Both engines keep all records until
+    /// --confirm. Until then, the former engine as ENGINE moves the topic back. The command can be interrupted and repeated.
+    MoveStorage(engines::MoveArgs),
+    /// Delete topics with all their records
+    ///
+    /// `chronik topic restore` undoes this for a time: chronik.undo.ms, 24 hours by default, or less if a disk needs the room.
+    Delete {
+        #[arg(required = true)]
+        names: Vec<String>,
+        /// Succeed if one does not exist
+        #[arg(long)]
+        if_exists: bool,
+        /// Erase them at once, so that they cannot be restored
+        #[arg(long)]
+        now: bool,
+        #[command(flatten)]
+        dry_run: DryRun,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Restore a deleted topic, or the records that a lower retention has removed
+    ///
+    /// A deleted topic returns with its records, configurations and group offsets. After a lower retention, the records return
+    /// together with the former limits.
+    Restore(undo::RestoreArgs),
+    /// Erase what could be restored of a topic, and free its space
+    Erase(undo::EraseArgs),
+}
+
+pub fn run(command: TopicCommand) -> Result<(), Failure> {
+    match command {
+        TopicCommand::Create { name, partitions, replication_factor, config, if_not_exists, client } => {
+            let configs = config
+                .into_iter()
+                .map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
+            let topic = CreatableTopic {
+                name: name.into(),
+                num_partitions: partitions,
+                replication_factor,
+                configs: configs.collect(),
+                ..Default::default()
+            };
+            create(topic, if_not_exists, &client)
+        }
+        TopicCommand::List { deleted: true, client, .. } => undo::list(&client),
+        TopicCommand::List { internal, client, .. } => list(internal, &client),
+        TopicCommand::Describe { name, client } => describe(&name, &client),
+        TopicCommand::Configure { name, changes, client } => configs::configure(Owner::Topic(&name), &changes, &client),
+        TopicCommand::AddPartitions { name, total, dry_run, client } => {
+            change::add_partitions(&name, total, dry_run, &client)
+        }
+        TopicCommand::Replicas(args) => replicas::run(&args),
+        TopicCommand::DeleteRecords(args) => change::delete_records(&args),
+        TopicCommand::Compact { name, dry_run, client } => compact(&name, dry_run, &client),
+        TopicCommand::Shadow(args) => engines::shadow(&args),
+        TopicCommand::MoveStorage(args) => engines::move_storage(&args),
+        TopicCommand::Delete { names, if_exists, now, dry_run, client } => {
+            delete(&names, if_exists, now, dry_run, &client)
+        }
+        TopicCommand::Restore(args) => undo::restore(&args),
+        TopicCommand::Erase(args) => undo::erase(&args),
+    }
+}
+
+fn create(topic: CreatableTopic, if_not_exists: bool, args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let name = topic.name.to_string();
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: args.timeout_ms(), ..Default::default() };
+    let made = client.retry(|client| {
+        let to = client.controller()?;
+        let answer = client.ask(to, &request)?;
+        let result = answer.topics.into_iter().next().unwrap_or_default();
+        check(result.error_code, result.error_message.as_ref(), || format!("creating topic {name}"))?;
+        Ok(result)
+    });
+    let exists = |why: &ClientError| why.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS);
+    let existed = if_not_exists && made.as_ref().is_err_and(exists);
+    // Wait until all partitions have leaders, so that scripts can use the topic immediately.
+    let described = if existed {
+        client.topic(&name, false)?
+    } else {
+        made?;
+        client.retry(|client| client.topic(&name, false))?
+    };
+    let mut out = io::stdout().lock();
+    if args.json {
+        let topic = json!({
+            "topic": name,
+            "id": described.id.to_string(),
+            "partitions": described.leaders.len(),
+            "created": !existed,
+        });
+        print_json(&mut out, &topic)?;
+    } else {
+        let what = if existed { "exists already" } else { "created" };
+        writeln!(out, "topic {name} {what}, partitions: {}", described.leaders.len())?;
+    }
+    Ok(())
+}
+
+fn list(internal: bool, args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let mut topics = client.metadata(None, false)?.topics;
+    topics.retain(|topic| internal || !topic.is_internal);
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    let mut out = io::stdout().lock();
+    let name = |name: &Option<Str>| name.as_ref().map(Str::to_string).unwrap_or_default();
+    if args.json {
+        let shown = topics.iter().map(|topic| {
+            let replicas = topic.partitions.first().map_or(0, |partition| partition.replica_nodes.len());
+            json!({
+                "topic": name(&topic.name),
+                "id": topic.topic_id.to_string(),
+                "partitions": topic.partitions.len(),
+                "replicas": replicas,
+                "internal": topic.is_internal,
+            })
+        });
+        return Ok(print_json(&mut out, &shown.collect::<Vec<_>>().into())?);
+    }
+    if topics.is_empty() {
+        return acl::say_none(&mut client, "topics", "`chronik topic create NAME` makes one.");
+    }
+    let mut table = Table::new(&["TOPIC", "#PARTITIONS", "#REPLICAS", "ID"]);
+    for topic in &topics {
+        let replicas = topic.partitions.first().map_or(0, |partition| partition.replica_nodes.len());
+        table.row([&name(&topic.name), &topic.partitions.len(), &replicas, &topic.topic_id]);
+    }
+    Ok(table.print(&mut out)?)
+}
+
+fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let mut described = client.describe_topic(name, false)?;
+    described.partitions.sort_by_key(|partition| partition.partition_index);
+    let topic = Topic::new(name, &described);
+    let configs = configs_of(&mut client, name)?;
+    // Partitions without a leader, or whose leader does not answer, have unknown offsets.
+    let [starts, ends] = [EARLIEST, LATEST].map(|end| client.offsets_or_errors(&topic, end));
+    let span = |partition: i32| {
+        let known = |offsets: &BTreeMap<i32, Result<i64, _>>| offsets.get(&partition)?.as_ref().ok().copied();
+        let (start, end) = (known(&starts), known(&ends));
+        (start, end, start.zip(end).map(|(start, end)| end.saturating_sub(start).max(0)))
+    };
+    let mut out = io::stdout().lock();
+    if args.json {
+        let partitions = described.partitions.iter().map(|partition| {
+            let (start, end, records) = span(partition.partition_index);
+            json!({
+                "partition": partition.partition_index,
+                "leader": partition.leader_id,
+                "leader_epoch": partition.leader_epoch,
+                "replicas": partition.replica_nodes,
+                "in_sync": partition.isr_nodes,
+                "log_start_offset": start,
+                "high_watermark": end,
+                "offsets": records,
+            })
+        });
+        let partitions: Vec<_> = partitions.collect();
+        let configs: serde_json::Map<String, serde_json::Value> = configs
+            .iter()
+            .map(|config| (config.name.to_string(), json!(config.value.as_ref().map(Str::to_string))))
+            .collect();
+        let shown = json!({
+            "topic": name,
+            "id": described.topic_id.to_string(),
+            "internal": described.is_internal,
+            "partitions": partitions,
+            "configs": configs,
+        });
+        return Ok(print_json(&mut out, &shown)?);
+    }
+    writeln!(out, "topic {name}, id {}{}", described.topic_id, if described.is_internal { ", internal" } else { "" })?;
+    for config in &configs {
+        writeln!(out, "  {} = {}", config.name, shown(config))?;
+    }
+    writeln!(out)?;
+    let list = |nodes: &[i32]| nodes.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+    let mut table = Table::new(&["#PARTITION", "#LEADER", "REPLICAS", "IN SYNC", "#START", "#END", "#OFFSETS"]);
+    for partition in &described.partitions {
+        let (start, end, records) = span(partition.partition_index);
+        let (replicas, in_sync) = (list(&partition.replica_nodes), list(&partition.isr_nodes));
+        let [start, end, records] = [start, end, records].map(or_dash);
+        let leader = or_dash(Some(i64::from(partition.leader_id)).filter(|leader| *leader >= 0));
+        table.row([&partition.partition_index, &leader, &replicas, &in_sync, &start, &end, &records]);
+    }
+    Ok(table.print(&mut out)?)
+}
+
+/// The topic's configurations with these names, or all.
+fn describe_configs(
+    client: &mut Client,
+    topic: &str,
+    names: Option<Vec<Str>>,
+) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
+    configs::describe(client, To::Any, Owner::Topic(topic), names, || format!("asking for the configs of {topic}"))
+}
+
+/// The configurations that are set for the topic itself, its storage engine, and what its records survive.
+fn configs_of(client: &mut Client, topic: &str) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
+    /// Kafka's number for the configuration source.
+    const OF_TOPIC: i8 = 1;
+    const STORAGE: [&str; 2] = ["chronik.storage", "chronik.storage.survives"];
+    let mut configs = describe_configs(client, topic, None)?;
+    configs.retain(|config| config.config_source == OF_TOPIC || STORAGE.contains(&&*config.name));
+    Ok(configs)
+}
+
+/// Sets `chronik.compact.request`, which all replicas follow.
+fn compact(name: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let configs = describe_configs(&mut client, name, Some(vec!["cleanup.policy".into()]))?;
+    let policy = configs.into_iter().find_map(|config| config.value).unwrap_or_default();
+    if !policy.split(',').any(|word| word.trim() == "compact") {
+        return Err(Failure::failed(format!(
+            "topic {name} is not compacted: its cleanup.policy is {}. Set it to compact first, for example with \
+             `chronik topic configure {name} cleanup.policy=compact`",
+            if policy.is_empty() { "empty" } else { &policy }
+        )));
+    }
+    let amount = amount_of_topic(&mut client, name)?;
+    dry_run.announce(&mut client, &format!("compact topic {name} with {amount}"))?;
+    if dry_run.is_on {
+        return dry_run.print(args, json!({ "topic": name, "requested": false }));
+    }
+    // Any new value is a request.
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+    let to = client.controller()?;
+    let doing = || format!("asking to compact topic {name}");
+    configs::set(&mut client, to, Owner::Topic(name), "chronik.compact.request", &now.to_string(), doing)?;
+    let mut out = io::stdout().lock();
+    if args.json {
+        print_json(&mut out, &json!({ "topic": name, "requested": true }))?;
+    } else {
+        writeln!(
+            out,
+            "topic {name} is compacted as soon as its brokers have time. The metric \
+             chronik_compaction_last_run_timestamp_seconds shows when a partition is done"
+        )?;
+    }
+    Ok(())
+}
+
+fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let (verb, mut planned) = (if now { "delete and erase" } else { "delete" }, Vec::new());
+    for name in names {
+        let amount = match amount_of_topic(&mut client, name) {
+            Ok(amount) => format!(" with {amount}"),
+            Err(why) if if_exists && why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
+            // The right to delete topics can be given on the cluster, without that to describe them.
+            Err(why) if dry_run.is_on && why.code() != Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+                return Err(why.into());
+            }
+            Err(_) => String::new(),
+        };
+        dry_run.announce(&mut client, &format!("{verb} topic {name}{amount}"))?;
+        planned.push(json!({ "topic": name, "deleted": false }));
+    }
+    if dry_run.is_on {
+        return dry_run.print(args, planned.into());
+    }
+    let state = |name: &String| DeleteTopicState { name: Some(name.as_str().into()), ..Default::default() };
+    let request = DeleteTopicsRequest {
+        topics: names.iter().map(state).collect(),
+        topic_names: names.iter().map(|name| name.as_str().into()).collect(),
+        timeout_ms: args.timeout_ms(),
+    };
+    let to = client.controller()?;
+    let answer = client.ask(to, &request)?;
+    let mut out = io::stdout().lock();
+    let (mut shown, mut failed) = (Vec::new(), Vec::new());
+    for result in &answer.responses {
+        let name = result.name.as_ref().map(Str::to_string).unwrap_or_default();
+        let missing = ErrorCode(result.error_code) == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        let done = check(result.error_code, result.error_message.as_ref(), || format!("deleting topic {name}"));
+        let deleted = done.is_ok();
+        match done {
+            Err(_) if if_exists && missing => {}
+            Err(why) => failed.push(why.to_string()),
+            Ok(()) if now => {
+                let erased = undo::erase_deleted(&mut client, &name, TopicId(result.topic_id.0));
+                failed.extend(erased.err().map(|why| why.to_string()));
+            }
+            Ok(()) => {}
+        }
+        if !args.json && deleted {
+            writeln!(out, "topic {name} deleted")?;
+        }
+        shown.push(json!({ "topic": name, "deleted": deleted, "error": ErrorCode(result.error_code).name() }));
+    }
+    if args.json {
+        print_json(&mut out, &shown.into())?;
+    }
+    if failed.is_empty() { Ok(()) } else { Err(Failure::failed(failed.join("\n"))) }
+}

@@ -1,0 +1,235 @@
+//! `chronik topic shadow|move-storage`. Both only change the topic's configuration and read the brokers' reports.
+
+mod report;
+
+use crate::ClientArgs;
+use crate::configs::{self, Owner};
+use crate::output::{Failure, print_json};
+use chronik_client::Client;
+use chronik_core::metadata::engines::STORAGE;
+use chronik_core::metadata::second_engine::{MOVE, Move, SHADOW, SecondEngine, Shadow};
+use clap::Args;
+use report::Report;
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+
+/// How often the brokers are asked during a move, and how often the progress is printed.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+const PRINT_EVERY: Duration = Duration::from_secs(3);
+
+#[derive(Args, Debug)]
+pub struct ShadowArgs {
+    name: String,
+    /// Start a shadow with this engine: segment, memory, or a name in [[storage.plugins]]
+    #[arg(group = "action")]
+    engine: Option<String>,
+    /// Close the shadow's engine, start it again and check what it has kept; also continues a shadow that has failed
+    #[arg(long, group = "action")]
+    restart: bool,
+    /// Like --restart, but kill the process
+    #[arg(long, group = "action")]
+    kill: bool,
+    /// End the shadow and delete its files
+    #[arg(long, group = "action")]
+    stop: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct MoveArgs {
+    name: String,
+    /// The new engine: segment, or a name in [[storage.plugins]]
+    #[arg(group = "action")]
+    engine: Option<String>,
+    /// Move although the engine has not run as a shadow of the topic
+    #[arg(long, requires = "engine")]
+    without_shadow: bool,
+    /// End the move and delete the records in the former engine
+    #[arg(long, group = "action")]
+    confirm: bool,
+    /// End a move while the former engine is the topic's, and delete the copy
+    #[arg(long, group = "action")]
+    cancel: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+fn change(client: &mut Client, topic: &str, changes: &[(&str, Option<&str>)]) -> Result<(), Failure> {
+    Ok(client.retry_anywhere(|client| {
+        let to = client.controller()?;
+        configs::alter(client, to, Owner::Topic(topic), changes, false, || {
+            format!("changing the storage of topic {topic}")
+        })
+    })?)
+}
+
+/// Prints the result of a change: this text, or the report as JSON.
+fn done(client: &mut Client, topic: &str, args: &ClientArgs, text: &str) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    Ok(if args.json { print_json(&mut out, &Report::of(client, topic)?.to_json()) } else { writeln!(out, "{text}") }?)
+}
+
+pub(super) fn shadow(args: &ShadowArgs) -> Result<(), Failure> {
+    let (name, mut client) = (&args.name, args.client.connect()?);
+    let report = Report::of(&mut client, name)?;
+    let running = if let Some(SecondEngine::Shadow(shadow)) = &report.second { Some(shadow) } else { None };
+    let see = format!("See the report with: chronik topic shadow {name}");
+    let text = match (&args.engine, running) {
+        (Some(engine), Some(running)) if *engine == running.engine => {
+            format!("topic {name} has this shadow already. {see}")
+        }
+        (Some(engine), _) => {
+            change(&mut client, name, &[(SHADOW, Some(engine))])?;
+            format!("topic {name} has the shadow {engine}. {see}")
+        }
+        (None, None) if args.stop => format!("topic {name} has no shadow"),
+        (None, None) => {
+            return Err(Failure::failed(format!(
+                "topic {name} has no shadow: start one with chronik topic shadow {name} ENGINE"
+            )));
+        }
+        (None, Some(_)) if args.stop => {
+            change(&mut client, name, &[(SHADOW, None)])?;
+            format!("topic {name} has no shadow any more")
+        }
+        (None, Some(running)) if args.restart || args.kill => {
+            // The time keeps the number above those of an earlier shadow that a broker may still run.
+            let seconds = chronik_client::now().0 / 1_000;
+            let command = u32::try_from(seconds).unwrap_or(0).max(running.command.saturating_add(1));
+            let shadow = Shadow { engine: running.engine.clone(), command, kills: args.kill };
+            change(&mut client, name, &[(SHADOW, Some(&shadow.to_string()))])?;
+            format!(
+                "the shadow of topic {name} will be {} and checked. {see}",
+                if args.kill { "killed" } else { "restarted" }
+            )
+        }
+        (None, Some(running)) => return print_shadow(&report, running, args),
+    };
+    done(&mut client, name, &args.client, &text)
+}
+
+fn print_shadow(report: &Report, shadow: &Shadow, args: &ShadowArgs) -> Result<(), Failure> {
+    let (mut out, name, engine) = (io::stdout().lock(), &args.name, &shadow.engine);
+    let has_failed = !report.failures().is_empty();
+    if args.client.json {
+        print_json(&mut out, &report.to_json())?;
+    } else {
+        report.print_replicas(&mut out)?;
+        writeln!(out)?;
+        report.print_engines(engine, &mut out)?;
+        if report.is_equal() && !has_failed {
+            writeln!(out, "\nNo differences. To use the engine: chronik topic move-storage {name} {engine}")?;
+        }
+    }
+    match has_failed {
+        true => Err(Failure::failed(format!(
+            "the shadow {engine} has failed; topic {name} is not affected. Continue it with --restart, or end it with --stop"
+        ))),
+        false => Ok(()),
+    }
+}
+
+pub(super) fn move_storage(args: &MoveArgs) -> Result<(), Failure> {
+    let (name, mut client) = (&args.name, args.client.connect()?);
+    let report = Report::of(&mut client, name)?;
+    let running = if let Some(SecondEngine::Move(moves)) = &report.second { Some(moves) } else { None };
+    let (storage, again) = (&report.storage, format!("chronik topic move-storage {name}"));
+    let text = match (&args.engine, running) {
+        (Some(engine), None) if engine == storage => format!("topic {name} is kept by {engine} already"),
+        (Some(engine), _) => {
+            let moves = match running {
+                Some(moves) if [&moves.from, &moves.to].contains(&engine) => moves.clone(),
+                _ => begin(&mut client, &report, engine, args)?,
+            };
+            if engine != storage {
+                wait(&mut client, name, &moves, Report::is_equal)?;
+                change(&mut client, name, &[(STORAGE, Some(engine))])?;
+            }
+            wait(&mut client, name, &moves, Report::is_served_by_its_engine)?;
+            let (other, ends) = (moves.other_than(engine), if *engine == moves.to { "--confirm" } else { "--cancel" });
+            format!(
+                "topic {name} is served by {engine}. {other} also keeps all records.\n  \
+                 To delete them there: {again} {ends}\n  To go back:           {again} {other}"
+            )
+        }
+        (None, None) if args.confirm || args.cancel => {
+            return Err(Failure::failed(format!("topic {name} is not being moved: it is kept by {storage}")));
+        }
+        (None, None) => format!("topic {name} is kept by {storage}, and is not being moved"),
+        (None, Some(moves)) if args.confirm || args.cancel => {
+            let wanted = if args.confirm { &moves.to } else { &moves.from };
+            if wanted != storage {
+                return Err(Failure::failed(format!(
+                    "topic {name} is served by {storage}: first run {again} {wanted}"
+                )));
+            }
+            if args.confirm && !report.is_served_by_its_engine() {
+                return Err(Failure::failed(format!("not all replicas have moved: {}", report.progress())));
+            }
+            change(&mut client, name, &[(MOVE, None)])?;
+            let other = moves.other_than(storage);
+            match report.is_served_by_its_engine() {
+                true => format!("topic {name} is kept by {storage} alone; its records in {other} are deleted"),
+                false => format!(
+                    "the move of topic {name} has ended, but {storage} does not serve all replicas yet: {}\n  \
+                     The brokers need {other} until it does.",
+                    report.progress()
+                ),
+            }
+        }
+        (None, Some(moves)) => {
+            if !args.client.json {
+                report.print_replicas(&mut io::stdout().lock())?;
+            }
+            format!("topic {name} moves from {} to {}: {}", moves.from, moves.to, report.progress())
+        }
+    };
+    done(&mut client, name, &args.client, &text)
+}
+
+/// Replaces the topic's shadow by a move to this engine.
+fn begin(client: &mut Client, report: &Report, engine: &str, args: &MoveArgs) -> Result<Move, Failure> {
+    let name = &args.name;
+    let doubt = match &report.second {
+        _ if args.without_shadow => None,
+        // The controller says what to do.
+        Some(SecondEngine::Move(_)) => None,
+        Some(SecondEngine::Shadow(shadow)) if shadow.engine == engine => {
+            let is_clean = report.is_equal() && report.failures().is_empty();
+            (!is_clean).then(|| format!("the shadow is not clean: {}", report.progress()))
+        }
+        _ => Some(format!("{engine} has not been tried: first run chronik topic shadow {name} {engine}")),
+    };
+    if let Some(doubt) = doubt {
+        return Err(Failure::failed(format!("{doubt}\n  To move anyway, add --without-shadow.")));
+    }
+    let moves = Move { from: report.storage.clone(), to: engine.to_owned() };
+    change(client, name, &[(SHADOW, None), (MOVE, Some(&moves.to_string()))])?;
+    Ok(moves)
+}
+
+/// Prints the progress of a move until the condition holds. The operator ends the wait, since a copy may take hours.
+fn wait(client: &mut Client, topic: &str, moves: &Move, is_done: fn(&Report) -> bool) -> Result<(), Failure> {
+    let (mut printed, mut is_known) = (Instant::now(), false);
+    loop {
+        let report = Report::of(client, topic)?;
+        let is_running = report.second == Some(SecondEngine::Move(moves.clone()));
+        if is_running && is_done(&report) {
+            return Ok(());
+        }
+        is_known |= is_running;
+        if printed.elapsed() >= PRINT_EVERY {
+            if !is_running {
+                let how = if is_known { "was ended by someone else" } else { "has not begun" };
+                return Err(Failure::failed(format!(
+                    "the move of topic {topic} {how}: it is kept by {}",
+                    report.storage
+                )));
+            }
+            printed = Instant::now();
+            writeln!(io::stderr(), "{}", report.progress())?;
+        }
+        std::thread::sleep(ASK_EVERY);
+    }
+}

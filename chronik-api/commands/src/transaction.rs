@@ -1,0 +1,239 @@
+//! `chronik transaction list|describe|abort`: transactional ids and their transactions.
+
+use super::announce::DryRun;
+use super::moves::counted;
+use super::output::{Failure, Table, print_json};
+use super::{ClientArgs, acl};
+use chronik_client::{Client, ClientError, To, check};
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::describe_producers::{DescribeProducersRequest, ProducerState, TopicRequest};
+use chronik_proto_kafka::api::describe_transactions::{DescribeTransactionsRequest, TransactionState};
+use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
+use chronik_proto_kafka::api::list_transactions::ListTransactionsRequest;
+use chronik_proto_kafka::api::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest};
+use clap::{Args, Subcommand};
+use serde_json::json;
+use std::io::{self, Write};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+#[derive(Debug, Subcommand)]
+pub enum TransactionCommand {
+    /// List transactional ids, those with the oldest open transactions first
+    List {
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Show the producer of a transactional id, and the partitions of its transaction
+    Describe {
+        id: String,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Abort an open transaction
+    Abort(AbortArgs),
+}
+
+#[derive(Args, Debug)]
+pub struct AbortArgs {
+    /// The transactional id. Its producer can no longer write
+    #[arg(required_unless_present = "topic")]
+    id: Option<String>,
+    /// Abort a transaction in one partition only, because its coordinator does not know it
+    #[arg(long, requires_all = ["partition", "offset"], conflicts_with = "id")]
+    topic: Option<String>,
+    /// The partition
+    #[arg(long, requires = "topic", value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+    /// The first offset of the transaction, at which consumers of committed records stand still
+    #[arg(long, requires = "topic", value_parser = clap::value_parser!(i64).range(0..))]
+    offset: Option<i64>,
+    #[command(flatten)]
+    dry_run: DryRun,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+pub fn run(command: TransactionCommand) -> Result<(), Failure> {
+    match command {
+        TransactionCommand::List { client } => list(&client),
+        TransactionCommand::Describe { id, client } => describe(&id, &client),
+        TransactionCommand::Abort(AbortArgs { id: Some(id), dry_run, client, .. }) => abort(&id, dry_run, &client),
+        TransactionCommand::Abort(AbortArgs { topic: Some(topic), partition, offset, dry_run, client, .. }) => {
+            abort_in_partition(&topic, partition.unwrap_or_default(), offset.unwrap_or_default(), dry_run, &client)
+        }
+        TransactionCommand::Abort(_) => Err(Failure::usage("name a transactional id, or a partition and an offset")),
+    }
+}
+
+fn is_open(state: &TransactionState) -> bool {
+    matches!(state.transaction_state.as_str(), "Ongoing" | "PrepareCommit" | "PrepareAbort")
+}
+
+/// The age of an open transaction in seconds.
+fn age_s(state: &TransactionState) -> Option<i64> {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    let now = i64::try_from(now).unwrap_or(i64::MAX);
+    is_open(state).then(|| now.saturating_sub(state.transaction_start_time_ms).max(0) / 1_000)
+}
+
+fn partitions(state: &TransactionState) -> usize {
+    state.topics.iter().map(|topic| topic.partitions.len()).sum()
+}
+
+fn list(args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    client.metadata(Some(&[]), false)?;
+    let mut states: Vec<TransactionState> = Vec::new();
+    for node in client.all_nodes() {
+        // Each node returns the ids that it coordinates.
+        let answer = client.retry(|client| {
+            let listed = client.ask(node, &ListTransactionsRequest::default())?;
+            check(listed.error_code, None, || "listing transactions".into())?;
+            let transactional_ids = listed.transaction_states.into_iter().map(|one| one.transactional_id).collect();
+            client.ask(node, &DescribeTransactionsRequest { transactional_ids })
+        })?;
+        // Some may have expired, or moved to another node, in the meantime.
+        states.extend(answer.transaction_states.into_iter().filter(|state| state.error_code == 0));
+    }
+    states.sort_by(|a, b| (age_s(b), &a.transactional_id).cmp(&(age_s(a), &b.transactional_id)));
+    let mut out = io::stdout().lock();
+    if args.json {
+        return Ok(print_json(&mut out, &states.iter().map(as_json).collect::<Vec<_>>().into())?);
+    }
+    if states.is_empty() {
+        let advice = "Producers with the setting transactional.id make them.";
+        return acl::say_none(&mut client, "transactional ids", advice);
+    }
+    let mut table = Table::new(&["ID", "STATE", "#AGE", "#PARTITIONS", "#PRODUCER", "#EPOCH"]);
+    for state in &states {
+        let age = age_s(state).map_or("-".to_owned(), |seconds| format!("{seconds}s"));
+        let TransactionState { transactional_id, transaction_state, producer_id, producer_epoch, .. } = state;
+        table.row([transactional_id, transaction_state, &age, &partitions(state), producer_id, producer_epoch]);
+    }
+    Ok(table.print(&mut out)?)
+}
+
+fn as_json(state: &TransactionState) -> serde_json::Value {
+    let of_topic = |topic: &chronik_proto_kafka::api::describe_transactions::TopicData| {
+        let name = topic.topic.to_string();
+        topic.partitions.iter().map(move |at| json!({ "topic": name, "partition": at })).collect::<Vec<_>>()
+    };
+    json!({
+        "id": state.transactional_id.as_str(),
+        "state": state.transaction_state.as_str(),
+        "age_seconds": age_s(state),
+        "timeout_ms": state.transaction_timeout_ms,
+        "producer": state.producer_id,
+        "epoch": state.producer_epoch,
+        "partitions": state.topics.iter().flat_map(of_topic).collect::<Vec<_>>(),
+    })
+}
+
+/// The state of a transactional id, from its coordinator.
+fn state_of(client: &mut Client, id: &str) -> Result<TransactionState, ClientError> {
+    let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
+    client.retry(|client| {
+        let to = client.transaction_coordinator(id)?;
+        let state = client.ask(to, &request)?.transaction_states.into_iter().next().unwrap_or_default();
+        check(state.error_code, None, || format!("transactional id {id}"))?;
+        Ok(state)
+    })
+}
+
+fn describe(id: &str, args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let state = state_of(&mut client, id)?;
+    let mut out = io::stdout().lock();
+    if args.json {
+        return Ok(print_json(&mut out, &as_json(&state))?);
+    }
+    let age = age_s(&state).map(|seconds| format!(" for {seconds}s")).unwrap_or_default();
+    writeln!(
+        out,
+        "transactional id {id}: {}{age}, time-out: {}ms, producer: {}, epoch: {}",
+        state.transaction_state, state.transaction_timeout_ms, state.producer_id, state.producer_epoch
+    )?;
+    if !state.topics.is_empty() {
+        writeln!(out)?;
+        let mut table = Table::new(&["TOPIC", "#PARTITION"]);
+        for topic in &state.topics {
+            topic.partitions.iter().for_each(|partition| table.row([&topic.topic, partition]));
+        }
+        table.print(&mut out)?;
+    }
+    Ok(())
+}
+
+/// Aborts the transaction of a transactional id by initialising a new producer, which fences the one that has begun it.
+fn abort(id: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let state = state_of(&mut client, id)?;
+    if state.transaction_state != "Ongoing" {
+        let what =
+            format!("transactional id {id} has no transaction to abort: its state is {}", state.transaction_state);
+        return Err(Failure::failed(what));
+    }
+    let at_least = if acl::may_hide(&mut client) { "at least " } else { "" };
+    let amount = counted(partitions(&state), "partition");
+    dry_run.announce(&mut client, &format!("abort the transaction of {id} in {at_least}{amount}"))?;
+    if dry_run.is_on {
+        return Ok(());
+    }
+    let request = InitProducerIdRequest {
+        transactional_id: Some(id.into()),
+        transaction_timeout_ms: state.transaction_timeout_ms,
+        ..Default::default()
+    };
+    client.retry(|client| {
+        let to = client.transaction_coordinator(id)?;
+        // "Concurrent transactions" until the transaction is aborted in all partitions.
+        check(client.ask(to, &request)?.error_code, None, || format!("aborting the transaction of {id}"))
+    })?;
+    let partitions = partitions(&state);
+    Ok(writeln!(io::stdout(), "aborted the transaction of {id} in {partitions} partitions")?)
+}
+
+/// Aborts a transaction in a partition without its coordinator.
+fn abort_in_partition(
+    topic: &str,
+    partition: i32,
+    offset: i64,
+    dry_run: DryRun,
+    args: &ClientArgs,
+) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let known = client.topic(topic, false)?;
+    let Some(leader) = known.leaders.get(&partition).map(|leader| To::Node(*leader)) else {
+        return Err(Failure::failed(format!("topic {topic} has no partition {partition}")));
+    };
+    let doing = || format!("aborting a transaction in {topic} partition {partition}");
+    let wanted = TopicRequest { name: topic.into(), partition_indexes: vec![partition] };
+    let described = client.ask(leader, &DescribeProducersRequest { topics: vec![wanted] })?;
+    let described = described.topics.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
+    check(described.error_code, described.error_message.as_ref(), doing)?;
+    let is_wanted = |producer: &&ProducerState| producer.current_txn_start_offset == offset;
+    let Some(producer) = described.active_producers.iter().find(is_wanted) else {
+        let open = described.active_producers.iter().map(|producer| producer.current_txn_start_offset);
+        let open: Vec<_> = open.filter(|first| *first >= 0).map(|first| first.to_string()).collect();
+        let open = if open.is_empty() { "none is open".to_owned() } else { format!("open ones: {}", open.join(", ")) };
+        let what = format!("no transaction in {topic} partition {partition} begins at offset {offset}; {open}");
+        return Err(Failure::failed(what));
+    };
+    let what = format!("abort the transaction of producer {} in {topic} partition {partition}", producer.producer_id);
+    dry_run.announce(&mut client, &what)?;
+    if dry_run.is_on {
+        return Ok(());
+    }
+    let marker = WritableTxnMarker {
+        producer_id: producer.producer_id,
+        producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX),
+        transaction_result: false,
+        topics: vec![WritableTxnMarkerTopic { name: topic.into(), partition_indexes: vec![partition] }],
+        coordinator_epoch: producer.coordinator_epoch.max(0),
+        ..Default::default()
+    };
+    let answer = client.ask(leader, &WriteTxnMarkersRequest { markers: vec![marker] })?;
+    let written = answer.markers.iter().flat_map(|marker| &marker.topics).flat_map(|topic| &topic.partitions).next();
+    check(written.map_or(ErrorCode::UNKNOWN_SERVER_ERROR.0, |written| written.error_code), None, doing)?;
+    Ok(writeln!(io::stdout(), "aborted the transaction at offset {offset} of {topic} partition {partition}")?)
+}

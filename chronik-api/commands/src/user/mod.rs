@@ -1,0 +1,308 @@
+//! `chronik user create|rotate|list|describe|delete`: the users that clients authenticate as with SCRAM or PLAIN.
+
+mod password;
+mod rotate;
+mod super_users;
+pub mod verifier;
+
+use super::ClientArgs;
+use super::announce::DryRun;
+use super::moves::counted;
+use super::output::{Failure, Table, print_json};
+use chronik_client::scram;
+use chronik_client::{Client, ClientError, To, check};
+use chronik_core::metadata::controller::FirstUser;
+use chronik_core::security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};
+use chronik_proto_kafka::api::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use chronik_proto_kafka::api::describe_user_scram_credentials::{
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResult, UserName,
+};
+use chronik_proto_kafka::{ErrorCode, Secret};
+use clap::{Args, Subcommand};
+use serde_json::json;
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+#[derive(Debug, Subcommand)]
+pub enum UserCommand {
+    /// Create a user, or change its password
+    Create(CreateArgs),
+    /// Change a user's password, and keep the old one valid for some time
+    Rotate(rotate::RotateArgs),
+    /// List users
+    List {
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Show the mechanisms of a user
+    Describe {
+        name: String,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Delete users. Their open connections stay
+    Delete {
+        #[arg(required = true)]
+        names: Vec<String>,
+        #[command(flatten)]
+        dry_run: DryRun,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+}
+
+#[derive(Args, Debug)]
+pub struct CreateArgs {
+    name: String,
+    /// Read the password from this file; - is standard input. A line end at the end of the file does not belong to the
+    /// password. Without this option, the terminal asks for it
+    #[arg(long, value_name = "FILE")]
+    new_password_file: Option<PathBuf>,
+    /// SCRAM mechanisms that the user can authenticate with. With any of them, PLAIN is possible, too
+    #[arg(long, value_delimiter = ',', value_parser = mechanism, default_value = "SCRAM-SHA-256,SCRAM-SHA-512")]
+    mechanisms: Vec<ScramMechanism>,
+    /// Iterations of the hash. More make it slower to guess passwords, and to log in
+    #[arg(long, default_value_t = ITERATIONS_MAX, value_parser = clap::value_parser!(u32).range(i64::from(ITERATIONS_MIN)..=i64::from(ITERATIONS_MAX)))]
+    iterations: u32,
+    /// Allow the user to do everything (super.users)
+    #[arg(long = "super")]
+    is_super: bool,
+    /// Write the user to this file instead, for the first start of a cluster: chronik serve --first-user FILE
+    #[arg(long, value_name = "FILE")]
+    verifier: Option<PathBuf>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+fn mechanism(name: &str) -> Result<ScramMechanism, String> {
+    let known = ScramMechanism::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(name));
+    known.ok_or_else(|| "write SCRAM-SHA-256 or SCRAM-SHA-512".into())
+}
+
+pub fn run(command: UserCommand) -> Result<(), Failure> {
+    match command {
+        UserCommand::Create(args) => create(&args),
+        UserCommand::Rotate(args) => rotate::run(&args),
+        UserCommand::List { client } => list(&client),
+        UserCommand::Describe { name, client } => describe(&name, &client),
+        UserCommand::Delete { names, dry_run, client } => delete(&names, dry_run, &client),
+    }
+}
+
+/// The result of hashing a password with a new salt for each mechanism.
+struct Hashed {
+    mechanism: ScramMechanism,
+    salt: Vec<u8>,
+    salted_password: Vec<u8>,
+}
+
+fn hash(password: &str, mechanisms: &[ScramMechanism], iterations: u32) -> Result<Vec<Hashed>, Failure> {
+    let hashed = |mechanism: &ScramMechanism| {
+        let mut random = [0; 64];
+        getrandom::fill(&mut random).map_err(|why| Failure::failed(format!("there are no random numbers: {why}")))?;
+        let salt = scram::kafka_salt(&random).into_bytes();
+        let salted_password = scram::salt_password(*mechanism, password.as_bytes(), &salt, iterations);
+        Ok(Hashed { mechanism: *mechanism, salt, salted_password })
+    };
+    mechanisms.iter().map(hashed).collect()
+}
+
+fn credentials(
+    password: &str,
+    mechanisms: &[ScramMechanism],
+    iterations: u32,
+) -> Result<Vec<(ScramMechanism, ScramCredential)>, Failure> {
+    let stored = |hashed: Hashed| {
+        let credential = scram::credential(hashed.mechanism, &hashed.salted_password, &hashed.salt, iterations);
+        (hashed.mechanism, credential)
+    };
+    Ok(hash(password, mechanisms, iterations)?.into_iter().map(stored).collect())
+}
+
+fn create(args: &CreateArgs) -> Result<(), Failure> {
+    if let Some(path) = &args.verifier {
+        let password = password::read(args.new_password_file.as_deref(), &args.name)?;
+        let credentials = credentials(&password, &args.mechanisms, args.iterations)?;
+        verifier::write(path, &FirstUser { name: args.name.clone(), is_super: args.is_super, credentials })?;
+        let path = path.display();
+        writeln!(
+            io::stdout(),
+            "user {} written to {path}. Start the first node, or all voters of a cluster, with --first-user {path}",
+            args.name
+        )?;
+        return Ok(());
+    }
+    // A missing broker is reported before somebody types a password.
+    let mut client = args.client.connect()?;
+    // Whoever may create users may not be allowed to describe them.
+    let before = described(&mut client, Some(&args.name));
+    let password = password::read(args.new_password_file.as_deref(), &args.name)?;
+    let iterations = i32::try_from(args.iterations).unwrap_or(i32::MAX);
+    let upsertion = |hashed: Hashed| ScramCredentialUpsertion {
+        name: args.name.as_str().into(),
+        mechanism: hashed.mechanism.number(),
+        iterations,
+        salt: hashed.salt.into(),
+        salted_password: Secret(hashed.salted_password.into()),
+        keep_old_ms: 0,
+    };
+    let upsertions = hash(&password, &args.mechanisms, args.iterations)?.into_iter().map(upsertion).collect();
+    alter(&mut client, &AlterUserScramCredentialsRequest { upsertions, ..Default::default() }, "creating")?;
+    if args.is_super {
+        super_users::add(&mut client, &args.name)?;
+    }
+    let mut out = io::stdout().lock();
+    if args.client.json {
+        print_json(&mut out, &json!({ "user": args.name }))?;
+    } else {
+        writeln!(out, "{}", what_was_done(&args.name, &args.mechanisms, before))?;
+    }
+    Ok(())
+}
+
+/// `before`: the user as it was before these mechanisms got the new password.
+fn what_was_done(
+    name: &str,
+    changed: &[ScramMechanism],
+    before: Result<Vec<DescribeUserScramCredentialsResult>, ClientError>,
+) -> String {
+    let before: Vec<String> = match before {
+        Ok(users) => users.iter().flat_map(mechanisms).map(|(name, _)| name).collect(),
+        Err(why) if why.code() == Some(ErrorCode::RESOURCE_NOT_FOUND) => Vec::new(),
+        Err(_) => return format!("user {name} has the new password"),
+    };
+    let kept: Vec<_> = before.iter().filter(|name| changed.iter().all(|changed| changed.name() != *name)).collect();
+    match (before.is_empty(), kept.first()) {
+        (true, _) => format!("user {name} created"),
+        (false, None) => format!("user {name} existed already, and has the new password now"),
+        (false, Some(kept)) => format!("user {name} has the new password now, but still the former one with {kept}"),
+    }
+}
+
+/// Sends a request to the controller. Fails if a user could not be changed.
+fn alter(client: &mut Client, request: &AlterUserScramCredentialsRequest, doing: &str) -> Result<(), ClientError> {
+    client.retry(|client| {
+        let to = client.controller()?;
+        let answer = client.ask(to, request)?;
+        answer.results.iter().try_for_each(|result| {
+            check(result.error_code, result.error_message.as_ref(), || format!("{doing} user {}", result.user))
+        })
+    })
+}
+
+fn described(client: &mut Client, name: Option<&str>) -> Result<Vec<DescribeUserScramCredentialsResult>, ClientError> {
+    let users = name.map(|name| vec![UserName { name: name.into() }]);
+    let answer = client.ask(To::Any, &DescribeUserScramCredentialsRequest { users })?;
+    check(answer.error_code, answer.error_message.as_ref(), || "asking for users".into())?;
+    for user in &answer.results {
+        check(user.error_code, user.error_message.as_ref(), || format!("describing user {}", user.user))?;
+    }
+    Ok(answer.results)
+}
+
+/// The names and iterations of a user's mechanisms.
+fn mechanisms(user: &DescribeUserScramCredentialsResult) -> Vec<(String, i32)> {
+    let name = |number| {
+        ScramMechanism::by_number(number).map_or_else(|| format!("mechanism {number}"), |known| known.name().into())
+    };
+    user.credential_infos.iter().map(|info| (name(info.mechanism), info.iterations)).collect()
+}
+
+fn list(args: &ClientArgs) -> Result<(), Failure> {
+    let mut users = described(&mut args.connect()?, None)?;
+    users.sort_by(|one, other| one.user.cmp(&other.user));
+    let mut out = io::stdout().lock();
+    if args.json {
+        return Ok(print_json(&mut out, &users.iter().map(to_json).collect())?);
+    }
+    let has_old = users.iter().any(|user| rotate::old_until(user).is_some());
+    let headings = ["USER", "MECHANISMS", "OLD PASSWORD VALID UNTIL"];
+    let mut table = Table::new(&headings[..if has_old { 3 } else { 2 }]);
+    for user in &users {
+        let names: Vec<String> = mechanisms(user).into_iter().map(|(name, _)| name).collect();
+        let (names, until) = (names.join(", "), rotate::old_until(user).unwrap_or_else(|| "-".into()));
+        match has_old {
+            true => table.row([&&*user.user as &dyn Display, &names, &until]),
+            false => table.row([&&*user.user, &names]),
+        }
+    }
+    Ok(table.print(&mut out)?)
+}
+
+fn to_json(user: &DescribeUserScramCredentialsResult) -> serde_json::Value {
+    let mechanism = |(name, iterations)| json!({ "mechanism": name, "iterations": iterations });
+    let mut json =
+        json!({ "user": &*user.user, "mechanisms": mechanisms(user).into_iter().map(mechanism).collect::<Vec<_>>() });
+    if let Some(until) = rotate::old_until(user) {
+        json["old_password_until"] = until.into();
+    }
+    json
+}
+
+fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
+    let users = described(&mut args.connect()?, Some(name))?;
+    let mut out = io::stdout().lock();
+    if args.json {
+        return Ok(print_json(&mut out, &users.first().map(to_json).unwrap_or_default())?);
+    }
+    let mut table = Table::new(&["MECHANISM", "#ITERATIONS"]);
+    for (mechanism, iterations) in users.iter().flat_map(mechanisms) {
+        table.row([&mechanism, &iterations]);
+    }
+    table.print(&mut out)?;
+    if let Some(until) = users.iter().find_map(rotate::old_until) {
+        writeln!(out, "\nThe user also has an old password, which is valid until {until}.")?;
+    }
+    Ok(())
+}
+
+fn delete(names: &[String], dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let mut deletions = Vec::new();
+    for name in names {
+        for user in described(&mut client, Some(name))? {
+            let deletion = |mechanism| ScramCredentialDeletion { name: name.as_str().into(), mechanism };
+            deletions.extend(user.credential_infos.iter().map(|info| deletion(info.mechanism)));
+        }
+    }
+    dry_run.announce(&mut client, &format!("delete {}: {}", counted(names.len(), "user"), names.join(", ")))?;
+    if dry_run.is_on {
+        return dry_run.print(args, json!({ "deleted": [], "users": names }));
+    }
+    let request = AlterUserScramCredentialsRequest { deletions, ..Default::default() };
+    let deleted = alter(&mut client, &request, "deleting");
+    // An earlier attempt, whose answer was lost, may have deleted them.
+    if !deleted.as_ref().is_err_and(|why| why.code() == Some(ErrorCode::RESOURCE_NOT_FOUND)) {
+        deleted?;
+    }
+    let mut out = io::stdout().lock();
+    if args.json {
+        print_json(&mut out, &json!({ "deleted": names }))?;
+    } else {
+        names.iter().try_for_each(|name| writeln!(out, "user {name} deleted"))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_proto_kafka::api::describe_user_scram_credentials::CredentialInfo;
+
+    #[test]
+    fn a_changed_password_is_not_called_a_new_user() {
+        let both = [ScramMechanism::Sha256, ScramMechanism::Sha512];
+        let info = |mechanism: ScramMechanism| CredentialInfo { mechanism: mechanism.number(), ..Default::default() };
+        let known =
+            DescribeUserScramCredentialsResult { credential_infos: both.map(info).into(), ..Default::default() };
+        let refused = |code| Err(ClientError::Refused { doing: String::new(), code, message: None });
+        let said = |changed, before| what_was_done("alice", changed, before);
+        assert_eq!(said(&both, refused(ErrorCode::RESOURCE_NOT_FOUND)), "user alice created");
+        assert!(said(&both, Ok(vec![known.clone()])).contains("existed already"));
+        assert!(said(&both[..1], Ok(vec![known])).contains("still the former one with SCRAM-SHA-512"));
+        assert!(!said(&both, refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)).contains("created"));
+    }
+}

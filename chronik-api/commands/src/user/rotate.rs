@@ -1,0 +1,101 @@
+//! `chronik user rotate`: changes a password, and keeps the old one valid for some time, so that clients can change one after the
+//! other.
+//!
+//! SCRAM tells a client the salt and the iterations before the client shows which password it has. So the new password is hashed
+//! with those of the old one.
+
+use super::{alter, described, password};
+use crate::ClientArgs;
+use crate::output::rfc3339;
+use crate::output::{Failure, print_json};
+use chronik_client::scram;
+use chronik_config::Millis;
+use chronik_core::metadata::controller::OLD_PASSWORD_MAX;
+use chronik_core::metadata::records::{METADATA_VERSION, METADATA_VERSION_LATEST, OLD_PASSWORDS_SINCE};
+use chronik_core::security::ScramMechanism;
+use chronik_core::time::Timestamp;
+use chronik_proto_kafka::Secret;
+use chronik_proto_kafka::api::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, ScramCredentialUpsertion,
+};
+use chronik_proto_kafka::api::describe_user_scram_credentials::{CredentialInfo, DescribeUserScramCredentialsResult};
+use clap::Args;
+use serde_json::json;
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+#[derive(Args, Debug)]
+pub struct RotateArgs {
+    name: String,
+    /// How long the old password stays valid, such as 1h or 7d; at most 90d
+    #[arg(long = "for", value_name = "TIME", value_parser = time)]
+    keep_old: Millis,
+    /// Read the new password from this file; - is standard input. Without this option, the terminal asks for it
+    #[arg(long, value_name = "FILE")]
+    new_password_file: Option<PathBuf>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+fn time(text: &str) -> Result<Millis, String> {
+    let valid = Millis::parse(text).ok().filter(|time| time.0 >= 1_000 && time.duration() <= OLD_PASSWORD_MAX);
+    let time = valid.ok_or("write a time from 1s to 90d, such as 1h")?;
+    crate::offsets::check_unit(text).map(|()| time)
+}
+
+/// Until when the old password of a user is valid.
+pub(super) fn old_until(user: &DescribeUserScramCredentialsResult) -> Option<String> {
+    let latest = user.credential_infos.iter().map(|info| info.old_until_ms).max();
+    latest.filter(|until| *until > 0).map(|until| rfc3339(Timestamp(until)))
+}
+
+pub(super) fn run(args: &RotateArgs) -> Result<(), Failure> {
+    let mut client = args.client.connect()?;
+    let users = described(&mut client, Some(&args.name))?;
+    let present: Vec<&CredentialInfo> = users.iter().flat_map(|user| &user.credential_infos).collect();
+    if present.iter().any(|info| info.salt.is_empty()) {
+        return Err(Failure::failed(format!(
+            "the old password of {} cannot stay valid: this needs chronik with {METADATA_VERSION} {OLD_PASSWORDS_SINCE} or higher\n  \
+             Raise it when no node will return to an earlier release, with `chronik cluster upgrade --finalize` or: \
+             kafka-features.sh --bootstrap-server HOST:PORT upgrade --feature {METADATA_VERSION}={METADATA_VERSION_LATEST}\n  \
+             Or change the password at once: chronik user create {}",
+            args.name, args.name
+        )));
+    }
+    if let Some(until) = users.iter().find_map(old_until) {
+        return Err(Failure::failed(format!(
+            "{} already has an old password that is valid until {until}\n  Wait until then, or set a single password at once: chronik \
+             user create {}",
+            args.name, args.name
+        )));
+    }
+    let password = password::read(args.new_password_file.as_deref(), &args.name)?;
+    let upsertion = |info: &CredentialInfo| {
+        let mechanism = ScramMechanism::by_number(info.mechanism)?;
+        let iterations = u32::try_from(info.iterations).ok()?;
+        let salted_password = scram::salt_password(mechanism, password.as_bytes(), &info.salt, iterations);
+        Some(ScramCredentialUpsertion {
+            name: args.name.as_str().into(),
+            mechanism: info.mechanism,
+            iterations: info.iterations,
+            salt: info.salt.clone(),
+            salted_password: Secret(salted_password.into()),
+            keep_old_ms: args.keep_old.0,
+        })
+    };
+    let upsertions = present.into_iter().map(upsertion).collect::<Option<Vec<_>>>().ok_or_else(|| {
+        Failure::failed(format!(
+            "{} has a mechanism that this release does not know: use the one of the cluster",
+            args.name
+        ))
+    })?;
+    alter(&mut client, &AlterUserScramCredentialsRequest { upsertions, ..Default::default() }, "changing")?;
+    let until = described(&mut client, Some(&args.name))?.iter().find_map(old_until).unwrap_or_default();
+    let mut out = io::stdout().lock();
+    if args.client.json {
+        print_json(&mut out, &json!({ "user": args.name, "old_password_until": until }))?;
+    } else {
+        writeln!(out, "user {} has a new password. The old one is valid until {until}", args.name)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,45 @@
+//! The super users of a running cluster: the value of `super.users` for all brokers.
+
+use crate::configs::{self, Owner};
+use chronik_client::{Client, ClientError};
+use chronik_core::metadata::access::parse_super_users;
+use chronik_core::security::{Principal, SUPER_USERS};
+
+/// Adds a user, unless it is there already.
+pub(super) fn add(client: &mut Client, name: &str) -> Result<(), ClientError> {
+    client.retry(|client| {
+        // Another node may not know the latest change.
+        let to = client.controller()?;
+        let names = Some(vec![SUPER_USERS.into()]);
+        let described =
+            configs::describe(client, to, Owner::AllBrokers, names, || format!("asking for {SUPER_USERS}"))?;
+        let value = described.into_iter().find_map(|config| config.value);
+        let Some(value) = with(value.as_deref().unwrap_or_default(), Principal::user(name)) else { return Ok(()) };
+        let doing = || format!("adding {name} to {SUPER_USERS}");
+        configs::set(client, to, Owner::AllBrokers, SUPER_USERS, &value, doing)
+    })
+}
+
+/// The value with one more user. `None` if it has the user.
+fn with(value: &str, user: Principal) -> Option<String> {
+    // The controller has refused invalid ones.
+    let mut users: Vec<Principal> = parse_super_users(value).filter_map(Result::ok).collect();
+    if users.contains(&user) {
+        return None;
+    }
+    users.push(user);
+    Some(users.iter().map(ToString::to_string).collect::<Vec<_>>().join(";"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users_are_added_once() {
+        let add = |value| with(value, Principal::user("b"));
+        assert_eq!(add("").as_deref(), Some("User:b"));
+        assert_eq!(add("User:a; User:c").as_deref(), Some("User:a;User:c;User:b"));
+        assert_eq!(add("User:a;User:b"), None);
+    }
+}

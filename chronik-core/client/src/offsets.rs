@@ -1,0 +1,163 @@
+//! Reads and sets the offsets of groups.
+
+use super::{Client, ClientError, To, Topic, check, shares};
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use chronik_proto_kafka::api::offset_fetch::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The last version of both requests with topic names instead of ids.
+const BY_NAME: i16 = 9;
+
+/// How far a group has come in a partition.
+#[derive(Clone, Copy, Debug)]
+pub struct Progress {
+    /// The committed offset, or the start offset of a share group.
+    pub offset: i64,
+    /// The unfinished records of a share group, which may have finished some after its start offset.
+    pub lag: Option<i64>,
+}
+
+/// By topic and partition.
+pub type ProgressByPartition = BTreeMap<(String, i32), Progress>;
+
+impl Progress {
+    pub fn committed(offset: i64) -> Self {
+        Self { offset, lag: None }
+    }
+
+    /// The lag in a partition with this end.
+    pub fn lag_to(self, end: i64) -> i64 {
+        self.lag.unwrap_or(end.saturating_sub(self.offset).max(0))
+    }
+}
+
+/// The offsets that a group has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Offsets {
+    Committed,
+    /// Those of a share group: all records before them are finished.
+    Start,
+}
+
+impl Offsets {
+    /// `kind` is Kafka's name of the group's type.
+    pub fn of(kind: &str) -> Self {
+        if kind == "share" { Self::Start } else { Self::Committed }
+    }
+
+    /// The name in JSON and in messages.
+    pub fn name(self) -> &'static str {
+        if self == Self::Start { "start" } else { "committed" }
+    }
+
+    pub fn read(self, client: &mut Client, group: &str) -> Result<ProgressByPartition, ClientError> {
+        if self == Self::Committed {
+            let offsets = committed(client, group, None)?.into_iter();
+            return Ok(offsets.map(|(partition, offset)| (partition, Progress::committed(offset))).collect());
+        }
+        client.retry(|client| {
+            let to = client.coordinator(group)?;
+            shares::starts(client, to, group)
+        })
+    }
+
+    /// Sets offsets, each with its topic and partition, for a group without members.
+    pub fn set<'a>(
+        self,
+        client: &mut Client,
+        group: &str,
+        offsets: impl Iterator<Item = (&'a str, i32, i64)>,
+    ) -> Result<(), ClientError> {
+        match self {
+            Self::Committed => commit(client, group, offsets),
+            Self::Start => shares::set_starts(client, group, offsets),
+        }
+    }
+}
+
+/// The committed offsets of a group, in one topic or in all.
+pub fn committed(
+    client: &mut Client,
+    group: &str,
+    topic: Option<&Topic>,
+) -> Result<BTreeMap<(String, i32), i64>, ClientError> {
+    let partitions = |topic: &Topic| -> Vec<i32> { topic.leaders.keys().copied().collect() };
+    // Versions before 8 contain one group, later ones several.
+    let of_group = topic.map(|topic| {
+        let (name, partition_indexes) = (topic.name.as_str().into(), partitions(topic));
+        vec![OffsetFetchRequestTopics { name, partition_indexes, ..Default::default() }]
+    });
+    let topics = topic.map(|topic| {
+        vec![OffsetFetchRequestTopic { name: topic.name.as_str().into(), partition_indexes: partitions(topic) }]
+    });
+    let wanted = OffsetFetchRequestGroup { group_id: group.into(), topics: of_group, ..Default::default() };
+    let request = OffsetFetchRequest { group_id: group.into(), topics, groups: vec![wanted], require_stable: false };
+    client.retry(|client| {
+        let to: To = client.coordinator(group)?;
+        let answer = client.ask_waiting(to, &request, BY_NAME, Duration::ZERO)?;
+        let doing = || format!("asking for the offsets of group {group}");
+        check(answer.error_code, None, doing)?;
+        let mut offsets = BTreeMap::new();
+        for group in &answer.groups {
+            check(group.error_code, None, doing)?;
+            for topic in &group.topics {
+                let of_topic = topic.partitions.iter().filter(|at| at.committed_offset >= 0);
+                offsets.extend(of_topic.map(|at| ((topic.name.to_string(), at.partition_index), at.committed_offset)));
+            }
+        }
+        for topic in &answer.topics {
+            let of_topic = topic.partitions.iter().filter(|at| at.committed_offset >= 0);
+            offsets.extend(of_topic.map(|at| ((topic.name.to_string(), at.partition_index), at.committed_offset)));
+        }
+        Ok(offsets)
+    })
+}
+
+/// Commits offsets, each with its topic and partition, for a group without members.
+pub fn commit<'a>(
+    client: &mut Client,
+    group: &str,
+    offsets: impl Iterator<Item = (&'a str, i32, i64)>,
+) -> Result<(), ClientError> {
+    let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
+    for (topic, partition_index, committed_offset) in offsets {
+        let partition = OffsetCommitRequestPartition {
+            partition_index,
+            committed_offset,
+            committed_leader_epoch: -1,
+            committed_metadata: Some("".into()),
+        };
+        topics.entry(topic).or_default().push(partition);
+    }
+    let topic = |(name, partitions): (&str, _)| OffsetCommitRequestTopic {
+        name: name.into(),
+        partitions,
+        ..Default::default()
+    };
+    // Without a member, the coordinator accepts offsets only while the group is empty.
+    let request = OffsetCommitRequest {
+        group_id: group.into(),
+        generation_id_or_member_epoch: -1,
+        topics: topics.into_iter().map(topic).collect(),
+        ..Default::default()
+    };
+    client.retry(|client| {
+        let to = client.coordinator(group)?;
+        let answer = client.ask_waiting(to, &request, BY_NAME, Duration::ZERO)?;
+        for topic in &answer.topics {
+            for at in &topic.partitions {
+                let joined = (ErrorCode(at.error_code) == ErrorCode::UNKNOWN_MEMBER_ID)
+                    .then(|| "the group has members; stop its consumers first".into());
+                let doing = || format!("setting the offset of {} partition {}", topic.name, at.partition_index);
+                check(at.error_code, joined.as_ref(), doing)?;
+            }
+        }
+        Ok(())
+    })
+}

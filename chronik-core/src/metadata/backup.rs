@@ -4,20 +4,16 @@
 //! their ids, which the records of groups contain.
 
 use super::apply::{ApplyError, Delta};
+use super::config_roles::Role;
 use super::controller::{self, Registration};
-use super::engines::STORAGE;
 use super::history::{History, finalize_marks};
 use super::image::{ClusterDefaults, ConfigResource, Image, Partition, Topic};
-use super::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE_NEEDED, REPLICAS};
 use super::names::{self, TRANSACTION_STATE};
 use super::ownership::Ownership;
-use super::rebalancing::{DONE, PLAN};
 use super::records::{ClusterRecord, Facts, METADATA_VERSION, NotARecord, ProducerIdsRecord, Record};
 use super::remote::pointer_record;
-use super::second_engine::{MOVE, SHADOW};
 use super::snapshot::{config_record, partition_record, push_topic, topic_record};
 use super::topic_config::{self, REMOTE_ENABLE, table_default};
-use super::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT};
 use super::undo::{Hidden, Lowered, Marks, Undo};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use crate::remote::Pointer;
@@ -31,18 +27,6 @@ pub const EPOCHS_SKIPPED: i32 = 10_000;
 pub const PRODUCER_IDS_SKIPPED: i64 = 1 << 32;
 
 const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
-/// Topic configurations about other nodes and other storage engines.
-const TOPIC_CONFIGS_LEFT_OUT: [&str; 6] = [
-    REPLICAS,
-    STORAGE,
-    MOVE,
-    SHADOW,
-    "follower.replication.throttled.replicas",
-    "leader.replication.throttled.replicas",
-];
-/// Configurations of all brokers that are about other nodes.
-const CLUSTER_CONFIGS_LEFT_OUT: [&str; 6] =
-    [DRAIN, PLAN, MOVE_RATE_NEEDED, DEFAULT_REPLICAS, RAFT_TRANSPORT, REPLICATION_TRANSPORT];
 
 /// Why the metadata of a backup cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -201,13 +185,11 @@ impl Image {
         let mut left_out = Vec::new();
         let mut configs = |records: &mut Vec<Record>, resource: &ConfigResource, values: &BTreeMap<String, String>| {
             for (name, value) in values {
-                let is_left_out = match resource {
-                    ConfigResource::Topic(_) if name == REMOTE_ENABLE => store.is_none(),
-                    ConfigResource::Topic(_) => TOPIC_CONFIGS_LEFT_OUT.contains(&name.as_str()),
-                    ConfigResource::AllBrokers if name.starts_with(DONE) => continue,
-                    ConfigResource::AllBrokers => CLUSTER_CONFIGS_LEFT_OUT.contains(&name.as_str()),
-                    ConfigResource::Broker(id) => *id != node,
-                    ConfigResource::Group(_) => false,
+                let is_left_out = match (resource, Role::of(name)) {
+                    (_, Role::Private) => continue,
+                    (ConfigResource::Topic(_), _) if name == REMOTE_ENABLE => store.is_none(),
+                    (ConfigResource::Broker(id), _) => *id != node,
+                    (_, role) => !role.is_restored(),
                 };
                 if is_left_out {
                     left_out.push((resource.clone(), name.clone()));
@@ -275,6 +257,8 @@ mod tests {
     use super::*;
     use crate::ids::TopicId;
     use crate::metadata::controller::FirstStart;
+    use crate::metadata::engines::STORAGE;
+    use crate::metadata::moves::{DEFAULT_REPLICAS, DRAIN};
     use crate::metadata::records::METADATA_VERSION_LATEST;
 
     const BROKER: NewBroker =

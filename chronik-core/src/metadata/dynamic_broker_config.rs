@@ -12,6 +12,7 @@
 //! **Precedence**, as in Kafka: the value for the broker, the value for all brokers, the configuration file, the
 //! default.
 
+use super::config_roles::Role;
 use super::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE};
 use super::rebalancing::{MODE, MODES, PLAN};
 use super::topic_config::{InvalidConfig, Kind, Valid, Value, parse};
@@ -22,6 +23,7 @@ use crate::security::SUPER_USERS;
 #[derive(Clone, Copy, Debug)]
 pub struct DynamicBrokerConfigDef {
     pub name: &'static str,
+    pub role: Role,
     pub kind: Kind,
     /// Kafka's default.
     pub default: &'static str,
@@ -36,8 +38,7 @@ impl DynamicBrokerConfigDef {
 
     /// Whether all brokers must have the same value.
     pub fn is_cluster_wide(&self) -> bool {
-        [SUPER_USERS, RAFT_TRANSPORT, REPLICATION_TRANSPORT, DRAIN, MOVE_RATE, DEFAULT_REPLICAS, MODE, PLAN]
-            .contains(&self.name)
+        self.role != Role::Setting
     }
 }
 
@@ -54,7 +55,7 @@ const fn without_effect(
     valid: Valid,
     documentation: &'static str,
 ) -> DynamicBrokerConfigDef {
-    DynamicBrokerConfigDef { name, kind, default, valid, documentation }
+    DynamicBrokerConfigDef { name, role: Role::Setting, kind, default, valid, documentation }
 }
 
 /// Sorted by name.
@@ -68,6 +69,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     ),
     DynamicBrokerConfigDef {
         name: DRAIN,
+        role: Role::Goal,
         kind: Kind::List,
         default: "",
         valid: Valid::NodeIds,
@@ -76,6 +78,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: MOVE_RATE,
+        role: Role::KeptSetting,
         kind: Kind::Long,
         default: "104857600",
         valid: Valid::AtLeast(1),
@@ -85,6 +88,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: RAFT_TRANSPORT,
+        role: Role::ReplicaSetting,
         kind: Kind::String,
         default: "",
         valid: Valid::TransportRules,
@@ -93,6 +97,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: MODE,
+        role: Role::KeptSetting,
         kind: Kind::String,
         default: "leaders",
         valid: Valid::OneOf(MODES),
@@ -101,6 +106,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: PLAN,
+        role: Role::Goal,
         kind: Kind::String,
         default: "",
         valid: Valid::Any,
@@ -109,6 +115,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: REPLICATION_TRANSPORT,
+        role: Role::ReplicaSetting,
         kind: Kind::String,
         default: "",
         valid: Valid::TransportRules,
@@ -117,6 +124,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: DEFAULT_REPLICAS,
+        role: Role::Goal,
         kind: Kind::Int,
         default: "1",
         valid: Valid::Between(1, i16::MAX as i64),
@@ -125,6 +133,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: "follower.replication.throttled.rate",
+        role: Role::Setting,
         kind: Kind::Long,
         default: LONG_MAX,
         valid: Valid::AtLeast(0),
@@ -133,6 +142,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: "leader.replication.throttled.rate",
+        role: Role::Setting,
         kind: Kind::Long,
         default: LONG_MAX,
         valid: Valid::AtLeast(0),
@@ -148,6 +158,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     ),
     DynamicBrokerConfigDef {
         name: "log.cleaner.dedupe.buffer.size",
+        role: Role::Setting,
         kind: Kind::Long,
         default: "134217728",
         valid: Valid::AtLeast(1 << 20),
@@ -170,6 +181,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     ),
     DynamicBrokerConfigDef {
         name: "log.cleaner.io.max.bytes.per.second",
+        role: Role::Setting,
         kind: Kind::Double,
         default: DOUBLE_MAX,
         valid: Valid::Any,
@@ -184,6 +196,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     ),
     DynamicBrokerConfigDef {
         name: "max.connection.creation.rate",
+        role: Role::Setting,
         kind: Kind::Int,
         default: INT_MAX,
         valid: Valid::AtLeast(1),
@@ -191,6 +204,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: "max.connections",
+        role: Role::Setting,
         kind: Kind::Int,
         default: INT_MAX,
         // With 0, no client could connect to change it back.
@@ -199,6 +213,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: "max.connections.per.ip",
+        role: Role::Setting,
         kind: Kind::Int,
         default: INT_MAX,
         valid: Valid::AtLeast(1),
@@ -214,6 +229,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     ),
     DynamicBrokerConfigDef {
         name: "producer.id.expiration.ms",
+        role: Role::Setting,
         kind: Kind::Int,
         default: "86400000",
         valid: Valid::AtLeast(1),
@@ -228,6 +244,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     ),
     DynamicBrokerConfigDef {
         name: SUPER_USERS,
+        role: Role::KeptSetting,
         kind: Kind::String,
         default: "",
         valid: Valid::Principals,

@@ -14,6 +14,7 @@ pub mod backup;
 pub mod broker_config;
 pub mod client_quotas;
 pub mod config_advice;
+pub mod config_roles;
 pub mod controller;
 pub mod credentials;
 pub mod describe_config;

@@ -14,10 +14,11 @@ use super::{Decision, moves};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::access::parse_super_users;
 use crate::metadata::apply::config_resource;
+use crate::metadata::config_roles::Role;
 use crate::metadata::engines::STORAGE;
 use crate::metadata::features::GROUPS_SINCE;
 use crate::metadata::image::{ConfigResource, Image, Partition};
-use crate::metadata::moves::{DEFAULT_REPLICAS, MOVE_RATE, MOVE_RATE_NEEDED, NEED_ALTER, REPLICAS};
+use crate::metadata::moves::NEED_ALTER;
 use crate::metadata::names::{self, BadTopicName};
 use crate::metadata::records::Record;
 use crate::metadata::second_engine::{self, Refusal};
@@ -224,8 +225,8 @@ pub fn alter_configs(
     })
 }
 
-/// Replaces all configurations of a resource with the given ones (AlterConfigs). `super.users` and the settings of moves
-/// stay if they are not among them, since clients that replace the others may not know them.
+/// Replaces all configurations of a resource with the given ones (AlterConfigs). Those whose [`Role`] says so stay
+/// if they are not among them, since clients that replace the others may not know them.
 pub fn replace_configs(
     image: &Image,
     asked: &[ResourceAlteration<Option<String>>],
@@ -235,14 +236,8 @@ pub fn replace_configs(
         let resource = resolve(image, resource)?;
         refuse_nulls(configs.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name))?;
         let before = image.overrides(&resource);
-        let mut after = topic_config::fixed(before);
-        let kept = [SUPER_USERS, REPLICAS, MOVE_RATE, MOVE_RATE_NEEDED, DEFAULT_REPLICAS];
-        after.extend(
-            kept.into_iter().chain(NEED_ALTER).filter_map(|name| Some((name.to_owned(), before.get(name)?.clone()))),
-        );
-        if resource == ConfigResource::AllBrokers {
-            after.extend(image.done_plans().map(|(name, text)| (name.clone(), text.clone())));
-        }
+        let mut after = before.clone();
+        after.retain(|name, _| Role::of(name).is_kept());
         for (name, text) in configs {
             let text = text.clone().unwrap_or_default();
             editable(image, &resource, name)?.check(name, &text)?;

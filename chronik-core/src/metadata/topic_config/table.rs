@@ -7,6 +7,7 @@
 
 use super::InvalidConfig;
 use super::value::{Kind, Valid, Value};
+use crate::metadata::config_roles::Role;
 
 /// A broker configuration that sets the default of a topic configuration, with its unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +39,7 @@ impl Unit {
 #[derive(Clone, Copy, Debug)]
 pub struct TopicConfigDef {
     pub name: &'static str,
+    pub role: Role,
     pub kind: Kind,
     pub default: &'static str,
     pub valid: Valid,
@@ -55,6 +57,10 @@ pub struct TopicConfigDef {
 impl TopicConfigDef {
     pub fn parse(&self, text: &str) -> Result<Value, InvalidConfig> {
         super::parse(self.name, self.kind, self.valid, text)
+    }
+
+    const fn with_role(self, role: Role) -> Self {
+        Self { role, ..self }
     }
 
     /// The broker configuration that changes and reports the default.
@@ -105,8 +111,8 @@ const fn def(
     synonyms: &'static [Synonym],
     documentation: &'static str,
 ) -> TopicConfigDef {
-    let (internal, fixed, cluster_wide) = (false, false, false);
-    TopicConfigDef { name, kind, default, valid, synonyms, documentation, internal, fixed, cluster_wide }
+    let (role, internal, fixed, cluster_wide) = (Role::Setting, false, false, false);
+    TopicConfigDef { name, role, kind, default, valid, synonyms, documentation, internal, fixed, cluster_wide }
 }
 
 const LONG_MAX: &str = "9223372036854775807";
@@ -138,6 +144,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         )
     },
     TopicConfigDef {
+        role: Role::Goal,
         internal: true,
         ..def(
             "chronik.replicas",
@@ -150,6 +157,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         )
     },
     TopicConfigDef {
+        role: Role::Goal,
         fixed: true,
         ..def(
             "chronik.storage",
@@ -163,6 +171,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         )
     },
     TopicConfigDef {
+        role: Role::Goal,
         fixed: true,
         internal: true,
         ..def(
@@ -175,6 +184,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         )
     },
     TopicConfigDef {
+        role: Role::Goal,
         fixed: true,
         internal: true,
         ..def(
@@ -302,7 +312,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Valid::ThrottledReplicas,
         &[],
         "Replicas whose replication is throttled at the follower: a list of [partition]:[broker], or '*' for all.",
-    ),
+    )
+    .with_role(Role::ReplicaSetting),
     def(
         "index.interval.bytes",
         Kind::Int,
@@ -330,7 +341,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Valid::ThrottledReplicas,
         &[],
         "Replicas whose replication is throttled at the leader: a list of [partition]:[broker], or '*' for all.",
-    ),
+    )
+    .with_role(Role::ReplicaSetting),
     def(
         "local.retention.bytes",
         Kind::Long,

@@ -22,6 +22,7 @@ mod large_groups;
 mod mistakes;
 mod packaging;
 mod plugin_check;
+mod private_state;
 mod records_by_command;
 mod secure_commands;
 mod shadows;

@@ -5,6 +5,7 @@
 //! file.
 
 use super::broker_config::{self, BrokerSettings};
+use super::config_roles::Role;
 use super::dynamic_broker_config::DYNAMIC_BROKER_CONFIGS;
 use super::group_config::{GROUP_CONFIGS, GroupConfigDef};
 use super::image::{ConfigResource, Image};
@@ -54,6 +55,11 @@ impl ConfigEntry {
     pub fn read_only(name: &'static str, value: String, documentation: &'static str) -> Self {
         let (name, value, source) = (name.into(), Some(value), ConfigSource::Default);
         Self { name, value, source, read_only: true, kind: Kind::String, documentation, synonyms: Vec::new() }
+    }
+
+    /// Whether a client gets it without naming it. Tools would copy private state to Kafka, which refuses it.
+    pub fn is_listed(&self) -> bool {
+        Role::of(&self.name) != Role::Private
     }
 
     /// Whether the value is a secret.

@@ -88,7 +88,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: RAFT_TRANSPORT,
-        role: Role::ReplicaSetting,
+        role: Role::Goal,
         kind: Kind::String,
         default: "",
         valid: Valid::TransportRules,
@@ -106,7 +106,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: PLAN,
-        role: Role::Goal,
+        role: Role::Private,
         kind: Kind::String,
         default: "",
         valid: Valid::Any,
@@ -115,7 +115,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: REPLICATION_TRANSPORT,
-        role: Role::ReplicaSetting,
+        role: Role::Goal,
         kind: Kind::String,
         default: "",
         valid: Valid::TransportRules,

@@ -41,6 +41,27 @@ fn configurations_can_be_set_removed_and_edited() {
 }
 
 #[test]
+fn replacing_the_configurations_of_all_brokers_keeps_goals_and_kept_settings() {
+    let mut cluster = Cluster::of(&[1, 2]);
+    let kept = [
+        ("chronik.drain", "2"),
+        ("chronik.move.rate", "5"),
+        ("chronik.raft.transport", "grpc"),
+        ("chronik.rebalance", "off"),
+        ("chronik.replication.transport", "tcp,1-2=quic"),
+        ("default.replication.factor", "1"),
+        ("super.users", "User:a"),
+    ];
+    for (name, value) in kept.into_iter().chain([("max.connections", "9")]) {
+        cluster.alter(4, "", &[(name, set(value))]).expect("altered");
+    }
+    let replace = ResourceAlteration { resource: AlterResource { kind: 4, name: String::new() }, configs: Vec::new() };
+    cluster.carry_out(replace_configs(&cluster.image, &[replace], SuperUsers::Any));
+    let after = cluster.image.overrides(&ConfigResource::AllBrokers);
+    assert_eq!(after.iter().map(|(name, value)| (&**name, &**value)).collect::<Vec<_>>(), kept);
+}
+
+#[test]
 fn invalid_changes_are_refused_with_a_reason() {
     let mut cluster = Cluster::of(&[1]);
     cluster.create(named("t")).expect("created");

@@ -130,7 +130,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         &[],
         "A request to compact the topic now: each new value makes every replica compact all committed records once, whatever \
          min.cleanable.dirty.ratio says. `chronik topic compact` sets it. Applies where cleanup.policy contains 'compact'.",
-    ),
+    )
+    .with_role(Role::Private),
     TopicConfigDef {
         cluster_wide: true,
         ..def(

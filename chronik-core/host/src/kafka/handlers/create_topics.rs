@@ -96,14 +96,14 @@ fn new_topic(topic: &CreatableTopic) -> NewTopic {
 }
 
 fn success(image: &Image, name: String, created: CreatedTopic, validate_only: bool) -> CreatableTopicResult {
-    let configs =
-        describe_config::topic_entries(image, &created.configs).into_iter().map(|entry| CreatableTopicConfigs {
-            is_sensitive: entry.is_sensitive(),
-            name: entry.name.into_owned().into(),
-            value: entry.value.map(Into::into),
-            read_only: entry.read_only,
-            config_source: entry.source as i8,
-        });
+    let entries = describe_config::topic_entries(image, &created.configs).into_iter().filter(|entry| entry.is_listed());
+    let configs = entries.map(|entry| CreatableTopicConfigs {
+        is_sensitive: entry.is_sensitive(),
+        name: entry.name.into_owned().into(),
+        value: entry.value.map(Into::into),
+        read_only: entry.read_only,
+        config_source: entry.source as i8,
+    });
     CreatableTopicResult {
         name: name.into(),
         // A topic that was only validated has no id.

@@ -61,11 +61,11 @@ fn describe(mut request: DescribeConfigsRequest, call: &Call, proposal: &[Config
             Ok(entries) => (entries, ErrorCode::NONE, None),
             Err((code, words)) => (Vec::new(), code, Some(words.into())),
         };
-        // A missing or empty list of names selects all.
+        // A missing or empty list of names selects all but private state.
         let names = resource.configuration_keys.as_ref().filter(|names| !names.is_empty());
         let wanted = |entry: &str| names.is_none_or(|names| names.iter().any(|name| **name == *entry));
-        let mut configs: Vec<_> =
-            entries.into_iter().filter(|entry| wanted(&entry.name)).map(|entry| row(entry, &request)).collect();
+        let entries = entries.into_iter().filter(|entry| wanted(&entry.name) && (names.is_some() || entry.is_listed()));
+        let mut configs: Vec<_> = entries.map(|entry| row(entry, &request)).collect();
         if resource.resource_type == BROKER_LOGGER && error_code == ErrorCode::NONE {
             configs.extend(loggers::describe().into_iter().filter(|row| wanted(&row.name)));
         }

@@ -11,6 +11,7 @@ pub mod broker;
 pub mod cluster;
 pub mod configs;
 pub mod consume;
+pub mod follow;
 pub mod group;
 pub mod moves;
 mod offsets;

@@ -3,6 +3,8 @@
 use super::BackupError;
 use super::manifest::Missing;
 use bytes::Bytes;
+use chronik_client::operations::WhyUnreadable;
+use chronik_client::operations::reports::Unreadable;
 use chronik_client::{Client, ClientError, Isolation, LATEST, To, check};
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::Image;
@@ -95,18 +97,19 @@ pub fn hold_commits(client: &mut Client, node: i32, span: Duration) -> Result<()
 
 /// The records from `offset` on that are lost with a missing or damaged object, if there are any. Fails if the store does.
 pub fn missing(client: &mut Client, led: &Led, offset: i64) -> Result<Option<Missing>, ClientError> {
-    let (topic_id, partition) = (Uuid(led.id.topic.0), led.id.partition);
-    let request = ChronikBackupRequest { offset, topic_id, partition, ..Default::default() };
-    let ChronikBackupResponse { store_failure, lost_until, .. } =
-        ask_for_backup(client, To::Node(led.leader), &request)?;
-    if lost_until > offset {
-        return Ok(Some(Missing { base: offset, end: lost_until, why: store_failure.to_string() }));
+    let request = WhyUnreadable { topic_id: led.id.topic.0, partition: led.id.partition, offset };
+    let doing = format!("reading {led} at offset {offset}");
+    match client.operate_at(To::Node(led.leader), &request, &doing) {
+        Ok(Some(Unreadable { why, lost_until: Some(end) })) if end > offset => {
+            Ok(Some(Missing { base: offset, end, why }))
+        }
+        Ok(Some(Unreadable { why, .. })) => {
+            Err(not_now(doing, format!("the object store fails: {why}. `chronik remote status` shows its failures")))
+        }
+        // Earlier releases do not tell.
+        Err(why) if why.code() != Some(ErrorCode::UNSUPPORTED_VERSION) => Err(why),
+        _ => Ok(None),
     }
-    if store_failure.is_empty() {
-        return Ok(None);
-    }
-    let why = format!("the object store fails: {store_failure}. `chronik remote status` shows its failures");
-    Err(not_now(format!("reading {led} at offset {offset}"), why))
 }
 
 /// Whether consumers of committed records get the batch of this producer at `offset`, which is below the last stable offset.

@@ -5,13 +5,13 @@
 
 use super::brokers::Brokers;
 use crate::cluster::node_requests::NodeRequests;
-use bytes::Bytes;
 use chronik_client::offsets::{Offsets, Progress, ProgressByPartition};
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, check};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{self, Image};
 use chronik_host::kafka::broker::Broker;
-use chronik_host::metrics::{ShareSample, shares};
+use chronik_host::kafka::operations::share_samples;
+use chronik_host::metrics::ShareSample;
 use chronik_proto_kafka::api::describe_log_dirs::DescribeLogDirsRequest;
 use chronik_proto_kafka::api::list_groups::ListGroupsRequest;
 use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -148,14 +148,14 @@ impl ClusterSnapshot {
             let answers = tokio::spawn(async move {
                 tokio::join!(
                     brokers.ask(id, &address, TIMEOUT, move |client| start_offsets(client, names)),
-                    between_nodes.ask(id, Bytes::from_static(shares::REQUEST), SHARES_TIMEOUT),
+                    share_samples(&between_nodes.serve.broker, id, SHARES_TIMEOUT),
                 )
             });
             requests.push((data, answers));
         }
         for (data, answers) in requests {
             let Ok((starts, samples)) = answers.await else { continue };
-            data.shares = samples.ok().and_then(|response| shares::decode(&response));
+            data.shares = samples;
             let mut starts = starts.unwrap_or_default();
             for group in data.groups.iter_mut().filter(|group| group.is_share()) {
                 group.progress = starts.remove(&group.name).unwrap_or_default();

@@ -7,6 +7,7 @@ use super::{ClientError, check};
 use bytes::Bytes;
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
 use chronik_proto_kafka::api::chronik_backup::ChronikBackupRequest;
+use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 use chronik_proto_kafka::api::sasl_authenticate::SaslAuthenticateRequest;
 use chronik_proto_kafka::api::sasl_handshake::SaslHandshakeRequest;
 use chronik_proto_kafka::{ErrorCode, Request, Secret, decode_response, encode_request};
@@ -144,8 +145,8 @@ impl Connection {
         check(answer.error_code, None, || format!("requesting the versions of {}", self.address))?;
         let ranges = answer.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
         self.versions = ranges.collect();
-        // It is not advertised. A broker without it closes the connection.
-        self.versions.insert(ChronikBackupRequest::KEY, (0, 0));
+        // They are not advertised. A broker without them closes the connection.
+        self.versions.extend([ChronikBackupRequest::KEY, ChronikOperationRequest::KEY].map(|key| (key, (0, 0))));
         Ok(())
     }
 

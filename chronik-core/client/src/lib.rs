@@ -3,6 +3,7 @@
 //! - [`connection`]: one connection to a broker, with its [`stream`] and login ([`sasl`]).
 //! - [`security`]: how to encrypt connections and log in.
 //! - [`groups`], [`offsets`], [`shares`]: the members and the offsets of groups. [`partitioner`]: the partitions of keys.
+//! - [`operations`]: the commands and reports for which Kafka has no API.
 //! - [`compression`], [`scram`]: what clients and the broker both compute.
 //!
 //! It first requests each broker's versions (KIP-35), learns the leaders from metadata, sends each request to the right
@@ -12,6 +13,7 @@ pub mod compression;
 mod connection;
 pub mod groups;
 pub mod offsets;
+pub mod operations;
 pub mod partitioner;
 mod sasl;
 pub mod scram;

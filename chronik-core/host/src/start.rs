@@ -286,6 +286,7 @@ impl Begun {
                 groups: groups.clone(),
                 transactions: transactions.clone(),
                 commit_hold: Default::default(),
+                operations: Default::default(),
                 share_states: share_states.clone(),
                 shares: Shares::new(&config.groups.share, metadata.clone()),
                 sessions,
@@ -327,7 +328,7 @@ impl Begun {
             tasks.push(runtime.spawn_abortable(transactions.run_expiry()));
             tasks.push(runtime.spawn_abortable(share_states.run_cleanup(expiry_every)));
             tasks.push(runtime.spawn_abortable(expiry::run(broker.clone())));
-            tasks.extend(balancing.map(|balancing| runtime.spawn_abortable(balancing.run())));
+            tasks.extend(balancing.map(|balancing| runtime.spawn_abortable(balancing.run(broker.clone()))));
             let (wants_shutdown, wanted) = watch::channel(false);
             let (allow, may_stop) = watch::channel(false);
             let mut replaced = None;

@@ -9,6 +9,7 @@ mod remote;
 
 use super::controller::*;
 use super::features::LOG_FORMAT;
+use super::features::OPERATIONS;
 use super::history::MARKS;
 use super::image::{ClusterDefaults, Image, Listener};
 use super::names::BadTopicName;
@@ -41,7 +42,7 @@ impl Cluster {
     fn with_format_1(brokers: &[i32]) -> Self {
         Self::starting_with(
             brokers,
-            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE, MARKS].contains(&&*it.name)),
+            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE, MARKS, OPERATIONS].contains(&&*it.name)),
         )
     }
 

@@ -25,6 +25,8 @@ pub const DEAD_LETTERS_SINCE: i16 = 2;
 pub const STREAMS_VERSION: &str = "streams.version";
 /// The highest format that the logs of partitions may have. Levels 0 and 1 both mean format 1.
 pub const LOG_FORMAT: &str = "chronik.log.format";
+/// The feature that lets nodes send each other the API ChronikOperation.
+pub const OPERATIONS: &str = "chronik.operations";
 /// The lowest `metadata.version` with the new consumer groups and configurations of groups.
 pub const GROUPS_SINCE: i16 = 34;
 
@@ -99,6 +101,7 @@ pub const FEATURES: &[Feature] = &[
         requires: GROUPS_SINCE,
         enables: "recognition of older and foreign disks, logs and object stores",
     },
+    Feature { name: OPERATIONS, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "typed requests between nodes" },
 ];
 
 impl Feature {
@@ -132,6 +135,10 @@ impl Image {
     /// The finalized level of a feature; zero if it is not finalized.
     pub fn feature_level(&self, name: &str) -> i16 {
         self.features().get(name).copied().unwrap_or(0)
+    }
+
+    pub fn has_operations(&self) -> bool {
+        self.feature_level(OPERATIONS) > 0
     }
 
     /// The finalized level of `group.version`. From 1 on, records of the new consumer groups may be written.

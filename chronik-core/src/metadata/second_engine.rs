@@ -11,6 +11,7 @@ use super::controller::{LevelTooLow, require_level};
 use super::engines::{BUILT_IN, STORAGE};
 use super::image::Image;
 use super::topic_config::{InvalidConfig, TopicConfigDef, definition, is_engine_name, split_list};
+use crate::time::Timestamp;
 use crate::wal::Survives;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -54,6 +55,12 @@ impl Shadow {
             _ => return None,
         };
         is_engine_name(engine).then(|| Self { engine: engine.to_owned(), command, kills })
+    }
+
+    /// With a new command. The time keeps its number above those of an earlier shadow that a broker may still run.
+    pub fn restarted(self, kills: bool, now: Timestamp) -> Self {
+        let command = u32::try_from(now.0 / 1_000).unwrap_or(0).max(self.command.saturating_add(1));
+        Self { command, kills, ..self }
     }
 }
 

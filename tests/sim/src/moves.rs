@@ -44,12 +44,10 @@ impl Simulation {
         let serving = engines.paired_log(log)?.serving().engine;
         let report = partitions.second_logs.report(topic.id);
         let is_settled = match topic.config.second_engine {
-            Some(SecondEngine::Move(_)) => {
-                ["copying", "comparing", "failed"].iter().all(|it| report["phases"][it] == 0)
-            }
+            Some(SecondEngine::Move(_)) => ["copying", "comparing", "failed"].iter().all(|it| report.phases[*it] == 0),
             _ => engines.others_with(log, storage).is_empty(),
         };
         (serving != *storage || !is_settled)
-            .then(|| format!("n{node} serves {log} from {serving}, for {storage}: {report}"))
+            .then(|| format!("n{node} serves {log} from {serving}, for {storage}: {report:?}"))
     }
 }

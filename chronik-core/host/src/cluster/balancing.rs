@@ -4,18 +4,16 @@
 //! thread of the Raft group.
 
 use super::controller_client::ControllerClient;
-use super::load::{self, Traffic};
+use super::load::Traffic;
 use crate::metadata::{MetadataListener, MetadataLog};
 use crate::partitions::PartitionTable;
 use crate::runtime::{Runtime, lock};
 use async_trait::async_trait;
-use bytes::Bytes;
 use chronik_config::{Config, Rebalance};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::balance::{self, Action, Balancer, Load, Loads, Proposal};
 use chronik_core::metadata::controller::{Decision, NoRebalance, check_rebalance};
 use chronik_core::metadata::rebalancing::Mode;
-use chronik_core::metadata::requests::{Answer, Request};
 use chronik_core::metadata::{Change, Delta, Image};
 use futures_util::{StreamExt, stream};
 use std::convert::Infallible;
@@ -26,6 +24,13 @@ use std::time::Duration;
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The nodes that are asked at a time, so that their reports do not delay Raft's messages.
 const ASKED_MAX: usize = 8;
+
+/// Asks nodes for their loads.
+#[async_trait]
+pub trait LoadSource: Send + Sync {
+    /// `None` if the node does not answer in time.
+    async fn load(&self, node: NodeId, timeout: Duration) -> Option<Load>;
+}
 
 pub struct Balancing {
     runtime: Runtime,
@@ -110,17 +115,10 @@ impl Balancing {
     }
 
     /// The loads of the active nodes that answer.
-    async fn loads(&self) -> Loads {
+    async fn loads(&self, source: &dyn LoadSource) -> Loads {
         let image = self.metadata.image();
         let nodes: Vec<NodeId> = image.brokers().keys().copied().filter(|node| image.is_active(*node)).collect();
-        let ask = |node: NodeId| async move {
-            let frame = Bytes::from_static(load::REQUEST);
-            let request = Request::Forward { listener: String::new(), frame, client: None };
-            match self.controller_client.send_to(node, &request, LOAD_TIMEOUT).await? {
-                Answer::Forwarded { frame } => Some((node, load::decode(&frame)?)),
-                _ => None,
-            }
-        };
+        let ask = |node: NodeId| async move { Some((node, source.load(node, LOAD_TIMEOUT).await?)) };
         stream::iter(nodes).map(ask).buffered(ASKED_MAX).filter_map(std::future::ready).collect().await
     }
 
@@ -132,10 +130,10 @@ impl Balancing {
     }
 
     /// Proposes a rebalance for an operator, with the image that it is based on.
-    pub async fn propose(&self) -> Result<(Arc<Image>, Proposal), NoRebalance> {
+    pub async fn propose(&self, source: &dyn LoadSource) -> Result<(Arc<Image>, Proposal), NoRebalance> {
         let _looking = self.looking.lock().await;
         check_rebalance(&self.metadata.image())?;
-        let (loads, image) = (self.loads().await, self.image());
+        let (loads, image) = (self.loads(source).await, self.image());
         check_rebalance(&image).and_then(|()| balance::check_loads(&image, &loads))?;
         let propose = move || {
             let proposal = balance::propose(&image, &loads, &balance::ON_REQUEST);
@@ -145,14 +143,14 @@ impl Balancing {
     }
 
     /// Samples the traffic once per interval, and balances while this node is the controller.
-    pub async fn run(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>, source: Arc<dyn LoadSource>) {
         let (mut sampled_at, mut has_recommended) = (self.runtime.monotonic(), false);
         loop {
             self.runtime.sleep(self.interval).await;
             let now = self.runtime.monotonic();
             lock(&self.traffic).sample(&self.partitions, now.0.saturating_sub(sampled_at.0));
             sampled_at = now;
-            match self.look().await {
+            match self.look(&*source).await {
                 Some(Action::Start(proposal)) => self.start(&proposal).await,
                 Some(Action::Adjust(records, why)) => {
                     tracing::info!("{why}");
@@ -171,7 +169,7 @@ impl Balancing {
         }
     }
 
-    async fn look(&self) -> Option<Action> {
+    async fn look(&self, source: &dyn LoadSource) -> Option<Action> {
         let image = self.metadata.image();
         let mode = self.mode(&image);
         if !self.controller_client.is_controller() || !Balancer::needs_look(&image, mode) {
@@ -179,7 +177,7 @@ impl Balancing {
             return None;
         }
         let _looking = self.looking.lock().await;
-        let (loads, image) = (self.loads().await, self.image());
+        let (loads, image) = (self.loads(source).await, self.image());
         let (now, mut balancer) = (self.runtime.monotonic(), lock(&self.memory.balancer).clone());
         let look = move || (balancer.look(now, &image, &loads, mode), balancer);
         let (action, balancer) = self.runtime.blocking(look).await;

@@ -1,7 +1,7 @@
 //! The load of this broker: its disk, and the sizes and the traffic of its replicas. The controller asks for it.
 
 use crate::partitions::{Partition, PartitionTable};
-use bytes::Bytes;
+use chronik_client::operations::reports::{self, Text};
 use chronik_core::RELEASE;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::Image;
@@ -11,9 +11,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Asks a node for its load, in place of a forwarded Kafka request. It begins with an API key that does not exist, so earlier
-/// releases refuse it.
-pub const REQUEST: &[u8] = b"\xff\xffload";
 /// A report has at most this many of the largest replicas, and as many of the busiest. That keeps it below 1 MB, since a
 /// large response delays the heartbeats between nodes.
 const REPLICAS_MAX: usize = 5_000;
@@ -75,23 +72,18 @@ impl Traffic {
     }
 }
 
-/// The release, the device's total and used bytes, and for each replica: topic id, partition, bytes, written and read.
-type Fields = (String, Option<(u64, u64)>, Vec<(String, i32, u64, u64, u64)>);
-
-/// The response to [`REQUEST`]: a JSON array.
-pub fn encode(Load { release, device, replicas }: Load) -> Option<Bytes> {
-    let replicas =
-        replicas.iter().map(|it| (it.log.topic.to_string(), it.log.partition, it.bytes, it.written, it.read));
-    let fields: Fields = (release, device.map(|device| (device.total, device.used)), replicas.collect());
-    serde_json::to_vec(&fields).ok().map(Bytes::from)
+pub(crate) fn encode(Load { release, device, replicas }: Load) -> reports::Load {
+    let replicas = replicas.iter().map(|it| (Text(it.log.topic), it.log.partition, it.bytes, it.written, it.read));
+    (release, device.map(|device| (device.total, device.used)), replicas.collect())
 }
 
-/// `None` if the response is malformed.
-pub fn decode(response: &[u8]) -> Option<Load> {
-    let (release, device, replicas): Fields = serde_json::from_slice(response).ok()?;
-    let replicas = replicas.into_iter().map(|(topic, partition, bytes, written, read)| {
-        Some(ReplicaLoad { log: LogId { topic: topic.parse().ok()?, partition }, bytes, written, read })
-    });
+pub(crate) fn decode((release, device, replicas): reports::Load) -> Load {
+    let replica = |(Text(topic), partition, bytes, written, read)| ReplicaLoad {
+        log: LogId { topic, partition },
+        bytes,
+        written,
+        read,
+    };
     let device = device.map(|(total, used)| Device { total, used });
-    Some(Load { release, device, replicas: replicas.collect::<Option<_>>()? })
+    Load { release, device, replicas: replicas.into_iter().map(replica).collect() }
 }

@@ -11,6 +11,7 @@ use crate::kafka::authorizer::Authorizer;
 use crate::kafka::commit_hold::CommitHold;
 use crate::kafka::fetch_sessions::FetchSessions;
 use crate::kafka::first_batches::FirstBatches;
+use crate::kafka::operations::Operations;
 use crate::kafka::quotas::Quotas;
 use crate::kafka::shares::Shares;
 use crate::metadata::{MetadataLog, ProposeError};
@@ -49,6 +50,7 @@ pub struct Broker {
     pub groups: Arc<Groups>,
     pub transactions: Arc<Transactions>,
     pub commit_hold: CommitHold,
+    pub operations: Operations,
     pub share_states: Arc<ShareStates>,
     pub shares: Arc<Shares>,
     pub sessions: Arc<FetchSessions>,

@@ -4,7 +4,7 @@ use super::answer::{Answer, Close, Dispatch, Encoded};
 use super::context::{ConnectionContext, RequestContext};
 use super::handler::Call;
 use super::handlers::{self, api_versions};
-use super::loggers;
+use super::{loggers, operations};
 use crate::cluster::controller_client::ControllerClient;
 use crate::cluster::forward;
 use crate::identity::{AuthenticationMethod, Identity};
@@ -75,7 +75,7 @@ impl Dispatch for Dispatcher {
             api_key,
             version: api_version,
         };
-        if api.by_controller
+        if (api.by_controller || operations::is_forwarded(&self.broker, api_key, &input))
             && self.forwards_to_controller
             && let Some(cluster) = &self.broker.cluster
             && !cluster.controller_client.is_controller()

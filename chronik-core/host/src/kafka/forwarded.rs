@@ -3,12 +3,11 @@
 use super::answer::{Answer, Dispatch};
 use super::context::{ConnectionContext, ListenerContext};
 use super::dispatch::Dispatcher;
+use super::operations::earlier;
 use super::{file_parts, handlers};
-use crate::cluster::load;
 use crate::cluster::node::Forwarded;
 use crate::identity::{AuthenticationMethod, Identity};
 use crate::kafka::broker::Broker;
-use crate::metrics::shares;
 use bytes::{Buf, Bytes};
 use chronik_core::metadata::requests::ForwardedClient;
 use std::collections::BTreeMap;
@@ -21,8 +20,7 @@ use std::sync::Arc;
 /// by the node that receives them.
 pub fn is_for_controller(frame: &[u8]) -> bool {
     let key = frame.first_chunk().copied().map(i16::from_be_bytes);
-    ![shares::REQUEST, load::REQUEST].contains(&frame)
-        && key.and_then(handlers::find).is_none_or(|api| api.by_controller)
+    !earlier::is_question(frame) && key.and_then(handlers::find).is_none_or(|api| api.by_controller)
 }
 
 /// Who has sent a request, and from where. `None` if the client has authenticated in a way that this release does not know.
@@ -52,14 +50,9 @@ impl Forwarded for Serve {
         client: Option<ForwardedClient>,
         frame: Bytes,
     ) -> Pin<Box<dyn Future<Output = Option<Bytes>> + Send>> {
-        if listener.is_empty() && client.is_none() {
+        if listener.is_empty() && client.is_none() && earlier::is_question(&frame) {
             let broker = self.broker.clone();
-            if frame == shares::REQUEST {
-                return Box::pin(async move { shares::encode(broker.shares.samples()) });
-            }
-            if frame == load::REQUEST {
-                return Box::pin(async move { load::encode(broker.balancing.as_ref()?.own_load()) });
-            }
+            return Box::pin(async move { earlier::answer(&broker, &frame) });
         }
         let sender = sender(&listener, client);
         // The listener's name may not exist on this broker.

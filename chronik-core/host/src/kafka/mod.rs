@@ -4,7 +4,7 @@
 //!   connections and those with [`tls`]. [`pipe`], [`file_parts`]: parts of responses in log files.
 //! - [`dispatch`] decodes a request and finds its handler. [`answer`]: the results of requests.
 //! - [`forwarded`]: serves requests that other brokers have forwarded.
-//! - [`handler`]: the trait for handlers; [`handlers`]: one file per API.
+//! - [`handler`]: the trait for handlers; [`handlers`]: one file per API. [`operations`]: what Kafka has no API for.
 //! - [`limits`]: names the limits behind errors. [`nodes`], [`authorized`]: parts of several responses.
 //! - [`context`]: the context of a request. [`authorizer`], [`rights`]: what clients may do.
 //!   [`last_topic`]: remembers decisions. [`quotas`]: slows down clients that exceed their quotas.
@@ -41,6 +41,7 @@ pub mod limits;
 pub mod loggers;
 mod move_report;
 pub mod nodes;
+pub mod operations;
 pub mod own_requests;
 pub mod quotas;
 pub mod reading;

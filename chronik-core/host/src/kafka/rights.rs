@@ -11,16 +11,17 @@ use chronik_proto_kafka::api::{
     add_raft_voter::AddRaftVoterRequest, alter_client_quotas::AlterClientQuotasRequest,
     alter_configs::AlterConfigsRequest, alter_partition_reassignments::AlterPartitionReassignmentsRequest,
     alter_replica_log_dirs::AlterReplicaLogDirsRequest, alter_user_scram_credentials::AlterUserScramCredentialsRequest,
-    api_versions::ApiVersionsRequest, consumer_group_describe::ConsumerGroupDescribeRequest,
-    consumer_group_heartbeat::ConsumerGroupHeartbeatRequest, create_acls::CreateAclsRequest,
-    create_delegation_token::CreateDelegationTokenRequest, create_partitions::CreatePartitionsRequest,
-    create_topics::CreateTopicsRequest, delete_acls::DeleteAclsRequest, delete_groups::DeleteGroupsRequest,
-    delete_records::DeleteRecordsRequest, delete_topics::DeleteTopicsRequest, describe_acls::DescribeAclsRequest,
-    describe_client_quotas::DescribeClientQuotasRequest, describe_cluster::DescribeClusterRequest,
-    describe_configs::DescribeConfigsRequest, describe_delegation_token::DescribeDelegationTokenRequest,
-    describe_groups::DescribeGroupsRequest, describe_log_dirs::DescribeLogDirsRequest,
-    describe_producers::DescribeProducersRequest, describe_quorum::DescribeQuorumRequest,
-    describe_topic_partitions::DescribeTopicPartitionsRequest, describe_transactions::DescribeTransactionsRequest,
+    api_versions::ApiVersionsRequest, chronik_operation::ChronikOperationRequest,
+    consumer_group_describe::ConsumerGroupDescribeRequest, consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
+    create_acls::CreateAclsRequest, create_delegation_token::CreateDelegationTokenRequest,
+    create_partitions::CreatePartitionsRequest, create_topics::CreateTopicsRequest, delete_acls::DeleteAclsRequest,
+    delete_groups::DeleteGroupsRequest, delete_records::DeleteRecordsRequest, delete_topics::DeleteTopicsRequest,
+    describe_acls::DescribeAclsRequest, describe_client_quotas::DescribeClientQuotasRequest,
+    describe_cluster::DescribeClusterRequest, describe_configs::DescribeConfigsRequest,
+    describe_delegation_token::DescribeDelegationTokenRequest, describe_groups::DescribeGroupsRequest,
+    describe_log_dirs::DescribeLogDirsRequest, describe_producers::DescribeProducersRequest,
+    describe_quorum::DescribeQuorumRequest, describe_topic_partitions::DescribeTopicPartitionsRequest,
+    describe_transactions::DescribeTransactionsRequest,
     describe_user_scram_credentials::DescribeUserScramCredentialsRequest, elect_leaders::ElectLeadersRequest,
     end_txn::EndTxnRequest, expire_delegation_token::ExpireDelegationTokenRequest, fetch::FetchRequest,
     find_coordinator::FindCoordinatorRequest, heartbeat::HeartbeatRequest,
@@ -233,9 +234,11 @@ pub fn of_api(key: i16) -> Option<&'static [Right]> {
     RIGHTS.binary_search_by_key(&key, |(key, _)| *key).ok().map(|at| RIGHTS[at].1)
 }
 
-/// Whether the table has this right of an API.
+/// Whether the table has this right of an API. The rights of operations are in their own table.
 pub fn contains(key: i16, operation: Operation, kind: ResourceKind) -> bool {
-    of_api(key).is_some_and(|rights| rights.iter().any(|right| (right.operation, right.kind) == (operation, kind)))
+    key == ChronikOperationRequest::KEY
+        || of_api(key)
+            .is_some_and(|rights| rights.iter().any(|right| (right.operation, right.kind) == (operation, kind)))
 }
 
 #[cfg(test)]

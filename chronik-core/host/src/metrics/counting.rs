@@ -5,6 +5,7 @@
 use super::stages::AckStages;
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::chronik_backup::ChronikBackupRequest;
+use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
@@ -263,16 +264,17 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// The metrics of an API. The last entry is for ChronikBackup, whose key is beyond those of Kafka.
+    /// The metrics of an API. The last two entries are for ChronikOperation and ChronikBackup, whose keys are far
+    /// beyond those of Kafka.
     pub fn api(&self, key: i16) -> &ApiMetrics {
-        let place = usize::try_from(key).map_or(API_KEYS - 1, |key| key.min(API_KEYS - 1));
-        &self.apis[place]
+        let of_kafka = usize::try_from(key).ok().filter(|key| *key < API_KEYS - 2);
+        &self.apis[of_kafka.unwrap_or(API_KEYS - 1 - usize::from(key == ChronikOperationRequest::KEY))]
     }
 
     /// The APIs that have received requests.
     pub fn apis(&self) -> impl Iterator<Item = (i16, &ApiMetrics)> {
-        (0..API_KEYS as i16 - 1)
-            .chain([ChronikBackupRequest::KEY])
+        (0..API_KEYS as i16 - 2)
+            .chain([ChronikOperationRequest::KEY, ChronikBackupRequest::KEY])
             .zip(self.apis.iter())
             .filter(|(_, api)| api.requests.get() > 0)
     }
@@ -348,12 +350,12 @@ mod tests {
     #[test]
     fn any_api_key_has_metrics() {
         let metrics = Metrics::default();
-        for key in [0, 18, 127, 5_000, -3] {
+        for key in [0, 18, 127, 5_000, -3, ChronikOperationRequest::KEY] {
             metrics.api(key).requests.one();
         }
         assert_eq!(
             metrics.apis().map(|(key, api)| (key, api.requests.get())).collect::<Vec<_>>(),
-            [(0, 1), (18, 1), (ChronikBackupRequest::KEY, 3)]
+            [(0, 1), (18, 1), (ChronikOperationRequest::KEY, 1), (ChronikBackupRequest::KEY, 3)]
         );
     }
 }

@@ -1,5 +1,7 @@
 //! The values of tiered storage on one node.
 
+pub use chronik_client::operations::reports::{RemoteFailure, RemotePartition};
+
 use chronik_core::problems::RemoteFacts;
 use std::time::Duration;
 
@@ -19,8 +21,8 @@ impl RemoteSample {
     /// What problems and alerts go by.
     pub fn facts(&self) -> RemoteFacts {
         RemoteFacts {
-            failure: self.failures.iter().map(|failure| (failure.lasts, failure.why.clone())).max(),
-            upload_lag: self.partitions.iter().map(|partition| partition.lag).max().unwrap_or_default(),
+            failure: self.failures.iter().map(|it| (Duration::from_secs(it.seconds), it.why.clone())).max(),
+            upload_lag: self.partitions.iter().map(|it| Duration::from_secs(it.lag_seconds)).max().unwrap_or_default(),
         }
     }
 }
@@ -32,31 +34,4 @@ pub struct RemoteRequests {
     pub requests: u64,
     pub errors: u64,
     pub bytes: u64,
-}
-
-/// A partition with a remote tier.
-#[derive(Clone, Debug, Default)]
-pub struct RemotePartition {
-    pub topic: String,
-    pub partition: i32,
-    pub start: i64,
-    pub local_start: i64,
-    pub remote_end: i64,
-    pub end: i64,
-    pub local_bytes: u64,
-    pub remote_bytes: u64,
-    pub objects: u64,
-    /// The sealed segments that are not uploaded.
-    pub lag_bytes: u64,
-    pub lag_segments: u64,
-    /// For how long an upload has been due.
-    pub lag: Duration,
-}
-
-/// An activity that has failed in its last attempts.
-#[derive(Clone, Debug)]
-pub struct RemoteFailure {
-    pub activity: &'static str,
-    pub lasts: Duration,
-    pub why: String,
 }

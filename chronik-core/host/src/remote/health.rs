@@ -3,11 +3,11 @@
 use super::{Remote, RemoteError};
 use crate::metrics::{RemoteFailure, RemotePartition, RemoteSample};
 use crate::runtime::{Runtime, lock};
+use chronik_client::operations::reports::{self, RemoteNode};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::remote::owner::{Claim, Verdict};
 use chronik_core::remote::{Pointer, plan};
 use chronik_core::time::Monotonic;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -130,6 +130,11 @@ impl Remote {
             Some(RemotePartition {
                 topic: replica.topic().to_owned(),
                 partition: log.partition,
+                leader: self.metadata.node().0,
+                manifest: image
+                    .pointer(log)
+                    .filter(Pointer::has_records)
+                    .and_then(|it| Some(it.head.manifest()?.key(log))),
                 start: replica.status().log_start.0,
                 local_start: state.start.0,
                 remote_end: pointer.floor().0,
@@ -139,17 +144,19 @@ impl Remote {
                 objects: pointer.head.objects,
                 lag_bytes: waiting.iter().map(|segment| segment.bytes).sum(),
                 lag_segments: waiting.len() as u64,
-                lag: now.0.saturating_sub(due_since.0),
+                lag_seconds: now.0.saturating_sub(due_since.0).as_secs(),
             })
         });
         let partitions: Vec<_> = partitions.collect();
         let mut failures = BTreeMap::<Activity, RemoteFailure>::new();
         for ((activity, _), failure) in &lock(&self.health.known).failures {
             // A single failure has lasted no time, however long ago it was.
-            let lasts = failure.last.0.saturating_sub(failure.since.0);
-            if counts(*activity, failure, now) && failures.get(activity).is_none_or(|other| other.lasts < lasts) {
-                failures
-                    .insert(*activity, RemoteFailure { activity: activity.name(), lasts, why: failure.why.clone() });
+            let seconds = failure.last.0.saturating_sub(failure.since.0).as_secs();
+            if counts(*activity, failure, now) && failures.get(activity).is_none_or(|other| other.seconds < seconds) {
+                failures.insert(
+                    *activity,
+                    RemoteFailure { activity: activity.name().into(), seconds, why: failure.why.clone() },
+                );
             }
         }
         RemoteSample {
@@ -160,45 +167,25 @@ impl Remote {
         }
     }
 
-    /// [`Remote::sample`] for clients: one value for the node, and one for each partition that it leads.
-    pub fn report(&self) -> Vec<Value> {
+    /// [`Remote::sample`] for clients.
+    pub fn report(&self) -> reports::Remote {
         let RemoteSample { partitions, failures, erased_topics, .. } = self.sample();
-        let failure =
-            |it: RemoteFailure| json!({ "activity": it.activity, "seconds": it.lasts.as_secs(), "why": it.why });
         let image = self.metadata.image();
         let ownership = image.ownership();
-        let node = json!({
-            "cluster_id": image.cluster_id(),
-            "read_only": ownership.is_read_only,
-            "generation": ownership.generation(),
-            "owner": self.verdict().map(|verdict| !matches!(verdict, Verdict::Refused(_))),
-            "claim": ownership.planned.map(|claim| claim.key()),
-            // `chronik remote adopt` writes it with the next generation.
-            "grant": image.has_marks().then(|| Claim::grant(ownership.generation(), image.history(), ownership.planned).key()),
-            "node": self.metadata.node().0,
-            "url": self.config.url,
-            "failures": failures.into_iter().map(failure).collect::<Value>(),
-            "erased_topics": erased_topics,
-        });
-        let partitions = partitions.into_iter().map(|it| {
-            let log = image.topic(&it.topic).map(|topic| LogId { topic: topic.id, partition: it.partition });
-            let manifest = |log| Some(image.pointer(log).filter(Pointer::has_records)?.head.manifest()?.key(log));
-            json!({
-                "manifest": log.and_then(manifest),
-                "topic": it.topic,
-                "partition": it.partition,
-                "leader": self.metadata.node().0,
-                "start": it.start,
-                "local_start": it.local_start,
-                "remote_end": it.remote_end,
-                "end": it.end,
-                "local_bytes": it.local_bytes,
-                "remote_bytes": it.remote_bytes,
-                "objects": it.objects,
-                "lag_bytes": it.lag_bytes,
-                "lag_seconds": it.lag.as_secs(),
-            })
-        });
-        std::iter::once(node).chain(partitions).collect()
+        let node = RemoteNode {
+            cluster_id: image.cluster_id().to_owned(),
+            node: self.metadata.node().0,
+            url: self.config.url.clone(),
+            read_only: ownership.is_read_only,
+            generation: ownership.generation(),
+            owner: self.verdict().map(|verdict| !matches!(verdict, Verdict::Refused(_))),
+            claim: ownership.planned.map(|claim| claim.key()),
+            grant: image
+                .has_marks()
+                .then(|| Claim::grant(ownership.generation(), image.history(), ownership.planned).key()),
+            failures,
+            erased_topics,
+        };
+        reports::Remote { node, partitions }
     }
 }

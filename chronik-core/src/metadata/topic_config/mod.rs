@@ -13,7 +13,10 @@ mod tiering;
 mod value;
 
 pub use effective::{CleanupPolicy, CompressionPolicy, Durability, ThrottledReplicas, TopicConfig};
-pub use table::{MIN_INSYNC_REPLICAS, Synonym, TOPIC_CONFIGS, TopicConfigDef, Unit, definition, definition_by_synonym};
+pub use table::{
+    COMPACT_REQUEST, MIN_INSYNC_REPLICAS, Synonym, TOPIC_CONFIGS, TopicConfigDef, Unit, definition,
+    definition_by_synonym,
+};
 pub use tiering::{REMOTE_ENABLE, Tiering, check_tiering};
 pub use value::{Kind, Valid, Value, is_engine_name, normalised, split_list};
 

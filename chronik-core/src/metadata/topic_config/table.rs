@@ -119,11 +119,12 @@ const LONG_MAX: &str = "9223372036854775807";
 
 /// The name of a topic configuration and of the broker configuration with its default.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+pub const COMPACT_REQUEST: &str = "chronik.compact.request";
 
 /// Sorted by name.
 pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
     def(
-        "chronik.compact.request",
+        COMPACT_REQUEST,
         Kind::Long,
         "0",
         Valid::Any,

@@ -1,5 +1,4 @@
-//! The commands that restore and erase. They are sent as the value of [`super::UNDO`] for a topic: a verb, the topic's id,
-//! and options, separated by spaces.
+//! The commands that restore and erase. Their text is a verb, the topic's id, and options, separated by spaces.
 
 use super::Hidden;
 use crate::ids::{LeaderEpoch, Offset, TopicId};

@@ -65,6 +65,16 @@ pub async fn alter<T: Send + 'static>(
             Err(code) => forbidden.push((alteration.resource, (code.0, None))),
         }
     }
+    [apply(call, allowed, validate_only, decide).await, forbidden].concat()
+}
+
+/// Like [`alter`], for a client that has the right to alter the configurations of these resources.
+pub(in crate::kafka) async fn apply<T: Send + 'static>(
+    call: &Call,
+    allowed: Vec<ResourceAlteration<T>>,
+    validate_only: bool,
+    decide: fn(&Image, &[ResourceAlteration<T>], SuperUsers) -> Decision<AlterConfigsReply>,
+) -> Vec<Outcome> {
     let names = |config: &str| allowed.iter().any(|it| it.configs.iter().any(|(name, _)| name == config));
     let names_super_users = names(SUPER_USERS);
     let super_users = match names_super_users || NEED_ALTER.into_iter().any(names) {
@@ -91,12 +101,10 @@ pub async fn alter<T: Send + 'static>(
     if names_super_users && !validate_only {
         decided = call.broker.applied_by_all(decided).await;
     }
-    let mut outcomes: Vec<Outcome> = match decided {
+    match decided {
         Ok(reply) => reply.into_iter().map(|(resource, outcome)| (resource, code_and_message(&outcome))).collect(),
         Err(why) => resources.into_iter().map(|resource| (resource, why.code_and_message())).collect(),
-    };
-    outcomes.extend(forbidden);
-    outcomes
+    }
 }
 
 /// Records changed configurations in the audit log, and the refusal to change super users or to drain.

@@ -1,5 +1,4 @@
-//! ChronikBackup (20000): the metadata for a backup, a short delay of commits ([`crate::kafka::commit_hold`]), and the
-//! reason why an uploaded record cannot be read.
+//! ChronikBackup (20000): the metadata for a backup, and a short delay of commits ([`crate::kafka::commit_hold`]).
 //!
 //! Only for super users, since the metadata contains the hashes of passwords. No ACL grants it.
 
@@ -7,8 +6,6 @@ pub use chronik_proto_kafka::api::chronik_backup::ChronikBackupRequest;
 
 use crate::audit::{AuditEvent, Kind, Outcome};
 use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::resolve;
-use chronik_core::ids::Offset;
 use chronik_core::security::Resource;
 use chronik_proto_kafka::api::chronik_backup::*;
 use chronik_proto_kafka::{ErrorCode, Secret};
@@ -22,7 +19,6 @@ impl Handler for ChronikBackupRequest {
             let reason = match (is_allowed, self.include_metadata) {
                 (false, _) => "only super users may make backups",
                 (true, true) => "a backup reads the metadata, with the hashes of passwords",
-                (true, false) if self.offset >= 0 => "a backup asks why a record cannot be read",
                 (true, false) => "a backup delays or releases the commits of transactions",
             };
             let resource = Some(Resource::Cluster.type_and_name());
@@ -35,26 +31,17 @@ impl Handler for ChronikBackupRequest {
         if let Ok(span_ms) = u64::try_from(self.hold_commits_ms) {
             call.broker.commit_hold.set(&call.broker.runtime, Duration::from_millis(span_ms));
         }
-        if !self.include_metadata && self.offset < 0 {
+        if !self.include_metadata {
             return Reply::Now(ChronikBackupResponse::default());
         }
         Reply::in_turn(async move {
             let (broker, mut response) = (&call.broker, ChronikBackupResponse::default());
-            if self.include_metadata {
-                // Read before the image, which then has all that earlier controllers have committed.
-                response.is_latest = broker.cluster.as_ref().is_none_or(|it| it.controller_client.is_controller());
-                let image = broker.metadata.image();
-                response.mark = image.mark().to_bytes().into();
-                // It has megabytes in a large cluster.
-                response.metadata = Secret(broker.runtime.blocking(move || image.to_backup()).await.into());
-            }
-            if self.offset >= 0
-                && let Some(partition) = broker.partitions.get(resolve::topic_id(self.topic_id), self.partition)
-                && let Some((why, lost_until)) = broker.remote.why_unreadable(&partition, Offset(self.offset)).await
-            {
-                response.store_failure = why.to_string().into();
-                response.lost_until = lost_until.map_or(-1, |end| end.0);
-            }
+            // Read before the image, which then has all that earlier controllers have committed.
+            response.is_latest = broker.cluster.as_ref().is_none_or(|it| it.controller_client.is_controller());
+            let image = broker.metadata.image();
+            response.mark = image.mark().to_bytes().into();
+            // It has megabytes in a large cluster.
+            response.metadata = Secret(broker.runtime.blocking(move || image.to_backup()).await.into());
             response
         })
     }

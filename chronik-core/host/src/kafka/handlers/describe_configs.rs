@@ -9,15 +9,12 @@ pub use chronik_proto_kafka::api::describe_configs::DescribeConfigsRequest;
 use crate::engines::Stored;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::loggers::{self, BROKER_LOGGER, check_own_id};
-use crate::kafka::{move_report, resolve, undo};
+use crate::kafka::operations::earlier;
+use crate::kafka::resolve;
 use crate::metadata::settings;
 use chronik_core::metadata::broker_config::{self, BrokerSettings};
 use chronik_core::metadata::describe_config::{self, ConfigEntry};
-use chronik_core::metadata::rebalancing::PROPOSAL;
-use chronik_core::metadata::remote::REMOTE;
-use chronik_core::metadata::second_engine::REPORT;
-use chronik_core::metadata::undo::UNDO;
-use chronik_core::metadata::{ConfigResource, Image, moves, names};
+use chronik_core::metadata::{ConfigResource, Image, names};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::describe_configs::*;
 use chronik_proto_kafka::{ErrorCode, Str};
@@ -36,28 +33,27 @@ const GROUP: i8 = 32;
 
 impl Handler for DescribeConfigsRequest {
     fn handle(self, call: Call) -> Reply<DescribeConfigsResponse> {
-        let wants_proposal = |requested: &DescribeConfigsResource| {
-            let is_for_all = requested.resource_type == BROKER && requested.resource_name.is_empty();
-            is_for_all && requested.configuration_keys.iter().flatten().any(|key| **key == *PROPOSAL)
+        let Some(key) = earlier::report_key(&self.resources) else {
+            return Reply::Now(describe(self, &call, |image, resource| entries(&call, image, resource)));
         };
-        if self.resources.iter().any(wants_proposal) && call.shows(Operation::DescribeConfigs, Resource::Cluster) {
-            return Reply::in_turn(async move {
-                let proposal = move_report::proposal(&call).await;
-                describe(self, &call, &proposal)
-            });
-        }
-        Reply::Now(describe(self, &call, &[]))
+        Reply::in_turn(async move {
+            let report = earlier::report(call.clone(), key, self.resources[0].resource_name.to_string()).await;
+            describe(self, &call, |_, _| report.clone())
+        })
     }
 }
 
-/// `proposal`: further entries for all brokers.
-fn describe(mut request: DescribeConfigsRequest, call: &Call, proposal: &[ConfigEntry]) -> DescribeConfigsResponse {
+fn describe(
+    mut request: DescribeConfigsRequest,
+    call: &Call,
+    entries: impl Fn(&Image, &DescribeConfigsResource) -> Result<Vec<ConfigEntry>, (ErrorCode, String)>,
+) -> DescribeConfigsResponse {
     let resources = std::mem::take(&mut request.resources);
     let resources =
         resolve::without_duplicates(resources, |requested| (requested.resource_type, requested.resource_name.clone()));
     let image = call.broker.metadata.image();
     let results = resources.iter().map(|resource| {
-        let (entries, error_code, error_message) = match entries(call, &image, resource, proposal) {
+        let (entries, error_code, error_message) = match entries(&image, resource) {
             Ok(entries) => (entries, ErrorCode::NONE, None),
             Err((code, words)) => (Vec::new(), code, Some(words.into())),
         };
@@ -84,12 +80,10 @@ fn entries(
     call: &Call,
     image: &Image,
     requested: &DescribeConfigsResource,
-    proposal: &[ConfigEntry],
 ) -> Result<Vec<ConfigEntry>, (ErrorCode, String)> {
     let invalid = |words: String| (ErrorCode::INVALID_REQUEST, words);
     let allowed = |resource| call.allows(Operation::DescribeConfigs, resource);
     let name = &*requested.resource_name;
-    let is_named = |entry: &str| requested.configuration_keys.iter().flatten().any(|key| **key == *entry);
     if requested.resource_type == TOPIC {
         if !allowed(Resource::Topic(name)) {
             return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, "Topic authorization failed.".into()));
@@ -106,16 +100,8 @@ fn entries(
         let survives = call.broker.partitions.engines().stored(engine).map_or(UNKNOWN, Stored::survives);
         let def = broker_config::definition(STORAGE_SURVIVES);
         entries.extend(def.map(|def| ConfigEntry::read_only(def.name, survives.to_owned(), def.documentation)));
-        entries.extend(image.topic(name).filter(|_| is_named(REPORT)).map(|topic| {
-            let report = call.broker.partitions.storage_report(topic.id).to_string();
-            ConfigEntry::read_only(REPORT, report, "The state of the topic's shadow or move on this broker, as JSON.")
-        }));
         entries.sort_by(|one, other| one.name.cmp(&other.name));
         return Ok(entries);
-    }
-    let only_key = requested.configuration_keys.as_deref().and_then(|keys| keys.first().filter(|_| keys.len() == 1));
-    if requested.resource_type == BROKER && name.is_empty() && only_key.is_some_and(|key| **key == *UNDO) {
-        return Ok(undo::list(call, image));
     }
     if requested.resource_type == GROUP && !allowed(Resource::Group(name)) {
         return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, "Group authorization failed.".into()));
@@ -124,19 +110,7 @@ fn entries(
         return Err((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "Cluster authorization failed.".into()));
     }
     match requested.resource_type {
-        BROKER if name.is_empty() && only_key.is_some_and(|key| **key == *REMOTE) => {
-            let documentation = "The tiered storage of this broker, or of a partition that it leads, as JSON.";
-            let report = call.broker.remote.report().into_iter();
-            Ok(report.map(|value| ConfigEntry::read_only(REMOTE, value.to_string(), documentation)).collect())
-        }
-        BROKER if name.is_empty() => {
-            let report = is_named(moves::REPORT).then(|| move_report::entry(call, image));
-            Ok(describe_config::all_brokers_entries(image)
-                .into_iter()
-                .chain(report)
-                .chain(proposal.iter().cloned())
-                .collect())
-        }
+        BROKER if name.is_empty() => Ok(describe_config::all_brokers_entries(image)),
         BROKER => {
             check_own_id(call, name, " or empty string,")?;
             Ok(describe_config::broker_entries(image, call.broker.node, &own_settings(call, image)))

@@ -1,16 +1,16 @@
-//! IncrementalAlterConfigs (44, KIP-339): sets, removes, appends to and subtracts from single configurations. It also
-//! carries the commands of [`undo`].
+//! IncrementalAlterConfigs (44, KIP-339): sets, removes, appends to and subtracts from single configurations.
 
 pub use chronik_proto_kafka::api::incremental_alter_configs::IncrementalAlterConfigsRequest;
 
 use super::alter_configs::{Outcome, alter};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::loggers::{self, BROKER_LOGGER};
-use crate::kafka::undo;
+use crate::kafka::operations::earlier;
 use chronik_core::metadata::controller::{self, AlterOp, AlterResource, ResourceAlteration};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::incremental_alter_configs::*;
+use futures_util::future::join_all;
 
 impl Handler for IncrementalAlterConfigsRequest {
     const BY_CONTROLLER: bool = true;
@@ -25,8 +25,9 @@ impl Handler for IncrementalAlterConfigsRequest {
                 self.resources.into_iter().partition(|resource| resource.resource_type == BROKER_LOGGER);
             let of_loggers = loggers.into_iter().map(|resource| alter_loggers(&call, resource, self.validate_only));
             let mut outcomes: Vec<Outcome> = of_loggers.collect();
-            let (commands, others): (Vec<_>, Vec<_>) = others.into_iter().partition(undo::is_command);
-            outcomes.extend(undo::carry_out(&call, commands, self.validate_only).await);
+            let (commands, others): (Vec<_>, Vec<_>) = others.into_iter().partition(earlier::is_command);
+            outcomes
+                .extend(join_all(commands.into_iter().map(|it| earlier::command(&call, it, self.validate_only))).await);
             if !others.is_empty() {
                 let asked = others.into_iter().map(alteration).collect();
                 outcomes.extend(alter(&call, asked, self.validate_only, controller::alter_configs).await);

@@ -63,6 +63,7 @@ pub mod update_features;
 pub mod write_txn_markers;
 
 use super::handler::{Api, api};
+use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 
 /// All supported APIs, ordered by key.
 pub static APIS: &[Api] = &[
@@ -143,13 +144,13 @@ pub static APIS: &[Api] = &[
     api::<share_group_offsets::DeleteShareGroupOffsetsRequest>(),
 ];
 
-/// The one API that Kafka does not have. It is not advertised, since only `chronik backup` uses it.
-pub static BACKUP: Api = api::<chronik_backup::ChronikBackupRequest>();
+/// The APIs that Kafka does not have. They are not advertised, since only the commands and nodes use them.
+static OWN: [Api; 2] = [api::<chronik_backup::ChronikBackupRequest>(), api::<ChronikOperationRequest>()];
 
 /// Finds the API with this key.
 pub fn find(key: i16) -> Option<&'static Api> {
     let of_kafka = APIS.binary_search_by_key(&key, |api| api.key).ok().map(|at| &APIS[at]);
-    of_kafka.or_else(|| (key == BACKUP.key).then_some(&BACKUP))
+    of_kafka.or_else(|| OWN.iter().find(|api| api.key == key))
 }
 
 #[cfg(test)]

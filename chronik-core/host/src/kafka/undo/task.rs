@@ -2,21 +2,17 @@
 //!
 //! Only the controller erases, and it does so on all nodes. So a topic that is listed has all its logs.
 
-use super::{SET, TOPIC, is_gone};
-use crate::cluster::forward;
-use crate::coordinators::lookup;
+use super::is_gone;
 use crate::kafka::broker::Broker;
+use crate::kafka::operations;
 use crate::metadata::ProposeError;
+use chronik_client::operations::{Undo, reports::Text};
 use chronik_config::Engine;
 use chronik_core::ids::{LogId, TopicId};
-use chronik_core::metadata::undo::{Command, Restorable, UNDO};
+use chronik_core::metadata::undo::{Command, Restorable};
 use chronik_core::metadata::{Image, controller};
 use chronik_core::room;
 use chronik_core::wal::Refused;
-use chronik_proto_kafka::api::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
-use chronik_proto_kafka::{ErrorCode, decode_response};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -28,7 +24,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const FILL_BYTES_PER_SECOND: f64 = (1 << 30) as f64;
 /// Partitions whose records one request hides. A longer command would not fit into a string of the protocol.
 const HIDDEN_PER_REQUEST_MAX: usize = 500;
-const VERSION: i16 = 1;
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs forever, on every node.
 pub async fn run(broker: Arc<Broker>) {
@@ -67,21 +63,9 @@ async fn send(broker: &Broker, commands: Vec<(String, Command)>) -> bool {
             }
             decided.map(drop).map_err(|why| why.to_string())
         }
-        Some(cluster) => {
-            let resource = |(name, command): (String, Command)| {
-                let value = Some(command.to_string().into());
-                let configs = vec![AlterableConfig { name: UNDO.into(), config_operation: SET, value }];
-                AlterConfigsResource { resource_type: TOPIC, resource_name: name.into(), configs }
-            };
-            let resources = commands.into_iter().map(resource).collect();
-            let frame = lookup::frame(&IncrementalAlterConfigsRequest { resources, validate_only: false }, VERSION);
-            let answer = forward::to_controller(&cluster.controller_client, "", None, frame).await;
-            answer.map_err(|why| why.to_string()).and_then(|frame| {
-                let decoded = decode_response::<IncrementalAlterConfigsRequest>(frame, VERSION);
-                let refused =
-                    decoded.map_err(|why| why.to_string())?.1.responses.into_iter().find(|it| it.error_code != 0);
-                refused.map_or(Ok(()), |refused| Err(ErrorCode(refused.error_code).to_string()))
-            })
+        Some(_) => {
+            let commands = commands.into_iter().map(|(name, command)| (name, Text(command))).collect();
+            operations::ask(broker, None, &Undo { commands, dry_run: false }, CONTROLLER_TIMEOUT).await
         }
     };
     if let Err(why) = &sent {

@@ -5,9 +5,9 @@ use crate::engines::pairing::Timings;
 use crate::metrics::stages::StageTimes;
 use crate::partitions::table::Assignment;
 use crate::runtime::lock;
+use chronik_client::operations::reports::{self, Durations, LogFailure};
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::second_engine::SecondEngine;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The failures that a report lists, and the length of each: a configuration value has at most 32 KiB.
@@ -61,8 +61,7 @@ impl Entry {
     }
 }
 
-/// The number of calls, their mean, and the bound below which 99 % lie.
-fn durations<'a>(all: impl Iterator<Item = &'a StageTimes>) -> Value {
+fn durations<'a>(all: impl Iterator<Item = &'a StageTimes>) -> Durations {
     let (mut seconds, mut buckets) = (0.0, Vec::<(f64, u64)>::new());
     for times in all {
         seconds += times.sum_seconds();
@@ -77,7 +76,7 @@ fn durations<'a>(all: impl Iterator<Item = &'a StageTimes>) -> Value {
         seen * 100 >= calls * 99
     });
     let (mean, p99) = (seconds / calls.max(1) as f64, p99.map_or(0.0, |(bound, _)| *bound));
-    json!({ "calls": calls, "mean_ms": mean * 1e3, "p99_below_ms": p99 * 1e3 })
+    Durations { calls, mean_ms: mean * 1e3, p99_below_ms: Some(p99 * 1e3) }
 }
 
 impl SecondLogs {
@@ -88,41 +87,45 @@ impl SecondLogs {
     }
 
     /// The report on this broker's replicas of a topic.
-    pub fn report(&self, topic: TopicId) -> Value {
+    pub fn report(&self, topic: TopicId) -> reports::SecondLogs {
         self.report_with(topic, &[])
     }
 
     /// `refused` are the replicas that cannot be opened, with the reasons.
-    pub(in crate::partitions) fn report_with(&self, topic: TopicId, refused: &[(Assignment, String)]) -> Value {
+    pub(in crate::partitions) fn report_with(
+        &self,
+        topic: TopicId,
+        refused: &[(Assignment, String)],
+    ) -> reports::SecondLogs {
         let entries = lock(&self.entries);
         let range = LogId { topic, partition: 0 }..=LogId { topic, partition: i32::MAX };
         let all: Vec<_> = entries.range(range).filter(|(_, entry)| entry.wanted.is_some()).collect();
-        let mut serving: BTreeMap<String, usize> = BTreeMap::new();
+        let mut serving: BTreeMap<String, u64> = BTreeMap::new();
         for log in all.iter().filter_map(|(id, _)| self.engines.paired_log(**id)) {
             *serving.entry(log.serving().engine).or_default() += 1;
         }
         let sum = |of: fn(&Progress) -> u64| all.iter().map(|(_, entry)| of(&entry.progress)).sum::<u64>();
-        let phases = Phase::ALL.map(|phase| (phase.word(), all.iter().filter(|(_, it)| it.phase() == phase).count()));
+        let count = |phase| all.iter().filter(|(_, it)| it.phase() == phase).count() as u64;
         let failures = all.iter().filter_map(|(id, entry)| Some((**id, entry.progress.failure.as_ref()?)));
         let failures = refused.iter().map(|(replica, why)| (replica.id, why)).chain(failures).map(|(id, why)| {
-            json!({ "partition": id.partition, "why": why.chars().take(FAILURE_CHARS_MAX).collect::<String>() })
+            LogFailure { partition: id.partition, why: why.chars().take(FAILURE_CHARS_MAX).collect() }
         });
         let timed = |of: fn(&Timings) -> &[StageTimes; 2]| {
             [0, 1].map(|log| durations(all.iter().map(|(_, entry)| &of(&entry.timings)[log])))
         };
         let wanted = all.first().and_then(|(_, entry)| entry.wanted.as_ref()?.second.as_ref());
         let wanted = wanted.or_else(|| refused.first()?.0.second_engine.as_ref());
-        json!({
-            "of": wanted.map(SecondEngine::to_string),
-            "phases": BTreeMap::from(phases),
-            "serving": serving,
-            "offsets_left": sum(|it| it.offsets_left.unsigned_abs()),
-            "compared_bytes": sum(|it| it.compared_bytes),
-            "bytes": [sum(|it| it.bytes[0]), sum(|it| it.bytes[1])],
-            "failures": failures.take(FAILURES_MAX).collect::<Vec<_>>(),
-            "append": timed(|it| &it.append),
-            "sync": timed(|it| &it.sync),
-            "read": timed(|it| &it.read),
-        })
+        reports::SecondLogs {
+            of: wanted.map(SecondEngine::to_string),
+            phases: Phase::ALL.map(|phase| (phase.word().to_owned(), count(phase))).into(),
+            serving,
+            offsets_left: sum(|it| it.offsets_left.unsigned_abs()),
+            compared_bytes: sum(|it| it.compared_bytes),
+            bytes: [sum(|it| it.bytes[0]), sum(|it| it.bytes[1])],
+            failures: failures.take(FAILURES_MAX).collect(),
+            append: timed(|it| &it.append),
+            sync: timed(|it| &it.sync),
+            read: timed(|it| &it.read),
+        }
     }
 }

@@ -21,7 +21,7 @@ impl PartitionTable {
     }
 
     /// The report on the shadow or the move of a topic. Refused replicas are among its failures.
-    pub fn storage_report(&self, topic: TopicId) -> serde_json::Value {
+    pub fn storage_report(&self, topic: TopicId) -> chronik_client::operations::reports::SecondLogs {
         let refused = self.refused(LogId { topic, partition: 0 }..=LogId { topic, partition: i32::MAX });
         self.second_logs.report_with(topic, &refused)
     }

@@ -3,6 +3,7 @@
 
 mod apis;
 mod broker;
+mod operations;
 mod share_and_streams;
 mod undo;
 
@@ -23,7 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 async fn every_api_needs_exactly_the_rights_in_its_rows() {
     let broker = TestBroker::start(false).await;
     let t = chronik_proto_kafka::Uuid(broker.broker.metadata.image().topic("t").expect("created").id.0);
-    for row in apis::rows().into_iter().chain(share_and_streams::rows(t)).chain(undo::rows()) {
+    for row in apis::rows().into_iter().chain(share_and_streams::rows(t)).chain(undo::rows()).chain(operations::rows())
+    {
         let Row { name, needs, done, ask } = &row;
         let all: Vec<_> = needs.iter().map(|need| (true, need.operation, need.resource)).collect();
         for (at, Need { operation, resource, refused }) in needs.iter().enumerate() {

@@ -1,0 +1,167 @@
+//! Commands and reports for which Kafka has no API. They are sent as JSON in the API ChronikOperation.
+//!
+//! A new operation needs a row in the table below, the type of its report in [`reports`], and a handler in `kafka::operations` of
+//! the host. Its name is part of the protocol, and stands for the API in the audit log.
+
+pub mod reports;
+
+use crate::{Client, ClientError, To, check};
+use chronik_core::metadata::features::OPERATIONS;
+use chronik_core::metadata::undo::Command;
+use chronik_core::security::Operation::{self as Access, *};
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
+use chronik_proto_kafka::api::chronik_operation::{ChronikOperationRequest, ChronikOperationResponse};
+use reports::*;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A row has the name and the fields of the request, the report, the [`Place`], and the [`Right`]s, which are all needed.
+macro_rules! operations {
+    ($($(#[$doc:meta])* $name:ident { $($field:ident: $kind:ty),* } => $report:ty, $place:ident, $rights:expr $(, takes $seconds:literal)?;)*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Debug, Serialize, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        pub struct $name { $(pub $field: $kind),* }
+
+        impl Operation for $name {
+            type Report = $report;
+            const NAME: &str = stringify!($name);
+            const PLACE: Place = Place::$place;
+            $(const TAKES: Duration = Duration::from_secs($seconds);)?
+
+            #[allow(unused_variables, unused_imports)]
+            fn rights(&self) -> Vec<Right<'_>> {
+                use Right::*;
+                let Self { $($field),* } = self;
+                Vec::from_iter($rights)
+            }
+        }
+    )*};
+}
+
+operations! {
+    /// Makes each replica of a topic compact its committed records once.
+    CompactTopic { topic: String } => (), Controller, [Topic(AlterConfigs, topic)];
+    /// Closes the engine of a topic's shadow, or kills its process. It is then started again and checked.
+    RestartShadow { topic: String, kills: bool } => (), Controller, [Topic(AlterConfigs, topic)];
+    /// Describes this node's part of a topic's shadow or move.
+    DescribeSecondLogs { topic: String } => SecondLogs, Node, [Topic(DescribeConfigs, topic)];
+    /// Lists what can be restored of the topics that the client may describe.
+    ListKept {} => Vec<Kept>, Controller, [];
+    /// Restores, erases or hides what is kept of the topics with these names. Fails with the first refusal.
+    Undo { commands: Vec<(String, Text<Command>)>, dry_run: bool } => (), Controller, commands.iter().flat_map(to_undo);
+    /// Describes drains, rebalances, and topics that get more replicas.
+    DescribeMoves {} => Moves, Controller, [Cluster(DescribeConfigs)];
+    /// Measures the cluster and proposes a rebalance.
+    ProposeRebalance {} => Proposal, Controller, [Cluster(DescribeConfigs)];
+    /// Begins the plan of a [`Proposal`]. Without a plan, stops the running rebalance.
+    Rebalance { plan: Option<String> } => (), Controller, [Cluster(AlterConfigs), Cluster(Alter)];
+    /// Describes the tiered storage of this node, and of the partitions that it leads.
+    DescribeRemote {} => Remote, Node, [Cluster(DescribeConfigs)];
+    /// Asks the leader why the object store does not return a record. `None` if it does, or if the record is not read from there.
+    WhyUnreadable { topic_id: [u8; 16], partition: i32, offset: i64 } => Option<Unreadable>, Node, [Cluster(ClusterAction)];
+    /// Describes this node's disk, and the sizes and the traffic of its replicas.
+    DescribeLoad {} => Load, Node, [Cluster(ClusterAction)];
+    /// Describes the work of share groups in the partitions that this node leads.
+    DescribeShares {} => Vec<Shares>, Node, [Cluster(ClusterAction)];
+}
+
+/// A restore needs the right to create the topic, or to change its retention. Erasing needs the right to delete it.
+fn to_undo((topic, Text(command)): &(String, Text<Command>)) -> Vec<Right<'_>> {
+    let to = |access| Right::TopicOrCluster(access, topic);
+    match command {
+        Command::Restore(_, how) if how.replaces => vec![to(Create), to(Delete)],
+        Command::Restore(..) => vec![to(Create)],
+        Command::RestoreRecords(_) => vec![Right::Topic(AlterConfigs, topic)],
+        Command::Erase(_) | Command::EraseRecords(_) => vec![to(Delete)],
+        Command::Hide(..) => vec![Right::Cluster(ClusterAction)],
+    }
+}
+
+/// Where an operation runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    Any,
+    /// On the node that the caller names.
+    Node,
+    /// Other nodes forward it.
+    Controller,
+}
+
+/// A right that the client needs.
+#[derive(Clone, Copy, Debug)]
+pub enum Right<'a> {
+    Cluster(Access),
+    Topic(Access, &'a str),
+    TopicOrCluster(Access, &'a str),
+}
+
+/// The request of an operation. A node refuses a field that it does not know.
+pub trait Operation: Serialize + DeserializeOwned + Send + Sync + 'static {
+    type Report: Serialize + DeserializeOwned + Send;
+    const NAME: &str;
+    const PLACE: Place;
+    /// How long a node may work on it, in addition to the client's time-out.
+    const TAKES: Duration = Duration::ZERO;
+
+    fn rights(&self) -> Vec<Right<'_>>;
+
+    fn encode(&self) -> ChronikOperationRequest {
+        // All requests can be written as JSON.
+        ChronikOperationRequest {
+            name: Self::NAME.into(),
+            request: serde_json::to_vec(self).unwrap_or_default().into(),
+        }
+    }
+
+    /// `doing` describes the request in errors.
+    fn decode(response: &ChronikOperationResponse, doing: &str) -> Result<Self::Report, ClientError> {
+        check(response.error_code, response.error_message.as_ref(), || doing.to_owned())?;
+        let message = |why| format!("the node's report cannot be read: {why}. Use the command line of its release");
+        serde_json::from_slice(&response.report)
+            .map_err(|why| refused(doing, ErrorCode::UNKNOWN_SERVER_ERROR, message(why)))
+    }
+}
+
+fn refused(doing: &str, code: ErrorCode, message: String) -> ClientError {
+    ClientError::Refused { doing: doing.to_owned(), code, message: Some(message) }
+}
+
+/// The error for a node that lacks an operation.
+pub fn unsupported(doing: &str) -> ClientError {
+    let message = "the node runs an older release, which cannot do this. Upgrade all nodes first";
+    refused(doing, ErrorCode::UNSUPPORTED_VERSION, message.into())
+}
+
+impl Client {
+    /// Runs an operation on the controller or on any node. Tries for the time-out, because nodes may change or stop.
+    pub fn operate<O: Operation>(&mut self, request: &O, doing: &str) -> Result<O::Report, ClientError> {
+        self.retry_at(O::PLACE, |client, to| client.operate_at(to, request, doing))
+    }
+
+    /// Repeats `attempt` with the node for this place, as [`Client::retry_anywhere`] does.
+    pub fn retry_at<T>(
+        &mut self,
+        place: Place,
+        attempt: impl Fn(&mut Self, To) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        self.retry_anywhere(|client| {
+            let to = if place == Place::Controller { client.controller()? } else { To::Any };
+            attempt(client, to)
+        })
+    }
+
+    /// Sends an operation to a node, once. Fails with `UNSUPPORTED_VERSION` if the node lacks it.
+    pub fn operate_at<O: Operation>(&mut self, to: To, request: &O, doing: &str) -> Result<O::Report, ClientError> {
+        // A broker without the API would close the connection.
+        let (client_software_name, client_software_version) = ("chronik-cli".into(), env!("CARGO_PKG_VERSION").into());
+        let versions =
+            self.ask(to, &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() })?;
+        if !versions.supported_features.iter().any(|feature| *feature.name == *OPERATIONS) {
+            return Err(unsupported(doing));
+        }
+        O::decode(&self.ask_waiting(to, &request.encode(), 0, O::TAKES)?, doing)
+    }
+}

@@ -1,0 +1,184 @@
+//! The reports of the operations. Commands print them with `--json`, and nodes of other releases read them. So fields are only
+//! added, and a missing field has its default.
+
+use chronik_core::ids::TopicId;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::str::FromStr;
+
+/// Declares the structs of reports.
+#[macro_export]
+macro_rules! reports {
+    ($($item:item)*) => {$(
+        #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+        #[serde(default)]
+        $item
+    )*};
+}
+
+/// A value that is sent as its text.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Text<T>(pub T);
+
+impl<T: Display> Serialize for Text<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&self.0)
+    }
+}
+
+impl<'de, T: FromStr<Err: Display>> Deserialize<'de> for Text<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map(Self).map_err(de::Error::custom)
+    }
+}
+
+/// The release, the device's total and used bytes, and for each replica: topic id, partition, bytes, written and read. The fields
+/// have no names, which would double the size.
+pub type Load = (String, Option<(u64, u64)>, Vec<(Text<TopicId>, i32, u64, u64, u64)>);
+
+/// Likewise for a share group: its name, a topic, the records that are acquired, failing and being archived, and counts by name.
+pub type Shares = (String, String, u64, BTreeMap<i16, u64>, u64, BTreeMap<String, u64>);
+
+reports! {
+    /// The second logs of a topic on one node. In a pair, the serving log comes first.
+    pub struct SecondLogs {
+        /// The shadow or move that the node has begun, as in the topic's configuration.
+        pub of: Option<String>,
+        /// The number of replicas in each phase, and the number that each engine serves.
+        pub phases: BTreeMap<String, u64>,
+        pub serving: BTreeMap<String, u64>,
+        pub offsets_left: u64,
+        pub compared_bytes: u64,
+        pub bytes: [u64; 2],
+        pub failures: Vec<LogFailure>,
+        pub append: [Durations; 2],
+        pub sync: [Durations; 2],
+        pub read: [Durations; 2],
+    }
+
+    pub struct LogFailure { pub partition: i32, pub why: String }
+
+    /// The number of calls, their mean, and the bound below which 99 % lie; `None` if it is above all bounds.
+    pub struct Durations { pub calls: u64, pub mean_ms: f64, pub p99_below_ms: Option<f64> }
+
+    /// A deleted topic, or the records that a lower retention has removed from a topic.
+    pub struct Kept {
+        pub topic: String,
+        /// The topic's id as Kafka's tools show it, and as commands name it.
+        pub id: String,
+        pub key: Text<TopicId>,
+        /// `topic` or `records`.
+        pub kept: String,
+        pub partitions: usize,
+        pub since_ms: i64,
+        pub until_ms: i64,
+    }
+
+    /// What other APIs do not tell about the moves of replicas.
+    pub struct Moves {
+        /// The registered nodes.
+        pub nodes: BTreeSet<i32>,
+        pub drained: BTreeSet<i32>,
+        pub voters: BTreeSet<i32>,
+        /// The number of topics that wait for more replicas.
+        pub growing_topics: usize,
+        pub default_replicas: usize,
+        pub rate: u64,
+        pub rebalance: Option<RunningRebalance>,
+        /// `None` if the controller runs an earlier release.
+        pub counts: Option<Counts>,
+        pub hindrances: Vec<String>,
+    }
+
+    /// The partitions that a rebalance has still to copy, as `TOPIC-ID/NUMBER`.
+    pub struct RunningRebalance { pub copies: BTreeSet<String> }
+
+    /// Counts over all topics, so that no command concludes from a list that lacks those which its user may not describe.
+    pub struct Counts {
+        /// By node.
+        pub replicas: BTreeMap<i32, usize>,
+        pub leaders: BTreeMap<i32, usize>,
+        /// By the number of their complete replicas on registered nodes.
+        pub partitions: BTreeMap<usize, usize>,
+        /// The part of `partitions` that the user may not describe.
+        pub hidden_partitions: BTreeMap<usize, usize>,
+    }
+
+    /// A proposed rebalance, or the reason why none is possible now.
+    pub struct Proposal {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub refusal: Option<String>,
+        pub mode: String,
+        pub nodes: Vec<ProposedNode>,
+        pub steps: Vec<ProposedStep>,
+        pub advice: Vec<String>,
+        /// The first steps, for [`super::Rebalance`].
+        #[serde(skip_serializing_if = "String::is_empty")]
+        pub plan: String,
+    }
+
+    pub struct ProposedNode { pub node: i32, pub before: Usage, pub after: Usage }
+
+    pub struct Usage { pub disk_percent: Option<f64>, pub traffic: u64 }
+
+    pub struct ProposedStep {
+        /// `None` if the user may not describe its configurations.
+        pub topic: Option<String>,
+        pub partition: i32,
+        /// `replica` or `leader`.
+        pub moves: String,
+        pub from: i32,
+        pub to: i32,
+        pub bytes: u64,
+        pub traffic: u64,
+        pub reason: String,
+    }
+
+    pub struct Remote { pub node: RemoteNode, pub partitions: Vec<RemotePartition> }
+
+    /// A node's use of the object store.
+    pub struct RemoteNode {
+        pub cluster_id: String,
+        pub node: i32,
+        pub url: Option<String>,
+        pub read_only: bool,
+        pub generation: u32,
+        /// Whether the node accepts the store as that of its cluster; `None` until it has checked.
+        pub owner: Option<bool>,
+        /// The key of the cluster's claim, and of the grant that `chronik remote adopt` writes with the next generation.
+        pub claim: Option<String>,
+        pub grant: Option<String>,
+        /// The longest one of each activity.
+        pub failures: Vec<RemoteFailure>,
+        /// The topics whose objects are being deleted.
+        pub erased_topics: usize,
+    }
+
+    /// An activity that has failed in its last attempts.
+    pub struct RemoteFailure { pub activity: String, pub seconds: u64, pub why: String }
+
+    /// A partition with a remote tier.
+    pub struct RemotePartition {
+        pub topic: String,
+        pub partition: i32,
+        pub leader: i32,
+        /// The key of its manifest.
+        pub manifest: Option<String>,
+        pub start: i64,
+        pub local_start: i64,
+        pub remote_end: i64,
+        pub end: i64,
+        pub local_bytes: u64,
+        pub remote_bytes: u64,
+        pub objects: u64,
+        /// The sealed segments that are not uploaded.
+        pub lag_bytes: u64,
+        pub lag_segments: u64,
+        /// For how long an upload has been due.
+        pub lag_seconds: u64,
+    }
+
+    /// `lost_until` is the end of the records that are lost with a missing or damaged object; `None` if the store itself fails.
+    pub struct Unreadable { pub why: String, pub lost_until: Option<i64> }
+}

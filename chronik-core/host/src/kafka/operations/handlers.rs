@@ -1,0 +1,109 @@
+//! The handlers of the host's operations. The larger ones are in [`move_report`] and [`undo`].
+
+use super::{Operations, Outcome, ask, invalid};
+use crate::cluster::balancing::LoadSource;
+use crate::cluster::load;
+use crate::error_codes::with_message;
+use crate::kafka::broker::Broker;
+use crate::kafka::handler::Call;
+use crate::kafka::handlers::alter_configs;
+use crate::kafka::{move_report, undo};
+use crate::metrics::{ShareSample, shares};
+use async_trait::async_trait;
+use chronik_client::operations::*;
+use chronik_core::ids::{NodeId, Offset, TopicId};
+use chronik_core::metadata::apply::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use chronik_core::metadata::controller::{self, AlterOp, AlterResource, ResourceAlteration, balance};
+use chronik_core::metadata::second_engine::{SHADOW, SecondEngine};
+use chronik_core::metadata::topic_config::COMPACT_REQUEST;
+use chronik_core::metadata::{Topic, rebalancing};
+use chronik_proto_kafka::ErrorCode;
+use std::time::Duration;
+
+impl Default for Operations {
+    fn default() -> Self {
+        let all = Self(Default::default());
+        all.serve(compact);
+        all.serve(restart_shadow);
+        all.serve(second_logs);
+        all.serve(undo::list);
+        all.serve(undo::carry_out);
+        all.serve(move_report::moves);
+        all.serve(move_report::proposal);
+        all.serve(|call, Rebalance { plan }| set(call, None, rebalancing::PLAN, plan));
+        all.serve(remote);
+        all.serve(why_unreadable);
+        all.serve(|call, DescribeLoad {}| async move { own_load(&call.broker) });
+        all.serve(|call, DescribeShares {}| async move { Ok(shares::encode(call.broker.shares.samples())) });
+        all
+    }
+}
+
+/// Reads from the topic with this name.
+fn of_topic<T>(call: &Call, name: &str, read: impl FnOnce(&Topic) -> T) -> Outcome<T> {
+    let unknown =
+        || with_message(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format!("The topic '{name:.250}' does not exist."));
+    call.broker.metadata.image().topic(name).map(|topic| read(topic)).ok_or_else(unknown)
+}
+
+/// Stores the state of an operation as a configuration of a topic, or of all brokers.
+async fn set(call: Call, topic: Option<String>, key: &str, value: Option<String>) -> Outcome<()> {
+    let kind = if topic.is_some() { RESOURCE_TOPIC } else { RESOURCE_BROKER } as i8;
+    let configs = vec![(key.to_owned(), if value.is_some() { AlterOp::Set(value) } else { AlterOp::Delete })];
+    let change = ResourceAlteration { resource: AlterResource { kind, name: topic.unwrap_or_default() }, configs };
+    let mut outcomes = alter_configs::apply(&call, vec![change], false, controller::alter_configs).await;
+    outcomes.pop().filter(|(_, (code, _))| *code != 0).map_or(Ok(()), |(_, why)| Err(why))
+}
+
+async fn compact(call: Call, CompactTopic { topic }: CompactTopic) -> Outcome<()> {
+    let last = of_topic(&call, &topic, |it| it.config.cleanup_policy.compact.then_some(it.config.compact_request))?;
+    let last =
+        last.ok_or_else(|| invalid(format!("topic {topic} is not compacted: set cleanup.policy=compact first")))?;
+    // Any new value is a request.
+    let now = call.broker.runtime.wall().0;
+    set(call, Some(topic), COMPACT_REQUEST, Some((now + i64::from(now == last)).to_string())).await
+}
+
+async fn restart_shadow(call: Call, RestartShadow { topic, kills }: RestartShadow) -> Outcome<()> {
+    let Some(SecondEngine::Shadow(shadow)) = of_topic(&call, &topic, |it| it.config.second_engine.clone())? else {
+        return Err(invalid(format!("topic {topic} has no shadow: start one with `chronik topic shadow`")));
+    };
+    let shadow = shadow.restarted(kills, call.broker.runtime.wall());
+    set(call, Some(topic), SHADOW, Some(shadow.to_string())).await
+}
+
+pub(super) async fn second_logs(call: Call, request: DescribeSecondLogs) -> Outcome<reports::SecondLogs> {
+    of_topic(&call, &request.topic, |topic| call.broker.partitions.storage_report(topic.id))
+}
+
+pub(super) async fn remote(call: Call, _: DescribeRemote) -> Outcome<reports::Remote> {
+    Ok(call.broker.remote.report())
+}
+
+async fn why_unreadable(call: Call, request: WhyUnreadable) -> Outcome<Option<reports::Unreadable>> {
+    let Some(partition) = call.broker.partitions.get(TopicId(request.topic_id), request.partition) else {
+        return Ok(None);
+    };
+    let found = call.broker.remote.why_unreadable(&partition, Offset(request.offset)).await;
+    Ok(found.map(|(why, end)| reports::Unreadable { why: why.to_string(), lost_until: end.map(|end| end.0) }))
+}
+
+pub(super) fn own_load(broker: &Broker) -> Outcome<reports::Load> {
+    let balancing = broker.balancing.as_ref().ok_or_else(|| invalid("a single broker measures no load".into()))?;
+    Ok(load::encode(balancing.own_load()))
+}
+
+#[async_trait]
+impl LoadSource for Broker {
+    async fn load(&self, node: NodeId, timeout: Duration) -> Option<balance::Load> {
+        ask(self, Some(node), &DescribeLoad {}, timeout).await.ok().map(load::decode)
+    }
+}
+
+/// The values of share groups on a node; `None` if it does not answer.
+pub async fn share_samples(broker: &Broker, node: NodeId, timeout: Duration) -> Option<Vec<ShareSample>> {
+    if node == broker.node {
+        return Some(broker.shares.samples());
+    }
+    ask(broker, Some(node), &DescribeShares {}, timeout).await.ok().map(shares::decode)
+}

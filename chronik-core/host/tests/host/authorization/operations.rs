@@ -1,0 +1,76 @@
+//! The rights of operations, and what the API refuses.
+
+use super::apis::{NO_CLUSTER, NO_TOPIC, Row, T, row};
+use super::broker::TestBroker;
+use chronik_client::operations::reports::Text;
+use chronik_client::operations::*;
+use chronik_core::ids::TopicId;
+use chronik_core::metadata::undo::{Command, Restore};
+use chronik_core::security::Operation::{self as Access, *};
+use chronik_core::security::Resource::{self, Cluster};
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
+
+fn needing(needs: &[(Access, Resource<'static>)], request: impl Operation, done: ErrorCode) -> Row {
+    let refusal = |resource: &Resource<'_>| if matches!(resource, Cluster) { NO_CLUSTER } else { NO_TOPIC };
+    let needs: Vec<_> = needs.iter().map(|(access, resource)| (*access, *resource, refusal(resource))).collect();
+    row(&needs, 0, request.encode(), |answer| answer.error_code, done)
+}
+
+fn undo(command: Command) -> Undo {
+    Undo { commands: vec![("t".into(), Text(command))], dry_run: false }
+}
+
+pub fn rows() -> Vec<Row> {
+    let (id, topic) = (TopicId([7; 16]), || "t".to_owned());
+    let (done, invalid, not_kept) = (ErrorCode::NONE, ErrorCode::INVALID_REQUEST, ErrorCode::RESOURCE_NOT_FOUND);
+    let replace = Restore { replaces: true, allows_loss: false };
+    vec![
+        needing(&[(AlterConfigs, T)], CompactTopic { topic: topic() }, invalid),
+        needing(&[(AlterConfigs, T)], RestartShadow { topic: topic(), kills: true }, invalid),
+        needing(&[(DescribeConfigs, T)], DescribeSecondLogs { topic: topic() }, done),
+        needing(&[], ListKept {}, done),
+        needing(&[(Create, T)], undo(Command::Restore(id, Restore::default())), not_kept),
+        needing(&[(Create, T), (Delete, T)], undo(Command::Restore(id, replace)), not_kept),
+        needing(&[(AlterConfigs, T)], undo(Command::RestoreRecords(id)), not_kept),
+        needing(&[(Delete, T)], undo(Command::Erase(id)), done),
+        needing(&[(ClusterAction, Cluster)], undo(Command::Hide(id, Vec::new())), done),
+        needing(&[(DescribeConfigs, Cluster)], DescribeMoves {}, done),
+        needing(&[(DescribeConfigs, Cluster)], ProposeRebalance {}, done),
+        needing(&[(AlterConfigs, Cluster), (Alter, Cluster)], Rebalance { plan: None }, done),
+        needing(&[(DescribeConfigs, Cluster)], DescribeRemote {}, done),
+        needing(&[(ClusterAction, Cluster)], WhyUnreadable { topic_id: id.0, partition: 0, offset: 0 }, done),
+        needing(&[(ClusterAction, Cluster)], DescribeLoad {}, invalid),
+        needing(&[(ClusterAction, Cluster)], DescribeShares {}, done),
+    ]
+}
+
+#[tokio::test]
+async fn the_audit_log_has_the_name_of_the_operation() {
+    let broker = TestBroker::start(false).await;
+    let erase = undo(Command::Erase(TopicId([7; 16]))).encode();
+    assert_eq!(broker.audited("tester", 0, &erase).await, [(Delete, "t".into(), false)]);
+    let events = broker.events("admin", 0, &erase).await;
+    assert_eq!(
+        events.iter().map(|it| (&*it.api, it.change.is_some())).collect::<Vec<_>>(),
+        [("Undo", false), ("Undo", true)]
+    );
+}
+
+#[tokio::test]
+async fn requests_that_the_node_does_not_understand_are_refused() {
+    let broker = TestBroker::start(false).await;
+    let long = format!(r#"{{"topic":"{}"}}"#, "t".repeat(70_000));
+    for (name, json, code, why) in [
+        ("Later", "{}", ErrorCode::UNSUPPORTED_VERSION, "Later is not in this node's release"),
+        ("CompactTopic", "", ErrorCode::INVALID_REQUEST, "malformed"),
+        ("CompactTopic", r#"{"topic":"t","dry_run":true}"#, ErrorCode::INVALID_REQUEST, "unknown field `dry_run`"),
+        ("CompactTopic", &long, ErrorCode::INVALID_REQUEST, "the limit is 65536"),
+        ("CompactTopic", r#"{"topic":"absent"}"#, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "'absent' does not exist"),
+    ] {
+        let request = ChronikOperationRequest { name: name.into(), request: json.to_owned().into() };
+        let answer = broker.ask("admin", 0, &request).await;
+        let message = answer.error_message.unwrap_or_default();
+        assert!(answer.error_code == code.0 && message.contains(why), "{name}: {} {message}", answer.error_code);
+    }
+}

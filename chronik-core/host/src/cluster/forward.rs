@@ -1,4 +1,4 @@
-//! Forwards clients' requests to the controller (KIP-590).
+//! Kafka requests between nodes: those of this node itself, and those of clients, for the controller (KIP-590).
 //!
 //! A forwarded request contains the unchanged bytes of the client, and so does the response. The controller serves it
 //! as if the client had connected to its listener of the same name, and authorizes it for the client that the forwarding
@@ -7,7 +7,10 @@
 
 use super::controller_client::{ControllerClient, ControllerError};
 use bytes::Bytes;
+use chronik_core::ids::NodeId;
 use chronik_core::metadata::requests::{self, FORWARD_BYTES_MAX, ForwardedClient, Request};
+use chronik_proto_kafka::{decode_response, encode_request};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a forwarded request may take.
@@ -44,5 +47,51 @@ pub async fn to_controller(
         Ok(_) => Err(ForwardError::NotServed("it answers something else".into())),
         Err(ControllerError::NoController) => Err(ForwardError::NoController),
         Err(ControllerError::TimedOut) => Err(ForwardError::TimedOut),
+    }
+}
+
+/// Encodes a request of this node, without its length prefix.
+pub fn frame<R: chronik_proto_kafka::Request>(request: &R, version: i16) -> Bytes {
+    encode_request(request, version, 0, Some("chronik")).concat().split_off(4).into()
+}
+
+/// Sends a request of this node to the controller.
+pub async fn call_controller<R: chronik_proto_kafka::Request>(
+    controller_client: &ControllerClient,
+    request: &R,
+    version: i16,
+) -> Result<R::Response, ForwardError> {
+    let response = to_controller(controller_client, "", None, frame(request, version)).await?;
+    let decoded = decode_response::<R>(response, version);
+    decoded.map(|(_, response)| response).map_err(|why| ForwardError::NotServed(why.to_string()))
+}
+
+/// Sends requests of this node to other nodes. They have all rights.
+#[derive(Clone)]
+pub struct Peers {
+    pub own: NodeId,
+    /// `None` on a single broker.
+    pub controller_client: Option<Arc<ControllerClient>>,
+}
+
+impl Peers {
+    /// Sends an encoded request once. `None` if there is no answer in time.
+    pub async fn send(&self, node: NodeId, frame: Bytes, timeout: Duration) -> Option<requests::Answer> {
+        let request = Request::Forward { listener: String::new(), frame, client: None };
+        self.controller_client.as_ref()?.send_to(node, &request, timeout).await
+    }
+
+    /// The response of another broker; `None` if there is none in time.
+    pub async fn call<R: chronik_proto_kafka::Request>(
+        &self,
+        node: NodeId,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+    ) -> Option<R::Response> {
+        match self.send(node, frame(request, version), timeout).await? {
+            requests::Answer::Forwarded { frame } => decode_response::<R>(frame, version).ok().map(|(_, it)| it),
+            _ => None,
+        }
     }
 }

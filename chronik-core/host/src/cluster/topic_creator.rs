@@ -7,10 +7,10 @@ use crate::error_codes::KafkaError;
 use crate::metadata::MetadataLog;
 use crate::runtime::Runtime;
 use chronik_core::metadata::controller::{self, NewTopic};
+use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
 };
-use chronik_proto_kafka::{ErrorCode, decode_response, encode_request};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,13 +87,8 @@ impl TopicCreator {
         let timeout_ms = i32::try_from(VISIBLE_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
         let topics = wanted.into_iter().map(topic).collect();
         let request = CreateTopicsRequest { topics, timeout_ms, ..CreateTopicsRequest::default() };
-        let frame = encode_request(&request, VERSION, 0, Some("chronik")).concat().split_off(4);
-        let answered = forward::to_controller(controller_client, "", None, frame.into()).await;
-        let read = answered
-            .map_err(|why| why.to_string())
-            .and_then(|frame| decode_response::<CreateTopicsRequest>(frame, VERSION).map_err(|why| why.to_string()));
-        match read {
-            Ok((_, CreateTopicsResponse { topics, .. })) => {
+        match forward::call_controller(controller_client, &request, VERSION).await {
+            Ok(CreateTopicsResponse { topics, .. }) => {
                 let refused = topics.into_iter().filter(|topic| topic.error_code != 0);
                 refused.map(|topic| (topic.name.to_string(), ErrorCode(topic.error_code))).collect()
             }

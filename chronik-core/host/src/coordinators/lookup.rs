@@ -9,18 +9,20 @@
 //! nothing and that all releases can answer ([`Kind::confirmation`]). A node of an earlier release that is not the
 //! controller refuses to answer, and is returned without a confirmation.
 
+pub use crate::cluster::forward::frame;
+
 use super::{Coordinators, Kind, partitions_of};
 use crate::cluster::TopicCreator;
 use crate::cluster::controller_client::ControllerClient;
+use crate::cluster::forward::Peers;
 use crate::metadata::MetadataLog;
 use crate::runtime::Runtime;
-use bytes::Bytes;
 use chronik_core::coordinator::coordinator_partition;
 use chronik_core::ids::{LeaderEpoch, NodeId, TopicId};
 use chronik_core::metadata::controller::{CoordinatorReplicas, NewTopic};
-use chronik_core::metadata::requests::{Answer, Request, RequestError};
+use chronik_core::metadata::requests::{Answer, RequestError};
 use chronik_core::time::Monotonic;
-use chronik_proto_kafka::{ErrorCode, encode_request};
+use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -121,11 +123,11 @@ impl<K: Kind> CoordinatorLookup<K> {
         }
         let Some(frame) = K::confirmation(id_in(index, count)) else { return true };
         let timeout = deadline.0.saturating_sub(self.context.runtime.monotonic().0).min(ANSWER_TIMEOUT);
-        let Some(controller_client) = self.context.controller_client.as_ref().filter(|_| !timeout.is_zero()) else {
+        if timeout.is_zero() {
             return false;
-        };
-        let request = Request::Forward { listener: String::new(), frame, client: None };
-        let coordinates = match controller_client.send_to(node, &request, timeout).await {
+        }
+        let peers = Peers { own: self.context.node, controller_client: self.context.controller_client.clone() };
+        let coordinates = match peers.send(node, frame, timeout).await {
             Some(Answer::Forwarded { frame }) => K::is_confirmed(frame),
             // A node of an earlier release.
             Some(Answer::Refused(RequestError::NotController { .. })) => true,
@@ -171,11 +173,6 @@ fn id_in(index: i32, count: i32) -> char {
     let code = FIRST + (index - FIRST).rem_euclid(count.max(1));
     // With the possible numbers of partitions, this is always a valid character.
     u32::try_from(code).ok().and_then(char::from_u32).unwrap_or_default()
-}
-
-/// Encodes a request to another broker, as [`Request::Forward`] carries it.
-pub fn frame<R: chronik_proto_kafka::Request>(request: &R, version: i16) -> Bytes {
-    encode_request(request, version, 0, Some("chronik")).concat().split_off(4).into()
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 
 pub mod loading;
 pub mod lookup;
-pub mod peers;
+pub use crate::cluster::forward as peers;
 pub mod shard;
 
 use crate::metadata::MetadataLog;

@@ -3,7 +3,7 @@
 use super::broker::Broker;
 use super::context::{ConnectionContext, ListenerContext, RequestContext};
 use super::handler::{Call, Handler, Reply};
-use crate::coordinators::peers::Peers;
+use crate::cluster::forward::Peers;
 use crate::identity::Identity;
 use chronik_core::ids::NodeId;
 use std::net::{Ipv4Addr, SocketAddr};

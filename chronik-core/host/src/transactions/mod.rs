@@ -13,8 +13,8 @@ mod outbox;
 
 use self::adding::Adder;
 use self::markers::{MarkerSender, MarkerWriter};
+use crate::cluster::forward::Peers;
 use crate::coordinators::lookup::{self, CoordinatorLookup, LookupContext};
-use crate::coordinators::peers::Peers;
 use crate::coordinators::shard::Shard;
 use crate::coordinators::{Coordinators, Kind};
 use crate::error_codes::KafkaError;

@@ -85,6 +85,10 @@ pub enum Event {
 
 pub trait RaftTransport: Send + Sync {
     fn send(&self, to: NodeId, message: Message);
+    /// Sends a request or a response that may hold records. It must not delay heartbeats, so later messages may overtake it.
+    fn send_bulk(&self, to: NodeId, message: Message) {
+        self.send(to, message);
+    }
     /// Sets all other nodes of the cluster, voters or not. Sessions with all other peers end. A node with several
     /// possible addresses is listed once for each.
     fn set_peers(&self, peers: Vec<Peer>);

@@ -19,8 +19,11 @@ use tokio::sync::mpsc;
 const CONTROL: usize = 0;
 /// The lane for entries.
 const APPEND: usize = 1;
-/// The lane for snapshots.
+/// The lane for snapshots, and for Kafka requests and responses between nodes that are not small.
 const BULK: usize = 2;
+/// Up to this size such a request delays a heartbeat by at most 3 ms at 10 Mbit/s. Transaction markers are smaller, and must
+/// not wait for a snapshot.
+const SMALL_BYTES: usize = 4 << 10;
 
 /// The settings of sessions on the Raft plane.
 pub fn settings() -> Settings {
@@ -94,6 +97,28 @@ impl RaftLanes {
         self.hub.identify_node(&Endpoint::parse(peer.node, &peer.address)?).await
     }
 
+    /// Raft's messages choose their own lane.
+    fn enqueue(&self, to: NodeId, message: Message, request_lane: usize) {
+        let Some(session) = self.hub.session(to) else { return };
+        let (lane, frame) = match message {
+            Message::Raft(message) => {
+                let lane = match message.get_msg_type() {
+                    MessageType::MsgSnapshot => BULK,
+                    MessageType::MsgAppend if !message.entries.is_empty() => APPEND,
+                    _ => CONTROL,
+                };
+                (lane, Frame::new(RAFT, 0).with(raft::encode(&message)))
+            }
+            Message::Ask { number, body } => (request_lane, Frame::new(ASK, number).with(body)),
+            Message::Answer { number, body } => (request_lane, Frame::new(ANSWER, number).with(body)),
+        };
+        match session.send(lane, frame, Order::Alone) {
+            // If a peer is slow, messages to it are dropped. Raft sends them again.
+            Ok(()) | Err(SendError::Full) => {}
+            Err(why) => tracing::error!(node = to.0, "a message for node {to} is dropped: {why}"),
+        }
+    }
+
     pub fn stop(&self) {
         self.hub.stop();
     }
@@ -150,24 +175,13 @@ impl RaftNetwork for RaftLanes {
 
 impl RaftTransport for RaftLanes {
     fn send(&self, to: NodeId, message: Message) {
-        let Some(session) = self.hub.session(to) else { return };
-        let (lane, frame) = match message {
-            Message::Raft(message) => {
-                let lane = match message.get_msg_type() {
-                    MessageType::MsgSnapshot => BULK,
-                    MessageType::MsgAppend if !message.entries.is_empty() => APPEND,
-                    _ => CONTROL,
-                };
-                (lane, Frame::new(RAFT, 0).with(raft::encode(&message)))
-            }
-            Message::Ask { number, body } => (CONTROL, Frame::new(ASK, number).with(body)),
-            Message::Answer { number, body } => (CONTROL, Frame::new(ANSWER, number).with(body)),
-        };
-        match session.send(lane, frame, Order::Alone) {
-            // If a peer is slow, messages to it are dropped. Raft sends them again.
-            Ok(()) | Err(SendError::Full) => {}
-            Err(why) => tracing::error!(node = to.0, "a message for node {to} is dropped: {why}"),
-        }
+        self.enqueue(to, message, CONTROL);
+    }
+
+    fn send_bulk(&self, to: NodeId, message: Message) {
+        let is_small =
+            matches!(&message, Message::Ask { body, .. } | Message::Answer { body, .. } if body.len() <= SMALL_BYTES);
+        self.enqueue(to, message, if is_small { CONTROL } else { BULK });
     }
 
     fn set_peers(&self, peers: Vec<RaftPeer>) {

@@ -216,7 +216,10 @@ impl ControllerClient {
         }
         let bytes = encoded(request, self.transport.revision(to));
         let body = [&[ASK_CONTROLLER], &bytes[..]].concat().into();
-        self.transport.send(to, Message::Ask { number, body });
+        match request {
+            Request::Forward { .. } => self.transport.send_bulk(to, Message::Ask { number, body }),
+            _ => self.transport.send(to, Message::Ask { number, body }),
+        }
         let answered = self.runtime.timeout(timeout, answer).await;
         self.lock().remove(&number);
         match answered {

@@ -8,7 +8,7 @@ use chronik_core::ids::NodeId;
 use chronik_core::raft_transport::{Event, Message, Peer, RaftTransport};
 use chronik_link::handshake::Plane;
 use chronik_link::lane::Bound;
-use chronik_link::raft::{ASK, RAFT, RaftLanes, settings};
+use chronik_link::raft::{ANSWER, ASK, RAFT, RaftLanes, settings};
 use chronik_link::session::Settings;
 use chronik_link::{Frame, Lane};
 use chronik_proto_cluster::raft::encode;
@@ -192,6 +192,11 @@ pub async fn a_snapshot_does_not_delay_heartbeats(setup: &Setup) {
     let entry = eraftpb::Entry { data: Bytes::from(vec![2; 24 << 20]), ..eraftpb::Entry::default() };
     append.set_entries(vec![entry]);
     node.lanes.send(NodeId(1), Message::Raft(Box::new(append)));
+    let records = Bytes::from(vec![3; 1 << 20]);
+    node.lanes.send_bulk(NodeId(1), Message::Ask { number: 1, body: records.clone() });
+    node.lanes.send_bulk(NodeId(1), Message::Answer { number: 2, body: records });
+    node.lanes.send_bulk(NodeId(1), Message::Ask { number: 3, body: Bytes::from_static(b"a marker") });
+    let mut requests = Vec::new();
     // The peer does not read its other lanes.
     let beating = async {
         for beat in 1..=20 {
@@ -204,9 +209,11 @@ pub async fn a_snapshot_does_not_delay_heartbeats(setup: &Setup) {
                     assert_eq!(frame.into_body(), encode(&heartbeat));
                     break;
                 }
+                requests.extend([ASK, ANSWER].contains(&frame.kind).then_some(frame.number));
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
     within_limit("heartbeats beside a snapshot that is not read", beating).await;
+    assert_eq!(requests, [3], "only small requests share the lane of the heartbeats");
 }

@@ -432,7 +432,10 @@ impl Reply {
             Reply::Local(reply) => drop(reply.send(answer.clone())),
             Reply::Remote { to, number } => {
                 let body = [&[ASK_CONTROLLER], &encoded(answer, transport.revision(to))[..]].concat().into();
-                transport.send(to, Message::Answer { number, body });
+                match answer {
+                    Answer::Forwarded { .. } => transport.send_bulk(to, Message::Answer { number, body }),
+                    _ => transport.send(to, Message::Answer { number, body }),
+                }
             }
         }
     }

@@ -30,7 +30,7 @@ const ENABLE: &str = "errors.deadletterqueue.group.enable";
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long a write may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Bytes of one read, and of one batch of letters. Larger requests would delay the heartbeats between nodes.
+/// Bytes of one read, and of one batch of letters.
 const BATCH_BYTES: usize = 512 << 10;
 /// The most bytes of a letter: less than nodes forward to each other.
 const LETTER_BYTES_MAX: usize = 7 << 20;

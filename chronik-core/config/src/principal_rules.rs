@@ -10,6 +10,8 @@
 use super::expressions::{self, Dialect};
 use super::setting::Leaf;
 use regex::{Captures, Regex, RegexBuilder};
+use regex_syntax::ast::{self, Ast};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The maximum size of a compiled pattern. Patterns for names need a few KiB.
@@ -155,9 +157,18 @@ impl Replace {
         };
         let invalid = |why: String| format!("{pattern:?} is no pattern: {why}");
         let translated = expressions::translate(pattern, Dialect::Java).map_err(invalid)?;
-        let parts = compile(&translated).map_err(invalid)?;
-        let whole = compile(&format!(r"\A(?:{translated})\z")).map_err(invalid)?;
-        let replacement = pieces(replacement, &parts)?;
+        let mut replacement = pieces(replacement, &compile(&translated).map_err(invalid)?)?;
+        let groups =
+            replacement.iter().filter_map(|piece| if let Piece::Group(group) = piece { Some(*group) } else { None });
+        let used: BTreeSet<usize> = groups.chain([0]).collect();
+        for piece in &mut replacement {
+            if let Piece::Group(group) = piece {
+                *group = used.range(..*group).count();
+            }
+        }
+        let reduced = capturing_only(&translated, &used).map_err(invalid)?;
+        let parts = compile(&reduced).map_err(invalid)?;
+        let whole = compile(&format!(r"\A(?:{reduced})\z")).map_err(invalid)?;
         Ok(Self { whole, parts, replacement, case })
     }
 
@@ -186,6 +197,32 @@ impl Replace {
             Case::Upper => result.to_uppercase(),
         })
     }
+}
+
+/// The pattern in which only the `used` groups capture. A search needs memory for each capturing group in each state of the
+/// pattern: 33 MB for 250 groups in 2 KB.
+fn capturing_only(pattern: &str, used: &BTreeSet<usize>) -> Result<String, String> {
+    /// The parser limits the depth.
+    fn groups<'a>(ast: &'a Ast, found: &mut Vec<&'a ast::Group>) {
+        match ast {
+            Ast::Group(group) => {
+                found.push(group);
+                groups(&group.ast, found);
+            }
+            Ast::Repetition(repetition) => groups(&repetition.ast, found),
+            Ast::Alternation(alternation) => alternation.asts.iter().for_each(|ast| groups(ast, found)),
+            Ast::Concat(concat) => concat.asts.iter().for_each(|ast| groups(ast, found)),
+            _ => {}
+        }
+    }
+    let ast = ast::parse::Parser::new().parse(pattern).map_err(|why| why.kind().to_string())?;
+    let (mut found, mut reduced) = (Vec::new(), pattern.to_owned());
+    groups(&ast, &mut found);
+    // From the end, so that the earlier positions stay valid.
+    for group in found.iter().rev().filter(|it| it.capture_index().is_some_and(|at| !used.contains(&(at as usize)))) {
+        reduced.replace_range(group.span.start.offset..group.ast.span().start.offset, "(?:");
+    }
+    Ok(reduced)
 }
 
 impl Piece {
@@ -292,6 +329,14 @@ mod tests {
         ] {
             assert_eq!(name(rule, distinguished_name).as_deref(), Some(expected), "{rule}");
         }
+    }
+
+    #[test]
+    fn only_the_groups_of_the_replacement_capture() {
+        let pattern = format!("{}(?<x>(c)|())((d)+)(?<y>e)", "(b)".repeat(250));
+        let replace = Replace::new(&pattern, "${y}$254-$252", Case::Unchanged).expect("valid");
+        assert_eq!((replace.parts.captures_len(), replace.whole.captures_len()), (4, 4));
+        assert_eq!(replace.apply(&format!("{}cdde", "b".repeat(250))).as_deref(), Some("edd-c"));
     }
 
     #[test]

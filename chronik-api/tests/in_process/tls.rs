@@ -1,6 +1,6 @@
 //! Tests of TLS for clients, with a broker in this process.
 
-use crate::broker::{NAMED_FETCH, NAMED_PRODUCE, Running, batch, produce_to, start};
+use crate::broker::{NAMED_FETCH, NAMED_PRODUCE, Running, batch, produce_to, start, until};
 use chronik_api::config::{
     AdminRecords, ClientAuth, Config, HostCertificate, Millis, PrincipalRules, Principals, ServerTls, TlsVersion,
 };
@@ -309,7 +309,7 @@ async fn unfinished_handshakes_end_and_others_are_served() {
     const HELLO: &[u8] = &[0x16, 3, 1, 2, 0, 1];
     let home = Home::new();
     let broker = home.start(|config| {
-        config.limits.partial_request_ms = Millis(300);
+        config.limits.partial_request_ms = Millis(2_000);
         (config.admin.enabled, config.admin.listen.port) = (true, 0);
     });
     let broker = broker.await;
@@ -328,10 +328,10 @@ async fn unfinished_handshakes_end_and_others_are_served() {
         [&mut silent, &mut slow, &mut invalid, &mut plain].map(|stream| io::copy(stream, &mut io::sink()).is_ok())
     });
     ended.await.expect("the broker closes them");
-    let metrics = broker.metrics().await;
+    // The broker counts a handshake after it has closed the connection.
     for (result, count) in [("completed", 1), ("failed", 2), ("unfinished", 2)] {
         let line = format!("chronik_tls_handshakes_total{{result=\"{result}\"}} {count}");
-        assert!(metrics.contains(&line), "{line} in {metrics}");
+        until(&line, async || broker.metrics().await.lines().any(|found| found == line)).await;
     }
     broker.stop().await;
 }

@@ -274,6 +274,11 @@ fn version() -> &'static str {
     VERSION.get_or_init(|| with_commit(chronik_core::RELEASE, chronik_link::commit::own()))
 }
 
+/// The definition of the command line, for completions, manual pages and the test of the manual.
+pub fn grammar() -> clap::Command {
+    Cli::command()
+}
+
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     let cli = Cli::read(std::env::args_os()).unwrap_or_else(|wrong| wrong.exit());
@@ -297,8 +302,8 @@ pub fn main() -> ExitCode {
         Some(Command::Log(command)) => dump::run(command),
         Some(Command::Plugin(command)) => plugin::run(command),
         Some(Command::Bench(args)) => bench::run(args),
-        Some(Command::Completions(args)) => completions::run(&args, Cli::command()),
-        Some(Command::Manual(args)) => completions::write_manual(&args, Cli::command()),
+        Some(Command::Completions(args)) => completions::run(&args, grammar()),
+        Some(Command::Manual(args)) => completions::write_manual(&args, grammar()),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -4,17 +4,14 @@ use chronik_api::config;
 use chronik_core::metadata::config_advice;
 use chronik_core::metadata::dynamic_broker_config::DYNAMIC_BROKER_CONFIGS;
 use chronik_core::metadata::group_config::GROUP_CONFIGS;
+use chronik_core::metadata::topic_config::{TOPIC_CONFIGS, TopicConfigDef, Valid};
 use chronik_core::problems::{self, Kind};
 use chronik_host::kafka::handlers::APIS;
 use chronik_host::kafka::rights;
+use chronik_kit::manual::{self, root};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;
-use std::path::{Path, PathBuf};
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_owned()
-}
 
 /// Compares the generated part of a page, or updates it.
 fn check(page: &str, generated: &str) {
@@ -35,34 +32,72 @@ fn cell(text: &str) -> String {
     text.replace('|', "\\|")
 }
 
+/// What a key accepts. The page explains times, sizes and addresses once.
+fn accepted_by(entry: &config::Entry) -> String {
+    let short = [("a span of time like", "a time"), ("a size like", "a size"), ("an address like", "an address")];
+    let short = short.into_iter().find(|(long, _)| entry.accepts.starts_with(long));
+    let accepts = short.map_or(entry.accepts.as_str(), |(_, short)| short);
+    entry.limits.as_ref().map_or(accepts.to_owned(), |limits| format!("{accepts}; {limits}"))
+}
+
 #[test]
 fn every_configuration_key_is_documented() {
-    let mut sections: BTreeMap<usize, (String, String)> = BTreeMap::new();
-    let mut order: Vec<String> = Vec::new();
+    let mut sections: Vec<(String, String)> = Vec::new();
+    // Listeners and planes repeat tables such as `tls` and `quic`. Their keys refer to the first key with that description.
+    let mut first_keys = BTreeMap::new();
     for entry in config::reference() {
-        let key = entry.key.replace("[0]", "[]");
-        let section = key.split(['.', '[']).next().unwrap_or_default().to_owned();
-        let at = order.iter().position(|known| *known == section).unwrap_or_else(|| {
-            order.push(section.clone());
-            order.len() - 1
+        let (key, accepts) = (entry.key.replace("[0]", "[]"), accepted_by(&entry));
+        let section = key.split(['.', '[']).next().unwrap_or_default();
+        let at = sections.iter().position(|(known, _)| known == section).unwrap_or_else(|| {
+            sections.push((section.to_owned(), String::new()));
+            sections.len() - 1
         });
-        let (_, rows) = sections.entry(at).or_insert_with(|| (section, String::new()));
         let default = entry
             .toml
             .filter(|text| !["\"\"", "\":0\""].contains(&text.as_str()))
             .map_or("–".to_owned(), |text| format!("`{text}`"));
-        let accepts = match entry.limits {
-            Some(limits) => format!("{}; {limits}", entry.accepts),
-            None => entry.accepts,
-        };
+        let meaning = format!("{} | {}", cell(&accepts), cell(&entry.documentation));
+        let first = first_keys.entry(meaning.clone()).or_insert_with(|| key.clone());
+        let meaning = if *first == key { meaning } else { format!("| Described at `{first}`.") };
         // Writing to a string cannot fail.
-        let _ =
-            writeln!(rows, "| `{key}` | {} | {} | {} |", cell(&default), cell(&accepts), cell(&entry.documentation));
+        let _ = writeln!(sections[at].1, "| `{key}` | {} | {meaning} |", cell(&default));
     }
-    let tables = sections.into_values().map(|(section, rows)| {
+    let tables = sections.into_iter().map(|(section, rows)| {
         format!("\n## `[{section}]`\n\n| Key | Default | Accepts | Meaning |\n|---|---|---|---|\n{rows}")
     });
     check("configuration-keys.md", &(tables.collect::<String>() + "\n"));
+}
+
+/// The values of a topic configuration, if its meaning does not name them.
+fn values_of(def: &TopicConfigDef) -> String {
+    match def.valid {
+        Valid::AtLeast(lowest) => format!("at least {lowest}"),
+        Valid::Between(lowest, highest) => format!("{lowest} to {highest}"),
+        Valid::Level(lowest, highest) => format!("-1, or {lowest} to {highest}"),
+        Valid::Fraction => "0 to 1".to_owned(),
+        Valid::OneOf(words) => words.join(", "),
+        Valid::Subset(words) => format!("a list of {}", words.join(", ")),
+        _ => String::new(),
+    }
+}
+
+#[test]
+fn every_topic_configuration_is_documented() {
+    let mut table =
+        "\n| Topic configuration | Default | Accepts | Default of brokers | Meaning |\n|---|---|---|---|---|\n"
+            .to_owned();
+    for def in TOPIC_CONFIGS.iter().filter(|def| !def.internal) {
+        let default = match def.default {
+            "" => "–".to_owned(),
+            unlimited if unlimited == i64::MAX.to_string() => "no limit".to_owned(),
+            value => format!("`{value}`"),
+        };
+        let mark = if def.cluster_wide { " ¹" } else { "" };
+        let synonym = def.synonym().map_or("–".to_owned(), |name| format!("`{name}`{mark}"));
+        let (name, values, meaning) = (def.name, values_of(def), cell(def.documentation));
+        let _ = writeln!(table, "| `{name}` | {default} | {values} | {synonym} | {meaning} |");
+    }
+    check("topic-configurations.md", &(table + "\n"));
 }
 
 #[test]
@@ -141,48 +176,18 @@ fn alert_rules_match_problems() {
 /// All links between the project's pages must lead to existing files and headings.
 #[test]
 fn links_between_pages_are_valid() {
-    let mut broken = Vec::new();
-    for page in pages(&root()) {
-        let text = fs::read_to_string(&page).expect("it can be read");
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            if link.contains("://") {
-                continue;
-            }
-            let (file, heading) = link.split_once('#').unwrap_or((link, ""));
-            let file = if file.is_empty() { page.clone() } else { page.parent().expect("a folder").join(file) };
-            let has_heading = || headings(&fs::read_to_string(&file).unwrap_or_default()).any(|one| one == heading);
-            if !file.exists() || !heading.is_empty() && !has_heading() {
-                broken.push(format!("{}: {link}", page.display()));
-            }
-        }
-    }
+    let broken = manual::broken_links(&root());
     assert!(broken.is_empty(), "these links are broken: {broken:#?}");
 }
 
-/// The anchors of a page's headings.
-fn headings(text: &str) -> impl Iterator<Item = String> {
-    let slug = |heading: &str| {
-        let kept = heading.chars().filter(|c| c.is_alphanumeric() || [' ', '-', '_'].contains(c));
-        kept.collect::<String>().to_lowercase().replace(' ', "-")
-    };
-    text.lines().filter(|line| line.starts_with('#')).map(move |line| slug(line.trim_start_matches('#').trim()))
-}
-
-/// All Markdown files, except in hidden and build directories.
-fn pages(folder: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(folder).expect("a folder").flatten() {
-        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
-        if name.starts_with('.') || name == "target" {
-            continue;
-        }
-        if path.is_dir() {
-            found.extend(pages(&path));
-        } else if name.ends_with(".md") {
-            found.push(path);
-        }
-    }
-    found
+/// A test of `chronik-bench` parses the arguments of `chronik bench`.
+#[test]
+fn the_commands_in_all_pages_parse() {
+    let (grammar, commands) = (chronik_api::cli::grammar(), manual::all_commands());
+    assert!(commands.len() > 300, "only {} commands were found", commands.len());
+    let errors = commands.iter().filter_map(|(page, command)| Some((page.display(), command.check(&grammar).err()?)));
+    let errors: Vec<String> = errors.map(|(page, error)| format!("{page}: {error}")).collect();
+    assert!(errors.is_empty(), "these commands are wrong: {errors:#?}");
 }
 
 #[test]

@@ -85,7 +85,8 @@ jobs:
           PATH=$(brew --prefix coreutils)/libexec/gnubin:$(brew --prefix findutils)/libexec/gnubin:$PATH
           name=chronik-${GITHUB_REF_NAME#v}-macos-aarch64
           mkdir -p "target/packages/$name"
-          cp -R target/dist/chronik chronik-api/docs "target/packages/$name"
+          cp target/dist/chronik "target/packages/$name"
+          chronik-api/packaging/manual "target/packages/$name/docs"
           chronik-api/packaging/licences >"target/packages/$name/copyright"
           tar -czf "target/packages/$name.tar.gz" -C target/packages "$name"
       - uses: actions/upload-artifact@v5

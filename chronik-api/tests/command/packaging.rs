@@ -56,6 +56,20 @@ fn each_command_has_a_manual_page() {
     assert!(String::from_utf8_lossy(&missing.stderr).contains("missing: "));
 }
 
+#[test]
+fn the_links_of_the_packaged_manual_work() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/manual");
+    assert!(Command::new(script).arg(directory.path()).status().expect("it runs").success());
+    assert_eq!(chronik_kit::manual::broken_links(directory.path()), [""; 0]);
+    let page = |name: &str| fs::read_to_string(directory.path().join(name)).expect(name);
+    assert!(page("securing.md").contains("](transports.md#switch-tls-on)"));
+    assert!(page("storage.md").contains("](plugins.md)") && page("plugins.md").contains("](chronik_plugin.h)"));
+    assert!(page("plugins.md").contains("simulator (`tests/sim/README.md` in the source)"));
+    // Released packages and their configuration files name these.
+    assert!(page("operations.md").starts_with("# Operations") && page("cluster.md").starts_with("# Clusters"));
+}
+
 /// The executable overrides the build options of the allocator and its environment variables.
 #[test]
 #[cfg(target_os = "linux")]

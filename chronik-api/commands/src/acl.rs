@@ -2,8 +2,7 @@
 
 use super::ClientArgs;
 use super::announce::DryRun;
-use super::moves::counted;
-use super::output::{Failure, Table, print_json};
+use super::output::{self, Failure, Table, counted};
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::security::acl::{
     Acl, AclOperation, HostPattern, InvalidAcl, PatternType, Permission, RawAcl, WILDCARD,
@@ -12,10 +11,9 @@ use chronik_core::security::{Operation, Resource, ResourceKind};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::create_acls::{AclCreation, CreateAclsRequest};
 use chronik_proto_kafka::api::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
-use chronik_proto_kafka::api::describe_acls::DescribeAclsRequest;
+use chronik_proto_kafka::api::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use std::io::{self, Write};
 
 /// Kafka's numbers in filters.
 const ANY: i8 = 1;
@@ -123,6 +121,18 @@ impl Resources {
         named.chain(self.cluster.then_some((ResourceKind::Cluster, Resource::CLUSTER_NAME))).collect()
     }
 
+    /// Narrows a filter to each of the resources, if there are any.
+    fn filters(&self, filter: DeleteAclsFilter, pattern: impl Fn(ResourceKind) -> i8) -> Vec<DeleteAclsFilter> {
+        let narrowed = |(kind, name): (ResourceKind, &str)| DeleteAclsFilter {
+            resource_type_filter: kind.number(),
+            resource_name_filter: Some(name.into()),
+            pattern_type_filter: pattern(kind),
+            ..filter.clone()
+        };
+        let named: Vec<_> = self.each().into_iter().map(narrowed).collect();
+        if named.is_empty() { vec![filter] } else { named }
+    }
+
     /// The cluster has only one name.
     fn pattern_type(&self, kind: ResourceKind) -> PatternType {
         if self.prefixed && kind != ResourceKind::Cluster { PatternType::Prefixed } else { PatternType::Literal }
@@ -152,37 +162,51 @@ fn host(text: &str) -> Result<String, String> {
     }
 }
 
+/// A filter for all rules, or for those of a principal.
+fn filter(principal: Option<&str>) -> DeleteAclsFilter {
+    DeleteAclsFilter {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: principal.map(Into::into),
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    }
+}
+
+fn describe(client: &mut Client, filter: DeleteAclsFilter) -> Result<DescribeAclsResponse, ClientError> {
+    let request = DescribeAclsRequest {
+        resource_type_filter: filter.resource_type_filter,
+        resource_name_filter: filter.resource_name_filter,
+        pattern_type_filter: filter.pattern_type_filter,
+        principal_filter: filter.principal_filter,
+        host_filter: filter.host_filter,
+        operation: filter.operation,
+        permission_type: filter.permission_type,
+    };
+    client.ask(To::Any, &request)
+}
+
 /// Whether the brokers may leave something out of their lists, because they check rights.
 pub fn may_hide(client: &mut Client) -> bool {
     // No rule has this principal, so the response is small.
-    let filter = DescribeAclsRequest {
-        resource_type_filter: ANY,
-        pattern_type_filter: ANY,
-        principal_filter: Some("".into()),
-        operation: ANY,
-        permission_type: ANY,
-        ..Default::default()
-    };
-    !client.ask(To::Any, &filter).is_ok_and(|rules| ErrorCode(rules.error_code) == ErrorCode::SECURITY_DISABLED)
+    !describe(client, filter(Some(""))).is_ok_and(|rules| ErrorCode(rules.error_code) == ErrorCode::SECURITY_DISABLED)
 }
 
 /// Says that a result may lack topics, if the brokers check rights.
 pub fn note_hidden_topics(client: &mut Client) {
     if may_hide(client) {
-        // A closed standard error must not end the command as a success.
-        let _ = writeln!(io::stderr(), "Only the topics that this user may describe are included.");
+        output::note("Only the topics that this user may describe are included.");
     }
 }
 
 /// Says that a list is empty. Brokers leave out what a client may not describe, so without rights for everything there may
 /// be more.
 pub fn say_none(client: &mut Client, what: &str, advice: &str) -> Result<(), Failure> {
-    if !may_hide(client) {
-        writeln!(io::stderr(), "There are no {what}. {advice}")?;
-    } else {
-        let remedy = "An administrator can allow more with `chronik acl add`.";
-        writeln!(io::stderr(), "There are no {what} that this user may see. {remedy}")?;
-    }
+    let hidden = (" that this user may see", "An administrator can allow more with `chronik acl add`.");
+    let (seen, advice) = if may_hide(client) { hidden } else { ("", advice) };
+    output::note(&format!("There are no {what}{seen}. {advice}"));
     Ok(())
 }
 
@@ -193,7 +217,11 @@ fn words(name: &str) -> String {
 
 pub fn run(command: AclCommand) -> Result<(), Failure> {
     match command {
-        AclCommand::List { resources, principal, client } => list(&resources, principal.as_deref(), &client),
+        AclCommand::List { resources, principal, client } => {
+            let pattern = if resources.prefixed { PatternType::Prefixed.number() } else { MATCH };
+            let filters = resources.filters(filter(principal.as_deref()), |_| pattern);
+            show(matching(&mut client.connect()?, &filters)?, &client)
+        }
         AclCommand::Add { principal, operation, producer, consumer, resources, host, deny, client } => {
             let permission = if deny { Permission::Deny } else { Permission::Allow };
             let rights = rights(&resources, &operation, producer, consumer)?;
@@ -215,34 +243,20 @@ pub fn run(command: AclCommand) -> Result<(), Failure> {
             add(&acls, &client)
         }
         AclCommand::Remove { resources, principal, operation, host, deny, all, dry_run, client } => {
-            let selected = resources.each();
             let is_selective =
-                !selected.is_empty() || principal.is_some() || !operation.is_empty() || host.is_some() || deny;
+                !resources.each().is_empty() || principal.is_some() || !operation.is_empty() || host.is_some() || deny;
             if is_selective == all {
                 return Err(Failure::usage(
                     "say which rules to remove, for example with --principal or --topic, or use --all alone",
                 ));
             }
-            let resource = |(kind, name): (ResourceKind, &str)| {
-                (kind.number(), Some(name.to_owned()), resources.pattern_type(kind).number())
-            };
-            let resources: Vec<_> = selected.into_iter().map(resource).collect();
-            let resources = if resources.is_empty() { vec![(ANY, None, ANY)] } else { resources };
-            let operations: Vec<i8> = operation.iter().map(|operation| operation.number()).collect();
-            let operations = if operations.is_empty() { vec![ANY] } else { operations };
-            let mut filters = Vec::new();
-            for (resource_type_filter, name, pattern_type_filter) in resources {
-                filters.extend(operations.iter().map(|operation| DeleteAclsFilter {
-                    resource_type_filter,
-                    resource_name_filter: name.as_deref().map(Into::into),
-                    pattern_type_filter,
-                    principal_filter: principal.as_deref().map(Into::into),
-                    host_filter: host.as_deref().map(Into::into),
-                    operation: *operation,
-                    permission_type: if deny { Permission::Deny.number() } else { ANY },
-                }));
-            }
-            remove(filters, dry_run, &client)
+            let mut filter = filter(principal.as_deref());
+            filter.host_filter = host.map(Into::into);
+            filter.permission_type = if deny { Permission::Deny.number() } else { ANY };
+            let operations = operation.iter().map(|one| one.number()).chain(operation.is_empty().then_some(ANY));
+            let filters = operations.map(|operation| DeleteAclsFilter { operation, ..filter.clone() });
+            let filters = filters.flat_map(|it| resources.filters(it, |kind| resources.pattern_type(kind).number()));
+            remove(filters.collect(), dry_run, &client)
         }
     }
 }
@@ -294,7 +308,7 @@ fn rights<'a>(
 }
 
 /// A rule as it is shown.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 struct Shown {
     resource: String,
     name: String,
@@ -307,87 +321,40 @@ struct Shown {
 
 impl Shown {
     /// Later releases may have numbers that this one does not know.
-    fn new(raw: RawAcl<'_>) -> Self {
+    fn new((kind, name, pattern): (i8, &str, i8), principal: &str, host: &str, operation: i8, permission: i8) -> Self {
         let known = |name: Option<&str>, number: i8| name.map_or_else(|| format!("unknown ({number})"), words);
-        let resource = ResourceKind::of_number(raw.resource_type).map(ResourceKind::name);
-        let operation = AclOperation::of_number(raw.operation).map(AclOperation::name);
         Self {
-            resource: known(resource, raw.resource_type),
-            name: raw.resource_name.to_owned(),
-            pattern: known(PatternType::of_number(raw.pattern_type).map(PatternType::name), raw.pattern_type),
-            principal: raw.principal.to_owned(),
-            permission: known(Permission::of_number(raw.permission).map(Permission::name), raw.permission),
-            operation: known(operation, raw.operation),
-            host: raw.host.to_owned(),
+            resource: known(ResourceKind::of_number(kind).map(ResourceKind::name), kind),
+            name: name.to_owned(),
+            pattern: known(PatternType::of_number(pattern).map(PatternType::name), pattern),
+            principal: principal.to_owned(),
+            permission: known(Permission::of_number(permission).map(Permission::name), permission),
+            operation: known(AclOperation::of_number(operation).map(AclOperation::name), operation),
+            host: host.to_owned(),
         }
     }
 }
 
 fn show(mut acls: Vec<Shown>, args: &ClientArgs) -> Result<(), Failure> {
     acls.sort();
-    let mut out = io::stdout().lock();
-    if args.json {
-        let shown = acls.iter().map(|acl| {
-            json!({
-                "resource": acl.resource,
-                "name": acl.name,
-                "pattern": acl.pattern,
-                "principal": acl.principal,
-                "permission": acl.permission,
-                "operation": acl.operation,
-                "host": acl.host,
-            })
-        });
-        return Ok(print_json(&mut out, &shown.collect())?);
-    }
     let mut table = Table::new(&["RESOURCE", "NAME", "PATTERN", "PRINCIPAL", "PERMISSION", "OPERATION", "HOST"]);
     for Shown { resource, name, pattern, principal, permission, operation, host } in &acls {
         table.row([resource, name, pattern, principal, permission, operation, host]);
     }
-    Ok(table.print(&mut out)?)
-}
-
-fn list(resources: &Resources, principal: Option<&str>, args: &ClientArgs) -> Result<(), Failure> {
-    let mut client = args.connect()?;
-    let named = resources.each().into_iter().map(|(kind, name)| {
-        let pattern = if resources.prefixed { PatternType::Prefixed.number() } else { MATCH };
-        (kind.number(), Some(name), pattern)
-    });
-    let named: Vec<_> = named.collect();
-    let filters = if named.is_empty() { vec![(ANY, None, ANY)] } else { named };
-    let request = |(resource_type_filter, name, pattern_type_filter): (i8, Option<&str>, i8)| DescribeAclsRequest {
-        resource_type_filter,
-        resource_name_filter: name.map(Into::into),
-        pattern_type_filter,
-        principal_filter: principal.map(Into::into),
-        host_filter: None,
-        operation: ANY,
-        permission_type: ANY,
-    };
-    show(matching(&mut client, filters.into_iter().map(request))?, args)
+    args.show(json!(acls), &table)
 }
 
 /// The rules that match one of the filters.
-fn matching(
-    client: &mut Client,
-    filters: impl Iterator<Item = DescribeAclsRequest>,
-) -> Result<Vec<Shown>, ClientError> {
+fn matching(client: &mut Client, filters: &[DeleteAclsFilter]) -> Result<Vec<Shown>, ClientError> {
     let mut acls = Vec::new();
-    for request in filters {
-        let answer = client.ask(To::Any, &request)?;
+    for filter in filters {
+        let answer = describe(client, filter.clone())?;
         check(answer.error_code, answer.error_message.as_ref(), || "listing ACLs".into())?;
-        for resource in &answer.resources {
-            acls.extend(resource.acls.iter().map(|acl| {
-                Shown::new(RawAcl {
-                    resource_type: resource.resource_type,
-                    resource_name: &resource.resource_name,
-                    pattern_type: resource.pattern_type,
-                    principal: &acl.principal,
-                    host: &acl.host,
-                    operation: acl.operation,
-                    permission: acl.permission_type,
-                })
-            }));
+        for found in &answer.resources {
+            let resource = (found.resource_type, &*found.resource_name, found.pattern_type);
+            for acl in &found.acls {
+                acls.push(Shown::new(resource, &acl.principal, &acl.host, acl.operation, acl.permission_type));
+            }
         }
     }
     // Several of the resources may have the same rules.
@@ -414,60 +381,35 @@ fn add(acls: &[Acl], args: &ClientArgs) -> Result<(), Failure> {
         }
         Ok(())
     })?;
-    let shown = acls.iter().map(|acl| {
-        Shown::new(RawAcl {
-            resource_type: acl.pattern.kind.number(),
-            resource_name: &acl.pattern.name,
-            pattern_type: acl.pattern.pattern_type.number(),
-            principal: &acl.principal.to_string(),
-            host: &acl.host,
-            operation: acl.operation.number(),
-            permission: acl.permission.number(),
-        })
+    let shown = request.creations.iter().map(|acl| {
+        let resource = (acl.resource_type, &*acl.resource_name, acl.resource_pattern_type);
+        Shown::new(resource, &acl.principal, &acl.host, acl.operation, acl.permission_type)
     });
     show(shown.collect(), args)
 }
 
 fn remove(filters: Vec<DeleteAclsFilter>, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
-    let describe = |filter: DeleteAclsFilter| DescribeAclsRequest {
-        resource_type_filter: filter.resource_type_filter,
-        resource_name_filter: filter.resource_name_filter,
-        pattern_type_filter: filter.pattern_type_filter,
-        principal_filter: filter.principal_filter,
-        host_filter: filter.host_filter,
-        operation: filter.operation,
-        permission_type: filter.permission_type,
-    };
-    let found = matching(&mut client, filters.iter().cloned().map(describe));
+    let found = matching(&mut client, &filters);
     let amount = found.as_ref().map_or_else(|_| "the rules that match".to_owned(), |acls| counted(acls.len(), "rule"));
     dry_run.announce(&mut client, &format!("remove {amount}"))?;
     if dry_run.is_on {
         return show(found?, args);
     }
     let request = DeleteAclsRequest { filters };
-    let mut removed = Vec::new();
-    client.retry(|client: &mut Client| -> Result<(), ClientError> {
-        removed.clear();
-        let to = client.controller()?;
+    let removed = client.retry(|client| {
+        let (to, mut removed) = (client.controller()?, Vec::new());
         for result in client.ask(to, &request)?.filter_results {
             check(result.error_code, result.error_message.as_ref(), || "removing ACLs".into())?;
-            removed.extend(result.matching_acls.iter().map(|acl| {
-                Shown::new(RawAcl {
-                    resource_type: acl.resource_type,
-                    resource_name: &acl.resource_name,
-                    pattern_type: acl.pattern_type,
-                    principal: &acl.principal,
-                    host: &acl.host,
-                    operation: acl.operation,
-                    permission: acl.permission_type,
-                })
-            }));
+            for acl in &result.matching_acls {
+                let resource = (acl.resource_type, &*acl.resource_name, acl.pattern_type);
+                removed.push(Shown::new(resource, &acl.principal, &acl.host, acl.operation, acl.permission_type));
+            }
         }
-        Ok(())
+        Ok(removed)
     })?;
     if removed.is_empty() && !args.json {
-        writeln!(io::stderr(), "no rule matches: `chronik acl list` shows all")?;
+        output::note("no rule matches: `chronik acl list` shows all");
         return Ok(());
     }
     show(removed, args)

@@ -2,8 +2,7 @@
 //! and the line goes to standard error, so that scripts can use them.
 
 use super::ClientArgs;
-use super::moves::counted;
-use super::output::{Failure, print_json, printable};
+use super::output::{Failure, counted, print_json, printable};
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, Topic};
 use clap::Args;
 use serde_json::Value;

@@ -2,10 +2,9 @@
 
 use super::ClientArgs;
 use super::configs::{self, ChangeArgs, Owner};
-use super::output::Failure;
+use super::output::{self, Failure};
 use chronik_client::To;
 use clap::Subcommand;
-use std::io::{self, Write};
 
 #[derive(Debug, Subcommand)]
 pub enum BrokerCommand {
@@ -67,8 +66,8 @@ fn describe(node: Option<i32>, all: bool, args: &ClientArgs) -> Result<(), Failu
         } else {
             "--all shows the defaults"
         };
-        writeln!(io::stderr(), "Nothing was changed for {owner}. {hint}.")?;
+        output::note(&format!("Nothing was changed for {owner}. {hint}."));
         return Ok(());
     }
-    configs::print(configs, args.json)
+    configs::print(configs, args)
 }

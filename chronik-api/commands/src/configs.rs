@@ -2,7 +2,7 @@
 
 use super::ClientArgs;
 use super::announce::DryRun;
-use super::output::{Failure, Table, print_json, printable};
+use super::output::{self, Failure, Table, printable};
 use chronik_client::{Client, ClientError, To, check};
 use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -10,9 +10,8 @@ use chronik_proto_kafka::api::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use clap::Args;
-use serde_json::{Map, json};
+use serde_json::{Value, json};
 use std::fmt;
-use std::io::{self, Write};
 
 pub use chronik_proto_kafka::api::describe_configs::DescribeConfigsResourceResult as Described;
 
@@ -188,26 +187,24 @@ pub fn configure(owner: Owner<'_>, changes: &ChangeArgs, args: &ClientArgs) -> R
         let to = client.controller()?;
         alter(client, to, owner, &all, changes.dry_run, doing)
     })?;
-    let mut out = io::stdout().lock();
     if changes.dry_run {
-        return match args.json {
-            true => Ok(print_json(&mut out, &json!({ "accepted": true, "changed": false }))?),
-            false => Ok(writeln!(out, "{owner} accepts this change; nothing was changed, because of --dry-run")?),
-        };
+        let line = format!("{owner} accepts this change; nothing was changed, because of --dry-run");
+        return args.say(json!({ "accepted": true, "changed": false }), &line);
     }
     // The controller knows the new values before the other nodes.
     let to = client.controller()?;
     let names = names.into_iter().map(Into::into).collect();
     let now = describe(&mut client, to, owner, Some(names), || format!("asking for the configuration of {owner}"))?;
     if args.json {
-        let values = now.iter().map(|config| (config.name.to_string(), json!(config.value.as_deref())));
-        return Ok(print_json(&mut out, &values.collect::<Map<_, _>>().into())?);
+        return output::json(by_name(&now, |config| json!(config.value.as_deref())));
     }
-    writeln!(out, "{owner}")?;
-    for config in &now {
-        writeln!(out, "  {} = {}", config.name, shown(config))?;
-    }
-    Ok(())
+    output::line(&owner.to_string())?;
+    now.iter().try_for_each(|config| output::line(&format!("  {} = {}", config.name, shown(config))))
+}
+
+/// A JSON object with a field for each configuration.
+pub fn by_name(configs: &[Described], value: impl Fn(&Described) -> Value) -> Value {
+    configs.iter().map(|config| (config.name.to_string(), value(config))).collect()
 }
 
 /// Where the value of a configuration comes from, by Kafka's number.
@@ -223,21 +220,15 @@ fn source(number: i8) -> &'static str {
 }
 
 /// Prints configurations with their sources, sorted by name.
-pub fn print(mut configs: Vec<Described>, as_json: bool) -> Result<(), Failure> {
+pub fn print(mut configs: Vec<Described>, args: &ClientArgs) -> Result<(), Failure> {
     configs.sort_by(|a, b| a.name.cmp(&b.name));
-    let mut out = io::stdout().lock();
-    if as_json {
-        let entry = |config: &Described| {
-            let value = json!({ "value": config.value.as_deref(), "source": source(config.config_source) });
-            (config.name.to_string(), value)
-        };
-        return Ok(print_json(&mut out, &configs.iter().map(entry).collect::<Map<_, _>>().into())?);
-    }
     let mut table = Table::new(&["NAME", "VALUE", "SOURCE"]);
     for config in &configs {
         table.row([&config.name, &shown(config), &source(config.config_source)]);
     }
-    Ok(table.print(&mut out)?)
+    let entry =
+        |config: &Described| json!({ "value": config.value.as_deref(), "source": source(config.config_source) });
+    args.show(by_name(&configs, entry), &table)
 }
 
 /// The value of a configuration for people.

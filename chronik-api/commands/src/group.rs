@@ -4,8 +4,7 @@ mod reset;
 
 use super::announce::DryRun;
 use super::configs::{self, ChangeArgs, Owner};
-use super::moves::counted;
-use super::output::{Failure, Table, or_dash, print_json};
+use super::output::{self, Failure, Table, counted};
 use super::{ClientArgs, acl};
 use chronik_client::groups::{self, Group, GroupMember};
 use chronik_client::offsets::{Offsets, Progress};
@@ -15,9 +14,8 @@ use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
 use chronik_proto_kafka::api::list_groups::{ListGroupsRequest, ListedGroup};
 use clap::Subcommand;
 use clap::builder::Resettable;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io::{self, Write};
 
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
@@ -73,7 +71,7 @@ pub fn run(command: GroupCommand) -> Result<(), Failure> {
 
 fn show_configs(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     let doing = || format!("asking for the configuration of group {name}");
-    configs::print(configs::describe(&mut args.connect()?, To::Any, Owner::Group(name), None, doing)?, args.json)
+    configs::print(configs::describe(&mut args.connect()?, To::Any, Owner::Group(name), None, doing)?, args)
 }
 
 fn list(args: &ClientArgs) -> Result<(), Failure> {
@@ -90,26 +88,13 @@ fn list(args: &ClientArgs) -> Result<(), Failure> {
         groups.extend(answer.groups);
     }
     groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
-    let mut out = io::stdout().lock();
-    if args.json {
-        let shown = groups.iter().map(|group| {
-            json!({
-                "group": group.group_id.as_str(),
-                "state": group.group_state.as_str(),
-                "type": group.group_type.as_str(),
-                "protocol_type": group.protocol_type.as_str(),
-            })
-        });
-        return Ok(print_json(&mut out, &shown.collect::<Vec<_>>().into())?);
-    }
-    if groups.is_empty() {
+    if groups.is_empty() && !args.json {
         return acl::say_none(&mut client, "groups", "`chronik consume TOPIC --group NAME` makes one.");
     }
-    let mut table = Table::new(&["GROUP", "STATE", "PROTOCOL", "TYPE"]);
-    for group in &groups {
-        table.row([&group.group_id, &group.group_state, &group.protocol_type, &group.group_type]);
-    }
-    Ok(table.print(&mut out)?)
+    let row = |it: &ListedGroup| json!({ "group": *it.group_id, "state": *it.group_state, "type": *it.group_type, "protocol_type": *it.protocol_type });
+    let rows: Vec<_> = groups.iter().map(row).collect();
+    let columns = [("GROUP", "group"), ("STATE", "state"), ("PROTOCOL", "protocol_type"), ("TYPE", "type")];
+    args.show(json!(rows), &Table::of(&rows, &columns))
 }
 
 /// The position of a group in one partition.
@@ -125,8 +110,15 @@ struct Position {
 }
 
 impl Position {
-    fn offset(&self) -> Option<i64> {
-        self.progress.map(|progress| progress.offset)
+    fn to_json(&self, offsets: Offsets) -> Value {
+        json!({
+            "topic": self.topic,
+            "partition": self.partition,
+            offsets.name(): self.progress.map(|progress| progress.offset),
+            "end": self.end,
+            "lag": self.lag(),
+            "member": self.owner,
+        })
     }
 
     fn lag(&self) -> Option<i64> {
@@ -154,21 +146,25 @@ fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     let group = groups::find(&mut client, name)?;
     let positions = positions(&mut client, &group)?;
     acl::note_hidden_topics(&mut client);
-    let mut out = io::stdout().lock();
-    if args.json {
-        return Ok(print_json(&mut out, &as_json(&group, &positions))?);
-    }
     let offsets = Offsets::of(group.kind);
+    let rows: Vec<_> = positions.iter().map(|at| at.to_json(offsets)).collect();
+    if args.json {
+        return output::json(as_json(&group, &rows));
+    }
     let lag = total_lag(offsets, &positions);
     let kind = if matches!(group.kind, "share" | "streams") { format!("{} ", group.kind) } else { String::new() };
-    writeln!(out, "{kind}group {name}: {}, members: {}, lag: {lag}", group.state, group.members.len())?;
+    output::line(&format!("{kind}group {name}: {}, members: {}, lag: {lag}", group.state, group.members.len()))?;
     if !group.members.is_empty() {
-        writeln!(out)?;
-        members_table(&group.members).print(&mut out)?;
+        output::line("")?;
+        members_table(&group.members).show()?;
     }
-    if !positions.is_empty() {
-        writeln!(out)?;
-        positions_table(offsets, &positions).print(&mut out)?;
+    if !rows.is_empty() {
+        let offset = (if offsets == Offsets::Start { "#START" } else { "#COMMITTED" }, offsets.name());
+        let mut columns =
+            vec![("TOPIC", "topic"), ("#PARTITION", "partition"), offset, ("#END", "end"), ("#LAG", "lag")];
+        columns.extend((offsets == Offsets::Committed).then_some(("MEMBER", "member")));
+        output::line("")?;
+        Table::of(&rows, &columns).show()?;
     }
     Ok(())
 }
@@ -191,24 +187,7 @@ fn members_table(members: &[GroupMember]) -> Table {
     table
 }
 
-fn positions_table(offsets: Offsets, positions: &[Position]) -> Table {
-    let mut table = match offsets {
-        Offsets::Committed => Table::new(&["TOPIC", "#PARTITION", "#COMMITTED", "#END", "#LAG", "MEMBER"]),
-        Offsets::Start => Table::new(&["TOPIC", "#PARTITION", "#START", "#END", "#LAG"]),
-    };
-    for at in positions {
-        let [offset, end, lag] = [at.offset(), at.end, at.lag()].map(or_dash);
-        match offsets {
-            Offsets::Committed => {
-                table.row([&at.topic, &at.partition, &offset, &end, &lag, &at.owner.as_deref().unwrap_or("-")]);
-            }
-            Offsets::Start => table.row([&at.topic, &at.partition, &offset, &end, &lag]),
-        }
-    }
-    table
-}
-
-fn as_json(group: &Group, positions: &[Position]) -> serde_json::Value {
+fn as_json(group: &Group, partitions: &[Value]) -> Value {
     let members = group.members.iter().map(|member| {
         let assigned = member.partitions.iter();
         let assigned = assigned.map(|(topic, partition)| json!({ "topic": topic, "partition": partition }));
@@ -221,16 +200,6 @@ fn as_json(group: &Group, positions: &[Position]) -> serde_json::Value {
             "tasks": member.tasks,
         })
     });
-    let positions = positions.iter().map(|at| {
-        json!({
-            "topic": at.topic,
-            "partition": at.partition,
-            Offsets::of(group.kind).name(): at.offset(),
-            "end": at.end,
-            "lag": at.lag(),
-            "member": at.owner,
-        })
-    });
     json!({
         "group": group.name,
         "state": group.state,
@@ -238,7 +207,7 @@ fn as_json(group: &Group, positions: &[Position]) -> serde_json::Value {
         "protocol_type": group.protocol_type,
         "protocol": group.assignor,
         "members": members.collect::<Vec<_>>(),
-        "partitions": positions.collect::<Vec<_>>(),
+        "partitions": partitions,
     })
 }
 
@@ -266,7 +235,6 @@ fn delete(names: &[String], dry_run: DryRun, args: &ClientArgs) -> Result<(), Fa
     if dry_run.is_on {
         return dry_run.print(args, names.iter().map(|name| json!({ "group": name, "deleted": false })).collect());
     }
-    let mut out = io::stdout().lock();
     let (mut shown, mut failed) = (Vec::new(), Vec::new());
     for name in names {
         let request = DeleteGroupsRequest { groups_names: vec![name.as_str().into()] };
@@ -281,15 +249,15 @@ fn delete(names: &[String], dry_run: DryRun, args: &ClientArgs) -> Result<(), Fa
             json!({ "group": name, "deleted": done.is_ok(), "error": done.as_ref().err().map(ToString::to_string) }),
         );
         match done {
-            Ok(()) if !args.json => writeln!(out, "group {name} deleted")?,
+            Ok(()) if !args.json => output::line(&format!("group {name} deleted"))?,
             Ok(()) => {}
             Err(why) => failed.push(why.to_string()),
         }
     }
     if args.json {
-        print_json(&mut out, &shown.into())?;
+        output::json(shown)?;
     }
-    if failed.is_empty() { Ok(()) } else { Err(Failure::failed(failed.join("\n"))) }
+    Failure::all(failed)
 }
 
 /// The offsets, the ends and the owners of all partitions.
@@ -305,14 +273,14 @@ fn positions(client: &mut Client, group: &Group) -> Result<Vec<Position>, Client
     for partition in owners.keys() {
         all.entry(partition.clone()).or_insert(None);
     }
-    let mut ends: BTreeMap<String, Option<BTreeMap<i32, i64>>> = BTreeMap::new();
+    let mut ends = BTreeMap::new();
     for (topic, _) in all.keys() {
         if !ends.contains_key(topic) {
             ends.insert(topic.clone(), ends_of(client, topic)?);
         }
     }
     let position = |((topic, partition), progress): ((String, i32), Option<Progress>)| Position {
-        end: ends.get(&topic).and_then(|ends| ends.as_ref()?.get(&partition).copied()),
+        end: ends.get(&topic).and_then(|ends| ends.get(&partition).copied()),
         owner: owners.get(&(topic.clone(), partition)).filter(|_| offsets == Offsets::Committed).cloned(),
         topic,
         partition,
@@ -321,15 +289,15 @@ fn positions(client: &mut Client, group: &Group) -> Result<Vec<Position>, Client
     Ok(all.into_iter().map(position).collect())
 }
 
-/// The known end offsets of a topic; `None` if it was deleted.
-fn ends_of(client: &mut Client, topic: &str) -> Result<Option<BTreeMap<i32, i64>>, ClientError> {
+/// The known end offsets of a topic; none if it was deleted.
+fn ends_of(client: &mut Client, topic: &str) -> Result<BTreeMap<i32, i64>, ClientError> {
     let topic = match client.describe_topic(topic, false) {
         Ok(described) => Topic::new(topic, &described),
-        Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => return Ok(None),
+        Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => return Ok(BTreeMap::new()),
         Err(why) => return Err(why),
     };
     let ends = client.offsets_or_errors(&topic, LATEST).into_iter();
-    Ok(Some(ends.filter_map(|(partition, end)| Some((partition, end.ok()?))).collect()))
+    Ok(ends.filter_map(|(partition, end)| Some((partition, end.ok()?))).collect())
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 //! - [`topic`], [`group`], [`transaction`], [`acl`], [`quota`], [`user`], [`broker`], [`cluster`], [`produce`], [`consume`]: one
 //!   command each.
 //! - [`ClientArgs`], [`security`], [`properties`], [`tls`]: how the commands connect and log in.
-//! - [`output`]: tables, JSON and failures. [`announce`]: says what a command will destroy. [`moves`]: follows replicas that move.
+//! - [`values`]: parses sizes and times. [`output`]: formats them, and prints tables, JSON and failures.
+//! - [`announce`]: says what a command will destroy. [`moves`]: follows replicas that move.
 
 pub mod acl;
 pub mod announce;
@@ -25,11 +26,13 @@ pub mod tls;
 pub mod topic;
 pub mod transaction;
 pub mod user;
+pub mod values;
 
 use chronik_client::Client;
 use chronik_core::text::{BadEscape, Escapes, unescape};
 use clap::Args;
-use output::Failure;
+use output::{Failure, Table};
+use serde_json::Value;
 
 /// The default address of a broker, for both the broker and the clients.
 pub const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
@@ -65,6 +68,16 @@ impl ClientArgs {
 
     pub fn timeout_ms(&self) -> i32 {
         i32::from(self.timeout) * 1_000
+    }
+
+    /// Prints a result: as JSON with `--json`, or else as a line.
+    pub fn say(&self, json: Value, line: &str) -> Result<(), Failure> {
+        if self.json { output::json(json) } else { output::line(line) }
+    }
+
+    /// Prints a result: as JSON with `--json`, or else as a table.
+    pub fn show(&self, json: Value, table: &Table) -> Result<(), Failure> {
+        if self.json { output::json(json) } else { table.show() }
     }
 }
 

@@ -1,9 +1,10 @@
-//! The output of commands: tables and JSON to standard output, errors to standard error.
+//! The output of commands: tables and JSON to standard output, errors to standard error, and the formats of sizes and dates.
 
 pub use chronik_client::printable;
 
 use chronik_client::ClientError;
 use chronik_core::time::Timestamp;
+use serde_json::Value;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -27,6 +28,11 @@ impl Failure {
 
     pub fn failed(what: impl Into<String>) -> Self {
         Self::Failed(what.into())
+    }
+
+    /// Fails with all these messages, if there are any.
+    pub fn all(failed: Vec<String>) -> Result<(), Self> {
+        if failed.is_empty() { Ok(()) } else { Err(Self::failed(failed.join("\n"))) }
     }
 
     /// The error message.
@@ -90,6 +96,18 @@ impl Table {
         Self { headings, rows: Vec::new(), numeric }
     }
 
+    /// A table with a row for each JSON object. A column is a heading and the name of a field.
+    pub fn of(objects: &[Value], columns: &[(&'static str, &str)]) -> Self {
+        let row = |object: &Value| columns.iter().map(|(_, field)| cell(&object[field])).collect();
+        let headings: Vec<_> = columns.iter().map(|(heading, _)| *heading).collect();
+        Self { rows: objects.iter().map(row).collect(), ..Self::new(&headings) }
+    }
+
+    /// Prints the table to standard output.
+    pub fn show(&self) -> Result<(), Failure> {
+        Ok(self.print(&mut io::stdout().lock())?)
+    }
+
     pub fn row<const N: usize>(&mut self, cells: [&dyn Display; N]) {
         debug_assert_eq!(N, self.headings.len(), "a cell for each heading");
         self.rows.push(cells.iter().map(|cell| printable(&cell.to_string())).collect());
@@ -115,13 +133,38 @@ impl Table {
     }
 }
 
+/// A value for a table.
+pub fn cell(value: &Value) -> String {
+    match value {
+        Value::Null => "-".into(),
+        Value::String(text) => printable(text),
+        Value::Array(items) => items.iter().map(cell).collect::<Vec<_>>().join(","),
+        _ => value.to_string(),
+    }
+}
+
+/// Prints a line to standard output.
+pub fn line(text: &str) -> Result<(), Failure> {
+    Ok(writeln!(io::stdout(), "{text}")?)
+}
+
+/// Prints a line to standard error. If that is closed, the command must not end as a success.
+pub fn note(text: &str) {
+    let _ = writeln!(io::stderr(), "{text}");
+}
+
+/// Prints JSON to standard output.
+pub fn json(json: impl Into<Value>) -> Result<(), Failure> {
+    Ok(print_json(&mut io::stdout().lock(), &json.into())?)
+}
+
 /// A number for a table, where a dash stands for an unknown one.
 pub fn or_dash(number: Option<i64>) -> String {
     number.map_or("-".to_owned(), |number| number.to_string())
 }
 
 /// Prints one indented JSON document.
-pub fn print_json(out: &mut dyn Write, json: &serde_json::Value) -> io::Result<()> {
+pub fn print_json(out: &mut dyn Write, json: &Value) -> io::Result<()> {
     writeln!(out, "{json:#}")
 }
 
@@ -140,6 +183,34 @@ pub fn rfc3339(time: Timestamp) -> String {
     )
 }
 
+/// Like [`rfc3339`], in whole seconds.
+pub fn date(ms: i64) -> String {
+    rfc3339(Timestamp(ms - ms.rem_euclid(1_000))).replace(".000Z", "Z")
+}
+
+/// A rough duration for people.
+pub fn about(seconds: f64) -> String {
+    match seconds {
+        ..90.0 => format!("about {:.0} s", seconds.max(1.0)),
+        ..5_400.0 => format!("about {:.0} min", seconds / 60.0),
+        _ => format!("about {:.1} h", seconds / 3_600.0),
+    }
+}
+
+/// A rough number of bytes for people.
+pub fn size(bytes: u64) -> String {
+    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
+    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
+        Some((shift, unit)) => format!("{:.1} {unit}", bytes as f64 / (1u64 << shift) as f64),
+        None => format!("{bytes} B"),
+    }
+}
+
+/// A number with its noun.
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -149,6 +220,13 @@ mod tests {
         let why = ClientError::Unreachable { address: "a:1".into(), why: io::ErrorKind::ConnectionRefused.into() };
         let Failure::Failed(said) = Failure::from(why) else { panic!("it is a failure") };
         assert!(said.contains("Start a broker with `chronik`"), "{said}");
+    }
+
+    #[test]
+    fn sizes_and_times_are_rounded() {
+        assert_eq!([0.0, 480.0, 9_000.0].map(about), ["about 1 s", "about 8 min", "about 2.5 h"]);
+        assert_eq!([0, 1_536, 48 << 30].map(size), ["0 B", "1.5 KiB", "48.0 GiB"]);
+        assert_eq!(date(951_782_400_999), "2000-02-29T00:00:00Z");
     }
 
     #[test]

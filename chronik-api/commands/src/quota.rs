@@ -2,16 +2,16 @@
 
 use super::ClientArgs;
 use super::announce::DryRun;
-use super::output::{Failure, Table, print_json};
+use super::output::{self, Failure, Table};
+use super::values;
 use chronik_client::check;
 use chronik_config::ByteSize;
 use chronik_core::metadata::client_quotas::{ADDRESS, CLIENT_ID, QuotaKey, USER};
 use chronik_proto_kafka::api::alter_client_quotas::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
-use chronik_proto_kafka::api::describe_client_quotas::{self, DescribeClientQuotasRequest};
+use chronik_proto_kafka::api::describe_client_quotas::DescribeClientQuotasRequest;
 use clap::{Args, Subcommand};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io::{self, Write};
 
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
@@ -28,11 +28,11 @@ pub enum QuotaCommand {
         #[command(flatten)]
         who: WhoArgs,
         /// Bytes per second that producers may send, like 10MiB
-        #[arg(long, value_name = "BYTES", value_parser = bytes)]
-        produce: Option<f64>,
+        #[arg(long, value_name = "BYTES", value_parser = values::size)]
+        produce: Option<u64>,
         /// Bytes per second that consumers may read
-        #[arg(long, value_name = "BYTES", value_parser = bytes)]
-        fetch: Option<f64>,
+        #[arg(long, value_name = "BYTES", value_parser = values::size)]
+        fetch: Option<u64>,
         /// Time for processing requests, in per cent of one thread
         #[arg(long, value_name = "PERCENT")]
         request: Option<f64>,
@@ -81,17 +81,13 @@ fn part(text: &str) -> Result<Part, String> {
     }
 }
 
-fn bytes(text: &str) -> Result<f64, String> {
-    ByteSize::parse(text).map(|size| size.0 as f64).map_err(|_| "write a number of bytes, like 1048576 or 1MiB".into())
-}
-
 pub fn run(command: QuotaCommand) -> Result<(), Failure> {
     match command {
         QuotaCommand::List { client } => list(&client),
         QuotaCommand::Set { who, produce, fetch, request, mutations, connections, client } => {
             let values = [
-                (QuotaKey::ProducerByteRate, produce),
-                (QuotaKey::ConsumerByteRate, fetch),
+                (QuotaKey::ProducerByteRate, produce.map(|bytes| bytes as f64)),
+                (QuotaKey::ConsumerByteRate, fetch.map(|bytes| bytes as f64)),
                 (QuotaKey::RequestPercentage, request),
                 (QuotaKey::ControllerMutationRate, mutations),
                 (QuotaKey::ConnectionCreationRate, connections),
@@ -130,7 +126,8 @@ fn alter(
     let entry = EntryData { entity: entity.collect(), ops: values.iter().map(op).collect() };
     let dry_run = removal.filter(|dry_run| dry_run.is_on);
     let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: dry_run.is_some() };
-    let (mut client, name) = (args.connect()?, name(who.iter().map(|(kind, name)| (*kind, name.as_deref()))));
+    let parts = || who.iter().map(|(kind, name)| (*kind, name.as_deref()));
+    let (mut client, name) = (args.connect()?, name(parts()));
     if let Some(removal) = removal {
         removal.announce(&mut client, &format!("remove all quotas of {name}"))?;
     }
@@ -140,20 +137,18 @@ fn alter(
         check(entry.error_code, entry.error_message.as_ref(), || format!("changing the quotas of {name}"))?;
     }
     if let Some(dry_run) = dry_run {
-        return dry_run.print(args, json!({ "entity": entity_json(who) }));
+        return dry_run.print(args, to_json(parts(), [].into_iter()));
     }
-    let mut out = io::stdout().lock();
-    if args.json {
-        let mut shown = Map::from_iter([("entity".to_owned(), entity_json(who))]);
-        shown.extend(values.iter().map(|(key, value)| (key.name().to_owned(), json!(value))));
-        return Ok(print_json(&mut out, &shown.into())?);
-    }
-    let done = if values.iter().any(|(_, value)| value.is_some()) { "set" } else { "removed" };
-    Ok(writeln!(out, "quotas of {name} {done}")?)
+    let done = if removal.is_some() { "removed" } else { "set" };
+    let values = values.iter().map(|(key, value)| (key.name(), *value));
+    args.say(to_json(parts(), values), &format!("quotas of {name} {done}"))
 }
 
-fn entity_json(parts: &[Part]) -> Value {
-    parts.iter().map(|(kind, name)| ((*kind).to_owned(), json!(name))).collect::<Map<_, _>>().into()
+fn to_json<'a>(
+    parts: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+    values: impl Iterator<Item = (&'a str, Option<f64>)>,
+) -> Value {
+    values.map(|(key, value)| (key, json!(value))).chain([("entity", parts.collect())]).collect()
 }
 
 /// An entity as the commands take it.
@@ -167,19 +162,16 @@ fn list(args: &ClientArgs) -> Result<(), Failure> {
     let answer = client.ask(chronik_client::To::Any, &DescribeClientQuotasRequest::default())?;
     check(answer.error_code, answer.error_message.as_ref(), || "listing quotas".into())?;
     let entries = answer.entries.unwrap_or_default();
-    let mut out = io::stdout().lock();
-    if args.json {
-        return Ok(print_json(&mut out, &entries.iter().map(entry_json).collect::<Vec<_>>().into())?);
-    }
-    if entries.is_empty() {
-        writeln!(io::stderr(), "There are no quotas. `chronik quota set user=NAME --produce 10MiB` makes one.")?;
+    if entries.is_empty() && !args.json {
+        output::note("There are no quotas. `chronik quota set user=NAME --produce 10MiB` makes one.");
         return Ok(());
     }
     let headings = ["WHO", "#PRODUCE/S", "#FETCH/S", "#REQUEST %", "#MUTATIONS/S", "#CONNECTIONS/S"];
-    let mut table = Table::new(&headings);
+    let (mut table, mut json) = (Table::new(&headings), Vec::new());
     for entry in &entries {
         let parts = entry.entity.iter().map(|part| (&*part.entity_type, part.entity_name.as_deref()));
         let values: BTreeMap<&str, f64> = entry.values.iter().map(|value| (&*value.key, value.value)).collect();
+        json.push(to_json(parts.clone(), values.iter().map(|(key, value)| (*key, Some(*value)))));
         let shown = |key: QuotaKey| match (values.get(key.name()), key) {
             (None, _) => "-".to_owned(),
             (Some(rate), QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate) => ByteSize(*rate as i64).to_string(),
@@ -188,17 +180,7 @@ fn list(args: &ClientArgs) -> Result<(), Failure> {
         let [produce, fetch, request, mutations, connections] = QuotaKey::ALL.map(shown);
         table.row([&name(parts), &produce, &fetch, &request, &mutations, &connections]);
     }
-    Ok(table.print(&mut out)?)
-}
-
-fn entry_json(entry: &describe_client_quotas::EntryData) -> Value {
-    let part = |part: &describe_client_quotas::EntityData| {
-        (part.entity_type.to_string(), json!(part.entity_name.as_ref().map(|name| name.to_string())))
-    };
-    let entity: Map<String, Value> = entry.entity.iter().map(part).collect();
-    let mut shown = Map::from_iter([("entity".to_owned(), entity.into())]);
-    shown.extend(entry.values.iter().map(|value| (value.key.to_string(), json!(value.value))));
-    shown.into()
+    args.show(json.into(), &table)
 }
 
 #[cfg(test)]
@@ -214,7 +196,5 @@ mod tests {
         for wrong in ["alice", "user=", "group=g", ""] {
             assert!(part(wrong).is_err(), "{wrong}");
         }
-        assert_eq!(bytes("10MiB"), Ok(10_485_760.0));
-        assert!(bytes("much").is_err());
     }
 }

@@ -7,11 +7,12 @@ use chronik_core::text;
 use chronik_link::tls::files::{Authorities, KeyPair};
 use chronik_link::tls::{AnyHost, TlsError};
 use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::sign::SingleCertAndKey;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -26,12 +27,13 @@ pub fn config(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Result<Arc
         let why = "this system has none. Install the package ca-certificates, or name a file with authorities";
         return Err(TlsError::Authority(why.into()));
     }
-    with_roots(roots, identity)
+    let identity = identity.map(|(cert, key)| KeyPair::read(cert, key, &default_provider())).transpose()?;
+    Ok(Arc::new(with_roots(roots, identity.map(|pair| pair.certified.into()))?))
 }
 
 /// Like [`config`] without files, for a client that may need no TLS. The system may know no authority.
 pub fn with_any_system_authorities() -> Result<Arc<ClientConfig>, TlsError> {
-    with_roots(system_authorities(), None)
+    Ok(Arc::new(with_roots(system_authorities(), None)?))
 }
 
 fn system_authorities() -> Arc<RootCertStore> {
@@ -41,18 +43,14 @@ fn system_authorities() -> Arc<RootCertStore> {
     Arc::new(roots)
 }
 
-fn with_roots(roots: Arc<RootCertStore>, identity: Option<(&Path, &Path)>) -> Result<Arc<ClientConfig>, TlsError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider.clone())
+fn with_roots(roots: Arc<RootCertStore>, identity: Option<SingleCertAndKey>) -> Result<ClientConfig, rustls::Error> {
+    let builder = ClientConfig::builder_with_provider(default_provider().into())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots);
-    Ok(Arc::new(match identity {
+    Ok(match identity {
         None => builder.with_no_client_auth(),
-        Some((cert, key)) => {
-            let own = KeyPair::read(cert, key, &provider)?.certified;
-            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
-        }
-    }))
+        Some(own) => builder.with_client_cert_resolver(Arc::new(own)),
+    })
 }
 
 /// What TLS is built from.
@@ -89,39 +87,24 @@ pub fn private_key(pem: &[u8], source: &str) -> Result<PrivateKeyDer<'static>, B
 
 impl TlsSettings {
     pub fn build(self) -> Result<Tls, BadSecurity> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut roots = RootCertStore::empty();
-        match self.authorities {
-            Some(authorities) => {
-                for authority in authorities {
-                    roots
-                        .add(authority)
-                        .map_err(|why| BadSecurity(format!("an authority's certificate is invalid: {why}")))?;
-                }
-            }
-            None => {
-                // Single certificates that cannot be read do not matter.
-                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-                if roots.is_empty() {
-                    return Err(BadSecurity(
-                        "this system has no certificates of authorities: name one with --ca".into(),
-                    ));
-                }
-            }
+        let failed = |what: &str, why: &dyn Display| BadSecurity(format!("{what} cannot be used: {why}"));
+        let mut given = RootCertStore::empty();
+        for authority in self.authorities.into_iter().flatten() {
+            given.add(authority).map_err(|why| failed("an authority's certificate", &why))?;
         }
-        let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
-        let inner = inner.map_err(|why| BadSecurity(format!("the authorities cannot be used: {why}")))?;
-        let verifier: Arc<dyn ServerCertVerifier> = if self.checks_host { inner } else { Arc::new(AnyHost(inner)) };
-        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let builder = builder.map_err(|why| BadSecurity(format!("TLS cannot be used: {why}")))?;
-        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
-        let has_certificate = self.identity.is_some();
-        let config = match self.identity {
-            None => builder.with_no_client_auth(),
-            Some((chain, key)) => builder
-                .with_client_auth_cert(chain, key)
-                .map_err(|why| BadSecurity(format!("the client's certificate and key cannot be used: {why}")))?,
-        };
+        let roots = if given.is_empty() { system_authorities() } else { Arc::new(given) };
+        if roots.is_empty() {
+            return Err(BadSecurity("this system has no certificates of authorities: name one with --ca".into()));
+        }
+        let identity = self.identity.map(|(chain, key)| CertifiedKey::from_der(chain, key, &default_provider()));
+        let identity = identity.transpose().map_err(|why| failed("the client's certificate and key", &why))?;
+        let has_certificate = identity.is_some();
+        let mut config = with_roots(roots.clone(), identity.map(Into::into)).map_err(|why| failed("TLS", &why))?;
+        if !self.checks_host {
+            let inner = WebPkiServerVerifier::builder_with_provider(roots, default_provider().into()).build();
+            let inner = inner.map_err(|why| failed("the authorities", &why))?;
+            config.dangerous().set_certificate_verifier(Arc::new(AnyHost(inner)));
+        }
         Ok(Tls { config: Arc::new(config), has_certificate })
     }
 }
@@ -143,7 +126,7 @@ mod tests {
         let read = |path| std::fs::read(path).expect("readable");
         assert_eq!(certificates(&read(&cert), "cert").expect("valid").len(), 1);
         private_key(&read(&key), "key").expect("valid");
-        KeyPair::read(&cert, &key, &rustls::crypto::ring::default_provider()).expect("valid for nodes, too");
+        KeyPair::read(&cert, &key, &default_provider()).expect("valid for nodes, too");
 
         let file = home.path().join("token");
         std::fs::write(&file, "\u{feff} a.b.c \r\n").expect("written");

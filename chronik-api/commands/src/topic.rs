@@ -8,7 +8,7 @@ mod undo;
 
 use super::announce::{DryRun, amount_of_topic};
 use super::configs::{self, ChangeArgs, Owner, name_and_value, shown};
-use super::output::{Failure, Table, or_dash, print_json};
+use super::output::{self, Failure, Table, print_json};
 use super::{ClientArgs, acl};
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
 use chronik_core::ids::TopicId;
@@ -18,7 +18,6 @@ use chronik_proto_kafka::api::describe_configs::DescribeConfigsResourceResult;
 use chronik_proto_kafka::{ErrorCode, Str};
 use clap::Subcommand;
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 #[derive(Debug, Subcommand)]
@@ -187,20 +186,9 @@ fn create(topic: CreatableTopic, if_not_exists: bool, args: &ClientArgs) -> Resu
         made?;
         client.retry(|client| client.topic(&name, false))?
     };
-    let mut out = io::stdout().lock();
-    if args.json {
-        let topic = json!({
-            "topic": name,
-            "id": described.id.to_string(),
-            "partitions": described.leaders.len(),
-            "created": !existed,
-        });
-        print_json(&mut out, &topic)?;
-    } else {
-        let what = if existed { "exists already" } else { "created" };
-        writeln!(out, "topic {name} {what}, partitions: {}", described.leaders.len())?;
-    }
-    Ok(())
+    let (partitions, what) = (described.leaders.len(), if existed { "exists already" } else { "created" });
+    let json = json!({ "topic": name, "id": described.id.to_string(), "partitions": partitions, "created": !existed });
+    args.say(json, &format!("topic {name} {what}, partitions: {partitions}"))
 }
 
 fn list(internal: bool, args: &ClientArgs) -> Result<(), Failure> {
@@ -208,30 +196,21 @@ fn list(internal: bool, args: &ClientArgs) -> Result<(), Failure> {
     let mut topics = client.metadata(None, false)?.topics;
     topics.retain(|topic| internal || !topic.is_internal);
     topics.sort_by(|a, b| a.name.cmp(&b.name));
-    let mut out = io::stdout().lock();
-    let name = |name: &Option<Str>| name.as_ref().map(Str::to_string).unwrap_or_default();
-    if args.json {
-        let shown = topics.iter().map(|topic| {
-            let replicas = topic.partitions.first().map_or(0, |partition| partition.replica_nodes.len());
-            json!({
-                "topic": name(&topic.name),
-                "id": topic.topic_id.to_string(),
-                "partitions": topic.partitions.len(),
-                "replicas": replicas,
-                "internal": topic.is_internal,
-            })
-        });
-        return Ok(print_json(&mut out, &shown.collect::<Vec<_>>().into())?);
-    }
-    if topics.is_empty() {
+    if topics.is_empty() && !args.json {
         return acl::say_none(&mut client, "topics", "`chronik topic create NAME` makes one.");
     }
-    let mut table = Table::new(&["TOPIC", "#PARTITIONS", "#REPLICAS", "ID"]);
-    for topic in &topics {
-        let replicas = topic.partitions.first().map_or(0, |partition| partition.replica_nodes.len());
-        table.row([&name(&topic.name), &topic.partitions.len(), &replicas, &topic.topic_id]);
-    }
-    Ok(table.print(&mut out)?)
+    let rows = topics.iter().map(|topic| {
+        json!({
+            "topic": topic.name.as_deref().unwrap_or_default(),
+            "id": topic.topic_id.to_string(),
+            "partitions": topic.partitions.len(),
+            "replicas": topic.partitions.first().map_or(0, |partition| partition.replica_nodes.len()),
+            "internal": topic.is_internal,
+        })
+    });
+    let rows: Vec<_> = rows.collect();
+    let columns = [("TOPIC", "topic"), ("#PARTITIONS", "partitions"), ("#REPLICAS", "replicas"), ("ID", "id")];
+    args.show(json!(rows), &Table::of(&rows, &columns))
 }
 
 fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
@@ -242,55 +221,37 @@ fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     let configs = configs_of(&mut client, name)?;
     // Partitions without a leader, or whose leader does not answer, have unknown offsets.
     let [starts, ends] = [EARLIEST, LATEST].map(|end| client.offsets_or_errors(&topic, end));
-    let span = |partition: i32| {
-        let known = |offsets: &BTreeMap<i32, Result<i64, _>>| offsets.get(&partition)?.as_ref().ok().copied();
-        let (start, end) = (known(&starts), known(&ends));
-        (start, end, start.zip(end).map(|(start, end)| end.saturating_sub(start).max(0)))
-    };
-    let mut out = io::stdout().lock();
-    if args.json {
-        let partitions = described.partitions.iter().map(|partition| {
-            let (start, end, records) = span(partition.partition_index);
-            json!({
-                "partition": partition.partition_index,
-                "leader": partition.leader_id,
-                "leader_epoch": partition.leader_epoch,
-                "replicas": partition.replica_nodes,
-                "in_sync": partition.isr_nodes,
-                "log_start_offset": start,
-                "high_watermark": end,
-                "offsets": records,
-            })
-        });
-        let partitions: Vec<_> = partitions.collect();
-        let configs: serde_json::Map<String, serde_json::Value> = configs
-            .iter()
-            .map(|config| (config.name.to_string(), json!(config.value.as_ref().map(Str::to_string))))
-            .collect();
-        let shown = json!({
-            "topic": name,
-            "id": described.topic_id.to_string(),
-            "internal": described.is_internal,
-            "partitions": partitions,
-            "configs": configs,
-        });
-        return Ok(print_json(&mut out, &shown)?);
-    }
-    writeln!(out, "topic {name}, id {}{}", described.topic_id, if described.is_internal { ", internal" } else { "" })?;
-    for config in &configs {
-        writeln!(out, "  {} = {}", config.name, shown(config))?;
-    }
-    writeln!(out)?;
-    let list = |nodes: &[i32]| nodes.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     let mut table = Table::new(&["#PARTITION", "#LEADER", "REPLICAS", "IN SYNC", "#START", "#END", "#OFFSETS"]);
-    for partition in &described.partitions {
-        let (start, end, records) = span(partition.partition_index);
-        let (replicas, in_sync) = (list(&partition.replica_nodes), list(&partition.isr_nodes));
-        let [start, end, records] = [start, end, records].map(or_dash);
-        let leader = or_dash(Some(i64::from(partition.leader_id)).filter(|leader| *leader >= 0));
-        table.row([&partition.partition_index, &leader, &replicas, &in_sync, &start, &end, &records]);
+    let mut partitions = Vec::new();
+    for at in &described.partitions {
+        let [start, end] = [&starts, &ends].map(|offsets| offsets.get(&at.partition_index)?.as_ref().ok().copied());
+        let records = start.zip(end).map(|(start, end)| end.saturating_sub(start).max(0));
+        partitions.push(json!({
+            "partition": at.partition_index,
+            "leader": at.leader_id,
+            "leader_epoch": at.leader_epoch,
+            "replicas": at.replica_nodes,
+            "in_sync": at.isr_nodes,
+            "log_start_offset": start,
+            "high_watermark": end,
+            "offsets": records,
+        }));
+        let leader = Some(i64::from(at.leader_id)).filter(|leader| *leader >= 0);
+        let [leader, start, end, records] = [leader, start, end, records].map(output::or_dash);
+        let [replicas, in_sync] = [&at.replica_nodes, &at.isr_nodes].map(|nodes| output::cell(&json!(nodes)));
+        table.row([&at.partition_index, &leader, &replicas, &in_sync, &start, &end, &records]);
     }
-    Ok(table.print(&mut out)?)
+    let (id, internal) = (described.topic_id.to_string(), described.is_internal);
+    if args.json {
+        let configs = configs::by_name(&configs, |config| json!(config.value.as_deref()));
+        let json =
+            json!({ "topic": name, "id": id, "internal": internal, "partitions": partitions, "configs": configs });
+        return output::json(json);
+    }
+    output::line(&format!("topic {name}, id {id}{}", if internal { ", internal" } else { "" }))?;
+    configs.iter().try_for_each(|config| output::line(&format!("  {} = {}", config.name, shown(config))))?;
+    output::line("")?;
+    table.show()
 }
 
 /// The topic's configurations with these names, or all.
@@ -374,7 +335,6 @@ fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &
     };
     let to = client.controller()?;
     let answer = client.ask(to, &request)?;
-    let mut out = io::stdout().lock();
     let (mut shown, mut failed) = (Vec::new(), Vec::new());
     for result in &answer.responses {
         let name = result.name.as_ref().map(Str::to_string).unwrap_or_default();
@@ -391,12 +351,12 @@ fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &
             Ok(()) => {}
         }
         if !args.json && deleted {
-            writeln!(out, "topic {name} deleted")?;
+            output::line(&format!("topic {name} deleted"))?;
         }
         shown.push(json!({ "topic": name, "deleted": deleted, "error": ErrorCode(result.error_code).name() }));
     }
     if args.json {
-        print_json(&mut out, &shown.into())?;
+        output::json(shown)?;
     }
-    if failed.is_empty() { Ok(()) } else { Err(Failure::failed(failed.join("\n"))) }
+    Failure::all(failed)
 }

@@ -1,9 +1,8 @@
 //! `chronik transaction list|describe|abort`: transactional ids and their transactions.
 
 use super::announce::DryRun;
-use super::moves::counted;
-use super::output::{Failure, Table, print_json};
-use super::{ClientArgs, acl};
+use super::output::{self, Failure, Table, counted};
+use super::{ClientArgs, acl, values};
 use chronik_client::{Client, ClientError, To, check};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::describe_producers::{DescribeProducersRequest, ProducerState, TopicRequest};
@@ -12,9 +11,7 @@ use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 use chronik_proto_kafka::api::list_transactions::ListTransactionsRequest;
 use chronik_proto_kafka::api::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest};
 use clap::{Args, Subcommand};
-use serde_json::json;
-use std::io::{self, Write};
-use std::time::{SystemTime, UNIX_EPOCH};
+use serde_json::{Value, json};
 
 #[derive(Debug, Subcommand)]
 pub enum TransactionCommand {
@@ -65,19 +62,15 @@ pub fn run(command: TransactionCommand) -> Result<(), Failure> {
     }
 }
 
-fn is_open(state: &TransactionState) -> bool {
-    matches!(state.transaction_state.as_str(), "Ongoing" | "PrepareCommit" | "PrepareAbort")
-}
-
 /// The age of an open transaction in seconds.
 fn age_s(state: &TransactionState) -> Option<i64> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let now = i64::try_from(now).unwrap_or(i64::MAX);
-    is_open(state).then(|| now.saturating_sub(state.transaction_start_time_ms).max(0) / 1_000)
+    let is_open = matches!(state.transaction_state.as_str(), "Ongoing" | "PrepareCommit" | "PrepareAbort");
+    is_open.then(|| values::now_ms().saturating_sub(state.transaction_start_time_ms).max(0) / 1_000)
 }
 
-fn partitions(state: &TransactionState) -> usize {
-    state.topics.iter().map(|topic| topic.partitions.len()).sum()
+fn partitions(state: &TransactionState) -> Vec<Value> {
+    let all = state.topics.iter().flat_map(|topic| topic.partitions.iter().map(|at| (&*topic.topic, at)));
+    all.map(|(topic, partition)| json!({ "topic": topic, "partition": partition })).collect()
 }
 
 fn list(args: &ClientArgs) -> Result<(), Failure> {
@@ -96,11 +89,7 @@ fn list(args: &ClientArgs) -> Result<(), Failure> {
         states.extend(answer.transaction_states.into_iter().filter(|state| state.error_code == 0));
     }
     states.sort_by(|a, b| (age_s(b), &a.transactional_id).cmp(&(age_s(a), &b.transactional_id)));
-    let mut out = io::stdout().lock();
-    if args.json {
-        return Ok(print_json(&mut out, &states.iter().map(as_json).collect::<Vec<_>>().into())?);
-    }
-    if states.is_empty() {
+    if states.is_empty() && !args.json {
         let advice = "Producers with the setting transactional.id make them.";
         return acl::say_none(&mut client, "transactional ids", advice);
     }
@@ -108,16 +97,12 @@ fn list(args: &ClientArgs) -> Result<(), Failure> {
     for state in &states {
         let age = age_s(state).map_or("-".to_owned(), |seconds| format!("{seconds}s"));
         let TransactionState { transactional_id, transaction_state, producer_id, producer_epoch, .. } = state;
-        table.row([transactional_id, transaction_state, &age, &partitions(state), producer_id, producer_epoch]);
+        table.row([transactional_id, transaction_state, &age, &partitions(state).len(), producer_id, producer_epoch]);
     }
-    Ok(table.print(&mut out)?)
+    args.show(states.iter().map(as_json).collect(), &table)
 }
 
-fn as_json(state: &TransactionState) -> serde_json::Value {
-    let of_topic = |topic: &chronik_proto_kafka::api::describe_transactions::TopicData| {
-        let name = topic.topic.to_string();
-        topic.partitions.iter().map(move |at| json!({ "topic": name, "partition": at })).collect::<Vec<_>>()
-    };
+fn as_json(state: &TransactionState) -> Value {
     json!({
         "id": state.transactional_id.as_str(),
         "state": state.transaction_state.as_str(),
@@ -125,7 +110,7 @@ fn as_json(state: &TransactionState) -> serde_json::Value {
         "timeout_ms": state.transaction_timeout_ms,
         "producer": state.producer_id,
         "epoch": state.producer_epoch,
-        "partitions": state.topics.iter().flat_map(of_topic).collect::<Vec<_>>(),
+        "partitions": partitions(state),
     })
 }
 
@@ -141,25 +126,16 @@ fn state_of(client: &mut Client, id: &str) -> Result<TransactionState, ClientErr
 }
 
 fn describe(id: &str, args: &ClientArgs) -> Result<(), Failure> {
-    let mut client = args.connect()?;
-    let state = state_of(&mut client, id)?;
-    let mut out = io::stdout().lock();
-    if args.json {
-        return Ok(print_json(&mut out, &as_json(&state))?);
-    }
+    let state = state_of(&mut args.connect()?, id)?;
     let age = age_s(&state).map(|seconds| format!(" for {seconds}s")).unwrap_or_default();
-    writeln!(
-        out,
+    let line = format!(
         "transactional id {id}: {}{age}, time-out: {}ms, producer: {}, epoch: {}",
         state.transaction_state, state.transaction_timeout_ms, state.producer_id, state.producer_epoch
-    )?;
-    if !state.topics.is_empty() {
-        writeln!(out)?;
-        let mut table = Table::new(&["TOPIC", "#PARTITION"]);
-        for topic in &state.topics {
-            topic.partitions.iter().for_each(|partition| table.row([&topic.topic, partition]));
-        }
-        table.print(&mut out)?;
+    );
+    args.say(as_json(&state), &line)?;
+    if !args.json && !state.topics.is_empty() {
+        output::line("")?;
+        Table::of(&partitions(&state), &[("TOPIC", "topic"), ("#PARTITION", "partition")]).show()?;
     }
     Ok(())
 }
@@ -174,7 +150,7 @@ fn abort(id: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
         return Err(Failure::failed(what));
     }
     let at_least = if acl::may_hide(&mut client) { "at least " } else { "" };
-    let amount = counted(partitions(&state), "partition");
+    let amount = counted(partitions(&state).len(), "partition");
     dry_run.announce(&mut client, &format!("abort the transaction of {id} in {at_least}{amount}"))?;
     if dry_run.is_on {
         return Ok(());
@@ -189,8 +165,7 @@ fn abort(id: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
         // "Concurrent transactions" until the transaction is aborted in all partitions.
         check(client.ask(to, &request)?.error_code, None, || format!("aborting the transaction of {id}"))
     })?;
-    let partitions = partitions(&state);
-    Ok(writeln!(io::stdout(), "aborted the transaction of {id} in {partitions} partitions")?)
+    output::line(&format!("aborted the transaction of {id} in {} partitions", partitions(&state).len()))
 }
 
 /// Aborts a transaction in a partition without its coordinator.
@@ -235,5 +210,5 @@ fn abort_in_partition(
     let answer = client.ask(leader, &WriteTxnMarkersRequest { markers: vec![marker] })?;
     let written = answer.markers.iter().flat_map(|marker| &marker.topics).flat_map(|topic| &topic.partitions).next();
     check(written.map_or(ErrorCode::UNKNOWN_SERVER_ERROR.0, |written| written.error_code), None, doing)?;
-    Ok(writeln!(io::stdout(), "aborted the transaction at offset {offset} of {topic} partition {partition}")?)
+    output::line(&format!("aborted the transaction at offset {offset} of {topic} partition {partition}"))
 }

@@ -7,8 +7,7 @@ use crate::backup::target::Target;
 use crate::backup::{BackupError, Progress};
 use chronik_client::ClientError;
 use chronik_commands::ClientArgs;
-use chronik_commands::moves::{counted, size};
-use chronik_commands::output::{Failure, Table, print_json, printable};
+use chronik_commands::output::{Failure, Table, counted, date, print_json, printable, size};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ConfigResource;
 use chronik_core::metadata::names::is_internal;
@@ -131,18 +130,8 @@ pub(super) fn reporter(done: &'static str, total_bytes: Option<u64>) -> impl FnM
 fn summary(manifest: &Manifest) -> (String, Value) {
     let logs = || manifest.logs.iter().filter(|log| !is_internal(&log.topic));
     let (topics, partitions) = (logs().map(|log| log.topic_id).collect::<BTreeSet<_>>().len(), logs().count());
-    let at = time::OffsetDateTime::from_unix_timestamp(manifest.taken_ms / 1_000);
-    let at = at.unwrap_or(time::OffsetDateTime::UNIX_EPOCH);
-    let text = format!(
-        "{}, {}, {}, as of {} {:02}:{:02}:{:02} UTC",
-        counted(topics, "topic"),
-        counted(partitions, "partition"),
-        size(manifest.bytes()),
-        at.date(),
-        at.hour(),
-        at.minute(),
-        at.second()
-    );
+    let (bytes, taken) = (size(manifest.bytes()), date(manifest.taken_ms));
+    let text = format!("{}, {}, {bytes}, as of {taken}", counted(topics, "topic"), counted(partitions, "partition"));
     let json = json!({
         "cluster_id": manifest.cluster_id,
         "taken_ms": manifest.taken_ms,

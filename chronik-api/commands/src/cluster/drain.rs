@@ -1,10 +1,8 @@
 //! `chronik cluster drain`: empties a node.
 
 use crate::configs::{self, Operation, Owner};
-use crate::moves::{
-    Left, Look, MoveArgs, NOT_COUNTED, PartitionState, Progress, about, conclude, counted, follow, size, warn_of_room,
-};
-use crate::output::Failure;
+use crate::moves::{Left, Look, MoveArgs, NOT_COUNTED, PartitionState, Progress, conclude, follow, warn_of_room};
+use crate::output::{Failure, about, counted, size};
 use chronik_client::Client;
 use chronik_core::metadata::moves::{DRAIN, MOVE_RATE};
 use clap::Args;

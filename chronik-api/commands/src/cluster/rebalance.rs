@@ -2,8 +2,8 @@
 
 use crate::ClientArgs;
 use crate::configs::{self, Operation, Owner};
-use crate::moves::{self, Left, Look, PartitionState, Progress, about, conclude, counted, follow, size};
-use crate::output::{Failure, Table, printable};
+use crate::moves::{Left, Look, PartitionState, Progress, conclude, follow};
+use crate::output::{Failure, Table, about, counted, printable, size};
 use chronik_client::Client;
 use chronik_core::metadata::moves::MOVE_RATE;
 use chronik_core::metadata::rebalancing::{MODE, PLAN, PROPOSAL, STEPS_MAX};
@@ -21,7 +21,7 @@ pub struct RebalanceArgs {
     #[arg(long)]
     execute: bool,
     /// Bytes per second that each node sends and receives for the copies, like 200MiB. Stays set for the cluster; 100MiB at first
-    #[arg(long, value_name = "BYTES", value_parser = moves::rate)]
+    #[arg(long, value_name = "BYTES", value_parser = crate::values::size)]
     rate: Option<u64>,
     /// Do not wait; the cluster continues
     #[arg(long, requires = "execute")]

@@ -1,17 +1,15 @@
 //! `chronik group reset-offsets`: changes where a group continues to read.
 
 use crate::announce::DryRun;
-use crate::moves::counted;
-use crate::offsets::Place;
-use crate::output::{Failure, Table, or_dash, print_json};
-use crate::{ClientArgs, acl};
+use crate::offsets::{Found, Place};
+use crate::output::{Failure, Table, counted};
+use crate::{ClientArgs, acl, values};
 use chronik_client::offsets::Offsets;
-use chronik_client::{Client, EARLIEST, LATEST, Topic, groups};
+use chronik_client::{Client, Topic, groups};
 use chronik_proto_kafka::ErrorCode;
 use clap::Args;
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::collections::BTreeSet;
 
 #[derive(Args, Debug)]
 pub struct ResetArgs {
@@ -57,14 +55,13 @@ struct Target {
 }
 
 impl Target {
-    /// The place in the log; `None` if it depends on the present offset.
-    fn place(&self, now_ms: i64) -> Result<Option<Place>, Failure> {
+    /// The place in the log. `--back` counts from the present offset instead.
+    fn place(&self) -> Result<Place, Failure> {
         Ok(match self {
-            Self { back: Some(_), .. } => None,
-            Self { to_start: true, .. } => Some(Place::Earliest),
-            Self { to_offset: Some(offset), .. } => Some(Place::At(*offset)),
-            Self { to_time: Some(text), .. } => Some(Place::at_time("--to-time", text, now_ms)?),
-            _ => Some(Place::Latest),
+            Self { to_start: true, .. } => Place::Earliest,
+            Self { to_offset: Some(offset), .. } => Place::At(*offset),
+            Self { to_time: Some(text), .. } => Place::at_time("--to-time", text, values::now_ms())?,
+            _ => Place::Latest,
         })
     }
 }
@@ -79,7 +76,7 @@ struct Reset {
 }
 
 pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
-    let place = args.to.place(chronik_client::now().0)?;
+    let place = args.to.place()?;
     let mut client = args.client.connect()?;
     let offsets = offsets_of_empty_group(&mut client, args)?;
     let resets = plan(&mut client, args, offsets, place)?;
@@ -91,25 +88,17 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     if !args.dry_run.is_on {
         offsets.set(&mut client, &args.name, resets.iter().map(|at| (at.topic.as_str(), at.partition, at.to)))?;
     }
-    let mut out = io::stdout().lock();
-    if args.client.json {
-        let partition = |at: &Reset| {
-            let lag = at.end.saturating_sub(at.to);
-            json!({ "topic": at.topic, "partition": at.partition, format!("{}_before", offsets.name()): at.before, offsets.name(): at.to, "lag": lag })
-        };
-        let partitions: Vec<_> = resets.iter().map(partition).collect();
-        let shown = json!({ "group": args.name, "dry_run": args.dry_run.is_on, "partitions": partitions });
-        return Ok(print_json(&mut out, &shown)?);
-    }
-    let mut table = match offsets {
-        Offsets::Committed => Table::new(&["TOPIC", "#PARTITION", "#COMMITTED BEFORE", "#COMMITTED", "#LAG"]),
-        Offsets::Start => Table::new(&["TOPIC", "#PARTITION", "#START BEFORE", "#START", "#LAG"]),
+    let (before, after) = (format!("{}_before", offsets.name()), offsets.name());
+    let row = |at: &Reset| {
+        let lag = at.end.saturating_sub(at.to);
+        json!({ "topic": at.topic, "partition": at.partition, &before: at.before, after: at.to, "lag": lag })
     };
-    for at in &resets {
-        let before = or_dash(at.before);
-        table.row([&at.topic, &at.partition, &before, &at.to, &at.end.saturating_sub(at.to)]);
-    }
-    Ok(table.print(&mut out)?)
+    let rows: Vec<_> = resets.iter().map(row).collect();
+    let [old, new] =
+        if offsets == Offsets::Start { ["#START BEFORE", "#START"] } else { ["#COMMITTED BEFORE", "#COMMITTED"] };
+    let columns = [("TOPIC", "topic"), ("#PARTITION", "partition"), (old, &before), (new, after), ("#LAG", "lag")];
+    let json = json!({ "group": args.name, "dry_run": args.dry_run.is_on, "partitions": rows });
+    args.client.show(json, &Table::of(&rows, &columns))
 }
 
 /// Which offsets the group has. It must have no members, since they would overwrite the new offsets with their own.
@@ -133,7 +122,7 @@ fn offsets_of_empty_group(client: &mut Client, args: &ResetArgs) -> Result<Offse
     }
 }
 
-fn plan(client: &mut Client, args: &ResetArgs, offsets: Offsets, place: Option<Place>) -> Result<Vec<Reset>, Failure> {
+fn plan(client: &mut Client, args: &ResetArgs, offsets: Offsets, place: Place) -> Result<Vec<Reset>, Failure> {
     let (present, kind) = (offsets.read(client, &args.name)?, offsets.name());
     let topics: BTreeSet<String> = match args.topic.is_empty() {
         true => present.keys().map(|(topic, _)| topic.clone()).collect(),
@@ -153,20 +142,15 @@ fn plan(client: &mut Client, args: &ResetArgs, offsets: Offsets, place: Option<P
             topic => topic?,
         };
         topic.keep(&args.partition).map_err(Failure::usage)?;
-        let (starts, ends) = (client.offsets(&topic, EARLIEST)?, client.offsets(&topic, LATEST)?);
-        let places = place.map(|place| place.offsets(client, &topic)).transpose()?;
-        for partition in topic.leaders.keys().copied() {
-            let of = |offsets: &BTreeMap<i32, i64>| offsets.get(&partition).copied().unwrap_or_default();
+        for (partition, found) in place.find(client, &topic)? {
             let before = present.get(&(name.clone(), partition)).map(|progress| progress.offset);
-            let wanted = match (&places, before, args.to.back) {
-                (Some(places), _, _) => of(places),
-                (None, Some(before), Some(back)) => before.saturating_sub(back),
+            let to = match (args.to.back, before) {
+                (None, _) => found.inside(),
+                (Some(back), Some(before)) => Found { offset: before.saturating_sub(back), ..found }.inside(),
                 // The group has read nothing here.
-                (None, _, _) => continue,
+                (Some(_), None) => continue,
             };
-            let (start, end) = (of(&starts), of(&ends));
-            let to = wanted.clamp(start, end.max(start));
-            resets.push(Reset { topic: name.clone(), partition, before, to, end });
+            resets.push(Reset { topic: name.clone(), partition, before, to, end: found.end });
         }
     }
     if resets.is_empty() {

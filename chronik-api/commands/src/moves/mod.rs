@@ -6,9 +6,8 @@ mod look;
 pub use look::{Left, Look, PartitionState};
 
 use super::ClientArgs;
-use super::output::{Failure, print_json, printable};
+use super::output::{Failure, about, print_json, printable, size};
 use chronik_client::Client;
-use chronik_config::ByteSize;
 use clap::Args;
 use serde_json::Value;
 use std::io::{self, Write};
@@ -31,7 +30,7 @@ pub const NOT_COUNTED: &str =
 #[derive(Args, Debug)]
 pub struct MoveArgs {
     /// Bytes per second that each node sends and receives for the copies, like 200MiB. Stays set for the cluster; 100MiB at first
-    #[arg(long, value_name = "BYTES", value_parser = rate)]
+    #[arg(long, value_name = "BYTES", value_parser = crate::values::size)]
     pub rate: Option<u64>,
     /// Only check the request and print the plan
     #[arg(long)]
@@ -44,11 +43,6 @@ pub struct MoveArgs {
     pub cancel: bool,
     #[command(flatten)]
     pub client: ClientArgs,
-}
-
-pub fn rate(text: &str) -> Result<u64, String> {
-    let bytes = ByteSize::parse(text).ok().and_then(|size| u64::try_from(size.0).ok()).filter(|bytes| *bytes > 0);
-    bytes.ok_or_else(|| "write a number of bytes above 0, like 1048576 or 200MiB".into())
 }
 
 /// The state of a request at one look.
@@ -148,29 +142,6 @@ fn estimate(first: f64, now: f64, elapsed: Duration) -> f64 {
     if elapsed >= MEASURED_AFTER && now < first { now * elapsed.as_secs_f64() / (first - now) } else { now }
 }
 
-/// A rough duration for people.
-pub fn about(seconds: f64) -> String {
-    match seconds {
-        ..90.0 => format!("about {:.0} s", seconds.max(1.0)),
-        ..5_400.0 => format!("about {:.0} min", seconds / 60.0),
-        _ => format!("about {:.1} h", seconds / 3_600.0),
-    }
-}
-
-/// A rough number of bytes for people.
-pub fn size(bytes: u64) -> String {
-    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
-    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
-        Some((shift, unit)) => format!("{:.1} {unit}", bytes as f64 / (1u64 << shift) as f64),
-        None => format!("{bytes} B"),
-    }
-}
-
-/// A number with its noun.
-pub fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -180,7 +151,5 @@ mod tests {
         assert_eq!(estimate(100.0, 99.0, Duration::from_secs(1)), 99.0, "it is too early to measure");
         assert_eq!(estimate(100.0, 75.0, Duration::from_secs(50)), 150.0, "half as fast as planned");
         assert_eq!(estimate(100.0, 120.0, Duration::from_secs(50)), 120.0, "producers were faster");
-        assert_eq!([0.0, 480.0, 9_000.0].map(about), ["about 1 s", "about 8 min", "about 2.5 h"]);
-        assert_eq!([0, 1_536, 48 << 30].map(size), ["0 B", "1.5 KiB", "48.0 GiB"]);
     }
 }

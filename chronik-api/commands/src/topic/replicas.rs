@@ -1,10 +1,8 @@
 //! `chronik topic replicas`: adds replicas to topics.
 
 use crate::configs::{self, Operation, Owner};
-use crate::moves::{
-    Left, Look, MoveArgs, NOT_COUNTED, PartitionState, Progress, about, conclude, counted, follow, size, warn_of_room,
-};
-use crate::output::{Failure, Table};
+use crate::moves::{Left, Look, MoveArgs, NOT_COUNTED, PartitionState, Progress, conclude, follow, warn_of_room};
+use crate::output::{Failure, Table, about, counted, size};
 use chronik_client::Client;
 use chronik_core::metadata::moves::{DEFAULT_REPLICAS, MOVE_RATE, REPLICAS};
 use chronik_proto_kafka::{ErrorCode, Str};

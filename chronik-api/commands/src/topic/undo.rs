@@ -2,14 +2,11 @@
 
 use crate::announce::DryRun;
 use crate::configs::{self, Operation, Owner};
-use crate::moves::counted;
-use crate::output::rfc3339;
-use crate::output::{Failure, Table, print_json, printable};
+use crate::output::{Failure, Table, counted, date, print_json, printable};
 use crate::{ClientArgs, acl};
 use chronik_client::{Client, ClientError};
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::undo::{Command, Restore, UNDO};
-use chronik_core::time::Timestamp;
 use chronik_proto_kafka::ErrorCode;
 use clap::Args;
 use serde_json::{Value, json};
@@ -77,7 +74,7 @@ impl Kept {
 
     fn describe(&self) -> String {
         match self.is_topic {
-            true => format!("topic {}, deleted at {}", self.name, time(self.since_ms)),
+            true => format!("topic {}, deleted at {}", self.name, date(self.since_ms)),
             false => format!("the records that a lower retention has removed from topic {}", self.name),
         }
     }
@@ -96,10 +93,6 @@ impl Kept {
             "until_ms": self.until_ms,
         })
     }
-}
-
-fn time(ms: i64) -> String {
-    rfc3339(Timestamp(ms - ms.rem_euclid(1_000))).replace(".000Z", "Z")
 }
 
 /// Everything that can be restored, by name, and the newest first. The controller knows of the latest deletions.
@@ -149,7 +142,7 @@ pub(super) fn list(args: &ClientArgs) -> Result<(), Failure> {
     }
     let mut table = Table::new(&["TOPIC", "KEPT", "#PARTITIONS", "SINCE", "UNTIL", "ID"]);
     for kept in &all {
-        let (since, until) = (time(kept.since_ms), time(kept.until_ms));
+        let (since, until) = (date(kept.since_ms), date(kept.until_ms));
         table.row([&kept.name, &kept.kind(), &kept.partitions, &since, &until, &kept.shown_id]);
     }
     Ok(table.print(&mut out)?)

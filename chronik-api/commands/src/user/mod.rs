@@ -7,8 +7,7 @@ pub mod verifier;
 
 use super::ClientArgs;
 use super::announce::DryRun;
-use super::moves::counted;
-use super::output::{Failure, Table, print_json};
+use super::output::{self, Failure, Table, counted};
 use chronik_client::scram;
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::metadata::controller::FirstUser;
@@ -22,8 +21,6 @@ use chronik_proto_kafka::api::describe_user_scram_credentials::{
 use chronik_proto_kafka::{ErrorCode, Secret};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use std::fmt::Display;
-use std::io::{self, Write};
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
@@ -127,13 +124,10 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
         let password = password::read(args.new_password_file.as_deref(), &args.name)?;
         let credentials = credentials(&password, &args.mechanisms, args.iterations)?;
         verifier::write(path, &FirstUser { name: args.name.clone(), is_super: args.is_super, credentials })?;
-        let path = path.display();
-        writeln!(
-            io::stdout(),
-            "user {} written to {path}. Start the first node, or all voters of a cluster, with --first-user {path}",
-            args.name
-        )?;
-        return Ok(());
+        let (name, path) = (&args.name, path.display());
+        return output::line(&format!(
+            "user {name} written to {path}. Start the first node, or all voters of a cluster, with --first-user {path}"
+        ));
     }
     // A missing broker is reported before somebody types a password.
     let mut client = args.client.connect()?;
@@ -154,13 +148,7 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
     if args.is_super {
         super_users::add(&mut client, &args.name)?;
     }
-    let mut out = io::stdout().lock();
-    if args.client.json {
-        print_json(&mut out, &json!({ "user": args.name }))?;
-    } else {
-        writeln!(out, "{}", what_was_done(&args.name, &args.mechanisms, before))?;
-    }
-    Ok(())
+    args.client.say(json!({ "user": args.name }), &what_was_done(&args.name, &args.mechanisms, before))
 }
 
 /// `before`: the user as it was before these mechanisms got the new password.
@@ -214,22 +202,14 @@ fn mechanisms(user: &DescribeUserScramCredentialsResult) -> Vec<(String, i32)> {
 fn list(args: &ClientArgs) -> Result<(), Failure> {
     let mut users = described(&mut args.connect()?, None)?;
     users.sort_by(|one, other| one.user.cmp(&other.user));
-    let mut out = io::stdout().lock();
-    if args.json {
-        return Ok(print_json(&mut out, &users.iter().map(to_json).collect())?);
-    }
-    let has_old = users.iter().any(|user| rotate::old_until(user).is_some());
-    let headings = ["USER", "MECHANISMS", "OLD PASSWORD VALID UNTIL"];
-    let mut table = Table::new(&headings[..if has_old { 3 } else { 2 }]);
-    for user in &users {
+    let row = |user: &DescribeUserScramCredentialsResult| {
         let names: Vec<String> = mechanisms(user).into_iter().map(|(name, _)| name).collect();
-        let (names, until) = (names.join(", "), rotate::old_until(user).unwrap_or_else(|| "-".into()));
-        match has_old {
-            true => table.row([&&*user.user as &dyn Display, &names, &until]),
-            false => table.row([&&*user.user, &names]),
-        }
-    }
-    Ok(table.print(&mut out)?)
+        json!({ "user": *user.user, "mechanisms": names.join(", "), "until": rotate::old_until(user) })
+    };
+    let has_old = users.iter().any(|user| rotate::old_until(user).is_some());
+    let columns = [("USER", "user"), ("MECHANISMS", "mechanisms"), ("OLD PASSWORD VALID UNTIL", "until")];
+    let table = Table::of(&users.iter().map(row).collect::<Vec<_>>(), &columns[..if has_old { 3 } else { 2 }]);
+    args.show(users.iter().map(to_json).collect(), &table)
 }
 
 fn to_json(user: &DescribeUserScramCredentialsResult) -> serde_json::Value {
@@ -244,17 +224,14 @@ fn to_json(user: &DescribeUserScramCredentialsResult) -> serde_json::Value {
 
 fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     let users = described(&mut args.connect()?, Some(name))?;
-    let mut out = io::stdout().lock();
-    if args.json {
-        return Ok(print_json(&mut out, &users.first().map(to_json).unwrap_or_default())?);
-    }
     let mut table = Table::new(&["MECHANISM", "#ITERATIONS"]);
     for (mechanism, iterations) in users.iter().flat_map(mechanisms) {
         table.row([&mechanism, &iterations]);
     }
-    table.print(&mut out)?;
-    if let Some(until) = users.iter().find_map(rotate::old_until) {
-        writeln!(out, "\nThe user also has an old password, which is valid until {until}.")?;
+    args.show(users.first().map(to_json).unwrap_or_default(), &table)?;
+    if let Some(until) = users.iter().find_map(rotate::old_until).filter(|_| !args.json) {
+        output::line("")?;
+        output::line(&format!("The user also has an old password, which is valid until {until}."))?;
     }
     Ok(())
 }
@@ -278,13 +255,10 @@ fn delete(names: &[String], dry_run: DryRun, args: &ClientArgs) -> Result<(), Fa
     if !deleted.as_ref().is_err_and(|why| why.code() == Some(ErrorCode::RESOURCE_NOT_FOUND)) {
         deleted?;
     }
-    let mut out = io::stdout().lock();
     if args.json {
-        print_json(&mut out, &json!({ "deleted": names }))?;
-    } else {
-        names.iter().try_for_each(|name| writeln!(out, "user {name} deleted"))?;
+        return output::json(json!({ "deleted": names }));
     }
-    Ok(())
+    names.iter().try_for_each(|name| output::line(&format!("user {name} deleted")))
 }
 
 #[cfg(test)]

@@ -5,11 +5,9 @@
 //! with those of the old one.
 
 use super::{alter, described, password};
-use crate::ClientArgs;
-use crate::output::rfc3339;
-use crate::output::{Failure, print_json};
+use crate::output::{Failure, rfc3339};
+use crate::{ClientArgs, values};
 use chronik_client::scram;
-use chronik_config::Millis;
 use chronik_core::metadata::controller::OLD_PASSWORD_MAX;
 use chronik_core::metadata::records::{METADATA_VERSION, METADATA_VERSION_LATEST, OLD_PASSWORDS_SINCE};
 use chronik_core::security::ScramMechanism;
@@ -21,15 +19,15 @@ use chronik_proto_kafka::api::alter_user_scram_credentials::{
 use chronik_proto_kafka::api::describe_user_scram_credentials::{CredentialInfo, DescribeUserScramCredentialsResult};
 use clap::Args;
 use serde_json::json;
-use std::io::{self, Write};
 use std::path::PathBuf;
+use std::time::Duration;
 
 #[derive(Args, Debug)]
 pub struct RotateArgs {
     name: String,
     /// How long the old password stays valid, such as 1h or 7d; at most 90d
     #[arg(long = "for", value_name = "TIME", value_parser = time)]
-    keep_old: Millis,
+    keep_old: Duration,
     /// Read the new password from this file; - is standard input. Without this option, the terminal asks for it
     #[arg(long, value_name = "FILE")]
     new_password_file: Option<PathBuf>,
@@ -37,10 +35,9 @@ pub struct RotateArgs {
     client: ClientArgs,
 }
 
-fn time(text: &str) -> Result<Millis, String> {
-    let valid = Millis::parse(text).ok().filter(|time| time.0 >= 1_000 && time.duration() <= OLD_PASSWORD_MAX);
-    let time = valid.ok_or("write a time from 1s to 90d, such as 1h")?;
-    crate::offsets::check_unit(text).map(|()| time)
+fn time(text: &str) -> Result<Duration, String> {
+    let valid = Some(values::span(text)?).filter(|time| (Duration::from_secs(1)..=OLD_PASSWORD_MAX).contains(time));
+    valid.ok_or_else(|| "write a time from 1s to 90d, such as 1h".into())
 }
 
 /// Until when the old password of a user is valid.
@@ -80,7 +77,7 @@ pub(super) fn run(args: &RotateArgs) -> Result<(), Failure> {
             iterations: info.iterations,
             salt: info.salt.clone(),
             salted_password: Secret(salted_password.into()),
-            keep_old_ms: args.keep_old.0,
+            keep_old_ms: i64::try_from(args.keep_old.as_millis()).unwrap_or(i64::MAX),
         })
     };
     let upsertions = present.into_iter().map(upsertion).collect::<Option<Vec<_>>>().ok_or_else(|| {
@@ -91,11 +88,6 @@ pub(super) fn run(args: &RotateArgs) -> Result<(), Failure> {
     })?;
     alter(&mut client, &AlterUserScramCredentialsRequest { upsertions, ..Default::default() }, "changing")?;
     let until = described(&mut client, Some(&args.name))?.iter().find_map(old_until).unwrap_or_default();
-    let mut out = io::stdout().lock();
-    if args.client.json {
-        print_json(&mut out, &json!({ "user": args.name, "old_password_until": until }))?;
-    } else {
-        writeln!(out, "user {} has a new password. The old one is valid until {until}", args.name)?;
-    }
-    Ok(())
+    let line = format!("user {} has a new password. The old one is valid until {until}", args.name);
+    args.client.say(json!({ "user": args.name, "old_password_until": until }), &line)
 }

@@ -1,7 +1,7 @@
 //! The state of a topic's shadow or move, from all brokers that have a replica.
 
 use crate::configs::{self, Owner};
-use crate::output::{Table, printable};
+use crate::output::{Table, printable, size};
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::engines::{BUILT_IN, STORAGE};
 use chronik_core::metadata::second_engine::{MOVE, REPORT, SHADOW, SecondEngine};
@@ -25,10 +25,6 @@ pub(super) struct Report {
 
 fn number(value: &Value) -> u64 {
     value.as_u64().unwrap_or(0)
-}
-
-fn megabytes(bytes: u64) -> String {
-    format!("{:.1} MB", bytes as f64 / 1e6)
 }
 
 impl Report {
@@ -140,7 +136,7 @@ impl Report {
                 Ok(report) => {
                     let phases = report["phases"].as_object().into_iter().flatten().filter(|(_, it)| number(it) > 0);
                     let state = phases.map(|(phase, count)| format!("{count} {phase}")).collect::<Vec<_>>().join(", ");
-                    let compared = megabytes(number(&report["compared_bytes"]));
+                    let compared = size(number(&report["compared_bytes"]));
                     table.row([id, replicas, &printable(&state), &number(&report["offsets_left"]), &compared]);
                 }
                 Err(why) => table.row([id, replicas, &printable(why), &"-", &"-"]),
@@ -162,7 +158,7 @@ impl Report {
                 let p99 = all().map(|it| ms(it, "p99_below_ms")).reduce(f64::max);
                 p99.map_or_else(|| "-".to_owned(), |p99| format!("{mean:.2} / {p99:.2}"))
             });
-            table.row([name, &append, &sync, &read, &megabytes(self.sum(|report| &report["bytes"][log]))]);
+            table.row([name, &append, &sync, &read, &size(self.sum(|report| &report["bytes"][log]))]);
         }
         table.print(out)?;
         writeln!(

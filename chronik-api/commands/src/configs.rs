@@ -1,8 +1,8 @@
 //! The configurations of topics, groups and brokers, as commands read and change them.
 
-use super::ClientArgs;
 use super::announce::DryRun;
 use super::output::{self, Failure, Table, printable};
+use super::{ClientArgs, values};
 use chronik_client::{Client, ClientError, To, check};
 use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -148,8 +148,8 @@ fn send(
 /// The changes that a command makes to configurations.
 #[derive(Args, Debug)]
 pub struct ChangeArgs {
-    /// New values, like retention.ms=3600000
-    #[arg(value_name = "NAME=VALUE", value_parser = name_and_value, required_unless_present = "reset")]
+    /// New values, like retention.ms=7d or retention.bytes=1GiB
+    #[arg(value_name = "NAME=VALUE", value_parser = values::config, required_unless_present = "reset")]
     values: Vec<(String, String)>,
     /// Return this configuration to its default; repeatable
     #[arg(long, value_name = "NAME")]
@@ -163,11 +163,6 @@ impl ChangeArgs {
     pub fn is_empty(&self) -> bool {
         self.values.is_empty() && self.reset.is_empty()
     }
-}
-
-pub fn name_and_value(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
-    Ok((name.trim().to_owned(), value.to_owned()))
 }
 
 /// Changes the configurations and prints the values that hold afterwards.

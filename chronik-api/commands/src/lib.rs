@@ -33,6 +33,7 @@ use chronik_core::text::{BadEscape, Escapes, unescape};
 use clap::Args;
 use output::{Failure, Table};
 use serde_json::Value;
+use std::time::Duration;
 
 /// The default address of a broker, for both the broker and the clients.
 pub const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
@@ -49,9 +50,9 @@ pub struct ClientArgs {
     /// or 127.0.0.1:9092]
     #[arg(long, short, value_name = "HOST:PORT")]
     pub bootstrap: Option<String>,
-    /// Seconds to wait for a broker
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=3600))]
-    pub timeout: u16,
+    /// How long to wait for a broker, like 5s; a number means seconds
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = values::timeout)]
+    pub timeout: Duration,
     /// Print JSON
     #[arg(long)]
     pub json: bool,
@@ -61,13 +62,12 @@ pub struct ClientArgs {
 
 impl ClientArgs {
     pub fn connect(&self) -> Result<Client, Failure> {
-        let timeout = std::time::Duration::from_secs(self.timeout.into());
         let (addresses, security) = self.security.read(self.bootstrap.as_deref())?;
-        Ok(Client::connect_with(&addresses, timeout, security)?)
+        Ok(Client::connect_with(&addresses, self.timeout, security)?)
     }
 
     pub fn timeout_ms(&self) -> i32 {
-        i32::from(self.timeout) * 1_000
+        i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
     /// Prints a result: as JSON with `--json`, or else as a line.

@@ -34,6 +34,17 @@ pub enum Place {
 }
 
 impl Place {
+    /// Parses an offset, a negative number that counts from the end, or a word for one end of the log.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        match (text.parse::<i64>(), text.to_ascii_lowercase().as_str()) {
+            (Ok(offset @ 0..), _) => Ok(Self::At(offset)),
+            (Ok(offset), _) => Ok(Self::BeforeEnd(offset.saturating_neg())),
+            (_, "beginning" | "start" | "earliest") => Ok(Self::Earliest),
+            (_, "end" | "latest") => Ok(Self::Latest),
+            _ => Err("write an offset, a negative number that counts from the end, beginning or end".into()),
+        }
+    }
+
     /// The place at the time that an option contains.
     pub fn at_time(option: &str, text: &str, now_ms: i64) -> Result<Self, Failure> {
         values::time(text, now_ms).map(Self::Time).map_err(|why| Failure::usage(format!("{option}: {why}")))

@@ -7,9 +7,9 @@ mod replicas;
 mod undo;
 
 use super::announce::{DryRun, amount_of_topic};
-use super::configs::{self, ChangeArgs, Owner, name_and_value, shown};
+use super::configs::{self, ChangeArgs, Owner, shown};
 use super::output::{self, Failure, Table, print_json};
-use super::{ClientArgs, acl};
+use super::{ClientArgs, acl, values};
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
 use chronik_core::ids::TopicId;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
@@ -31,8 +31,8 @@ pub enum TopicCommand {
         /// Replicas of each; the broker's default if not given
         #[arg(long, default_value_t = -1, hide_default_value = true)]
         replication_factor: i16,
-        /// A configuration of the topic, like --config retention.ms=3600000; repeatable
-        #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
+        /// A configuration of the topic, like --config retention.ms=7d; repeatable
+        #[arg(long, value_name = "NAME=VALUE", value_parser = values::config)]
         config: Vec<(String, String)>,
         /// Succeed if it exists already, whatever its partitions and configs
         #[arg(long)]

@@ -92,23 +92,35 @@ impl Millis {
         i32::try_from(self.0).unwrap_or(i32::MAX)
     }
 
-    /// Parses `500ms`, `10s`, `5m`, `2h`, `7d`, or a number of milliseconds.
+    /// Parses `500ms`, `10s`, `5m`, `2h`, `7d`, a sum like `1h30m` with the larger unit first, or a number of milliseconds.
     pub fn parse(text: &str) -> Result<Self, NotAQuantity> {
-        let (number, unit) = split(text);
-        let scale = match unit.to_ascii_lowercase().as_str() {
-            "" | "ms" => 1,
-            "s" | "sec" => 1_000,
-            "m" | "min" => 60_000,
-            "h" => 3_600_000,
-            "d" => 86_400_000,
-            _ => return Err(NotAQuantity),
-        };
-        scaled(number, scale).map(Self)
+        let (mut rest, mut sum, mut scale_before) = (text, 0_i64, i64::MAX);
+        loop {
+            let (number, behind) = split(rest);
+            let (unit, behind) = behind.split_at(behind.find(|c: char| !c.is_alphabetic()).unwrap_or(behind.len()));
+            let scale = match unit.to_ascii_lowercase().as_str() {
+                "" | "ms" => 1,
+                "s" | "sec" => 1_000,
+                "m" | "min" => 60_000,
+                "h" => 3_600_000,
+                "d" => 86_400_000,
+                _ => return Err(NotAQuantity),
+            };
+            let is_sum = scale_before < i64::MAX || !behind.is_empty();
+            if is_sum && (scale >= scale_before || unit.is_empty() || number.starts_with('-')) {
+                return Err(NotAQuantity);
+            }
+            sum = sum.checked_add(scaled(number, scale)?).ok_or(NotAQuantity)?;
+            if behind.is_empty() {
+                return Ok(Self(sum));
+            }
+            (rest, scale_before) = (behind, scale);
+        }
     }
 
-    /// Whether the unit is `M`, which [`Millis::parse`] reads as minutes, and other programs as months.
+    /// Whether a unit is `M`, which [`Millis::parse`] reads as minutes, and other programs as months.
     pub fn may_mean_months(text: &str) -> bool {
-        split(text).1 == "M"
+        text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M")
     }
 
     /// Whether the number is followed by a unit.
@@ -203,7 +215,11 @@ mod tests {
         assert_eq!(Millis::parse("0.5s"), Ok(Millis(500)));
         assert_eq!(Millis::parse("7d"), Ok(Millis::hours(168)));
         assert_eq!(Millis::parse("250"), Ok(Millis(250)));
-        assert_eq!(Millis::parse("3 fortnights"), Err(NotAQuantity));
+        assert_eq!(Millis::parse("1h30m"), Ok(Millis::minutes(90)));
+        assert_eq!(Millis::parse("1d 2h 3s"), Ok(Millis(93_603_000)));
+        for wrong in ["3 fortnights", "", "1h30", "30m1h", "1h1h", "-1h30m", "1h-30m", "1 000", "1h,"] {
+            assert_eq!(Millis::parse(wrong), Err(NotAQuantity), "{wrong:?}");
+        }
         assert_eq!(Millis::hours(168).to_string(), "7d");
         assert_eq!(Millis(-1).to_string(), "-1");
         assert_eq!(Minutes::parse("7d"), Ok(Minutes(10_080)));

@@ -26,7 +26,13 @@ pub(super) struct BothPorts {
 impl BothPorts {
     pub fn endpoint(&self) -> Endpoint<'_> {
         let (token_file, ca) = (self.admin_token_file.as_deref(), self.admin_ca.as_deref());
-        Endpoint { address: &self.admin, token_file, ca, seconds: self.client.timeout, prefix: "admin-" }
+        Endpoint {
+            address: &self.admin,
+            token_file,
+            ca,
+            seconds: self.client.timeout.as_secs().max(1) as u16,
+            prefix: "admin-",
+        }
     }
 
     /// Connects to the cluster that `status` is of. Refuses another one.

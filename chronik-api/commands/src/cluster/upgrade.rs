@@ -93,7 +93,7 @@ fn finalize(ports: &BothPorts, client: &mut Client, status: &Value) -> Result<Va
         let answer = client.ask(to, &request)?;
         check(answer.error_code, answer.error_message.as_ref(), || "finalizing the upgrade".to_owned())
     })?;
-    let end = Instant::now() + Duration::from_secs(ports.client.timeout.into());
+    let end = Instant::now() + ports.client.timeout;
     let done_but = |what: &str| Failure::failed(format!("the upgrade is finalized, but {what}"));
     loop {
         let status = ports.endpoint().get("/cluster").map_err(|why| done_but(why.text()))?;

@@ -27,7 +27,6 @@ use reader::Reader;
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 #[derive(Args, Debug)]
 pub struct ConsumeArgs {
@@ -35,9 +34,9 @@ pub struct ConsumeArgs {
     /// Begin with the oldest record
     #[arg(long, conflicts_with_all = ["offset", "timestamp"])]
     from_beginning: bool,
-    /// Begin at this offset of each partition; a negative one counts from the end
-    #[arg(long, short, allow_negative_numbers = true, conflicts_with = "timestamp")]
-    offset: Option<i64>,
+    /// Begin at this offset of each partition; a negative one counts from the end. Also: beginning, end
+    #[arg(long, short, value_parser = Place::parse, allow_negative_numbers = true, conflicts_with = "timestamp")]
+    offset: Option<Place>,
     /// Begin with the first record at or after this time: how long ago, like 10m, a date like 2026-05-01T08:00:00Z, or
     /// milliseconds since 1970
     #[arg(long, short, value_name = "TIME")]
@@ -84,8 +83,7 @@ impl ConsumeArgs {
             return Ok(Place::Earliest);
         }
         match (self.offset, &self.timestamp) {
-            (Some(offset @ 0..), _) => Ok(Place::At(offset)),
-            (Some(offset), _) => Ok(Place::BeforeEnd(offset.saturating_neg())),
+            (Some(place), _) => Ok(place),
             (None, None) => Ok(Place::Latest),
             (None, Some(text)) => Place::at_time("--timestamp", text, now_ms),
         }
@@ -105,8 +103,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let mut topic = Topic::new(&args.topic, &client.describe_topic(&args.topic, false)?);
     topic.keep(args.partition.as_slice()).map_err(Failure::usage)?;
     let out = Output { out: BufWriter::with_capacity(64 << 10, io::stdout().lock()), format, left: args.max_messages };
-    let mut reader =
-        Reader::new(topic.clone(), begin, args.exit_at_end, Duration::from_secs(args.client.timeout.into()));
+    let mut reader = Reader::new(topic.clone(), begin, args.exit_at_end, args.client.timeout);
     match args.group {
         None => {
             reader.assign(topic.leaders.keys().map(|partition| (*partition, None)));

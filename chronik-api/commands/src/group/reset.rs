@@ -42,8 +42,8 @@ struct Target {
     /// To the end: skip all present records
     #[arg(long)]
     to_end: bool,
-    /// To the first record at or after this time: how long ago, like 10m, a date like 2026-05-01T08:00:00Z, or
-    /// milliseconds since 1970
+    /// To the first record at or after this time: how long ago, like 10m, a date like 2026-05-01 (in UTC) or
+    /// 2026-05-01T08:00:00Z, or milliseconds since 1970
     #[arg(long, value_name = "TIME")]
     to_time: Option<String>,
     /// To this offset of each partition

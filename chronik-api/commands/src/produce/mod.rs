@@ -26,7 +26,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
 use std::path::PathBuf;
-use std::time::Duration;
 
 /// The uncompressed size at which a partition's batch is sent: much less than Kafka's default of `max.message.bytes`.
 const BATCH_BYTES: usize = 512 << 10;
@@ -110,7 +109,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
             (Box::new(io::stdin()), "standard input".into())
         }
     };
-    let timeout = Duration::from_secs(args.client.timeout.into());
+    let timeout = args.client.timeout;
     let sender = Sender::new(&mut client, topic, args.compression.compression(), args.acks, timeout);
     let mut producer = Producer {
         sender,

@@ -42,7 +42,7 @@ pub struct DeleteRecordsArgs {
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     before_offset: Option<i64>,
     /// Delete the records before the first one that is not older than this: how long ago, like 7d, a date like
-    /// 2026-05-01T08:00:00Z, or milliseconds since 1970
+    /// 2026-05-01 (in UTC) or 2026-05-01T08:00:00Z, or milliseconds since 1970
     #[arg(long, value_name = "TIME", conflicts_with = "before_offset")]
     before_time: Option<String>,
     /// Delete all records

@@ -64,7 +64,7 @@ pub(super) fn run(
     let began = Instant::now();
     let owns = |node: &Value| node["generation"] == generation && node["owner"] == true;
     while !reports(&mut client)?.nodes.iter().all(owns) {
-        if began.elapsed() > Duration::from_secs(args.timeout.into()) {
+        if began.elapsed() > args.timeout {
             return Err(Failure::failed(
                 "the store is granted to the cluster, but not all nodes have taken it over yet: see `chronik remote status`",
             ));

@@ -1,11 +1,25 @@
 //! Text that people type or save: files as their editors write them, and escapes.
 
 use std::char::{REPLACEMENT_CHARACTER, decode_utf16};
+use std::io::{self, Read};
 use std::iter::Peekable;
 use std::str::Chars;
 
 /// The byte order mark that some editors write before UTF-8.
 const MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// The limit for files with settings, passwords and certificates. A system's list of authorities has about 200 KiB.
+pub const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// Reads a file with settings, passwords or certificates. A wrong path may name a log, or a device without an end.
+pub fn read_file(file: impl Read) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut content)? as u64 > FILE_BYTES_MAX {
+        let why = format!("it is larger than {} MiB, the limit for such files. Check the path", FILE_BYTES_MAX >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
+    }
+    Ok(content)
+}
 
 /// Why bytes are no text in UTF-8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -115,6 +129,13 @@ fn hexadecimal(escape: char, digits: u32, characters: &mut Peekable<Chars<'_>>) 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_above_the_limit_is_refused() {
+        let read = |bytes| read_file(io::repeat(b'x').take(bytes)).map(|content| content.len() as u64);
+        assert_eq!(read(FILE_BYTES_MAX).expect("it fits"), FILE_BYTES_MAX);
+        assert_eq!(read(u64::MAX).expect_err("it has no end").kind(), io::ErrorKind::FileTooLarge);
+    }
 
     #[test]
     fn files_are_decoded_as_editors_write_them() {

@@ -4,7 +4,7 @@
 //!   parts.
 //! - [`kafka`]: the Kafka listener. [`cluster`]: connections to other nodes.
 //! - [`admin`], [`metrics`], [`observed`]: health, status and metrics over HTTP. [`page`]: a status page
-//!   for browsers.
+//!   for browsers. `status`: what both know of the whole cluster. `http`: connections and routes.
 //! - [`tls`]: TLS for clients. [`certificates`]: reloads all certificates, and warns before they expire.
 //! - [`upgrade`]: the releases of the nodes, and what is not finalized since when.
 //! - [`audit`]: writes the audit log. `backup`: creates, checks and restores backups.
@@ -33,6 +33,7 @@ pub mod readiness;
 pub mod server;
 pub mod service_manager;
 pub mod shadow;
+mod status;
 pub mod testing;
 pub mod tls;
 pub mod upgrade;

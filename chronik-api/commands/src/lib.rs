@@ -14,6 +14,7 @@ pub mod configs;
 pub mod consume;
 pub mod follow;
 pub mod group;
+pub mod http;
 pub mod moves;
 mod offsets;
 pub mod output;

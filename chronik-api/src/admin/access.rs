@@ -7,6 +7,7 @@
 //! file is a token, so that the old one can remain valid while clients change.
 
 use super::MethodAndPath;
+use super::routes::{self, Callers};
 use crate::config::{Admin, ClientAuth};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -36,24 +37,6 @@ pub enum TokenError {
         "{path} holds a token of {bytes} characters, which could be guessed: `openssl rand -hex 32 > {path}` writes a better one"
     )]
     Short { path: PathBuf, bytes: usize },
-}
-
-/// What a route shows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Route {
-    Health,
-    Metrics,
-    Other,
-}
-
-impl Route {
-    fn of(path: &str) -> Self {
-        match path {
-            "/healthz" | "/readyz" => Self::Health,
-            "/metrics" => Self::Metrics,
-            _ => Self::Other,
-        }
-    }
 }
 
 /// The access rules.
@@ -95,8 +78,19 @@ impl Access {
         certified: &Identity,
         peer: SocketAddr,
     ) -> Option<Identity> {
-        let route = Route::of(&request.path);
-        if !self.is_restricted() || route == Route::Health || (route == Route::Metrics && self.open_metrics) {
+        let route = routes::all(false).into_iter().find(|route| route.is_for(&request.path))?;
+        self.admit_as(route.callers, request, headers, (certified, peer))
+    }
+
+    pub(super) fn admit_as(
+        &self,
+        callers: Callers,
+        request: &MethodAndPath,
+        headers: &HeaderMap,
+        (certified, peer): (&Identity, SocketAddr),
+    ) -> Option<Identity> {
+        let is_scrape = callers == Callers::Scrapers;
+        if !self.is_restricted() || callers == Callers::Probes || (is_scrape && self.open_metrics) {
             return Some(certified.clone());
         }
         let token = headers.get(AUTHORIZATION).and_then(|value| token_in(value.to_str().ok()?));
@@ -114,7 +108,7 @@ impl Access {
             }
         };
         let has_certificate = self.accepts_certificates && certified.method == AuthenticationMethod::Certificate;
-        let has_token = matches(&self.token_file) || (route == Route::Metrics && matches(&self.metrics_token_file));
+        let has_token = matches(&self.token_file) || (is_scrape && matches(&self.metrics_token_file));
         let is_allowed = has_token || has_certificate;
         // A refused client may have sent a wrong token.
         let identity = match has_token || (token.is_some() && !has_certificate) {
@@ -123,7 +117,7 @@ impl Access {
         };
         let outcome = Outcome::of(is_allowed);
         // Scrapes are as frequent as reads of records.
-        let kind = if route == Route::Metrics { Kind::Records } else { Kind::Other };
+        let kind = if is_scrape { Kind::Records } else { Kind::Other };
         if self.audit.wants(kind, outcome) {
             self.audit.record(AuditEvent {
                 principal: identity.principal.clone(),

@@ -2,41 +2,24 @@
 //! `/cluster`, and the web page at `/`.
 //!
 //! For scrapers, probes and operators, not for public access: it listens on loopback by default. [`access`] says who may
-//! use it. All resources are limited: connections, the size and duration of a request's head, the lifetime of a
-//! connection, and concurrent scrapes (one).
+//! use it.
 
 pub mod access;
-mod respond;
+mod routes;
 
 use crate::config::ClientAuth;
-use crate::http::{self, FINISH_WITHIN};
+use crate::http::router::Router;
+use crate::http::server;
 use crate::metrics::exposition::Exposition;
 use crate::observed::Observed;
 use crate::page::Page;
 use crate::readiness::Readiness;
 use crate::tls::credentials::ServerCredentials;
-use crate::tls::expect_tls;
-use crate::tls::refused::Refused;
 use access::Access;
-use chronik_host::identity::Identity;
 use chronik_link::tls::TlsError;
-use std::future::Future;
-use std::net::{IpAddr, SocketAddr};
-use std::pin::pin;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
-use tokio_rustls::TlsAcceptor;
-
-/// The timeout for a TLS handshake.
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
-
-/// The answer to a client that uses `http://` although the endpoint has a certificate.
-const USE_HTTPS: &[u8] =
-    b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: 43\r\nconnection: close\r\n\r\n\
-                           This endpoint uses TLS: write https://...\r\n";
+use tokio::net::TcpListener;
 
 /// The data of the endpoints.
 pub struct AdminState {
@@ -82,16 +65,12 @@ impl AdminState {
     pub fn with_links(self, observed: Arc<Observed>) -> Self {
         Self { observed: Some(observed), ..self }
     }
-
-    fn cluster(&self) -> Option<serde_json::Value> {
-        Some((self.cluster)()).filter(|status| !status.is_null())
-    }
 }
 
 /// The endpoint, bound but not serving yet.
 pub struct Admin {
     listener: TcpListener,
-    connections: Arc<Semaphore>,
+    connections_max: usize,
     /// `None` for plain text.
     pub credentials: Option<ServerCredentials>,
 }
@@ -101,16 +80,6 @@ pub struct Admin {
 pub struct MethodAndPath {
     pub method: String,
     pub path: String,
-}
-
-/// The client of a connection.
-#[derive(Clone, Debug)]
-struct Client {
-    peer: SocketAddr,
-    /// This machine's address of the connection.
-    own: Option<IpAddr>,
-    /// Its certificate, if it has one.
-    certified: Identity,
 }
 
 /// Reads the certificates of the endpoint. `None` if it does not use TLS.
@@ -133,9 +102,7 @@ impl Admin {
             return Ok(None);
         }
         let listener = TcpListener::bind(config.listen.pair()).await?;
-        let connections = usize::try_from(config.connections).unwrap_or(Semaphore::MAX_PERMITS);
-        let connections = Arc::new(Semaphore::new(connections.min(Semaphore::MAX_PERMITS)));
-        Ok(Some(Self { listener, connections, credentials }))
+        Ok(Some(Self { listener, connections_max: config.connections as usize, credentials }))
     }
 
     pub fn local_address(&self) -> std::io::Result<SocketAddr> {
@@ -144,104 +111,13 @@ impl Admin {
 
     /// Serves until `shutdown`, then waits for responses in progress.
     pub async fn serve(self, state: Arc<AdminState>, shutdown: impl Future<Output = ()>) {
-        let (stop, stopped) = watch::channel(());
-        let mut shutdown = pin!(shutdown);
-        let mut tasks = tokio::task::JoinSet::new();
-        let lag_recorder = state.page.clone().map(|page| tokio::spawn(page.record_lag()));
-        loop {
-            let accepted = tokio::select! {
-                () = &mut shutdown => break,
-                Some(_) = tasks.join_next() => continue,
-                accepted = self.listener.accept() => accepted,
-            };
-            let (stream, peer) = match accepted {
-                Ok(accepted) => accepted,
-                Err(why) => {
-                    // The most likely cause is a lack of file descriptors. An immediate retry would spin.
-                    tracing::warn!(%why, "the admin endpoint cannot accept a connection");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                    continue;
-                }
-            };
-            // Connections above the limit are closed without a response. Scrapers retry, and a queue would need another
-            // limit.
-            let Ok(place) = self.connections.clone().try_acquire_owned() else { continue };
-            let (state, stopped, credentials) = (state.clone(), stopped.clone(), self.credentials.clone());
-            tasks.spawn(async move {
-                match credentials {
-                    None => serve_plain(stream, peer, state, stopped).await,
-                    Some(credentials) => serve_tls(stream, peer, &credentials, state, stopped).await,
-                }
-                drop(place);
-            });
-        }
-        drop(stop);
-        if let Some(lag_recorder) = lag_recorder {
-            lag_recorder.abort();
-        }
-        let all_done = async { while tasks.join_next().await.is_some() {} };
-        if tokio::time::timeout(FINISH_WITHIN, all_done).await.is_err() {
-            tracing::debug!("admin connections were cut off");
-        }
+        let mut lag_recorder = tokio::task::JoinSet::new();
+        lag_recorder.extend(state.page.clone().map(Page::record_lag));
+        let routes = routes::all(state.page.as_ref().is_some_and(|page| page.allows_changes));
+        let router = Arc::new(Router { service: state, routes });
+        server::accept("the admin endpoint", self.listener, self.connections_max, self.credentials, router, shutdown)
+            .await;
     }
-}
-
-fn own_address(stream: &TcpStream) -> Option<IpAddr> {
-    stream.local_addr().ok().map(|own| own.ip())
-}
-
-async fn serve_plain(stream: TcpStream, peer: SocketAddr, state: Arc<AdminState>, stopped: watch::Receiver<()>) {
-    let client = Client { peer, own: own_address(&stream), certified: Identity::anonymous() };
-    serve_connection(stream, client, state, stopped).await;
-}
-
-async fn serve_tls(
-    mut stream: TcpStream,
-    peer: SocketAddr,
-    credentials: &ServerCredentials,
-    state: Arc<AdminState>,
-    mut stopped: watch::Receiver<()>,
-) {
-    let own = own_address(&stream);
-    let handshake = async {
-        match expect_tls(&stream).await {
-            Err(Refused::PlainText) => {
-                // The request is read first, since closing a socket with unread bytes discards the answer. If any of this
-                // fails, the client sees the end of the connection.
-                let _ = stream.read(&mut [0; 4096]).await;
-                let _ = stream.write_all(USE_HTTPS).await;
-                return Err(Refused::PlainText);
-            }
-            other => other?,
-        }
-        let stream = TlsAcceptor::from(credentials.config()).accept(stream).await?;
-        let certified = credentials.identify(stream.get_ref().1.peer_certificates())?;
-        Ok((stream, Client { peer, own, certified }))
-    };
-    let accepted = tokio::select! {
-        accepted = tokio::time::timeout(HANDSHAKE_WITHIN, handshake) => accepted,
-        _ = stopped.changed() => return,
-    };
-    match accepted.unwrap_or(Err(Refused::TimedOut(HANDSHAKE_WITHIN))) {
-        Ok((stream, client)) => serve_connection(stream, client, state, stopped).await,
-        Err(why) if why.needs_correction() && !matches!(why, Refused::PlainText) => {
-            tracing::warn!(client = %peer.ip(), "a client of the admin endpoint was refused: {why}");
-        }
-        Err(why) => tracing::debug!(%peer, reason = %why, "an admin connection did not use TLS, or did not begin"),
-    }
-}
-
-async fn serve_connection(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
-    client: Client,
-    state: Arc<AdminState>,
-    mut stopped: watch::Receiver<()>,
-) {
-    let respond = move |request| {
-        let (state, client) = (state.clone(), client.clone());
-        async move { respond::respond(&state, request, &client).await }
-    };
-    http::serve(stream, respond, async move { drop(stopped.changed().await) }).await;
 }
 
 #[cfg(test)]

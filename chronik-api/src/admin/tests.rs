@@ -1,13 +1,15 @@
 //! Tests of the admin endpoint over a socket, with a mock broker.
 
 use super::*;
-use crate::http::{HEAD_BYTES_MAX, HEADERS_MAX};
+use crate::http::server::{HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::metrics::exposition::Names;
 use chronik_host::audit::NoAudit;
 use chronik_host::metrics::{
     GroupSample, Metrics, MetricsSource, PartitionLag, PartitionSample, Snapshot, ThrottleSample,
 };
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 /// One topic with two partitions, and a group whose name tries to break out of its label.

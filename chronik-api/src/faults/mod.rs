@@ -18,13 +18,13 @@ pub mod rule;
 mod share_sessions;
 
 use crate::cluster::node_requests::NodeRequests;
+use crate::http::origin::Origins;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::context::ListenerContext;
 use chronik_host::runtime::lock;
 use copies::{Copies, Shared};
 use rule::{Effect, Member, Rules, Wanted};
 use serde_json::Value;
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::time::Instant;
@@ -57,17 +57,16 @@ pub enum Refusal {
 pub struct Control {
     requests: Arc<NodeRequests>,
     rules: Mutex<Rules>,
-    /// The names that a request may have in its Host header, besides IP addresses.
-    hosts: BTreeSet<String>,
+    origins: Origins,
     /// The error says why this broker has none.
     copies: Result<Arc<Copies>, &'static str>,
 }
 
 impl Control {
     pub fn new(requests: Arc<NodeRequests>, copies: Result<Arc<Copies>, &'static str>) -> Arc<Self> {
-        let advertised = requests.serve.listeners.values().map(|listener| listener.advertised_host.to_lowercase());
-        let hosts = advertised.chain(["localhost".to_owned()]).collect();
-        Arc::new(Self { requests, rules: Mutex::default(), hosts, copies })
+        let advertised = requests.serve.listeners.values().map(|listener| listener.advertised_host.clone());
+        let origins = Origins::new(advertised, false);
+        Arc::new(Self { requests, rules: Mutex::default(), origins, copies })
     }
 
     fn broker(&self) -> &Arc<Broker> {

@@ -1,107 +1,116 @@
 //! `/faults` and `/copies`: HTTP on the Kafka port, since that is the only port that container modules publish.
 //!
 //! A web page that a developer visits must not be able to use it. A browser lets a page send JSON or DELETE to another site only
-//! if that site agrees, which this one never does. With DNS rebinding the page counts as the same site, so the Host header must
-//! name this broker.
+//! if that site agrees, which this one never does.
 
 use super::copies::Wanted;
 use super::{Control, Refusal};
-use crate::http::{self, BodyError};
-use crate::kafka::listener::{Http, stopped};
-use bytes::Bytes;
+use crate::http::router::{Request, Route, Router, Service, Takes};
+use crate::http::{Answer, Error, Response, json, refuse, server};
+use crate::kafka::listener::Http;
+use chronik_host::identity::Identity;
 use chronik_host::kafka::context::ListenerContext;
-use http_body_util::Full;
-use hyper::body::Incoming;
-use hyper::header::{HOST, ORIGIN};
-use hyper::{Method, Request, Response, StatusCode};
-use serde_json::{Value, json};
+use hyper::{StatusCode, Uri};
+use serde_json::Value;
 use std::sync::Arc;
 use tokio::time::Instant;
 
 const ROUTES: &str =
     "this broker serves GET, POST and DELETE for /faults and /copies, and DELETE for /faults/ID and /copies/ID";
 
-/// Serves the HTTP connections of a listener.
-pub fn of_listener(control: Arc<Control>, listener: Arc<ListenerContext>) -> Http {
-    Arc::new(move |socket, mut stopping| {
-        let (control, listener) = (control.clone(), listener.clone());
-        let respond = move |request| respond(control.clone(), listener.clone(), request);
-        Box::pin(http::serve(socket, respond, async move { stopped(&mut stopping).await }))
-    })
-}
-
-async fn respond(
+struct Port {
     control: Arc<Control>,
     listener: Arc<ListenerContext>,
-    request: Request<Incoming>,
-) -> Response<Full<Bytes>> {
-    let (status, body) = match answer(&control, &listener, request).await {
-        Ok(answer) => answer,
-        Err((status, why)) => (status, json!({ "error": why })),
-    };
-    http::response(status, http::JSON, format!("{body}\n"))
 }
 
-impl From<Refusal> for (StatusCode, String) {
+/// Serves the HTTP connections of a listener.
+pub fn of_listener(control: Arc<Control>, listener: Arc<ListenerContext>) -> Http {
+    let routes = vec![
+        Route::new(&["GET"], "faults", (), |port: Arc<Port>, _| async move {
+            json(StatusCode::OK, Value::from(port.control.rules().list(Instant::now())))
+        }),
+        Route::new(&["POST"], "faults", (), add_rule).takes(Takes::JSON),
+        Route::new(&["DELETE"], "faults", (), remove_rules),
+        Route::new(&["DELETE"], "faults/*", (), remove_rules),
+        Route::new(&["GET"], "copies", (), |port: Arc<Port>, _| async move {
+            json(StatusCode::OK, Value::from_iter(port.control.copies()?.running().iter().map(|it| it.listed())))
+        }),
+        Route::new(&["POST"], "copies", (), start_copy).takes(Takes::JSON),
+        Route::new(&["DELETE"], "copies", (), stop_copies),
+        Route::new(&["DELETE"], "copies/*", (), stop_copies),
+        Route::new(&[], "*", (), unknown),
+    ];
+    let router = Arc::new(Router { service: Arc::new(Port { control, listener }), routes });
+    Arc::new(move |socket, stopping| Box::pin(server::serve("/faults", socket, None, router.clone(), stopping)))
+}
+
+impl Service for Port {
+    /// Everyone except web pages.
+    type Callers = ();
+
+    async fn admit(&self, (): (), request: &Request) -> Result<Identity, Error> {
+        self.control.origins.check(&request.headers).map(|()| Identity::anonymous())
+    }
+
+    fn error(_: &str, error: Error) -> Response {
+        error.into_json()
+    }
+
+    fn path(uri: &Uri) -> &str {
+        uri.path().trim_matches('/')
+    }
+}
+
+impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
         match refusal {
-            Refusal::Invalid(why) => (StatusCode::BAD_REQUEST, why),
-            Refusal::NotFound(why) => (StatusCode::NOT_FOUND, why),
-            Refusal::Impossible(why) => (StatusCode::CONFLICT, why),
+            Refusal::Invalid(why) => Self(StatusCode::BAD_REQUEST, why),
+            Refusal::NotFound(why) => Self(StatusCode::NOT_FOUND, why),
+            Refusal::Impossible(why) => Self(StatusCode::CONFLICT, why),
         }
     }
 }
 
-async fn answer(
-    control: &Control,
-    listener: &ListenerContext,
-    request: Request<Incoming>,
-) -> Result<(StatusCode, Value), (StatusCode, String)> {
-    let (head, body) = request.into_parts();
-    let host = head.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    if !http::is_own_host(host, &control.hosts) {
-        let why = format!(
-            "the Host header is {host:?}. Use localhost, an IP address, or the name that the broker advertises"
-        );
-        return Err((StatusCode::FORBIDDEN, why));
+async fn add_rule(port: Arc<Port>, request: Request) -> Answer {
+    json(StatusCode::CREATED, port.control.add_rule(&request.body)?)
+}
+
+async fn remove_rules(port: Arc<Port>, request: Request) -> Answer {
+    removed(&request, "faults", port.control.rules().remove(id(&request, "faults")?, Instant::now()))
+}
+
+async fn start_copy(port: Arc<Port>, Request { body, .. }: Request) -> Answer {
+    let wanted = if body.trim_ascii().is_empty() { Ok(Wanted::default()) } else { serde_json::from_slice(&body) };
+    let wanted = wanted.map_err(|why| Refusal::Invalid(format!("no options of a copy: {why}")))?;
+    json(StatusCode::CREATED, port.control.copies()?.start(&port.listener, wanted).await?.listed())
+}
+
+async fn stop_copies(port: Arc<Port>, request: Request) -> Answer {
+    let (id, mut stopped) = (id(&request, "copies")?, Vec::new());
+    for copy in port.control.copies()?.running().iter().filter(|copy| id.is_none_or(|id| id == copy.id)) {
+        copy.stop().await;
+        stopped.push(copy.listed());
     }
-    if head.headers.contains_key(ORIGIN) {
-        return Err((
-            StatusCode::FORBIDDEN,
-            "web pages may not use this broker. Send the request without an Origin header".into(),
-        ));
+    removed(&request, "copies", stopped)
+}
+
+async fn unknown(_: Arc<Port>, request: Request) -> Answer {
+    let is_known = matches!(Port::path(&request.uri).split('/').next(), Some("faults" | "copies"));
+    refuse(if is_known { StatusCode::METHOD_NOT_ALLOWED } else { StatusCode::NOT_FOUND }, ROUTES)
+}
+
+/// The id in the path. Without one, the request is for all.
+fn id(request: &Request, list: &str) -> Result<Option<u64>, Error> {
+    request.rest.as_ref().map(|id| id.parse().map_err(|_| not_found(id, list))).transpose()
+}
+
+fn removed(request: &Request, list: &str, all: Vec<Value>) -> Answer {
+    match &request.rest {
+        Some(id) if all.is_empty() => Err(not_found(id, list)),
+        _ => json(StatusCode::OK, Value::from(all)),
     }
-    let body = match head.method {
-        Method::POST => http::json_body(&head.headers, body).await.map_err(|BodyError(status, why)| (status, why))?,
-        _ => Bytes::new(),
-    };
-    let path = head.uri.path().trim_matches('/');
-    let (route, id) = path.split_once('/').map_or((path, None), |(route, id)| (route, Some(id)));
-    let not_found = || Refusal::NotFound(format!("/{path} does not exist. GET /{route} lists what does"));
-    let number = id.map(|id| id.parse::<u64>().map_err(|_| not_found())).transpose();
-    let found = |all: Vec<Value>| if all.is_empty() && id.is_some() { Err(not_found()) } else { Ok(Value::from(all)) };
-    Ok(match (head.method, route, id) {
-        (Method::GET, "faults", None) => (StatusCode::OK, control.rules().list(Instant::now()).into()),
-        (Method::POST, "faults", None) => (StatusCode::CREATED, control.add_rule(&body)?),
-        (Method::DELETE, "faults", _) => (StatusCode::OK, found(control.rules().remove(number?, Instant::now()))?),
-        (Method::GET, "copies", None) => {
-            (StatusCode::OK, control.copies()?.running().iter().map(|it| it.listed()).collect())
-        }
-        (Method::POST, "copies", None) => {
-            let wanted =
-                if body.trim_ascii().is_empty() { Ok(Wanted::default()) } else { serde_json::from_slice(&body) };
-            let wanted = wanted.map_err(|why| Refusal::Invalid(format!("no options of a copy: {why}")))?;
-            (StatusCode::CREATED, control.copies()?.start(listener, wanted).await?.listed())
-        }
-        (Method::DELETE, "copies", _) => {
-            let (number, mut stopped) = (number?, Vec::new());
-            for copy in control.copies()?.running().iter().filter(|copy| number.is_none_or(|id| id == copy.id)) {
-                copy.stop().await;
-                stopped.push(copy.listed());
-            }
-            (StatusCode::OK, found(stopped)?)
-        }
-        (_, "faults" | "copies", _) => return Err((StatusCode::METHOD_NOT_ALLOWED, ROUTES.into())),
-        _ => return Err((StatusCode::NOT_FOUND, ROUTES.into())),
-    })
+}
+
+fn not_found(id: &str, list: &str) -> Error {
+    Error(StatusCode::NOT_FOUND, format!("/{list}/{id} does not exist. GET /{list} lists what does"))
 }

@@ -3,12 +3,11 @@
 //! The page does it as a Kafka client of this broker, so all checks and limits for clients apply.
 
 use super::guard::Visitor;
-use super::request::{Answer, refused};
 use super::{DATA, Page};
 use crate::cluster::StartOptions;
 use crate::config::{Config, Listener};
-use crate::http::{self, BodyError};
-use bytes::Bytes;
+use crate::http::router::Takes;
+use crate::http::{self, Answer, Error, Response, refuse};
 use chronik_client::offsets::Offsets;
 use chronik_client::partitioner::partition_of_key;
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, check, groups};
@@ -18,9 +17,8 @@ use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use chronik_proto_kafka::api::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::{Request, Response, StatusCode, Uri};
+use hyper::{Request, StatusCode, Uri};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -77,25 +75,28 @@ impl Page {
         self.allows_changes && uri.path().strip_prefix(DATA) == Some("change")
     }
 
-    /// Carries out a change.
-    pub async fn change(&self, request: Request<Incoming>, visitor: &Visitor) -> Response<Full<Bytes>> {
-        self.try_change(request, visitor).await.unwrap_or_else(|refused| refused).into_response()
+    /// Checks the client, and carries out its change.
+    pub async fn change(&self, request: Request<Incoming>, visitor: &Visitor) -> Response {
+        let (head, body) = request.into_parts();
+        let changed = async {
+            self.guard.check_changes(&head.headers, visitor)?;
+            self.apply(&Takes::JSON.read(&head.headers, body).await?).await
+        };
+        changed.await.unwrap_or_else(Error::into_json)
     }
 
-    async fn try_change(&self, request: Request<Incoming>, visitor: &Visitor) -> Result<Answer, Answer> {
-        let (head, body) = request.into_parts();
-        self.guard.check_changes(&head.headers, visitor).map_err(|why| refused(StatusCode::FORBIDDEN, why))?;
-        let body = http::json_body(&head.headers, body).await.map_err(|BodyError(status, why)| refused(status, why))?;
-        let change: Change = serde_json::from_slice(&body)
-            .map_err(|why| refused(StatusCode::BAD_REQUEST, format!("This is no change: {why}")))?;
-        let address = self.listener.1.to_string();
+    pub(crate) async fn apply(&self, body: &[u8]) -> Answer {
+        let change: Change = serde_json::from_slice(body)
+            .or_else(|why| refuse(StatusCode::BAD_REQUEST, format!("This is no change: {why}")))?;
+        let address = self.kafka.to_string();
         // There are at most as many as connections to the admin endpoint.
         let applied = tokio::task::spawn_blocking(move || change.apply(&mut Client::connect(&address, TIMEOUT)?)).await;
         let applied = applied.map_err(|why| why.to_string()).and_then(|done| done.map_err(|why| why.to_string()));
         // The next update of the page shall show the change.
         self.cache.clear();
-        self.lock_samples().now = None;
-        applied.map(|done| Answer::json(&json!({ "done": done }))).map_err(|why| refused(StatusCode::CONFLICT, why))
+        self.sampler.expire();
+        let done = applied.or_else(|why| refuse(StatusCode::CONFLICT, why))?;
+        http::json(StatusCode::OK, json!({ "done": done }))
     }
 }
 

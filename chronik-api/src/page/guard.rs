@@ -1,33 +1,20 @@
 //! Access control for the data of the page.
 //!
-//! By default, the admin endpoint has no authentication, so any web site that an operator visits could send requests to it from
-//! the operator's browser. Requests from other sites are therefore refused. So are requests whose Host header does not name
-//! this machine, since an attacker can let a domain resolve to its address (DNS rebinding).
-//!
-//! Records need more, see [`Guard::check_records`].
+//! By default, the admin endpoint has no authentication, so requests of other web sites are refused. Records need more, see
+//! [`Guard::check_records`].
 
 use super::key::{HEADER, PageKey};
 use crate::config::{AdminRecords, ClientAuth, Config};
-use crate::http::is_own_host;
-use chronik_host::identity::{AuthenticationMethod, Identity};
-use hyper::header::{HOST, HeaderMap, ORIGIN};
-use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use crate::http::origin::Origins;
+pub use crate::http::router::Visitor;
+use crate::http::{Error, refuse};
+use chronik_host::identity::AuthenticationMethod;
+use hyper::{HeaderMap, StatusCode};
 use std::sync::OnceLock;
 
 /// Headers that proxies add. With one of them, the address of the client is unknown. Names that begin with
 /// `x-forwarded-` count as well.
 const PROXY_HEADERS: [&str; 3] = ["forwarded", "via", "x-real-ip"];
-
-/// The client of a request.
-#[derive(Clone, Debug)]
-pub struct Visitor {
-    pub peer: SocketAddr,
-    /// This machine's address of the connection.
-    pub own: Option<IpAddr>,
-    /// The token or the certificate by which it was admitted; anonymous if it needed none.
-    pub identity: Identity,
-}
 
 impl Visitor {
     fn is_on_same_machine(&self, headers: &HeaderMap) -> bool {
@@ -40,9 +27,8 @@ impl Visitor {
 
 /// Checks the requests for data.
 #[derive(Debug)]
-pub(super) struct Guard {
-    /// The host names of this machine, in lower case.
-    names: BTreeSet<String>,
+pub(crate) struct Guard {
+    pub origins: Origins,
     records: AdminRecords,
     /// Clients have only the rights that ACLs give them.
     has_authorization: bool,
@@ -54,9 +40,9 @@ pub(super) struct Guard {
 
 impl Guard {
     pub fn new(config: &Config) -> Self {
-        let mut names = BTreeSet::from([config.admin.listen.host.clone(), "localhost".to_owned()]);
+        let mut names = vec![config.admin.listen.host.clone(), crate::config::host_name()];
         for listener in config.listeners() {
-            names.insert(listener.listen.host);
+            names.push(listener.listen.host);
             names.extend(listener.advertise.map(|advertised| advertised.host));
         }
         let own = config.cluster.voters.0.iter().filter(|voter| voter.node == config.node.id);
@@ -64,10 +50,8 @@ impl Guard {
         names.extend(
             [&config.raft.advertise, &config.replication.advertise].into_iter().flatten().map(|at| at.host.clone()),
         );
-        names.insert(crate::config::host_name());
-        let names = names.into_iter().map(|name| name.to_lowercase()).filter(|name| !name.is_empty()).collect();
         Self {
-            names,
+            origins: Origins::new(names, true),
             records: config.admin.records,
             has_authorization: config.authorization.enabled,
             is_restricted: config.admin.token_file.is_some() || config.admin.tls.client_auth != ClientAuth::None,
@@ -76,33 +60,9 @@ impl Guard {
     }
 
     /// Opens the key for records, if browsers need one. Returns it as the part of the link behind the path.
-    pub fn open_key(&self, open: impl FnOnce() -> PageKey) -> Option<String> {
+    pub(super) fn open_key(&self, open: impl FnOnce() -> PageKey) -> Option<String> {
         let needs_key = self.records == AdminRecords::Local && !self.has_authorization && !self.is_restricted;
         needs_key.then(|| self.key.get_or_init(open).fragment())
-    }
-
-    /// Refuses requests from other sites and for other hosts. The error is a message for users.
-    pub fn check(&self, headers: &HeaderMap) -> Result<(), String> {
-        let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-        if text("sec-fetch-site").is_some_and(|site| !["same-origin", "none"].contains(&site)) {
-            return Err("This data is not given to other web sites. Open the page at this address itself.".into());
-        }
-        let mut hosts = headers.get_all(HOST).iter().map(|value| value.to_str().unwrap_or("?"));
-        let (Some(host), None) = (hosts.next(), hosts.next()) else {
-            return Err("The request must have one Host header.".into());
-        };
-        if !is_own_host(host, &self.names) {
-            return Err(format!(
-                "\"{}\" is not known to be this broker. Open the page by the broker's IP address, by localhost, by the machine's \
-                 host name, or by a name in admin.listen or kafka.advertise.",
-                host.escape_default()
-            ));
-        }
-        let from = headers.get(ORIGIN).map(|origin| origin.to_str().unwrap_or("?"));
-        if from.is_some_and(|origin| origin.split_once("://").is_none_or(|(_, origin)| origin != host)) {
-            return Err("This data is not given to other web sites. Open the page at this address itself.".into());
-        }
-        Ok(())
     }
 
     /// Checks that the client may see the records of a topic. The error is a message for users.
@@ -145,13 +105,15 @@ impl Guard {
         self.check_key(headers, "see records")
     }
 
-    /// Checks that the client may change topics and groups. The error is a message for users.
-    pub fn check_changes(&self, headers: &HeaderMap, visitor: &Visitor) -> Result<(), String> {
-        self.check(headers)?;
-        if !visitor.is_on_same_machine(headers) {
-            return Err("Changes are possible on the broker's own machine only, and not through a proxy.".into());
-        }
-        if self.records == AdminRecords::Local { self.check_key(headers, "change anything") } else { Ok(()) }
+    /// Checks that the client may change topics and groups.
+    pub fn check_changes(&self, headers: &HeaderMap, visitor: &Visitor) -> Result<(), Error> {
+        self.origins.check(headers)?;
+        let checked = match visitor.is_on_same_machine(headers) {
+            false => Err("Changes are possible on the broker's own machine only, and not through a proxy.".into()),
+            true if self.records == AdminRecords::Local => self.check_key(headers, "change anything"),
+            true => Ok(()),
+        };
+        checked.or_else(|why| refuse(StatusCode::FORBIDDEN, why))
     }
 
     /// A client that has proved nothing else needs the key.
@@ -172,6 +134,7 @@ impl Guard {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use chronik_host::identity::Identity;
     use hyper::header::{HeaderName, HeaderValue};
 
     fn headers(lines: &[(&'static str, &'static str)]) -> HeaderMap {
@@ -194,19 +157,19 @@ mod tests {
         let accepted =
             ["localhost:9644", "LOCALHOST", "127.0.0.1:9644", "10.1.2.3", "[::1]:9644", "broker-1.example.com:9644"];
         for host in accepted {
-            assert_eq!(guard.check(&headers(&[("host", host)])), Ok(()), "{host}");
+            assert_eq!(guard.origins.check(&headers(&[("host", host)])), Ok(()), "{host}");
         }
         for host in ["evil.example:9644", "localhost.evil.example", "127.0.0.1.evil.example", "", "[evil.example]", "?"]
         {
-            assert!(guard.check(&headers(&[("host", host)])).is_err(), "{host}");
+            assert!(guard.origins.check(&headers(&[("host", host)])).is_err(), "{host}");
         }
-        assert!(guard.check(&headers(&[])).is_err());
+        assert!(guard.origins.check(&headers(&[])).is_err());
     }
 
     #[test]
     fn other_web_sites_are_refused() {
         let guard = guard(AdminRecords::All);
-        let with = |name, value| guard.check(&headers(&[("host", "localhost:9644"), (name, value)]));
+        let with = |name, value| guard.origins.check(&headers(&[("host", "localhost:9644"), (name, value)]));
         for site in ["same-origin", "none"] {
             assert_eq!(with("sec-fetch-site", site), Ok(()));
         }
@@ -220,7 +183,7 @@ mod tests {
     }
 
     fn visitor(client: &str, own: &str, method: AuthenticationMethod) -> Visitor {
-        let peer = SocketAddr::new(client.parse().expect("an address"), 4711);
+        let peer = std::net::SocketAddr::new(client.parse().expect("an address"), 4711);
         Visitor { peer, own: own.parse().ok(), identity: Identity { method, ..Identity::anonymous() } }
     }
 

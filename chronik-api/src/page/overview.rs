@@ -1,10 +1,10 @@
 //! The JSON data of all views of the page except the records.
 
-use super::acks::Stages;
-use super::cluster_snapshot::{BrokerData, ClusterSnapshot, Lag, Log};
-use super::history::{History, SAMPLE_EVERY};
-use super::problems;
-use super::shares::Shares;
+use crate::status::acks::Stages;
+use crate::status::cluster_snapshot::{BrokerData, ClusterSnapshot, Log};
+use crate::status::history::{History, SAMPLE_EVERY};
+use crate::status::problems;
+use crate::status::shares::{GROUPS_MAX, Shares, by_lag, group_summary};
 use chronik_client::offsets::Progress;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{ConfigResource, Topic};
@@ -17,8 +17,6 @@ use serde_json::{Value, json};
 const TOPICS_MAX: usize = 1_000;
 /// The maximum number of partitions in the list of those that are not in sync.
 const NOT_IN_SYNC_MAX: usize = 25;
-/// The maximum number of groups in a response, by descending lag.
-const GROUPS_MAX: usize = 500;
 /// The maximum number of groups in a response that have a chart of their lag …
 const DRAWN_GROUPS_MAX: usize = 100;
 /// … and the number of points in this chart.
@@ -145,32 +143,6 @@ pub(super) fn state(snapshots: &Snapshots<'_>, local: &LocalData<'_>) -> Value {
         "history_since": local.history.since(),
         "acks": local.stages.to_json(local.stages_before),
     })
-}
-
-/// All groups, by descending lag.
-fn by_lag(snapshot: &ClusterSnapshot) -> Vec<Lag<'_>> {
-    let mut lags: Vec<Lag<'_>> = snapshot.lags().collect();
-    lags.sort_by(|a, b| b.records.cmp(&a.records).then_with(|| a.group.name.cmp(&b.group.name)));
-    lags
-}
-
-fn group_summary(lag: &Lag<'_>, shares: &Shares<'_>) -> Value {
-    let group = lag.group;
-    json!({
-        "group": group.name,
-        "type": group.kind,
-        "state": group.state,
-        "coordinator": lag.coordinator.0,
-        "lag": lag.total(),
-        "unknown": lag.unknown,
-        "share": group.is_share().then(|| shares.to_json(&group.name)),
-    })
-}
-
-/// The groups in `/cluster`.
-pub(super) fn groups(snapshot: &ClusterSnapshot) -> Value {
-    let shares = Shares::of(snapshot);
-    by_lag(snapshot).iter().take(GROUPS_MAX).map(|lag| group_summary(lag, &shares)).collect()
 }
 
 fn node(snapshot: &ClusterSnapshot, local: &LocalData<'_>, id: NodeId) -> Value {

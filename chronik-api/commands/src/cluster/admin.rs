@@ -1,18 +1,17 @@
 //! Requests to the admin port of a node.
 
+use crate::http::{Get, HttpError};
 use crate::output::Failure;
-use crate::tls as client;
 use chronik_client::security;
 use chronik_core::causes::with_causes;
 use clap::Args;
+use hyper::StatusCode;
 use serde_json::Value;
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The maximum size of the response: enough for about ten thousand partitions that are not in sync.
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
+const ANSWER_BYTES_MAX: usize = 16 << 20;
 pub(super) const DEFAULT_ADMIN: &str = "127.0.0.1:9644";
 
 #[derive(Args, Debug)]
@@ -50,11 +49,6 @@ pub(super) struct Endpoint<'a> {
     pub prefix: &'static str,
 }
 
-/// A connection, with or without TLS.
-trait Stream: Read + Write {}
-
-impl<S: Read + Write> Stream for S {}
-
 impl Endpoint<'_> {
     pub fn get(&self, path: &str) -> Result<Value, Failure> {
         self.fetch(path).map_err(|why| {
@@ -64,43 +58,30 @@ impl Endpoint<'_> {
     }
 
     fn fetch(&self, path: &str) -> Result<Value, String> {
-        let prefix = self.prefix;
-        let words = |why: io::Error| why.to_string();
-        let timeout = Duration::from_secs(self.seconds.into());
-        let (scheme, host_and_port) = self.address.split_once("://").unwrap_or(("http", self.address));
-        let host_and_port = host_and_port.trim_end_matches('/');
-        let address = host_and_port.to_socket_addrs().map_err(words)?.next().ok_or("it has no address")?;
-        let socket = TcpStream::connect_timeout(&address, timeout).map_err(words)?;
-        socket.set_read_timeout(Some(timeout)).map_err(words)?;
-        let mut stream: Box<dyn Stream> = match (scheme, self.ca) {
-            ("https", Some(ca)) => {
-                let config = client::config(Some(ca), None).map_err(|why| with_causes(&why))?;
-                Box::new(client::connect(socket, host_and_port, config).map_err(words)?)
+        let (prefix, address) = (self.prefix, self.address.trim_end_matches('/'));
+        let (scheme, server) = address.split_once("://").unwrap_or(("http", address));
+        let tls = match (scheme, self.ca) {
+            _ if server.rsplit(':').next().is_none_or(|port| port.parse::<u16>().is_err()) => {
+                return Err("it has no port".into());
             }
+            ("https", Some(ca)) => Some(crate::tls::config(Some(ca), None).map_err(|why| with_causes(&why))?),
             ("https", None) => return Err(format!("name the authority of its certificate with --{prefix}ca FILE")),
-            ("http", _) => Box::new(socket),
+            ("http", _) => None,
             _ => return Err(format!("{scheme}:// is neither http:// nor https://")),
         };
-        let mut request = format!("GET {path} HTTP/1.1\r\nhost: {host_and_port}\r\nconnection: close\r\n");
-        if let Some(file) = self.token_file {
-            // The node's own file may have several tokens, one per line.
-            let tokens = security::token(file).map_err(|why| why.to_string())?;
-            let token = tokens.reveal().lines().next().unwrap_or_default().trim();
-            request.push_str(&format!("authorization: Bearer {token}\r\n"));
+        let tokens = self.token_file.map(security::token).transpose().map_err(|why| why.to_string())?;
+        // The node's own file may have several tokens, one per line.
+        let token = tokens.as_ref().map(|tokens| tokens.reveal().lines().next().unwrap_or_default().trim());
+        let (url, timeout) = (format!("{scheme}://{server}{path}"), Duration::from_secs(self.seconds.into()));
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|why| why.to_string())?;
+        match runtime.block_on(Get { url: &url, tls, token, timeout, bytes_max: ANSWER_BYTES_MAX }.send()) {
+            Ok(body) => serde_json::from_slice(&body).map_err(|why| why.to_string()),
+            Err(HttpError::Status(StatusCode::UNAUTHORIZED, _)) => {
+                Err(format!("it needs a token: name the file with --{prefix}token-file (admin.token_file on the node)"))
+            }
+            Err(HttpError::Status(status, body)) => Err(format!("{status}: {}", String::from_utf8_lossy(&body).trim())),
+            Err(why) => Err(with_causes(&why)),
         }
-        stream.write_all(format!("{request}\r\n").as_bytes()).map_err(words)?;
-        let mut answer = String::new();
-        stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).map_err(words)?;
-        let (head, body) = answer.split_once("\r\n\r\n").ok_or("what answers there does not speak HTTP")?;
-        let status = head.lines().next().unwrap_or_default();
-        if status.contains(" 401 ") {
-            return Err(format!(
-                "it needs a token: name the file with --{prefix}token-file (admin.token_file on the node)"
-            ));
-        }
-        if !status.contains(" 200 ") {
-            return Err(format!("{status}: {}", body.trim()));
-        }
-        serde_json::from_str(body).map_err(|why| why.to_string())
     }
 }

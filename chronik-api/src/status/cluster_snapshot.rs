@@ -37,7 +37,7 @@ const OFFSET_FETCH_WITH_NAMES: i16 = 9;
 
 /// The log of a partition on its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Log {
+pub struct Log {
     pub start: i64,
     /// The high watermark.
     pub end: i64,
@@ -46,7 +46,7 @@ pub(super) struct Log {
 
 /// A group on its coordinator.
 #[derive(Clone, Debug)]
-pub(super) struct Group {
+pub struct Group {
     pub name: String,
     /// Kafka's name of its type.
     pub kind: String,
@@ -62,7 +62,7 @@ impl Group {
 
 /// The data of one broker.
 #[derive(Clone, Debug, Default)]
-pub(super) struct BrokerData {
+pub struct BrokerData {
     /// The logs of the partitions that it leads.
     pub logs: BTreeMap<LogId, Log>,
     /// The groups that it coordinates.
@@ -75,20 +75,20 @@ pub(super) struct BrokerData {
 
 /// One broker, with its data or the reason why its data is missing.
 #[derive(Clone, Debug)]
-pub(super) struct Node {
+pub struct Node {
     pub address: String,
     pub data: Result<BrokerData, String>,
 }
 
 /// The state of the cluster at one time.
-pub(super) struct ClusterSnapshot {
+pub struct ClusterSnapshot {
     pub at: Instant,
     pub image: Arc<Image>,
     pub nodes: BTreeMap<NodeId, Node>,
 }
 
 /// The lag of a group.
-pub(super) struct Lag<'a> {
+pub struct Lag<'a> {
     pub group: &'a Group,
     pub coordinator: NodeId,
     /// The sum over all partitions whose end is known.
@@ -209,12 +209,12 @@ impl ClusterSnapshot {
 }
 
 /// The address of a broker for the listener of this name. Without such a listener, that of its first one.
-pub(super) fn address(broker: &metadata::Broker, listener: &str) -> String {
+pub fn address(broker: &metadata::Broker, listener: &str) -> String {
     let same = broker.listeners.iter().find(|other| other.name == listener);
     same.or(broker.listeners.first()).map_or_else(String::new, |found| host_and_port(&found.host, found.port))
 }
 
-pub(super) fn host_and_port(host: &str, port: u16) -> String {
+pub fn host_and_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 

@@ -1,41 +1,14 @@
-//! Queries and responses of the data routes of the page, and a cache that concurrent requests share.
+//! A cache for the data of the page, which concurrent requests share.
 
-use super::document;
-use bytes::Bytes;
+use crate::http::Answer;
 use chronik_host::runtime::lock;
-use http_body_util::Full;
-use hyper::{Response, StatusCode};
-use serde_json::{Value, json};
-use std::collections::{BTreeMap, VecDeque};
-use std::future::Future;
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
 
 /// The maximum number of responses in the cache: a few megabytes in the worst case.
 const ANSWERS_MAX: usize = 32;
-
-/// A JSON response.
-#[derive(Clone, Debug)]
-pub(super) struct Answer {
-    pub status: StatusCode,
-    pub body: Bytes,
-}
-
-impl Answer {
-    pub fn json(value: &Value) -> Self {
-        Self { status: StatusCode::OK, body: value.to_string().into() }
-    }
-
-    pub fn into_response(self) -> Response<Full<Bytes>> {
-        document::response(self.status, "application/json", self.body)
-    }
-}
-
-/// An error response. `why` is a message for users.
-pub(super) fn refused(status: StatusCode, why: impl Into<String>) -> Answer {
-    Answer { status, ..Answer::json(&json!({ "error": why.into() })) }
-}
 
 /// A response that is complete or in preparation.
 struct Entry {
@@ -82,46 +55,10 @@ impl ResponseCache {
     }
 }
 
-/// Parses a query string. If a parameter occurs twice, the last value applies.
-pub(super) fn parameters(query: &str) -> BTreeMap<String, String> {
-    let pairs = query.split('&').filter(|pair| !pair.is_empty());
-    pairs
-        .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-        .map(|(key, value)| (decoded(key), decoded(value)))
-        .collect()
-}
-
-/// Decodes percent-encoding. Invalid codes stay as they are, and invalid UTF-8 is replaced.
-fn decoded(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, behind)) = rest.split_first() {
-        let digit = |place: usize| behind.get(place).and_then(|digit| char::from(*digit).to_digit(16));
-        match (first, digit(0), digit(1)) {
-            (b'%', Some(high), Some(low)) => {
-                bytes.push((high * 16 + low) as u8);
-                rest = &behind[2..];
-                continue;
-            }
-            (b'+', ..) => bytes.push(b' '),
-            _ => bytes.push(*first),
-        }
-        rest = behind;
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::sync::atomic::{AtomicU32, Ordering};
-
-    #[test]
-    fn queries_are_decoded_and_invalid_codes_are_kept() {
-        let read = parameters("name=a%26b%3D%C3%A4+c&x&&bad=%zz%4&name2=%ff%");
-        let pairs: Vec<(&str, &str)> = read.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
-        assert_eq!(pairs, [("bad", "%zz%4"), ("name", "a&b=ä c"), ("name2", "\u{fffd}%"), ("x", "")]);
-    }
 
     #[tokio::test]
     async fn concurrent_requests_share_one_response() {
@@ -130,14 +67,14 @@ mod tests {
         let ask = |key: &'static str| {
             shared.get(key, async {
                 tokio::time::sleep(Duration::from_millis(100)).await;
-                Answer::json(&prepared.fetch_add(1, Ordering::Relaxed).into())
+                crate::http::refuse(hyper::StatusCode::OK, prepared.fetch_add(1, Ordering::Relaxed).to_string())
             })
         };
         let (a, b, other) = tokio::join!(ask("a"), ask("a"), ask("other"));
-        assert_eq!((a.body == b.body, a.body == other.body), (true, false));
+        assert_eq!((a.clone().err() == b.err(), a.err() == other.err()), (true, false));
         assert_eq!(prepared.load(Ordering::Relaxed), 2);
         tokio::time::sleep(Duration::from_millis(60)).await;
-        ask("a").await;
+        let _ = ask("a").await;
         assert_eq!(prepared.load(Ordering::Relaxed), 3, "an expired response was returned");
         for _ in 0..ANSWERS_MAX + 5 {
             let _ = tokio::time::timeout(Duration::ZERO, ask("cancelled")).await;

@@ -19,7 +19,7 @@ struct Stage {
 
 /// The histograms of all stages since the start of the process.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Stages(Vec<Stage>);
+pub struct Stages(Vec<Stage>);
 
 impl Stages {
     pub fn now(counted: &AckStages, transport: Option<&'static str>) -> Self {

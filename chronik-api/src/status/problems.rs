@@ -1,6 +1,6 @@
 //! Collects what the problems of the cluster are found from. [`chronik_core::problems`] decides.
 
-use super::Page;
+use super::Sampler;
 use super::cluster_snapshot::ClusterSnapshot;
 use super::history::History;
 use crate::certificates::Expiring;
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) fn to_json(problems: &[Problem]) -> Value {
+pub fn to_json(problems: &[Problem]) -> Value {
     let one = |problem: &Problem| {
         let Problem { kind, urgent, what, todo, command } = problem;
         json!({
@@ -31,16 +31,16 @@ pub(super) fn to_json(problems: &[Problem]) -> Value {
     problems.iter().map(one).collect()
 }
 
-impl Page {
+impl Sampler {
     /// The problem of a broker that has not started.
-    pub(super) fn problem_at_start(&self) -> Option<Problem> {
+    pub fn problem_at_start(&self) -> Option<Problem> {
         let why = self.readiness.get().err()?;
         Some(not_ready(&why, self.observed.quorum().as_ref(), &self.status_command))
     }
 
     /// All problems, from what this broker knows now and what the others have answered. `image` may be newer than the
     /// snapshot.
-    pub(super) fn problems(
+    pub fn problems(
         &self,
         broker: &Broker,
         image: &Image,

@@ -50,7 +50,7 @@ impl Slot {
 }
 
 /// The connections by the address of the broker.
-pub(super) struct Brokers {
+pub struct Brokers {
     /// Set if requests pass between the nodes, and not through listeners.
     between_nodes: Option<Arc<Observed>>,
     slots: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Slot>>>>,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The interval between samples.
-pub(super) const SAMPLE_EVERY: Duration = Duration::from_secs(10);
+pub const SAMPLE_EVERY: Duration = Duration::from_secs(10);
 /// The maximum number of points per group: one hour with one sample per point.
 const POINTS_MAX: usize = 360;
 /// The maximum number of samples per point. With it, the history covers 16 hours, and the oldest points are removed.
@@ -16,11 +16,11 @@ const SAMPLES_PER_POINT_MAX: u32 = 16;
 const GROUPS_MAX: usize = 500;
 
 /// The lag at one time; `None` if it is unknown.
-pub(super) type Point = Option<i64>;
+pub type Point = Option<i64>;
 
 /// The lag of all groups over time.
 #[derive(Debug)]
-pub(super) struct History {
+pub struct History {
     /// The time of the last sample in each point, in milliseconds since 1970.
     times: VecDeque<i64>,
     /// Each group has one point for each element of `times`.

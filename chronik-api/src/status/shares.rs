@@ -1,12 +1,15 @@
-//! What share groups work on, and what has failed. The leader of each partition knows this; the page shows the sums.
+//! The summaries of groups, with what share groups work on and what has failed. The leader of each partition knows the latter.
 
-use super::cluster_snapshot::ClusterSnapshot;
+use super::cluster_snapshot::{ClusterSnapshot, Lag};
 use chronik_host::metrics::ShareSample;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+/// The maximum number of groups in a response, by descending lag.
+pub const GROUPS_MAX: usize = 500;
+
 /// The values of all brokers, by group.
-pub(super) struct Shares<'a> {
+pub struct Shares<'a> {
     groups: BTreeMap<&'a str, Vec<&'a ShareSample>>,
     /// The nodes whose values are missing.
     missing: Vec<i32>,
@@ -45,4 +48,30 @@ impl<'a> Shares<'a> {
             "missing_nodes": self.missing,
         })
     }
+}
+
+/// All groups, by descending lag.
+pub fn by_lag(snapshot: &ClusterSnapshot) -> Vec<Lag<'_>> {
+    let mut lags: Vec<Lag<'_>> = snapshot.lags().collect();
+    lags.sort_by(|a, b| b.records.cmp(&a.records).then_with(|| a.group.name.cmp(&b.group.name)));
+    lags
+}
+
+pub fn group_summary(lag: &Lag<'_>, shares: &Shares<'_>) -> Value {
+    let group = lag.group;
+    json!({
+        "group": group.name,
+        "type": group.kind,
+        "state": group.state,
+        "coordinator": lag.coordinator.0,
+        "lag": lag.total(),
+        "unknown": lag.unknown,
+        "share": group.is_share().then(|| shares.to_json(&group.name)),
+    })
+}
+
+/// The groups in `/cluster`.
+pub fn groups(snapshot: &ClusterSnapshot) -> Vec<Value> {
+    let shares = Shares::of(snapshot);
+    by_lag(snapshot).iter().take(GROUPS_MAX).map(|lag| group_summary(lag, &shares)).collect()
 }

@@ -1,0 +1,135 @@
+//! The routes of the admin endpoint.
+
+use super::{AdminState, MethodAndPath};
+use crate::http::router::{Request, Route, Service, Takes};
+use crate::http::{Answer, Error, Response, json, refuse, response, text};
+use crate::metrics::formats::Format;
+use crate::page::DATA;
+use chronik_host::identity::Identity;
+use hyper::StatusCode;
+use hyper::header::ACCEPT;
+use std::sync::Arc;
+
+const INDEX: &str = "\
+chronik's admin endpoint:
+
+  /healthz   200 while the process answers
+  /readyz    200 once clients are served, else 503 and the reason
+  /metrics   for Prometheus
+  /cluster   problems, nodes, Raft, partitions that are not fully in sync, as JSON
+  /cluster/links   tests all transports between all nodes
+";
+
+const NO_ACCESS: &str = "\
+a token is needed: send \"Authorization: Bearer TOKEN\", or the token as the password of any user.
+It is in the file that admin.token_file names on the broker's machine.";
+
+/// Who may call a route. Probes and scrapers may know this machine by any name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Callers {
+    /// Everyone, since probes have no credentials.
+    Probes,
+    /// Operators, and those with the token for metrics.
+    Scrapers,
+    /// Those with the token or a certificate, if either is configured.
+    Operators,
+    /// Operators, but not through another web site or by a foreign host name.
+    OwnSite,
+    /// Like `OwnSite`, and on the broker's machine.
+    Developers,
+}
+
+pub(super) fn all(allows_changes: bool) -> Vec<Route<AdminState>> {
+    const GET: &[&str] = &["GET", "HEAD"];
+    let mut routes = vec![
+        Route::new(GET, "/healthz", Callers::Probes, |_, _| async { Ok(text(StatusCode::OK, "ok\n")) }),
+        Route::new(GET, "/readyz", Callers::Probes, ready),
+        Route::new(GET, "/metrics", Callers::Scrapers, metrics),
+        Route::new(GET, "/cluster", Callers::OwnSite, cluster),
+        Route::new(GET, "/cluster/links", Callers::OwnSite, links),
+        Route::new(GET, "/page/*", Callers::OwnSite, page),
+        Route::new(GET, "*", Callers::Operators, page),
+    ];
+    routes.extend(
+        allows_changes.then(|| Route::new(&["POST"], "/page/change", Callers::Developers, change).takes(Takes::JSON)),
+    );
+    routes
+}
+
+impl Service for AdminState {
+    type Callers = Callers;
+
+    async fn admit(&self, callers: Callers, request: &Request) -> Result<Identity, Error> {
+        let mut visitor = request.visitor.clone();
+        if self.access.is_restricted() {
+            let asked = MethodAndPath { method: request.method.to_string(), path: request.uri.path().to_owned() };
+            let (access, headers) = (self.access.clone(), request.headers.clone());
+            // The files with tokens are read.
+            let admit = move || access.admit_as(callers, &asked, &headers, (&visitor.identity, visitor.peer));
+            let admitted = tokio::task::spawn_blocking(admit).await.ok().flatten();
+            visitor.identity = admitted.ok_or_else(|| Error(StatusCode::UNAUTHORIZED, NO_ACCESS.into()))?;
+        }
+        match (&self.page, callers) {
+            (Some(page), Callers::OwnSite) => page.guard.origins.check(&request.headers)?,
+            (Some(page), Callers::Developers) => page.guard.check_changes(&request.headers, &visitor)?,
+            _ => {}
+        }
+        Ok(visitor.identity)
+    }
+
+    fn error(path: &str, error: Error) -> Response {
+        if path.starts_with(DATA) { error.into_json() } else { error.into_text() }
+    }
+}
+
+async fn ready(state: Arc<AdminState>, _: Request) -> Answer {
+    state.readiness.get().or_else(|why| refuse(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}")))?;
+    let notes = state.readiness.notes().into_iter().map(|note| format!("but {note}\n"));
+    Ok(text(StatusCode::OK, format!("ready\n{}", notes.collect::<String>())))
+}
+
+async fn metrics(state: Arc<AdminState>, request: Request) -> Answer {
+    let accepts: Vec<&str> = request.headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok()).collect();
+    let format = Format::accepted(&accepts.join(","));
+    let _one_at_a_time = state.scrape.lock().await;
+    match state.exposition.render(format, state.readiness.get().is_ok()).await {
+        Ok(text) => Ok(response(StatusCode::OK, format.content_type(), text)),
+        Err(_) => refuse(StatusCode::INTERNAL_SERVER_ERROR, "the metrics cannot be shown"),
+    }
+}
+
+async fn cluster(state: Arc<AdminState>, _: Request) -> Answer {
+    let mut status = (state.cluster)();
+    if status.is_null() {
+        return refuse(StatusCode::SERVICE_UNAVAILABLE, "not ready: nothing is known of a cluster yet");
+    }
+    if let Some(page) = &state.page {
+        page.add_to_status(&mut status).await;
+    }
+    json(StatusCode::OK, format!("{status:#}"))
+}
+
+async fn links(state: Arc<AdminState>, _: Request) -> Answer {
+    match state.observed.as_ref().and_then(|observed| observed.links()) {
+        Some(links) => json(StatusCode::OK, format!("{:#}", links.check().await)),
+        None => refuse(StatusCode::SERVICE_UNAVAILABLE, "this broker is alone, or has not joined its cluster yet"),
+    }
+}
+
+/// The page and its data, or else the list of routes.
+async fn page(state: Arc<AdminState>, Request { uri, headers, visitor, .. }: Request) -> Answer {
+    if let Some(page) = &state.page
+        && let Some(response) = page.respond(&uri, &headers, &visitor).await
+    {
+        return Ok(response);
+    }
+    Ok(match uri.path() {
+        "/" => text(StatusCode::OK, INDEX),
+        _ => text(StatusCode::NOT_FOUND, format!("there is no such page\n\n{INDEX}")),
+    })
+}
+
+async fn change(state: Arc<AdminState>, request: Request) -> Answer {
+    let Some(page) = &state.page else { return refuse(StatusCode::NOT_FOUND, "there is no page") };
+    page.apply(&request.body).await
+}

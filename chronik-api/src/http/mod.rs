@@ -1,0 +1,72 @@
+//! HTTP/1 with limits, for the admin endpoint, its page, and the routes of a broker for tests.
+//!
+//! [`server`] accepts connections. [`router`] finds the route of a request, admits the client and reads the body. [`origin`]
+//! refuses other web sites.
+
+pub mod origin;
+pub mod router;
+pub mod server;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::StatusCode;
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use serde_json::json;
+
+pub const JSON: &str = "application/json";
+
+/// These headers forbid other sites to embed or read a response.
+const SECURITY_HEADERS: [(&str, &str); 5] = [
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("referrer-policy", "no-referrer"),
+    ("x-content-type-options", "nosniff"),
+    ("x-frame-options", "DENY"),
+];
+
+pub type Response<Body = Full<Bytes>> = hyper::Response<Body>;
+pub type Answer<Body = Full<Bytes>> = Result<Response<Body>, Error>;
+
+/// Why a request is refused. The text is for users.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Error(pub StatusCode, pub String);
+
+impl Error {
+    pub fn into_text(self) -> Response {
+        text(self.0, format!("{}\n", self.1))
+    }
+
+    pub fn into_json(self) -> Response {
+        protected(self.0, JSON, format!("{}\n", json!({ "error": self.1 })))
+    }
+}
+
+pub fn refuse<T>(status: StatusCode, why: impl Into<String>) -> Result<T, Error> {
+    Err(Error(status, why.into()))
+}
+
+pub fn response(status: StatusCode, kind: &'static str, body: String) -> Response {
+    let mut response = Response::new(Full::from(body));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+/// A response with [`SECURITY_HEADERS`].
+pub fn protected(status: StatusCode, kind: &'static str, body: String) -> Response {
+    let mut response = response(status, kind, body);
+    for (name, value) in SECURITY_HEADERS {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+pub fn text(status: StatusCode, body: impl Into<String>) -> Response {
+    response(status, "text/plain; charset=utf-8", body.into())
+}
+
+/// `body` prints as JSON.
+pub fn json(status: StatusCode, body: impl std::fmt::Display) -> Answer {
+    Ok(protected(status, JSON, format!("{body}\n")))
+}

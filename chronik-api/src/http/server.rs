@@ -1,0 +1,134 @@
+//! Accepts connections, with or without TLS. Their number and lifetime are limited, and so are the size and the duration of a
+//! request's head.
+
+use super::router::{Router, Service, Visitor};
+use crate::kafka::listener::stopped;
+use crate::tls::credentials::ServerCredentials;
+use crate::tls::expect_tls;
+use crate::tls::refused::Refused;
+use chronik_commands::http::Stream;
+use chronik_host::identity::Identity;
+use futures_util::FutureExt;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio_rustls::TlsAcceptor;
+
+/// The logger that operators know.
+const LOGGER: &str = "chronik_api::admin";
+/// The timeout for a TLS handshake.
+const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+/// The timeout for a request's head, also for the next request on a persistent connection: longer than the usual scrape
+/// interval.
+const HEAD_WITHIN: Duration = Duration::from_secs(75);
+/// The maximum size of a request's head: several times what browsers send.
+pub const HEAD_BYTES_MAX: usize = 16 * 1024;
+/// The maximum number of header lines.
+pub const HEADERS_MAX: usize = 64;
+/// The maximum lifetime of a connection, so that slow readers cannot occupy connections forever.
+const CONNECTION_LIFE: Duration = Duration::from_secs(600);
+/// The timeout for responses in progress when the broker stops.
+const FINISH_WITHIN: Duration = Duration::from_secs(1);
+
+/// The answer to a client that uses `http://` although the endpoint has a certificate.
+const USE_HTTPS: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: 43\r\nconnection: close\r\n\r\n\
+                           This endpoint uses TLS: write https://...\r\n";
+
+/// Serves until `shutdown`, then waits for responses in progress. `name` is for the log.
+pub async fn accept(
+    name: &'static str,
+    listener: TcpListener,
+    connections_max: usize,
+    credentials: Option<ServerCredentials>,
+    router: Arc<Router<impl Service>>,
+    shutdown: impl Future<Output = ()>,
+) {
+    let (stop, stopping) = watch::channel(false);
+    let (mut shutdown, mut tasks) = (pin!(shutdown), tokio::task::JoinSet::new());
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            () = &mut shutdown => break,
+            Some(_) = tasks.join_next() => continue,
+            accepted = listener.accept() => accepted,
+        };
+        match accepted {
+            // Connections above the limit are closed without a response. Scrapers retry, and a queue would need another limit.
+            Ok(_) if tasks.len() >= connections_max => {}
+            Ok((socket, _)) => {
+                tasks.spawn(serve(name, socket, credentials.clone(), router.clone(), stopping.clone()));
+            }
+            Err(why) => {
+                // The most likely cause is a lack of file descriptors. An immediate retry would spin.
+                tracing::warn!(target: LOGGER, %why, "{name} cannot accept a connection");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+    drop(stop);
+    if tokio::time::timeout(FINISH_WITHIN, async { while tasks.join_next().await.is_some() {} }).await.is_err() {
+        tracing::debug!(target: LOGGER, "connections to {name} were cut off");
+    }
+}
+
+/// Serves a connection until it ends or `stopping` turns true.
+pub async fn serve(
+    name: &str,
+    mut socket: TcpStream,
+    credentials: Option<ServerCredentials>,
+    router: Arc<Router<impl Service>>,
+    mut stopping: watch::Receiver<bool>,
+) {
+    let Ok(peer) = socket.peer_addr() else { return };
+    let own = socket.local_addr().ok().map(|own| own.ip());
+    let handshake = async {
+        let Some(credentials) = credentials else {
+            return Ok((Box::new(socket) as Box<dyn Stream>, Identity::anonymous()));
+        };
+        let greeting = expect_tls(&socket).await;
+        if matches!(greeting, Err(Refused::PlainText)) {
+            // The request is read first, since closing a socket with unread bytes discards the answer. If any of this fails, the
+            // client sees the end of the connection.
+            let _ = socket.read(&mut [0; 4096]).await;
+            let _ = socket.write_all(USE_HTTPS).await;
+        }
+        greeting?;
+        let stream = TlsAcceptor::from(credentials.config()).accept(socket).await?;
+        let certified = credentials.identify(stream.get_ref().1.peer_certificates())?;
+        Ok((Box::new(stream), certified))
+    };
+    let accepted = tokio::select! {
+        accepted = tokio::time::timeout(HANDSHAKE_WITHIN, handshake) => accepted,
+        () = stopped(&mut stopping) => return,
+    };
+    let (stream, identity) = match accepted.unwrap_or(Err(Refused::TimedOut(HANDSHAKE_WITHIN))) {
+        Ok(accepted) => accepted,
+        Err(why) if why.needs_correction() && !matches!(why, Refused::PlainText) => {
+            return tracing::warn!(target: LOGGER, client = %peer.ip(), "a client of {name} was refused: {why}");
+        }
+        Err(why) => return tracing::debug!(target: LOGGER, %peer, reason = %why, "a client of {name} began no TLS"),
+    };
+    let visitor = Visitor { peer, own, identity };
+    let respond = |request| router.respond(request, visitor.clone()).never_error().boxed();
+    let mut http = hyper::server::conn::http1::Builder::new();
+    http.timer(TokioTimer::new())
+        .header_read_timeout(HEAD_WITHIN)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .max_headers(HEADERS_MAX);
+    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), hyper::service::service_fn(respond)));
+    let ended = tokio::select! {
+        ended = connection.as_mut() => ended,
+        _ = tokio::time::timeout(CONNECTION_LIFE, stopped(&mut stopping)) => {
+            connection.as_mut().graceful_shutdown();
+            tokio::time::timeout(FINISH_WITHIN, connection).await.unwrap_or(Ok(()))
+        }
+    };
+    if let Err(why) = ended {
+        tracing::debug!(%why, "an HTTP connection broke");
+    }
+}

@@ -1,0 +1,166 @@
+//! What a node knows of the whole cluster, for the page and for the status.
+//!
+//! - [`cluster_snapshot`]: the state of all brokers; [`brokers`]: the connections to them. [`shares`]: the sums of share groups.
+//! - [`problems`]: what problems are found from. [`history`]: the lag of groups since this process started.
+//! - [`acks`]: the time that acknowledgements spend in each stage.
+
+pub mod acks;
+pub mod brokers;
+pub mod cluster_snapshot;
+pub mod history;
+pub mod problems;
+pub mod shares;
+
+use crate::cluster::StartOptions;
+use crate::config::Config;
+use crate::observed::Observed;
+use crate::readiness::Readiness;
+use acks::Stages;
+use brokers::Brokers;
+use chronik_host::kafka::broker::Broker;
+use chronik_host::metrics::Metrics;
+use chronik_host::runtime::lock;
+use cluster_snapshot::{ClusterSnapshot, Lag};
+use history::History;
+use serde_json::Value;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// How long samples and the responses of the page are cached. The page is updated every two seconds.
+pub const CACHE_FOR: Duration = Duration::from_secs(1);
+/// The minimum time between the two snapshots that rates are computed from. Over shorter times, rates vary with each
+/// batch.
+const RATES_MIN_TIME: Duration = Duration::from_secs(5);
+/// How long `/cluster` waits for the other brokers. If one of them hangs, the problems are found from its last answer.
+const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The state of the cluster and the statistics of acknowledgements at one time.
+pub struct Sample {
+    pub cluster: ClusterSnapshot,
+    pub stages: Stages,
+}
+
+/// The newest sample, and earlier ones for rates.
+#[derive(Default)]
+struct Samples {
+    now: Option<Arc<Sample>>,
+    before: Option<Arc<Sample>>,
+    /// Replaces `before` when it is old enough.
+    next_before: Option<Arc<Sample>>,
+}
+
+/// Takes samples when they are asked for.
+pub struct Sampler {
+    pub observed: Arc<Observed>,
+    pub readiness: Readiness,
+    metrics: Arc<Metrics>,
+    /// The name of the first Kafka listener.
+    pub listener: String,
+    status_command: String,
+    samples: Mutex<Samples>,
+    /// Locked while a sample is taken.
+    sampling: tokio::sync::Mutex<()>,
+    pub history: Mutex<History>,
+    pub brokers: Arc<Brokers>,
+    /// Separate connections for records, so that a long search does not delay the overview.
+    pub readers: Arc<Brokers>,
+    /// For the offsets of share groups.
+    coordinators: Arc<Brokers>,
+}
+
+impl Sampler {
+    pub fn new(
+        (config, options): (&Config, &StartOptions),
+        observed: Arc<Observed>,
+        readiness: Readiness,
+        metrics: Arc<Metrics>,
+        status_command: String,
+    ) -> Arc<Self> {
+        let listener = config.listeners().into_iter().next();
+        // The requests of the page must not use up the faults of a test.
+        let avoids_listeners = config.authorization.enabled || options.faults.is_some();
+        let [brokers, readers] =
+            [(); 2].map(|()| Arc::new(Brokers::new(listener.as_ref(), avoids_listeners, &observed)));
+        Arc::new(Self {
+            coordinators: Arc::new(Brokers::new(None, true, &observed)),
+            observed,
+            readiness,
+            metrics,
+            listener: listener.map(|listener| listener.name).unwrap_or_default(),
+            status_command,
+            samples: Mutex::default(),
+            sampling: tokio::sync::Mutex::default(),
+            history: Mutex::default(),
+            brokers,
+            readers,
+        })
+    }
+
+    /// Records the lag of all groups until it is cancelled.
+    pub async fn record_lag(&self) {
+        let mut timer = tokio::time::interval(history::SAMPLE_EVERY);
+        timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            timer.tick().await;
+            let Some(broker) = self.observed.broker() else { continue };
+            // Without groups, do not send requests to other brokers.
+            if !broker.groups.topic_exists() {
+                continue;
+            }
+            let (sample, _) = self.samples(broker).await;
+            let known = |lag: &Lag<'_>| lag.total().filter(|_| lag.unknown == 0);
+            let lags = sample.cluster.lags().map(|lag| (lag.group.name.as_str(), known(&lag)));
+            lock(&self.history).add(broker.runtime.wall().0, lags);
+        }
+    }
+
+    /// The problems of the cluster, and its groups if the broker has started.
+    pub async fn findings(self: &Arc<Self>) -> (Vec<chronik_core::problems::Problem>, Option<Vec<Value>>) {
+        let Some(broker) = self.observed.broker() else { return (Vec::from_iter(self.problem_at_start()), None) };
+        let (sampler, asking) = (self.clone(), broker.clone());
+        let sampling = tokio::spawn(async move { sampler.samples(&asking).await.0 });
+        let sample = match tokio::time::timeout(PROBLEMS_TIMEOUT, sampling).await {
+            Ok(Ok(sample)) => Some(sample),
+            _ => lock(&self.samples).now.clone(),
+        };
+        let cluster = match &sample {
+            Some(sample) => &sample.cluster,
+            None => &ClusterSnapshot::of_this_broker(broker, &self.listener),
+        };
+        (self.problems(broker, &broker.metadata.image(), cluster, &lock(&self.history)), Some(shares::groups(cluster)))
+    }
+
+    /// Lets the next request take a new sample.
+    pub fn expire(&self) {
+        lock(&self.samples).now = None;
+    }
+
+    /// Returns the newest sample, and an earlier one for rates if there is one.
+    pub async fn samples(&self, broker: &Arc<Broker>) -> (Arc<Sample>, Option<Arc<Sample>>) {
+        let _sampling = self.sampling.lock().await;
+        {
+            let samples = lock(&self.samples);
+            if let Some(now) = samples.now.as_ref().filter(|now| now.cluster.at.elapsed() < CACHE_FOR) {
+                return (now.clone(), samples.before.clone());
+            }
+        }
+        let mut cluster = ClusterSnapshot::take(broker, &self.brokers, &self.listener).await;
+        if let Some(between_nodes) = self.observed.node_requests() {
+            cluster.add_shares(&self.coordinators, between_nodes).await;
+        }
+        let transport = self.observed.links().map(|links| links.replication_transport(broker));
+        let now = Arc::new(Sample { cluster, stages: Stages::now(&self.metrics.ack_stages, transport) });
+        let mut samples = lock(&self.samples);
+        let is_old = |sample: &Option<Arc<Sample>>| {
+            sample.as_ref().is_none_or(|sample| sample.cluster.at.elapsed() >= RATES_MIN_TIME)
+        };
+        if samples.before.is_none() {
+            samples.before = samples.now.take();
+            samples.next_before = samples.before.clone();
+        } else if is_old(&samples.next_before) {
+            samples.before = samples.next_before.replace(now.clone());
+        }
+        samples.now = Some(now.clone());
+        (now, samples.before.clone())
+    }
+}

@@ -3,7 +3,7 @@
 //! - [`topic`], [`group`], [`transaction`], [`acl`], [`quota`], [`user`], [`broker`], [`cluster`], [`produce`], [`consume`]: one
 //!   command each.
 //! - [`ClientArgs`], [`security`], [`properties`], [`tls`]: how the commands connect and log in.
-//! - [`values`]: parses sizes and times. [`output`]: formats them, and prints tables, JSON and failures.
+//! - [`values`]: parses sizes and times. [`output`]: formats them, and prints tables, JSON and failures, with their [`hints`].
 //! - [`announce`]: says what a command will destroy. [`moves`]: follows replicas that move.
 
 pub mod acl;
@@ -14,6 +14,7 @@ pub mod configs;
 pub mod consume;
 pub mod follow;
 pub mod group;
+pub mod hints;
 pub mod http;
 pub mod moves;
 mod offsets;

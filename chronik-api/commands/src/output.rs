@@ -69,13 +69,7 @@ impl From<io::Error> for Failure {
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
-        let hint = match &error {
-            ClientError::Unreachable { why, .. } if why.kind() == io::ErrorKind::ConnectionRefused => {
-                "\n  Start a broker with `chronik`, or say where one is with --bootstrap HOST:PORT."
-            }
-            _ => "",
-        };
-        Failure::failed(format!("{error}{hint}"))
+        Failure::failed(crate::hints::explained(&error))
     }
 }
 

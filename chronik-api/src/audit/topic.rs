@@ -1,7 +1,7 @@
 //! Writes events to a topic of this cluster, as requests of this node itself.
 
 use crate::cluster::node_requests::NodeRequests;
-use crate::cluster::node_stream::NodeStream;
+use crate::cluster::node_stream;
 use bytes::Bytes;
 use chronik_client::{Client, ClientError, To, Topic, check};
 use chronik_core::batch::{Builder, RecordOut};
@@ -83,11 +83,7 @@ impl TopicWriter {
     }
 
     fn client(&self, requests: &Arc<NodeRequests>, node: NodeId) -> Result<Client, ClientError> {
-        let stream = {
-            let _entered = self.runtime.enter();
-            NodeStream::new(requests.clone(), node, REQUEST_TIMEOUT)
-        };
-        Client::of_node(stream)
+        node_stream::client(requests.clone(), node, self.runtime.clone(), REQUEST_TIMEOUT).map(Client::pinned)
     }
 
     /// Asks for the leaders of the topic, and creates it if it does not exist.

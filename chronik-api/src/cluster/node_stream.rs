@@ -1,79 +1,60 @@
-//! A stream to a node of the same cluster, for a client in the broker's process. It behaves like a socket, and hands whole
-//! requests to [`NodeRequests`].
+//! Connects a client in the broker's process to the nodes of the same cluster, through [`NodeRequests`].
 
 use crate::cluster::node_requests::NodeRequests;
-use bytes::{Buf, Bytes, BytesMut};
-use chronik_client::InProcess;
+use bytes::Bytes;
+use chronik_client::security::Security;
+use chronik_client::{Client, ClientError, Connector, Stream};
 use chronik_core::ids::NodeId;
-use std::io::{self, Read, Write};
+use std::collections::VecDeque;
+use std::io;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// Blocks, so it must not be used on a thread of the runtime.
-pub(crate) struct NodeStream {
-    pub requests: Arc<NodeRequests>,
-    pub node: NodeId,
-    pub runtime: Handle,
-    pub timeout: Duration,
-    /// The beginning of a request.
-    pub outgoing: BytesMut,
-    /// The rest of the last response.
-    pub incoming: Bytes,
+/// A client that finds the cluster through `node`. It blocks, so it must not be used on a thread of the runtime.
+pub(crate) fn client(
+    requests: Arc<NodeRequests>,
+    node: NodeId,
+    runtime: Handle,
+    timeout: Duration,
+) -> Result<Client, ClientError> {
+    let first = NodeStream { requests, node, runtime, responses: VecDeque::new() };
+    Client::over(first, &format!("node {node}"), timeout, Security::default())
 }
 
-impl NodeStream {
-    /// Creates a stream. Must be called in the runtime or in a thread that it has started.
-    pub fn new(requests: Arc<NodeRequests>, node: NodeId, timeout: Duration) -> Self {
-        let (outgoing, incoming) = (BytesMut::new(), Bytes::new());
-        Self { requests, node, runtime: Handle::current(), timeout, outgoing, incoming }
-    }
+#[derive(Clone)]
+struct NodeStream {
+    requests: Arc<NodeRequests>,
+    node: NodeId,
+    runtime: Handle,
+    /// At most as many as a connection has requests in flight.
+    responses: VecDeque<Bytes>,
+}
 
-    /// The next whole request, without its length prefix.
-    fn request(&mut self) -> Option<Bytes> {
-        let length = u32::from_be_bytes(*self.outgoing.first_chunk()?) as usize;
-        if self.outgoing.len() < 4 + length {
-            return None;
-        }
-        self.outgoing.advance(4);
-        Some(self.outgoing.split_to(length).freeze())
+impl Connector for NodeStream {
+    fn connect(&self, node: Option<i32>, _: &str, _: Duration) -> Result<Box<dyn Stream>, ClientError> {
+        Ok(Box::new(Self { node: node.map_or(self.node, NodeId), ..self.clone() }))
     }
 }
 
-impl InProcess for NodeStream {
-    fn node(&self) -> NodeId {
-        self.node
-    }
-
-    fn timeout(&self) -> Duration {
-        self.timeout
-    }
-
-    fn set_timeout(&mut self, timeout: Duration) {
-        self.timeout = timeout;
-    }
-}
-
-impl Write for NodeStream {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.outgoing.extend_from_slice(bytes);
-        while let Some(request) = self.request() {
-            let response = self.runtime.block_on(self.requests.ask(self.node, request, self.timeout))?;
-            let length = (response.len() as u32).to_be_bytes();
-            self.incoming = [&self.incoming[..], &length, &response].concat().into();
-        }
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
+impl Stream for NodeStream {
+    /// Waits for the response, since nodes do not keep the order of such requests.
+    fn send(&mut self, request: &[Bytes], timeout: Duration) -> io::Result<()> {
+        let without_length = Bytes::from(request.concat()).slice(4..);
+        self.responses.push_back(self.runtime.block_on(self.requests.ask(self.node, without_length, timeout))?);
         Ok(())
     }
-}
 
-impl Read for NodeStream {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let bytes = buffer.len().min(self.incoming.len());
-        self.incoming.copy_to_slice(&mut buffer[..bytes]);
-        Ok(bytes)
+    fn is_readable(&mut self) -> io::Result<bool> {
+        Ok(!self.responses.is_empty())
+    }
+
+    fn receive(&mut self) -> io::Result<Bytes> {
+        self.responses.pop_front().ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+    }
+
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        None
     }
 }

@@ -5,7 +5,7 @@
 //! failure, a broker gets no new request for a few seconds, so that each update of the page does not wait for its
 //! timeout.
 
-use crate::cluster::node_stream::NodeStream;
+use crate::cluster::node_stream;
 use crate::config::Listener;
 use crate::observed::Observed;
 use chronik_client::{Client, ClientError};
@@ -13,6 +13,7 @@ use chronik_core::ids::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 /// The maximum number of threads that wait for brokers. Further requests are queued.
@@ -103,7 +104,9 @@ impl Brokers {
                 None => None,
             };
             let connect = move || match requests {
-                Some(requests) => Client::of_node(NodeStream::new(requests, node, CLIENT_TIMEOUT)),
+                Some(requests) => {
+                    node_stream::client(requests, node, Handle::current(), CLIENT_TIMEOUT).map(Client::pinned)
+                }
                 None => Client::of_broker(&address, CLIENT_TIMEOUT),
             };
             // The thread continues after a timeout, and keeps its permit until it ends.

@@ -1,7 +1,11 @@
-//! One connection to a broker.
+//! One connection to a broker, with the requests that are in flight on it.
+//!
+//! **Invariant:** a connection that has failed is never used again, so a late response is never taken for that of another
+//! request.
 
+use super::error::TlsFault;
 use super::sasl::Exchange;
-use super::security::{Login, Mechanism, Security, Tls};
+use super::security::{Login, Mechanism, Security};
 use super::stream::{self, Stream};
 use super::{ClientError, check};
 use bytes::Bytes;
@@ -11,42 +15,96 @@ use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 use chronik_proto_kafka::api::sasl_authenticate::SaslAuthenticateRequest;
 use chronik_proto_kafka::api::sasl_handshake::SaslHandshakeRequest;
 use chronik_proto_kafka::{ErrorCode, Request, Secret, decode_response, encode_request};
-use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
-use std::time::Duration;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::marker::PhantomData;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 /// The client id in the broker's logs and metrics.
 const CLIENT_ID: &str = "chronik-cli";
 
-/// The maximum size of a response: larger than any fetch requests.
-const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// The most requests in flight: as many batches as brokers remember of an idempotent producer. A further one waits.
+const IN_FLIGHT_MAX: usize = 5;
+
+/// Where a connection puts a response. The connection drops its reference then, or when it fails.
+type Slot = Arc<OnceLock<Result<Bytes, ClientError>>>;
+
+/// A request that was sent. If it is dropped, its response is discarded.
+pub struct Pending<R> {
+    pub(super) address: String,
+    version: i16,
+    slot: Slot,
+    request: PhantomData<fn() -> R>,
+}
+
+impl<R: Request> Pending<R> {
+    pub(super) fn is_in_flight(&self) -> bool {
+        Arc::strong_count(&self.slot) > 1
+    }
+
+    /// The response to a request that is no longer in flight.
+    pub(super) fn response(self) -> Result<R::Response, ClientError> {
+        let (address, api) = (self.address, R::NAME);
+        let Some(frame) = Arc::into_inner(self.slot).and_then(OnceLock::into_inner) else {
+            return Err(ClientError::Closed { address, api });
+        };
+        let decoded = decode_response::<R>(frame?, self.version).map(|(_, response)| response);
+        decoded.map_err(|why| ClientError::InvalidResponse { address, api, why: why.to_string() })
+    }
+}
+
+struct InFlight {
+    api: &'static str,
+    correlation_id: i32,
+    /// How long the response may take after the one before it.
+    timeout: Duration,
+    slot: Slot,
+}
 
 /// A connection with the versions that its broker supports.
 pub(super) struct Connection {
     pub address: String,
-    stream: Stream,
-    tls: Option<Tls>,
-    client_id: &'static str,
+    pub stream: Box<dyn Stream>,
+    security: Security,
+    timeout: Duration,
     versions: BTreeMap<i16, (i16, i16)>,
     correlation_id: i32,
+    in_flight: VecDeque<InFlight>,
+    /// When the first request in flight became the first.
+    waits_since: Instant,
+    pub has_failed: bool,
 }
 
 impl Connection {
     /// Connects and logs in. If no mechanism is given, the strongest one that the listener offers is used.
-    pub fn open(address: &str, timeout: Duration, security: &Security) -> Result<Self, ClientError> {
-        let Some(login) = &security.login else { return Self::connect(address, timeout, security) };
-        let (chosen, first) = match login {
-            Login::Password { mechanism, .. } => (*mechanism, Mechanism::ScramSha512),
-            Login::Token(_) => (Some(Mechanism::OAuthBearer), Mechanism::OAuthBearer),
-        };
+    pub fn open(
+        address: &str,
+        connect: impl Fn() -> Result<Box<dyn Stream>, ClientError>,
+        timeout: Duration,
+        security: &Security,
+    ) -> Result<Self, ClientError> {
         let log_in = |mechanism| {
-            let mut connection = Self::connect(address, timeout, security)?;
-            connection.log_in(login, mechanism, timeout)?;
-            Ok(connection)
+            let mut connection = Self {
+                address: address.to_owned(),
+                stream: connect()?,
+                security: security.clone(),
+                timeout,
+                versions: BTreeMap::new(),
+                correlation_id: 0,
+                in_flight: VecDeque::new(),
+                waits_since: Instant::now(),
+                has_failed: false,
+            };
+            connection.fetch_versions()?;
+            connection.log_in(mechanism).map(|()| connection)
         };
-        let refused = match log_in(chosen.unwrap_or(first)) {
-            Err(refused @ ClientError::Mechanism { .. }) if chosen.is_none() => refused,
+        let chosen = match &security.login {
+            Some(Login::Password { mechanism, .. }) => *mechanism,
+            _ => Some(Mechanism::OAuthBearer),
+        };
+        let refused = match log_in(chosen.unwrap_or(Mechanism::ScramSha512)) {
+            Err(refused) if chosen.is_none() => refused,
             done => return done,
         };
         let ClientError::Mechanism { offered, .. } = &refused else { return Err(refused) };
@@ -57,68 +115,33 @@ impl Connection {
             Mechanism::ScramSha512 | Mechanism::ScramSha256 => true,
         };
         let is_offered = |mechanism: &Mechanism| offered.iter().any(|name| name == mechanism.name());
-        match Mechanism::ALL.into_iter().find(|mechanism| is_usable(mechanism) && is_offered(mechanism)) {
-            // The listener has closed the first connection.
-            Some(mechanism) => log_in(mechanism),
-            None => Err(refused),
-        }
+        // The listener has closed the first connection.
+        Mechanism::ALL.into_iter().find(|one| is_usable(one) && is_offered(one)).map_or(Err(refused), log_in)
     }
 
-    fn connect(address: &str, timeout: Duration, security: &Security) -> Result<Self, ClientError> {
-        let unreachable = |why| ClientError::Unreachable { address: address.to_owned(), why };
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-        for candidate in address.to_socket_addrs().map_err(unreachable)? {
-            match TcpStream::connect_timeout(&candidate, timeout) {
-                Ok(socket) => {
-                    socket.set_nodelay(true).map_err(unreachable)?;
-                    socket.set_write_timeout(Some(timeout)).map_err(unreachable)?;
-                    socket.set_read_timeout(Some(timeout)).map_err(unreachable)?;
-                    let stream = Stream::open(socket, security.tls.as_ref(), address)?;
-                    return Self::begin(address, stream, timeout, security);
-                }
-                Err(why) => last = why,
-            }
-        }
-        Err(unreachable(last))
-    }
-
-    /// Requests the versions of the broker.
-    pub fn begin(address: &str, stream: Stream, timeout: Duration, security: &Security) -> Result<Self, ClientError> {
-        let mut connection = Self {
-            address: address.to_owned(),
-            stream,
-            tls: security.tls.clone(),
-            client_id: security.client_id.unwrap_or(CLIENT_ID),
-            versions: BTreeMap::from([(ApiVersionsRequest::KEY, (0, 3))]),
-            correlation_id: 0,
-        };
-        connection.fetch_versions(timeout)?;
-        Ok(connection)
-    }
-
-    fn log_in(&mut self, login: &Login, mechanism: Mechanism, timeout: Duration) -> Result<(), ClientError> {
+    /// Logs in, if the client has a login.
+    fn log_in(&mut self, mechanism: Mechanism) -> Result<(), ClientError> {
+        let Some(login) = self.security.login.clone() else { return Ok(()) };
         let address = self.address.clone();
         let no_such =
             |offered| ClientError::Mechanism { address: address.clone(), mechanism: mechanism.name(), offered };
         if !self.versions.contains_key(&SaslHandshakeRequest::KEY) {
             return Err(no_such(Vec::new()));
         }
-        let request = SaslHandshakeRequest { mechanism: mechanism.name().into() };
-        let answer = self.ask_in(&request, 1, timeout)?;
+        let answer = self.ask(&SaslHandshakeRequest { mechanism: mechanism.name().into() }, 1)?;
         if answer.error_code != 0 {
             return Err(no_such(answer.mechanisms.iter().map(|name| name.to_string()).collect()));
         }
-        let user = match login {
+        let user = match &login {
             Login::Password { user, .. } => user.clone(),
             Login::Token(file) => format!("the token in {}", file.display()),
         };
         let refused = |why: String| ClientError::Login { address: address.clone(), user: user.clone(), why };
         let version = self.version::<SaslAuthenticateRequest>(i16::MAX)?;
-        let mut exchange = Exchange::new(login, mechanism)?;
+        let mut exchange = Exchange::new(&login, mechanism)?;
         let mut received = Secret::default();
         while let Some(message) = exchange.answer(&received).map_err(|why| refused(why.0))? {
-            let request = SaslAuthenticateRequest { auth_bytes: Secret(message.into()) };
-            let answer = self.ask_in(&request, version, timeout)?;
+            let answer = self.ask(&SaslAuthenticateRequest { auth_bytes: Secret(message.into()) }, version)?;
             if answer.error_code != 0 {
                 let message = answer.error_message.map(|message| message.to_string());
                 return Err(refused(message.unwrap_or_else(|| ErrorCode(answer.error_code).to_string())));
@@ -128,18 +151,18 @@ impl Connection {
         Ok(())
     }
 
-    fn fetch_versions(&mut self, timeout: Duration) -> Result<(), ClientError> {
+    fn fetch_versions(&mut self) -> Result<(), ClientError> {
         let request = ApiVersionsRequest {
             client_software_name: CLIENT_ID.into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             ..Default::default()
         };
-        let mut answer = self.ask_in(&request, 3, timeout);
+        let mut answer = self.ask(&request, 3);
         // A broker that does not support version 3 answers in version 0, with or without its own range (KIP-511).
         if matches!(&answer, Ok(known) if ErrorCode(known.error_code) == ErrorCode::UNSUPPORTED_VERSION)
-            || matches!(answer, Err(ClientError::InvalidResponse { .. }))
+            || matches!(answer, Err(ClientError::InvalidResponse { .. })) && !self.has_failed
         {
-            answer = self.ask_in(&request, 0, timeout);
+            answer = self.ask(&request, 0);
         }
         let answer = answer?;
         check(answer.error_code, None, || format!("requesting the versions of {}", self.address))?;
@@ -165,58 +188,85 @@ impl Connection {
         Err(ClientError::NoCommonVersion { address, api, theirs, ours })
     }
 
-    pub fn send<R: Request>(&mut self, request: &R, version: i16) -> Result<i32, ClientError> {
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        let frame = encode_request(request, version, self.correlation_id, Some(self.client_id));
-        for part in frame {
-            self.stream.write_all(&part).map_err(|why| self.broken::<R>(why))?;
-        }
-        self.stream.flush().map_err(|why| self.broken::<R>(why))?;
-        Ok(self.correlation_id)
+    /// Waits until the connection may take another request. `None` if it can take no more.
+    pub fn prepared(mut self) -> Option<Self> {
+        self.read_while(|connection| connection.in_flight.len() >= IN_FLIGHT_MAX);
+        (!self.has_failed).then_some(self)
     }
 
-    pub fn ask_in<R: Request>(
+    /// Sends a request without waiting for a response, which may take `timeout`.
+    pub fn write<R: Request>(&mut self, request: &R, version: i16, timeout: Duration) -> Result<(), ClientError> {
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let client_id = self.security.client_id.unwrap_or(CLIENT_ID);
+        let frame = encode_request(request, version, self.correlation_id, Some(client_id));
+        self.stream.send(&frame, timeout).map_err(|why| self.fail(R::NAME, why))
+    }
+
+    /// Sends a request that has a response.
+    pub fn send<R: Request>(
         &mut self,
         request: &R,
         version: i16,
         timeout: Duration,
-    ) -> Result<R::Response, ClientError> {
-        self.stream.set_timeout(timeout).map_err(|why| self.broken::<R>(why))?;
-        let correlation_id = self.send(request, version)?;
-        let frame = self.receive().map_err(|why| self.broken::<R>(why))?;
-        let invalid = |why| ClientError::InvalidResponse { address: self.address.clone(), api: R::NAME, why };
-        let (echoed, answer) = decode_response::<R>(frame, version).map_err(|why| invalid(why.to_string()))?;
-        if echoed != correlation_id {
-            return Err(invalid(format!("it answers request {echoed}, not {correlation_id}")));
+    ) -> Result<Pending<R>, ClientError> {
+        self.write(request, version, timeout)?;
+        if self.in_flight.is_empty() {
+            self.waits_since = Instant::now();
         }
-        Ok(answer)
+        let (correlation_id, slot) = (self.correlation_id, Slot::default());
+        self.in_flight.push_back(InFlight { api: R::NAME, correlation_id, timeout, slot: slot.clone() });
+        Ok(Pending { address: self.address.clone(), version, slot, request: PhantomData })
     }
 
-    fn receive(&mut self) -> io::Result<Bytes> {
-        let mut length = [0; 4];
-        self.stream.read_exact(&mut length)?;
-        if stream::is_tls(length) {
-            return Err(io::ErrorKind::Unsupported.into());
-        }
-        let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(usize::MAX);
-        if length > RESPONSE_BYTES_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("its length is {length} bytes")));
-        }
-        // The buffer grows as bytes arrive, since the length may be wrong.
-        let mut frame = Vec::new();
-        if Read::by_ref(&mut self.stream).take(length as u64).read_to_end(&mut frame)? < length {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        Ok(frame.into())
+    fn ask<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, ClientError> {
+        let pending = self.send(request, version, self.timeout)?;
+        self.read_while(|_| true);
+        pending.response()
     }
 
-    fn broken<R: Request>(&self, why: io::Error) -> ClientError {
-        let (address, api) = (self.address.clone(), R::NAME);
-        if let Some(tls) = &self.tls
+    /// Waits for responses while the condition holds and a request is in flight.
+    pub fn read_while(&mut self, condition: impl Fn(&Self) -> bool) {
+        while let Some(left) = self.time_left().filter(|_| condition(self)) {
+            if !self.read_next() {
+                stream::wait(self.stream.descriptor(), left);
+            }
+        }
+    }
+
+    /// How long the next response may still take. `None` if no request is in flight.
+    pub fn time_left(&self) -> Option<Duration> {
+        Some(self.in_flight.front()?.timeout.saturating_sub(self.waits_since.elapsed()))
+    }
+
+    /// Ends the first request in flight if its response is arriving or its time is over. Returns whether it did.
+    pub fn read_next(&mut self) -> bool {
+        let Some(left) = self.time_left() else { return false };
+        let frame = match self.stream.is_readable() {
+            Ok(true) => self.stream.receive(),
+            Ok(false) if left.is_zero() => Err(io::ErrorKind::TimedOut.into()),
+            Ok(false) => return false,
+            Err(why) => Err(why),
+        };
+        let Some(InFlight { api, correlation_id, slot, .. }) = self.in_flight.pop_front() else { return false };
+        let frame = frame.and_then(|frame| match frame.starts_with(&correlation_id.to_be_bytes()) {
+            true => Ok(frame),
+            false => Err(io::Error::new(io::ErrorKind::InvalidData, "it answers another request")),
+        });
+        slot.get_or_init(|| frame.map_err(|why| self.fail(api, why)));
+        self.waits_since = Instant::now();
+        true
+    }
+
+    /// Gives up the connection and all requests in flight.
+    fn fail(&mut self, api: &'static str, why: io::Error) -> ClientError {
+        self.has_failed = true;
+        self.in_flight.clear();
+        let address = self.address.clone();
+        if let Some(tls) = &self.security.tls
             && why.get_ref().is_some_and(|inner| inner.is::<rustls::Error>())
         {
             // A client without an accepted certificate learns of it only now.
-            return ClientError::Tls { address, why: stream::explain(&why, tls) };
+            return ClientError::Tls { address, why: TlsFault::of(&why, tls.has_certificate) };
         }
         match why.kind() {
             io::ErrorKind::Unsupported => ClientError::NeedsTls { address },

@@ -1,6 +1,7 @@
-//! A small Kafka client for the tools: blocking, with one request at a time, and optimized for correctness.
+//! The Kafka client of the commands, backups, the page and the audit log. It blocks, and it has no threads.
 //!
-//! - [`connection`]: one connection to a broker, with its [`stream`] and login ([`sasl`]).
+//! - [`connection`]: one connection to a broker, with its login ([`sasl`]) and its requests in flight. [`stream`]: what
+//!   carries them. [`error`]: why they fail.
 //! - [`security`]: how to encrypt connections and log in.
 //! - [`groups`], [`offsets`], [`shares`]: the members and the offsets of groups. [`partitioner`]: the partitions of keys.
 //! - [`operations`]: the commands and reports for which Kafka has no API.
@@ -11,6 +12,7 @@
 
 pub mod compression;
 mod connection;
+mod error;
 pub mod groups;
 pub mod offsets;
 pub mod operations;
@@ -21,28 +23,29 @@ pub mod security;
 pub mod shares;
 mod stream;
 
-pub use stream::{InProcess, TlsClient, connect_tls};
+pub use connection::Pending;
+pub use error::{ClientError, TlsFault, check, printable};
+pub use stream::{Connector, Stream, TlsClient, connect_tls};
 
 use connection::Connection;
 use security::Security;
+use stream::Sockets;
 
-use chronik_core::time::Timestamp;
-use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
+use chronik_core::time::{Backoff, Timestamp};
 use chronik_proto_kafka::api::find_coordinator::FindCoordinatorRequest;
 use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use chronik_proto_kafka::api::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
 use chronik_proto_kafka::api::produce::ProduceRequest;
-use chronik_proto_kafka::{ErrorCode, Request, Str};
+use chronik_proto_kafka::{ErrorCode, Request};
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use stream::Stream;
 
-/// The pause before a retry.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The pauses before retries. The longest is short, since a new leader is elected within a fraction of a second.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(250));
 
 /// Special timestamps of ListOffsets for the ends of a log.
 pub const LATEST: i64 = -1;
@@ -55,129 +58,6 @@ pub const RAFT: &str = "RAFT";
 pub fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
-}
-
-/// Why a request failed.
-#[derive(Debug, thiserror::Error)]
-pub enum ClientError {
-    #[error("cannot connect to {address}: {why}")]
-    Unreachable { address: String, why: io::Error },
-    /// The advertised address of a node does not answer.
-    #[error(
-        "cannot connect to {address}, where the broker at {bootstrap} says that node {node} is: {why}\n  \
-         Check what that broker advertises (kafka.advertise)."
-    )]
-    UnreachableNode { bootstrap: String, node: i32, address: String, why: io::Error },
-    /// The metadata does not list the node, so the request was not sent.
-    #[error("node {node} is down or does not exist: `chronik cluster status` shows the nodes")]
-    NodeDown { node: i32 },
-    #[error("{address} closed the connection during {api}{}", at_once(api))]
-    Closed { address: String, api: &'static str },
-    #[error("{address} did not answer {api} in time")]
-    TimedOut { address: String, api: &'static str },
-    #[error("reading {api} from {address} failed: {why}")]
-    Broken { address: String, api: &'static str, why: io::Error },
-    #[error("{address} sent an invalid {api} response: {why}\n  Is a Kafka broker listening there, without TLS?")]
-    InvalidResponse { address: String, api: &'static str, why: String },
-    #[error("the broker at {address} does not serve {api}")]
-    NotServed { address: String, api: &'static str },
-    #[error("{address} supports versions {theirs} of {api}, but this tool supports {ours}")]
-    NoCommonVersion { address: String, api: &'static str, theirs: String, ours: String },
-    #[error(
-        "{address} uses TLS, and this command does not: add --ca FILE with the certificate of its authority, or --tls"
-    )]
-    NeedsTls { address: String },
-    #[error("{address} closed the connection. It may expect a login: add --user NAME and --password-file FILE")]
-    NeedsLogin { address: String },
-    #[error("a secure connection to {address} failed: {why}")]
-    Tls { address: String, why: String },
-    #[error("{address} refused the login of {user}: {why}")]
-    Login { address: String, user: String, why: String },
-    /// The listener does not offer the mechanism.
-    #[error(
-        "{address} does not offer {mechanism}. It offers {}: choose one with --mechanism",
-        if offered.is_empty() { "no login: leave out --user".to_owned() } else { offered.join(", ") }
-    )]
-    Mechanism { address: String, mechanism: &'static str, offered: Vec<String> },
-    /// The settings for security cannot be used.
-    #[error("{0}")]
-    Security(String),
-    /// An error code from the broker.
-    #[error("{doing}: {code}{}", explain(*code, message.as_deref()))]
-    Refused { doing: String, code: ErrorCode, message: Option<String> },
-}
-
-/// A hint for connections that were closed at the first request.
-fn at_once(api: &str) -> &'static str {
-    if api == ApiVersionsRequest::NAME {
-        "\n  Perhaps the listener uses TLS: then add --ca FILE, or --tls."
-    } else {
-        ""
-    }
-}
-
-/// The broker's message, and a hint for known errors.
-fn explain(code: ErrorCode, message: Option<&str>) -> String {
-    let hint = match code {
-        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
-            "`chronik topic list` shows all topics, `chronik topic create` creates one."
-        }
-        ErrorCode::TOPIC_ALREADY_EXISTS => {
-            "`chronik topic describe` shows it; with --if-not-exists, an existing topic is no error."
-        }
-        ErrorCode::MESSAGE_TOO_LARGE => "The topic's max.message.bytes bounds a batch.",
-        ErrorCode::INVALID_TOPIC_EXCEPTION => "A name has 1 to 249 of the characters a-z A-Z 0-9 . _ -",
-        ErrorCode::INVALID_REPLICATION_FACTOR => "Ask for at most one replica per node, or leave it to the broker.",
-        ErrorCode::GROUP_ID_NOT_FOUND => "`chronik group list` shows all groups.",
-        ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => "`chronik transaction list` shows all transactional ids.",
-        ErrorCode::REBALANCE_IN_PROGRESS => "The group is rebalancing; try again in a moment.",
-        ErrorCode::NOT_ENOUGH_REPLICAS => "Fewer replicas are in sync than the topic's min.insync.replicas.",
-        ErrorCode::KAFKA_STORAGE_ERROR => {
-            "The leader of the partition cannot use its files. The messages that it writes to standard error say why."
-        }
-        ErrorCode::SECURITY_DISABLED => "Every client may do everything, unless authorization.enabled is true.",
-        _ => "",
-    };
-    let message = message.filter(|message| !message.is_empty()).map(|message| format!(": {message}"));
-    let hint = if hint.is_empty() { String::new() } else { format!("\n  {hint}") };
-    printable(&message.unwrap_or_default()) + &hint
-}
-
-/// Escapes control characters, so that text from the network cannot control the terminal.
-pub fn printable(text: &str) -> String {
-    text.chars().flat_map(|c| if c.is_control() { c.escape_default().collect() } else { vec![c] }).collect()
-}
-
-/// Converts an error code to a result.
-pub fn check(code: i16, message: Option<&Str>, doing: impl FnOnce() -> String) -> Result<(), ClientError> {
-    match ErrorCode(code) {
-        ErrorCode::NONE => Ok(()),
-        code => Err(ClientError::Refused { doing: doing(), code, message: message.map(|text| text.to_string()) }),
-    }
-}
-
-impl ClientError {
-    /// A condition that the client waits for does not hold yet.
-    pub fn not_yet(doing: &str) -> Self {
-        Self::Refused { doing: doing.into(), code: ErrorCode::LEADER_NOT_AVAILABLE, message: None }
-    }
-
-    pub fn code(&self) -> Option<ErrorCode> {
-        match self {
-            Self::Refused { code, .. } => Some(*code),
-            _ => None,
-        }
-    }
-
-    /// Whether another attempt may succeed, at this broker or at another one.
-    pub fn is_transient(&self) -> bool {
-        match self {
-            Self::Refused { code, .. } => code.is_retriable(),
-            Self::Unreachable { .. } | Self::UnreachableNode { .. } | Self::NodeDown { .. } => true,
-            Self::Closed { .. } | Self::TimedOut { .. } | Self::Broken { .. } => true,
-            _ => false,
-        }
-    }
 }
 
 /// The destination of a request.
@@ -194,6 +74,7 @@ type FoundOffsets = Vec<(i32, Result<i64, ClientError>)>;
 
 /// A client for a cluster.
 pub struct Client {
+    connector: Box<dyn Connector>,
     bootstrap: Vec<String>,
     timeout: Duration,
     security: Security,
@@ -219,6 +100,30 @@ pub enum Isolation {
     ReadCommitted = 1,
 }
 
+/// The pauses between the attempts at one task, and the time after which it is given up.
+#[derive(Debug)]
+pub struct Retries {
+    until: Instant,
+    backoff: Backoff,
+}
+
+impl Retries {
+    pub fn within(timeout: Duration) -> Self {
+        Self { until: Instant::now() + timeout, backoff: BACKOFF }
+    }
+
+    pub fn is_over(&self) -> bool {
+        Instant::now() >= self.until
+    }
+
+    /// Sleeps before the next attempt. Returns false at once if the time is over.
+    pub fn pause(&mut self) -> bool {
+        let left = self.until.saturating_duration_since(Instant::now());
+        std::thread::sleep(self.backoff.pause().min(left));
+        !left.is_zero()
+    }
+}
+
 impl Client {
     /// Connects to the first address that answers, in plain text. The addresses are separated by commas.
     pub fn connect(bootstrap: &str, timeout: Duration) -> Result<Self, ClientError> {
@@ -227,8 +132,19 @@ impl Client {
 
     /// Like [`Client::connect`], with encryption and a login.
     pub fn connect_with(bootstrap: &str, timeout: Duration, security: Security) -> Result<Self, ClientError> {
+        Self::over(Sockets(security.tls.clone()), bootstrap, timeout, security)
+    }
+
+    /// Like [`Client::connect_with`], over the streams of a connector.
+    pub fn over(
+        connector: impl Connector + 'static,
+        bootstrap: &str,
+        timeout: Duration,
+        security: Security,
+    ) -> Result<Self, ClientError> {
         let addresses = bootstrap.split(',').map(str::trim).filter(|address| !address.is_empty());
         let mut client = Self {
+            connector: Box::new(connector),
             bootstrap: addresses.map(str::to_owned).collect(),
             timeout,
             security,
@@ -239,102 +155,70 @@ impl Client {
             bootstrapped_at: String::new(),
             isolation: Isolation::default(),
         };
-        client.connect_to_bootstrap()?;
+        client.connection(To::Any)?;
         Ok(client)
     }
 
     /// A client whose requests all go to this address, also if the broker advertises another one.
     pub fn of_broker(address: &str, timeout: Duration) -> Result<Self, ClientError> {
-        Ok(Self { is_of_one_broker: true, ..Self::connect(address, timeout)? })
+        Self::connect(address, timeout).map(Self::pinned)
     }
 
-    /// A client for one node of the cluster that this process belongs to. All requests go to this node.
-    pub fn of_node(node: impl InProcess + 'static) -> Result<Self, ClientError> {
-        let (address, timeout) = (format!("node {}", node.node()), node.timeout());
-        let security = Security::default();
-        let connection = Connection::begin(&address, Stream::Node(Box::new(node)), timeout, &security)?;
-        Ok(Self {
-            bootstrap: Vec::new(),
-            timeout,
-            security,
-            is_accepted: false,
-            is_of_one_broker: true,
-            nodes: BTreeMap::new(),
-            connections: BTreeMap::from([(address.clone(), connection)]),
-            bootstrapped_at: address,
-            isolation: Isolation::default(),
-        })
+    /// Sends all requests to the bootstrap address, whatever their destination.
+    pub fn pinned(self) -> Self {
+        Self { is_of_one_broker: true, ..self }
     }
 
-    fn connect_to_bootstrap(&mut self) -> Result<(), ClientError> {
-        let mut failed = None;
-        // If no address answers any more, the other nodes of the cluster may.
-        let others = self.nodes.values().filter(|_| !self.bootstrap.is_empty());
-        for address in self.bootstrap.iter().chain(others) {
-            match Connection::open(address, self.timeout, &self.security) {
-                Ok(connection) => {
-                    self.bootstrapped_at.clone_from(address);
-                    self.connections.insert(address.clone(), connection);
-                    return Ok(());
-                }
-                Err(why) => failed = Some(why),
-            }
+    /// Takes the connection to this address out of the client, or opens one.
+    fn take(&mut self, node: Option<i32>, address: &str) -> Result<Connection, ClientError> {
+        let open = self.connections.remove(address).and_then(Connection::prepared);
+        let connect = || self.connector.connect(node, address, self.timeout);
+        open.map_or_else(|| Connection::open(address, connect, self.timeout, &self.security), Ok)
+    }
+
+    fn take_any(&mut self) -> Result<Connection, ClientError> {
+        if let Some(open) = self.connections.remove(&self.bootstrapped_at).and_then(Connection::prepared) {
+            return Ok(open);
         }
-        Err(failed.unwrap_or_else(|| ClientError::Unreachable {
-            address: self.bootstrap.join(","),
-            why: io::Error::new(io::ErrorKind::InvalidInput, "no address is given"),
-        }))
+        let why = io::Error::new(io::ErrorKind::InvalidInput, "no address is given");
+        let mut found = Err(ClientError::Unreachable { address: String::new(), why });
+        // If no address answers any more, the other nodes of the cluster may.
+        let others = self.nodes.iter().filter(|_| !self.is_of_one_broker).map(|(node, at)| (Some(*node), at.clone()));
+        for (node, address) in self.bootstrap.iter().map(|at| (None, at.clone())).chain(others).collect::<Vec<_>>() {
+            found = found.or_else(|_| self.take(node, &address));
+        }
+        found.inspect(|connection| self.bootstrapped_at.clone_from(&connection.address))
     }
 
-    /// The address of a node. No other broker answers in its place, since some responses describe the broker itself.
-    fn address_of(&mut self, node: i32) -> Result<String, ClientError> {
+    /// No other broker answers in place of a node, since some responses describe the broker itself.
+    fn take_of_node(&mut self, node: i32) -> Result<Connection, ClientError> {
         if !self.nodes.contains_key(&node) {
             self.metadata(Some(&[]), false)?;
         }
-        self.nodes.get(&node).cloned().ok_or(ClientError::NodeDown { node })
-    }
-
-    fn connection(&mut self, to: To) -> Result<&mut Connection, ClientError> {
-        let address = match to {
-            To::Node(node) if !self.is_of_one_broker => self.address_of(node)?,
-            _ => self.bootstrapped_at.clone(),
-        };
-        if !self.connections.contains_key(&address) {
-            let opened = if to == To::Any {
-                self.connect_to_bootstrap().map(|()| None)
-            } else {
-                Connection::open(&address, self.timeout, &self.security).map(Some)
-            };
-            match (opened, to) {
-                (Ok(Some(connection)), _) => drop(self.connections.insert(address.clone(), connection)),
-                (Ok(None), _) => return self.connection_at(&self.bootstrapped_at.clone()),
-                (Err(ClientError::Unreachable { address, why }), To::Node(node)) => {
-                    return Err(ClientError::UnreachableNode {
-                        bootstrap: self.bootstrapped_at.clone(),
-                        node,
-                        address,
-                        why,
-                    });
-                }
-                (Err(why), _) => return Err(why),
+        let address = self.nodes.get(&node).cloned().ok_or(ClientError::NodeDown { node })?;
+        self.take(Some(node), &address).map_err(|why| match why {
+            ClientError::Unreachable { address, why } => {
+                ClientError::UnreachableNode { bootstrap: self.bootstrapped_at.clone(), node, address, why }
             }
-        }
-        self.connection_at(&address)
-    }
-
-    fn connection_at(&mut self, address: &str) -> Result<&mut Connection, ClientError> {
-        self.connections.get_mut(address).ok_or_else(|| ClientError::Unreachable {
-            address: address.to_owned(),
-            why: io::ErrorKind::NotConnected.into(),
+            why => why,
         })
     }
 
-    /// Sends a request in the latest common version.
+    /// A connection that can take a request now.
+    fn connection(&mut self, to: To) -> Result<&mut Connection, ClientError> {
+        let connection = match to {
+            To::Node(node) if !self.is_of_one_broker => self.take_of_node(node)?,
+            _ => self.take_any()?,
+        };
+        Ok(self.connections.entry(connection.address.clone()).or_insert(connection))
+    }
+
+    /// Sends a request in the latest common version, and waits for its response.
     pub fn ask<R: Request>(&mut self, to: To, request: &R) -> Result<R::Response, ClientError> {
         self.ask_waiting(to, request, i16::MAX, Duration::ZERO)
     }
 
-    /// Sends a request in a version up to `newest`. The broker may take `wait` in addition to the timeout.
+    /// Like [`Client::ask`], with the arguments of [`Client::send`].
     pub fn ask_waiting<R: Request>(
         &mut self,
         to: To,
@@ -342,39 +226,72 @@ impl Client {
         newest: i16,
         wait: Duration,
     ) -> Result<R::Response, ClientError> {
+        let mut attempt = || self.send(to, request, newest, wait).and_then(|pending| self.receive(pending));
+        match attempt() {
+            // The broker may have closed the connection as idle. All requests except produce may be repeated.
+            Err(ClientError::Closed { .. } | ClientError::NeedsLogin { .. }) if R::KEY != ProduceRequest::KEY => {
+                attempt()
+            }
+            answer => answer,
+        }
+    }
+
+    /// Sends a request in a version up to `newest`, without waiting for its response. The broker may take `wait` in addition
+    /// to the timeout. It answers the requests of a client in their order.
+    pub fn send<R: Request>(
+        &mut self,
+        to: To,
+        request: &R,
+        newest: i16,
+        wait: Duration,
+    ) -> Result<Pending<R>, ClientError> {
         let timeout = self.timeout + wait;
-        let mut connections_before = self.connections.len();
+        let connection = self.connection(to)?;
+        connection.send(request, connection.version::<R>(newest)?, timeout)
+    }
+
+    /// Waits for a response. The responses to several requests may be taken in any order.
+    pub fn receive<R: Request>(&mut self, pending: Pending<R>) -> Result<R::Response, ClientError> {
+        if let Some(connection) = self.connections.get_mut(&pending.address) {
+            connection.read_while(|_| pending.is_in_flight());
+        }
+        let response = pending.response();
+        self.connections.retain(|_, connection| !connection.has_failed);
+        self.is_accepted |= response.is_ok();
+        match response {
+            Err(ClientError::Closed { address, .. }) if !self.is_accepted && self.security.login.is_none() => {
+                Err(ClientError::NeedsLogin { address })
+            }
+            response => response,
+        }
+    }
+
+    /// Waits until one of the requests is answered, has failed or has timed out, and returns its position. `None` if
+    /// `within` passes first.
+    pub fn first_answered<'p, R: Request + 'p>(
+        &mut self,
+        pending: impl Iterator<Item = &'p Pending<R>> + Clone,
+        within: Duration,
+    ) -> Option<usize> {
+        let until = Instant::now() + within;
         loop {
-            let connection = self.connection(to)?;
-            let version = connection.version::<R>(newest)?;
-            let address = connection.address.clone();
-            let answer = connection.ask_in(request, version, timeout);
-            let is_new = self.connections.len() > connections_before;
-            if answer.as_ref().is_err_and(|why| why.code().is_none()) {
-                // The response may still arrive, and must not be taken for that of another request.
-                self.connections.remove(&address);
+            self.connections.values_mut().for_each(|connection| while connection.read_next() {});
+            let found = pending.clone().position(|one| !one.is_in_flight());
+            let left = until.saturating_duration_since(Instant::now());
+            if found.is_some() || left.is_zero() {
+                return found;
             }
-            match answer {
-                // An idle connection may have been closed. All requests except produce may be repeated.
-                Err(ClientError::Closed { .. }) if !is_new && R::KEY != ProduceRequest::KEY => {
-                    connections_before = self.connections.len();
-                }
-                Err(ClientError::Closed { address, .. }) if !self.is_accepted && self.security.login.is_none() => {
-                    return Err(ClientError::NeedsLogin { address });
-                }
-                answer => {
-                    self.is_accepted |= answer.is_ok();
-                    return answer;
-                }
-            }
+            let waiting = self.connections.values().filter(|connection| connection.time_left().is_some());
+            let left = waiting.clone().filter_map(Connection::time_left).fold(left, Duration::min);
+            stream::wait(waiting.filter_map(|connection| connection.stream.descriptor()), left);
         }
     }
 
     /// Sends a request without a response: produce with acks=0.
     pub fn tell<R: Request>(&mut self, to: To, request: &R) -> Result<(), ClientError> {
+        let timeout = self.timeout;
         let connection = self.connection(to)?;
-        let version = connection.version::<R>(i16::MAX)?;
-        connection.send(request, version).map(drop)
+        connection.write(request, connection.version::<R>(i16::MAX)?, timeout)
     }
 
     /// Repeats `attempt` until it succeeds, its error is not retriable, or the timeout has passed. If a node of a cluster
@@ -401,10 +318,10 @@ impl Client {
         may_pass: impl Fn(&Self, &ClientError) -> bool,
         mut attempt: impl FnMut(&mut Self) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let until = Instant::now() + self.timeout;
+        let mut retries = Retries::within(self.timeout);
         loop {
             match attempt(self) {
-                Err(why) if may_pass(self, &why) && Instant::now() < until => std::thread::sleep(RETRY_PAUSE),
+                Err(why) if may_pass(self, &why) && retries.pause() => {}
                 done => return done,
             }
         }

@@ -1,7 +1,7 @@
 //! The client's side of SASL: PLAIN (RFC 4616), SCRAM ([`scram::Client`]) and OAUTHBEARER (RFC 7628).
 
 use super::security::{self, BadSecurity, Login, Mechanism};
-use crate::scram;
+use crate::{ClientError, scram};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use chronik_core::security::ScramMechanism;
@@ -24,7 +24,7 @@ pub(super) enum Step {
 }
 
 impl Exchange {
-    pub fn new(login: &Login, mechanism: Mechanism) -> Result<Self, BadSecurity> {
+    pub fn new(login: &Login, mechanism: Mechanism) -> Result<Self, ClientError> {
         let (user, password, is_delegation_token) = match login {
             Login::Token(file) => {
                 let message = format!("n,,\x01auth=Bearer {}\x01\x01", security::token(file)?.reveal());
@@ -36,9 +36,7 @@ impl Exchange {
         };
         let mechanism = match mechanism {
             Mechanism::Plain => return Ok(Self::Single(Some(format!("\0{user}\0{password}").into_bytes()))),
-            Mechanism::OAuthBearer => {
-                return Err(BadSecurity("OAUTHBEARER needs a token instead of a password: --token-file FILE".into()));
-            }
+            Mechanism::OAuthBearer => return Err(ClientError::NeedsToken),
             Mechanism::ScramSha256 => ScramMechanism::Sha256,
             Mechanism::ScramSha512 => ScramMechanism::Sha512,
         };

@@ -1,17 +1,50 @@
-//! What a connection consists of: a socket, encrypted or not, or requests within the cluster.
+//! What carries the frames of a connection: a socket, encrypted or not, or whatever else a [`Connector`] opens.
 
 use super::ClientError;
+use super::error::TlsFault;
 use super::security::Tls;
-use chronik_core::ids::NodeId;
+use bytes::Bytes;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustls::pki_types::ServerName;
-use rustls::{AlertDescription, CertificateError, ClientConfig, ClientConnection, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpStream, ToSocketAddrs};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The first two bytes of an alert in TLS, and so of the answer to plain text.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
+
+/// The maximum size of a response: larger than any fetch requests.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+
+/// Opens the streams of a client.
+pub trait Connector: Send {
+    /// `node` is `None` for a bootstrap address.
+    fn connect(&self, node: Option<i32>, address: &str, timeout: Duration) -> Result<Box<dyn Stream>, ClientError>;
+}
+
+/// Carries requests to one broker, and its responses back in the same order.
+pub trait Stream: Send {
+    /// Sends a request, which begins with its length. Its response may take `timeout`.
+    fn send(&mut self, request: &[Bytes], timeout: Duration) -> io::Result<()>;
+
+    /// Whether the next response has begun to arrive, or the stream has ended. It does not wait.
+    fn is_readable(&mut self) -> io::Result<bool>;
+
+    /// The next response, without its length.
+    fn receive(&mut self) -> io::Result<Bytes>;
+
+    /// What becomes readable when a response arrives. `None` if `send` itself waits for the response.
+    fn descriptor(&self) -> Option<BorrowedFd<'_>>;
+}
+
+/// Waits until one of the descriptors is readable, the time has passed or a signal arrives. Returns whether one is readable.
+pub(super) fn wait<'d>(descriptors: impl IntoIterator<Item = BorrowedFd<'d>>, within: Duration) -> bool {
+    let mut all: Vec<_> = descriptors.into_iter().map(|one| PollFd::from_borrowed_fd(one, PollFlags::IN)).collect();
+    poll(&mut all, Timespec::try_from(within).ok().as_ref()).is_ok_and(|ready| ready > 0)
+}
 
 /// An encrypted connection that blocks.
 pub type TlsClient = StreamOwned<ClientConnection, TcpStream>;
@@ -28,122 +61,91 @@ pub fn connect_tls(mut socket: TcpStream, address: &str, config: Arc<ClientConfi
     Ok(StreamOwned::new(session, socket))
 }
 
-/// A stream to a node of the cluster that this process belongs to.
-pub trait InProcess: Read + Write + Send {
-    fn node(&self) -> NodeId;
-    /// How long a response may take.
-    fn timeout(&self) -> Duration;
-    fn set_timeout(&mut self, timeout: Duration);
+/// Opens sockets, and encrypts them if it has settings for TLS.
+pub(super) struct Sockets(pub Option<Tls>);
+
+impl Connector for Sockets {
+    fn connect(&self, _: Option<i32>, address: &str, timeout: Duration) -> Result<Box<dyn Stream>, ClientError> {
+        let socket = open(address, timeout).map_err(|why| ClientError::Unreachable { address: address.into(), why })?;
+        let Some(tls) = &self.0 else { return Ok(Box::new(Socket::Plain(socket))) };
+        match connect_tls(socket, address, tls.config.clone()) {
+            Ok(stream) => Ok(Box::new(Socket::Encrypted(Box::new(stream)))),
+            Err(why) => Err(ClientError::Tls { address: address.into(), why: TlsFault::of(&why, tls.has_certificate) }),
+        }
+    }
 }
 
-pub(super) enum Stream {
+/// Connects to the first address of the name that answers.
+fn open(address: &str, timeout: Duration) -> io::Result<TcpStream> {
+    let mut opened = Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+    for candidate in address.to_socket_addrs()? {
+        opened = opened.or_else(|_| TcpStream::connect_timeout(&candidate, timeout));
+    }
+    let socket = opened?;
+    socket.set_nodelay(true)?;
+    socket.set_write_timeout(Some(timeout))?;
+    socket.set_read_timeout(Some(timeout))?;
+    Ok(socket)
+}
+
+enum Socket {
     Plain(TcpStream),
     Encrypted(Box<TlsClient>),
-    Node(Box<dyn InProcess>),
 }
 
-impl Stream {
-    /// Completes the TLS handshake, if the client uses TLS.
-    pub fn open(socket: TcpStream, tls: Option<&Tls>, address: &str) -> Result<Self, ClientError> {
-        let Some(tls) = tls else { return Ok(Self::Plain(socket)) };
-        match connect_tls(socket, address, tls.config.clone()) {
-            Ok(stream) => Ok(Self::Encrypted(Box::new(stream))),
-            Err(why) => Err(ClientError::Tls { address: address.to_owned(), why: explain(&why, tls) }),
-        }
-    }
-
-    /// How long the next response may take.
-    pub fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
-        match self {
-            Self::Plain(socket) => socket.set_read_timeout(Some(timeout)),
-            Self::Encrypted(stream) => stream.sock.set_read_timeout(Some(timeout)),
-            Self::Node(stream) => {
-                stream.set_timeout(timeout);
-                Ok(())
-            }
-        }
-    }
-}
-
-impl Read for Stream {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Self::Plain(socket) => socket.read(buffer),
-            Self::Encrypted(stream) => stream.read(buffer),
-            Self::Node(stream) => stream.read(buffer),
-        }
-    }
-}
-
-impl Write for Stream {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Self::Plain(socket) => socket.write(bytes),
-            Self::Encrypted(stream) => stream.write(bytes),
-            Self::Node(stream) => stream.write(bytes),
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        match self {
-            Self::Plain(socket) => socket.flush(),
-            Self::Encrypted(stream) => stream.flush(),
-            Self::Node(stream) => stream.flush(),
-        }
-    }
-}
-
-/// Whether the length of a response is the beginning of a TLS message: the listener uses TLS, and the client does not.
-pub(super) fn is_tls(length: [u8; 4]) -> bool {
-    length.starts_with(&TLS_ALERT)
-}
-
-/// What is wrong with a TLS connection, and what to do.
-pub(super) fn explain(why: &io::Error, tls: &Tls) -> String {
-    let needs_certificate = || {
-        let what = "the listener requires a certificate of the client";
-        match tls.has_certificate {
-            true => format!("{what}, and does not accept this one: its authority must be one of the listener's"),
-            false => format!("{what}: add --cert FILE and --key FILE"),
-        }
-    };
-    let Some(of_tls) = why.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {
-        return match why.kind() {
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-                "the listener closed the connection. Perhaps it does not use TLS: then leave out --tls, --ca and --cert"
-                    .into()
-            }
-            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
-                "the listener did not answer in time. Perhaps it does not use TLS".into()
-            }
-            _ => why.to_string(),
+impl Stream for Socket {
+    fn send(&mut self, request: &[Bytes], _: Duration) -> io::Result<()> {
+        let out: &mut dyn Write = match self {
+            Self::Plain(socket) => socket,
+            Self::Encrypted(stream) => stream,
         };
-    };
-    match of_tls {
-        // The signature is wrong if another authority has the same name.
-        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "its certificate is not signed by a known authority: name the authority's certificate with --ca FILE".into()
+        request.iter().try_for_each(|part| out.write_all(part))?;
+        out.flush()
+    }
+
+    fn is_readable(&mut self) -> io::Result<bool> {
+        let Self::Encrypted(stream) = self else { return Ok(wait(self.descriptor(), Duration::ZERO)) };
+        // TLS has messages of its own, and it may have decrypted a response together with the one before it.
+        loop {
+            let state = stream.conn.process_new_packets().map_err(io::Error::other)?;
+            if state.plaintext_bytes_to_read() > 0 || state.peer_has_closed() {
+                return Ok(true);
+            }
+            if !wait([stream.sock.as_fd()], Duration::ZERO) {
+                return Ok(false);
+            }
+            if stream.conn.read_tls(&mut stream.sock)? == 0 {
+                return Ok(true);
+            }
         }
-        rustls::Error::InvalidCertificate(
-            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-        ) => format!("its certificate is for other host names ({of_tls}): connect by one of them"),
-        rustls::Error::InvalidCertificate(CertificateError::Other(why)) if why.to_string() == "UnsupportedCertVersion" => {
-            "its certificate is an X.509 certificate of version 1, which is not accepted: the listener needs one of version 3, with \
-             its host names"
-                .into()
+    }
+
+    fn receive(&mut self) -> io::Result<Bytes> {
+        let input: &mut dyn Read = match self {
+            Self::Plain(socket) => socket,
+            Self::Encrypted(stream) => stream,
+        };
+        let mut length = [0; 4];
+        input.read_exact(&mut length)?;
+        if length.starts_with(&TLS_ALERT) {
+            return Err(io::ErrorKind::Unsupported.into());
         }
-        rustls::Error::InvalidMessage(_) => {
-            "it does not use TLS: leave out --tls, --ca and --cert, or connect to another listener".into()
+        let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(usize::MAX);
+        if length > RESPONSE_BYTES_MAX {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("its length is {length} bytes")));
         }
-        rustls::Error::AlertReceived(
-            AlertDescription::CertificateRequired
-            | AlertDescription::BadCertificate
-            | AlertDescription::UnknownCA
-            | AlertDescription::CertificateUnknown
-            | AlertDescription::AccessDenied,
-        ) => needs_certificate(),
-        // Version 1.2 has no alert of its own for a missing certificate.
-        rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) if !tls.has_certificate => needs_certificate(),
-        other => other.to_string(),
+        // The buffer grows as bytes arrive, since the length may be wrong.
+        let mut frame = Vec::new();
+        if input.take(length as u64).read_to_end(&mut frame)? < length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(frame.into())
+    }
+
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        match self {
+            Self::Plain(socket) => Some(socket.as_fd()),
+            Self::Encrypted(stream) => Some(stream.sock.as_fd()),
+        }
     }
 }

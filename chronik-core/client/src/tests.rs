@@ -1,7 +1,7 @@
 //! Tests of the client with mock brokers.
 
 use super::*;
-use chronik_proto_kafka::api::api_versions::{ApiVersion, ApiVersionsResponse};
+use chronik_proto_kafka::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use chronik_proto_kafka::api::metadata::{MetadataResponseBroker, MetadataResponsePartition};
 use chronik_proto_kafka::{Decoder, RequestHeader, decode_request, encode_response, in_memory};
 use std::io::{Read, Write};
@@ -109,17 +109,14 @@ fn an_unsupported_api_is_named_in_the_error() {
 }
 
 #[test]
-fn an_unknown_topic_is_reported_immediately_with_a_hint() {
+fn an_unknown_topic_is_reported_immediately() {
     let address = with_metadata(|asked, _, request| {
         assert_eq!((asked, request.allow_auto_topic_creation), (0, false));
         let topics = vec![topic(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::NONE)];
         MetadataResponse { topics, ..Default::default() }
     });
     let message = client(address).topic("orders", false).expect_err("unknown").to_string();
-    assert!(
-        message.contains("topic orders: UNKNOWN_TOPIC_OR_PARTITION") && message.contains("chronik topic create"),
-        "{message}"
-    );
+    assert!(message.contains("topic orders: UNKNOWN_TOPIC_OR_PARTITION"), "{message}");
 }
 
 #[test]
@@ -209,7 +206,7 @@ fn an_idle_connection_that_was_closed_is_reopened_once() {
 
 #[test]
 fn the_hint_for_too_many_replicas_holds_for_any_number_of_nodes() {
-    let hint = explain(ErrorCode::INVALID_REPLICATION_FACTOR, None);
+    let hint = error::explain(ErrorCode::INVALID_REPLICATION_FACTOR, None);
     assert_eq!(hint.trim(), "Ask for at most one replica per node, or leave it to the broker.");
 }
 
@@ -233,4 +230,24 @@ fn a_request_for_a_dead_controller_goes_to_its_successor() {
         client.ask(to, &MetadataRequest::default())
     });
     assert_eq!(answer.expect("the successor answers").controller_id, 7);
+}
+
+#[test]
+fn a_slow_broker_does_not_delay_the_responses_of_another() {
+    let (go, gate) = mpsc::channel();
+    let slow = with_metadata(move |earlier, _, _| {
+        gate.recv().expect("the test goes on");
+        MetadataResponse { controller_id: earlier as i32, ..Default::default() }
+    });
+    let node = MetadataResponseBroker { node_id: 1, host: "127.0.0.1".into(), port: slow.port().into(), rack: None };
+    let mut client =
+        client(with_metadata(move |_, _, _| MetadataResponse { brokers: vec![node.clone()], ..Default::default() }));
+    let send = |to| client.send(to, &MetadataRequest::default(), i16::MAX, TIMEOUT).expect("sent");
+    let pending = [To::Node(1), To::Node(1), To::Node(1), To::Any].map(send);
+    assert_eq!(client.first_answered(pending.iter(), TIMEOUT), Some(3));
+    assert_eq!(client.first_answered(pending[..3].iter(), Duration::from_millis(10)), None);
+    let [first, dropped, third, _] = pending;
+    drop(dropped);
+    (0..3).for_each(|_| go.send(()).expect("the broker waits"));
+    assert_eq!([third, first].map(|one| client.receive(one).expect("answered").controller_id), [2, 0]);
 }

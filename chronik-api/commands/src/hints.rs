@@ -1,0 +1,61 @@
+//! The flags and commands that help after an error of the client.
+
+use chronik_client::{ClientError, TlsFault};
+use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
+use chronik_proto_kafka::{ErrorCode, Request};
+use std::io;
+
+/// The message of the error, followed by what the user can do.
+pub fn explained(error: &ClientError) -> String {
+    let hint = match error {
+        ClientError::Unreachable { why, .. } if why.kind() == io::ErrorKind::ConnectionRefused => {
+            "\n  Start a broker with `chronik`, or say where one is with --bootstrap HOST:PORT."
+        }
+        ClientError::NodeDown { .. } => ": `chronik cluster status` shows the nodes",
+        ClientError::Closed { api: ApiVersionsRequest::NAME, .. } => {
+            "\n  Perhaps the listener uses TLS: then add --ca FILE, or --tls."
+        }
+        ClientError::NeedsTls { .. } => ": add --ca FILE with the certificate of its authority, or --tls",
+        ClientError::NeedsLogin { .. } => ": add --user NAME and --password-file FILE",
+        ClientError::NeedsToken => ": --token-file FILE",
+        ClientError::Mechanism { offered, .. } if offered.is_empty() => ": leave out --user",
+        ClientError::Mechanism { .. } => ": choose one with --mechanism",
+        ClientError::Tls { why, .. } => match why {
+            TlsFault::Closed => ": then leave out --tls, --ca and --cert",
+            TlsFault::NotUsed => ": leave out --tls, --ca and --cert, or connect to another listener",
+            TlsFault::UnknownAuthority => ": name the authority's certificate with --ca FILE",
+            TlsFault::NeedsCertificate => ": add --cert FILE and --key FILE",
+            TlsFault::Protocol(rustls::Error::InvalidCertificate(why)) if chronik_link::tls::is_old_version(why) => {
+                "\n  Its certificate is an X.509 certificate of version 1, which is not accepted: the listener needs one of \
+                 version 3, with its host names."
+            }
+            _ => "",
+        },
+        _ => match error.code() {
+            Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+                "\n  `chronik topic list` shows all topics, `chronik topic create` creates one."
+            }
+            Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {
+                "\n  `chronik topic describe` shows it; with --if-not-exists, an existing topic is no error."
+            }
+            Some(ErrorCode::GROUP_ID_NOT_FOUND) => "\n  `chronik group list` shows all groups.",
+            Some(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND) => {
+                "\n  `chronik transaction list` shows all transactional ids."
+            }
+            _ => "",
+        },
+    };
+    format!("{error}{hint}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_commands_name_other_commands() {
+        let code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        let why = ClientError::Refused { doing: "topic orders".into(), code, message: None };
+        assert!(!why.to_string().contains("chronik") && explained(&why).contains("chronik topic create"));
+    }
+}

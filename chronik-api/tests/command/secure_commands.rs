@@ -141,3 +141,36 @@ fn quotas_are_set_listed_and_removed() {
     let left: serde_json::Value = serde_json::from_str(&succeeds(dir, &quota(&["list", "--json"]))).expect("JSON");
     assert_eq!(left, serde_json::json!([{ "entity": { "ip": "10.0.0.7" }, "connection_creation_rate": 3.0 }]));
 }
+
+#[test]
+fn a_command_outlasts_its_sessions() {
+    use std::io::Write;
+    let dir = certificates();
+    let dir = dir.path();
+    write(dir, "password", "secret");
+    let broker = Broker::start(dir, &["storage.engine=segment"]);
+    let at = broker.address.to_string();
+    succeeds(dir, &["user", "create", "app", "--new-password-file", "password", "--bootstrap", &at]);
+    succeeds(dir, &["topic", "create", "t", "--bootstrap", &at]);
+    drop(broker);
+    let tls = ["kafka.tls.cert=certs/node-1.pem", "kafka.tls.key=certs/node-1.key"];
+    let sasl = ["storage.engine=segment", "kafka.sasl.mechanisms=SCRAM-SHA-512", "kafka.sasl.session_lifetime_ms=2s"];
+    let broker = Broker::start(dir, &[&tls[..], &sasl].concat());
+    let at = broker.address.to_string();
+    let login = ["--user", "app", "--password-file", "password", "--ca", "certs/ca.pem", "--bootstrap", &at];
+    let read = || succeeds(dir, &[&["consume", "t", "--from-beginning", "--exit-at-end"], &login[..]].concat());
+    // With acks=1, the command cannot repeat a request after which the broker has closed the connection.
+    let mut produce = Command::new(CHRONIK);
+    produce.args(["produce", "t", "--acks", "1"]).args(login).current_dir(dir).env_clear().stdin(Stdio::piped());
+    let mut produce = produce.spawn().expect("it starts");
+    let mut input = produce.stdin.take().expect("piped");
+    input.write_all(b"one\n").expect("it reads");
+    while read().is_empty() {
+        assert_eq!(produce.try_wait().expect("it is known"), None);
+    }
+    std::thread::sleep(std::time::Duration::from_millis(2_100));
+    input.write_all(b"two\n").expect("it reads");
+    drop(input);
+    assert!(produce.wait().expect("it ends").success());
+    assert_eq!(read(), "one\ntwo\n");
+}

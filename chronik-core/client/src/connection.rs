@@ -27,6 +27,12 @@ const CLIENT_ID: &str = "chronik-cli";
 /// The most requests in flight: as many batches as brokers remember of an idempotent producer. A further one waits.
 const IN_FLIGHT_MAX: usize = 5;
 
+/// The longest pause that a broker can demand.
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// The part of a session after which the client logs in again. The rest is for requests on their way.
+const SESSION_USED_MAX: f64 = 0.8;
+
 /// Where a connection puts a response. The connection drops its reference then, or when it fails.
 type Slot = Arc<OnceLock<Result<Bytes, ClientError>>>;
 
@@ -74,6 +80,10 @@ pub(super) struct Connection {
     /// When the first request in flight became the first.
     waits_since: Instant,
     pub has_failed: bool,
+    /// The broker throttles this client until then (KIP-219).
+    pub paused_until: Instant,
+    /// When and how the client must log in again (KIP-368).
+    next_login: Option<(Instant, Mechanism)>,
 }
 
 impl Connection {
@@ -95,6 +105,8 @@ impl Connection {
                 in_flight: VecDeque::new(),
                 waits_since: Instant::now(),
                 has_failed: false,
+                paused_until: Instant::now(),
+                next_login: None,
             };
             connection.fetch_versions()?;
             connection.log_in(mechanism).map(|()| connection)
@@ -141,11 +153,15 @@ impl Connection {
         let mut exchange = Exchange::new(&login, mechanism)?;
         let mut received = Secret::default();
         while let Some(message) = exchange.answer(&received).map_err(|why| refused(why.0))? {
+            let asked = Instant::now();
             let answer = self.ask(&SaslAuthenticateRequest { auth_bytes: Secret(message.into()) }, version)?;
             if answer.error_code != 0 {
                 let message = answer.error_message.map(|message| message.to_string());
                 return Err(refused(message.unwrap_or_else(|| ErrorCode(answer.error_code).to_string())));
             }
+            let lifetime = u64::try_from(answer.session_lifetime_ms).ok().filter(|ms| *ms > 0);
+            let at = lifetime.and_then(|ms| asked.checked_add(Duration::from_millis(ms).mul_f64(SESSION_USED_MAX)));
+            self.next_login = at.map(|at| (at, mechanism));
             received = answer.auth_bytes;
         }
         Ok(())
@@ -191,7 +207,25 @@ impl Connection {
     /// Waits until the connection may take another request. `None` if it can take no more.
     pub fn prepared(mut self) -> Option<Self> {
         self.read_while(|connection| connection.in_flight.len() >= IN_FLIGHT_MAX);
-        (!self.has_failed).then_some(self)
+        std::thread::sleep(self.paused_until.saturating_duration_since(Instant::now()));
+        if let Some((_, mechanism)) = self.next_login.filter(|(at, _)| *at <= Instant::now()) {
+            self.read_while(|_| true);
+            // If this fails, the login of a new connection says why.
+            self.has_failed = self.is_closed() || self.log_in(mechanism).is_err();
+        }
+        (!self.is_closed()).then_some(self)
+    }
+
+    /// Whether the connection has failed, or the broker has closed it while it was idle.
+    pub fn is_closed(&mut self) -> bool {
+        // Without a request in flight, the only thing to read is the end.
+        self.has_failed || self.in_flight.is_empty() && self.stream.is_readable().unwrap_or(true)
+    }
+
+    /// Delays further requests by the throttle time of a response.
+    pub fn pause(&mut self, throttle_time_ms: i32) {
+        let pause = Duration::from_millis(u64::try_from(throttle_time_ms).unwrap_or(0)).min(PAUSE_MAX);
+        self.paused_until = self.paused_until.max(Instant::now() + pause);
     }
 
     /// Sends a request without waiting for a response, which may take `timeout`.

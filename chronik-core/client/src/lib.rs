@@ -8,7 +8,8 @@
 //! - [`compression`], [`scram`]: what clients and the broker both compute.
 //!
 //! It first requests each broker's versions (KIP-35), learns the leaders from metadata, sends each request to the right
-//! broker, and retries retriable errors until its timeout. All waits are limited.
+//! broker, and retries retriable errors until its timeout. Before it sends, it waits as long as the broker throttles it,
+//! replaces a connection that was closed, and logs in again if its session is about to end. All waits are limited.
 
 pub mod compression;
 mod connection;
@@ -38,7 +39,7 @@ use chronik_proto_kafka::api::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
 use chronik_proto_kafka::api::produce::ProduceRequest;
-use chronik_proto_kafka::{ErrorCode, Request};
+use chronik_proto_kafka::{ErrorCode, Message, Request};
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
@@ -252,10 +253,13 @@ impl Client {
 
     /// Waits for a response. The responses to several requests may be taken in any order.
     pub fn receive<R: Request>(&mut self, pending: Pending<R>) -> Result<R::Response, ClientError> {
-        if let Some(connection) = self.connections.get_mut(&pending.address) {
-            connection.read_while(|_| pending.is_in_flight());
-        }
-        let response = pending.response();
+        let response = match self.connections.get_mut(&pending.address) {
+            Some(connection) => {
+                connection.read_while(|_| pending.is_in_flight());
+                pending.response().inspect(|response| connection.pause(response.throttle_time_ms()))
+            }
+            None => pending.response(),
+        };
         self.connections.retain(|_, connection| !connection.has_failed);
         self.is_accepted |= response.is_ok();
         match response {
@@ -285,6 +289,15 @@ impl Client {
             let left = waiting.clone().filter_map(Connection::time_left).fold(left, Duration::min);
             stream::wait(waiting.filter_map(|connection| connection.stream.descriptor()), left);
         }
+    }
+
+    /// Whether a request would wait before it is sent, because its broker throttles this client.
+    pub fn is_paused(&self, to: To) -> bool {
+        let address = match to {
+            To::Node(node) if !self.is_of_one_broker => self.nodes.get(&node),
+            _ => Some(&self.bootstrapped_at),
+        };
+        address.and_then(|address| self.connections.get(address)).is_some_and(|open| open.paused_until > Instant::now())
     }
 
     /// Sends a request without a response: produce with acks=0.

@@ -3,6 +3,8 @@
 use super::*;
 use chronik_proto_kafka::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use chronik_proto_kafka::api::metadata::{MetadataResponseBroker, MetadataResponsePartition};
+use chronik_proto_kafka::api::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
+use chronik_proto_kafka::api::sasl_handshake::SaslHandshakeRequest;
 use chronik_proto_kafka::{Decoder, RequestHeader, decode_request, encode_response, in_memory};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -40,11 +42,11 @@ fn framed<R: Request>(header: &RequestHeader, response: &R::Response) -> Option<
     Some(in_memory(encode_response::<R>(header.correlation_id, header.api_version, response))?.concat())
 }
 
-/// The versions of the mock broker: ApiVersions, and Metadata up to `metadata_max`.
+/// The versions of the mock broker: ApiVersions, the login, and Metadata up to `metadata_max`.
 fn versions(metadata_max: i16) -> ApiVersionsResponse {
     let range = |api_key, max_version| ApiVersion { api_key, min_version: 0, max_version };
     ApiVersionsResponse {
-        api_keys: vec![range(18, 3), range(MetadataRequest::KEY, metadata_max)],
+        api_keys: vec![range(18, 3), range(17, 1), range(36, 2), range(MetadataRequest::KEY, metadata_max)],
         ..Default::default()
     }
 }
@@ -250,4 +252,55 @@ fn a_slow_broker_does_not_delay_the_responses_of_another() {
     drop(dropped);
     (0..3).for_each(|_| go.send(()).expect("the broker waits"));
     assert_eq!([third, first].map(|one| client.receive(one).expect("answered").controller_id), [2, 0]);
+}
+
+#[test]
+fn a_connection_that_the_broker_has_closed_gets_no_request() {
+    let (seen, requests) = mpsc::channel();
+    let address = broker(Box::new(move |header, _| match header.api_key {
+        ApiVersionsRequest::KEY => framed::<ApiVersionsRequest>(&header, &versions(5)),
+        _ => seen.send(()).ok().and(None),
+    }));
+    let mut client = client(address);
+    for _ in 0..2 {
+        client.tell(To::Any, &MetadataRequest::default()).expect("sent");
+        requests.recv_timeout(TIMEOUT).expect("it arrives");
+        assert!(stream::wait(client.connections.values().filter_map(|open| open.stream.descriptor()), TIMEOUT));
+    }
+}
+
+#[test]
+fn the_client_pauses_as_long_as_the_broker_throttles_it() {
+    let throttled = |throttle_time_ms| MetadataResponse { throttle_time_ms, ..Default::default() };
+    let mut client = client(with_metadata(move |earlier, _, _| throttled([300, 100_000][earlier])));
+    assert!(!client.is_paused(To::Any));
+    let began = Instant::now();
+    (0..2).for_each(|_| drop(client.metadata(None, false).expect("answered")));
+    assert!(began.elapsed() >= Duration::from_millis(300) && client.is_paused(To::Any));
+}
+
+#[test]
+fn the_client_logs_in_again_on_the_same_connection_before_its_session_ends() {
+    let ((seen, keys), mut lifetimes) = (mpsc::channel(), [100, 3_600_000].into_iter());
+    let address = broker(Box::new(move |header, _| {
+        seen.send(header.api_key).expect("the test listens");
+        match header.api_key {
+            ApiVersionsRequest::KEY => framed::<ApiVersionsRequest>(&header, &versions(5)),
+            SaslHandshakeRequest::KEY => framed::<SaslHandshakeRequest>(&header, &Default::default()),
+            SaslAuthenticateRequest::KEY => {
+                let answer = SaslAuthenticateResponse { session_lifetime_ms: lifetimes.next()?, ..Default::default() };
+                framed::<SaslAuthenticateRequest>(&header, &answer)
+            }
+            _ => framed::<MetadataRequest>(&header, &MetadataResponse::default()),
+        }
+    }));
+    let (user, password, mechanism) = ("a".into(), security::Secret::new("b"), Some(security::Mechanism::Plain));
+    let login = Some(security::Login::Password { user, password, mechanism, is_delegation_token: false });
+    let security = Security { login, ..Security::default() };
+    let mut client = Client::connect_with(&address.to_string(), TIMEOUT, security).expect("logged in");
+    std::thread::sleep(Duration::from_millis(85));
+    (0..2).for_each(|_| drop(client.metadata(None, false).expect("answered")));
+    let (handshake, token, metadata) = (SaslHandshakeRequest::KEY, SaslAuthenticateRequest::KEY, MetadataRequest::KEY);
+    let expected = [ApiVersionsRequest::KEY, handshake, token, handshake, token, metadata, metadata];
+    assert_eq!(keys.try_iter().collect::<Vec<_>>(), expected);
 }

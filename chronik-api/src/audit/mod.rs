@@ -101,7 +101,7 @@ impl Audit {
                 serving = Some(sender);
                 let runtime = Handle::current();
                 let writer =
-                    TopicWriter { name: name.clone(), runtime, serving: receiver, requests: None, topic: None };
+                    TopicWriter { name: name.clone(), runtime, serving: receiver, requests: None, producer: None };
                 (Target::Topic(Box::new(writer)), name.into())
             }
             (None, None) => return Ok(Self { log: Arc::new(NoAudit), writer: None, serving }),

@@ -9,19 +9,18 @@ use crate::config::{Config, Listener};
 use crate::http::router::Takes;
 use crate::http::{self, Answer, Error, Response, refuse};
 use chronik_client::offsets::Offsets;
-use chronik_client::partitioner::partition_of_key;
+use chronik_client::producer::{Acks, Origin, Producer};
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, check, groups};
-use chronik_core::batch::{Builder, RecordOut};
-use chronik_host::runtime::clock::Clock;
+use chronik_core::batch::{Compression, RecordOut};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use chronik_proto_kafka::api::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode, Uri};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// For each request to a broker. Below the time-out of the browser's request.
@@ -102,15 +101,15 @@ impl Page {
 
 impl Change {
     /// Returns a sentence for the user.
-    fn apply(self, client: &mut Client) -> Result<String, ClientError> {
-        match self {
-            Self::CreateTopic { topic, partitions, compact } => create_topic(client, &topic, partitions, compact),
-            Self::DeleteTopic { topic } => delete_topic(client, &topic),
+    fn apply(self, client: &mut Client) -> Result<String, Arc<ClientError>> {
+        Ok(match self {
+            Self::CreateTopic { topic, partitions, compact } => create_topic(client, &topic, partitions, compact)?,
+            Self::DeleteTopic { topic } => delete_topic(client, &topic)?,
             Self::WriteRecord { topic, partition, key, value } => {
-                write(client, &topic, partition, key.as_deref(), &value)
+                write(client, &topic, partition, key.as_deref(), &value)?
             }
-            Self::ResetGroup { group, to } => reset(client, &group, to),
-        }
+            Self::ResetGroup { group, to } => reset(client, &group, to)?,
+        })
     }
 }
 
@@ -141,21 +140,13 @@ fn write(
     partition: Option<i32>,
     key: Option<&str>,
     value: &str,
-) -> Result<String, ClientError> {
-    let topic = client.topic(name, false)?;
-    let of_key =
-        key.map(|key| partition_of_key(key.as_bytes(), i32::try_from(topic.leaders.len()).unwrap_or(1).max(1)));
-    let index = partition.or(of_key).unwrap_or(0);
-    let mut builder = Builder::new(Clock::start().wall());
-    builder.push(&RecordOut { key: key.map(str::as_bytes), value: Some(value.as_bytes()), ..RecordOut::default() });
-    let partition_data =
-        vec![PartitionProduceData { index, records: Some(builder.build().to_payload().to_bytes().into()) }];
-    let topic_data = vec![TopicProduceData { name: name.into(), topic_id: topic.id, partition_data }];
-    let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms: TIMEOUT_MS, topic_data };
-    let answer = client.ask(topic.leaders.get(&index).map_or(To::Any, |leader| To::Node(*leader)), &request)?;
-    let written = answer.responses.into_iter().flat_map(|topic| topic.partition_responses).next().unwrap_or_default();
-    check(written.error_code, written.error_message.as_ref(), || "The record was not written".into())?;
-    Ok(format!("The record has offset {} in partition {index}.", written.base_offset))
+) -> Result<String, Arc<ClientError>> {
+    let mut producer = Producer::new(client, name, false, Compression::None, Acks::All)?;
+    let record = RecordOut { key: key.map(str::as_bytes), value: Some(value.as_bytes()), ..RecordOut::default() };
+    let pushed = producer.push(client, partition, &record, Origin::default());
+    pushed.and_then(|()| producer.flush(client)).map_err(|unwritten| unwritten.why)?;
+    let (index, offset) = producer.written().offsets.first_key_value().unwrap_or((&0, &-1));
+    Ok(format!("The record has offset {offset} in partition {index}."))
 }
 
 fn reset(client: &mut Client, group: &str, to: Position) -> Result<String, ClientError> {

@@ -49,6 +49,8 @@ pub enum ClientError {
     /// The settings for security cannot be used.
     #[error("{0}")]
     Security(String),
+    #[error("a batch cannot be compressed: {0}")]
+    Compression(io::Error),
     /// An error code from the broker.
     #[error("{doing}: {code}{}", explain(*code, message.as_deref()))]
     Refused { doing: String, code: ErrorCode, message: Option<String> },

@@ -3,7 +3,8 @@
 //! - [`connection`]: one connection to a broker, with its login ([`sasl`]) and its requests in flight. [`stream`]: what
 //!   carries them. [`error`]: why they fail.
 //! - [`security`]: how to encrypt connections and log in.
-//! - [`groups`], [`offsets`], [`shares`]: the members and the offsets of groups. [`partitioner`]: the partitions of keys.
+//! - [`groups`], [`offsets`], [`shares`]: the members and the offsets of groups.
+//! - [`producer`]: writes records. [`partitioner`]: the partitions of keys.
 //! - [`operations`]: the commands and reports for which Kafka has no API.
 //! - [`compression`], [`scram`]: what clients and the broker both compute.
 //!
@@ -18,6 +19,7 @@ pub mod groups;
 pub mod offsets;
 pub mod operations;
 pub mod partitioner;
+pub mod producer;
 mod sasl;
 pub mod scram;
 pub mod security;
@@ -301,7 +303,7 @@ impl Client {
     }
 
     /// Sends a request without a response: produce with acks=0.
-    pub fn tell<R: Request>(&mut self, to: To, request: &R) -> Result<(), ClientError> {
+    fn tell<R: Request>(&mut self, to: To, request: &R) -> Result<(), ClientError> {
         let timeout = self.timeout;
         let connection = self.connection(to)?;
         connection.write(request, connection.version::<R>(i16::MAX)?, timeout)

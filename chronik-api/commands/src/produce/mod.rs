@@ -3,41 +3,26 @@
 //! Lines end with LF or CRLF, which is not part of the record; nor is a byte order mark before the first line. With a key
 //! separator, empty lines at the end are left out.
 //!
-//! Lines are collected in one batch per partition until it is large enough or no more input is available. So a pipe is
-//! sent in large requests, and typed lines are sent immediately.
+//! Lines are collected until their batches are large enough or no more input is available. So a pipe is sent in large
+//! requests, and typed lines are sent immediately.
 //!
 //! **The command ends at the first line that cannot be written,** with its number. All lines before it have been written.
-//!
-//! - [`sender`]: sends batches, and finds the record because of which a broker refuses one.
 
-mod sender;
-
-use super::configs::{self, Owner};
+use super::hints::explained;
 use super::output::{Failure, print_json};
 use super::{ClientArgs, unescaped};
-use chronik_client::partitioner::partition_of_key;
-use chronik_client::{To, Topic};
-use chronik_core::batch::{Compression, HEADER_BYTES};
+use chronik_client::Client;
+use chronik_client::producer::{Acks, Origin, Producer, Unwritten};
+use chronik_core::batch::{Compression, RecordOut};
 use chronik_core::text::is_utf16;
 use clap::Args;
-use sender::{Acks, Line, LineBatch, Sender};
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
 use std::path::PathBuf;
 
-/// The uncompressed size at which a partition's batch is sent: much less than Kafka's default of `max.message.bytes`.
-const BATCH_BYTES: usize = 512 << 10;
-
-/// The size of all batches together at which they are sent, regardless of the number of partitions.
-const REQUEST_BYTES: usize = 4 << 20;
-
 /// The maximum length of a line, larger than brokers accept by default.
 const LINE_BYTES_MAX: u64 = 64 << 20;
-
-/// The maximum size of a record without its key and value.
-const RECORD_OVERHEAD_BYTES: usize = 40;
 
 #[derive(Args, Debug)]
 pub struct ProduceArgs {
@@ -55,8 +40,8 @@ pub struct ProduceArgs {
     #[arg(long, short, value_enum, ignore_case = true, default_value_t = Codec::None)]
     compression: Codec,
     /// Which replicas must store a record before it counts as written
-    #[arg(long, short, value_enum, ignore_case = true, default_value_t = Acks::All)]
-    acks: Acks,
+    #[arg(long, short, value_enum, ignore_case = true, default_value_t = Replicas::All)]
+    acks: Replicas,
     /// Send everything to this partition
     #[arg(long, short)]
     partition: Option<i32>,
@@ -73,63 +58,61 @@ enum Codec {
     Zstd,
 }
 
-impl Codec {
-    fn compression(self) -> Compression {
-        match self {
-            Self::None => Compression::None,
-            Self::Gzip => Compression::Gzip,
-            Self::Snappy => Compression::Snappy,
-            Self::Lz4 => Compression::Lz4,
-            Self::Zstd => Compression::Zstd,
-        }
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Replicas {
+    /// None: records may be lost without an error
+    #[value(name = "0")]
+    None,
+    /// The leader
+    #[value(name = "1")]
+    Leader,
+    /// All in-sync replicas
+    #[value(name = "all")]
+    All,
+}
+
+impl ProduceArgs {
+    fn producer(&self, client: &mut Client) -> Result<Producer, Failure> {
+        let codec = match self.compression {
+            Codec::None => Compression::None,
+            Codec::Gzip => Compression::Gzip,
+            Codec::Snappy => Compression::Snappy,
+            Codec::Lz4 => Compression::Lz4,
+            Codec::Zstd => Compression::Zstd,
+        };
+        let acks = match self.acks {
+            Replicas::None => Acks::None,
+            Replicas::Leader => Acks::Leader,
+            Replicas::All => Acks::All,
+        };
+        let producer = Producer::new(client, &self.topic, true, codec, acks)?;
+        producer.topic().clone().keep(self.partition.as_slice()).map_err(Failure::usage)?;
+        Ok(producer)
+    }
+
+    /// The input, and its name for errors.
+    fn open(&self) -> Result<(BufReader<Box<dyn Read>>, String), Failure> {
+        let buffered = |input: Box<dyn Read>| BufReader::with_capacity(256 << 10, input);
+        let Some(path) = &self.file else { return Ok((buffered(Box::new(io::stdin())), "standard input".into())) };
+        let failed = |why| Failure::failed(format!("cannot read {}: {why}", path.display()));
+        Ok((buffered(Box::new(File::open(path).map_err(failed)?)), path.display().to_string()))
     }
 }
 
 pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let mut client = args.client.connect()?;
-    let topic = Topic::new(&args.topic, &client.describe_topic(&args.topic, true)?);
-    if let Some(partition) = args.partition.filter(|partition| !topic.leaders.contains_key(partition)) {
-        let last = topic.leaders.len().saturating_sub(1);
-        return Err(Failure::usage(format!("topic {} has no partition {partition}, only 0 to {last}", args.topic)));
+    let producer = args.producer(&mut client)?;
+    let (input, source) = args.open()?;
+    if args.file.is_none() && io::stdin().is_terminal() {
+        writeln!(io::stderr(), "Each line is a record; end with Ctrl-D.")?;
     }
-    // Without the right to ask for it, refused batches show what is too large.
-    let names = Some(vec!["max.message.bytes".into()]);
-    let limit = configs::describe(&mut client, To::Any, Owner::Topic(&args.topic), names, String::new);
-    let limit = limit.ok().and_then(|configs| configs.first()?.value.as_ref()?.parse().ok());
-    let (input, source): (Box<dyn Read>, String) = match &args.file {
-        Some(path) => {
-            let file =
-                File::open(path).map_err(|why| Failure::failed(format!("cannot read {}: {why}", path.display())))?;
-            (Box::new(file), path.display().to_string())
-        }
-        None => {
-            if io::stdin().is_terminal() {
-                writeln!(io::stderr(), "Each line is a record; end with Ctrl-D.")?;
-            }
-            (Box::new(io::stdin()), "standard input".into())
-        }
-    };
-    let timeout = args.client.timeout;
-    let sender = Sender::new(&mut client, topic, args.compression.compression(), args.acks, timeout);
-    let mut producer = Producer {
-        sender,
-        source,
-        separator: args.key_separator.map(String::into_bytes),
-        null_marker: args.null_marker.map(String::into_bytes),
-        batch_bytes: limit.unwrap_or(BATCH_BYTES).min(BATCH_BYTES),
-        waiting: BTreeMap::new(),
-        waiting_bytes: 0,
-        fixed: args.partition,
-        unkeyed_partition: 0,
-        flushes: 0,
-    };
-    producer.choose_unkeyed_partition();
-    let done = producer.lines(BufReader::with_capacity(256 << 10, input));
+    let mut lines = Lines { args: &args, client, producer, source };
+    let done = lines.read(input);
     // After a failure, too: it says how much was written.
-    let written = &producer.sender.written;
+    let written = lines.producer.written();
     if args.client.json {
         let partitions = written.offsets.iter().map(|(partition, offset)| {
-            let offset = (args.acks != Acks::None).then_some(offset);
+            let offset = (args.acks != Replicas::None).then_some(offset);
             json!({ "partition": partition, "last_base_offset": offset })
         });
         let summary = json!({
@@ -148,26 +131,16 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
 }
 
 /// The state of producing lines.
-struct Producer<'c> {
-    sender: Sender<'c>,
+struct Lines<'a> {
+    args: &'a ProduceArgs,
+    client: Client,
+    producer: Producer,
     /// Where the lines come from, for errors.
     source: String,
-    separator: Option<Vec<u8>>,
-    null_marker: Option<Vec<u8>>,
-    /// The size at which a batch is sent. A single longer line is a batch, too.
-    batch_bytes: usize,
-    /// The unsent batch of each partition.
-    waiting: BTreeMap<i32, LineBatch>,
-    waiting_bytes: usize,
-    fixed: Option<i32>,
-    /// The partition for records without a key, until the next batch: distributing single records would create batches
-    /// with one record.
-    unkeyed_partition: i32,
-    flushes: usize,
 }
 
-impl Producer<'_> {
-    fn lines(&mut self, mut input: BufReader<impl Read>) -> Result<(), Failure> {
+impl Lines<'_> {
+    fn read(&mut self, mut input: BufReader<impl Read>) -> Result<(), Failure> {
         let mut line = Vec::new();
         // Files often end with empty lines. Where lines have keys, these are no records.
         let mut empty = 0;
@@ -175,20 +148,16 @@ impl Producer<'_> {
             line.clear();
             let read = Read::by_ref(&mut input).take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
             let ended = line.last() == Some(&b'\n');
-            let wrong = match read {
+            match read {
                 Ok(0) => break,
                 Ok(read) if !ended && read as u64 == LINE_BYTES_MAX => {
-                    Some(format!("it is longer than {} MiB", LINE_BYTES_MAX >> 20))
+                    return self.refuse(number, &format!("it is longer than {} MiB", LINE_BYTES_MAX >> 20));
                 }
                 Ok(_) if number == 1 && is_marked_utf16(&line) => {
-                    Some("the text is in UTF-16. Convert it to UTF-8: iconv -f UTF-16 -t UTF-8".to_owned())
+                    return self.refuse(number, "the text is in UTF-16. Convert it to UTF-8: iconv -f UTF-16 -t UTF-8");
                 }
-                Ok(_) => None,
-                Err(why) => Some(format!("it cannot be read: {why}")),
-            };
-            if let Some(why) = wrong {
-                self.flush()?;
-                return Err(Failure::failed(format!("line {number} of {} was not written: {why}", self.source)));
+                Ok(_) => {}
+                Err(why) => return self.refuse(number, &format!("it cannot be read: {why}")),
             }
             if ended {
                 line.pop();
@@ -196,7 +165,7 @@ impl Producer<'_> {
                 line.pop_if(|last| *last == b'\r');
             }
             let text = if number == 1 { chronik_core::text::without_mark(&line) } else { &line };
-            if text.is_empty() && self.separator.is_some() {
+            if text.is_empty() && self.args.key_separator.is_some() {
                 empty += 1;
             } else {
                 (number - empty..number).try_for_each(|number| self.record(number, b""))?;
@@ -212,60 +181,43 @@ impl Producer<'_> {
     }
 
     fn record(&mut self, number: u64, line: &[u8]) -> Result<(), Failure> {
-        let (key, value) = match self.separator.as_ref().and_then(|separator| split_once(line, separator)) {
+        let separator = self.args.key_separator.as_deref();
+        let (key, value) = match separator.and_then(|separator| split_once(line, separator.as_bytes())) {
             Some((key, value)) => (Some(key), value),
             None => (None, line),
         };
-        let is_null = |field: &&[u8]| self.null_marker.as_deref() == Some(field);
+        let is_null = |field: &&[u8]| self.args.null_marker.as_deref().map(str::as_bytes) == Some(field);
         let (key, value) = (key.filter(|key| !is_null(key)), Some(value).filter(|value| !is_null(value)));
-        let count = i32::try_from(self.sender.topic.leaders.len()).unwrap_or(i32::MAX).max(1);
-        let partition = match (self.fixed, key) {
-            (Some(fixed), _) => fixed,
-            (None, Some(key)) => partition_of_key(key, count),
-            (None, None) => self.unkeyed_partition,
-        };
-        let bytes = line.len() + RECORD_OVERHEAD_BYTES;
-        let size = self.waiting.get(&partition).map_or(HEADER_BYTES, LineBatch::size_bytes);
-        let is_full = size > HEADER_BYTES && size + bytes > self.batch_bytes;
-        if is_full || self.waiting_bytes + bytes > REQUEST_BYTES {
-            self.flush()?;
-        }
-        self.waiting.entry(partition).or_default().push(Line { number, bytes: line.len() }, key, value);
-        self.waiting_bytes += bytes;
-        Ok(())
+        let record = RecordOut { key, value, ..RecordOut::default() };
+        self.push(self.args.partition, &record, Origin { number, bytes: line.len() })
+    }
+
+    fn push(&mut self, partition: Option<i32>, record: &RecordOut<'_>, origin: Origin) -> Result<(), Failure> {
+        self.producer.push(&mut self.client, partition, record, origin).map_err(|unwritten| self.failure(&unwritten))
     }
 
     fn flush(&mut self) -> Result<(), Failure> {
-        if self.waiting.is_empty() {
-            return Ok(());
-        }
-        self.waiting_bytes = 0;
-        let sent = self.sender.send(std::mem::take(&mut self.waiting));
-        if let Some(bytes) = self.sender.accepted_bytes {
-            self.batch_bytes = self.batch_bytes.min(bytes);
-        }
-        self.flushes = self.flushes.wrapping_add(1);
-        self.choose_unkeyed_partition();
-        let Err(unwritten) = sent else { return Ok(()) };
-        let (line, source) = (unwritten.line, &self.source);
-        let fate = if unwritten.is_certain { "was not written" } else { "may not have been written" };
-        let mut text = format!("line {line} of {source} {fate}: {}", unwritten.why);
-        if line > 1 {
-            text.push_str("\n  All lines before it were written.");
-        }
-        // Every line is a record.
-        let later = self.sender.written.records.saturating_sub(line - 1);
-        if later > 0 {
-            text.push_str(&format!("\n  Lines after it that were written, to other partitions: {later}"));
-        }
-        Err(Failure::failed(text))
+        self.producer.flush(&mut self.client).map_err(|unwritten| self.failure(&unwritten))
     }
 
-    /// Partitions without a leader are left out, since they would have to be waited for.
-    fn choose_unkeyed_partition(&mut self) {
-        let leaders = &self.sender.topic.leaders;
-        let led: Vec<i32> = leaders.iter().filter(|(_, leader)| **leader >= 0).map(|(at, _)| *at).collect();
-        self.unkeyed_partition = led.get(self.flushes % led.len().max(1)).copied().unwrap_or(0);
+    /// Writes the lines before one that is no record, and fails.
+    fn refuse(&mut self, number: u64, why: &str) -> Result<(), Failure> {
+        self.flush()?;
+        Err(Failure::failed(self.describe(number, "was not written", why)))
+    }
+
+    fn failure(&self, unwritten: &Unwritten) -> Failure {
+        let fate = if unwritten.is_certain { "was not written" } else { "may not have been written" };
+        let mut text = self.describe(unwritten.number, fate, &explained(&unwritten.why));
+        if unwritten.later > 0 {
+            text.push_str(&format!("\n  Lines after it that were written, to other partitions: {}", unwritten.later));
+        }
+        Failure::failed(text)
+    }
+
+    fn describe(&self, number: u64, fate: &str, why: &str) -> String {
+        let before = if number > 1 { "\n  All lines before it were written." } else { "" };
+        format!("line {number} of {} {fate}: {why}{before}", self.source)
     }
 }
 

@@ -23,6 +23,7 @@ mod mistakes;
 mod packaging;
 mod plugin_check;
 mod private_state;
+mod produced;
 mod records_by_command;
 mod secure_commands;
 mod shadows;

@@ -15,6 +15,7 @@ use chronik_client::Client;
 use chronik_client::producer::{Acks, Origin, Producer, Unwritten};
 use chronik_core::batch::{Compression, RecordOut};
 use chronik_core::text::is_utf16;
+use chronik_proto_kafka::Uuid;
 use clap::Args;
 use serde_json::json;
 use std::fs::File;
@@ -43,7 +44,7 @@ pub struct ProduceArgs {
     #[arg(long, short, value_enum, ignore_case = true, default_value_t = Replicas::All)]
     acks: Replicas,
     /// Send everything to this partition
-    #[arg(long, short)]
+    #[arg(long, short, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
     #[command(flatten)]
     client: ClientArgs,
@@ -95,18 +96,24 @@ impl ProduceArgs {
         let buffered = |input: Box<dyn Read>| BufReader::with_capacity(256 << 10, input);
         let Some(path) = &self.file else { return Ok((buffered(Box::new(io::stdin())), "standard input".into())) };
         let failed = |why| Failure::failed(format!("cannot read {}: {why}", path.display()));
-        Ok((buffered(Box::new(File::open(path).map_err(failed)?)), path.display().to_string()))
+        let file = File::open(path).map_err(failed)?;
+        if file.metadata().map_err(failed)?.is_dir() {
+            return Err(failed(io::ErrorKind::IsADirectory.into()));
+        }
+        Ok((buffered(Box::new(file)), path.display().to_string()))
     }
 }
 
 pub fn run(args: ProduceArgs) -> Result<(), Failure> {
+    // The producer may create the topic, so everything else is checked before it.
+    let (input, source) = args.open()?;
     let mut client = args.client.connect()?;
     let producer = args.producer(&mut client)?;
-    let (input, source) = args.open()?;
     if args.file.is_none() && io::stdin().is_terminal() {
         writeln!(io::stderr(), "Each line is a record; end with Ctrl-D.")?;
     }
-    let mut lines = Lines { args: &args, client, producer, source };
+    let topic_id = producer.topic().id;
+    let mut lines = Lines { args: &args, client, producer, source, topic_id, has_warned: false };
     let done = lines.read(input);
     // After a failure, too: it says how much was written.
     let written = lines.producer.written();
@@ -137,6 +144,9 @@ struct Lines<'a> {
     producer: Producer,
     /// Where the lines come from, for errors.
     source: String,
+    topic_id: Uuid,
+    /// A line without the separator was reported.
+    has_warned: bool,
 }
 
 impl Lines<'_> {
@@ -186,6 +196,13 @@ impl Lines<'_> {
             Some((key, value)) => (Some(key), value),
             None => (None, line),
         };
+        if let Some(separator) = separator.filter(|_| key.is_none() && !std::mem::replace(&mut self.has_warned, true)) {
+            let source = &self.source;
+            warn(&format!(
+                "line {number} of {source} lacks the separator {separator:?}, so its record has no key. Further such lines \
+                 are not reported"
+            ));
+        }
         let is_null = |field: &&[u8]| self.args.null_marker.as_deref().map(str::as_bytes) == Some(field);
         let (key, value) = (key.filter(|key| !is_null(key)), Some(value).filter(|value| !is_null(value)));
         let record = RecordOut { key, value, ..RecordOut::default() };
@@ -197,7 +214,12 @@ impl Lines<'_> {
     }
 
     fn flush(&mut self) -> Result<(), Failure> {
-        self.producer.flush(&mut self.client).map_err(|unwritten| self.failure(&unwritten))
+        let flushed = self.producer.flush(&mut self.client);
+        let topic = self.producer.topic();
+        if std::mem::replace(&mut self.topic_id, topic.id) != topic.id {
+            warn(&format!("topic {} was deleted and created again. Later lines go to the new topic.", topic.name));
+        }
+        flushed.map_err(|unwritten| self.failure(&unwritten))
     }
 
     /// Writes the lines before one that is no record, and fails.
@@ -216,9 +238,18 @@ impl Lines<'_> {
     }
 
     fn describe(&self, number: u64, fate: &str, why: &str) -> String {
-        let before = if number > 1 { "\n  All lines before it were written." } else { "" };
+        let before = match self.args.acks {
+            _ if number == 1 => "",
+            Replicas::None => "\n  All lines before it were sent. With --acks 0, some of them may be lost.",
+            _ => "\n  All lines before it were written.",
+        };
         format!("line {number} of {} {fate}: {why}{before}", self.source)
     }
+}
+
+fn warn(text: &str) {
+    // Records are written also if standard error is closed.
+    let _ = writeln!(io::stderr(), "chronik: warning: {text}");
 }
 
 /// Whether the text begins with the byte order mark of UTF-16. Other binary data may begin with the same two bytes.

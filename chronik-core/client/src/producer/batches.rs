@@ -15,6 +15,8 @@ pub(super) struct Mark {
     pub origin: Origin,
     /// The number of records before it.
     pub index: u64,
+    /// The caller has chosen its partition.
+    pub is_placed: bool,
 }
 
 /// A batch that takes records.

@@ -27,6 +27,7 @@ use chronik_proto_kafka::{ErrorCode, Request};
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// The uncompressed size at which a partition's batch is sent: much less than Kafka's default of `max.message.bytes`.
 const BATCH_BYTES: usize = 512 << 10;
@@ -36,6 +37,9 @@ const REQUEST_BYTES: usize = 4 << 20;
 
 /// The maximum size of a record, and of a header, without its key and value.
 const OVERHEAD_BYTES: usize = 40;
+
+/// The age at which the producer reads the partitions and the limit of its topic again, before it begins new batches.
+const TOPIC_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Which replicas must store a record before it counts as written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +106,11 @@ pub struct Producer {
     /// The first record that was given up, whether it may be written, and why.
     failed: Option<(Mark, bool, Arc<ClientError>)>,
     written: Written,
+    looked_at: Instant,
+    is_deleted: bool,
+    may_read_limit: bool,
+    /// Requests ask for a response until their batches are written, although the producer has acks=0.
+    confirms: bool,
 }
 
 impl Producer {
@@ -120,7 +129,8 @@ impl Producer {
             identity: None,
             sequences: None,
             batch_bytes: BATCH_BYTES,
-            turn: 0,
+            // Otherwise all short runs would choose the same partition.
+            turn: getrandom::u32().unwrap_or(0) as usize,
             unkeyed_partition: 0,
             pushed: 0,
             filling: BTreeMap::new(),
@@ -129,6 +139,10 @@ impl Producer {
             in_flight: Vec::new(),
             failed: None,
             written: Written::default(),
+            looked_at: Instant::now(),
+            is_deleted: false,
+            may_read_limit: true,
+            confirms: false,
         };
         producer.read_limit(client);
         producer.choose_unkeyed_partition();
@@ -164,10 +178,14 @@ impl Producer {
             self.send(client)?;
         }
         if self.filling.is_empty() {
+            if self.looked_at.elapsed() >= TOPIC_AGE_MAX {
+                self.settle(client)?;
+                self.look(client);
+            }
             chosen = self.choose(partition, record.key);
         }
         let time = record.timestamp.unwrap_or_else(crate::now);
-        let mark = Mark { origin, index: self.pushed };
+        let mark = Mark { origin, index: self.pushed, is_placed: partition.is_some() };
         let batch = self.filling.entry(chosen).or_insert_with(|| Filling::new(time));
         batch.push(mark, &RecordOut { timestamp: Some(time), ..*record });
         self.filling_bytes += bytes;
@@ -209,7 +227,8 @@ impl Producer {
 
     /// Sends the waiting batches to their leaders.
     fn transmit(&mut self, client: &mut Client) {
-        let acks = self.acks;
+        self.note_closed_connections(client);
+        let acks = if self.confirms { Acks::Leader } else { self.acks };
         let mut by_leader: BTreeMap<i32, Vec<Outgoing>> = BTreeMap::new();
         for batch in take(&mut self.waiting) {
             match self.topic.leaders.get(&batch.partition) {
@@ -229,6 +248,7 @@ impl Producer {
 
     fn request(&mut self, client: &mut Client, leader: i32, batches: &[Outgoing], acks: Acks) -> Sent {
         match batches.first() {
+            Some(batch) if self.is_deleted => return Err(self.unknown(batch, "the topic was deleted".into())),
             Some(batch) if leader < 0 => return Err(ClientError::not_yet(&self.doing(batch))),
             _ => {}
         }
@@ -274,6 +294,7 @@ impl Producer {
                     is_repeated |= failed.is_some_and(|(batch, why)| self.repeat(batch, why, &retries));
                 }
             }
+            self.confirms &= !self.waiting.is_empty();
             if is_repeated {
                 retries.pause();
                 self.look(client);
@@ -333,7 +354,10 @@ impl Producer {
     /// Lets a failed batch wait for another attempt, or gives it up and returns false.
     fn repeat(&mut self, mut batch: Outgoing, why: Arc<ClientError>, retries: &Retries) -> bool {
         batch.may_be_written |= may_be_appended(&why);
-        let may_pass = why.is_transient();
+        // Where requests have the topic's name and not its id, this is the first sign of a topic that was created again.
+        let is_stranger =
+            matches!(why.code(), Some(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID));
+        let may_pass = why.is_transient() || is_stranger;
         let repeats = may_pass && !retries.is_over() && (self.identity.is_some() || !batch.may_be_written);
         if repeats {
             self.waiting.push(batch)
@@ -364,19 +388,62 @@ impl Producer {
 
     /// Reads the topic again, while nothing is in flight. If that fails, the producer keeps what it knows.
     fn look(&mut self, client: &mut Client) {
-        if let Ok(described) = client.describe_topic(&self.topic.name, false) {
+        self.note_closed_connections(client);
+        let described = client.describe_topic(&self.topic.name, false);
+        self.is_deleted =
+            described.as_ref().is_err_and(|why| why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        if let Ok(described) = described {
+            let is_new = described.topic_id != self.topic.id;
             self.topic = Topic::new(&self.topic.name, &described);
+            self.choose_unkeyed_partition();
+            self.read_limit(client);
+            if is_new {
+                self.begin_again();
+            }
         }
+        self.looked_at = Instant::now();
+    }
+
+    /// With acks=0, a broker that refuses a batch can only close the connection. A response tells whether that was why.
+    fn note_closed_connections(&mut self, client: &mut Client) {
+        let before = client.connections.len();
+        if self.acks == Acks::None {
+            client.connections.retain(|_, connection| !connection.is_closed());
+        }
+        self.confirms |= client.connections.len() < before;
+    }
+
+    /// The topic was created again. It knows no sequence numbers, and it may have other partitions.
+    fn begin_again(&mut self) {
+        self.sequences = None;
+        // Records that came after a failed one are not sent.
+        self.filling.retain(|_, _| self.failed.is_none());
+        self.finish_batches();
+        let waiting = take(&mut self.waiting);
+        let batches =
+            waiting.iter().flat_map(|first| std::iter::successors(Some(first), |batch| batch.rest.as_deref()));
+        let mut records: Vec<_> = batches.flat_map(|batch| batch.records().map(|one| (batch.partition, one))).collect();
+        records.sort_by_key(|(_, (mark, ..))| mark.index);
+        for (partition, (mark, time, record)) in records {
+            let chosen = self.choose(mark.is_placed.then_some(partition), record.key);
+            self.filling.entry(chosen).or_insert_with(|| Filling::new(time)).copy((mark, time, record));
+        }
+        self.finish_batches();
     }
 
     /// Reads the topic's `max.message.bytes`. Without the right to do so, refused batches show what is too large.
     fn read_limit(&mut self, client: &mut Client) {
         const TOPIC: i8 = 2;
+        if !self.may_read_limit {
+            return;
+        }
         let (resource_name, configuration_keys) =
             (self.topic.name.as_str().into(), Some(vec!["max.message.bytes".into()]));
         let resources = vec![DescribeConfigsResource { resource_type: TOPIC, resource_name, configuration_keys }];
         let answer = client.ask(To::Any, &DescribeConfigsRequest { resources, ..Default::default() });
         let Some(described) = answer.ok().and_then(|answer| answer.results.into_iter().next()) else { return };
+        // Each refusal is an event in the broker's audit log.
+        self.may_read_limit = ErrorCode(described.error_code) != ErrorCode::TOPIC_AUTHORIZATION_FAILED;
         if let Some(limit) = described.configs.first().and_then(|config| config.value.as_ref()?.parse().ok()) {
             self.batch_bytes = BATCH_BYTES.min(limit);
         }

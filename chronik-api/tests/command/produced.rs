@@ -1,0 +1,188 @@
+//! `chronik produce` in pipes that stay open, and with its options for keys, headers, times and JSON.
+
+use crate::broker::*;
+use crate::group_test::at_once;
+use crate::records_by_command::{Done, chronik};
+use chronik_client::partitioner::partition_of_key;
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+/// Longer than the producer keeps what it knows of its topic.
+const TOPIC_AGE: Duration = Duration::from_millis(2_100);
+
+/// The output of a command that succeeds.
+fn run(broker: &Running, line: &str, input: &str) -> String {
+    let Done(code, printed, why) = chronik(broker, &line.split(' ').collect::<Vec<_>>(), input.as_bytes());
+    assert_eq!(code, Some(0), "{line}: {why}");
+    printed
+}
+
+fn read(broker: &Running, topic: &str, format: &str) -> String {
+    run(broker, &format!(r"consume {topic} --from-beginning --exit-at-end --format {format}\n"), "")
+}
+
+/// Waits until the topic has this many records, and returns them.
+async fn awaited(broker: &Running, topic: &str, format: &str, count: usize) -> String {
+    let is_complete = async || {
+        let Done(_, printed, _) = chronik(broker, &["consume", topic, "--from-beginning", "--exit-at-end"], b"");
+        printed.lines().count() >= count
+    };
+    until("the records are written", is_complete).await;
+    read(broker, topic, format)
+}
+
+/// `chronik produce` with an open standard input.
+struct Pipe(Child);
+
+impl Pipe {
+    fn open(broker: &Running, words: &str) -> Self {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        command.arg("produce").args(words.split(' ')).args(["--bootstrap", &broker.address.to_string()]);
+        Self(command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("it starts"))
+    }
+
+    fn write(&mut self, lines: &str) {
+        // The command may have ended.
+        let _ = self.0.stdin.as_mut().expect("piped").write_all(lines.as_bytes());
+    }
+
+    /// Ends the input, checks the exit code, and returns standard error.
+    fn end(self, code: i32) -> String {
+        let output = self.0.wait_with_output().expect("it ends");
+        let said = String::from_utf8(output.stderr).expect("text");
+        assert_eq!(output.status.code(), Some(code), "{said}");
+        said
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_line_is_lost_after_the_broker_has_closed_an_idle_connection() {
+    let broker = start(|config| config.limits.connection_idle_ms.0 = 1_000).await;
+    let mut pipes = ["0", "1", "all"].map(|acks| (acks, Pipe::open(&broker, &format!("{acks} --acks {acks}"))));
+    for (topic, pipe) in &mut pipes {
+        pipe.write("one\n");
+        awaited(&broker, topic, "%v", 1).await;
+    }
+    // This connection is younger than those of the commands.
+    assert!(Client::to(&broker).await.is_closed().await);
+    for (topic, mut pipe) in pipes {
+        pipe.write("two\n");
+        pipe.end(0);
+        assert_eq!(awaited(&broker, topic, "%v", 2).await, "one\ntwo\n");
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_acks_0_the_command_does_not_go_on_while_all_lines_are_refused() {
+    let broker = start(at_once).await;
+    run(&broker, "topic create table --config cleanup.policy=compact", "");
+    let mut pipe = Pipe::open(&broker, "table --acks 0");
+    let has_ended = async || {
+        pipe.write("no key\n");
+        pipe.0.try_wait().expect("it is known").is_some()
+    };
+    until("the command ends", has_ended).await;
+    let said = pipe.end(1);
+    assert!(said.contains("INVALID_RECORD") && said.contains("some of them may be lost"), "{said}");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_follow_added_partitions_and_a_topic_that_was_created_again() {
+    let broker = start(at_once).await;
+    let lines = |value: &str| (0..20).map(|key| format!("{key}:{value}\n")).collect::<String>();
+    let assert_placed = |records: String, value: &str, partitions| {
+        let found: BTreeSet<_> = records.lines().filter(|line| line.ends_with(value)).map(str::to_owned).collect();
+        let place = |key: i32| format!("{},{key},{value}", partition_of_key(key.to_string().as_bytes(), partitions));
+        assert_eq!(found, (0..20).map(place).collect());
+    };
+    run(&broker, "topic create t --partitions 1", "");
+    let mut pipe = Pipe::open(&broker, "t -k :");
+    pipe.write(&lines("first"));
+    awaited(&broker, "t", "%v", 20).await;
+    run(&broker, "topic add-partitions t --total 5", "");
+    tokio::time::sleep(TOPIC_AGE).await;
+    pipe.write(&lines("grown"));
+    assert_placed(awaited(&broker, "t", "%p,%k,%v", 40).await, "grown", 5);
+
+    run(&broker, "topic delete t", "");
+    run(&broker, "topic create t --partitions 2", "");
+    pipe.write(&lines("again"));
+    let said = pipe.end(0);
+    assert!(said.contains("deleted and created again") && said.contains("records 60"), "{said}");
+    assert_placed(read(&broker, "t", "%p,%k,%v"), "again", 2);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_fails_after_its_topic_was_deleted() {
+    let broker = start(at_once).await;
+    run(&broker, "topic create t", "");
+    let mut pipe = Pipe::open(&broker, "t --acks 0 --timeout 5");
+    pipe.write("one\n");
+    awaited(&broker, "t", "%v", 1).await;
+    run(&broker, "topic delete t", "");
+    tokio::time::sleep(TOPIC_AGE).await;
+    pipe.write("two\n");
+    let said = pipe.end(1);
+    assert!(said.contains("line 2 of standard input was not written") && said.contains("was deleted"), "{said}");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batches_follow_a_changed_limit() {
+    let broker = start(at_once).await;
+    // Less than a pipe passes in one piece.
+    let lines = format!("{}\n", "x".repeat(99)).repeat(5);
+    for (topic, acks, before, after, batches) in [("lowered", 0, 100_000, 250, 6), ("raised", 1, 250, 100_000, 2)] {
+        run(&broker, &format!("topic create {topic} --config max.message.bytes={before}"), "");
+        let mut pipe = Pipe::open(&broker, &format!("{topic} --acks {acks}"));
+        pipe.write("first\n");
+        awaited(&broker, topic, "%v", 1).await;
+        run(&broker, &format!("topic configure {topic} max.message.bytes={after}"), "");
+        tokio::time::sleep(TOPIC_AGE).await;
+        pipe.write(&lines);
+        let said = pipe.end(0);
+        assert!(said.contains(&format!("records 6, batches {batches}")), "{said}");
+        assert_eq!(awaited(&broker, topic, "%v", 6).await, format!("first\n{lines}"));
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn short_runs_without_keys_use_several_partitions() {
+    let broker = start(at_once).await;
+    run(&broker, "topic create t --partitions 8", "");
+    // They all choose the same one with a probability of 2^-33.
+    (0..12).for_each(|_| drop(run(&broker, "produce t", "line\n")));
+    assert!(read(&broker, "t", "%p").lines().collect::<BTreeSet<_>>().len() > 1);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_line_without_the_separator_is_reported() {
+    let broker = start(at_once).await;
+    let Done(code, _, said) = chronik(&broker, &["produce", "t", "-k", ":"], b"a:1\nb\nc\n");
+    assert!(code == Some(0) && said.contains(r#"line 2 of standard input lacks the separator ":""#), "{said}");
+    assert_eq!((said.matches("warning").count(), read(&broker, "t", "%k=%v")), (1, "a=1\n=b\n=c\n".into()));
+    assert!(!chronik(&broker, &["produce", "t", "-k", ":"], b"a:1\n\n").2.contains("warning"));
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_arguments_create_no_topic() {
+    let broker = start(at_once).await;
+    for (words, code, reason) in [
+        ("--file missing", 1, "cannot read missing"),
+        ("--file .", 1, "is a directory"),
+        ("--partition=-1", 2, "--partition"),
+    ] {
+        let said = Pipe::open(&broker, &format!("typo {words}")).end(code);
+        assert!(said.contains(reason), "{words}: {said}");
+    }
+    assert!(!run(&broker, "topic list", "").contains("typo"));
+    broker.stop().await;
+}

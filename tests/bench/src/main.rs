@@ -356,3 +356,21 @@ fn main() -> ExitCode {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    #[test]
+    fn the_commands_in_all_pages_parse() {
+        let (grammar, mut checked, mut errors) = (super::Cli::command(), 0, Vec::new());
+        for (page, mut command) in chronik_kit::manual::all_commands() {
+            if command.words.first().is_some_and(|word| word == "bench") {
+                command.words.remove(0);
+                checked += 1;
+                errors.extend(command.check(&grammar).err().map(|error| format!("{}: {error}", page.display())));
+            }
+        }
+        assert!(checked > 0 && errors.is_empty(), "of {checked} commands, these are wrong: {errors:#?}");
+    }
+}

@@ -110,8 +110,10 @@ async fn a_topic_with_uploaded_records_is_not_erased_because_its_undo_does_not_f
     client.create_topic("filling", 1, &[]).await;
     write(&mut client, "tiered", 3).await;
     until("a segment is uploaded", async || client.offset_at(11, "tiered", LATEST_TIERED).await.offset == 1).await;
-    let small = sealed(batch(&[&"s".repeat(2_000)]));
-    assert_eq!(client.produce("filling", -1, small).await.error_code, 0);
+    // The engine frees whole segments. The second record does not fit into the segment of the first.
+    for bytes in [400, 1_048_300] {
+        assert_eq!(client.produce("filling", -1, sealed(batch(&[&"s".repeat(bytes)]))).await.error_code, 0);
+    }
     for bytes in [500_000, 20_000, 500] {
         while client.produce("filling", -1, sealed(batch(&[&"f".repeat(bytes)]))).await.error_code == 0 {}
     }

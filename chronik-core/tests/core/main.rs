@@ -1,4 +1,5 @@
 //! Tests of the whole crate. They are one program, because each test program takes seconds to build.
 
+mod crates;
 mod many_commits;
 mod no_side_effects;

@@ -90,6 +90,16 @@ pub async fn try_run_with(config: Config, options: StartOptions) -> Result<Runni
 }
 
 impl Running {
+    /// A broker in another process. `held` is dropped at the end of the test.
+    pub fn elsewhere(address: SocketAddr, held: impl Send + 'static) -> Self {
+        let (stop, stopped) = oneshot::channel();
+        let task = tokio::spawn(async move {
+            drop((stopped.await, held));
+            Ok(())
+        });
+        Self { address, addresses: vec![address], admin: None, page_key: None, stop, task }
+    }
+
     /// All metrics, as they are exposed.
     pub async fn metrics(&self) -> String {
         self.get("/metrics").await
@@ -176,6 +186,10 @@ impl Client {
         let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
         let created = self.ask(request).await.topics.remove(0);
         assert_eq!(created.error_code, 0, "{:?}", created.error_message);
+        if std::env::var_os("CHRONIK_TEST_KAFKA").is_some() {
+            // Kafka answers before its broker knows the topic.
+            until("the topic has a leader", async || self.offset_at(7, name, -1).await.error_code == 0).await;
+        }
         created.topic_id
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the executable as a user runs it: start, example commands, stop, and the files afterwards.
 
+use crate::any_broker;
 use chronik_kit::broker::Process;
 use rustix::process::Signal;
 use std::io::Write;
@@ -47,6 +48,19 @@ impl Broker {
     fn stop(self) -> Option<i32> {
         self.process.terminate(crate::executable::TIMEOUT).expect("it ends").code()
     }
+}
+
+/// Runs a test with the address of an empty broker: the executable, or Apache Kafka.
+fn with_any_broker(test: impl FnOnce(&Path, &str)) {
+    let dir = directory();
+    if any_broker::is_kafka() {
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        let kafka = runtime.block_on(any_broker::start());
+        return test(dir.path(), &kafka.address.to_string());
+    }
+    let broker = Broker::start(dir.path());
+    test(dir.path(), broker.message("kafka"));
+    assert_eq!(broker.stop(), Some(0));
 }
 
 pub fn chronik(dir: &Path, arguments: &[&str]) -> Command {
@@ -139,26 +153,62 @@ fn records_survive_a_stop_and_can_be_dumped_without_the_broker() {
 
 #[test]
 fn topics_are_created_described_and_deleted() {
-    let dir = directory();
-    let broker = Broker::start(dir.path());
-    let bootstrap = broker.message("kafka").to_owned();
-    let topic = |arguments: &[&str]| run(dir.path(), &[&["topic"], arguments, &["--bootstrap", &bootstrap]].concat());
-    assert!(topic(&["create", "orders", "-p", "2", "--config", "retention.ms=60000"]).status.success());
-    let again = topic(&["create", "orders"]);
-    assert_eq!(again.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&again.stderr).contains("--if-not-exists"));
-    assert!(topic(&["create", "orders", "--if-not-exists"]).status.success());
-    let listed = topic(&["list"]);
-    assert!(String::from_utf8_lossy(&listed.stdout).contains("orders           2"), "{listed:?}");
-    let described = topic(&["describe", "orders"]);
-    assert!(String::from_utf8_lossy(&described.stdout).contains("retention.ms = 60000"), "{described:?}");
-    assert!(topic(&["delete", "orders"]).status.success());
-    assert_eq!(topic(&["describe", "orders"]).status.code(), Some(1));
-    assert_eq!(broker.stop(), Some(0));
+    with_any_broker(|dir, bootstrap| {
+        let topic = |arguments: &[&str]| run(dir, &[&["topic"], arguments, &["--bootstrap", bootstrap]].concat());
+        assert!(topic(&["create", "orders", "-p", "2", "--config", "retention.ms=60000"]).status.success());
+        let again = topic(&["create", "orders"]);
+        assert_eq!(again.status.code(), Some(1));
+        assert!(String::from_utf8_lossy(&again.stderr).contains("--if-not-exists"));
+        assert!(topic(&["create", "orders", "--if-not-exists"]).status.success());
+        let listed = topic(&["list"]);
+        assert!(String::from_utf8_lossy(&listed.stdout).contains("orders           2"), "{listed:?}");
+        let described = topic(&["describe", "orders"]);
+        assert!(String::from_utf8_lossy(&described.stdout).contains("retention.ms = 60000"), "{described:?}");
+        assert!(topic(&["delete", "orders"]).status.success());
+        assert_eq!(topic(&["describe", "orders"]).status.code(), Some(1));
+    });
 }
 
 #[test]
-fn topics_and_brokers_are_changed_while_the_broker_runs() {
+fn topics_are_changed_while_the_broker_runs() {
+    with_any_broker(|dir, bootstrap| {
+        let at = |arguments: &[&'static str]| [arguments, &["--bootstrap", bootstrap]].concat();
+        let json = |arguments: &[&'static str]| -> serde_json::Value {
+            serde_json::from_str(&out(dir, &at(&[arguments, &["--json"]].concat()))).expect("JSON")
+        };
+        out(dir, &at(&["topic", "create", "orders", "--config", "segment.ms=5000"]));
+
+        let change = [
+            "topic",
+            "configure",
+            "orders",
+            "retention.ms=60000",
+            "cleanup.policy=compact,delete",
+            "--reset",
+            "segment.ms",
+        ];
+        assert_eq!(json(&[&change[..], &["--dry-run"]].concat())["accepted"], true);
+        assert_eq!(
+            json(&["topic", "describe", "orders"])["configs"]["segment.ms"],
+            "5000",
+            "a dry run changes nothing"
+        );
+        let shown = out(dir, &at(&change));
+        for line in ["cleanup.policy = compact,delete", "retention.ms = 60000", "segment.ms = 604800000"] {
+            assert!(shown.contains(line), "{line} in {shown}");
+        }
+        let (_, why) = fails(dir, &at(&["topic", "configure", "orders", "retention.ms=soon"]));
+        assert!(why.contains("retention.ms"), "{why}");
+
+        assert_eq!(json(&["topic", "add-partitions", "orders", "--total", "4"])["before"], 1);
+        assert_eq!(json(&["topic", "describe", "orders"])["partitions"].as_array().map(Vec::len), Some(4));
+        let (_, why) = fails(dir, &at(&["topic", "add-partitions", "orders", "--total", "2"]));
+        assert!(why.contains('4'), "it names the present number: {why}");
+    });
+}
+
+#[test]
+fn brokers_are_changed_while_they_run() {
     let dir = directory();
     let broker = Broker::start(dir.path());
     let bootstrap = broker.message("kafka").to_owned();
@@ -166,31 +216,6 @@ fn topics_and_brokers_are_changed_while_the_broker_runs() {
     let json = |arguments: &[&'static str]| -> serde_json::Value {
         serde_json::from_str(&out(dir.path(), &at(&[arguments, &["--json"]].concat()))).expect("JSON")
     };
-    out(dir.path(), &at(&["topic", "create", "orders", "--config", "segment.ms=5000"]));
-
-    let change = [
-        "topic",
-        "configure",
-        "orders",
-        "retention.ms=60000",
-        "cleanup.policy=compact,delete",
-        "--reset",
-        "segment.ms",
-    ];
-    assert_eq!(json(&[&change[..], &["--dry-run"]].concat())["accepted"], true);
-    assert_eq!(json(&["topic", "describe", "orders"])["configs"]["segment.ms"], "5000", "a dry run changes nothing");
-    let shown = out(dir.path(), &at(&change));
-    for line in ["cleanup.policy = compact,delete", "retention.ms = 60000", "segment.ms = 604800000"] {
-        assert!(shown.contains(line), "{line} in {shown}");
-    }
-    let (_, why) = fails(dir.path(), &at(&["topic", "configure", "orders", "retention.ms=soon"]));
-    assert!(why.contains("retention.ms"), "{why}");
-
-    assert_eq!(json(&["topic", "add-partitions", "orders", "--total", "4"])["before"], 1);
-    assert_eq!(json(&["topic", "describe", "orders"])["partitions"].as_array().map(Vec::len), Some(4));
-    let (_, why) = fails(dir.path(), &at(&["topic", "add-partitions", "orders", "--total", "2"]));
-    assert!(why.contains('4'), "it names the present number: {why}");
-
     out(dir.path(), &at(&["broker", "configure", "log.retention.ms=1000000"]));
     out(dir.path(), &at(&["broker", "configure", "--node", "1", "log.retention.ms=2000000"]));
     assert_eq!(json(&["broker", "describe"])["log.retention.ms"]["value"], "1000000");
@@ -206,49 +231,47 @@ fn topics_and_brokers_are_changed_while_the_broker_runs() {
 
 #[test]
 fn records_are_deleted_and_the_offsets_of_groups_are_reset() {
-    let dir = directory();
-    let broker = Broker::start(dir.path());
-    let bootstrap = broker.message("kafka").to_owned();
-    let at = |arguments: &[&'static str]| [arguments, &["--bootstrap", &bootstrap]].concat();
-    let run_json = |arguments: &[&'static str]| -> serde_json::Value {
-        serde_json::from_str(&out(dir.path(), &at(&[arguments, &["--json"]].concat()))).expect("JSON")
-    };
-    let lines: String = (0..10).map(|number| format!("{number}\n")).collect();
-    std::fs::write(dir.path().join("lines"), lines).expect("written");
-    out(dir.path(), &at(&["produce", "orders", "--file", "lines"]));
-    let read = || out(dir.path(), &at(&["consume", "orders", "--group", "g", "--from-beginning", "--exit-at-end"]));
-    assert_eq!(read().lines().count(), 10);
+    with_any_broker(|dir, bootstrap| {
+        let at = |arguments: &[&'static str]| [arguments, &["--bootstrap", bootstrap]].concat();
+        let run_json = |arguments: &[&'static str]| -> serde_json::Value {
+            serde_json::from_str(&out(dir, &at(&[arguments, &["--json"]].concat()))).expect("JSON")
+        };
+        let lines: String = (0..10).map(|number| format!("{number}\n")).collect();
+        std::fs::write(dir.join("lines"), lines).expect("written");
+        out(dir, &at(&["produce", "orders", "--file", "lines"]));
+        let read = || out(dir, &at(&["consume", "orders", "--group", "g", "--from-beginning", "--exit-at-end"]));
+        assert_eq!(read().lines().count(), 10);
 
-    let reset = |to: &[&'static str]| {
-        run_json(&[&["group", "reset-offsets", "g"], to].concat())["partitions"][0]["committed"].clone()
-    };
-    assert_eq!(reset(&["--to-start", "--dry-run"]), 0);
-    assert_eq!(read(), "", "a dry run changes nothing");
-    assert_eq!(reset(&["--back", "3"]), 7);
-    assert_eq!(read(), "7\n8\n9\n");
-    assert_eq!(reset(&["--to-offset", "1000", "--topic", "orders"]), 10, "the end");
-    assert_eq!(reset(&["--to-time", "1h"]), 0);
-    assert_eq!(reset(&["--to-end"]), 10);
-    assert_eq!(reset(&["--to-start"]), 0);
+        let reset = |to: &[&'static str]| {
+            run_json(&[&["group", "reset-offsets", "g"], to].concat())["partitions"][0]["committed"].clone()
+        };
+        assert_eq!(reset(&["--to-start", "--dry-run"]), 0);
+        assert_eq!(read(), "", "a dry run changes nothing");
+        assert_eq!(reset(&["--back", "3"]), 7);
+        assert_eq!(read(), "7\n8\n9\n");
+        assert_eq!(reset(&["--to-offset", "1000", "--topic", "orders"]), 10, "the end");
+        assert_eq!(reset(&["--to-time", "1h"]), 0);
+        assert_eq!(reset(&["--to-end"]), 10);
+        assert_eq!(reset(&["--to-start"]), 0);
 
-    let delete = |what: &[&'static str]| {
-        run_json(&[&["topic", "delete-records", "orders"], what].concat())["partitions"][0]["start"].clone()
-    };
-    assert_eq!(delete(&["--before-offset", "4", "--dry-run"]), 4);
-    assert_eq!(delete(&["--before-time", "1h"]), 0, "all records are newer");
-    assert_eq!(delete(&["--before-offset", "4"]), 4);
-    assert_eq!(read(), "4\n5\n6\n7\n8\n9\n");
-    assert_eq!(delete(&["--all"]), 10);
-    let (code, why) = fails(dir.path(), &at(&["group", "reset-offsets", "other", "--to-start"]));
-    assert!(code == Some(1) && why.contains("--topic"), "{why}");
-    assert_eq!(
-        run_json(&["group", "reset-offsets", "other", "--to-start", "-t", "orders"])["partitions"][0]["committed"],
-        10
-    );
-    assert_eq!(out(dir.path(), &at(&["group", "delete", "g", "other"])), "group g deleted\ngroup other deleted\n");
-    let (code, why) = fails(dir.path(), &at(&["group", "delete", "g"]));
-    assert!(code == Some(1) && why.contains("deleting group g") && why.contains("chronik group list"), "{why}");
-    assert_eq!(broker.stop(), Some(0));
+        let delete = |what: &[&'static str]| {
+            run_json(&[&["topic", "delete-records", "orders"], what].concat())["partitions"][0]["start"].clone()
+        };
+        assert_eq!(delete(&["--before-offset", "4", "--dry-run"]), 4);
+        assert_eq!(delete(&["--before-time", "1h"]), 0, "all records are newer");
+        assert_eq!(delete(&["--before-offset", "4"]), 4);
+        assert_eq!(read(), "4\n5\n6\n7\n8\n9\n");
+        assert_eq!(delete(&["--all"]), 10);
+        let (code, why) = fails(dir, &at(&["group", "reset-offsets", "other", "--to-start"]));
+        assert!(code == Some(1) && why.contains("--topic"), "{why}");
+        assert_eq!(
+            run_json(&["group", "reset-offsets", "other", "--to-start", "-t", "orders"])["partitions"][0]["committed"],
+            10
+        );
+        assert_eq!(out(dir, &at(&["group", "delete", "g", "other"])), "group g deleted\ngroup other deleted\n");
+        let (code, why) = fails(dir, &at(&["group", "delete", "g"]));
+        assert!(code == Some(1) && why.contains("deleting group g") && why.contains("chronik group list"), "{why}");
+    });
 }
 
 #[test]
@@ -298,34 +321,32 @@ fn a_missing_broker_and_a_closed_output_do_not_panic() {
 
 #[test]
 fn a_group_reads_each_record_once_and_its_lag_is_shown() {
-    let dir = directory();
-    let broker = Broker::start(dir.path());
-    let bootstrap = broker.message("kafka").to_owned();
-    let there = ["--bootstrap", &bootstrap];
-    out(dir.path(), &[&["topic", "create", "orders", "-p", "3"], &there[..]].concat());
-    let lines: String = (0..100).map(|index| format!("key-{index}:{index}\n")).collect();
-    std::fs::write(dir.path().join("lines"), lines).expect("written");
-    out(dir.path(), &[&["produce", "orders", "-k", ":", "--file", "lines"], &there[..]].concat());
-    let read = |more: &[&str]| {
-        let consume: &[&str] = &["consume", "orders", "--group", "billing", "--from-beginning"];
-        out(dir.path(), &[consume, more, &there].concat())
-    };
-    let lag = || {
-        let shown = out(dir.path(), &[&["group", "describe", "billing", "--json"], &there[..]].concat());
-        let shown: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
-        let partitions = shown["partitions"].as_array().expect("a list").clone();
-        partitions.iter().map(|at| at["lag"].as_i64().expect("a number")).sum::<i64>()
-    };
-    let mut values: Vec<String> = read(&["-n", "30"]).lines().map(str::to_owned).collect();
-    assert_eq!(values.len(), 30);
-    values.extend(read(&["--exit-at-end"]).lines().map(str::to_owned));
-    values.sort_by_key(|value| value.parse::<u32>().expect("a number"));
-    assert_eq!(values, (0..100).map(|value| value.to_string()).collect::<Vec<_>>());
-    assert_eq!(lag(), 0);
-    assert!(out(dir.path(), &[&["group", "list"], &there[..]].concat()).contains("billing  Empty  consumer  classic"));
-    let (code, message) = fails(dir.path(), &[&["group", "describe", "nobody"], &there[..]].concat());
-    assert!(code == Some(1) && message.contains("GROUP_ID_NOT_FOUND"), "{message}");
-    assert_eq!(broker.stop(), Some(0));
+    with_any_broker(|dir, bootstrap| {
+        let there = ["--bootstrap", bootstrap];
+        out(dir, &[&["topic", "create", "orders", "-p", "3"], &there[..]].concat());
+        let lines: String = (0..100).map(|index| format!("key-{index}:{index}\n")).collect();
+        std::fs::write(dir.join("lines"), lines).expect("written");
+        out(dir, &[&["produce", "orders", "-k", ":", "--file", "lines"], &there[..]].concat());
+        let read = |more: &[&str]| {
+            let consume: &[&str] = &["consume", "orders", "--group", "billing", "--from-beginning"];
+            out(dir, &[consume, more, &there].concat())
+        };
+        let lag = || {
+            let shown = out(dir, &[&["group", "describe", "billing", "--json"], &there[..]].concat());
+            let shown: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
+            let partitions = shown["partitions"].as_array().expect("a list").clone();
+            partitions.iter().map(|at| at["lag"].as_i64().expect("a number")).sum::<i64>()
+        };
+        let mut values: Vec<String> = read(&["-n", "30"]).lines().map(str::to_owned).collect();
+        assert_eq!(values.len(), 30);
+        values.extend(read(&["--exit-at-end"]).lines().map(str::to_owned));
+        values.sort_by_key(|value| value.parse::<u32>().expect("a number"));
+        assert_eq!(values, (0..100).map(|value| value.to_string()).collect::<Vec<_>>());
+        assert_eq!(lag(), 0);
+        assert!(out(dir, &[&["group", "list"], &there[..]].concat()).contains("billing  Empty  consumer  classic"));
+        let (code, message) = fails(dir, &[&["group", "describe", "nobody"], &there[..]].concat());
+        assert!(code == Some(1) && message.contains("GROUP_ID_NOT_FOUND"), "{message}");
+    });
 }
 
 #[test]
@@ -370,15 +391,14 @@ fn authorization_needs_a_super_user() {
 
 #[test]
 fn crlf_ends_a_line() {
-    let dir = directory();
-    let broker = Broker::start(dir.path());
-    let there = ["--bootstrap", broker.message("kafka")];
-    out(dir.path(), &[&["topic", "create", "t"], &there[..]].concat());
-    std::fs::write(dir.path().join("lines"), "one\r\ntwo\r\r\nthr\ree\nfour\r").expect("written");
-    out(dir.path(), &[&["produce", "t", "--file", "lines"], &there[..]].concat());
-    let read = out(dir.path(), &[&["consume", "t", "--from-beginning", "--exit-at-end"], &there[..]].concat());
-    assert_eq!(read, "one\ntwo\r\nthr\ree\nfour\r\n");
-    assert_eq!(broker.stop(), Some(0));
+    with_any_broker(|dir, bootstrap| {
+        let there = ["--bootstrap", bootstrap];
+        out(dir, &[&["topic", "create", "t"], &there[..]].concat());
+        std::fs::write(dir.join("lines"), "one\r\ntwo\r\r\nthr\ree\nfour\r").expect("written");
+        out(dir, &[&["produce", "t", "--file", "lines"], &there[..]].concat());
+        let read = out(dir, &[&["consume", "t", "--from-beginning", "--exit-at-end"], &there[..]].concat());
+        assert_eq!(read, "one\ntwo\r\nthr\ree\nfour\r\n");
+    });
 }
 
 #[test]

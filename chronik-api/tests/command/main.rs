@@ -11,6 +11,7 @@ mod producer;
 
 mod accidents;
 mod amplified;
+mod any_broker;
 mod command_line;
 mod config_check;
 mod descriptors;

@@ -1,5 +1,7 @@
-//! Tests of `chronik produce` and `chronik consume` with a broker in this process.
+//! Tests of `chronik produce` and `chronik consume` with a broker in this process. Those with [`any_broker`] also run with
+//! Apache Kafka.
 
+use crate::any_broker;
 use crate::broker::*;
 use crate::group_test::{at_once, on_disk};
 use crate::producer::{Producer, Protocol};
@@ -37,7 +39,7 @@ fn read(broker: &Running, topic: &str, more: &[&str]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_lines_before_a_bad_one_are_written() {
-    let broker = start(at_once).await;
+    let broker = any_broker::start().await;
     let mut client = Client::to(&broker).await;
     client.create_topic("table", 1, &[("cleanup.policy", "compact")]).await;
     client.create_topic("tables", 4, &[("cleanup.policy", "compact")]).await;
@@ -144,7 +146,7 @@ async fn lines_that_are_sent_again_are_written_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_respect_the_limit_of_the_topic() {
-    let broker = start(at_once).await;
+    let broker = any_broker::start().await;
     let mut client = Client::to(&broker).await;
     client.create_topic("low", 1, &[("max.message.bytes", "20000")]).await;
     client.create_topic("usual", 1, &[]).await;
@@ -160,7 +162,7 @@ async fn batches_respect_the_limit_of_the_topic() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_can_be_deleted_and_separators_escaped() {
-    let broker = start(at_once).await;
+    let broker = any_broker::start().await;
     let mut client = Client::to(&broker).await;
     client.create_topic("t", 1, &[]).await;
     // As Windows saves it.
@@ -177,7 +179,7 @@ async fn keys_can_be_deleted_and_separators_escaped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn readers_of_committed_records_see_no_others() {
-    let broker = start(at_once).await;
+    let broker = any_broker::start().await;
     Client::to(&broker).await.create_topic("t", 1, &[]).await;
     let mut producer = Producer::new(&broker, Protocol::V2).await;
     for (value, commits) in [("kept", true), ("aborted", false), ("kept too", true)] {

@@ -19,6 +19,7 @@ pub const FIXED_SEEDS: &[(&str, &str)] = &[("PROPTEST_RNG_SEED", "1")];
 const CLIENTS: &[&str] = &["kcat", "python", "node", "go", "java"];
 const GRPC: &[(&str, &str)] = &[("CHRONIK_CLUSTER_TRANSPORT", "grpc")];
 const QUIC: &[(&str, &str)] = &[("CHRONIK_CLUSTER_TRANSPORT", "quic")];
+const KAFKA: &[(&str, &str)] = &[("CHRONIK_TEST_KAFKA", "1")];
 
 /// Patterns for the end-to-end tests with these beginnings.
 macro_rules! e2e {
@@ -144,6 +145,13 @@ pub const PARTS: &[Part] = &[
     real("share-groups", Full, 2, Tests(e2e!["share_groups::"])),
     Part { needs: &["quix"], ..real("streams", Full, 1, Tests(e2e!["streams::", "streams_groups::"])) },
     real("kafka-tools", Full, 2, Tests(e2e!["java_tools::", "connect::"])),
+    Part { needs: &["java"], together: true, variables: KAFKA, ..long("commands-on-kafka", Full, Again(&[
+        "chronik command_line::a_group_reads",
+        "chronik command_line::crlf_",
+        "chronik command_line::records_are_deleted",
+        "chronik command_line::topics_",
+        "chronik records_by_command::",
+    ])) },
     real("cluster-admin", Full, 1, Tests(e2e!["cluster_admin::"])),
     real("changing-transports", Full, 2, Tests(e2e!["changing_transports::"])),
     real("engines", Full, 1, Tests(e2e!["changing_engines::", "plugins::"])),

@@ -1,13 +1,20 @@
-//! `chronik broker describe|configure`: the configuration of running brokers.
+//! `chronik broker list|describe|configure`: the brokers of a cluster, and their configuration.
 
 use super::ClientArgs;
 use super::configs::{self, ChangeArgs, Owner};
-use super::output::{self, Failure};
-use chronik_client::To;
+use super::output::{self, Failure, Table};
+use chronik_client::{To, check};
+use chronik_proto_kafka::api::describe_cluster::{DescribeClusterBroker, DescribeClusterRequest};
 use clap::Subcommand;
+use serde_json::json;
 
 #[derive(Debug, Subcommand)]
 pub enum BrokerCommand {
+    /// List the brokers with their addresses for clients
+    List {
+        #[command(flatten)]
+        client: ClientArgs,
+    },
     /// Show the configuration of a broker, or what was changed for all brokers
     Describe {
         /// The node id of the broker; without it, the values that were changed for all brokers
@@ -34,9 +41,28 @@ pub enum BrokerCommand {
 
 pub fn run(command: BrokerCommand) -> Result<(), Failure> {
     match command {
+        BrokerCommand::List { client } => list(&client),
         BrokerCommand::Describe { node, all, client } => describe(node, all, &client),
         BrokerCommand::Configure { node, changes, client } => configs::configure(owner(node), &changes, &client),
     }
+}
+
+fn list(args: &ClientArgs) -> Result<(), Failure> {
+    let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
+    let mut brokers = args.connect()?.retry(|client| {
+        let answer = client.ask(To::Any, &request)?;
+        check(answer.error_code, answer.error_message.as_ref(), || "listing brokers".into())?;
+        Ok(answer.brokers)
+    })?;
+    brokers.sort_by_key(|broker| broker.broker_id);
+    let row = |DescribeClusterBroker { broker_id, host, port, rack, is_fenced }: &DescribeClusterBroker| {
+        let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        let state = if *is_fenced { "fenced" } else { "active" };
+        json!({ "node": broker_id, "address": address, "rack": rack.as_deref(), "state": state })
+    };
+    let rows: Vec<_> = brokers.iter().map(row).collect();
+    let columns = [("#NODE", "node"), ("ADDRESS", "address"), ("RACK", "rack"), ("STATE", "state")];
+    args.show(json!(rows), &Table::of(&rows, &columns))
 }
 
 fn owner(node: Option<i32>) -> Owner<'static> {
@@ -44,7 +70,6 @@ fn owner(node: Option<i32>) -> Owner<'static> {
 }
 
 fn describe(node: Option<i32>, all: bool, args: &ClientArgs) -> Result<(), Failure> {
-    const DEFAULT: i8 = 5;
     let mut client = args.connect()?;
     client.metadata(Some(&[]), false)?;
     // Only the broker itself knows its configuration file.
@@ -54,12 +79,12 @@ fn describe(node: Option<i32>, all: bool, args: &ClientArgs) -> Result<(), Failu
         && !client.all_nodes().contains(&to)
     {
         return Err(Failure::failed(format!(
-            "broker {node} is not running, or does not exist. `chronik cluster status` shows all nodes"
+            "broker {node} is not running, or does not exist. `chronik broker list` shows all brokers"
         )));
     }
     let mut configs =
         configs::describe(&mut client, to, owner, None, || format!("asking for the configuration of {owner}"))?;
-    configs.retain(|config| all || config.config_source != DEFAULT);
+    configs.retain(|config| all || config.config_source != configs::DEFAULT);
     if configs.is_empty() && !args.json {
         let hint = if node.is_none() {
             "`chronik broker describe ID` shows those of one broker"

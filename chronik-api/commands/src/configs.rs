@@ -15,6 +15,10 @@ use std::fmt;
 
 pub use chronik_proto_kafka::api::describe_configs::DescribeConfigsResourceResult as Described;
 
+/// Kafka's numbers for two sources of a value.
+pub const OF_TOPIC: i8 = 1;
+pub const DEFAULT: i8 = 5;
+
 /// What the configurations belong to.
 #[derive(Clone, Copy, Debug)]
 pub enum Owner<'a> {
@@ -203,15 +207,20 @@ pub fn by_name(configs: &[Described], value: impl Fn(&Described) -> Value) -> Va
 }
 
 /// Where the value of a configuration comes from, by Kafka's number.
-fn source(number: i8) -> &'static str {
+pub fn source(number: i8) -> &'static str {
     match number {
+        OF_TOPIC => "changed for this topic",
         2 => "changed for this broker",
         3 => "changed for all brokers",
         4 => "configuration file",
-        5 => "default",
+        DEFAULT => "default",
         8 => "changed for this group",
         _ => "other",
     }
+}
+
+pub fn with_source(config: &Described) -> Value {
+    json!({ "value": config.value.as_deref(), "source": source(config.config_source) })
 }
 
 /// Prints configurations with their sources, sorted by name.
@@ -221,9 +230,7 @@ pub fn print(mut configs: Vec<Described>, args: &ClientArgs) -> Result<(), Failu
     for config in &configs {
         table.row([&config.name, &shown(config), &source(config.config_source)]);
     }
-    let entry =
-        |config: &Described| json!({ "value": config.value.as_deref(), "source": source(config.config_source) });
-    args.show(by_name(&configs, entry), &table)
+    args.show(by_name(&configs, with_source), &table)
 }
 
 /// The value of a configuration for people.

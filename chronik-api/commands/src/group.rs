@@ -1,5 +1,7 @@
 //! `chronik group list|describe|configure|delete`: groups of all types, their members and their lag. [`reset`]: `reset-offsets`.
+//! [`delete_offsets`]: `delete-offsets`.
 
+mod delete_offsets;
 mod reset;
 
 use super::announce::DryRun;
@@ -47,6 +49,10 @@ pub enum GroupCommand {
     ///
     /// Try it with --dry-run first. Offsets outside the log are replaced by its start or end.
     ResetOffsets(reset::ResetArgs),
+    /// Delete a group's offsets of a topic that it no longer reads
+    ///
+    /// Its consumers of other topics may continue. A share group must have no members.
+    DeleteOffsets(delete_offsets::DeleteOffsetsArgs),
     /// Delete groups without members, and their offsets
     Delete {
         #[arg(required = true)]
@@ -65,6 +71,7 @@ pub fn run(command: GroupCommand) -> Result<(), Failure> {
         GroupCommand::Configure { name, changes, client } if changes.is_empty() => show_configs(&name, &client),
         GroupCommand::Configure { name, changes, client } => configs::configure(Owner::Group(&name), &changes, &client),
         GroupCommand::ResetOffsets(args) => reset::run(&args),
+        GroupCommand::DeleteOffsets(args) => delete_offsets::run(&args),
         GroupCommand::Delete { names, dry_run, client } => delete(&names, dry_run, &client),
     }
 }

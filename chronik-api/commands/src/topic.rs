@@ -51,9 +51,14 @@ pub enum TopicCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show a topic's partitions and the configs that are not defaults
+    /// Show a topic's partitions, and the configurations that hold for it with their sources
+    ///
+    /// Of the defaults, it shows those for retention, compaction, replicas in sync and the size of batches. JSON has all.
     Describe {
         name: String,
+        /// Show all defaults
+        #[arg(long)]
+        all: bool,
         #[command(flatten)]
         client: ClientArgs,
     },
@@ -148,7 +153,7 @@ pub fn run(command: TopicCommand) -> Result<(), Failure> {
         }
         TopicCommand::List { deleted: true, client, .. } => undo::list(&client),
         TopicCommand::List { internal, client, .. } => list(internal, &client),
-        TopicCommand::Describe { name, client } => describe(&name, &client),
+        TopicCommand::Describe { name, all, client } => describe(&name, all, &client),
         TopicCommand::Configure { name, changes, client } => configs::configure(Owner::Topic(&name), &changes, &client),
         TopicCommand::AddPartitions { name, total, dry_run, client } => {
             change::add_partitions(&name, total, dry_run, &client)
@@ -213,12 +218,17 @@ fn list(internal: bool, args: &ClientArgs) -> Result<(), Failure> {
     args.show(json!(rows), &Table::of(&rows, &columns))
 }
 
-fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
+fn describe(name: &str, all: bool, args: &ClientArgs) -> Result<(), Failure> {
+    /// The topic's storage engine, and what its records survive.
+    const STORAGE: [&str; 2] = ["chronik.storage", "chronik.storage.survives"];
+    const MAIN: [&str; 5] =
+        ["cleanup.policy", "max.message.bytes", "min.insync.replicas", "retention.bytes", "retention.ms"];
     let mut client = args.connect()?;
     let mut described = client.describe_topic(name, false)?;
     described.partitions.sort_by_key(|partition| partition.partition_index);
     let topic = Topic::new(name, &described);
-    let configs = configs_of(&mut client, name)?;
+    let mut configs = describe_configs(&mut client, name, None)?;
+    configs.sort_by(|a, b| a.name.cmp(&b.name));
     // Partitions without a leader, or whose leader does not answer, have unknown offsets.
     let [starts, ends] = [EARLIEST, LATEST].map(|end| client.offsets_or_errors(&topic, end));
     let mut table = Table::new(&["#PARTITION", "#LEADER", "REPLICAS", "IN SYNC", "#START", "#END", "#OFFSETS"]);
@@ -243,13 +253,24 @@ fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     }
     let (id, internal) = (described.topic_id.to_string(), described.is_internal);
     if args.json {
-        let configs = configs::by_name(&configs, |config| json!(config.value.as_deref()));
-        let json =
-            json!({ "topic": name, "id": id, "internal": internal, "partitions": partitions, "configs": configs });
-        return output::json(json);
+        let effective = configs::by_name(&configs, configs::with_source);
+        configs.retain(|config| config.config_source == configs::OF_TOPIC || STORAGE.contains(&&*config.name));
+        return output::json(json!({
+            "topic": name,
+            "id": id,
+            "internal": internal,
+            "partitions": partitions,
+            "configs": configs::by_name(&configs, |config| json!(config.value.as_deref())),
+            "effective_configs": effective,
+        }));
     }
     output::line(&format!("topic {name}, id {id}{}", if internal { ", internal" } else { "" }))?;
-    configs.iter().try_for_each(|config| output::line(&format!("  {} = {}", config.name, shown(config))))?;
+    let is_main = |name: &str| MAIN.contains(&name) || STORAGE.contains(&name);
+    for config in configs.iter().filter(|it| all || it.config_source != configs::DEFAULT || is_main(&it.name)) {
+        let (value, source) = (shown(config), configs::source(config.config_source));
+        let with_unit = values::with_unit(&config.name, &value).map(|text| text + ", ").unwrap_or_default();
+        output::line(&format!("  {} = {value} ({with_unit}{source})", config.name))?;
+    }
     output::line("")?;
     table.show()
 }
@@ -261,16 +282,6 @@ fn describe_configs(
     names: Option<Vec<Str>>,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
     configs::describe(client, To::Any, Owner::Topic(topic), names, || format!("asking for the configs of {topic}"))
-}
-
-/// The configurations that are set for the topic itself, its storage engine, and what its records survive.
-fn configs_of(client: &mut Client, topic: &str) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
-    /// Kafka's number for the configuration source.
-    const OF_TOPIC: i8 = 1;
-    const STORAGE: [&str; 2] = ["chronik.storage", "chronik.storage.survives"];
-    let mut configs = describe_configs(client, topic, None)?;
-    configs.retain(|config| config.config_source == OF_TOPIC || STORAGE.contains(&&*config.name));
-    Ok(configs)
 }
 
 /// Sets `chronik.compact.request`, which all replicas follow.

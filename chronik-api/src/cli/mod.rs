@@ -43,7 +43,7 @@ use std::sync::OnceLock;
 
 /// A Kafka-compatible broker in one binary. Without a command, it runs the broker.
 #[derive(Debug, Parser)]
-#[command(name = "chronik", version = version(), disable_help_subcommand = true)]
+#[command(name = "chronik", version = version())]
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
@@ -63,13 +63,13 @@ enum Command {
     /// Check or show the configuration
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Show and change the configuration of brokers
+    /// List brokers, and show and change their configuration
     #[command(subcommand)]
     Broker(broker::BrokerCommand),
     /// Create, describe, change and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// List, describe and configure consumer, share and streams groups, and reset their offsets
+    /// List, describe and configure consumer, share and streams groups, and reset or delete their offsets
     #[command(subcommand)]
     Group(group::GroupCommand),
     /// List, describe and abort transactions

@@ -16,6 +16,7 @@ mod command_line;
 mod config_check;
 mod descriptors;
 mod disks;
+mod everyday;
 mod groups_by_command;
 mod hidden_topics;
 mod hostile;

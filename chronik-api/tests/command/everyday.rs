@@ -1,0 +1,124 @@
+//! The commands for topics, groups and brokers that must also work with Apache Kafka.
+
+use crate::any_broker;
+use crate::broker::{Running, until};
+use crate::mistakes::{Said, run};
+use crate::records_by_command::chronik;
+use chronik_kit::broker::Process;
+use serde_json::{Value, json};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+fn command(broker: &Running, line: &str) -> Said {
+    run(Path::new("."), &[], &format!("{line} --timeout 1m --bootstrap-server PLAINTEXT://{}", broker.address))
+}
+
+#[track_caller]
+fn json(broker: &Running, line: &str) -> Value {
+    serde_json::from_str(&command(broker, &format!("{line} --json")).ok().out).expect("JSON")
+}
+
+/// The topics in which a group has offsets, once for each partition.
+fn topics_of(broker: &Running, group: &str) -> Vec<Value> {
+    let described = json(broker, &format!("group describe {group}"));
+    described["partitions"].as_array().expect("a list").iter().map(|at| at["topic"].clone()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_is_described_with_effective_values_and_their_sources() {
+    let broker = any_broker::start().await;
+    command(&broker, "topic create t --config retention.ms=1h30m --config segment.bytes=64MiB").ok();
+    assert_eq!(json(&broker, "topic configure t retention.bytes=1GiB"), json!({ "retention.bytes": "1073741824" }));
+    command(&broker, "broker configure log.cleaner.delete.retention.ms=2d").ok();
+    let effective = |name: &str| json(&broker, "topic describe t")["effective_configs"][name].clone();
+    let of_brokers = json!({ "value": "172800000", "source": "changed for all brokers" });
+    until("the topic has the value", async || effective("delete.retention.ms") == of_brokers).await;
+    assert_eq!(effective("retention.ms"), json!({ "value": "5400000", "source": "changed for this topic" }));
+    assert_eq!(effective("segment.ms"), json!({ "value": "604800000", "source": "default" }));
+    let own = &json(&broker, "topic describe t")["configs"];
+    assert_eq!((&own["segment.bytes"], own.get("delete.retention.ms")), (&json!("67108864"), None));
+
+    let shown = command(&broker, "topic describe t").ok().out;
+    for line in [
+        "  cleanup.policy = delete (default)\n",
+        "  delete.retention.ms = 172800000 (2d, changed for all brokers)\n",
+        "  retention.bytes = 1073741824 (1GiB, changed for this topic)\n",
+    ] {
+        assert!(shown.contains(line) && !shown.contains("segment.ms"), "{line} in {shown}");
+    }
+    assert!(command(&broker, "topic describe t --all").ok().out.contains("  segment.ms = 604800000 (7d, default)\n"));
+    command(&broker, "broker configure --reset log.cleaner.delete.retention.ms").ok();
+    command(&broker, "topic delete t --now").ok();
+    assert_eq!(json(&broker, "topic list"), json!([]));
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn brokers_are_listed() {
+    let broker = any_broker::start().await;
+    let address = broker.address.to_string();
+    assert_eq!(
+        json(&broker, "broker list"),
+        json!([{ "node": 1, "address": address, "rack": null, "state": "active" }])
+    );
+    let shown = command(&broker, "broker list").ok().out;
+    assert_eq!(shown.split_whitespace().collect::<Vec<_>>()[4..], ["1", &address, "-", "active"]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_offsets_of_one_topic_are_deleted_while_the_group_reads_another() {
+    let broker = any_broker::start().await;
+    command(&broker, "topic create old -p 2").ok();
+    command(&broker, "topic create new").ok();
+    command(&broker, "group reset-offsets g -t old -t new --to-time 2020-01-01").ok();
+    let mut consume = Command::new(env!("CARGO_BIN_EXE_chronik"));
+    consume.args(["consume", "new", "-g", "g", "-b", &broker.address.to_string()]).stdout(Stdio::null());
+    let consumer = Process::spawn(&mut consume).expect("it starts");
+    until("it reads", async || json(&broker, "group describe g")["partitions"][0]["member"].is_string()).await;
+
+    command(&broker, "group delete-offsets g -t new --dry-run").fails_with("stop them first");
+    command(&broker, "group delete-offsets g -t other").fails_with("no offsets of topic other");
+    assert_eq!(json(&broker, "group delete-offsets g -t old --dry-run")["deleted"], false);
+    assert_eq!(topics_of(&broker, "g"), ["new", "old", "old"]);
+    let deleted = json!({ "group": "g", "topic": "old", "partitions": [0, 1], "deleted": true });
+    assert_eq!(json(&broker, "group delete-offsets g -t old"), deleted);
+    assert_eq!(topics_of(&broker, "g"), ["new"]);
+    consumer.terminate(crate::executable::TIMEOUT).expect("it ends");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_share_group_is_configured_and_its_offsets_are_set_and_deleted() {
+    let broker = any_broker::start().await;
+    for topic in ["a", "b"] {
+        assert_eq!(chronik(&broker, &["produce", topic], b"0\n1\n2\n").0, Some(0));
+    }
+    let set = json(&broker, "group configure w share.record.lock.duration.ms=45s");
+    assert_eq!(set, json!({ "share.record.lock.duration.ms": "45000" }));
+    assert_eq!(json(&broker, "group configure w")["share.record.lock.duration.ms"]["source"], "changed for this group");
+    command(&broker, "group configure w --reset share.record.lock.duration.ms").ok();
+    command(&broker, "group reset-offsets w --share -t a -t b --to-offset 1").ok();
+    let described = json(&broker, "group describe w");
+    assert_eq!((&described["type"], &described["partitions"][1]["start"]), (&json!("share"), &json!(1)), "{described}");
+    command(&broker, "group delete-offsets w --topic a").ok();
+    assert_eq!(topics_of(&broker, "w"), ["b"]);
+    assert_eq!(command(&broker, "group delete w").ok().out, "group w deleted\n");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_offset_may_be_a_word() {
+    let broker = any_broker::start().await;
+    assert_eq!(chronik(&broker, &["produce", "t"], b"0\n1\n2\n").0, Some(0));
+    let read = |offset| command(&broker, &format!("consume t -e -o {offset}")).ok().out;
+    assert_eq!(["beginning", "end", "1", "-1"].map(read), ["0\n1\n2\n", "", "1\n2\n", "2\n"]);
+    broker.stop().await;
+}
+
+#[test]
+fn help_is_a_command() {
+    let help = |line| run(Path::new("."), &[], line).ok().out;
+    assert_eq!(help("help topic describe"), help("topic describe --help"));
+    assert!(help("help").contains("profile"));
+}

@@ -2,7 +2,7 @@
 //!
 //! - [`topic`], [`group`], [`transaction`], [`acl`], [`quota`], [`user`], [`broker`], [`cluster`], [`produce`], [`consume`]: one
 //!   command each.
-//! - [`ClientArgs`], [`security`], [`properties`], [`tls`]: how the commands connect and log in.
+//! - [`ClientArgs`], [`profile`], [`security`], [`properties`], [`tls`]: how the commands connect and log in.
 //! - [`values`]: parses sizes and times. [`output`]: formats them, and prints tables, JSON and failures, with their [`hints`].
 //! - [`announce`]: says what a command will destroy. [`moves`]: follows replicas that move.
 
@@ -10,6 +10,7 @@ pub mod acl;
 pub mod announce;
 pub mod broker;
 pub mod cluster;
+mod cluster_choice;
 pub mod configs;
 pub mod consume;
 pub mod follow;
@@ -19,7 +20,9 @@ pub mod http;
 pub mod moves;
 mod offsets;
 pub mod output;
+mod password;
 pub mod produce;
+pub mod profile;
 pub mod properties;
 pub mod quota;
 pub mod security;
@@ -31,10 +34,12 @@ pub mod user;
 pub mod values;
 
 use chronik_client::Client;
+use chronik_client::security::Security;
 use chronik_core::text::{BadEscape, Escapes, unescape};
 use clap::Args;
 use output::{Failure, Table};
 use serde_json::Value;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 /// The default address of a broker, for both the broker and the clients.
@@ -48,10 +53,13 @@ fn unescaped(text: &str) -> Result<String, BadEscape> {
 /// The options of all commands that are Kafka clients.
 #[derive(Args, Clone, Debug)]
 pub struct ClientArgs {
-    /// Addresses of one or more brokers, separated by commas [default: CHRONIK_BOOTSTRAP, bootstrap.servers of --command-config,
-    /// or 127.0.0.1:9092]
-    #[arg(long, short, value_name = "HOST:PORT")]
+    /// Addresses of one or more brokers, separated by commas [default: those of the profile, CHRONIK_BOOTSTRAP, bootstrap.servers
+    /// of --command-config, or 127.0.0.1:9092]
+    #[arg(long, short, visible_alias = "bootstrap-server", value_name = "HOST:PORT")]
     pub bootstrap: Option<String>,
+    /// Take the addresses and the login from this profile [default: CHRONIK_PROFILE, or that of `chronik profile use`]
+    #[arg(long, value_name = "NAME", conflicts_with = "command_config")]
+    pub profile: Option<String>,
     /// How long to wait for a broker, like 5s; a number means seconds
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = values::timeout)]
     pub timeout: Duration,
@@ -60,12 +68,20 @@ pub struct ClientArgs {
     pub json: bool,
     #[command(flatten)]
     pub security: security::SecurityArgs,
+    /// A command may connect several times, but asks for a password and reads a pipe only once.
+    #[arg(skip)]
+    chosen: OnceLock<(String, Security)>,
 }
 
 impl ClientArgs {
     pub fn connect(&self) -> Result<Client, Failure> {
-        let (addresses, security) = self.security.read(self.bootstrap.as_deref())?;
+        let (addresses, security) = self.chosen()?.clone();
         Ok(Client::connect_with(&addresses, self.timeout, security)?)
+    }
+
+    /// The addresses of the brokers, and how to connect to them.
+    pub fn chosen(&self) -> Result<&(String, Security), Failure> {
+        self.chosen.get().map_or_else(|| self.choose().map(|chosen| self.chosen.get_or_init(|| chosen)), Ok)
     }
 
     pub fn timeout_ms(&self) -> i32 {

@@ -3,6 +3,7 @@
 pub use chronik_client::printable;
 
 use chronik_client::ClientError;
+use chronik_client::security::BadSecurity;
 use chronik_core::time::Timestamp;
 use serde_json::Value;
 use std::fmt::Display;
@@ -64,6 +65,12 @@ impl From<io::Error> for Failure {
             io::ErrorKind::BrokenPipe => Self::OutputClosed,
             _ => Self::failed(format!("cannot write to standard output: {why}")),
         }
+    }
+}
+
+impl From<BadSecurity> for Failure {
+    fn from(why: BadSecurity) -> Self {
+        Self::Usage(why.0)
     }
 }
 

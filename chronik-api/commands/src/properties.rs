@@ -1,8 +1,9 @@
-//! Reads `client.properties`, which Kafka's tools take as `--command-config`.
+//! Reads `client.properties`, which Kafka's tools take as `--command-config`, and the files of kcat and other users of librdkafka.
 //!
 //! Only `bootstrap.servers` and the settings for security are used. Certificates and keys must be in PEM format; other key stores are refused with
 //! the command that converts them.
 
+use crate::cluster_choice::addresses;
 use crate::tls::{TlsSettings, certificates, private_key};
 use chronik_client::security::{BadSecurity, Login, Mechanism, Secret, Security};
 use chronik_config::{jaas, properties};
@@ -11,6 +12,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 type Properties = BTreeMap<String, String>;
+
+/// Names of librdkafka, and Kafka's names for the same settings. Kafka's name wins if a file has both.
+const ALIASES: [(&str, &str); 5] = [
+    ("metadata.broker.list", "bootstrap.servers"),
+    ("sasl.mechanisms", "sasl.mechanism"),
+    ("ssl.ca.pem", "ssl.truststore.certificates"),
+    ("ssl.certificate.pem", "ssl.keystore.certificate.chain"),
+    ("ssl.key.pem", "ssl.keystore.key"),
+];
 
 /// Reads the security settings of a file.
 pub fn read(path: &Path) -> Result<Security, BadSecurity> {
@@ -22,9 +32,8 @@ pub fn read_with_brokers(path: &Path) -> Result<(Security, Option<String>), BadS
     let mut properties = load(path)?;
     let security = security(&properties).map_err(|why| BadSecurity(format!("{}: {why}", path.display())))?;
     // Kafka's clients ignore a protocol in front of an address.
-    let address = |text: &str| text.trim().rsplit("://").next().unwrap_or_default().to_owned();
     let brokers = properties.remove("bootstrap.servers").filter(|all| !all.is_empty());
-    Ok((security, brokers.map(|all| all.split(',').map(address).collect::<Vec<_>>().join(","))))
+    Ok((security, brokers.map(|all| addresses(&all).collect::<Vec<_>>().join(","))))
 }
 
 fn load(path: &Path) -> Result<Properties, BadSecurity> {
@@ -36,22 +45,38 @@ fn load(path: &Path) -> Result<Properties, BadSecurity> {
 
 /// The last value of each property. Spaces at its end have no meaning, since passwords are in quotation marks.
 fn parse(text: &str) -> Result<Properties, properties::NotProperties> {
-    let all = properties::parse(text)?.into_iter();
-    Ok(all.map(|one| (one.name, one.value.trim_end().to_owned())).collect())
+    // In the login of librdkafka, a backslash is an ordinary character.
+    let line = |line: &str| match ["sasl.username", "sasl.password"].iter().any(|it| line.trim_start().starts_with(it))
+    {
+        true => line.replace('\\', "\\\\"),
+        false => line.to_owned(),
+    };
+    let all = properties::parse(&text.split_inclusive(['\n', '\r']).map(line).collect::<String>())?.into_iter();
+    let mut all: Properties = all.map(|one| (one.name, one.value.trim_end().to_owned())).collect();
+    for (alias, name) in ALIASES {
+        if let Some(value) = all.remove(alias) {
+            all.entry(name.into()).or_insert(value);
+        }
+    }
+    Ok(all)
+}
+
+/// Whether a protocol of Kafka has TLS, and whether it has a login.
+pub(crate) fn protocol(name: &str) -> Option<(bool, bool)> {
+    match name.to_ascii_uppercase().as_str() {
+        "PLAINTEXT" => Some((false, false)),
+        "SSL" => Some((true, false)),
+        "SASL_PLAINTEXT" => Some((false, true)),
+        "SASL_SSL" => Some((true, true)),
+        _ => None,
+    }
 }
 
 fn security(properties: &Properties) -> Result<Security, BadSecurity> {
-    let protocol = properties.get("security.protocol").map_or("PLAINTEXT", String::as_str).to_ascii_uppercase();
-    let (has_tls, has_login) = match protocol.as_str() {
-        "PLAINTEXT" => (false, false),
-        "SSL" => (true, false),
-        "SASL_PLAINTEXT" => (false, true),
-        "SASL_SSL" => (true, true),
-        other => {
-            let why = format!("security.protocol is {other:?}, not PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
-            return Err(BadSecurity(why));
-        }
-    };
+    let name = properties.get("security.protocol").map_or("PLAINTEXT", String::as_str);
+    let (has_tls, has_login) = protocol(name).ok_or_else(|| {
+        BadSecurity(format!("security.protocol is {name:?}, not PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"))
+    })?;
     Ok(Security {
         client_id: None,
         tls: if has_tls { Some(tls(properties)?.build()?) } else { None },
@@ -60,7 +85,12 @@ fn security(properties: &Properties) -> Result<Security, BadSecurity> {
 }
 
 fn tls(properties: &Properties) -> Result<TlsSettings, BadSecurity> {
-    let checks_host = properties.get("ssl.endpoint.identification.algorithm").is_none_or(|name| !name.is_empty());
+    if properties.get("enable.ssl.certificate.verification").is_some_and(|is_on| is_on.eq_ignore_ascii_case("false")) {
+        let why = "enable.ssl.certificate.verification=false is not supported: name the authority in ssl.ca.location";
+        return Err(BadSecurity(why.into()));
+    }
+    let algorithm = properties.get("ssl.endpoint.identification.algorithm");
+    let checks_host = algorithm.is_none_or(|name| !name.is_empty() && !name.eq_ignore_ascii_case("none"));
     Ok(TlsSettings { authorities: authorities(properties)?, identity: identity(properties)?, checks_host })
 }
 
@@ -68,7 +98,11 @@ fn authorities(properties: &Properties) -> Result<Option<Vec<CertificateDer<'sta
     if let Some(pem) = properties.get("ssl.truststore.certificates") {
         return certificates(pem.as_bytes(), "ssl.truststore.certificates").map(Some);
     }
-    let Some(path) = properties.get("ssl.truststore.location") else { return Ok(None) };
+    let Some(path) = properties.get("ssl.truststore.location") else {
+        // With this word, librdkafka looks for the authorities of the system.
+        let path = properties.get("ssl.ca.location").filter(|path| *path != "probe");
+        return path.map(|path| certificates(&all_in(path)?, path)).transpose();
+    };
     let advice = format!("keytool -list -rfc -keystore {path} > ca.pem");
     let pem = store(properties, "ssl.truststore", path, &advice)?;
     certificates(&pem, path).map(Some)
@@ -83,6 +117,13 @@ fn identity(
         let chain = certificates(chain.as_bytes(), "ssl.keystore.certificate.chain")?;
         return Ok(Some((chain, private_key(key.as_bytes(), "ssl.keystore.key")?)));
     }
+    if let Some(key) = properties.get("ssl.key.location").filter(|_| !properties.contains_key("ssl.keystore.location"))
+    {
+        let chain = properties.get("ssl.certificate.location");
+        let chain = chain.ok_or_else(|| BadSecurity("ssl.key.location needs ssl.certificate.location".into()))?;
+        let chain = certificates(&file("ssl.certificate", chain)?, chain)?;
+        return Ok(Some((chain, private_key(&file("ssl.key", key)?, key)?)));
+    }
     let Some(path) = properties.get("ssl.keystore.location") else { return Ok(None) };
     let advice = format!(
         "keytool -importkeystore -srckeystore {path} -destkeystore client.p12 -deststoretype PKCS12, then openssl pkcs12 \
@@ -92,9 +133,22 @@ fn identity(
     Ok(Some((certificates(&pem, path)?, private_key(&pem, path)?)))
 }
 
+/// Reads the file in the property `PREFIX.location`.
+fn file(prefix: &str, path: impl AsRef<Path>) -> Result<Vec<u8>, BadSecurity> {
+    let content = std::fs::read(&path);
+    content.map_err(|why| BadSecurity(format!("{prefix}.location: {}: {why}", path.as_ref().display())))
+}
+
+/// Reads `ssl.ca.location`: a file, or all files of a directory.
+fn all_in(path: &str) -> Result<Vec<u8>, BadSecurity> {
+    let Ok(entries) = std::fs::read_dir(path) else { return file("ssl.ca", path) };
+    let files = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file());
+    Ok(files.filter_map(|path| file("ssl.ca", path).ok()).collect::<Vec<_>>().join(&b'\n'))
+}
+
 /// Reads a store in PEM format. Its type is not required, since the content shows it.
 fn store(properties: &Properties, prefix: &str, path: &str, advice: &str) -> Result<Vec<u8>, BadSecurity> {
-    let bytes = std::fs::read(path).map_err(|why| BadSecurity(format!("{prefix}.location: {path}: {why}")))?;
+    let bytes = file(prefix, path)?;
     let kind = properties.get(&format!("{prefix}.type")).map(|kind| kind.to_ascii_uppercase());
     let is_pem = bytes.windows(11).any(|word| word == b"-----BEGIN ");
     if is_pem && kind.as_deref().is_none_or(|kind| kind == "PEM") {
@@ -118,9 +172,10 @@ fn login(properties: &Properties) -> Result<Login, BadSecurity> {
         let why = "OAUTHBEARER needs a token from a file: sasl.oauthbearer.token.endpoint.url=file:///PATH";
         return file.map(|path| Login::Token(PathBuf::from(path))).ok_or_else(|| BadSecurity(why.into()));
     }
-    let missing = || BadSecurity("sasl.jaas.config has no username and password".into());
-    let modules = jaas::parse(properties.get("sasl.jaas.config").ok_or_else(missing)?);
-    let option = |name: &str| modules.iter().find_map(|module| module.options.get(name).cloned());
+    let missing = || BadSecurity("neither sasl.jaas.config nor sasl.username and sasl.password have a login".into());
+    let modules = jaas::parse(properties.get("sasl.jaas.config").map_or("", String::as_str));
+    let of_module = |name: &str| modules.iter().find_map(|module| module.options.get(name));
+    let option = |name: &str| of_module(name).or_else(|| properties.get(&format!("sasl.{name}"))).cloned();
     Ok(Login::Password {
         user: option("username").ok_or_else(missing)?,
         password: Secret::new(option("password").ok_or_else(missing)?),
@@ -158,6 +213,29 @@ mod tests {
         let kerberos = "security.protocol=SASL_PLAINTEXT";
         let why = security(&parse(kerberos).expect("right")).expect_err("not supported").to_string();
         assert!(why.contains("GSSAPI") && why.contains("SCRAM-SHA-512"), "{why}");
+    }
+
+    #[test]
+    fn the_names_of_librdkafka_are_read() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let files = chronik_kit::authority::Authority::new().issue(dir.path(), "alice", &["localhost"]);
+        let (path, cert, key) = (dir.path().join("kcat.conf"), files.cert.display(), files.key.display());
+        let read = |more: &str| {
+            let text = format!(
+                "\u{feff}metadata.broker.list=a:1, SASL_SSL://b:2\r\nsecurity.protocol=sasl_ssl\r\nsasl.password=a\\u\\\r\n\
+                 sasl.mechanisms=PLAIN\r\nsasl.username=EU\\tom\r\nssl.ca.location={cert}\r\nssl.key.location={key}\r\n\
+                 ssl.certificate.location={cert}\r\n{more}"
+            );
+            std::fs::write(&path, text).expect("written");
+            read_with_brokers(&path).map_err(|why| why.0)
+        };
+        let (security, brokers) = read("").expect("valid");
+        let (user, password, mechanism) = (r"EU\tom".into(), Secret::new(r"a\u\"), Some(Mechanism::Plain));
+        assert_eq!(security.login, Some(Login::Password { user, password, mechanism, is_delegation_token: false }));
+        assert_eq!((brokers.as_deref(), security.tls.map(|tls| tls.has_certificate)), (Some("a:1,b:2"), Some(true)));
+        read(&format!("ssl.ca.location={}", dir.path().display())).expect("a directory has authorities");
+        assert!(read("ssl.ca.location=missing").expect_err("no file").contains("ssl.ca.location: missing"));
+        assert!(read("enable.ssl.certificate.verification=false").expect_err("refused").contains("not supported"));
     }
 
     #[test]

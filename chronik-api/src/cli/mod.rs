@@ -90,6 +90,9 @@ enum Command {
     /// Show and check tiered storage, or restore a broker from its object store
     #[command(subcommand)]
     Remote(remote::RemoteCommand),
+    /// Keep the addresses and logins of clusters under names
+    #[command(subcommand)]
+    Profile(chronik_commands::profile::ProfileCommand),
     /// Write lines to a topic
     Produce(produce::ProduceArgs),
     /// Print a topic's records
@@ -297,6 +300,7 @@ pub fn main() -> ExitCode {
         Some(Command::Acl(command)) => acl::run(command),
         Some(Command::Remote(command)) => remote::run(command),
         Some(Command::Backup(command)) => backup::run(command),
+        Some(Command::Profile(command)) => chronik_commands::profile::run(command),
         Some(Command::Produce(args)) => produce::run(args),
         Some(Command::Consume(args)) => consume::run(args),
         Some(Command::Log(command)) => dump::run(command),

@@ -26,6 +26,7 @@ mod packaging;
 mod plugin_check;
 mod private_state;
 mod produced;
+mod profiles;
 mod records_by_command;
 mod secure_commands;
 mod shadows;

@@ -75,6 +75,8 @@ impl<T> Running<T> {
         fs::create_dir_all(&directory).map_err(|why| format!("{} cannot be created: {why}", directory.display()))?;
         let log = File::create(directory.with_extension("log"))?;
         let command = job.command.env("TMPDIR", &directory).process_group(0);
+        // The profiles of the user must not choose a cluster for a test.
+        command.env("CHRONIK_PROFILES_FILE", directory.join("profiles.toml")).env_remove("CHRONIK_PROFILE");
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().map_err(|why| format!("{:?} cannot start: {why}", command.get_program()))?;
         Ok(Self { job, group: Group(child), began: Instant::now(), directory })

@@ -1,13 +1,12 @@
 //! `chronik user create|rotate|list|describe|delete`: the users that clients authenticate as with SCRAM or PLAIN.
 
-mod password;
 mod rotate;
 mod super_users;
 pub mod verifier;
 
-use super::ClientArgs;
 use super::announce::DryRun;
 use super::output::{self, Failure, Table, counted};
+use super::{ClientArgs, password};
 use chronik_client::scram;
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::metadata::controller::FirstUser;
@@ -121,7 +120,7 @@ fn credentials(
 
 fn create(args: &CreateArgs) -> Result<(), Failure> {
     if let Some(path) = &args.verifier {
-        let password = password::read(args.new_password_file.as_deref(), &args.name)?;
+        let password = password::new(args.new_password_file.as_deref(), &args.name)?;
         let credentials = credentials(&password, &args.mechanisms, args.iterations)?;
         verifier::write(path, &FirstUser { name: args.name.clone(), is_super: args.is_super, credentials })?;
         let (name, path) = (&args.name, path.display());
@@ -133,7 +132,7 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
     let mut client = args.client.connect()?;
     // Whoever may create users may not be allowed to describe them.
     let before = described(&mut client, Some(&args.name));
-    let password = password::read(args.new_password_file.as_deref(), &args.name)?;
+    let password = password::new(args.new_password_file.as_deref(), &args.name)?;
     let iterations = i32::try_from(args.iterations).unwrap_or(i32::MAX);
     let upsertion = |hashed: Hashed| ScramCredentialUpsertion {
         name: args.name.as_str().into(),

@@ -4,9 +4,9 @@
 //! SCRAM tells a client the salt and the iterations before the client shows which password it has. So the new password is hashed
 //! with those of the old one.
 
-use super::{alter, described, password};
+use super::{alter, described};
 use crate::output::{Failure, rfc3339};
-use crate::{ClientArgs, values};
+use crate::{ClientArgs, password, values};
 use chronik_client::scram;
 use chronik_core::metadata::controller::OLD_PASSWORD_MAX;
 use chronik_core::metadata::records::{METADATA_VERSION, METADATA_VERSION_LATEST, OLD_PASSWORDS_SINCE};
@@ -66,7 +66,7 @@ pub(super) fn run(args: &RotateArgs) -> Result<(), Failure> {
             args.name, args.name
         )));
     }
-    let password = password::read(args.new_password_file.as_deref(), &args.name)?;
+    let password = password::new(args.new_password_file.as_deref(), &args.name)?;
     let upsertion = |info: &CredentialInfo| {
         let mechanism = ScramMechanism::by_number(info.mechanism)?;
         let iterations = u32::try_from(info.iterations).ok()?;

@@ -1,0 +1,245 @@
+//! `chronik profile create|list|use|delete`: names for clusters, each with its addresses and its login.
+//!
+//! All profiles are in one TOML file that only its owner can read. It is replaced as a whole.
+
+use crate::cluster_choice::{addresses, without_protocols};
+use crate::output::{self, Failure, Table};
+use crate::password;
+use crate::security::SecurityArgs;
+use chronik_client::security::{BadSecurity, Login, Secret};
+use chronik_core::text;
+use clap::{Args, Subcommand};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+const FILE_VARIABLE: &str = "CHRONIK_PROFILES_FILE";
+const NAME_BYTES_MAX: usize = 64;
+
+#[derive(Debug, Subcommand)]
+pub enum ProfileCommand {
+    /// Save the addresses and the login of a cluster under a name
+    ///
+    /// The profile keeps the paths of files, not their contents. It takes nothing from variables.
+    Create(Box<CreateArgs>),
+    /// List the profiles, without passwords
+    List {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Choose the profile for commands that name no cluster
+    Use {
+        #[arg(required_unless_present = "none")]
+        name: Option<String>,
+        /// Use no profile
+        #[arg(long, conflicts_with = "name")]
+        none: bool,
+    },
+    /// Delete a profile
+    Delete { name: String },
+}
+
+#[derive(Args, Debug)]
+pub struct CreateArgs {
+    #[arg(value_parser = name)]
+    name: String,
+    /// Addresses of one or more brokers, separated by commas
+    #[arg(long, short, visible_alias = "bootstrap-server", value_name = "HOST:PORT")]
+    bootstrap: String,
+    /// Keep the password itself in the profile. It comes from --password-file, or the terminal asks for it
+    #[arg(long, requires = "user")]
+    save_password: bool,
+    /// Replace a profile with this name
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    security: SecurityArgs,
+}
+
+fn name(text: &str) -> Result<String, String> {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    let valid = (is_plain && (1..=NAME_BYTES_MAX).contains(&text.len())).then(|| text.to_owned());
+    valid.ok_or_else(|| format!("a name has 1 to {NAME_BYTES_MAX} of the characters a-z A-Z 0-9 . _ -"))
+}
+
+/// It has no `Debug`, since it may contain a password.
+#[derive(Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Profile {
+    pub bootstrap: String,
+    #[serde(flatten)]
+    pub security: SecurityArgs,
+    pub password: Option<String>,
+}
+
+/// The content of the file.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Profiles {
+    /// The name of the profile in use.
+    current: Option<String>,
+    profiles: BTreeMap<String, Profile>,
+}
+
+fn path() -> Option<PathBuf> {
+    let of = |variable| std::env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let directory =
+        || of("XDG_CONFIG_HOME").filter(|path| path.is_absolute()).or_else(|| Some(of("HOME")?.join(".config")));
+    of(FILE_VARIABLE).or_else(|| Some(directory()?.join("chronik/profiles.toml")))
+}
+
+impl Profiles {
+    /// Without a file, there are no profiles.
+    pub fn read() -> Result<Self, Failure> {
+        let Some((path, found)) = path().and_then(|path| Some((path.clone(), fs::metadata(path).ok()?))) else {
+            return Ok(Self::default());
+        };
+        let failed =
+            |why: &dyn Display| Failure::usage(format!("cannot use the profiles in {}: {why}", path.display()));
+        if !found.is_file() {
+            return Err(failed(&"it is no regular file"));
+        }
+        if found.permissions().mode() & 0o077 != 0 {
+            return Err(failed(&"other users may read or change the file. Make it private with chmod 600"));
+        }
+        let content = std::fs::read(&path).map_err(|why| failed(&why))?;
+        let text = text::decode(&content).map_err(|why| failed(&why))?;
+        toml::from_str(text).map_err(|why| {
+            // The full error quotes the line, which may have a password.
+            let before = text.bytes().take(why.span().map_or(0, |span| span.start));
+            failed(&format!("line {}: {}", 1 + before.filter(|byte| *byte == b'\n').count(), why.message()))
+        })
+    }
+
+    pub fn take(&mut self, name: &str) -> Result<Profile, Failure> {
+        let missing = || Failure::usage(format!("there is no profile {name:?}: `chronik profile list` shows all"));
+        self.profiles.remove(name).ok_or_else(missing)
+    }
+
+    pub fn take_current(mut self) -> Result<Option<Profile>, Failure> {
+        self.current.take().map(|name| self.take(&name)).transpose()
+    }
+
+    /// Changes the file, while other commands that change it wait. Returns its path.
+    fn change(change: impl FnOnce(&mut Self) -> Result<(), Failure>) -> Result<PathBuf, Failure> {
+        let unknown = || Failure::usage(format!("HOME is not set: name the file for profiles in {FILE_VARIABLE}"));
+        let path = path().ok_or_else(unknown)?;
+        let failed =
+            |why: io::Error| Failure::failed(format!("cannot write the profiles to {}: {why}", path.display()));
+        // A symbolic link stays one.
+        let target = fs::canonicalize(&path).or_else(|_| std::path::absolute(&path)).map_err(failed)?;
+        let directory = target.parent().unwrap_or(Path::new("/"));
+        DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
+        let lock = File::open(directory).map_err(failed)?;
+        lock.lock().map_err(failed)?;
+        let mut profiles = Self::read()?;
+        change(&mut profiles)?;
+        let text = toml::to_string(&profiles).map_err(|why| failed(io::Error::other(why)))?;
+        let new = target.with_added_extension("new");
+        // An interrupted command may have left it.
+        let _ = fs::remove_file(&new);
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&new).map_err(failed)?;
+        let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+        written.and_then(|()| fs::rename(&new, &target)).map_err(failed)?;
+        Ok(path)
+    }
+}
+
+pub fn run(command: ProfileCommand) -> Result<(), Failure> {
+    match command {
+        ProfileCommand::Create(args) => create(*args),
+        ProfileCommand::List { json } => list(json),
+        ProfileCommand::Use { name, .. } => {
+            Profiles::change(|all| {
+                if let Some(name) = &name {
+                    let profile = all.take(name)?;
+                    all.profiles.insert(name.clone(), profile);
+                }
+                all.current.clone_from(&name);
+                Ok(())
+            })?;
+            let used = name.map_or("no profile".into(), |name| format!("profile {name}"));
+            output::line(&format!("commands that name no cluster use {used}"))
+        }
+        ProfileCommand::Delete { name } => {
+            Profiles::change(|all| {
+                all.current.take_if(|current| *current == name);
+                all.take(&name).map(drop)
+            })?;
+            output::line(&format!("profile {name} deleted"))
+        }
+    }
+}
+
+fn create(CreateArgs { name, bootstrap, save_password, replace, mut security }: CreateArgs) -> Result<(), Failure> {
+    let is_free = |all: &Profiles| match all.profiles.contains_key(&name) && !replace {
+        true => Err(Failure::failed(format!("profile {name} exists already: add --replace, or choose another name"))),
+        false => Ok(()),
+    };
+    // Mistakes are reported before somebody types a password.
+    is_free(&Profiles::read()?)?;
+    if addresses(&bootstrap).next().is_none() {
+        return Err(Failure::usage("--bootstrap has no address: write HOST:PORT"));
+    }
+    if security.password_file.is_some() && security.user.is_none() {
+        return Err(Failure::usage("--password-file needs --user"));
+    }
+    let SecurityArgs { password_file, token_file, ca, cert, key, command_config, .. } = &mut security;
+    let kept = password_file.as_mut().filter(|_| !save_password);
+    for path in [token_file, ca, cert, key, command_config].into_iter().flatten().chain(kept) {
+        *path = lasting(path)?;
+    }
+    let plain = without_protocols(&bootstrap, &security, &security.without_login()?.0)?;
+    let login = security.login(|user| if save_password { password::ask(user, &plain) } else { Ok(Secret::new("")) })?;
+    let mut profile = Profile { bootstrap, security, password: None };
+    if let Some(Login::Password { password, .. }) = login.filter(|_| save_password) {
+        (profile.password, profile.security.password_file) = (Some(password.reveal().to_owned()), None);
+    }
+    let path = Profiles::change(|all| is_free(all).map(|()| drop(all.profiles.insert(name.clone(), profile))))?;
+    let path = path.display();
+    output::line(&format!(
+        "profile {name} saved in {path}. Use it with --profile {name}, or `chronik profile use {name}`"
+    ))
+}
+
+/// The path by which later commands find a file, in any directory.
+fn lasting(path: &Path) -> Result<PathBuf, BadSecurity> {
+    let absolute = std::path::absolute(path).ok().filter(|path| path.is_file() && !path.starts_with("/dev/fd"));
+    absolute.filter(|path| path != Path::new("/dev/stdin")).ok_or_else(|| {
+        BadSecurity(format!(
+            "{} is no regular file, and a profile keeps only its path. Name a file, or keep a password with --save-password",
+            path.display()
+        ))
+    })
+}
+
+fn list(as_json: bool) -> Result<(), Failure> {
+    let all = Profiles::read()?;
+    let (mut table, mut rows) = (Table::new(&["PROFILE", "IN USE", "BOOTSTRAP", "SETTINGS"]), Vec::new());
+    for (name, profile) in &all.profiles {
+        let is_current = all.current.as_ref() == Some(name);
+        let mut settings = json!(profile.security).as_object().cloned().unwrap_or_default();
+        settings.retain(|_, value| !value.is_null());
+        settings.extend(profile.password.as_ref().map(|_| ("save-password".into(), true.into())));
+        let option = |(option, value): (&String, &serde_json::Value)| match value.as_str() {
+            Some(value) => format!("--{option} {value}"),
+            None => format!("--{option}"),
+        };
+        let options = settings.iter().map(option).collect::<Vec<_>>().join(" ");
+        table.row([name, &if is_current { "yes" } else { "-" }, &profile.bootstrap, &options]);
+        rows.push(
+            json!({ "profile": name, "in_use": is_current, "bootstrap": profile.bootstrap, "settings": settings }),
+        );
+    }
+    if rows.is_empty() && !as_json {
+        output::note("There are no profiles. `chronik profile create NAME --bootstrap HOST:PORT` makes one.");
+        return Ok(());
+    }
+    if as_json { output::json(rows) } else { table.show() }
+}

@@ -93,7 +93,8 @@ async fn read(source: &str, settings: &OAuthBearer) -> Result<KeySet, KeysError>
         }
         None => {
             let path = PathBuf::from(source.strip_prefix("file://").unwrap_or(source));
-            let read = tokio::task::spawn_blocking(move || std::fs::read(path));
+            let read =
+                tokio::task::spawn_blocking(move || std::fs::File::open(path).and_then(chronik_core::text::read_file));
             let read = tokio::time::timeout(TIMEOUT, read).await.map_err(|_| KeysError::TimedOut)?;
             read.unwrap_or_else(|panic| Err(std::io::Error::other(panic))).map_err(KeysError::File)?.into()
         }

@@ -142,8 +142,8 @@ impl Resources {
 fn principal(text: &str) -> Result<String, String> {
     match text {
         "" | "User:" => Err("write a name, like alice".into()),
-        _ if text.contains(':') => Ok(text.to_owned()),
-        _ => Ok(format!("User:{text}")),
+        _ if text.contains(':') => crate::values::check_length(text.as_bytes()).map(|()| text.to_owned()),
+        _ => principal(&format!("User:{text}")),
     }
 }
 

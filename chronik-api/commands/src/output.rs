@@ -10,6 +10,7 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use time::OffsetDateTime;
+use unicode_width::UnicodeWidthStr;
 
 /// Why a command failed.
 #[derive(Debug)]
@@ -52,7 +53,7 @@ impl Failure {
             Self::OutputClosed => return ExitCode::SUCCESS,
         };
         // Standard error may be closed, too.
-        let _ = writeln!(io::stderr(), "chronik: {what}");
+        let _ = writeln!(io::stderr(), "chronik: {}", printable_lines(&what));
         ExitCode::from(code)
     }
 }
@@ -116,7 +117,7 @@ impl Table {
 
     pub fn print(&self, out: &mut dyn Write) -> io::Result<()> {
         let width = |column: usize| {
-            let cells = self.rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
+            let cells = self.rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.width());
             cells.chain([self.headings[column].len()]).max().unwrap_or(0)
         };
         let widths: Vec<usize> = (0..self.headings.len()).map(width).collect();
@@ -124,7 +125,7 @@ impl Table {
         for row in [&headings].into_iter().chain(&self.rows) {
             let mut line = String::new();
             for ((cell, width), numeric) in row.iter().zip(&widths).zip(&self.numeric) {
-                let pad = " ".repeat(width.saturating_sub(cell.chars().count()));
+                let pad = " ".repeat(width.saturating_sub(cell.width()));
                 let (before, after) = if *numeric { (pad.as_str(), "") } else { ("", pad.as_str()) };
                 line.extend([before, cell, after, "  "]);
             }
@@ -144,14 +145,22 @@ pub fn cell(value: &Value) -> String {
     }
 }
 
-/// Prints a line to standard output.
+/// Escapes the control characters in a message. Its line ends stay, apart from those that it quotes from the command line.
+pub fn printable_lines(message: &str) -> String {
+    let words = std::env::args_os().filter_map(|word| word.into_string().ok());
+    let quoted = words.filter(|word| word.contains('\n') && !word.trim().is_empty());
+    let message = quoted.fold(message.to_owned(), |message, word| message.replace(&word, &printable(&word)));
+    message.split('\n').map(printable).collect::<Vec<_>>().join("\n")
+}
+
+/// Prints a line to standard output, and escapes its control characters.
 pub fn line(text: &str) -> Result<(), Failure> {
-    Ok(writeln!(io::stdout(), "{text}")?)
+    Ok(writeln!(io::stdout(), "{}", printable(text))?)
 }
 
 /// Prints a line to standard error. If that is closed, the command must not end as a success.
 pub fn note(text: &str) {
-    let _ = writeln!(io::stderr(), "{text}");
+    let _ = writeln!(io::stderr(), "{}", printable_lines(text));
 }
 
 /// Prints JSON to standard output.
@@ -235,12 +244,14 @@ mod tests {
         let mut table = Table::new(&["TOPIC", "#PARTITIONS", "NOTE"]);
         table.row([&"orders", &3, &""]);
         table.row([&"größer\x1b[2J", &12_000, &"x"]);
+        table.row([&"注文e\u{301}", &1, &"x"]);
         let mut out = Vec::new();
         table.print(&mut out).expect("memory takes it");
         let expected = "\
 TOPIC            PARTITIONS  NOTE
 orders                    3
 größer\\u{1b}[2J       12000  x
+注文e\u{301}                     1  x
 ";
         assert_eq!(String::from_utf8(out).expect("text"), expected);
     }

@@ -3,6 +3,7 @@
 
 use crate::output::{Failure, printable};
 use chronik_client::security::{self, BadSecurity, Secret};
+use chronik_core::text;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
@@ -13,7 +14,7 @@ use std::path::Path;
 const PASSWORD_BYTES_MAX: usize = 4_096;
 
 pub fn of_file(path: &Path) -> Result<Secret, BadSecurity> {
-    decode(std::fs::read(path), &path.display().to_string())
+    decode(File::open(path).and_then(text::read_file), &path.display().to_string())
 }
 
 fn decode(content: io::Result<Vec<u8>>, from: &str) -> Result<Secret, BadSecurity> {
@@ -40,7 +41,7 @@ pub fn new(file: Option<&Path>, user: &str) -> Result<String, Failure> {
     let password = match file.filter(|file| *file != Path::new("-")) {
         Some(path) => of_file(path),
         None if file.is_none() && io::stdin().is_terminal() => ask_twice(user),
-        None => decode(io::stdin().lock().bytes().take(2 * PASSWORD_BYTES_MAX).collect(), "standard input"),
+        None => decode(text::read_file(io::stdin()), "standard input"),
     };
     let password = password.map_err(|BadSecurity(why)| Failure::failed(why))?.reveal().to_owned();
     if password.len() > PASSWORD_BYTES_MAX {

@@ -108,7 +108,7 @@ impl Profiles {
         if found.permissions().mode() & 0o077 != 0 {
             return Err(failed(&"other users may read or change the file. Make it private with chmod 600"));
         }
-        let content = std::fs::read(&path).map_err(|why| failed(&why))?;
+        let content = File::open(&path).and_then(text::read_file).map_err(|why| failed(&why))?;
         let text = text::decode(&content).map_err(|why| failed(&why))?;
         toml::from_str(text).map_err(|why| {
             // The full error quotes the line, which may have a password.

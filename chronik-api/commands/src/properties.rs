@@ -7,8 +7,10 @@ use crate::cluster_choice::addresses;
 use crate::tls::{TlsSettings, certificates, private_key};
 use chronik_client::security::{BadSecurity, Login, Mechanism, Secret, Security};
 use chronik_config::{jaas, properties};
+use chronik_core::text;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 type Properties = BTreeMap<String, String>;
@@ -38,7 +40,7 @@ pub fn read_with_brokers(path: &Path) -> Result<(Security, Option<String>), BadS
 
 fn load(path: &Path) -> Result<Properties, BadSecurity> {
     let failed = |why: &dyn std::fmt::Display| BadSecurity(format!("{}: {why}", path.display()));
-    let bytes = std::fs::read(path).map_err(|why| failed(&why))?;
+    let bytes = File::open(path).and_then(text::read_file).map_err(|why| failed(&why))?;
     let text = properties::decode(&bytes).map_err(|why| failed(&why))?;
     parse(&text).map_err(|why| failed(&why))
 }
@@ -135,7 +137,7 @@ fn identity(
 
 /// Reads the file in the property `PREFIX.location`.
 fn file(prefix: &str, path: impl AsRef<Path>) -> Result<Vec<u8>, BadSecurity> {
-    let content = std::fs::read(&path);
+    let content = File::open(&path).and_then(text::read_file);
     content.map_err(|why| BadSecurity(format!("{prefix}.location: {}: {why}", path.as_ref().display())))
 }
 

@@ -3,8 +3,10 @@
 use crate::tls::{TlsSettings, certificates, private_key};
 use crate::{password, properties};
 use chronik_client::security::{BadSecurity, Login, Mechanism, Secret, Security, Tls};
+use chronik_core::text;
 use clap::Args;
 use serde::{Deserialize, Serialize};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 #[derive(Args, Clone, Debug, Default, Deserialize, Serialize)]
@@ -129,6 +131,6 @@ impl SecurityArgs {
 }
 
 fn read<T>(file: &Path, parse: fn(&[u8], &str) -> Result<T, BadSecurity>) -> Result<T, BadSecurity> {
-    let (content, name) = (std::fs::read(file), file.display().to_string());
+    let (content, name) = (File::open(file).and_then(text::read_file), file.display().to_string());
     parse(&content.map_err(|why| BadSecurity(format!("{name} cannot be read: {why}")))?, &name)
 }

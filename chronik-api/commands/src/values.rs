@@ -3,6 +3,7 @@
 //! Brokers get plain numbers, since Kafka knows no units.
 
 use chronik_config::{ByteSize, Millis};
+use chronik_proto_kafka::wire::STRING_BYTES_MAX;
 use std::time::{Duration, UNIX_EPOCH};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -113,6 +114,15 @@ pub fn with_unit(name: &str, value: &str) -> Option<String> {
         false => is_of_bytes(name).then(|| ByteSize(number).to_string())?,
     };
     (text.trim_end_matches("ms") != value).then_some(text)
+}
+
+/// Refuses a text that does not fit into a request. It would be cut, and then name something else.
+pub fn check_length(text: &[u8]) -> Result<(), String> {
+    if text.len() <= STRING_BYTES_MAX {
+        return Ok(());
+    }
+    let beginning = String::from_utf8_lossy(&text[..20]);
+    Err(format!("{beginning}… is too long: it has {} bytes, and a request takes {STRING_BYTES_MAX}", text.len()))
 }
 
 fn is_of_bytes(name: &str) -> bool {

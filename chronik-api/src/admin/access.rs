@@ -23,8 +23,6 @@ use subtle::ConstantTimeEq;
 
 /// Shorter tokens could be guessed.
 const TOKEN_BYTES_MIN: usize = 16;
-/// The maximum size of a file with tokens, so that a wrong path cannot fill the memory.
-const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Why a file with tokens cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -150,9 +148,7 @@ fn token_in(header: &str) -> Option<String> {
 
 fn tokens(path: &Path) -> Result<Vec<String>, TokenError> {
     let unreadable = |source| TokenError::Unreadable { path: path.into(), source };
-    let mut content = Vec::new();
-    let file = std::fs::File::open(path).map_err(unreadable)?;
-    io::Read::read_to_end(&mut io::Read::take(file, FILE_BYTES_MAX), &mut content).map_err(unreadable)?;
+    let content = std::fs::File::open(path).and_then(chronik_core::text::read_file).map_err(unreadable)?;
     let text = chronik_core::text::decode(&content).map_err(|why| unreadable(io::Error::other(why)))?;
     let tokens: Vec<String> = text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect();
     match tokens.iter().map(String::len).min() {

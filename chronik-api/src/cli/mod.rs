@@ -191,6 +191,7 @@ impl Cli {
         let matches = grammar.try_get_matches_from_mut(words)?;
         let mut cli = Self::from_arg_matches(&matches).map_err(|wrong| wrong.format(&mut grammar))?;
         let Some(command) = &mut cli.command else { return Ok(cli) };
+        check_lengths(innermost(&matches)).map_err(|wrong| grammar.error(ErrorKind::InvalidValue, wrong))?;
         let only_behind = ["kafka_variables", "faults", "copy_ports", "development", "serve_copy", "delete_log"];
         if let Some(option) = only_behind.into_iter().find(|option| is_typed(&matches, option)) {
             let wrong = format!("write --{} behind the command", option.replace('_', "-"));
@@ -216,6 +217,29 @@ fn is_typed(matches: &ArgMatches, option: &str) -> bool {
     matches.value_source(option) == Some(ValueSource::CommandLine)
 }
 
+fn innermost(matches: &ArgMatches) -> &ArgMatches {
+    matches.subcommand().map_or(matches, |(_, inner)| innermost(inner))
+}
+
+/// Checks the names and values of a command that sends requests. All such commands have a time-out.
+fn check_lengths(matches: &ArgMatches) -> Result<(), String> {
+    /// These options are parts of records, which may be longer.
+    const OF_RECORDS: [&str; 2] = ["header", "record_key"];
+    let sends = matches.ids().any(|id| id == "timeout");
+    let options = matches.ids().filter(|id| sends && !OF_RECORDS.contains(&id.as_str()));
+    let mut texts = options.filter_map(|id| matches.get_raw(id.as_str())).flatten();
+    texts.try_for_each(|text| chronik_commands::values::check_length(text.as_encoded_bytes()))
+}
+
+/// Prints the help or an error of the parser, and exits. The parser quotes arguments with their control characters.
+fn exit(wrong: &clap::Error) -> ! {
+    if wrong.use_stderr() && std::env::args_os().any(|word| word.to_string_lossy().contains(char::is_control)) {
+        chronik_commands::output::note(wrong.to_string().trim_end());
+        std::process::exit(wrong.exit_code());
+    }
+    wrong.exit()
+}
+
 impl LeadingOptions {
     fn before(matches: &ArgMatches, args: &ServeArgs) -> Self {
         let config = args.config.config.clone().filter(|_| is_typed(matches, "config"));
@@ -239,12 +263,8 @@ impl LeadingOptions {
             Command::Dev(args) => (None, Some(&mut args.set)),
             _ => (None, None),
         };
-        let mut innermost = matches;
-        while let Some((_, inner)) = innermost.subcommand() {
-            innermost = inner;
-        }
         if let (Some(source), Some(given)) = (source, self.config.as_ref()) {
-            if is_typed(innermost, "config") {
+            if is_typed(innermost(matches), "config") {
                 return Err("--config is given twice, before the command and behind it".into());
             }
             *source = Some(given.clone());
@@ -284,7 +304,7 @@ pub fn grammar() -> clap::Command {
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
-    let cli = Cli::read(std::env::args_os()).unwrap_or_else(|wrong| wrong.exit());
+    let cli = Cli::read(std::env::args_os()).unwrap_or_else(|wrong| exit(&wrong));
     let done = match cli.command {
         None => serve::run(cli.serve),
         Some(Command::Serve(args)) => serve::run(args),

@@ -82,6 +82,60 @@ fn a_wrong_time_or_offset_deletes_nothing() {
 }
 
 #[test]
+fn a_name_that_is_too_long_is_not_cut() {
+    let (test, longest) = (Test::new(), "g".repeat(32_767));
+    for line in ["group delete", "group describe", "consume t -e -g", "transaction describe", "quota remove user="] {
+        let space = if line.ends_with('=') { "" } else { " " };
+        test.run(&format!("{line}{space}{longest}g")).fails_with("is too long");
+    }
+    test.run(&format!("acl list --principal {longest}")).fails_with("is too long");
+    test.run(&format!("group describe {longest}")).fails_with("GROUP_ID_NOT_FOUND");
+}
+
+#[test]
+fn control_characters_are_escaped_in_headings_and_errors() {
+    let (test, name) = (Test::new(), "a\x1b[2J\r\x07\nb");
+    test.run(&format!("group reset-offsets {name} -t t --to-start")).ok();
+    for line in [
+        "group describe NAME",
+        "group configure NAME share.auto.offset.reset=latest",
+        "group delete NAME",
+        "group delete NAME",
+        "topic describe NAME",
+        "quota set user=NAME --produce 1MiB",
+        "user create NAME --new-password-file lines",
+        "topic list --command-config NAME",
+    ] {
+        let Said { out, err, .. } = test.run(&line.replace("NAME", name));
+        let said = out + &err;
+        assert!(said.contains(r"a\u{1b}[2J\r\u{7}\nb") && !said.contains(['\x1b', '\r', '\x07']), "{line}: {said:?}");
+    }
+    let said = test.run(&format!("topic create t -p {name}")).fails_with("invalid value");
+    assert!(!said.err.contains(['\x1b', '\r', '\x07']), "{said:?}");
+}
+
+#[test]
+fn a_file_without_an_end_is_refused() {
+    let test = Test::new();
+    for line in [
+        "topic list --command-config",
+        "topic list --user a --password-file",
+        "topic list --ca",
+        "user create a --new-password-file",
+    ] {
+        test.run(&format!("{line} /dev/zero")).fails_with("/dev/zero").fails_with("larger than 4 MiB");
+    }
+    let free = "--set kafka.listen=127.0.0.1:0 --set admin.enabled=false";
+    for line in [
+        "config check --config /dev/zero",
+        "config check --set kafka.tls.key=/dev/zero --set kafka.tls.cert=/dev/zero",
+        "serve --first-user /dev/zero",
+    ] {
+        run(test.dir.path(), &[], &format!("{line} {free}")).fails_with("larger than 4 MiB");
+    }
+}
+
+#[test]
 fn a_dry_run_names_the_cluster_and_the_amount_and_changes_nothing() {
     let test = Test::new();
     for line in [

@@ -106,6 +106,6 @@ pub fn password(content: &[u8], source: &str) -> Result<Secret, BadSecurity> {
 /// Reads the token in a file. Editors may add line ends and other white space.
 pub fn token(file: &Path) -> Result<Secret, BadSecurity> {
     let failed = |why: &dyn fmt::Display| BadSecurity(format!("the token in {} cannot be read: {why}", file.display()));
-    let content = std::fs::read(file).map_err(|why| failed(&why))?;
+    let content = std::fs::File::open(file).and_then(text::read_file).map_err(|why| failed(&why))?;
     Ok(Secret::new(text::decode(&content).map_err(|why| failed(&why))?.trim()))
 }

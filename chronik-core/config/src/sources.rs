@@ -63,7 +63,7 @@ impl Sources {
     pub(super) fn layers(&self) -> Layers {
         self.layers_over(self.file.as_ref().map(|path| {
             let name = path.display().to_string();
-            let text = match std::fs::read(path) {
+            let text = match std::fs::File::open(path).and_then(chronik_core::text::read_file) {
                 Ok(bytes) => file::decode(&name, bytes),
                 Err(why) => Err(unreadable(name.clone(), format!("cannot be read: {why}"))),
             };

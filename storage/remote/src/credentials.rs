@@ -47,7 +47,8 @@ impl Credentials {
             Self::Environment(variables) => (variables.clone(), "the environment".to_owned()),
             Self::File(path) => {
                 let unusable = |why: String| OpenError::new(self.key(), format!("{}: {why}", path.display()));
-                let bytes = std::fs::read(path).map_err(|why| unusable(why.to_string()))?;
+                let bytes =
+                    std::fs::File::open(path).and_then(text::read_file).map_err(|why| unusable(why.to_string()))?;
                 let text = text::decode(&bytes).map_err(|why| unusable(why.to_string()))?;
                 (parse(text).map_err(unusable)?, path.display().to_string())
             }

@@ -53,7 +53,9 @@ pub(super) fn write(path: &Path, user: &FirstUser) -> Result<(), Failure> {
 
 /// Reads a file of [`write`].
 pub fn read(path: &Path) -> Result<FirstUser, Failure> {
-    let text = fs::read(path).map_err(|why| Failure::usage(format!("cannot read {}: {why}", path.display())))?;
+    let text = fs::File::open(path)
+        .and_then(text::read_file)
+        .map_err(|why| Failure::usage(format!("cannot read {}: {why}", path.display())))?;
     parse(&text).map_err(|why| {
         Failure::usage(format!("{} is no verifier file: {why}\n  `chronik user create` makes one.", path.display()))
     })

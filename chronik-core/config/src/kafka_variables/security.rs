@@ -109,7 +109,7 @@ fn add_users_of_all_listeners(translation: &mut Translation<'_>, listener: &str)
     let Some(path) = named.or_else(usual) else { return };
     let variable =
         variable.unwrap_or(Variable { name: format!("KAFKA_OPTS (by default {path})"), value: String::new() });
-    let mut modules = match std::fs::read(&path) {
+    let mut modules = match std::fs::File::open(&path).and_then(chronik_core::text::read_file) {
         Ok(bytes) => jaas::parse(&String::from_utf8_lossy(&bytes)),
         Err(why) => {
             return translation

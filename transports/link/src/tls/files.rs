@@ -56,15 +56,19 @@ impl Authorities {
     }
 }
 
+fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+    std::fs::File::open(path).and_then(chronik_core::text::read_file).map_err(|why| TlsError::unreadable(path, &why))
+}
+
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let pem = std::fs::read(path).map_err(|why| TlsError::unreadable(path, &why))?;
+    let pem = read(path)?;
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(without_mark(&pem)).collect();
     let read = read.map_err(|why| TlsError::unreadable(path, &why))?;
     if read.is_empty() { Err(TlsError::NoCertificate { path: path.into() }) } else { Ok(read) }
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let pem = std::fs::read(path).map_err(|why| TlsError::unreadable(path, &why))?;
+    let pem = read(path)?;
     PrivateKeyDer::from_pem_slice(without_mark(&pem)).map_err(|why| {
         let is_encrypted = || {
             let has = |words: &[u8]| pem.windows(words.len()).any(|found| found == words);

@@ -1,10 +1,12 @@
 //! Ordinary mistakes with commands that cannot be undone, and with the configuration.
 
 use crate::broker::{Client, start};
-use crate::executable::Broker;
+use crate::executable::{Broker, TIMEOUT};
 use crate::group_test::at_once;
 use crate::producer::{Producer, Protocol};
+use chronik_client::To;
 use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -150,7 +152,15 @@ fn a_dry_run_names_the_cluster_and_the_amount_and_changes_nothing() {
     }
     let lists =
         ["topic describe t", "topic describe c", "topic list --deleted", "group describe g", "user list", "quota list"];
-    let state = || lists.map(|line| test.run(&format!("{line} --json")).out);
+    // No command shows the last request to compact a topic.
+    let compaction = || {
+        let keys = Some(vec!["chronik.compact.request".into()]);
+        let topic = DescribeConfigsResource { resource_type: 2, resource_name: "c".into(), configuration_keys: keys };
+        let request = DescribeConfigsRequest { resources: vec![topic], ..Default::default() };
+        let client = chronik_client::Client::connect(&test.broker.address.to_string(), TIMEOUT);
+        format!("{:?}", client.and_then(|mut client| client.ask(To::Any, &request)).expect("an answer").results)
+    };
+    let state = || (lists.map(|line| test.run(&format!("{line} --json")).out), compaction());
     for (line, what) in [
         ("topic delete-records t --before-offset 4", "delete 4 of 10 offsets in 1 partition of topic t"),
         ("topic add-partitions t --total 2", "change the partitions of topic t from 1 to 2"),

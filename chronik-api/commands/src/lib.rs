@@ -5,6 +5,7 @@
 //! - [`ClientArgs`], [`profile`], [`security`], [`properties`], [`tls`]: how the commands connect and log in.
 //! - [`values`]: parses sizes and times. [`output`]: formats them, and prints tables, JSON and failures, with their [`hints`].
 //! - [`announce`]: says what a command will destroy. [`moves`]: follows replicas that move.
+//! - [`follow`]: waits for the cluster. [`earlier`]: runs operations also on nodes of earlier releases.
 
 pub mod acl;
 pub mod announce;
@@ -13,6 +14,7 @@ pub mod cluster;
 mod cluster_choice;
 pub mod configs;
 pub mod consume;
+pub mod earlier;
 pub mod follow;
 pub mod group;
 pub mod hints;

@@ -8,8 +8,10 @@ mod undo;
 
 use super::announce::{DryRun, amount_of_topic};
 use super::configs::{self, ChangeArgs, Owner, shown};
+use super::earlier;
 use super::output::{self, Failure, Table, print_json};
 use super::{ClientArgs, acl, values};
+use chronik_client::operations::CompactTopic;
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
 use chronik_core::ids::TopicId;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
@@ -284,7 +286,6 @@ fn describe_configs(
     configs::describe(client, To::Any, Owner::Topic(topic), names, || format!("asking for the configs of {topic}"))
 }
 
-/// Sets `chronik.compact.request`, which all replicas follow.
 fn compact(name: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let configs = describe_configs(&mut client, name, Some(vec!["cleanup.policy".into()]))?;
@@ -301,11 +302,8 @@ fn compact(name: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure
     if dry_run.is_on {
         return dry_run.print(args, json!({ "topic": name, "requested": false }));
     }
-    // Any new value is a request.
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-    let to = client.controller()?;
-    let doing = || format!("asking to compact topic {name}");
-    configs::set(&mut client, to, Owner::Topic(name), "chronik.compact.request", &now.to_string(), doing)?;
+    let doing = format!("asking to compact topic {name}");
+    earlier::operate(&mut client, &CompactTopic { topic: name.to_owned() }, &doing)?;
     let mut out = io::stdout().lock();
     if args.json {
         print_json(&mut out, &json!({ "topic": name, "requested": true }))?;

@@ -8,13 +8,14 @@ use crate::backup::BackupError;
 use crate::backup::bucket::{self, Bucket, Contents, Role};
 use crate::backup::target::Target;
 use chronik_client::Client;
+use chronik_client::operations::DescribeRemote;
+use chronik_client::operations::reports::{RemoteFailure, RemoteNode, RemotePartition};
 use chronik_commands::ClientArgs;
-use chronik_commands::configs::{self, Owner};
+use chronik_commands::earlier;
 use chronik_commands::output::rfc3339;
 use chronik_commands::output::{Failure, Table, counted, print_json, printable, size};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::backup::Restored;
-use chronik_core::metadata::remote::REMOTE;
 use chronik_core::remote::earlier::Earlier;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -120,46 +121,45 @@ impl RemoteCommand {
     }
 }
 
-fn text(value: &Value) -> String {
-    printable(value.as_str().unwrap_or_default())
-}
-
 /// What the nodes report.
+#[derive(Default)]
 struct Reports {
-    nodes: Vec<Value>,
-    partitions: Vec<Value>,
+    nodes: Vec<RemoteNode>,
+    partitions: Vec<RemotePartition>,
     /// One line for each node that has not answered.
     problems: Vec<String>,
 }
 
 fn reports(client: &mut Client) -> Result<Reports, Failure> {
-    let (mut reports, mut problems) = (Vec::<Value>::new(), Vec::new());
+    let mut all = Reports::default();
     client.retry_anywhere(|client| client.metadata(Some(&[]), false))?;
     for to in client.all_nodes() {
-        match configs::describe(client, to, Owner::AllBrokers, Some(vec![REMOTE.into()]), || {
-            "asking for uploads".into()
-        }) {
-            Ok(entries) => reports.extend(entries.iter().filter_map(|it| it.value.as_deref()?.parse::<Value>().ok())),
-            Err(why) if why.is_transient() => problems.push(format!("the partitions of a node are not shown: {why}")),
+        match earlier::operate_at(client, to, &DescribeRemote {}, "asking for uploads") {
+            Ok(report) => {
+                all.nodes.push(report.node);
+                all.partitions.extend(report.partitions);
+            }
+            Err(why) if why.is_transient() => {
+                all.problems.push(format!("the partitions of a node are not shown: {why}"))
+            }
             Err(why) => return Err(why.into()),
         }
     }
-    let (nodes, partitions) = reports.into_iter().partition(|report| report["topic"].is_null());
-    Ok(Reports { nodes, partitions, problems })
+    Ok(all)
 }
 
 fn status(topic: Option<&str>, args: &ClientArgs) -> Result<(), Failure> {
     let Reports { nodes, mut partitions, mut problems } = reports(&mut args.connect()?)?;
-    partitions.retain(|it| topic.is_none_or(|topic| it["topic"] == topic));
-    partitions.sort_by_key(|it| (text(&it["topic"]), it["partition"].as_i64()));
+    partitions.retain(|it| topic.is_none_or(|topic| it.topic == topic));
+    partitions.sort_by_key(|it| (it.topic.clone(), it.partition));
     for node in &nodes {
-        problems.extend(node["failures"].as_array().into_iter().flatten().map(|it| {
-            format!("node {}, {}, for {} s: {}", node["node"], text(&it["activity"]), it["seconds"], text(&it["why"]))
+        problems.extend(node.failures.iter().map(|RemoteFailure { activity, seconds, why }| {
+            printable(&format!("node {}, {activity}, for {seconds} s: {why}", node.node))
         }));
     }
-    let urls: BTreeSet<_> = nodes.iter().map(|node| node["url"].as_str()).collect();
+    let urls: BTreeSet<_> = nodes.iter().map(|node| node.url.as_deref()).collect();
     if urls.len() > 1 {
-        let of_nodes: Vec<_> = nodes.iter().map(|node| format!("node {} has {}", node["node"], node["url"])).collect();
+        let of_nodes: Vec<_> = nodes.iter().map(|node| format!("node {} has {}", node.node, json!(node.url))).collect();
         problems.push(format!("all nodes need the same remote.url: {}", of_nodes.join(", ")));
     }
     if let Some(topic) = topic.filter(|_| partitions.is_empty()) {
@@ -174,7 +174,7 @@ fn status(topic: Option<&str>, args: &ClientArgs) -> Result<(), Failure> {
             "Store: {}",
             urls.last().copied().flatten().map_or("none. Set remote.url on all nodes.".into(), printable)
         )?;
-        if nodes.iter().any(|node| node["read_only"] == true) {
+        if nodes.iter().any(|node| node.read_only) {
             writeln!(out, "This cluster is a read-only copy. Its new records stay on its disks.")?;
         }
         match topic {
@@ -182,8 +182,8 @@ fn status(topic: Option<&str>, args: &ClientArgs) -> Result<(), Failure> {
             None => topics_table(&partitions).print(&mut out)?,
             Some(_) => partitions_table(&partitions).print(&mut out)?,
         }
-        if let Some(erased @ 1..) = nodes.iter().filter_map(|node| node["erased_topics"].as_u64()).max() {
-            writeln!(out, "The objects of {} are being deleted.", counted(erased as usize, "erased topic"))?;
+        if let Some(erased @ 1..) = nodes.iter().map(|node| node.erased_topics).max() {
+            writeln!(out, "The objects of {} are being deleted.", counted(erased, "erased topic"))?;
         }
     }
     match problems.is_empty() {
@@ -193,23 +193,23 @@ fn status(topic: Option<&str>, args: &ClientArgs) -> Result<(), Failure> {
 }
 
 /// The cells LOCAL, REMOTE, OBJECTS and WAITING for these partitions.
-fn sizes(partitions: &[Value]) -> [String; 4] {
-    let all = |name: &'static str| partitions.iter().filter_map(move |it| it[name].as_u64());
-    let due = all("lag_seconds").max().filter(|seconds| *seconds > 0).map(|seconds| format!(" for {seconds} s"));
-    let [local, remote, waiting] = ["local_bytes", "remote_bytes", "lag_bytes"].map(|name| size(all(name).sum()));
-    [local, remote, all("objects").sum::<u64>().to_string(), waiting + &due.unwrap_or_default()]
+fn sizes(partitions: &[RemotePartition]) -> [String; 4] {
+    let sum = |of: fn(&RemotePartition) -> u64| partitions.iter().map(of).sum::<u64>();
+    let due = partitions.iter().map(|it| it.lag_seconds).max().filter(|seconds| *seconds > 0);
+    let waiting = size(sum(|it| it.lag_bytes)) + &due.map(|seconds| format!(" for {seconds} s")).unwrap_or_default();
+    [size(sum(|it| it.local_bytes)), size(sum(|it| it.remote_bytes)), sum(|it| it.objects).to_string(), waiting]
 }
 
-fn topics_table(partitions: &[Value]) -> Table {
+fn topics_table(partitions: &[RemotePartition]) -> Table {
     let mut table = Table::new(&["TOPIC", "PARTITIONS", "LOCAL", "REMOTE", "OBJECTS", "WAITING"]);
-    for of_topic in partitions.chunk_by(|one, next| one["topic"] == next["topic"]) {
+    for of_topic in partitions.chunk_by(|one, next| one.topic == next.topic) {
         let [local, remote, objects, waiting] = sizes(of_topic);
-        table.row([&text(&of_topic[0]["topic"]), &of_topic.len(), &local, &remote, &objects, &waiting]);
+        table.row([&of_topic[0].topic, &of_topic.len(), &local, &remote, &objects, &waiting]);
     }
     table
 }
 
-fn partitions_table(partitions: &[Value]) -> Table {
+fn partitions_table(partitions: &[RemotePartition]) -> Table {
     let mut table = Table::new(&[
         "PARTITION",
         "LEADER",
@@ -224,8 +224,7 @@ fn partitions_table(partitions: &[Value]) -> Table {
     ]);
     for it in partitions {
         let [local, remote, objects, waiting] = sizes(std::slice::from_ref(it));
-        let [partition, leader, start, local_start, remote_end, end] =
-            ["partition", "leader", "start", "local_start", "remote_end", "end"].map(|name| &it[name]);
+        let RemotePartition { partition, leader, start, local_start, remote_end, end, .. } = it;
         table.row([partition, leader, start, local_start, remote_end, end, &local, &remote, &objects, &waiting]);
     }
     table

@@ -27,12 +27,12 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
         configs::alter_at_controller(&mut client, &[Owner::AllBrokers], changes, moves.dry_run, doing)
     };
     if moves.cancel {
-        if !look.drained.contains(&node) {
+        if !look.moves.drained.contains(&node) {
             return Err(Failure::failed(format!("node {node} is not being drained: there is nothing to take back")));
         }
         request(&[(DRAIN, Operation::Subtract(&id))], "taking the drain back")?;
         let mut text = format!("Node {node} is no longer drained. Replicas that have moved stay where they are.");
-        if !look.voters.contains(&node) {
+        if !look.moves.voters.contains(&node) {
             text.push_str(&format!(" It has no vote; `chronik cluster add-voter {node}` gives it one."));
         }
         return conclude(&moves.client, json!({ "node": node, "plan": null }), "cancelled", &text);
@@ -40,14 +40,14 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
     let set_rate = rate.iter().map(|rate| (MOVE_RATE, Operation::Set(rate)));
     let changes: Vec<_> = set_rate.chain([(DRAIN, Operation::Append(&id))]).collect();
     request(&changes, &format!("draining node {node}"))?;
-    let (left, rate) = (left(&mut client, &look, node), moves.rate.unwrap_or(look.rate));
+    let (left, rate) = (left(&mut client, &look, node), moves.rate.unwrap_or(look.moves.rate));
     if !moves.client.json {
         writeln!(
             io::stdout(),
             "Node {node} has {}, leads {} and has {} vote. {} to copy, {}. Producers continue.",
             counted(left.replicas, "replica"),
             counted(leaders(&look, node), "partition"),
-            if look.voters.contains(&node) { "a" } else { "no" },
+            if look.moves.voters.contains(&node) { "a" } else { "no" },
             size(left.bytes),
             about(left.time(rate))
         )?;
@@ -73,20 +73,20 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
     }
     let look = follow(&mut client, |client, look| progress(client, look, node))?;
     // Only the controller removes a node from the list, and only an empty one.
-    if look.drained.contains(&node) && look.may_lack_topics(&mut client) {
+    if look.moves.drained.contains(&node) && look.may_lack_topics(&mut client) {
         return Err(Failure::failed(format!(
             "node {node} has no replica that this user may describe, but it may have others. {NOT_COUNTED}\n  The cluster \
              continues the drain. Keep the node running, and repeat the command when the controller is upgraded."
         )));
     }
-    if look.voters.len() < 3 {
-        let voters = counted(look.voters.len(), "voter");
+    if look.moves.voters.len() < 3 {
+        let voters = counted(look.moves.voters.len(), "voter");
         writeln!(
             io::stderr(),
             "Warning: the cluster has {voters}. If one fails, it decides nothing until it is back."
         )?;
     }
-    match look.drained.contains(&node) {
+    match look.moves.drained.contains(&node) {
         true => conclude(
             &moves.client,
             result,
@@ -100,7 +100,7 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
 fn left(client: &mut Client, look: &Look, node: i32) -> Left {
     let of_node = |partition: &PartitionState| usize::from(partition.replicas.contains(&node));
     let (listed, _) = look.left(client, Some(node), of_node);
-    let counted = look.counts.as_ref().map(|counts| counts.replicas.get(&node).copied().unwrap_or(0));
+    let counted = look.moves.counts.as_ref().map(|counts| counts.replicas.get(&node).copied().unwrap_or(0));
     Left { replicas: counted.unwrap_or(listed.replicas), ..listed }
 }
 
@@ -110,7 +110,7 @@ fn listed(look: &Look, node: i32) -> usize {
 }
 
 fn leaders(look: &Look, node: i32) -> usize {
-    match &look.counts {
+    match &look.moves.counts {
         Some(counts) => counts.leaders.get(&node).copied().unwrap_or(0),
         None => look.partitions.iter().filter(|partition| partition.leader == node).count(),
     }
@@ -118,9 +118,9 @@ fn leaders(look: &Look, node: i32) -> usize {
 
 fn progress(client: &mut Client, look: &Look, node: i32) -> Progress {
     let (left, is_drained, votes) =
-        (left(client, look, node), look.drained.contains(&node), look.voters.contains(&node));
+        (left(client, look, node), look.moves.drained.contains(&node), look.moves.voters.contains(&node));
     // A node that does not run is unregistered as the last step.
-    let is_at_end = if is_drained { look.running.contains(&node) } else { !look.nodes.contains(&node) };
+    let is_at_end = if is_drained { look.running.contains(&node) } else { !look.moves.nodes.contains(&node) };
     let vote = if left.replicas == 0 && votes { "; its vote is being passed on" } else { "" };
     Progress {
         left,

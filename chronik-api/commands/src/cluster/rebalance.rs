@@ -1,14 +1,15 @@
 //! `chronik cluster rebalance`: shows the controller's proposal, and executes it.
 
-use crate::ClientArgs;
 use crate::configs::{self, Operation, Owner};
 use crate::moves::{Left, Look, PartitionState, Progress, conclude, follow};
 use crate::output::{Failure, Table, about, counted, printable, size};
+use crate::{ClientArgs, earlier};
 use chronik_client::Client;
+use chronik_client::operations::{ProposeRebalance, Rebalance, reports::Proposal};
 use chronik_core::metadata::moves::MOVE_RATE;
-use chronik_core::metadata::rebalancing::{MODE, PLAN, PROPOSAL, STEPS_MAX};
+use chronik_core::metadata::rebalancing::{MODE, STEPS_MAX};
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
@@ -36,18 +37,19 @@ pub struct RebalanceArgs {
 pub(super) fn run(args: &RebalanceArgs) -> Result<(), Failure> {
     let mut client = args.client.connect()?;
     let look = Look::take(&mut client)?;
-    let is_running = look.rebalancing.is_some();
+    let is_running = look.moves.rebalance.is_some();
     if args.cancel {
         if !is_running {
             return Err(Failure::failed("no rebalance is running: there is nothing to stop"));
         }
-        alter(&mut client, PLAN, Operation::Delete, "stopping the rebalance")?;
+        earlier::operate(&mut client, &Rebalance { plan: None }, "stopping the rebalance")?;
         let text = format!("The rebalance is stopped. `chronik broker configure {MODE}=off` prevents automatic ones.");
         return conclude(&args.client, json!({}), "cancelled", &text);
     }
-    let rate = args.rate.unwrap_or(look.rate);
+    let rate = args.rate.unwrap_or(look.moves.rate);
     if args.execute && args.rate.is_some() {
-        alter(&mut client, MOVE_RATE, Operation::Set(&rate.to_string()), "setting the rate")?;
+        let change = (MOVE_RATE, Operation::Set(&rate.to_string()));
+        configs::alter_at_controller(&mut client, &[Owner::AllBrokers], &[change], false, "setting the rate")?;
     }
     if is_running && (!args.execute || args.no_wait) {
         let left = left(&mut client, &look);
@@ -62,9 +64,11 @@ pub(super) fn run(args: &RebalanceArgs) -> Result<(), Failure> {
     if is_running {
         watch(&mut client)?;
     }
-    let (mut result, mut plan) = proposal(&mut client, rate)?;
+    let (first, mut plan) = proposal(&mut client)?;
+    let (mut result, copies) = (json!(first), copies(&first));
+    result["copies"] = copies.to_json(rate);
     if !args.client.json {
-        print_proposal(&result)?;
+        print_proposal(&first, copies, rate)?;
     }
     if plan.is_empty() {
         return conclude(&args.client, result, "unchanged", "There is nothing to move.");
@@ -72,9 +76,9 @@ pub(super) fn run(args: &RebalanceArgs) -> Result<(), Failure> {
     if !args.execute {
         return conclude(&args.client, result, "planned", "Nothing was changed. --execute begins the moves.");
     }
-    let mut steps = list(&result, "steps").len();
+    let mut steps = first.steps.len();
     loop {
-        alter(&mut client, PLAN, Operation::Set(&plan), "beginning the rebalance")?;
+        earlier::operate(&mut client, &Rebalance { plan: Some(plan) }, "beginning the rebalance")?;
         if args.no_wait {
             let text = format!(
                 "The cluster executes the first {}. Run the command again to continue.",
@@ -85,10 +89,10 @@ pub(super) fn run(args: &RebalanceArgs) -> Result<(), Failure> {
         watch(&mut client)?;
         // The plan may have had only the first steps, or may have ended early.
         let next;
-        (next, plan) = proposal(&mut client, rate)?;
-        let before = std::mem::replace(&mut steps, list(&next, "steps").len());
+        (next, plan) = proposal(&mut client)?;
+        let before = std::mem::replace(&mut steps, next.steps.len());
         if before <= STEPS_MAX || plan.is_empty() {
-            result["measured"] = next["nodes"].clone();
+            result["measured"] = json!(next.nodes);
             result["steps_left"] = steps.into();
             let text = match steps {
                 0 => "The rebalance has ended.".to_owned(),
@@ -102,104 +106,66 @@ pub(super) fn run(args: &RebalanceArgs) -> Result<(), Failure> {
     }
 }
 
-fn alter(client: &mut Client, name: &str, operation: Operation<'_>, doing: &str) -> Result<(), Failure> {
-    Ok(configs::alter_at_controller(client, &[Owner::AllBrokers], &[(name, operation)], false, doing)?)
-}
-
 fn left(client: &mut Client, look: &Look) -> Left {
-    let is_left = |partition: &PartitionState| {
-        look.rebalancing
-            .as_ref()
-            .is_some_and(|all| all.contains(&format!("{}/{}", partition.topic_id, partition.number)))
-    };
+    let copies = look.moves.rebalance.clone().unwrap_or_default().copies;
+    let is_left = |partition: &PartitionState| copies.contains(&format!("{}/{}", partition.topic_id, partition.number));
     let (listed, _) = look.left(client, None, |partition| usize::from(is_left(partition)));
-    Left { replicas: look.rebalancing.as_ref().map_or(0, BTreeSet::len), ..listed }
+    Left { replicas: copies.len(), ..listed }
 }
 
 fn watch(client: &mut Client) -> Result<(), Failure> {
     let progress = |client: &mut Client, look: &Look| Progress {
         left: left(client, look),
-        is_done: look.rebalancing.is_none(),
+        is_done: look.moves.rebalance.is_none(),
         is_withdrawn: false,
         note: String::new(),
     };
     follow(client, progress).map(drop)
 }
 
-fn list<'a>(proposal: &'a Value, key: &str) -> &'a [Value] {
-    proposal[key].as_array().map_or(&[], Vec::as_slice)
-}
-
-/// The controller's proposal with its totals at this rate, and the text of the plan.
-fn proposal(client: &mut Client, rate: u64) -> Result<(Value, String), Failure> {
-    let entries = client.retry_anywhere(|client| {
-        let to = client.controller()?;
-        configs::describe(client, to, Owner::AllBrokers, Some(vec![PROPOSAL.into()]), || "asking for a plan".into())
-    })?;
-    let text: String = entries.iter().filter_map(|entry| entry.value.as_deref()).collect();
-    let Ok(Value::Object(mut proposal)) = serde_json::from_str(&text) else {
-        return Err(Failure::failed(
-            "the controller runs an older release, which cannot do this. Upgrade all nodes first",
-        ));
-    };
-    if let Some(why) = proposal.get("refusal").and_then(Value::as_str) {
+/// The controller's proposal, and apart from it the text of the plan.
+fn proposal(client: &mut Client) -> Result<(Proposal, String), Failure> {
+    let mut proposal = earlier::operate(client, &ProposeRebalance {}, "asking for a plan")?;
+    if let Some(why) = &proposal.refusal {
         return Err(Failure::failed(format!("no rebalance is possible now: {}", printable(why))));
     }
-    let plan = proposal.remove("plan").and_then(|plan| Some(plan.as_str()?.to_owned())).unwrap_or_default();
-    let mut proposal = Value::Object(proposal);
-    let copies = || list(&proposal, "steps").iter().filter(|step| step["moves"] == "replica");
-    let nodes = |side: &str| copies().filter_map(|step| step[side].as_i64()).collect::<BTreeSet<_>>().len();
-    let bytes = copies().filter_map(|step| step["bytes"].as_u64()).fold(0, u64::saturating_add);
-    // The leaders send, which need not be the nodes that give up replicas.
-    proposal["copies"] =
-        Left { replicas: copies().count(), bytes, lanes: nodes("from").min(nodes("to")), room: None }.to_json(rate);
+    let plan = std::mem::take(&mut proposal.plan);
     Ok((proposal, plan))
 }
 
-fn print_proposal(proposal: &Value) -> io::Result<()> {
+fn copies(proposal: &Proposal) -> Left {
+    let copies = || proposal.steps.iter().filter(|step| step.moves == "replica");
+    let (from, to): (BTreeSet<_>, BTreeSet<_>) = copies().map(|step| (step.from, step.to)).unzip();
+    let bytes = copies().map(|step| step.bytes).fold(0, u64::saturating_add);
+    // The leaders send, which need not be the nodes that give up replicas.
+    Left { replicas: copies().count(), bytes, lanes: from.len().min(to.len()), room: None }
+}
+
+fn print_proposal(Proposal { nodes, steps, advice, .. }: &Proposal, copies: Left, rate: u64) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    let bytes = |value: &Value| size(value.as_u64().unwrap_or(0));
-    let per_second = |value: &Value| format!("{}/s", bytes(value));
-    let percent = |value: &Value| value.as_f64().map_or("-".to_owned(), |percent| format!("{percent:.1} %"));
+    let per_second = |bytes| format!("{}/s", size(bytes));
+    let percent = |value: Option<f64>| value.map_or("-".to_owned(), |percent| format!("{percent:.1} %"));
     let mut table = Table::new(&["#NODE", "#DISK", "#AFTERWARDS", "#TRAFFIC", "#AFTERWARDS"]);
-    for node in list(proposal, "nodes") {
-        let [disk, later_disk] = ["before", "after"].map(|when| percent(&node[when]["disk_percent"]));
-        let [traffic, later_traffic] = ["before", "after"].map(|when| per_second(&node[when]["traffic"]));
-        table.row([&node["node"], &disk, &later_disk, &traffic, &later_traffic]);
+    for it in nodes {
+        let [before, after] = [&it.before, &it.after].map(|it| (percent(it.disk_percent), per_second(it.traffic)));
+        table.row([&it.node, &before.0, &after.0, &before.1, &after.1]);
     }
     table.print(&mut out)?;
-    let steps = list(proposal, "steps");
     if !steps.is_empty() {
         let mut table = Table::new(&["PARTITION", "MOVES", "#FROM", "#TO", "#TO COPY", "#TRAFFIC", "REASON"]);
-        for step in steps.iter().take(SHOWN_MAX) {
-            let [topic, moves, reason] =
-                ["topic", "moves", "reason"].map(|key| step[key].as_str().unwrap_or("(hidden)"));
-            let (partition, copied) = (format!("{topic}-{}", step["partition"]), bytes(&step["bytes"]));
-            table.row([
-                &partition,
-                &moves,
-                &step["from"],
-                &step["to"],
-                &copied,
-                &per_second(&step["traffic"]),
-                &reason,
-            ]);
+        for it in steps.iter().take(SHOWN_MAX) {
+            let partition = format!("{}-{}", it.topic.as_deref().unwrap_or("(hidden)"), it.partition);
+            table.row([&partition, &it.moves, &it.from, &it.to, &size(it.bytes), &per_second(it.traffic), &it.reason]);
         }
         writeln!(out)?;
         table.print(&mut out)?;
         if steps.len() > SHOWN_MAX {
             writeln!(out, "… and {} more; --json shows all", steps.len() - SHOWN_MAX)?;
         }
-        let copies = &proposal["copies"];
-        let replicas = copies["replicas"].as_u64().unwrap_or(0) as usize;
-        writeln!(
-            out,
-            "{} and {} move: {} to copy, {}. Producers continue.",
-            counted(replicas, "replica"),
-            counted(steps.len().saturating_sub(replicas), "leader"),
-            bytes(&copies["bytes"]),
-            about(copies["seconds"].as_f64().unwrap_or(0.0))
-        )?;
+        let (replicas, leaders) =
+            (counted(copies.replicas, "replica"), counted(steps.len() - copies.replicas, "leader"));
+        let (bytes, time) = (size(copies.bytes), about(copies.time(rate).ceil()));
+        writeln!(out, "{replicas} and {leaders} move: {bytes} to copy, {time}. Producers continue.")?;
     }
-    list(proposal, "advice").iter().filter_map(Value::as_str).try_for_each(|text| writeln!(out, "{}", printable(text)))
+    advice.iter().try_for_each(|text| writeln!(out, "{}", printable(text)))
 }

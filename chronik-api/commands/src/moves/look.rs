@@ -1,11 +1,10 @@
 //! One look at the cluster: where the replicas are, and how much is left to copy.
 
-use crate::acl;
-use crate::configs::{self, Owner};
 use crate::output::Failure;
+use crate::{acl, earlier};
+use chronik_client::operations::{DescribeMoves, reports::Moves};
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::ids::TopicId;
-use chronik_core::metadata::moves::REPORT;
 use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResult,
@@ -33,44 +32,10 @@ pub struct PartitionState {
 
 /// The cluster as the controller sees it.
 pub struct Look {
-    /// The registered nodes.
-    pub nodes: BTreeSet<i32>,
+    pub moves: Moves,
     pub running: BTreeSet<i32>,
-    pub drained: BTreeSet<i32>,
-    pub voters: BTreeSet<i32>,
-    /// The number of topics that wait for more replicas.
-    pub growing_topics: u64,
-    pub default_replicas: u64,
-    pub rate: u64,
-    /// The partitions that the running rebalance has still to copy, as `TOPIC-ID/NUMBER`; `None` if there is no rebalance.
-    pub rebalancing: Option<BTreeSet<String>>,
-    pub hindrances: Vec<String>,
     /// Only those of the topics that the user may describe.
     pub partitions: Vec<PartitionState>,
-    /// `None` if the controller runs an earlier release.
-    pub counts: Option<Counts>,
-}
-
-/// What the controller has counted in all topics.
-pub struct Counts {
-    /// By node.
-    pub replicas: BTreeMap<i32, usize>,
-    pub leaders: BTreeMap<i32, usize>,
-    /// By the number of their complete replicas.
-    pub partitions: BTreeMap<usize, usize>,
-    /// The part of `partitions` that the user may not describe.
-    pub hidden_partitions: BTreeMap<usize, usize>,
-}
-
-impl Counts {
-    fn parse(counts: &Value) -> Option<Self> {
-        Some(Self {
-            replicas: serde_json::from_value(counts["replicas"].clone()).ok()?,
-            leaders: serde_json::from_value(counts["leaders"].clone()).ok()?,
-            partitions: serde_json::from_value(counts["partitions"].clone()).ok()?,
-            hidden_partitions: serde_json::from_value(counts["hidden_partitions"].clone()).ok()?,
-        })
-    }
 }
 
 /// What is left to copy.
@@ -107,22 +72,17 @@ impl Left {
 impl Look {
     /// Tries for the client's time-out, because the controller may change or stop.
     pub fn take(client: &mut Client) -> Result<Self, Failure> {
-        let look = client.retry_anywhere(Self::ask)?;
-        look.ok_or_else(|| {
-            Failure::failed("the controller runs an older release, which cannot do this. Upgrade all nodes first")
-        })
+        Ok(client.retry_anywhere(Self::ask)?)
     }
 
-    fn ask(client: &mut Client) -> Result<Option<Self>, ClientError> {
-        let doing = || "asking for the moves of replicas".to_owned();
+    fn ask(client: &mut Client) -> Result<Self, ClientError> {
+        let doing = "asking for the moves of replicas";
         // One node answers all requests, so later answers are not older.
         let to = client.controller()?;
         let metadata = client.ask(to, &MetadataRequest { topics: None, ..Default::default() })?;
         let moving = client.ask(to, &ListPartitionReassignmentsRequest { topics: None, ..Default::default() })?;
-        check(moving.error_code, moving.error_message.as_ref(), doing)?;
-        let entries = configs::describe(client, to, Owner::AllBrokers, Some(vec![REPORT.into()]), doing)?;
-        let report = entries.iter().find_map(|entry| serde_json::from_str::<Value>(entry.value.as_deref()?).ok());
-        let Some(report) = report else { return Ok(None) };
+        check(moving.error_code, moving.error_message.as_ref(), || doing.into())?;
+        let moves = earlier::operate_at(client, to, &DescribeMoves {}, doing)?;
         let mut adding = BTreeMap::new();
         for topic in moving.topics {
             let of = topic.partitions.into_iter();
@@ -141,27 +101,12 @@ impl Look {
                 in_sync: it.isr_nodes,
             }));
         }
-        let list = |key: &str| report[key].as_array().into_iter().flatten();
-        let nodes = |key: &str| list(key).filter_map(|id| i32::try_from(id.as_i64()?).ok()).collect();
-        let number = |key: &str| report[key].as_u64().unwrap_or(0);
-        Ok(Some(Self {
-            nodes: nodes("nodes"),
-            running: metadata.brokers.iter().map(|broker| broker.node_id).collect(),
-            drained: nodes("drained"),
-            voters: nodes("voters"),
-            growing_topics: number("growing_topics"),
-            default_replicas: number("default_replicas"),
-            rate: number("rate"),
-            rebalancing: serde_json::from_value(report["rebalance"]["copies"].clone()).ok(),
-            hindrances: list("hindrances").filter_map(|why| Some(why.as_str()?.to_owned())).collect(),
-            partitions,
-            counts: Counts::parse(&report["counts"]),
-        }))
+        Ok(Self { moves, running: metadata.brokers.iter().map(|broker| broker.node_id).collect(), partitions })
     }
 
     /// Whether there may be partitions that this look neither lists nor counts.
     pub fn may_lack_topics(&self, client: &mut Client) -> bool {
-        self.counts.is_none() && acl::may_hide(client)
+        self.moves.counts.is_none() && acl::may_hide(client)
     }
 
     /// What is left in total and by topic, if each partition needs `copies` more replicas. `leaving`: a node that sends only
@@ -193,7 +138,7 @@ impl Look {
             }
         }
         let receives = |node: &&i32| complete.get(node).copied().unwrap_or(0) < lacking.len();
-        let receivers: Vec<&i32> = self.running.difference(&self.drained).filter(receives).collect();
+        let receivers: Vec<&i32> = self.running.difference(&self.moves.drained).filter(receives).collect();
         total.lanes = senders.len().min(receivers.len());
         let room = receivers.iter().try_fold(0u64, |sum, node| Some(sum.saturating_add(*rooms.get(node)?)));
         total.room = room.filter(|_| !receivers.is_empty());

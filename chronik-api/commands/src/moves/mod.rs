@@ -7,15 +7,15 @@ pub use look::{Left, Look, PartitionState};
 
 use super::ClientArgs;
 use super::output::{Failure, about, print_json, printable, size};
+use crate::follow;
 use chronik_client::Client;
 use clap::Args;
 use serde_json::Value;
 use std::io::{self, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The shortest pause between two looks at the cluster.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-const PRINT_EVERY: Duration = Duration::from_secs(2);
 /// The command stops waiting after this time without progress, if the cluster names a cause.
 const HINDERED_MAX: Duration = Duration::from_secs(10);
 /// The same if it names none.
@@ -71,28 +71,24 @@ pub fn warn_of_room(left: Left) -> io::Result<()> {
 /// Prints the progress until the request is done, and returns the last look. Fails if there is no progress.
 pub fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) -> Progress) -> Result<Look, Failure> {
     const CONTINUES: &str = "The cluster keeps trying. Run the command again to watch it, or with --cancel to stop it.";
-    let began = Instant::now();
     let (mut first, mut least) = (None::<Left>, (usize::MAX, u64::MAX));
-    let (mut advanced_at, mut printed_at, mut hindered_since) = (began, began, None);
-    let mut printed_hindrances = String::new();
-    loop {
-        let looked_at = Instant::now();
+    let (mut printed_hindrances, mut hindered_since) = (String::new(), None);
+    follow::follow(LOOK_EVERY, |waiting| {
         let look = Look::take(client).map_err(|why| Failure::failed(format!("{}\n  {CONTINUES}", why.text())))?;
         let Progress { left, is_done, is_withdrawn, note } = progress(client, &look);
         if is_done {
-            return Ok(look);
+            return Ok(Some(look));
         }
         if left.replicas < least.0 || left.bytes < least.1 {
-            advanced_at = Instant::now();
+            waiting.advance();
         }
         // Producers add bytes, so each finished replica begins a new comparison.
         least = if left.replicas < least.0 { (left.replicas, left.bytes) } else { (least.0, least.1.min(left.bytes)) };
-        let first = *first.get_or_insert(left);
-        let hindrances: String = look.hindrances.iter().map(|why| format!("\n  {}", printable(why))).collect();
-        if printed_at.elapsed() >= PRINT_EVERY {
-            printed_at = Instant::now();
+        let (first, rate) = (*first.get_or_insert(left), look.moves.rate);
+        let hindrances: String = look.moves.hindrances.iter().map(|why| format!("\n  {}", printable(why))).collect();
+        if waiting.is_time_to_print() {
             let time = match hindrances.is_empty() && left.replicas > 0 {
-                true => format!(", {}", about(estimate(first.time(look.rate), left.time(look.rate), began.elapsed()))),
+                true => format!(", {}", about(estimate(first.time(rate), left.time(rate), waiting.elapsed()))),
                 false => String::new(),
             };
             let (replicas, total, bytes) = (left.replicas, first.replicas.max(left.replicas), size(left.bytes));
@@ -103,15 +99,15 @@ pub fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) -> Prog
             printed_hindrances.clone_from(&hindrances);
         }
         let is_hindered = is_withdrawn || !hindrances.is_empty();
-        hindered_since = is_hindered.then(|| hindered_since.unwrap_or(looked_at));
-        if hindered_since.is_some_and(|since: Instant| since.max(advanced_at).elapsed() >= HINDERED_MAX) {
+        hindered_since = is_hindered.then(|| hindered_since.unwrap_or(waiting.elapsed()));
+        if hindered_since.is_some_and(|since| waiting.stalled().min(waiting.elapsed() - since) >= HINDERED_MAX) {
             return Err(Failure::failed(match is_withdrawn {
                 true => "the request was taken back. Run the command again to continue".to_owned(),
                 false => format!("this cannot finish now:{hindrances}\n  {CONTINUES}"),
             }));
         }
-        if advanced_at.elapsed() >= STALLED_MAX {
-            let hidden = match look.counts.is_some_and(|counts| !counts.hidden_partitions.is_empty()) {
+        if waiting.stalled() >= STALLED_MAX {
+            let hidden = match look.moves.counts.is_some_and(|counts| !counts.hidden_partitions.is_empty()) {
                 true => " A copy of a topic that this user may not describe counts as progress only when it ends.",
                 false => "",
             };
@@ -119,12 +115,11 @@ pub fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) -> Prog
                 "no progress for {} s. Producers may write faster than the copies, which are limited to {}/s: raise \
                  --rate. Other moves, or throttles of kafka-reassign-partitions.sh, may hold them up, too.{hidden}\n  {CONTINUES}",
                 STALLED_MAX.as_secs(),
-                size(look.rate)
+                size(rate)
             )));
         }
-        // A look at a large cluster is work for the controller.
-        std::thread::sleep(LOOK_EVERY.max(4 * looked_at.elapsed()).min(HINDERED_MAX));
-    }
+        Ok(None)
+    })
 }
 
 /// Ends a command: prints `result` with the `state` as JSON, or else the `text`.

@@ -60,18 +60,18 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
         let changes = [(REPLICAS, Operation::Delete)];
         configs::alter_at_controller(&mut client, &topics, &changes, false, "taking the request back")?;
         if args.all
-            && let others @ 1.. = Look::take(&mut client)?.growing_topics
+            && let others @ 1.. = Look::take(&mut client)?.moves.growing_topics
         {
             return Err(Failure::failed(format!(
                 "replicas are still added to {}, which this user may not describe. Repeat the command with rights on all topics",
-                counted(others as usize, "topic")
+                counted(others, "topic")
             )));
         }
         let text = "No more replicas are added on request. Those that are complete stay.";
         return conclude(&moves.client, json!({}), "cancelled", text);
     };
     if args.all
-        && let Some(counts) = &look.counts
+        && let Some(counts) = &look.moves.counts
         && let hidden @ 1.. = below(&counts.hidden_partitions, wanted)
     {
         return Err(Failure::failed(format!(
@@ -84,7 +84,7 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
     let doing = format!("asking for {wanted} replicas");
     // The default comes first, so that no topic is created between the plan and it.
     let mut changes: Vec<_> = rate.iter().map(|rate| (MOVE_RATE, Operation::Set(rate))).collect();
-    if args.all && look.default_replicas <= wanted as u64 {
+    if args.all && look.moves.default_replicas <= wanted {
         changes.push((DEFAULT_REPLICAS, Operation::Set(&number)));
     }
     if !changes.is_empty() {
@@ -95,8 +95,8 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
     let owners: Vec<_> = topics.keys().map(|name| Owner::Topic(name)).collect();
     let changes = [(REPLICAS, Operation::Set(&number))];
     configs::alter_at_controller(&mut client, &owners, &changes, true, &doing)?;
-    let rate = moves.rate.unwrap_or(look.rate);
-    let of_new = args.all.then(|| look.default_replicas.max(wanted as u64));
+    let rate = moves.rate.unwrap_or(look.moves.rate);
+    let of_new = args.all.then(|| look.moves.default_replicas.max(wanted));
     if !moves.client.json {
         print_plan(left, &topics, rate, of_new)?;
     }
@@ -122,7 +122,12 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
     }
     let look = follow(&mut client, |client, look| {
         let (left, _) = lacking(client, look, wanted, |partition| topics.contains_key(&partition.topic));
-        Progress { left, is_done: left.replicas == 0, is_withdrawn: look.growing_topics == 0, note: String::new() }
+        Progress {
+            left,
+            is_done: left.replicas == 0,
+            is_withdrawn: look.moves.growing_topics == 0,
+            note: String::new(),
+        }
     })?;
     if args.all {
         check_all(&mut client, &look, wanted)?;
@@ -151,7 +156,7 @@ fn check_all(client: &mut Client, look: &Look, wanted: usize) -> Result<(), Fail
              command when it is upgraded"
         )));
     }
-    match look.counts.as_ref().map_or(0, |counts| below(&counts.partitions, wanted)) {
+    match look.moves.counts.as_ref().map_or(0, |counts| below(&counts.partitions, wanted)) {
         0 => Ok(()),
         others => Err(Failure::failed(format!(
             "topics or rights have changed meanwhile, and replicas are missing in {}. Repeat the command",
@@ -168,12 +173,12 @@ fn lacking(
     is_meant: impl Fn(&PartitionState) -> bool,
 ) -> (Left, BTreeMap<Str, Left>) {
     look.left(client, None, |partition| {
-        let counts = |node: &&i32| look.nodes.contains(node) && !partition.adding.contains(node);
+        let counts = |node: &&i32| look.moves.nodes.contains(node) && !partition.adding.contains(node);
         if is_meant(partition) { wanted.saturating_sub(partition.replicas.iter().filter(counts).count()) } else { 0 }
     })
 }
 
-fn print_plan(left: Left, topics: &BTreeMap<Str, Left>, rate: u64, of_new: Option<u64>) -> io::Result<()> {
+fn print_plan(left: Left, topics: &BTreeMap<Str, Left>, rate: u64, of_new: Option<usize>) -> io::Result<()> {
     let mut out = io::stdout().lock();
     if !topics.is_empty() {
         let mut table = Table::new(&["TOPIC", "#NEW REPLICAS", "#TO COPY"]);
@@ -185,5 +190,5 @@ fn print_plan(left: Left, topics: &BTreeMap<Str, Left>, rate: u64, of_new: Optio
         let (topics, bytes, time) = (counted(topics.len(), "topic"), size(left.bytes), about(left.time(rate)));
         writeln!(out, "{topics}, {bytes} to copy, {time}. Producers continue.")?;
     }
-    of_new.map_or(Ok(()), |count| writeln!(out, "New topics get {}.", counted(count as usize, "replica")))
+    of_new.map_or(Ok(()), |count| writeln!(out, "New topics get {}.", counted(count, "replica")))
 }

@@ -1,18 +1,20 @@
 //! `chronik remote adopt`: writes a grant for a running cluster to the store, which its controller then commits.
 
-use super::{Reports, reports, text};
+use super::{Reports, reports};
 use crate::backup::bucket::Adoption;
 use crate::cli::ConfigArgs;
 use crate::cli::backup::{block_on, some_of};
 use crate::config::Config;
+use chronik_client::operations::reports::RemoteNode;
 use chronik_commands::ClientArgs;
+use chronik_commands::follow::follow;
 use chronik_commands::output::{Failure, print_json, printable};
 use chronik_core::remote::keys::Name;
 use chronik_core::remote::owner::Claim;
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io::{self, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
 
@@ -37,13 +39,13 @@ pub(super) fn run(
     let before = reports(&mut client)?;
     let (node, grant) = receiver(&before, &config).map_err(Failure::failed)?;
     let manifests = before.partitions.iter().filter_map(|it| {
-        let (log, name) = Name::of_manifest(it["manifest"].as_str()?)?;
-        Some((format!("{}-{}", text(&it["topic"]), log.partition), log, name))
+        let (log, name) = Name::of_manifest(it.manifest.as_deref()?)?;
+        Some((format!("{}-{}", printable(&it.topic), log.partition), log, name))
     });
-    let (manifests, cluster_id) = (manifests.collect::<Vec<_>>(), text(&node["cluster_id"]));
+    let (manifests, cluster_id) = (manifests.collect::<Vec<_>>(), printable(&node.cluster_id));
     let (generation, lacks) = block_on(async {
         let store = Adoption::open(&config, &cluster_id).await?;
-        let own = node["claim"].as_str().and_then(Claim::parse);
+        let own = node.claim.as_deref().and_then(Claim::parse);
         if let Some(other) = store.claims.iter().max().filter(|last| Some(**last) > own && !old_cluster_is_gone) {
             return Err(Failure::failed(format!(
                 "another cluster or a later state of this one has written to the store: {}.\n  This cluster does not serve what \
@@ -61,16 +63,13 @@ pub(super) fn run(
         }
         Ok((store.grant(grant).await?, lacks))
     })??;
-    let began = Instant::now();
-    let owns = |node: &Value| node["generation"] == generation && node["owner"] == true;
-    while !reports(&mut client)?.nodes.iter().all(owns) {
-        if began.elapsed() > args.timeout {
-            return Err(Failure::failed(
-                "the store is granted to the cluster, but not all nodes have taken it over yet: see `chronik remote status`",
-            ));
-        }
-        std::thread::sleep(POLL_EVERY);
-    }
+    let owns = |node: &RemoteNode| node.generation == generation && node.owner == Some(true);
+    follow(POLL_EVERY, |waiting| match reports(&mut client)?.nodes.iter().all(owns) {
+        false if waiting.elapsed() > client.timeout() => Err(Failure::failed(
+            "the store is granted to the cluster, but not all nodes have taken it over yet: see `chronik remote status`",
+        )),
+        is_done => Ok(is_done.then_some(())),
+    })?;
     let mut out = io::stdout();
     if args.json {
         return Ok(print_json(
@@ -78,7 +77,8 @@ pub(super) fn run(
             &json!({ "cluster_id": cluster_id, "generation": generation, "damage": lacks }),
         )?);
     }
-    writeln!(out, "Cluster {cluster_id} owns {} now, in generation {generation}.", text(&node["url"]))?;
+    let url = printable(node.url.as_deref().unwrap_or_default());
+    writeln!(out, "Cluster {cluster_id} owns {url} now, in generation {generation}.")?;
     if !lacks.is_empty() {
         writeln!(out, "Warning: not readable: {}.", some_of(&lacks, "; "))?;
         writeln!(
@@ -90,29 +90,30 @@ pub(super) fn run(
 }
 
 /// The report of a node with its grant, if all nodes have the store of the configuration and refuse it.
-fn receiver<'a>(reports: &'a Reports, config: &Config) -> Result<(&'a Value, Claim), String> {
+fn receiver<'a>(reports: &'a Reports, config: &Config) -> Result<(&'a RemoteNode, Claim), String> {
     let Reports { nodes, problems, .. } = reports;
     let Some(first) = nodes.first().filter(|_| problems.is_empty()) else {
         return Err(format!("all nodes must answer: {}", some_of(problems, "; ")));
     };
-    if let Some(node) = nodes.iter().find(|node| node["url"].as_str() != config.remote.url.as_deref()) {
+    if let Some(node) = nodes.iter().find(|node| node.url != config.remote.url) {
         let url = config.remote.url.as_deref().map_or("none".into(), printable);
         return Err(format!(
             "node {} has remote.url {}, and this command has {url}: name the configuration of the nodes with --config",
-            node["node"], node["url"]
+            node.node,
+            json!(node.url)
         ));
     }
-    if first["read_only"] == true {
+    if first.read_only {
         return Err("this cluster is a read-only copy: run `chronik remote restore` without --read-only".into());
     }
-    let grant = first["grant"].as_str().and_then(Claim::parse);
+    let grant = first.grant.as_deref().and_then(Claim::parse);
     let grant = grant.ok_or("the cluster lacks the feature chronik.marks: run `chronik cluster upgrade --finalize`")?;
-    match nodes.iter().find(|node| node["owner"] != false) {
+    match nodes.iter().find(|node| node.owner != Some(false)) {
         None => Ok((first, grant)),
         Some(node) => Err(format!(
             "node {} does not refuse its store, so nothing was changed. If other nodes refuse theirs, give all nodes the same store: \
              see `chronik remote status`",
-            node["node"]
+            node.node
         )),
     }
 }

@@ -182,3 +182,9 @@ reports! {
     /// `lost_until` is the end of the records that are lost with a missing or damaged object; `None` if the store itself fails.
     pub struct Unreadable { pub why: String, pub lost_until: Option<i64> }
 }
+
+impl Kept {
+    pub fn is_topic(&self) -> bool {
+        self.kept == "topic"
+    }
+}

@@ -2,6 +2,8 @@
 //! the way. Then the new metadata format and the new protocol of groups are enabled, and security is switched on.
 //! `tests/run upgrade` builds the earlier release and runs this test.
 
+mod commands;
+
 use chronik_e2e::broker::{binary, free_port};
 use chronik_e2e::client;
 use chronik_e2e::cluster::Cluster;

@@ -1,21 +1,22 @@
-//! `chronik topic shadow|move-storage`. Both only change the topic's configuration and read the brokers' reports.
+//! `chronik topic shadow|move-storage`. Both set goals in the topic's configuration, and read the brokers' reports.
 
 mod report;
 
-use crate::ClientArgs;
 use crate::configs::{self, Owner};
+use crate::follow::follow;
 use crate::output::{Failure, print_json};
+use crate::{ClientArgs, earlier};
 use chronik_client::Client;
+use chronik_client::operations::{Place, RestartShadow};
 use chronik_core::metadata::engines::STORAGE;
 use chronik_core::metadata::second_engine::{MOVE, Move, SHADOW, SecondEngine, Shadow};
 use clap::Args;
 use report::Report;
 use std::io::{self, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How often the brokers are asked during a move, and how often the progress is printed.
+/// How often the brokers are asked during a move.
 const ASK_EVERY: Duration = Duration::from_millis(200);
-const PRINT_EVERY: Duration = Duration::from_secs(3);
 
 #[derive(Args, Debug)]
 pub struct ShadowArgs {
@@ -56,12 +57,9 @@ pub struct MoveArgs {
 }
 
 fn change(client: &mut Client, topic: &str, changes: &[(&str, Option<&str>)]) -> Result<(), Failure> {
-    Ok(client.retry_anywhere(|client| {
-        let to = client.controller()?;
-        configs::alter(client, to, Owner::Topic(topic), changes, false, || {
-            format!("changing the storage of topic {topic}")
-        })
-    })?)
+    let doing = || format!("changing the storage of topic {topic}");
+    let alter = |client: &mut Client, to| configs::alter(client, to, Owner::Topic(topic), changes, false, doing);
+    Ok(client.retry_at(Place::Controller, alter)?)
 }
 
 /// Prints the result of a change: this text, or the report as JSON.
@@ -93,12 +91,9 @@ pub(super) fn shadow(args: &ShadowArgs) -> Result<(), Failure> {
             change(&mut client, name, &[(SHADOW, None)])?;
             format!("topic {name} has no shadow any more")
         }
-        (None, Some(running)) if args.restart || args.kill => {
-            // The time keeps the number above those of an earlier shadow that a broker may still run.
-            let seconds = chronik_client::now().0 / 1_000;
-            let command = u32::try_from(seconds).unwrap_or(0).max(running.command.saturating_add(1));
-            let shadow = Shadow { engine: running.engine.clone(), command, kills: args.kill };
-            change(&mut client, name, &[(SHADOW, Some(&shadow.to_string()))])?;
+        (None, Some(_)) if args.restart || args.kill => {
+            let request = RestartShadow { topic: name.clone(), kills: args.kill };
+            earlier::operate(&mut client, &request, &format!("restarting the shadow of topic {name}"))?;
             format!(
                 "the shadow of topic {name} will be {} and checked. {see}",
                 if args.kill { "killed" } else { "restarted" }
@@ -211,25 +206,22 @@ fn begin(client: &mut Client, report: &Report, engine: &str, args: &MoveArgs) ->
 
 /// Prints the progress of a move until the condition holds. The operator ends the wait, since a copy may take hours.
 fn wait(client: &mut Client, topic: &str, moves: &Move, is_done: fn(&Report) -> bool) -> Result<(), Failure> {
-    let (mut printed, mut is_known) = (Instant::now(), false);
-    loop {
+    let mut is_known = false;
+    follow(ASK_EVERY, |waiting| {
         let report = Report::of(client, topic)?;
         let is_running = report.second == Some(SecondEngine::Move(moves.clone()));
         if is_running && is_done(&report) {
-            return Ok(());
+            return Ok(Some(()));
         }
         is_known |= is_running;
-        if printed.elapsed() >= PRINT_EVERY {
+        if waiting.is_time_to_print() {
             if !is_running {
-                let how = if is_known { "was ended by someone else" } else { "has not begun" };
-                return Err(Failure::failed(format!(
-                    "the move of topic {topic} {how}: it is kept by {}",
-                    report.storage
-                )));
+                let (how, storage) =
+                    (if is_known { "was ended by someone else" } else { "has not begun" }, report.storage);
+                return Err(Failure::failed(format!("the move of topic {topic} {how}: it is kept by {storage}")));
             }
-            printed = Instant::now();
             writeln!(io::stderr(), "{}", report.progress())?;
         }
-        std::thread::sleep(ASK_EVERY);
-    }
+        Ok(None)
+    })
 }

@@ -1,10 +1,13 @@
 //! The state of a topic's shadow or move, from all brokers that have a replica.
 
 use crate::configs::{self, Owner};
+use crate::earlier;
 use crate::output::{Table, printable, size};
+use chronik_client::operations::reports::SecondLogs;
+use chronik_client::operations::{DescribeSecondLogs, Place};
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::engines::{BUILT_IN, STORAGE};
-use chronik_core::metadata::second_engine::{MOVE, REPORT, SHADOW, SecondEngine};
+use chronik_core::metadata::second_engine::{MOVE, SHADOW, SecondEngine};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -12,7 +15,7 @@ use std::io::{self, Write};
 /// What one broker reports.
 struct Node {
     replicas: u64,
-    report: Result<Value, String>,
+    report: Result<SecondLogs, String>,
 }
 
 pub(super) struct Report {
@@ -23,18 +26,14 @@ pub(super) struct Report {
     nodes: BTreeMap<i32, Node>,
 }
 
-fn number(value: &Value) -> u64 {
-    value.as_u64().unwrap_or(0)
-}
-
 impl Report {
     pub fn of(client: &mut Client, topic: &str) -> Result<Self, ClientError> {
         let described = client.retry_anywhere(|client| client.describe_topic(topic, false))?;
-        let doing = || format!("asking for the storage of topic {topic}");
-        let values = client.retry_anywhere(|client| {
-            // The controller knows a change first.
-            let (to, names) = (client.controller()?, [STORAGE, MOVE, SHADOW].map(Into::into).to_vec());
-            configs::describe(client, to, Owner::Topic(topic), Some(names), doing)
+        let doing = format!("asking for the storage of topic {topic}");
+        // The controller knows a change first.
+        let values = client.retry_at(Place::Controller, |client, to| {
+            let names = [STORAGE, MOVE, SHADOW].map(Into::into).to_vec();
+            configs::describe(client, to, Owner::Topic(topic), Some(names), || doing.clone())
         })?;
         let value = |name: &str| values.iter().find(|it| *it.name == *name).and_then(|it| it.value.as_deref());
         let (moves, shadow) = (value(MOVE).unwrap_or_default(), value(SHADOW).unwrap_or_default());
@@ -44,25 +43,24 @@ impl Report {
         all.filter(|_| second.is_some()).for_each(|node| *replicas.entry(*node).or_default() += 1);
         let ask = |(node, replicas): (i32, u64)| {
             let answer =
-                configs::describe(client, To::Node(node), Owner::Topic(topic), Some(vec![REPORT.into()]), doing);
-            let report = answer.map_err(|why| why.to_string()).and_then(|entries| {
-                let text = entries.first().and_then(|entry| entry.value.as_deref()).unwrap_or_default();
-                let report: Value = serde_json::from_str(text).map_err(|_| "its release has no second engines")?;
-                let is_current = report["of"].as_str() == second.as_ref().map(ToString::to_string).as_deref();
-                if is_current { Ok(report) } else { Err("it has not begun".into()) }
-            });
+                earlier::operate_at(client, To::Node(node), &DescribeSecondLogs { topic: topic.into() }, &doing);
+            let current = |report: SecondLogs| match report.of == second.as_ref().map(ToString::to_string) {
+                true => Ok(report),
+                false => Err("it has not begun".into()),
+            };
+            let report = answer.map_err(|why| why.to_string()).and_then(current);
             (node, Node { replicas, report })
         };
         let nodes = replicas.into_iter().map(ask).collect();
         Ok(Self { topic: topic.to_owned(), storage: value(STORAGE).unwrap_or(BUILT_IN).to_owned(), second, nodes })
     }
 
-    fn reports(&self) -> impl Iterator<Item = (i32, &Value)> {
+    fn reports(&self) -> impl Iterator<Item = (i32, &SecondLogs)> {
         self.nodes.iter().filter_map(|(id, node)| Some((*id, node.report.as_ref().ok()?)))
     }
 
-    fn sum(&self, of: impl Fn(&Value) -> &Value) -> u64 {
-        self.reports().map(|(_, report)| number(of(report))).sum()
+    fn sum(&self, of: impl Fn(&SecondLogs) -> Option<&u64>) -> u64 {
+        self.reports().filter_map(|(_, report)| of(report)).sum()
     }
 
     fn replicas(&self) -> u64 {
@@ -71,24 +69,18 @@ impl Report {
 
     /// Whether the second logs of all replicas are complete and were compared.
     pub fn is_equal(&self) -> bool {
-        self.sum(|report| &report["phases"]["equal"]) == self.replicas()
+        self.sum(|report| report.phases.get("equal")) == self.replicas()
     }
 
     /// Whether the topic's engine serves all replicas.
     pub fn is_served_by_its_engine(&self) -> bool {
-        self.sum(|report| &report["serving"][&self.storage]) == self.replicas()
+        self.sum(|report| report.serving.get(&self.storage)) == self.replicas()
     }
 
     /// What has failed, with the broker and the partition.
     pub fn failures(&self) -> Vec<String> {
-        let of = |(node, report): (i32, &Value)| {
-            let failures = report["failures"].as_array().cloned().unwrap_or_default();
-            failures.into_iter().map(move |failure| {
-                let why = printable(failure["why"].as_str().unwrap_or_default());
-                format!("broker {node}, partition {}: {why}", failure["partition"])
-            })
-        };
-        self.reports().flat_map(of).collect()
+        let all = self.reports().flat_map(|(node, report)| report.failures.iter().map(move |it| (node, it)));
+        all.map(|(node, it)| format!("broker {node}, partition {}: {}", it.partition, printable(&it.why))).collect()
     }
 
     /// One line about what is left, with the first obstacle.
@@ -98,11 +90,11 @@ impl Report {
         let obstacle = self.failures().into_iter().chain(silent).next().map(|why| format!("; {why}"));
         format!(
             "{} of {} replicas are equal, {} are served by {}, {} offsets are left{}",
-            self.sum(|report| &report["phases"]["equal"]),
+            self.sum(|report| report.phases.get("equal")),
             self.replicas(),
-            self.sum(|report| &report["serving"][&self.storage]),
+            self.sum(|report| report.serving.get(&self.storage)),
             self.storage,
-            self.sum(|report| &report["offsets_left"]),
+            self.sum(|report| Some(&report.offsets_left)),
             obstacle.unwrap_or_default()
         )
     }
@@ -134,10 +126,10 @@ impl Report {
         for (id, Node { replicas, report }) in &self.nodes {
             match report {
                 Ok(report) => {
-                    let phases = report["phases"].as_object().into_iter().flatten().filter(|(_, it)| number(it) > 0);
+                    let phases = report.phases.iter().filter(|(_, count)| **count > 0);
                     let state = phases.map(|(phase, count)| format!("{count} {phase}")).collect::<Vec<_>>().join(", ");
-                    let compared = size(number(&report["compared_bytes"]));
-                    table.row([id, replicas, &printable(&state), &number(&report["offsets_left"]), &compared]);
+                    let compared = size(report.compared_bytes);
+                    table.row([id, replicas, &printable(&state), &report.offsets_left, &compared]);
                 }
                 Err(why) => table.row([id, replicas, &printable(why), &"-", &"-"]),
             }
@@ -150,15 +142,15 @@ impl Report {
     pub fn print_engines(&self, shadow: &str, out: &mut dyn Write) -> io::Result<()> {
         let mut table = Table::new(&["ENGINE", "#APPEND", "#SYNC", "#READ", "#SPACE"]);
         for (log, name) in [self.storage.clone(), format!("{shadow} (shadow)")].iter().enumerate() {
-            let [append, sync, read] = ["append", "sync", "read"].map(|call| {
-                let all = || self.reports().map(|(_, report)| &report[call][log]).filter(|it| number(&it["calls"]) > 0);
-                let ms = |it: &Value, key: &str| it[key].as_f64().unwrap_or(f64::INFINITY);
-                let calls = all().map(|it| number(&it["calls"])).sum::<u64>() as f64;
-                let mean = all().map(|it| ms(it, "mean_ms") * number(&it["calls"]) as f64).sum::<f64>() / calls;
-                let p99 = all().map(|it| ms(it, "p99_below_ms")).reduce(f64::max);
+            let [append, sync, read] = [0, 1, 2].map(|call| {
+                let all = self.reports().map(|(_, it)| &[&it.append, &it.sync, &it.read][call][log]);
+                let all: Vec<_> = all.filter(|it| it.calls > 0).collect();
+                let calls = all.iter().map(|it| it.calls).sum::<u64>() as f64;
+                let mean = all.iter().map(|it| it.mean_ms * it.calls as f64).sum::<f64>() / calls;
+                let p99 = all.iter().map(|it| it.p99_below_ms.unwrap_or(f64::INFINITY)).reduce(f64::max);
                 p99.map_or_else(|| "-".to_owned(), |p99| format!("{mean:.2} / {p99:.2}"))
             });
-            table.row([name, &append, &sync, &read, &size(self.sum(|report| &report["bytes"][log]))]);
+            table.row([name, &append, &sync, &read, &size(self.sum(|report| report.bytes.get(log)))]);
         }
         table.print(out)?;
         writeln!(

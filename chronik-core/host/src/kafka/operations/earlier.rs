@@ -6,7 +6,7 @@
 //! - Nodes ask for loads and for the values of share groups with frames whose API key does not exist.
 
 use super::{Outcome, begin, handlers, invalid};
-use crate::coordinators::lookup;
+use crate::cluster::forward;
 use crate::kafka::broker::Broker;
 use crate::kafka::handler::Call;
 use crate::kafka::handlers::alter_configs;
@@ -141,7 +141,7 @@ impl EarlierForm for Undo {
             AlterConfigsResource { resource_type: TOPIC, resource_name: name.as_str().into(), configs: vec![config] }
         };
         let resources = self.commands.iter().map(resource).collect();
-        lookup::frame(&IncrementalAlterConfigsRequest { resources, validate_only: self.dry_run }, ALTER_VERSION)
+        forward::frame(&IncrementalAlterConfigsRequest { resources, validate_only: self.dry_run }, ALTER_VERSION)
     }
 
     fn report(frame: Bytes) -> Result<(), String> {

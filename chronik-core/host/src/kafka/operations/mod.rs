@@ -10,7 +10,7 @@ mod handlers;
 
 use super::broker::Broker;
 use super::handler::{Call, Handler, Reply};
-use crate::coordinators::lookup;
+use crate::cluster::forward;
 use crate::error_codes::{CodeAndMessage, with_message};
 use crate::identity::AuthenticationMethod;
 use crate::runtime::lock;
@@ -132,7 +132,7 @@ pub(super) async fn ask<O: EarlierForm>(
 ) -> Result<O::Report, String> {
     let client = &broker.cluster.as_ref().ok_or("this is a single broker")?.controller_client;
     let is_finalized = broker.metadata.image().has_operations();
-    let frame = if is_finalized { lookup::frame(&request.encode(), 0) } else { request.frame() };
+    let frame = if is_finalized { forward::frame(&request.encode(), 0) } else { request.frame() };
     let forward = NodeRequest::Forward { listener: String::new(), frame, client: None };
     let answer = match node {
         Some(node) => client.send_to(node, &forward, timeout).await,

@@ -1,15 +1,21 @@
 //! The command lines of both releases work with the cluster in each stage of its upgrade.
 
+use chronik_client::operations::Rebalance;
+use chronik_client::{Client, To};
 use chronik_e2e::broker::binary;
 use chronik_e2e::client;
 use chronik_e2e::cluster::Cluster;
+use chronik_proto_kafka::ErrorCode;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 struct Operator<'a> {
     program: &'a Path,
     cluster: &'a Cluster,
+    /// The nodes run different releases.
+    is_mixed: bool,
 }
 
 impl Operator<'_> {
@@ -25,24 +31,27 @@ impl Operator<'_> {
         output.stdout
     }
 
-    /// Repeats a command until its JSON is as expected.
-    fn until(&self, words: &str, is_so: impl Fn(&Value) -> bool) -> Value {
-        let last = std::cell::RefCell::new(Value::Null);
-        self.cluster.wait(&format!("`{words}` of {} shows it", self.program.display()), |_| {
-            let output = self.try_with(&format!("{words} --json"), "");
-            last.replace(serde_json::from_str(&output.stdout).unwrap_or_default());
-            output.ok && is_so(&last.borrow())
-        });
-        last.into_inner()
+    /// Repeats a command until its output is as expected.
+    fn repeat(&self, words: &str, is_so: impl Fn(&client::Output) -> bool) -> client::Output {
+        let end = Instant::now() + client::TIMEOUT;
+        loop {
+            let output = self.try_with(words, "");
+            if is_so(&output) {
+                return output;
+            }
+            assert!(Instant::now() < end, "{} {words}: {}{}", self.program.display(), output.stdout, output.stderr);
+            std::thread::sleep(Duration::from_millis(200));
+        }
     }
 
     /// Runs each command that is an operation. Returns the paths of all fields in their JSON.
     fn operate(&self, name: &str) -> BTreeSet<String> {
         let mut fields = BTreeSet::new();
         let mut until = |words: &str, is_so: &dyn Fn(&Value) -> bool| {
-            let json = self.until(&words.replace("NAME", name), is_so);
-            add_fields(words, &json, &mut fields);
-            json
+            let json = |output: &client::Output| serde_json::from_str(&output.stdout).unwrap_or_default();
+            let output =
+                self.repeat(&format!("{} --json", words.replace("NAME", name)), |it| it.ok && is_so(&json(it)));
+            add_fields(words, &json(&output), &mut fields);
         };
         let run = |words: &str| self.run(&words.replace("NAME", name));
         let list = |json: &Value| json.as_array().cloned().unwrap_or_default();
@@ -50,8 +59,11 @@ impl Operator<'_> {
 
         run("topic create NAME --partitions 3 --replication-factor 2 --config chronik.durability=replicated");
         until("topic replicas NAME 3", &|json| json["state"] == "done");
-        // It needs the loads of all nodes.
-        until("cluster rebalance", &|json| list(&json["nodes"]).len() == 3);
+        // Both answers need the loads of all nodes.
+        match self.is_mixed {
+            true => drop(self.repeat("cluster rebalance", |it| it.ok || it.stderr.contains("different releases"))),
+            false => until("cluster rebalance", &|json| list(&json["nodes"]).len() == 3),
+        }
         until("remote status", &|json| list(&json["nodes"]).len() == 3);
 
         run("topic shadow NAME memory");
@@ -70,11 +82,11 @@ impl Operator<'_> {
         for partition in 0..3 {
             assert!(self.try_with(&format!("produce {name} --partition {partition}"), "a\n").ok);
         }
-        let records = || self.try_with(&format!("consume {name} -o 0 -e"), "");
+        let has = |records: &str| self.repeat(&format!("consume {name} -o 0 -e"), |it| it.ok && it.stdout == records);
         run("topic configure NAME retention.ms=1");
-        self.cluster.wait("the records are hidden", |_| matches!(records(), it if it.ok && it.stdout.is_empty()));
+        has("");
         run("topic restore NAME");
-        self.cluster.wait("the records are back", |_| records().stdout == "a\na\na\n");
+        has("a\na\na\n");
 
         run("topic configure NAME cleanup.policy=compact");
         until("topic compact NAME", &|json| json["requested"] == true);
@@ -95,6 +107,15 @@ fn add_fields(path: &str, json: &Value, fields: &mut BTreeSet<String>) {
     }
 }
 
+/// The errors of the nodes for an operation that the controller runs, sorted.
+fn errors_of_each_node(cluster: &Cluster) -> Vec<Option<ErrorCode>> {
+    let mut client = Client::connect(&cluster.bootstrap(), client::TIMEOUT).expect("it connects");
+    let mut ask = |node| client.operate_at(To::Node(node), &Rebalance { plan: None }, "stopping").err()?.code();
+    let mut errors = [1, 2, 3].map(&mut ask).to_vec();
+    errors.sort_by_key(Option::is_some);
+    errors
+}
+
 #[test]
 #[ignore = "run by tests/run"]
 fn both_command_lines_work_before_during_and_after_an_upgrade() {
@@ -111,12 +132,14 @@ fn both_command_lines_work_before_during_and_after_an_upgrade() {
         cluster.wait("the node is back", Cluster::is_whole);
     };
     cluster.ids().for_each(|id| replace(&mut cluster, id, &earlier));
-    let released = Operator { program: &earlier, cluster: &cluster }.operate("released");
+    let released = Operator { program: &earlier, cluster: &cluster, is_mixed: false }.operate("released");
     let operate = |cluster: &Cluster, stage: &str| {
+        let is_mixed = stage.ends_with("controller");
         for (program, name) in [(&earlier, "earlier"), (&present, "present")] {
             eprintln!("{stage}, with the {name} command line");
-            let fields = Operator { program, cluster }.operate(&format!("{stage}-{name}"));
-            assert_eq!(released.difference(&fields).collect::<Vec<_>>(), [""; 0], "these fields are missing");
+            let fields = Operator { program, cluster, is_mixed }.operate(&format!("{stage}-{name}"));
+            let missing = released.difference(&fields).filter(|it| !(is_mixed && it.starts_with("cluster rebalance")));
+            assert_eq!(missing.collect::<Vec<_>>(), [""; 0], "these fields are missing");
         }
     };
     let controller =
@@ -135,8 +158,12 @@ fn both_command_lines_work_before_during_and_after_an_upgrade() {
     operate(&cluster, "present-controller");
 
     replace(&mut cluster, last, &present);
+    operate(&cluster, "not-finalized");
+    let unsupported = Some(ErrorCode::UNSUPPORTED_VERSION);
+    assert_eq!(errors_of_each_node(&cluster), [None, unsupported, unsupported], "nothing is forwarded yet");
     let (admin, bootstrap) = (cluster.admin(1), cluster.bootstrap());
     let (ok, said) = cluster.run(&["cluster", "upgrade", "--finalize", "--admin", &admin, "--bootstrap", &bootstrap]);
     assert!(ok && said.contains("chronik.operations"), "{said}");
     operate(&cluster, "finalized");
+    assert_eq!(errors_of_each_node(&cluster), [None; 3]);
 }

@@ -9,6 +9,7 @@ use crate::cluster::status;
 use crate::readiness::Readiness;
 use crate::upgrade::Upgrade;
 use async_trait::async_trait;
+use chronik_client::status::Status;
 use chronik_core::problems::Quorum;
 use chronik_core::time::Timestamp;
 use chronik_host::kafka::broker::Broker;
@@ -117,17 +118,17 @@ impl Observed {
 
     /// The content of `/cluster`.
     pub fn status(&self) -> Value {
-        match (self.broker.get(), &self.quorum_monitor) {
-            (Some((broker, links)), _) => {
-                let mut status = status::status(broker, links.as_ref());
-                status["upgrade"] = self.upgrade.status(broker, links.as_ref());
-                status
-            }
-            (None, Some(quorum_monitor)) => {
-                json!({ "cluster_id": null, "node": self.node, "alone": false, "quorum": quorum_monitor.status() })
-            }
-            (None, None) => Value::Null,
-        }
+        json!(self.report())
+    }
+
+    /// The status without problems and groups. `None` until a single broker has started.
+    pub(crate) fn report(&self) -> Option<Status> {
+        let Some((broker, links)) = self.broker.get() else {
+            let quorum = Some(self.quorum_monitor.as_ref()?.report());
+            return Some(Status { node: self.node, quorum, ..Status::default() });
+        };
+        let upgrade = Some(self.upgrade.report(broker, links.as_ref()));
+        Some(Status { upgrade, ..status::report(broker, links.as_ref()) })
     }
 }
 

@@ -4,6 +4,8 @@
 //! only until they are.
 
 use crate::cluster::links::ClusterLinks;
+use crate::cluster::status::numbers;
+use chronik_client::status::{self, Feature, Release};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{Unfinalized, unfinalized};
@@ -108,6 +110,10 @@ impl Upgrade {
 
     /// The part `upgrade` of `/cluster` and of the page.
     pub fn status(&self, broker: &Broker, links: Option<&ClusterLinks>) -> Value {
+        json!(self.report(broker, links))
+    }
+
+    pub(crate) fn report(&self, broker: &Broker, links: Option<&ClusterLinks>) -> status::Upgrade {
         let (image, now) = (broker.metadata.image(), broker.runtime.wall());
         let peers = links.map(|links| links.raft.status()).unwrap_or_default();
         let node = |id: &NodeId| {
@@ -116,28 +122,22 @@ impl Upgrade {
                 Some(peer) => (&*peer.release, &*peer.commit, peer.protocol_revision),
                 None => ("", "", None),
             };
-            let [release, commit] = [release, commit].map(|text| (!text.is_empty()).then_some(text));
-            json!({ "node": id.0, "release": release, "commit": commit, "protocol_revision": revision })
+            let [release, commit] = [release, commit].map(|text| (!text.is_empty()).then(|| text.to_owned()));
+            Release { node: id.0, release, commit, protocol_revision: revision }
         };
-        let feature = |Unfinalized { feature, level, lacking }: &Unfinalized| {
-            json!({
-                "feature": feature.name,
-                "level": level,
-                "latest": feature.latest,
-                "enables": feature.enables,
-                "permanent": feature.is_permanent(feature.latest),
-                "lacking": lacking.iter().map(|node| node.0).collect::<Vec<_>>(),
-            })
+        let feature = |Unfinalized { feature, level, lacking }: &Unfinalized| Feature {
+            feature: feature.name.into(),
+            level: *level,
+            latest: feature.latest,
+            enables: feature.enables.into(),
+            permanent: feature.is_permanent(feature.latest),
+            lacking: numbers(lacking),
         };
         let left = unfinalized(&image);
         let (summary, todo) = upgrade_summary(&left, self.unfinalized_for(now));
-        json!({
-            "nodes": image.brokers().keys().map(node).collect::<Vec<_>>(),
-            "unfinalized": left.iter().map(feature).collect::<Vec<_>>(),
-            // The note follows the image by a moment.
-            "since_ms": (!left.is_empty()).then(|| self.since().unwrap_or(now).0),
-            "summary": summary,
-            "todo": todo,
-        })
+        // The note follows the image by a moment.
+        let since_ms = (!left.is_empty()).then(|| self.since().unwrap_or(now).0);
+        let (nodes, unfinalized) = (image.brokers().keys().map(node).collect(), left.iter().map(feature).collect());
+        status::Upgrade { nodes, unfinalized, since_ms, summary, todo }
     }
 }

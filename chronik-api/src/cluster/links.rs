@@ -2,6 +2,8 @@
 
 use super::quorum_monitor::QuorumMonitor;
 use super::replication::Replication;
+use super::status::numbers;
+use chronik_client::status::{Link, Probe, Probes};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::obstacles::Obstacle;
@@ -16,6 +18,7 @@ use chronik_link::hub::{Hub, LinkState, Preferences};
 use chronik_link::raft::RaftLanes;
 use chronik_link::session::PeerStatus;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The names of the planes, in metrics and messages.
@@ -82,23 +85,26 @@ impl ClusterLinks {
 
     /// The links as JSON, for `/cluster` and the page.
     pub fn listed(&self, image: &Image) -> Value {
+        json!(self.report(image))
+    }
+
+    pub(crate) fn report(&self, image: &Image) -> Vec<Link> {
         let one = |(plane, link): (&str, LinkState)| {
-            json!({
-                "plane": plane,
-                "nodes": [link.lower, link.higher],
-                "transport": link.transport,
-                "encrypted": link.is_encrypted,
-                "wanted": link.wanted,
-                "why": Some(link.why).filter(|why| !why.is_empty()),
-                "changing": link.is_changing,
-            })
+            let LinkState { lower, higher, transport, is_encrypted: encrypted, wanted, why, is_changing: changing } =
+                link;
+            let why = Some(why).filter(|why| !why.is_empty());
+            Link { plane: plane.into(), nodes: [lower, higher], transport, encrypted, wanted, why, changing }
         };
         self.links(image).map(one).collect()
     }
 
     /// The rules of each plane, as JSON.
     pub fn rules(&self, image: &Image) -> Value {
-        self.planes().into_iter().map(|(plane, name, _)| (plane, image.transport_rules(name))).collect()
+        json!(self.rules_by_plane(image))
+    }
+
+    pub(crate) fn rules_by_plane(&self, image: &Image) -> BTreeMap<String, Option<String>> {
+        self.planes().map(|(plane, name, _)| (plane.into(), image.transport_rules(name).map(Into::into))).into()
     }
 
     pub fn other_transports(&self, image: &Image) -> Vec<OtherTransport> {
@@ -114,24 +120,23 @@ impl ClusterLinks {
 
     /// Tests all transports between all nodes. Takes some seconds if one is blocked.
     pub async fn check(&self) -> Value {
+        json!(self.probe().await)
+    }
+
+    pub(crate) async fn probe(&self) -> Vec<Probes> {
         let [raft, replication] = self.planes().map(async |(plane, _, hub)| {
             let (probes, silent) = hub.check_links().await;
-            let probes = probes.into_iter().map(|probe| {
-                let works = probe.failure.is_empty();
-                json!({
-                    "from": probe.from,
-                    "to": probe.to,
-                    "transport": probe.transport,
-                    "round_trip_us": works.then_some(probe.round_trip_us),
-                    "mtu_bytes": Some(probe.mtu_bytes).filter(|bytes| *bytes > 0),
-                    "failure": (!works).then_some(probe.failure),
-                })
+            let probes = probes.into_iter().map(|probe| Probe {
+                from: probe.from,
+                to: probe.to,
+                transport: probe.transport,
+                round_trip_us: probe.failure.is_empty().then_some(probe.round_trip_us),
+                mtu_bytes: Some(probe.mtu_bytes).filter(|bytes| *bytes > 0),
+                failure: Some(probe.failure).filter(|failure| !failure.is_empty()),
             });
-            let silent: Vec<i32> = silent.iter().map(|node| node.0).collect();
-            json!({ "plane": plane, "probes": probes.collect::<Vec<_>>(), "not_checked_from": silent })
+            Probes { plane: plane.into(), probes: probes.collect(), not_checked_from: numbers(&silent) }
         });
-        let (raft, replication) = tokio::join!(raft, replication);
-        json!([raft, replication])
+        <[Probes; 2]>::from(tokio::join!(raft, replication)).into()
     }
 
     /// This node's sessions.

@@ -2,6 +2,7 @@
 //!
 //! A node without a controller has old metadata. It reports this, and for how long it has lasted.
 
+use super::status::numbers;
 use crate::config::Config;
 use chronik_core::ids::NodeId;
 use chronik_core::problems::Quorum;
@@ -166,15 +167,18 @@ impl QuorumMonitor {
 
     /// The `quorum` part of `/cluster`, also before the node has joined.
     pub fn status(&self) -> Value {
+        json!(self.report())
+    }
+
+    pub(crate) fn report(&self) -> chronik_client::status::Quorum {
         let quorum = self.quorum();
-        let numbers = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
-        json!({
-            "trouble": self.trouble(),
-            "voters": numbers(&quorum.voters),
-            "voters_reachable": numbers(&quorum.reachable),
-            "voters_to_spare": quorum.to_spare(),
-            "without_controller_ms": quorum.without_controller.as_millis() as u64,
-        })
+        chronik_client::status::Quorum {
+            trouble: self.trouble(),
+            voters: numbers(&quorum.voters),
+            voters_reachable: numbers(&quorum.reachable),
+            voters_to_spare: quorum.to_spare(),
+            without_controller_ms: quorum.without_controller.as_millis() as u64,
+        }
     }
 
     /// Logs when a problem begins and when it ends.

@@ -2,6 +2,7 @@
 //! connections between nodes.
 
 use super::links::ClusterLinks;
+use chronik_client::status::{self as report, Cluster, Node, NotInSync, Peer, Status};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::Member;
 use chronik_core::partition::follower::Phase;
@@ -12,23 +13,24 @@ use serde_json::{Value, json};
 
 /// The cluster as this node sees it, as JSON.
 pub fn status(broker: &Broker, links: Option<&ClusterLinks>) -> Value {
+    json!(report(broker, links))
+}
+
+pub(crate) fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
     let image = broker.metadata.image();
-    let (Some(cluster), Some(links)) = (&broker.cluster, links) else {
-        return json!({ "cluster_id": image.cluster_id(), "node": broker.node.0, "alone": true });
-    };
+    let status = Status { cluster_id: Some(image.cluster_id().into()), node: broker.node.0, ..Status::default() };
+    let (Some(cluster), Some(links)) = (&broker.cluster, links) else { return Status { alone: true, ..status } };
     let quorum = cluster.status.borrow().clone();
     let obstacles = cluster.controller_client.obstacles();
-    let nodes = image.brokers().values().map(|known| {
-        json!({
-            "node": known.id.0,
-            "epoch": known.epoch.0,
-            "fenced": known.fenced,
-            "stopping": known.in_controlled_shutdown,
-            "drained": image.is_drained(known.id),
-            "rack": known.rack,
-            "failed_logs": known.offline.len(),
-            "obstacles": obstacles.brokers.get(&known.id).map(|texts| texts.values().collect::<Vec<_>>()).unwrap_or_default(),
-        })
+    let nodes = image.brokers().values().map(|known| Node {
+        node: known.id.0,
+        epoch: known.epoch.0,
+        fenced: known.fenced,
+        stopping: known.in_controlled_shutdown,
+        drained: image.is_drained(known.id),
+        rack: known.rack.clone(),
+        failed_logs: known.offline.len(),
+        obstacles: obstacles.brokers.get(&known.id).into_iter().flat_map(|texts| texts.values().cloned()).collect(),
     });
     let members = quorum.members.iter().map(|(member, is_voter)| {
         let progress = quorum.progress.iter().find(|progress| progress.id == member.id());
@@ -38,36 +40,30 @@ pub fn status(broker: &Broker, links: Option<&ClusterLinks>) -> Value {
             (false, false) => "learner",
         };
         let registered = image.broker(member.node()).map(|known| known.directory_id);
-        json!({
-            "node": member.node().0,
-            "address": member.address(),
-            "role": role,
-            "former_disk": is_former(&quorum.members, member, *is_voter, registered),
-            "lag": progress.map(|progress| quorum.last_index.saturating_sub(progress.matched)),
-            "active": progress.map(|progress| progress.is_active),
-        })
+        report::Member {
+            node: member.node().0,
+            address: member.address().into(),
+            role: role.into(),
+            former_disk: is_former(&quorum.members, member, *is_voter, registered),
+            lag: progress.map(|progress| quorum.last_index.saturating_sub(progress.matched)),
+            active: progress.map(|progress| progress.is_active),
+        }
     });
-    let mut behind = Vec::new();
     // The operator's own topics come before internal ones.
     let mut topics: Vec<_> = image.topics().collect();
     topics.sort_by_key(|topic| topic.internal);
-    for topic in topics {
-        for (number, partition) in (0..).zip(&topic.partitions) {
-            let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
-            if partition.isr.len() < partition.replicas.len() || partition.leader.is_none() {
-                behind.push(json!({
-                    "topic": &*topic.name,
-                    "internal": topic.internal,
-                    "partition": number,
-                    "leader": partition.leader.map(|leader| leader.0),
-                    "replicas": numbers(&partition.replicas),
-                    "adding": numbers(&partition.adding),
-                    "in_sync": numbers(&partition.isr),
-                    "eligible": numbers(&partition.elr),
-                }));
-            }
-        }
-    }
+    let partitions = topics.iter().flat_map(|topic| (0..).zip(&topic.partitions).map(move |it| (topic, it)));
+    let behind = partitions.filter(|(_, (_, it))| it.isr.len() < it.replicas.len() || it.leader.is_none());
+    let behind = behind.map(|(topic, (number, partition))| NotInSync {
+        topic: topic.name.to_string(),
+        internal: Some(topic.internal),
+        partition: number,
+        leader: partition.leader.map(|leader| leader.0),
+        replicas: numbers(&partition.replicas),
+        adding: numbers(&partition.adding),
+        in_sync: numbers(&partition.isr),
+        eligible: numbers(&partition.elr),
+    });
     let waiting = broker.partitions.all().into_iter().filter_map(|partition| {
         partition.with_leader(|leader| {
             let streams_to_all = leader.replicas().followers().all(|(.., streams)| streams);
@@ -76,8 +72,6 @@ pub fn status(broker: &Broker, links: Option<&ClusterLinks>) -> Value {
                 let followers = leader.replicas().followers().map(|(node, written, durable, streams)| {
                     json!({ "node": node.0, "written": written.0, "durable": durable.0, "streams": streams })
                 });
-                let numbers =
-                    |nodes: &std::collections::BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
                 json!({
                     "topic": partition.topic(),
                     "partition": partition.index(),
@@ -105,27 +99,28 @@ pub fn status(broker: &Broker, links: Option<&ClusterLinks>) -> Value {
         };
         Some(json!({ "topic": partition.topic(), "partition": partition.index(), "epoch": epoch.0, "why": why }))
     });
-    json!({
-        "waiting_to_be_committed": waiting.collect::<Vec<_>>(),
-        "not_following": held_up.collect::<Vec<_>>(),
-        "cluster_id": image.cluster_id(),
-        "node": broker.node.0,
-        "alone": false,
-        "quorum": links.quorum_monitor.status(),
-        "controller": quorum.role.leader.map(|leader| leader.0),
-        "term": quorum.role.term,
-        "committed": quorum.committed,
-        "nodes": nodes.collect::<Vec<_>>(),
-        "raft": members.collect::<Vec<_>>(),
-        "raft_peers": peers(&links.raft.status()),
-        "replication_peers": peers(&links.replication.status()),
-        "transport_rules": links.rules(&image),
-        "links": links.listed(&image),
-        "protocol_revision": PROTOCOL_REVISION,
-        "cut_links": obstacles.cut_links.iter().map(|(one, other)| [one.0, other.0]).collect::<Vec<_>>(),
-        "partitions": image.partitions_count(),
-        "not_in_sync": behind,
-    })
+    let cluster = Cluster {
+        waiting_to_be_committed: waiting.collect(),
+        not_following: held_up.collect(),
+        controller: quorum.role.leader.map(|leader| leader.0),
+        term: quorum.role.term,
+        committed: quorum.committed,
+        nodes: nodes.collect(),
+        raft: members.collect(),
+        raft_peers: links.raft.status().into_iter().map(peer).collect(),
+        replication_peers: links.replication.status().into_iter().map(peer).collect(),
+        transport_rules: links.rules_by_plane(&image),
+        links: Some(links.report(&image)),
+        protocol_revision: PROTOCOL_REVISION,
+        cut_links: obstacles.cut_links.iter().map(|(one, other)| [one.0, other.0]).collect(),
+        partitions: image.partitions_count(),
+        not_in_sync: behind.collect(),
+    };
+    Status { quorum: Some(links.quorum_monitor.report()), cluster, ..status }
+}
+
+pub(crate) fn numbers<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<i32> {
+    nodes.into_iter().map(|node| node.0).collect()
 }
 
 /// Whether this member is the previous data directory of a node that has joined with a new one. The new one is a
@@ -139,20 +134,10 @@ fn is_former(members: &[(Member, bool)], member: &Member, is_voter: bool, regist
     })
 }
 
-fn peers(all: &[PeerStatus]) -> Vec<Value> {
-    let one = |peer: &PeerStatus| {
-        json!({
-            "node": peer.node.0,
-            "address": peer.address,
-            "transport": peer.transport,
-            "encrypted": peer.is_encrypted,
-            "up": peer.is_up,
-            "round_trip_us": peer.round_trip.map(|round_trip| round_trip.as_micros() as u64),
-            "trouble": peer.trouble,
-            "protocol_revision": peer.protocol_revision,
-        })
-    };
-    all.iter().map(one).collect()
+fn peer(peer: PeerStatus) -> Peer {
+    let PeerStatus { node, address, is_up: up, is_encrypted: encrypted, trouble, protocol_revision, .. } = peer;
+    let (transport, round_trip_us) = (peer.transport.into(), peer.round_trip.map(|time| time.as_micros() as u64));
+    Peer { node: node.0, address, transport, encrypted, up, round_trip_us, trouble, protocol_revision }
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use crate::http::{self, Answer, Error, Response, refuse};
 use crate::observed::Observed;
 use crate::readiness::Readiness;
 use crate::status::cluster_snapshot::{self, ClusterSnapshot};
-use crate::status::{CACHE_FOR, Sampler, problems};
+use crate::status::{CACHE_FOR, Sampler};
 use cache::ResponseCache;
 use chronik_client::{To, groups};
 use chronik_core::ids::{LogId, NodeId};
@@ -127,9 +127,7 @@ impl Page {
         let what = uri.path().strip_prefix(DATA).unwrap_or_default();
         let Some(broker) = self.sampler.observed.broker() else {
             return match what {
-                "state" => {
-                    found(json!({ "starting": true, "problems": problems::to_json(&self.sampler.findings().await.0) }))
-                }
+                "state" => found(json!({ "starting": true, "problems": self.sampler.problem_at_start().as_slice() })),
                 _ => refuse(StatusCode::SERVICE_UNAVAILABLE, "The broker is not ready yet. Try again in a moment."),
             };
         };
@@ -179,7 +177,7 @@ impl Page {
     /// Adds the problems and the groups of the cluster to the content of `/cluster`.
     pub async fn add_to_status(self: &Arc<Self>, status: &mut Value) {
         let (problems, groups) = self.sampler.findings().await;
-        status["problems"] = problems::to_json(&problems);
+        status["problems"] = json!(problems);
         if let Some(groups) = groups {
             status["groups"] = groups.into();
         }

@@ -1,14 +1,14 @@
 //! The JSON data of all views of the page except the records.
 
+use crate::cluster::status::numbers;
 use crate::status::acks::Stages;
 use crate::status::cluster_snapshot::{BrokerData, ClusterSnapshot, Log};
 use crate::status::history::{History, SAMPLE_EVERY};
-use crate::status::problems;
 use crate::status::shares::{GROUPS_MAX, Shares, by_lag, group_summary};
 use chronik_client::offsets::Progress;
+use chronik_client::status::Problem;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{ConfigResource, Topic};
-use chronik_core::problems::Problem;
 use chronik_core::remote::Pointer;
 use serde_json::{Value, json};
 
@@ -128,7 +128,7 @@ pub(super) fn state(snapshots: &Snapshots<'_>, local: &LocalData<'_>) -> Value {
         "changes": local.allows_changes,
         "version": env!("CARGO_PKG_VERSION"),
         "cluster_id": image.cluster_id(),
-        "problems": problems::to_json(&local.problems),
+        "problems": local.problems,
         "nodes": snapshots.now.nodes.keys().map(|id| node(snapshots.now, local, *id)).collect::<Vec<_>>(),
         "links": local.links,
         "upgrade": local.upgrade,
@@ -168,10 +168,6 @@ fn node(snapshot: &ClusterSnapshot, local: &LocalData<'_>, id: NodeId) -> Value 
     })
 }
 
-fn ids(nodes: &[NodeId]) -> Vec<i32> {
-    nodes.iter().map(|node| node.0).collect()
-}
-
 /// All partitions that are not in sync: first those without a leader, then those that refuse acks=all, then the others.
 /// Internal topics come last in each group.
 fn not_in_sync(snapshot: &ClusterSnapshot) -> Vec<Value> {
@@ -186,8 +182,8 @@ fn not_in_sync(snapshot: &ClusterSnapshot) -> Vec<Value> {
                 "topic": &*topic.name,
                 "partition": number,
                 "leader": facts.leader.map(|leader| leader.0),
-                "replicas": ids(&facts.replicas),
-                "in_sync": ids(&facts.isr),
+                "replicas": numbers(&facts.replicas),
+                "in_sync": numbers(&facts.isr),
                 "writable": is_writable,
             });
             found.push(((facts.leader.is_some(), is_writable, topic.internal), shown));
@@ -227,8 +223,8 @@ pub(super) fn topic(snapshots: &Snapshots<'_>, name: &str) -> Option<Value> {
         json!({
             "partition": partition,
             "leader": facts.leader.map(|leader| leader.0),
-            "replicas": ids(&facts.replicas),
-            "in_sync": ids(&facts.isr),
+            "replicas": numbers(&facts.replicas),
+            "in_sync": numbers(&facts.isr),
             "start": log.map(|log| log.start),
             "end": log.map(|log| log.end),
             "bytes": log.map(|log| log.bytes),

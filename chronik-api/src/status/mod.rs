@@ -17,6 +17,7 @@ use crate::observed::Observed;
 use crate::readiness::Readiness;
 use acks::Stages;
 use brokers::Brokers;
+use chronik_client::status::Problem;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::lock;
@@ -115,7 +116,7 @@ impl Sampler {
     }
 
     /// The problems of the cluster, and its groups if the broker has started.
-    pub async fn findings(self: &Arc<Self>) -> (Vec<chronik_core::problems::Problem>, Option<Vec<Value>>) {
+    pub async fn findings(self: &Arc<Self>) -> (Vec<Problem>, Option<Vec<Value>>) {
         let Some(broker) = self.observed.broker() else { return (Vec::from_iter(self.problem_at_start()), None) };
         let (sampler, asking) = (self.clone(), broker.clone());
         let sampling = tokio::spawn(async move { sampler.samples(&asking).await.0 });

@@ -5,6 +5,7 @@ use super::cluster_snapshot::ClusterSnapshot;
 use super::history::History;
 use crate::certificates::Expiring;
 use crate::metrics::process::ProcessSample;
+use chronik_client::status;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::problems::{
@@ -12,30 +13,18 @@ use chronik_core::problems::{
 };
 use chronik_host::kafka::broker::Broker;
 use chronik_host::partitions::Partition;
-use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub fn to_json(problems: &[Problem]) -> Value {
-    let one = |problem: &Problem| {
-        let Problem { kind, urgent, what, todo, command } = problem;
-        json!({
-            "problem": kind.name(),
-            "alert": kind.alert(),
-            "urgent": urgent,
-            "what": what,
-            "todo": todo,
-            "command": command,
-        })
-    };
-    problems.iter().map(one).collect()
+fn report(Problem { kind, urgent, what, todo, command }: Problem) -> status::Problem {
+    status::Problem { problem: kind.name().into(), alert: kind.alert().map(Into::into), urgent, what, todo, command }
 }
 
 impl Sampler {
     /// The problem of a broker that has not started.
-    pub fn problem_at_start(&self) -> Option<Problem> {
+    pub fn problem_at_start(&self) -> Option<status::Problem> {
         let why = self.readiness.get().err()?;
-        Some(not_ready(&why, self.observed.quorum().as_ref(), &self.status_command))
+        Some(report(not_ready(&why, self.observed.quorum().as_ref(), &self.status_command)))
     }
 
     /// All problems, from what this broker knows now and what the others have answered. `image` may be newer than the
@@ -46,13 +35,13 @@ impl Sampler {
         image: &Image,
         snapshot: &ClusterSnapshot,
         history: &History,
-    ) -> Vec<Problem> {
+    ) -> Vec<status::Problem> {
         let now = broker.runtime.wall();
         let quorum = self.observed.quorum();
         let links = self.observed.links().zip(quorum.as_ref());
         let process = ProcessSample::now();
         let transactions = &broker.config.transactions;
-        find(&Facts {
+        let found = find(&Facts {
             node: broker.node,
             now_ms: now.0,
             image,
@@ -75,7 +64,8 @@ impl Sampler {
             descriptors: process.open_fds.zip(process.max_fds),
             free_bytes_min: broker.config.storage.segment.free_bytes_min.as_u64(),
             status_command: self.status_command.clone(),
-        })
+        });
+        found.into_iter().map(report).collect()
     }
 }
 

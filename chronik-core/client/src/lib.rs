@@ -24,6 +24,7 @@ mod sasl;
 pub mod scram;
 pub mod security;
 pub mod shares;
+pub mod status;
 mod stream;
 
 pub use connection::Pending;

@@ -6,7 +6,7 @@ use chronik_client::security;
 use chronik_core::causes::with_causes;
 use clap::Args;
 use hyper::StatusCode;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -50,14 +50,14 @@ pub(super) struct Endpoint<'a> {
 }
 
 impl Endpoint<'_> {
-    pub fn get(&self, path: &str) -> Result<Value, Failure> {
+    pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.fetch(path).map_err(|why| {
             let hint = "Say where a node's admin port is with --admin HOST:PORT (admin.listen in its configuration).";
             Failure::failed(format!("cannot ask {}: {why}\n  {hint}", self.address))
         })
     }
 
-    fn fetch(&self, path: &str) -> Result<Value, String> {
+    fn fetch<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
         let (prefix, address) = (self.prefix, self.address.trim_end_matches('/'));
         let (scheme, server) = address.split_once("://").unwrap_or(("http", address));
         let tls = match (scheme, self.ca) {

@@ -4,8 +4,8 @@ use super::admin::{DEFAULT_ADMIN, Endpoint};
 use crate::ClientArgs;
 use crate::output::Failure;
 use chronik_client::Client;
+use chronik_client::status::Status;
 use clap::Args;
-use serde_json::Value;
 use std::path::PathBuf;
 
 #[derive(Args, Debug)]
@@ -36,9 +36,9 @@ impl BothPorts {
     }
 
     /// Connects to the cluster that `status` is of. Refuses another one.
-    pub fn connect(&self, status: &Value) -> Result<Client, Failure> {
+    pub fn connect(&self, status: &Status) -> Result<Client, Failure> {
         let mut client = self.client.connect()?;
-        if client.metadata(Some(&[]), false)?.cluster_id.as_deref() != status["cluster_id"].as_str() {
+        if client.metadata(Some(&[]), false)?.cluster_id.as_deref() != status.cluster_id.as_deref() {
             let (bootstrap, admin) = (client.bootstrapped_at(), &self.admin);
             return Err(Failure::usage(format!(
                 "--bootstrap {bootstrap} and --admin {admin} belong to different clusters"

@@ -1,10 +1,10 @@
 //! `chronik cluster check-links`: the nodes test all transports to each other.
 
 use super::admin::{AdminArgs, Endpoint};
-use super::status::text;
-use crate::output::{Failure, Table, print_json, printable};
+use crate::output::{Failure, Table, or_dash, print_json, printable};
+use chronik_client::status::Probes;
 use chronik_core::metadata::transport_rules::TRANSPORTS;
-use serde_json::Value;
+use serde_json::json;
 use std::io::{self, Write};
 
 /// The time that the nodes need if a transport is blocked, in addition to `--timeout`.
@@ -12,10 +12,11 @@ const CHECK_SECONDS: u16 = 5;
 
 pub(super) fn run(args: &AdminArgs) -> Result<(), Failure> {
     let endpoint = args.endpoint();
-    let planes = Endpoint { seconds: endpoint.seconds + CHECK_SECONDS, ..endpoint }.get("/cluster/links")?;
+    let planes: Vec<Probes> =
+        Endpoint { seconds: endpoint.seconds + CHECK_SECONDS, ..endpoint }.get("/cluster/links")?;
     let (mut out, failures) = (io::stdout().lock(), failures(&planes));
     match args.json {
-        true => print_json(&mut out, &planes)?,
+        true => print_json(&mut out, &json!(planes))?,
         false => show(&planes, &failures, &mut out)?,
     }
     match failures.len() {
@@ -24,53 +25,31 @@ pub(super) fn run(args: &AdminArgs) -> Result<(), Failure> {
     }
 }
 
-/// The items of a JSON array; none for any other value.
-pub(super) fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
-}
-
-fn failures(planes: &Value) -> Vec<String> {
+fn failures(planes: &[Probes]) -> Vec<String> {
     let mut found = Vec::new();
-    for plane in list(planes) {
-        let name = text(&plane["plane"]);
-        for probe in list(&plane["probes"]).iter().filter(|probe| !probe["failure"].is_null()) {
-            let [from, to, transport, why] = ["from", "to", "transport", "failure"].map(|key| text(&probe[key]));
-            found.push(format!("{name}, {transport} from node {from} to node {to}: {why}"));
+    for Probes { plane, probes, not_checked_from } in planes {
+        for (it, why) in probes.iter().filter_map(|probe| Some((probe, probe.failure.as_ref()?))) {
+            found.push(format!("{plane}, {} from node {} to node {}: {why}", it.transport, it.from, it.to));
         }
-        for node in list(&plane["not_checked_from"]) {
-            let why = "it is not connected, runs an older release, or is busy with another check";
-            found.push(format!("{name}, nothing was tested from node {node}: {why}"));
-        }
+        let why = "it is not connected, runs an older release, or is busy with another check";
+        found
+            .extend(not_checked_from.iter().map(|node| format!("{plane}, nothing was tested from node {node}: {why}")));
     }
     found
 }
 
-fn show(planes: &Value, failures: &[String], out: &mut dyn Write) -> io::Result<()> {
+fn show(planes: &[Probes], failures: &[String], out: &mut dyn Write) -> io::Result<()> {
     let mut table = Table::new(&["PLANE", "FROM", "TO", "TCP", "GRPC", "QUIC", "#MTU"]);
     let mut lacks_quic = false;
-    for plane in list(planes) {
-        for probes in
-            list(&plane["probes"]).chunk_by(|one, other| one["from"] == other["from"] && one["to"] == other["to"])
-        {
-            let [tcp, grpc, quic] =
-                TRANSPORTS.map(|name| match probes.iter().find(|probe| probe["transport"] == name) {
-                    Some(probe) => {
-                        probe["round_trip_us"].as_f64().map_or("FAILS".into(), |us| format!("{:.2} ms", us / 1e3))
-                    }
-                    None => "-".to_owned(),
-                });
+    for Probes { plane, probes, .. } in planes {
+        for probes in probes.chunk_by(|one, other| (one.from, one.to) == (other.from, other.to)) {
+            let [tcp, grpc, quic] = TRANSPORTS.map(|name| match probes.iter().find(|probe| probe.transport == name) {
+                Some(probe) => probe.round_trip_us.map_or("FAILS".into(), super::status::milliseconds),
+                None => "-".to_owned(),
+            });
             lacks_quic |= quic == "-";
-            let mtu = probes.iter().filter_map(|probe| probe["mtu_bytes"].as_u64()).min();
-            let mtu = mtu.map_or("-".into(), |bytes| bytes.to_string());
-            table.row([
-                &text(&plane["plane"]),
-                &text(&probes[0]["from"]),
-                &text(&probes[0]["to"]),
-                &tcp,
-                &grpc,
-                &quic,
-                &mtu,
-            ]);
+            let mtu = or_dash(probes.iter().filter_map(|probe| probe.mtu_bytes).min().map(i64::from));
+            table.row([plane, &probes[0].from, &probes[0].to, &tcp, &grpc, &quic, &mtu]);
         }
     }
     table.print(out)?;

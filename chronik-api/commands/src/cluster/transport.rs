@@ -2,12 +2,14 @@
 
 use super::admin::Endpoint;
 use super::both_ports::BothPorts;
-use super::status::text;
 use crate::configs::{self, Owner};
+use crate::follow::follow;
 use crate::output::{Failure, Table, print_json, printable};
+use chronik_client::status::{Cluster, Link, Status};
 use chronik_core::metadata::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT, TransportRules};
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
@@ -41,32 +43,28 @@ pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
     }
     let parsed = TransportRules::parse(rules.as_deref().unwrap_or_default()).map_err(Failure::usage)?;
     let admin = args.ports.endpoint();
-    let mut status = admin.get("/cluster")?;
-    if !status["links"].is_array() {
-        let why = if status["alone"] == true {
-            "is alone"
-        } else {
-            "has not joined its cluster yet, or runs an older release"
-        };
+    let mut status: Status = admin.get("/cluster")?;
+    if status.cluster.links.is_none() {
+        let why = if status.alone { "is alone" } else { "has not joined its cluster yet, or runs an older release" };
         return Err(Failure::failed(format!("the broker at {} {why}: it reports no links", args.ports.admin)));
     }
     let changes = rules.is_some() || args.reset;
     if changes {
-        let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
-        if let Some(rack) = parsed.racks().find(|rack| !nodes.iter().any(|node| node["rack"] == *rack)) {
+        let is_used = |rack: &str| status.cluster.nodes.iter().any(|node| node.rack.as_deref() == Some(rack));
+        if let Some(rack) = parsed.racks().find(|rack| !is_used(rack)) {
             return Err(Failure::failed(format!(
                 "no node is in rack {rack:?}. `chronik cluster status` shows the racks"
             )));
         }
         set(args, planes, rules.as_deref(), &status)?;
-        status = follow(&admin, planes, rules.as_deref())?;
+        status = wait(&admin, planes, rules.as_deref())?;
     }
-    let (mut out, links) = (io::stdout().lock(), links(&status, planes));
+    let (mut out, links) = (io::stdout().lock(), links(&status.cluster, planes));
     match args.ports.client.json {
-        true => print_json(&mut out, &json!({ "rules": status["transport_rules"], "links": links }))?,
-        false => show(&status, planes, &mut out)?,
+        true => print_json(&mut out, &json!({ "rules": status.cluster.transport_rules, "links": links }))?,
+        false => show(&status.cluster, planes, &mut out)?,
     }
-    match links.iter().filter(|link| changes && link["transport"] != link["wanted"]).count() {
+    match links.iter().filter(|link| changes && link.transport != link.wanted).count() {
         0 => Ok(()),
         count => {
             Err(Failure::failed(format!("{count} of {} links have not changed. The nodes keep trying", links.len())))
@@ -74,7 +72,7 @@ pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
     }
 }
 
-fn set(args: &TransportArgs, planes: &[(&str, &str)], rules: Option<&str>, status: &Value) -> Result<(), Failure> {
+fn set(args: &TransportArgs, planes: &[(&str, &str)], rules: Option<&str>, status: &Status) -> Result<(), Failure> {
     let mut client = args.ports.connect(status)?;
     let changes: Vec<_> = planes.iter().map(|(_, name)| (*name, rules)).collect();
     Ok(client.retry(|client| {
@@ -83,60 +81,53 @@ fn set(args: &TransportArgs, planes: &[(&str, &str)], rules: Option<&str>, statu
     })?)
 }
 
-fn links<'a>(status: &'a Value, planes: &[(&str, &str)]) -> Vec<&'a Value> {
-    let all = status["links"].as_array().into_iter().flatten();
-    all.filter(|link| planes.iter().any(|(plane, _)| link["plane"] == *plane)).collect()
+fn links<'a>(cluster: &'a Cluster, planes: &[(&str, &str)]) -> Vec<&'a Link> {
+    cluster.links.iter().flatten().filter(|link| planes.iter().any(|(plane, _)| link.plane == *plane)).collect()
+}
+
+fn rules_of<'a>(cluster: &'a Cluster, plane: &str) -> Option<&'a str> {
+    cluster.transport_rules.get(plane)?.as_deref()
 }
 
 /// Waits until each link has changed or has a reason against it. Returns the last status.
-fn follow(admin: &Endpoint<'_>, planes: &[(&str, &str)], rules: Option<&str>) -> Result<Value, Failure> {
-    let (mut known_since, mut progress) = (None, (usize::MAX, Instant::now()));
-    loop {
-        let status = admin
-            .get("/cluster")
-            .map_err(|why| Failure::failed(format!("the change has begun, but {}", why.text())))?;
-        if planes.iter().all(|(plane, _)| status["transport_rules"][plane].as_str() == rules) {
+fn wait(admin: &Endpoint<'_>, planes: &[(&str, &str)], rules: Option<&str>) -> Result<Status, Failure> {
+    let (mut known_since, mut fewest) = (None, usize::MAX);
+    follow(LOOK_EVERY, |waiting| {
+        let begun = |why: Failure| Failure::failed(format!("the change has begun, but {}", why.text()));
+        let status: Status = admin.get("/cluster").map_err(begun)?;
+        if planes.iter().all(|(plane, _)| rules_of(&status.cluster, plane) == rules) {
             known_since.get_or_insert_with(Instant::now);
         }
-        let is_pending =
-            |link: &&Value| link["changing"] == true || (link["transport"] != link["wanted"] && link["why"].is_null());
-        let pending = links(&status, planes).into_iter().filter(is_pending).count();
-        if pending < progress.0 && pending > 0 {
+        let is_pending = |link: &&Link| link.changing || (link.transport != link.wanted && link.why.is_none());
+        let pending = links(&status.cluster, planes).into_iter().filter(is_pending).count();
+        if pending < fewest && pending > 0 {
             writeln!(io::stderr(), "links that still change: {pending}")?;
-            progress = (pending, Instant::now());
+            fewest = pending;
+            waiting.advance();
         }
         let is_done = pending == 0 && known_since.is_some_and(|since| since.elapsed() >= ANNOUNCED_WITHIN);
-        if is_done || progress.1.elapsed() >= PROGRESS_WITHIN {
-            return Ok(status);
-        }
-        std::thread::sleep(LOOK_EVERY);
-    }
+        Ok((is_done || waiting.stalled() >= PROGRESS_WITHIN).then_some(status))
+    })
 }
 
-fn show(status: &Value, planes: &[(&str, &str)], out: &mut dyn Write) -> io::Result<()> {
+fn show(cluster: &Cluster, planes: &[(&str, &str)], out: &mut dyn Write) -> io::Result<()> {
+    let mut down = BTreeSet::new();
     for (plane, _) in planes {
-        let rules = status["transport_rules"][plane].as_str().unwrap_or("as in the configuration files");
-        writeln!(out, "{plane}: {}", printable(rules))?;
+        writeln!(out, "{plane}: {}", printable(rules_of(cluster, plane).unwrap_or("as in the configuration files")))?;
+        let peers = if *plane == "raft" { &cluster.raft_peers } else { &cluster.replication_peers };
+        down.extend(peers.iter().filter(|peer| !peer.up).map(|peer| peer.node));
     }
     writeln!(out)?;
     let mut table = Table::new(&["PLANE", "LINK", "TRANSPORT", "TLS", "NOTE"]);
-    for link in links(status, planes) {
-        let (nodes, transport, wanted) = (&link["nodes"], text(&link["transport"]), text(&link["wanted"]));
-        let wanted = if wanted == transport { "TLS".to_owned() } else { wanted };
-        let note = match link["why"].as_str() {
-            Some(why) => format!("cannot change to {wanted}: {why}"),
-            None if link["transport"] != link["wanted"] => format!("changes to {wanted}"),
+    for Link { plane, nodes: [one, other], transport, encrypted, wanted, why, .. } in links(cluster, planes) {
+        let note = match why {
+            Some(why) => format!("cannot change to {}: {why}", if wanted == transport { "TLS" } else { wanted }),
+            None if transport != wanted => format!("changes to {wanted}"),
             None => String::new(),
         };
-        let tls = if link["encrypted"] == true { "yes" } else { "no" };
-        table.row([&text(&link["plane"]), &format!("{}-{}", nodes[0], nodes[1]), &transport, &tls, &note]);
+        table.row([plane, &format!("{one}-{other}"), transport, &if *encrypted { "yes" } else { "no" }, &note]);
     }
     table.print(out)?;
-    let peers = planes.iter().flat_map(|(plane, _)| status[format!("{plane}_peers")].as_array().into_iter().flatten());
-    let down: std::collections::BTreeSet<i64> =
-        peers.filter(|peer| peer["up"] == false).filter_map(|peer| peer["node"].as_i64()).collect();
-    for node in down {
-        writeln!(out, "Node {node} is not connected. Its links follow the rules when it is back.")?;
-    }
-    Ok(())
+    down.iter()
+        .try_for_each(|node| writeln!(out, "Node {node} is not connected. Its links follow the rules when it is back."))
 }

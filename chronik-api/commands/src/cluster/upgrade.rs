@@ -1,19 +1,20 @@
 //! `chronik cluster upgrade`: shows the releases of the nodes and what is not finalized, and finalizes it.
 
 use super::both_ports::BothPorts;
-use super::check_links::list;
-use super::status::text;
+use super::status::joined;
 use crate::announce::DryRun;
+use crate::follow::follow;
 use crate::output::rfc3339;
-use crate::output::{Failure, Table, print_json, printable};
+use crate::output::{Failure, Table, or_dash, print_json, printable};
+use chronik_client::status::{Feature, Status, Upgrade};
 use chronik_client::{Client, check};
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -30,62 +31,63 @@ pub struct UpgradeArgs {
 }
 
 pub(super) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
-    let mut status = args.ports.endpoint().get("/cluster")?;
-    if !status["upgrade"].is_object() {
+    let status: Status = args.ports.endpoint().get("/cluster")?;
+    let Some(mut upgrade) = status.upgrade.clone() else {
         return Err(Failure::failed(format!(
             "the broker at {} reports no upgrade: it has not started yet, or runs an earlier release\n  Name a node with the new \
              release in --admin.",
             args.ports.admin
         )));
-    }
+    };
     let mut finalized = Vec::new();
-    if args.finalize && !list(&status["upgrade"]["unfinalized"]).is_empty() {
-        check_nodes(&status["upgrade"])?;
-        let (mut client, features) = (args.ports.connect(&status)?, list(&status["upgrade"]["unfinalized"]));
-        args.dry_run.announce(&mut client, &format!("finalize {}", at_latest(features.iter())))?;
+    if args.finalize && !upgrade.unfinalized.is_empty() {
+        check_nodes(&upgrade)?;
+        let mut client = args.ports.connect(&status)?;
+        args.dry_run.announce(&mut client, &format!("finalize {}", at_latest(upgrade.unfinalized.iter())))?;
         if !args.dry_run.is_on {
-            finalized = features.to_vec();
-            status = finalize(&args.ports, &mut client, &status)?;
+            finalized = upgrade.unfinalized;
+            upgrade = finalize(&args.ports, &mut client, &finalized)?;
         }
     }
-    let (mut out, upgrade) = (io::stdout().lock(), &mut status["upgrade"]);
+    let mut out = io::stdout().lock();
     if args.ports.client.json {
-        upgrade["finalized"] = json!(finalized.iter().map(|it| &it["feature"]).collect::<Vec<_>>());
-        return Ok(print_json(&mut out, upgrade)?);
+        let mut printed = json!(upgrade);
+        printed["finalized"] = finalized.into_iter().map(|it| it.feature).collect();
+        return Ok(print_json(&mut out, &printed)?);
     }
     if !finalized.is_empty() {
         writeln!(out, "Finalized: {}.\n", at_latest(finalized.iter()))?;
     }
-    Ok(show(upgrade, &mut out)?)
+    Ok(show(&upgrade, &mut out)?)
 }
 
 /// Features with their latest levels.
-fn at_latest<'a>(features: impl Iterator<Item = &'a Value>) -> String {
-    let named: Vec<_> = features.map(|it| format!("{} {}", text(&it["feature"]), it["latest"])).collect();
-    printable(&named.join(", ")).to_string()
+fn at_latest<'a>(features: impl Iterator<Item = &'a Feature>) -> String {
+    let named: Vec<_> = features.map(|it| format!("{} {}", it.feature, it.latest)).collect();
+    printable(&named.join(", "))
 }
 
 /// Refuses an upgrade that some nodes have not had. The controller would, too, but names only one of them.
-fn check_nodes(upgrade: &Value) -> Result<(), Failure> {
-    let lacking = list(&upgrade["unfinalized"]).iter().flat_map(|it| list(&it["lacking"]));
-    let lacking: BTreeSet<i64> = lacking.filter_map(Value::as_i64).collect();
+fn check_nodes(upgrade: &Upgrade) -> Result<(), Failure> {
+    let lacking: BTreeSet<&i32> = upgrade.unfinalized.iter().flat_map(|it| &it.lacking).collect();
     if lacking.is_empty() {
         return Ok(());
     }
     Err(Failure::failed(format!(
         "nothing was finalized: these nodes last started with an earlier release: {}\n  Install the new release on them and start \
          them. If one will not return, remove it from the cluster.",
-        lacking.iter().map(i64::to_string).collect::<Vec<_>>().join(", ")
+        joined(lacking, ", ")
     )))
 }
 
 /// Raises all features in one change. Returns the status when the asked node has applied it.
-fn finalize(ports: &BothPorts, client: &mut Client, status: &Value) -> Result<Value, Failure> {
-    let update = |it: &Value| {
-        let (feature, max_version_level) = (it["feature"].as_str()?.into(), it["latest"].as_i64()?.try_into().ok()?);
-        Some(FeatureUpdateKey { feature, max_version_level, ..Default::default() })
+fn finalize(ports: &BothPorts, client: &mut Client, features: &[Feature]) -> Result<Upgrade, Failure> {
+    let update = |it: &Feature| FeatureUpdateKey {
+        feature: it.feature.as_str().into(),
+        max_version_level: it.latest,
+        ..Default::default()
     };
-    let feature_updates = list(&status["upgrade"]["unfinalized"]).iter().filter_map(update).collect();
+    let feature_updates = features.iter().map(update).collect();
     let request =
         UpdateFeaturesRequest { timeout_ms: ports.client.timeout_ms(), feature_updates, validate_only: false };
     client.retry(|client| {
@@ -93,52 +95,44 @@ fn finalize(ports: &BothPorts, client: &mut Client, status: &Value) -> Result<Va
         let answer = client.ask(to, &request)?;
         check(answer.error_code, answer.error_message.as_ref(), || "finalizing the upgrade".to_owned())
     })?;
-    let end = Instant::now() + ports.client.timeout;
     let done_but = |what: &str| Failure::failed(format!("the upgrade is finalized, but {what}"));
-    loop {
-        let status = ports.endpoint().get("/cluster").map_err(|why| done_but(why.text()))?;
-        if status["upgrade"]["unfinalized"].as_array().is_some_and(Vec::is_empty) {
-            return Ok(status);
+    follow(LOOK_EVERY, |waiting| {
+        let Status { node, upgrade, .. } = ports.endpoint().get("/cluster").map_err(|why| done_but(why.text()))?;
+        match upgrade.filter(|upgrade| upgrade.unfinalized.is_empty()) {
+            None if waiting.elapsed() >= ports.client.timeout => {
+                Err(done_but(&format!("node {node} has not applied it: see `chronik cluster status`")))
+            }
+            applied => Ok(applied),
         }
-        if Instant::now() >= end {
-            return Err(done_but(&format!(
-                "the node at {} has not applied it: see `chronik cluster status`",
-                ports.admin
-            )));
-        }
-        std::thread::sleep(LOOK_EVERY);
-    }
+    })
 }
 
-fn show(upgrade: &Value, out: &mut dyn Write) -> io::Result<()> {
-    let left = list(&upgrade["unfinalized"]);
+fn show(upgrade: &Upgrade, out: &mut dyn Write) -> io::Result<()> {
+    let left = &upgrade.unfinalized;
     let mut nodes = Table::new(&["NODE", "RELEASE", "#PROTOCOL", "LACKS"]);
-    for node in list(&upgrade["nodes"]) {
-        let revision = &node["protocol_revision"];
+    for node in &upgrade.nodes {
+        let unnamed = if node.protocol_revision.is_none() { "not connected" } else { "an earlier one" };
         let release =
-            node["release"].as_str().unwrap_or(if revision.is_null() { "not connected" } else { "an earlier one" });
-        let release = crate::with_commit(release, node["commit"].as_str().unwrap_or_default());
-        let lacks = at_latest(left.iter().filter(|it| list(&it["lacking"]).contains(&node["node"])));
-        nodes.row([&text(&node["node"]), &release, &text(revision), &lacks]);
+            crate::with_commit(node.release.as_deref().unwrap_or(unnamed), node.commit.as_deref().unwrap_or(""));
+        let lacks = at_latest(left.iter().filter(|it| it.lacking.contains(&node.node)));
+        nodes.row([&node.node, &release, &or_dash(node.protocol_revision.map(i64::from)), &lacks]);
     }
     nodes.print(out)?;
-    writeln!(out, "\n{}", printable(&text(&upgrade["summary"])))?;
-    let Some(since) = upgrade["since_ms"].as_i64() else { return Ok(()) };
+    writeln!(out, "\n{}", printable(&upgrade.summary))?;
+    let Some(since) = upgrade.since_ms else { return Ok(()) };
     writeln!(out, "The asked node has seen this since {}.\n", rfc3339(Timestamp(since)))?;
     let mut features = Table::new(&["FEATURE", "#LEVEL", "#LATEST", "ENABLES"]);
-    for it in left {
-        features.row([&text(&it["feature"]), &text(&it["level"]), &text(&it["latest"]), &text(&it["enables"])]);
-    }
+    left.iter().for_each(|it| features.row([&it.feature, &it.level, &it.latest, &it.enables]));
     features.print(out)?;
     writeln!(
         out,
         "\nFinalizing ends the way back: a node whose release lacks one of the latest levels no longer serves."
     )?;
-    let permanent = at_latest(left.iter().filter(|it| it["permanent"] == true));
+    let permanent = at_latest(left.iter().filter(|it| it.permanent));
     if !permanent.is_empty() {
         writeln!(out, "This cannot be lowered again: {permanent}.")?;
     }
-    writeln!(out, "{}", printable(&text(&upgrade["todo"])))
+    writeln!(out, "{}", printable(upgrade.todo.as_deref().unwrap_or("-")))
 }
 
 #[cfg(test)]
@@ -160,7 +154,7 @@ mod tests {
             ],
             "since_ms": 86_400_000, "summary": "Not finalized.", "todo": "Install it.",
         });
-        let mut out = Vec::new();
+        let (upgrade, mut out) = (serde_json::from_value(upgrade).expect("a report"), Vec::new());
         show(&upgrade, &mut out).expect("memory takes it");
         let text = String::from_utf8(out).expect("text").split_whitespace().collect::<Vec<_>>().join(" ");
         for part in [

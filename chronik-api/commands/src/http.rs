@@ -7,6 +7,8 @@ use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -20,7 +22,7 @@ pub enum HttpError {
     #[error("the token cannot be sent in a header")]
     Token(#[from] hyper::http::Error),
     #[error(transparent)]
-    Connection(#[from] std::io::Error),
+    Connection(#[from] io::Error),
     #[error("what answers there does not speak HTTP")]
     Http(#[from] hyper::Error),
     /// With the body.
@@ -61,7 +63,8 @@ impl Get<'_> {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         let port = server.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
-        let socket = TcpStream::connect((host, port)).await?;
+        let addresses: Vec<SocketAddr> = tokio::net::lookup_host((host, port)).await?.collect();
+        let socket = connect(&addresses, self.timeout).await?;
         let stream: Box<dyn Stream> = match self.tls.clone() {
             Some(tls) => {
                 let name = ServerName::try_from(host.to_owned()).map_err(|_| HttpError::Url)?;
@@ -80,7 +83,74 @@ impl Get<'_> {
     }
 }
 
+/// Tries each address of a name. Each gets a share of the time, so that a silent one leaves time for the others.
+async fn connect(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStream> {
+    let mut failure = io::Error::other("the name has no address");
+    for address in addresses {
+        match tokio::time::timeout(timeout / addresses.len() as u32, TcpStream::connect(address)).await {
+            Ok(Ok(socket)) => return Ok(socket),
+            Ok(Err(why)) => failure = why,
+            Err(late) => failure = late.into(),
+        }
+    }
+    Err(failure)
+}
+
 /// A connection, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    fn listener() -> (TcpListener, SocketAddr) {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        (listener, address)
+    }
+
+    #[tokio::test]
+    async fn every_address_of_a_name_is_tried() {
+        let (_listener, open) = listener();
+        let closed = SocketAddr::new(open.ip(), chronik_kit::ports::free_port().expect("a free port"));
+        let socket = connect(&[closed, open], TIMEOUT).await.expect("the second address accepts");
+        assert_eq!(socket.peer_addr().expect("it is connected"), open);
+        let refused = connect(&[closed, closed], TIMEOUT).await.expect_err("no address accepts");
+        assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
+    }
+
+    #[tokio::test]
+    async fn only_a_whole_response_with_status_200_is_returned() {
+        for (response, expected) in [
+            ("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1\r\n[\r\n1\r\n]\r\n0\r\n\r\n", Ok("[]")),
+            ("HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n[]", Err("cannot be read")),
+            ("HTTP/1.1 200 OK\r\n\r\n[1, 2, 3]", Err("more than 8 bytes")),
+            ("HTTP/1.1 302 Found\r\n\r\n", Err("302 Found, and redirections are not followed")),
+            ("SSH-2.0\r\n", Err("does not speak HTTP")),
+        ] {
+            let (listener, address) = listener();
+            let server = std::thread::spawn(move || {
+                let mut socket = listener.accept().expect("a client").0;
+                let lines = BufReader::new(&socket).lines().map_while(Result::ok);
+                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+                socket.write_all(response.as_bytes()).expect("the client waits");
+                head
+            });
+            let url = format!("http://{address}/a?b");
+            let answer = Get { url: &url, tls: None, token: Some("t"), timeout: TIMEOUT, bytes_max: 8 }.send().await;
+            match (answer, expected) {
+                (Ok(body), Ok(expected)) => assert_eq!(body, expected),
+                (Err(why), Err(part)) => assert!(why.to_string().contains(part), "{response:?}: {why}"),
+                (other, _) => panic!("{response:?}: {other:?}"),
+            }
+            let head = server.join().expect("it has answered");
+            assert!(head[0] == "GET /a?b HTTP/1.1" && head.contains(&"authorization: Bearer t".into()), "{head:?}");
+        }
+    }
+}

@@ -90,7 +90,7 @@ impl ClientArgs {
     }
 }
 
-fn variable_with_cluster() -> Option<&'static str> {
+pub(crate) fn variable_with_cluster() -> Option<&'static str> {
     [BOOTSTRAP_VARIABLE, COMMAND_CONFIG_VARIABLE].into_iter().find(|name| variable(name).is_some())
 }
 

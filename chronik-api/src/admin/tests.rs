@@ -1,9 +1,13 @@
 //! Tests of the admin endpoint over a socket, with a mock broker.
 
 use super::*;
+use crate::http::router::{Request, Route, Service, Takes};
 use crate::http::server::{HEAD_BYTES_MAX, HEADERS_MAX};
+use crate::http::{Error, Response};
 use crate::metrics::exposition::Names;
+use chronik_core::security::Principal;
 use chronik_host::audit::NoAudit;
+use chronik_host::identity::Identity;
 use chronik_host::metrics::{
     GroupSample, Metrics, MetricsSource, PartitionLag, PartitionSample, Snapshot, ThrottleSample,
 };
@@ -175,4 +179,45 @@ async fn it_stops_with_an_idle_connection() {
     admin.stop.send(()).expect("it runs");
     admin.task.await.expect("it ended by itself");
     assert!(TcpStream::connect(admin.address).await.is_err());
+}
+
+/// A port whose only route sends the name of the client and its body back, in two parts.
+struct Echo;
+
+impl Service for Echo {
+    type Callers = ();
+
+    async fn admit(&self, (): (), _: &Request) -> Result<Identity, Error> {
+        Ok(Identity { principal: Principal::user("alice"), ..Identity::anonymous() })
+    }
+
+    fn error(_: &str, error: Error) -> Response {
+        error.into_text()
+    }
+}
+
+#[tokio::test]
+async fn a_route_gets_the_identity_and_a_checked_body_and_may_stream() {
+    let echo = Route::new(&["PUT"], "/echo", (), |_, request: Request| async move {
+        let parts = [request.visitor.identity.principal.to_string().into(), request.body];
+        let frames = parts.map(|part| Ok::<_, std::io::Error>(hyper::body::Frame::data(part)));
+        Ok(Response::new(http_body_util::StreamBody::new(futures_util::stream::iter(frames))))
+    });
+    let routes = vec![echo.takes(Takes { media_types: &["a/b", "c/d"], bytes_max: 3 })];
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let (address, router) =
+        (listener.local_addr().expect("bound"), Arc::new(Router { service: Arc::new(Echo), routes }));
+    tokio::spawn(server::accept("a test", listener, 64, None, router, std::future::pending()));
+    for (line, kind, body, status, part) in [
+        ("PUT /echo", "C/D; charset=utf-8", "abc", 200, "\r\nUser:alice\r\n3\r\nabc\r\n"),
+        ("PUT /echo", "a/b", "abcd", 400, "at most 3 bytes"),
+        ("PUT /echo", "text/plain", "abc", 415, "a/b or c/d"),
+        ("GET /echo", "a/b", "", 405, "allow: PUT"),
+        ("PUT /other", "a/b", "", 404, "no such page"),
+    ] {
+        let request = chronik_kit::http::Request::new(line).headers(&format!("content-type: {kind}")).body(body);
+        let response = tokio::task::spawn_blocking(move || request.send(address)).await.expect("it ends");
+        let response = response.expect("a response");
+        assert!(response.status == status && response.to_string().contains(part), "{line}: {response}");
+    }
 }

@@ -13,6 +13,7 @@ use crate::metrics::exposition::{Exposition, Names};
 use crate::observed::Observed;
 use crate::page::Page;
 use crate::readiness::Readiness;
+use crate::status::Sampler;
 use crate::tls::credentials::ServerCredentials;
 use chronik_host::audit::AuditLog;
 use chronik_host::kafka::handlers;
@@ -34,6 +35,8 @@ pub struct Monitoring {
     pub quorum_monitor: Option<Arc<QuorumMonitor>>,
     /// `None` if the endpoint is disabled.
     pub address: Option<SocketAddr>,
+    /// That of the page, if there is one.
+    pub(super) sampler: Arc<Sampler>,
     page: Option<Arc<Page>>,
     task: Option<JoinHandle<()>>,
 }
@@ -72,6 +75,10 @@ impl Monitoring {
         let page = listeners.first().zip(address).map(|(listener, admin)| {
             Page::new(config, options, observed.clone(), readiness.clone(), metrics.clone(), listener.address, admin)
         });
+        let sampler = page.as_ref().map(|page| page.sampler.clone()).unwrap_or_else(|| {
+            let command = "chronik cluster status".to_owned();
+            Sampler::new((config, options), observed.clone(), readiness.clone(), metrics.clone(), command)
+        });
         let task = admin.map(|admin| {
             let names = Names { api: api_name, error: |code| ErrorCode(code).to_string() };
             let exposition = Exposition::new(metrics.clone(), observed.clone(), names);
@@ -84,7 +91,7 @@ impl Monitoring {
                 admin.serve(Arc::new(state.with_page(page.clone())), async move { stopped(&mut stopping).await }),
             )
         });
-        Ok(Self { observed, readiness, credentials, quorum_monitor, address, page, task })
+        Ok(Self { observed, readiness, credentials, quorum_monitor, address, sampler, page, task })
     }
 
     /// See [`Page::open_key`].

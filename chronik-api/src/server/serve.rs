@@ -56,6 +56,7 @@ pub async fn serve(
     let (monitoring, readiness) = (&bound.monitoring, bound.monitoring.readiness.clone());
     monitoring.observed.upgrade.clone().follow(broker).await;
     monitoring.observed.set_broker(broker.clone(), membership.map(|membership| membership.links.clone()));
+    monitoring.sampler.serve_operations(broker);
 
     let contexts = clients::contexts(&bound.listeners);
     let mut stops_early = false;

@@ -2,12 +2,13 @@
 //!
 //! - [`cluster_snapshot`]: the state of all brokers; [`brokers`]: the connections to them. [`shares`]: the sums of share groups.
 //! - [`problems`]: what problems are found from. [`history`]: the lag of groups since this process started.
-//! - [`acks`]: the time that acknowledgements spend in each stage.
+//! - [`acks`]: the time that acknowledgements spend in each stage. [`operations`]: the status for commands that log in.
 
 pub mod acks;
 pub mod brokers;
 pub mod cluster_snapshot;
 pub mod history;
+mod operations;
 pub mod problems;
 pub mod shares;
 

@@ -12,6 +12,7 @@ mod producer;
 mod accidents;
 mod amplified;
 mod any_broker;
+mod cluster_commands;
 mod command_line;
 mod config_check;
 mod descriptors;

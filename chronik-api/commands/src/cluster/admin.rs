@@ -4,63 +4,36 @@ use crate::http::{Get, HttpError};
 use crate::output::Failure;
 use chronik_client::security;
 use chronik_core::causes::with_causes;
-use clap::Args;
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// The maximum size of the response: enough for about ten thousand partitions that are not in sync.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
-pub(super) const DEFAULT_ADMIN: &str = "127.0.0.1:9644";
 
-#[derive(Args, Debug)]
-pub struct AdminArgs {
-    /// A node's admin address; with https:// in front if admin.tls is set there
-    #[arg(long, value_name = "HOST:PORT", default_value = DEFAULT_ADMIN, env = "CHRONIK_ADMIN")]
-    admin: String,
-    /// A file with the token of the admin endpoint (admin.token_file)
-    #[arg(long, value_name = "FILE", env = "CHRONIK_ADMIN_TOKEN_FILE")]
-    token_file: Option<PathBuf>,
-    /// The certificate authority of the admin endpoint (PEM)
-    #[arg(long, value_name = "FILE", env = "CHRONIK_ADMIN_CA")]
-    ca: Option<PathBuf>,
-    /// Seconds to wait for the node
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=600))]
-    timeout: u16,
-    /// Print JSON
-    #[arg(long)]
-    pub(super) json: bool,
-}
-
-impl AdminArgs {
-    pub(super) fn endpoint(&self) -> Endpoint<'_> {
-        let (token_file, ca) = (self.token_file.as_deref(), self.ca.as_deref());
-        Endpoint { address: &self.admin, token_file, ca, seconds: self.timeout, prefix: "" }
-    }
-}
-
-pub(super) struct Endpoint<'a> {
-    pub address: &'a str,
-    pub token_file: Option<&'a Path>,
-    pub ca: Option<&'a Path>,
-    pub seconds: u16,
+pub(super) struct Endpoint {
+    pub address: String,
+    pub token_file: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
+    pub timeout: Duration,
     /// What the command's options for the token and the authority begin with.
     pub prefix: &'static str,
 }
 
-impl Endpoint<'_> {
-    pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.fetch(path).map_err(|why| {
+impl Endpoint {
+    /// The node may work for `takes`, in addition to the time-out.
+    pub fn get<T: DeserializeOwned>(&self, path: &str, takes: Duration) -> Result<T, Failure> {
+        self.fetch(path, self.timeout + takes).map_err(|why| {
             let hint = "Say where a node's admin port is with --admin HOST:PORT (admin.listen in its configuration).";
             Failure::failed(format!("cannot ask {}: {why}\n  {hint}", self.address))
         })
     }
 
-    fn fetch<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+    fn fetch<T: DeserializeOwned>(&self, path: &str, timeout: Duration) -> Result<T, String> {
         let (prefix, address) = (self.prefix, self.address.trim_end_matches('/'));
         let (scheme, server) = address.split_once("://").unwrap_or(("http", address));
-        let tls = match (scheme, self.ca) {
+        let tls = match (scheme, self.ca.as_deref()) {
             _ if server.rsplit(':').next().is_none_or(|port| port.parse::<u16>().is_err()) => {
                 return Err("it has no port".into());
             }
@@ -69,10 +42,10 @@ impl Endpoint<'_> {
             ("http", _) => None,
             _ => return Err(format!("{scheme}:// is neither http:// nor https://")),
         };
-        let tokens = self.token_file.map(security::token).transpose().map_err(|why| why.to_string())?;
+        let tokens = self.token_file.as_deref().map(security::token).transpose().map_err(|why| why.to_string())?;
         // The node's own file may have several tokens, one per line.
         let token = tokens.as_ref().map(|tokens| tokens.reveal().lines().next().unwrap_or_default().trim());
-        let (url, timeout) = (format!("{scheme}://{server}{path}"), Duration::from_secs(self.seconds.into()));
+        let url = format!("{scheme}://{server}{path}");
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|why| why.to_string())?;
         match runtime.block_on(Get { url: &url, tls, token, timeout, bytes_max: ANSWER_BYTES_MAX }.send()) {

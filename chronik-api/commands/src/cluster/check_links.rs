@@ -1,21 +1,17 @@
 //! `chronik cluster check-links`: the nodes test all transports to each other.
 
-use super::admin::{AdminArgs, Endpoint};
+use super::source::LookArgs;
 use crate::output::{Failure, Table, or_dash, print_json, printable};
+use chronik_client::operations::CheckLinks;
 use chronik_client::status::Probes;
 use chronik_core::metadata::transport_rules::TRANSPORTS;
 use serde_json::json;
 use std::io::{self, Write};
 
-/// The time that the nodes need if a transport is blocked, in addition to `--timeout`.
-const CHECK_SECONDS: u16 = 5;
-
-pub(super) fn run(args: &AdminArgs) -> Result<(), Failure> {
-    let endpoint = args.endpoint();
-    let planes: Vec<Probes> =
-        Endpoint { seconds: endpoint.seconds + CHECK_SECONDS, ..endpoint }.get("/cluster/links")?;
+pub(super) fn run(args: &LookArgs) -> Result<(), Failure> {
+    let planes: Vec<Probes> = args.open()?.ask(&CheckLinks {}, "/cluster/links", "testing the links")?;
     let (mut out, failures) = (io::stdout().lock(), failures(&planes));
-    match args.json {
+    match args.source.client.json {
         true => print_json(&mut out, &json!(planes))?,
         false => show(&planes, &failures, &mut out)?,
     }

@@ -1,10 +1,10 @@
 //! `chronik cluster status|transport|check-links|drain|rebalance|upgrade|add-voter|remove-voter|unregister`.
 
 mod admin;
-mod both_ports;
 mod check_links;
 mod drain;
 mod rebalance;
+mod source;
 mod status;
 mod transport;
 mod upgrade;
@@ -16,14 +16,14 @@ use clap::Subcommand;
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
     /// Show nodes, voters, partitions that are not fully in sync, and problems, as one node sees them
-    Status(admin::AdminArgs),
+    Status(Box<source::LookArgs>),
     /// Show which transport each link between nodes uses, or change it while the cluster runs
     ///
     /// The links change one after the other. One that cannot change stays as it is. The change survives restarts, and takes
     /// precedence over raft.transport and replication.transport in the configuration files.
     Transport(Box<transport::TransportArgs>),
     /// Test all transports between all nodes, with round trips and MTU
-    CheckLinks(admin::AdminArgs),
+    CheckLinks(Box<source::LookArgs>),
     /// Empty a node, also one that is down: move its leaders, then its replicas, then its vote
     ///
     /// Each replica goes to a running node in the rack with the fewest replicas of its partition. If the number of voters is odd,

@@ -1,6 +1,6 @@
-//! `chronik cluster status`: the cluster's status as one node sees it, from its admin port.
+//! `chronik cluster status`: the cluster's status as one node sees it.
 
-use super::admin::AdminArgs;
+use super::source::LookArgs;
 use crate::output::{Failure, Table, print_json, printable};
 use chronik_client::status::{Cluster, Member, NotInSync, Peer, Problem, Status};
 use std::io::{self, Write};
@@ -8,12 +8,12 @@ use std::io::{self, Write};
 /// The maximum number of partitions in the table. The JSON output contains all.
 const SHOWN_MAX: usize = 50;
 
-pub(super) fn run(args: &AdminArgs) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
-    Ok(match args.json {
+pub(super) fn run(args: &LookArgs) -> Result<(), Failure> {
+    let (mut source, mut out) = (args.open()?, io::stdout().lock());
+    Ok(match args.source.client.json {
         // With the fields of the node's release.
-        true => print_json(&mut out, &args.endpoint().get("/cluster")?),
-        false => show(&args.endpoint().get("/cluster")?, &mut out),
+        true => print_json(&mut out, &source.status()?),
+        false => show(&source.status()?, &mut out),
     }?)
 }
 

@@ -1,10 +1,10 @@
 //! `chronik cluster transport`: shows the transports of all links, and changes the rules for them.
 
-use super::admin::Endpoint;
-use super::both_ports::BothPorts;
+use super::source::{Source, SourceArgs};
 use crate::configs::{self, Owner};
 use crate::follow::follow;
 use crate::output::{Failure, Table, print_json, printable};
+use chronik_client::Client;
 use chronik_client::status::{Cluster, Link, Status};
 use chronik_core::metadata::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT, TransportRules};
 use clap::Args;
@@ -30,7 +30,7 @@ pub struct TransportArgs {
     #[arg(long)]
     reset: bool,
     #[command(flatten)]
-    ports: BothPorts,
+    source: SourceArgs,
 }
 
 pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
@@ -42,11 +42,11 @@ pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
         return Err(Failure::usage("--reset removes the rules: leave out either it or the new rules"));
     }
     let parsed = TransportRules::parse(rules.as_deref().unwrap_or_default()).map_err(Failure::usage)?;
-    let admin = args.ports.endpoint();
-    let mut status: Status = admin.get("/cluster")?;
+    let mut source = args.source.open()?;
+    let mut status: Status = source.status()?;
     if status.cluster.links.is_none() {
         let why = if status.alone { "is alone" } else { "has not joined its cluster yet, or runs an older release" };
-        return Err(Failure::failed(format!("the broker at {} {why}: it reports no links", args.ports.admin)));
+        return Err(Failure::failed(format!("node {} {why}: it reports no links", status.node)));
     }
     let changes = rules.is_some() || args.reset;
     if changes {
@@ -56,11 +56,11 @@ pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
                 "no node is in rack {rack:?}. `chronik cluster status` shows the racks"
             )));
         }
-        set(args, planes, rules.as_deref(), &status)?;
-        status = wait(&admin, planes, rules.as_deref())?;
+        set(source.client(&status)?, planes, rules.as_deref())?;
+        status = wait(&mut source, planes, rules.as_deref())?;
     }
     let (mut out, links) = (io::stdout().lock(), links(&status.cluster, planes));
-    match args.ports.client.json {
+    match args.source.client.json {
         true => print_json(&mut out, &json!({ "rules": status.cluster.transport_rules, "links": links }))?,
         false => show(&status.cluster, planes, &mut out)?,
     }
@@ -72,8 +72,7 @@ pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
     }
 }
 
-fn set(args: &TransportArgs, planes: &[(&str, &str)], rules: Option<&str>, status: &Status) -> Result<(), Failure> {
-    let mut client = args.ports.connect(status)?;
+fn set(client: &mut Client, planes: &[(&str, &str)], rules: Option<&str>) -> Result<(), Failure> {
     let changes: Vec<_> = planes.iter().map(|(_, name)| (*name, rules)).collect();
     Ok(client.retry(|client| {
         let to = client.controller()?;
@@ -90,11 +89,11 @@ fn rules_of<'a>(cluster: &'a Cluster, plane: &str) -> Option<&'a str> {
 }
 
 /// Waits until each link has changed or has a reason against it. Returns the last status.
-fn wait(admin: &Endpoint<'_>, planes: &[(&str, &str)], rules: Option<&str>) -> Result<Status, Failure> {
+fn wait(source: &mut Source<'_>, planes: &[(&str, &str)], rules: Option<&str>) -> Result<Status, Failure> {
     let (mut known_since, mut fewest) = (None, usize::MAX);
     follow(LOOK_EVERY, |waiting| {
         let begun = |why: Failure| Failure::failed(format!("the change has begun, but {}", why.text()));
-        let status: Status = admin.get("/cluster").map_err(begun)?;
+        let status: Status = source.status().map_err(begun)?;
         if planes.iter().all(|(plane, _)| rules_of(&status.cluster, plane) == rules) {
             known_since.get_or_insert_with(Instant::now);
         }

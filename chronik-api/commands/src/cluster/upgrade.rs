@@ -1,13 +1,14 @@
 //! `chronik cluster upgrade`: shows the releases of the nodes and what is not finalized, and finalizes it.
 
-use super::both_ports::BothPorts;
+use super::source::{Source, SourceArgs};
 use super::status::joined;
+use crate::ClientArgs;
 use crate::announce::DryRun;
 use crate::follow::follow;
 use crate::output::rfc3339;
 use crate::output::{Failure, Table, or_dash, print_json, printable};
+use chronik_client::check;
 use chronik_client::status::{Feature, Status, Upgrade};
-use chronik_client::{Client, check};
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use clap::Args;
@@ -27,30 +28,31 @@ pub struct UpgradeArgs {
     #[command(flatten)]
     dry_run: DryRun,
     #[command(flatten)]
-    ports: BothPorts,
+    source: SourceArgs,
 }
 
 pub(super) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
-    let status: Status = args.ports.endpoint().get("/cluster")?;
+    let mut source = args.source.open()?;
+    let status: Status = source.status()?;
     let Some(mut upgrade) = status.upgrade.clone() else {
         return Err(Failure::failed(format!(
-            "the broker at {} reports no upgrade: it has not started yet, or runs an earlier release\n  Name a node with the new \
+            "node {} reports no upgrade: it has not started yet, or runs an earlier release\n  Name a node with the new \
              release in --admin.",
-            args.ports.admin
+            status.node
         )));
     };
     let mut finalized = Vec::new();
     if args.finalize && !upgrade.unfinalized.is_empty() {
         check_nodes(&upgrade)?;
-        let mut client = args.ports.connect(&status)?;
-        args.dry_run.announce(&mut client, &format!("finalize {}", at_latest(upgrade.unfinalized.iter())))?;
+        args.dry_run
+            .announce(source.client(&status)?, &format!("finalize {}", at_latest(upgrade.unfinalized.iter())))?;
         if !args.dry_run.is_on {
             finalized = upgrade.unfinalized;
-            upgrade = finalize(&args.ports, &mut client, &finalized)?;
+            upgrade = finalize(&args.source.client, &mut source, &status, &finalized)?;
         }
     }
     let mut out = io::stdout().lock();
-    if args.ports.client.json {
+    if args.source.client.json {
         let mut printed = json!(upgrade);
         printed["finalized"] = finalized.into_iter().map(|it| it.feature).collect();
         return Ok(print_json(&mut out, &printed)?);
@@ -81,25 +83,29 @@ fn check_nodes(upgrade: &Upgrade) -> Result<(), Failure> {
 }
 
 /// Raises all features in one change. Returns the status when the asked node has applied it.
-fn finalize(ports: &BothPorts, client: &mut Client, features: &[Feature]) -> Result<Upgrade, Failure> {
+fn finalize(
+    args: &ClientArgs,
+    source: &mut Source<'_>,
+    status: &Status,
+    features: &[Feature],
+) -> Result<Upgrade, Failure> {
     let update = |it: &Feature| FeatureUpdateKey {
         feature: it.feature.as_str().into(),
         max_version_level: it.latest,
         ..Default::default()
     };
     let feature_updates = features.iter().map(update).collect();
-    let request =
-        UpdateFeaturesRequest { timeout_ms: ports.client.timeout_ms(), feature_updates, validate_only: false };
-    client.retry(|client| {
+    let request = UpdateFeaturesRequest { timeout_ms: args.timeout_ms(), feature_updates, validate_only: false };
+    source.client(status)?.retry(|client| {
         let to = client.controller()?;
         let answer = client.ask(to, &request)?;
         check(answer.error_code, answer.error_message.as_ref(), || "finalizing the upgrade".to_owned())
     })?;
     let done_but = |what: &str| Failure::failed(format!("the upgrade is finalized, but {what}"));
     follow(LOOK_EVERY, |waiting| {
-        let Status { node, upgrade, .. } = ports.endpoint().get("/cluster").map_err(|why| done_but(why.text()))?;
+        let Status { node, upgrade, .. } = source.status().map_err(|why| done_but(why.text()))?;
         match upgrade.filter(|upgrade| upgrade.unfinalized.is_empty()) {
-            None if waiting.elapsed() >= ports.client.timeout => {
+            None if waiting.elapsed() >= args.timeout => {
                 Err(done_but(&format!("node {node} has not applied it: see `chronik cluster status`")))
             }
             applied => Ok(applied),

@@ -62,6 +62,10 @@ operations! {
     DescribeRemote {} => Remote, Node, [Cluster(DescribeConfigs)];
     /// Asks the leader why the object store does not return a record. `None` if it does, or if the record is not read from there.
     WhyUnreadable { topic_id: [u8; 16], partition: i32, offset: i64 } => Option<Unreadable>, Node, [Cluster(ClusterAction)];
+    /// Describes the cluster as one node sees it, like `/cluster`. The crate `chronik` has the handler.
+    ClusterStatus {} => crate::status::Status, Any, [Cluster(Alter)];
+    /// Lets the nodes test all transports to each other, like `/cluster/links`. It takes long if one is blocked.
+    CheckLinks {} => Vec<crate::status::Probes>, Any, [Cluster(Alter)], takes 5;
     /// Describes this node's disk, and the sizes and the traffic of its replicas.
     DescribeLoad {} => Load, Node, [Cluster(ClusterAction)];
     /// Describes the work of share groups in the partitions that this node leads.

@@ -193,6 +193,9 @@ fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
     replace(&mut cluster, &clients, 2, &present);
     let (_, status) = cluster.run(&["cluster", "status", "--admin", &cluster.admin(1)]);
     assert!(status.contains("Older releases run on these nodes: 3."), "{status}");
+    // Another node answers for the one of the earlier release.
+    let (_, status) = cluster.run(&["cluster", "status", "--bootstrap", &cluster.bootstrap_of(3)]);
+    assert!(status.contains("Older releases run on these nodes: 3."), "{status}");
     eprintln!("node 2 is downgraded");
     replace(&mut cluster, &clients, 2, &earlier);
     replace(&mut cluster, &clients, 2, &present);

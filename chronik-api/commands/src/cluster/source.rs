@@ -1,0 +1,184 @@
+//! Where `status`, `check-links`, `transport` and `upgrade` get the state of the cluster from: a listener for clients, or the
+//! admin port, which also answers while a node is not ready.
+//!
+//! **Invariant:** the token of the admin port goes only to the admin port, and a login only to listeners for clients.
+
+use super::admin::Endpoint;
+use crate::ClientArgs;
+use crate::cluster_choice::variable_with_cluster;
+use crate::output::{Failure, note};
+use crate::security::variable;
+use chronik_client::operations::{ClusterStatus, Operation};
+use chronik_client::status::Status;
+use chronik_client::{Client, ClientError, To};
+use chronik_proto_kafka::ErrorCode;
+use clap::{Arg, Args};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use std::path::PathBuf;
+
+const DEFAULT_ADMIN: &str = "127.0.0.1:9644";
+const VARIABLES: [&str; 3] = ["CHRONIK_ADMIN", "CHRONIK_ADMIN_TOKEN_FILE", "CHRONIK_ADMIN_CA"];
+
+#[derive(Args, Debug)]
+pub(super) struct SourceArgs {
+    /// Ask this admin port for the state, also of a node that is not ready; with https:// in front if admin.tls is set there
+    /// [env: CHRONIK_ADMIN] [default if no cluster is named: 127.0.0.1:9644]
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
+    /// A file with the token of the admin endpoint (admin.token_file) [env: CHRONIK_ADMIN_TOKEN_FILE]
+    #[arg(long, value_name = "FILE")]
+    admin_token_file: Option<PathBuf>,
+    /// The certificate authority of the admin endpoint (PEM) [env: CHRONIK_ADMIN_CA]
+    #[arg(long, value_name = "FILE")]
+    admin_ca: Option<PathBuf>,
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// The options of the commands that change nothing.
+#[derive(Args, Debug)]
+#[command(mut_arg("timeout", |timeout| timeout.default_value("5s")))]
+#[command(mut_arg("token_file", |file| or_for_admin(file, "--admin-token-file")))]
+#[command(mut_arg("ca", |file| or_for_admin(file, "--admin-ca")))]
+pub struct LookArgs {
+    #[command(flatten)]
+    pub(super) source: SourceArgs,
+}
+
+fn or_for_admin(option: Arg, other: &str) -> Arg {
+    let help = option.get_help().map(ToString::to_string).unwrap_or_default();
+    option.help(format!("{help}. Without an option for a cluster or a login, it means {other}"))
+}
+
+impl LookArgs {
+    pub(super) fn open(&self) -> Result<Source<'_>, Failure> {
+        let client = &self.source.client;
+        self.source.open_with(!client.names_cluster() && !client.has_login())
+    }
+}
+
+impl SourceArgs {
+    pub fn open(&self) -> Result<Source<'_>, Failure> {
+        self.open_with(false)
+    }
+
+    /// With `short`, `--token-file` and `--ca` are options for the admin port.
+    fn open_with(&self, short: bool) -> Result<Source<'_>, Failure> {
+        let (args, security) = (&self.client, &self.client.security);
+        let [token_file, ca] = [(&self.admin_token_file, &security.token_file), (&self.admin_ca, &security.ca)]
+            .map(|(long_option, short_option)| long_option.clone().or(short_option.clone().filter(|_| short)));
+        let names_admin = self.admin.is_some() || token_file.is_some() || ca.is_some();
+        let names_listener =
+            args.names_cluster() || args.has_login() || security.token_file.is_some() || security.ca.is_some();
+        let variables = VARIABLES.map(variable);
+        // Options rank before variables and the profile in use. At the same rank, the admin port comes first.
+        let operates =
+            !names_admin && (names_listener || (variables.iter().all(Option::is_none) && args.has_cluster()));
+        let [address, token_variable, ca_variable] = variables;
+        let admin = Endpoint {
+            address: self.admin.clone().or(address).unwrap_or_else(|| DEFAULT_ADMIN.into()),
+            token_file: token_file.or(token_variable.map(Into::into)),
+            ca: ca.or(ca_variable.map(Into::into)),
+            timeout: args.timeout,
+            prefix: if short { "" } else { "admin-" },
+        };
+        let client = match operates.then(|| args.connect()).transpose() {
+            // Earlier releases asked the admin port whatever the variables said.
+            Err(why) if !names_listener && variable_with_cluster().is_some() => {
+                note(&format!("{}\nThe admin port at {} is asked instead.", why.text(), admin.address));
+                None
+            }
+            Err(Failure::Failed(why)) => {
+                return Err(Failure::failed(format!(
+                    "{why}\n  A node that is not ready answers at --admin HOST:PORT."
+                )));
+            }
+            connected => connected?,
+        };
+        Ok(Source { args, admin, node: client.as_ref().map(|_| To::Any), client })
+    }
+}
+
+pub(super) struct Source<'a> {
+    args: &'a ClientArgs,
+    admin: Endpoint,
+    client: Option<Client>,
+    /// The node that gets the operations. `None` if the admin port is asked.
+    node: Option<To>,
+}
+
+impl Source<'_> {
+    pub fn status<T: DeserializeOwned>(&mut self) -> Result<T, Failure> {
+        self.ask(&ClusterStatus {}, "/cluster", "asking for the status")
+    }
+
+    /// Runs an operation, or gets the same from `path` of the admin port. That port also serves if no node has the operation, or
+    /// if the user lacks the right.
+    pub fn ask<O: Operation, T: DeserializeOwned>(
+        &mut self,
+        request: &O,
+        path: &str,
+        doing: &str,
+    ) -> Result<T, Failure> {
+        if let (Some(client), Some(node)) = (&mut self.client, &mut self.node) {
+            let why = match operate(client, node, request, doing) {
+                Ok(report) => {
+                    return serde_json::from_value(json!(report)).map_err(|why| Failure::failed(why.to_string()));
+                }
+                Err(why) => why,
+            };
+            if !matches!(why.code(), Some(ErrorCode::UNSUPPORTED_VERSION | ErrorCode::CLUSTER_AUTHORIZATION_FAILED)) {
+                return Err(why.into());
+            }
+            self.node = None;
+            let status = self.admin.get("/cluster", O::TAKES);
+            if let Err(other) = status.and_then(|status| self.client(&status).map(drop)) {
+                let why = Failure::from(why);
+                return Err(Failure::failed(format!(
+                    "{}\n  The admin port cannot replace it: {}",
+                    why.text(),
+                    other.text()
+                )));
+            }
+        }
+        self.admin.get(path, O::TAKES)
+    }
+
+    /// A client of the cluster that `status` is of. Refuses another one.
+    pub fn client(&mut self, status: &Status) -> Result<&mut Client, Failure> {
+        let client = self.client.take().map_or_else(|| self.args.connect(), Ok)?;
+        let client = self.client.insert(client);
+        if self.node.is_none()
+            && client.metadata(Some(&[]), false)?.cluster_id.as_deref() != status.cluster_id.as_deref()
+        {
+            let (bootstrap, admin) = (client.bootstrapped_at(), &self.admin.address);
+            return Err(Failure::usage(format!(
+                "--bootstrap {bootstrap} and --admin {admin} belong to different clusters"
+            )));
+        }
+        Ok(client)
+    }
+}
+
+/// During an upgrade, only some nodes have the operation. The first of them replaces `node`.
+fn operate<O: Operation>(
+    client: &mut Client,
+    node: &mut To,
+    request: &O,
+    doing: &str,
+) -> Result<O::Report, ClientError> {
+    let answer = client.retry_anywhere(|client| client.operate_at(*node, request, doing));
+    if answer.as_ref().is_err_and(|why| why.code() == Some(ErrorCode::UNSUPPORTED_VERSION)) {
+        for other in client.metadata(Some(&[]), false)?.brokers {
+            match client.operate_at(To::Node(other.node_id), request, doing) {
+                Err(why) if why.code().is_none_or(|code| code == ErrorCode::UNSUPPORTED_VERSION) => {}
+                answer => {
+                    *node = To::Node(other.node_id);
+                    return answer;
+                }
+            }
+        }
+    }
+    answer
+}

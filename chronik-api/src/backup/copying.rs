@@ -10,9 +10,10 @@
 
 use super::BackupError;
 use super::manifest::{LogCopy, Missing, Part, Stored};
-use super::source::{Led, not_now};
 use super::store::{self, Store};
 use chronik_client::check;
+use chronik_client::fetcher::{self, not_now};
+use chronik_client::leaders::Led;
 use chronik_core::batch::{Batch, Header};
 use chronik_core::compaction::gaps;
 use chronik_core::crc32c::crc32c_append;
@@ -151,14 +152,11 @@ impl Copy {
             self.keep_while(|part| part.end <= common.end_offset && part.last_epoch <= common.epoch);
             return Ok(Taken { has_changed: self.log.end() != from, ..Taken::default() });
         }
-        let mut bytes = data.records.map(|records| records.to_bytes()).unwrap_or_default();
+        let mut fetched = fetcher::batches(data.records.as_ref());
         let (mut batches, mut next) = (Vec::new(), Offset(from));
-        while next.0 < end && !bytes.is_empty() {
-            let batch = Batch::split_from(&mut bytes).map_err(|why| unusable(why.to_string()))?;
-            if !batch.is_intact() {
-                let why = format!("the batch at offset {} has a wrong checksum", batch.header.base_offset);
-                return Err(unusable(why).into());
-            }
+        while next.0 < end
+            && let Some(batch) = fetched.next().transpose().map_err(unusable)?
+        {
             // Replicas compact independently, so a batch without records may begin inside the copy.
             let batch = gaps::begin_at(batch, next);
             let Header { base_offset, leader_epoch, .. } = batch.header;

@@ -6,10 +6,12 @@
 use super::copying::{Copy, Files, Taken};
 use super::cut::Cut;
 use super::manifest::{LogCopy, Manifest, Missing, Stored};
-use super::source::{self, Led, Position, View, not_now};
+use super::source::{self, View};
 use super::store::{self, Store};
 use super::{BackupError, Progress, Report, origin, states};
 use chronik_client::Client;
+use chronik_client::fetcher::{Position, not_now};
+use chronik_client::leaders::{Led, by_leader};
 use chronik_core::crc32c::crc32c;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;
@@ -220,7 +222,7 @@ impl Run<'_> {
             copy.set_start(cut.starts[&partition.id]);
         }
         let (mut partitions_left, mut disturbed) = (partitions.len(), None);
-        for mut left in source::by_leader(&partitions).into_values() {
+        for mut left in by_leader(partitions).into_values() {
             // Each partition is fetched at least once, which shows whether the leader still has the same records.
             while let Some(first) = left.first().copied() {
                 let positions = left.iter().map(|partition| {

@@ -12,8 +12,10 @@
 //! **Metadata.** It is read before and after the ends, and must have the same partitions and leaders both times.
 
 use super::BackupError;
-use super::source::{self, Led, Offsets, Position, View, not_now};
-use chronik_client::{Client, ClientError, EARLIEST, LATEST, check, printable};
+use super::source::{self, Offsets, View};
+use chronik_client::fetcher::{Position, batches, not_now};
+use chronik_client::leaders::{Led, by_leader};
+use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, check, printable};
 use chronik_core::batch::{Batch, Records};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;
@@ -49,7 +51,7 @@ impl Cut {
     /// Consistent offsets. Fails with a transient error if something has interfered.
     pub fn consistent(client: &mut Client, before: &View) -> Result<Self, BackupError> {
         let starts = source::offsets(client, &before.of(is_backed_up), EARLIEST)?;
-        let stable = source::stable_offsets(client, &before.of(|topic| !is_internal(topic)))?;
+        let stable = source::offsets_in(client, &before.of(|it| !is_internal(it)), LATEST, Isolation::ReadCommitted)?;
         let mut commits = Commits::new(client, before.of(|topic| topic == TRANSACTION_STATE))?;
         // Most of it is read before commits wait.
         commits.catch_up(client)?;
@@ -117,7 +119,7 @@ impl<'a> Commits<'a> {
     fn catch_up(&mut self, client: &mut Client) -> Result<bool, ClientError> {
         let ends = source::offsets(client, &self.partitions, LATEST)?;
         let mut has_commits = false;
-        for mut left in source::by_leader(&self.partitions).into_values() {
+        for mut left in by_leader(self.partitions.iter().copied()).into_values() {
             loop {
                 left.retain(|partition| self.positions[&partition.id] < ends[&partition.id]);
                 let Some(first) = left.first().copied() else { break };
@@ -132,9 +134,8 @@ impl<'a> Commits<'a> {
                         return Err(unreadable("its records were replaced meanwhile".into()));
                     }
                     check(data.error_code, None, || format!("reading {partition}"))?;
-                    let mut bytes = data.records.map(|records| records.to_bytes()).unwrap_or_default();
-                    while !bytes.is_empty() {
-                        let batch = Batch::split_from(&mut bytes).map_err(|why| unreadable(why.to_string()))?;
+                    for batch in batches(data.records.as_ref()) {
+                        let batch = batch.map_err(unreadable)?;
                         has_commits |= self.note(&batch).map_err(unreadable)?;
                         self.positions.insert(partition.id, batch.header.next_offset().0);
                     }
@@ -149,9 +150,6 @@ impl<'a> Commits<'a> {
 
     /// Returns whether the batch has a commit.
     fn note(&mut self, batch: &Batch) -> Result<bool, String> {
-        if !batch.is_intact() {
-            return Err("a batch has a wrong checksum".into());
-        }
         let mut has_commits = false;
         for record in Records::new(&batch.records) {
             let record = record.map_err(|why| why.to_string())?;

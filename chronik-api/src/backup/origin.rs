@@ -3,8 +3,9 @@
 
 use super::BackupError;
 use super::manifest::Manifest;
-use super::source::{View, not_now};
+use super::source::View;
 use super::store::Store;
+use chronik_client::fetcher::not_now;
 use chronik_core::metadata::history::History;
 
 /// Fails if an earlier run has met older metadata. A broker from an old disk later passes the position of the backup, with

@@ -3,20 +3,19 @@
 use super::BackupError;
 use super::manifest::Missing;
 use bytes::Bytes;
+use chronik_client::fetcher::{Fetcher, Position, not_now};
+use chronik_client::leaders::{Led, by_leader};
 use chronik_client::operations::WhyUnreadable;
 use chronik_client::operations::reports::Unreadable;
-use chronik_client::{Client, ClientError, Isolation, LATEST, To, check};
-use chronik_core::ids::{LogId, TopicId};
+use chronik_client::{Client, ClientError, Isolation, To, check};
+use chronik_core::ids::LogId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::history::{History, Mark};
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
 use chronik_proto_kafka::api::chronik_backup::{ChronikBackupRequest, ChronikBackupResponse};
-use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
-use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use chronik_proto_kafka::{ErrorCode, Request, Uuid};
+use chronik_proto_kafka::api::fetch::PartitionData;
+use chronik_proto_kafka::{ErrorCode, Request};
 use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The limits of a fetch: large enough that round trips matter little, and small beside a broker's memory for responses.
@@ -25,21 +24,6 @@ const FETCH_PARTITIONS: usize = 256;
 
 /// An offset of each partition.
 pub type Offsets = BTreeMap<LogId, i64>;
-
-/// A partition with its leader.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Led {
-    pub id: LogId,
-    pub topic: Arc<str>,
-    pub leader: i32,
-    pub epoch: i32,
-}
-
-impl fmt::Display for Led {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} partition {}", self.topic, self.id.partition)
-    }
-}
 
 /// The metadata of the cluster at one moment.
 pub struct View {
@@ -52,19 +36,6 @@ pub struct View {
     pub is_latest: bool,
     /// All partitions, by topic.
     pub partitions: Vec<Led>,
-}
-
-/// Where a fetch of a partition begins.
-pub struct Position<'a> {
-    pub partition: &'a Led,
-    pub offset: i64,
-    /// The leader epoch of the batch before the offset; −1 if it is unknown.
-    pub last_epoch: i32,
-}
-
-/// A condition that may pass, with its cause.
-pub fn not_now(doing: String, why: impl Into<String>) -> ClientError {
-    ClientError::Refused { doing, code: ErrorCode::LEADER_NOT_AVAILABLE, message: Some(why.into()) }
 }
 
 fn ask_for_backup(
@@ -123,8 +94,8 @@ pub fn is_committed(
     let (began, doing) = (Instant::now(), || format!("reading {partition} at offset {offset}"));
     // A response has no records while they are being downloaded.
     while began.elapsed() < client.timeout() {
-        let position = Position { partition, offset, last_epoch: -1 };
-        let Some((_, data)) = fetch_up_to(client, [position].into_iter(), Isolation::ReadCommitted, 1)?.pop() else {
+        let fetcher = Fetcher { isolation: Isolation::ReadCommitted, ..Fetcher::up_to(1) };
+        let Some(data) = fetcher.fetch(client, &[Position { partition, offset, last_epoch: -1 }])?.pop() else {
             continue;
         };
         match ErrorCode(data.error_code) {
@@ -176,107 +147,33 @@ impl View {
     }
 }
 
-/// The partitions by their leaders, in the same order.
-pub fn by_leader<'a>(partitions: &[&'a Led]) -> BTreeMap<i32, Vec<&'a Led>> {
-    let mut by_leader: BTreeMap<i32, Vec<&Led>> = BTreeMap::new();
-    for partition in partitions {
-        by_leader.entry(partition.leader).or_default().push(partition);
-    }
-    by_leader
-}
-
 /// The starts or the high watermarks of partitions, with one request to each leader.
 pub fn offsets(client: &mut Client, partitions: &[&Led], timestamp: i64) -> Result<Offsets, ClientError> {
-    list_offsets(client, partitions, timestamp, Isolation::ReadUncommitted)
+    offsets_in(client, partitions, timestamp, Isolation::ReadUncommitted)
 }
 
-/// Like [`offsets`], for the last stable offsets.
-pub fn stable_offsets(client: &mut Client, partitions: &[&Led]) -> Result<Offsets, ClientError> {
-    list_offsets(client, partitions, LATEST, Isolation::ReadCommitted)
-}
-
-fn list_offsets(
+/// Like [`offsets`]. The ends of committed records are the last stable offsets.
+pub fn offsets_in(
     client: &mut Client,
     partitions: &[&Led],
     timestamp: i64,
     isolation: Isolation,
 ) -> Result<Offsets, ClientError> {
     let mut offsets = Offsets::new();
-    for (leader, partitions) in by_leader(partitions) {
-        let wanted = |led: &&Led| ListOffsetsPartition {
-            partition_index: led.id.partition,
-            current_leader_epoch: led.epoch,
-            timestamp,
-        };
-        let topics = partitions.chunk_by(|one, other| one.id.topic == other.id.topic).map(|of_topic| {
-            ListOffsetsTopic { name: (&*of_topic[0].topic).into(), partitions: of_topic.iter().map(wanted).collect() }
-        });
-        let request = ListOffsetsRequest {
-            replica_id: -1,
-            isolation_level: isolation as i8,
-            topics: topics.collect(),
-            ..Default::default()
-        };
-        let answer = client.ask(To::Node(leader), &request)?;
-        let found = answer.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|at| ((&*topic.name, at.partition_index), (at.error_code, at.offset)))
-        });
-        let found: BTreeMap<(&str, i32), _> = found.collect();
-        for led in partitions {
-            let missing = (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0, -1);
-            let (code, offset) = found.get(&(&*led.topic, led.id.partition)).copied().unwrap_or(missing);
-            check(code, None, || format!("asking for the offsets of {led}"))?;
-            offsets.insert(led.id, offset);
+    for partitions in by_leader(partitions.iter().copied()).into_values() {
+        for (led, offset) in partitions.iter().zip(client.offsets_at(&partitions, timestamp, isolation)?) {
+            offsets.insert(led.id, offset?);
         }
     }
     Ok(offsets)
 }
 
-/// Fetches from the first of these partitions of one leader. Returns nothing after it has waited for a quota. Otherwise the
-/// first partition that has batches returns at least one.
+/// Fetches from the first of these partitions of one leader. Returns nothing if a quota is used up.
 pub fn fetch<'a>(
     client: &mut Client,
     positions: impl Iterator<Item = Position<'a>>,
 ) -> Result<Vec<(&'a Led, PartitionData)>, ClientError> {
-    fetch_up_to(client, positions, Isolation::ReadUncommitted, FETCH_BYTES)
-}
-
-fn fetch_up_to<'a>(
-    client: &mut Client,
-    positions: impl Iterator<Item = Position<'a>>,
-    isolation: Isolation,
-    max_bytes: i32,
-) -> Result<Vec<(&'a Led, PartitionData)>, ClientError> {
     let positions: Vec<Position<'_>> = positions.take(FETCH_PARTITIONS).collect();
-    let Some(first) = positions.first().map(|position| position.partition) else { return Ok(Vec::new()) };
-    let wanted = |position: &Position<'_>| FetchPartition {
-        partition: position.partition.id.partition,
-        current_leader_epoch: position.partition.epoch,
-        fetch_offset: position.offset,
-        last_fetched_epoch: position.last_epoch,
-        partition_max_bytes: max_bytes,
-        ..Default::default()
-    };
-    let topics = positions.chunk_by(|one, other| one.partition.id.topic == other.partition.id.topic).map(|of_topic| {
-        let (topic_id, partitions) = (Uuid(of_topic[0].partition.id.topic.0), of_topic.iter().map(wanted).collect());
-        FetchTopic { topic_id, partitions, ..Default::default() }
-    });
-    let request =
-        FetchRequest { max_bytes, isolation_level: isolation as i8, topics: topics.collect(), ..Default::default() };
-    let answer = client.ask(To::Node(first.leader), &request)?;
-    check(answer.error_code, None, || format!("reading {first}"))?;
-    std::thread::sleep(Duration::from_millis(answer.throttle_time_ms.try_into().unwrap_or(0)));
-    if answer.responses.is_empty() && answer.throttle_time_ms > 0 {
-        return Ok(Vec::new());
-    }
-    let mut found = BTreeMap::new();
-    for topic in answer.responses {
-        let id = |data: &PartitionData| LogId { topic: TopicId(topic.topic_id.0), partition: data.partition_index };
-        found.extend(topic.partitions.into_iter().map(|data| (id(&data), data)));
-    }
-    let with_data = |Position { partition, .. }: Position<'a>| {
-        let missing = || not_now(format!("reading {partition}"), "the response lacks it");
-        found.remove(&partition.id).map(|data| (partition, data)).ok_or_else(missing)
-    };
-    positions.into_iter().map(with_data).collect()
+    let fetched = Fetcher::up_to(FETCH_BYTES).fetch(client, &positions)?;
+    Ok(positions.iter().map(|position| position.partition).zip(fetched).collect())
 }

@@ -4,12 +4,13 @@
 //! bytes and a search needs few requests. Bytes and time are limited. The response contains the offsets where reading
 //! stopped, and the next request continues there.
 
-use bytes::Bytes;
-use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
-use chronik_core::batch::{Batch, Record};
-use chronik_host::compression::records::{StampedRecord, inflate_batch, stamped_records};
-use chronik_proto_kafka::ErrorCode;
-use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use chronik_client::compression::records::StampedRecord;
+use chronik_client::fetcher::{Fetcher, Position, batches};
+use chronik_client::leaders::Led;
+use chronik_client::records::Unread;
+use chronik_client::{Client, ClientError, EARLIEST, LATEST, Topic, check};
+use chronik_core::batch::Record;
+use chronik_proto_kafka::{ErrorCode, Records};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -86,9 +87,9 @@ pub(super) fn read(
     let deadline = Instant::now() + READ_FOR;
     let bytes_max = READ_BYTES_MAX / ends.len().max(1);
     let mut all = Vec::new();
-    for (partition, end) in ends {
+    for (led, (partition, end)) in topic.partitions().iter().zip(ends) {
         let end = before.get(&partition).map_or(end, |before| end.min(*before));
-        let mut reading = PartitionReader { topic, partition, needle: &needle, read: 0, unreadable: Vec::new() };
+        let mut reading = PartitionReader { led, needle: &needle, read: 0, unreadable: Vec::new() };
         let start = starts.get(&partition).copied().unwrap_or(0);
         let (found, from) = reading.read_backwards(client, start..end, bytes_max, deadline)?;
         all.push(PartitionRecords {
@@ -104,8 +105,7 @@ pub(super) fn read(
 }
 
 struct PartitionReader<'a> {
-    topic: &'a Topic,
-    partition: i32,
+    led: &'a Led,
     /// In lower case.
     needle: &'a str,
     read: u64,
@@ -128,12 +128,16 @@ impl PartitionReader<'_> {
         let has_time = |from| from == range.end || Instant::now() < deadline;
         while from > range.start && found.len() < SHOWN_MAX && bytes < bytes_max && has_time(from) {
             let begin = from.saturating_sub(width).max(range.start);
-            let Some(records) = self.fetch(client, begin)? else {
+            let position = Position { partition: self.led, offset: begin, last_epoch: -1 };
+            let data = Fetcher::up_to(FETCH_BYTES).fetch(client, &[position])?.pop().unwrap_or_default();
+            if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
                 // These records were deleted in the meantime, and so were all older ones.
                 return Ok((found, range.start));
-            };
+            }
+            check(data.error_code, None, || format!("reading {}", self.led))?;
+            let records = data.records.unwrap_or_default();
             bytes += records.len();
-            let Some(mut window) = self.window(records, begin, from, SHOWN_MAX - found.len()) else {
+            let Some(mut window) = self.window(&records, begin, from, SHOWN_MAX - found.len()) else {
                 // The response does not reach the end of the window, so its newest records are missing. Retry with a
                 // smaller window.
                 width = (width / 8).max(1);
@@ -147,87 +151,39 @@ impl PartitionReader<'_> {
         Ok((found, from))
     }
 
-    /// Fetches from an offset; `None` if the offset is out of range.
-    fn fetch(&self, client: &mut Client, fetch_offset: i64) -> Result<Option<Bytes>, ClientError> {
-        let partition = FetchPartition {
-            partition: self.partition,
-            fetch_offset,
-            partition_max_bytes: FETCH_BYTES,
-            ..Default::default()
-        };
-        let topic =
-            FetchTopic { topic: self.topic.name.as_str().into(), topic_id: self.topic.id, partitions: vec![partition] };
-        let request = FetchRequest { max_bytes: FETCH_BYTES, topics: vec![topic], ..Default::default() };
-        let answer = client.ask(To::Any, &request)?;
-        let doing = || format!("reading {} partition {}", self.topic.name, self.partition);
-        check(answer.error_code, None, doing)?;
-        let partition = answer.responses.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
-        if ErrorCode(partition.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
-            return Ok(None);
-        }
-        check(partition.error_code, None, doing)?;
-        Ok(Some(partition.records.map(|records| records.to_bytes()).unwrap_or_default()))
-    }
-
     /// The last `room` matching records from `begin` up to `end`; `None` if `records` ends before `end`.
-    fn window(&mut self, mut records: Bytes, begin: i64, end: i64, room: usize) -> Option<Window> {
-        let mut window = Window::default();
-        let mut next = if records.is_empty() { end } else { begin };
-        let (mut read, mut unreadable) = (0, Vec::new());
-        while let Ok(batch) = Batch::split_from(&mut records) {
-            next = batch.header.next_offset().0;
-            if batch.header.base_offset.0 >= end {
-                break;
-            }
-            let taken = self.each(&batch, begin, end, |found| {
-                read += 1;
-                if let Some(found) = found {
-                    window.found.push_back(found);
-                    if window.found.len() > room {
-                        window.found.pop_front();
-                        window.is_cut = true;
-                    }
+    fn window(&mut self, records: &Records, begin: i64, end: i64, room: usize) -> Option<Window> {
+        let (mut window, mut read, mut unreadable) = (Window::default(), 0, Vec::new());
+        let partition = self.led.id.partition;
+        let mut take = |&StampedRecord { offset, timestamp_ms, ref record }: &StampedRecord<'_>| {
+            read += 1;
+            if matches(record, self.needle) {
+                window.found.push_back(FoundRecord { partition, offset, timestamp_ms, shown: record_json(record) });
+                if window.found.len() > room {
+                    window.found.pop_front();
+                    window.is_cut = true;
                 }
-            });
-            if let Err(why) = taken {
-                unreadable.push(format!("offset {} of partition {}: {why}", batch.header.base_offset, self.partition));
+            }
+            true
+        };
+        let mut unread = Unread { inflated_bytes_max: INFLATED_BYTES_MAX, ..Unread::new(begin, end) };
+        let mut batches = batches(Some(records));
+        while !unread.is_empty()
+            && let Some(batch) = batches.next()
+        {
+            let (base, next) =
+                batch.as_ref().map_or((unread.next, end), |it| (it.header.base_offset.0, it.header.next_offset().0));
+            if let Err(why) = batch.and_then(|batch| unread.read_batch(&batch, false, &mut take)) {
+                unreadable.push(format!("offset {base} of partition {partition}: {why}"));
+                unread.next = next;
             }
         }
-        if next < end {
+        if !unread.is_empty() && !records.is_empty() {
             return None;
         }
         self.read += read;
         self.unreadable.extend(unreadable);
         Some(window)
-    }
-
-    /// Calls `take` for each record of a batch in this range, with `None` if the record does not match.
-    fn each(
-        &self,
-        batch: &Batch,
-        begin: i64,
-        end: i64,
-        mut take: impl FnMut(Option<FoundRecord>),
-    ) -> Result<(), String> {
-        let header = &batch.header;
-        // Skip the control records of transactions.
-        if header.attributes.is_control() {
-            return Ok(());
-        }
-        let body = inflate_batch(batch, INFLATED_BYTES_MAX)?;
-        for record in stamped_records(header, &body) {
-            let StampedRecord { offset, timestamp_ms, record } = record?;
-            if offset < begin || offset >= end {
-                continue;
-            }
-            take(matches(&record, self.needle).then(|| FoundRecord {
-                partition: self.partition,
-                offset,
-                timestamp_ms,
-                shown: record_json(&record),
-            }));
-        }
-        Ok(())
     }
 }
 

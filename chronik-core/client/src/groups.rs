@@ -1,14 +1,13 @@
 //! Descriptions of groups of all types.
 
 use super::{Client, ClientError, To, check};
-use bytes::Bytes;
+use crate::member::assigned;
 use chronik_proto_kafka::api::consumer_group_describe::{self as described, ConsumerGroupDescribeRequest};
-use chronik_proto_kafka::api::consumer_protocol::ConsumerProtocolAssignment;
 use chronik_proto_kafka::api::describe_groups::{DescribeGroupsRequest, DescribedGroupMember};
 use chronik_proto_kafka::api::share_group_describe::{self as share, ShareGroupDescribeRequest};
 use chronik_proto_kafka::api::streams_group_describe::{self as streams, StreamsGroupDescribeRequest};
 use chronik_proto_kafka::api::streams_group_heartbeat::TaskIds;
-use chronik_proto_kafka::{Decoder, ErrorCode, Message, Str};
+use chronik_proto_kafka::{ErrorCode, Str};
 
 /// A group with its members.
 pub struct Group {
@@ -69,7 +68,7 @@ pub fn describe(client: &mut Client, to: To, name: &str) -> Result<Group, Client
         instance: member.group_instance_id.as_ref().map(Str::to_string),
         client: member.client_id.to_string(),
         host: member.client_host.to_string(),
-        partitions: assigned(member),
+        partitions: assigned(&member.member_assignment),
         tasks: None,
     };
     Ok(Group {
@@ -155,29 +154,4 @@ fn of_streams(client: &mut Client, to: To, name: &str) -> Result<Group, ClientEr
     };
     let members = group.members.iter().map(member).collect();
     Ok(Group::of_type("streams", name, &group.group_state, group.assignor_name.as_deref().unwrap_or_default(), members))
-}
-
-/// The partitions assigned to a member; none if the group does not use the consumer protocol.
-fn assigned(member: &DescribedGroupMember) -> Vec<(String, i32)> {
-    let assignment = decode_assignment(member.member_assignment.clone()).unwrap_or_default();
-    let of_topic = |topic: &chronik_proto_kafka::api::consumer_protocol::ResponseTopicPartition| {
-        let name = topic.topic.to_string();
-        topic.partitions.iter().map(move |partition| (name.clone(), *partition)).collect::<Vec<_>>()
-    };
-    let mut assigned: Vec<_> = assignment.assigned_partitions.iter().flat_map(of_topic).collect();
-    assigned.sort();
-    assigned
-}
-
-/// Decodes an assignment of the consumer protocol: its version, then the message.
-pub fn decode_assignment(mut bytes: Bytes) -> Option<ConsumerProtocolAssignment> {
-    if bytes.len() < 2 {
-        return None;
-    }
-    let version = i16::from_be_bytes([bytes[0], bytes[1]]);
-    // Newer versions only add fields at the end, which are ignored.
-    let known = version.clamp(0, 3);
-    let body = bytes.split_off(2);
-    let mut input = Decoder::new(body);
-    chronik_proto_kafka::wire::Wire::get(&mut input, ConsumerProtocolAssignment::form(known)).ok()
 }

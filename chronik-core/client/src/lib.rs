@@ -6,6 +6,8 @@
 //! - [`groups`], [`offsets`], [`shares`]: the members and the offsets of groups.
 //! - [`producer`]: writes records. [`partitioner`]: the partitions of keys.
 //! - [`operations`]: the commands and reports for which Kafka has no API.
+//! - [`leaders`]: the offsets of partitions. [`fetcher`]: their batches. [`records`]: the records in these. [`reader`]: follows
+//!   topics. [`member`]: shares their partitions in a consumer group.
 //! - [`compression`], [`scram`]: what clients and the broker both compute.
 //!
 //! It first requests each broker's versions (KIP-35), learns the leaders from metadata, sends each request to the right
@@ -15,11 +17,16 @@
 pub mod compression;
 mod connection;
 mod error;
+pub mod fetcher;
 pub mod groups;
+pub mod leaders;
+pub mod member;
 pub mod offsets;
 pub mod operations;
 pub mod partitioner;
 pub mod producer;
+pub mod reader;
+pub mod records;
 mod sasl;
 pub mod scram;
 pub mod security;
@@ -37,7 +44,6 @@ use stream::Sockets;
 
 use chronik_core::time::{Backoff, Timestamp};
 use chronik_proto_kafka::api::find_coordinator::FindCoordinatorRequest;
-use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use chronik_proto_kafka::api::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
@@ -45,7 +51,6 @@ use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{ErrorCode, Message, Request};
 use std::collections::BTreeMap;
 use std::io;
-use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The pauses before retries. The longest is short, since a new leader is elected within a fraction of a second.
@@ -73,9 +78,6 @@ pub enum To {
     Node(i32),
 }
 
-/// Partitions, each with its offset, or why there is none.
-type FoundOffsets = Vec<(i32, Result<i64, ClientError>)>;
-
 /// A client for a cluster.
 pub struct Client {
     connector: Box<dyn Connector>,
@@ -91,8 +93,6 @@ pub struct Client {
     connections: BTreeMap<String, Connection>,
     /// The bootstrap address that answered.
     bootstrapped_at: String,
-    /// What this client reads, also when it asks for the end of a partition.
-    pub isolation: Isolation,
 }
 
 /// Kafka's isolation levels.
@@ -157,7 +157,6 @@ impl Client {
             nodes: BTreeMap::new(),
             connections: BTreeMap::new(),
             bootstrapped_at: String::new(),
-            isolation: Isolation::default(),
         };
         client.connection(To::Any)?;
         Ok(client)
@@ -439,69 +438,6 @@ impl Client {
     pub fn all_nodes(&self) -> Vec<To> {
         self.nodes.keys().map(|node| To::Node(*node)).collect()
     }
-
-    /// An offset of each partition of a topic: [`EARLIEST`], [`LATEST`], or the first one at or after a timestamp; −1
-    /// if there is none.
-    pub fn offsets(&mut self, topic: &Topic, timestamp: i64) -> Result<BTreeMap<i32, i64>, ClientError> {
-        let mut offsets = BTreeMap::new();
-        for (leader, partitions) in topic.by_leader() {
-            offsets.extend(self.retry(|client| {
-                let found = client.offsets_at(leader, topic, &partitions, timestamp)?.into_iter();
-                found.map(|(partition, offset)| Ok((partition, offset?))).collect::<Result<BTreeMap<_, _>, _>>()
-            })?);
-        }
-        Ok(offsets)
-    }
-
-    /// Like [`Client::offsets`], in a single attempt, with the partitions that fail.
-    pub fn offsets_or_errors(&mut self, topic: &Topic, timestamp: i64) -> BTreeMap<i32, Result<i64, Rc<ClientError>>> {
-        let mut offsets = BTreeMap::new();
-        for (leader, partitions) in topic.by_leader() {
-            match self.offsets_at(leader, topic, &partitions, timestamp) {
-                Ok(found) => {
-                    offsets.extend(found.into_iter().map(|(partition, offset)| (partition, offset.map_err(Rc::new))))
-                }
-                Err(why) => {
-                    let why = Rc::new(why);
-                    offsets.extend(partitions.iter().map(|partition| (*partition, Err(why.clone()))));
-                }
-            }
-        }
-        offsets
-    }
-
-    /// Asks the leader of these partitions for their offsets.
-    fn offsets_at(
-        &mut self,
-        leader: i32,
-        topic: &Topic,
-        partitions: &[i32],
-        timestamp: i64,
-    ) -> Result<FoundOffsets, ClientError> {
-        let doing = |partition: i32| format!("asking for offsets of {} partition {partition}", topic.name);
-        if leader < 0 {
-            let without_leader = |partition: &i32| (*partition, Err(ClientError::not_yet(&doing(*partition))));
-            return Ok(partitions.iter().map(without_leader).collect());
-        }
-        let wanted = |partition_index: &i32| ListOffsetsPartition {
-            partition_index: *partition_index,
-            timestamp,
-            ..Default::default()
-        };
-        let partitions = partitions.iter().map(wanted).collect();
-        let request = ListOffsetsRequest {
-            replica_id: -1,
-            isolation_level: self.isolation as i8,
-            topics: vec![ListOffsetsTopic { name: topic.name.as_str().into(), partitions }],
-            timeout_ms: 30_000,
-        };
-        let answer = self.ask(To::Node(leader), &request)?;
-        let found = answer.topics.into_iter().flat_map(|topic| topic.partitions).map(|at| {
-            let done = check(at.error_code, None, || doing(at.partition_index));
-            (at.partition_index, done.map(|()| at.offset))
-        });
-        Ok(found.collect())
-    }
 }
 
 /// The required metadata of a topic.
@@ -529,21 +465,6 @@ impl Topic {
         }
         self.leaders.retain(|partition, _| partitions.is_empty() || partitions.contains(partition));
         Ok(())
-    }
-
-    /// Leader → its partitions.
-    pub fn by_leader(&self) -> BTreeMap<i32, Vec<i32>> {
-        let mut by_leader: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
-        for (partition, leader) in &self.leaders {
-            by_leader.entry(*leader).or_default().push(*partition);
-        }
-        by_leader
-    }
-
-    /// The same topic with some of its partitions.
-    pub fn with(&self, is_wanted: impl Fn(i32) -> bool) -> Self {
-        let leaders = self.leaders.iter().filter(|(partition, _)| is_wanted(**partition));
-        Self { name: self.name.clone(), id: self.id, leaders: leaders.map(|(at, leader)| (*at, *leader)).collect() }
     }
 }
 

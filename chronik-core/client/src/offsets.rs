@@ -1,13 +1,11 @@
 //! Reads and sets the offsets of groups.
 
-use super::{Client, ClientError, To, Topic, check, shares};
+use super::{Client, ClientError, To, check, shares};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use chronik_proto_kafka::api::offset_fetch::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
-};
+use chronik_proto_kafka::api::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -58,7 +56,7 @@ impl Offsets {
 
     pub fn read(self, client: &mut Client, group: &str) -> Result<ProgressByPartition, ClientError> {
         if self == Self::Committed {
-            let offsets = committed(client, group, None)?.into_iter();
+            let offsets = committed(client, group)?.into_iter();
             return Ok(offsets.map(|(partition, offset)| (partition, Progress::committed(offset))).collect());
         }
         client.retry(|client| {
@@ -81,23 +79,11 @@ impl Offsets {
     }
 }
 
-/// The committed offsets of a group, in one topic or in all.
-pub fn committed(
-    client: &mut Client,
-    group: &str,
-    topic: Option<&Topic>,
-) -> Result<BTreeMap<(String, i32), i64>, ClientError> {
-    let partitions = |topic: &Topic| -> Vec<i32> { topic.leaders.keys().copied().collect() };
+/// The committed offsets of a group.
+pub fn committed(client: &mut Client, group: &str) -> Result<BTreeMap<(String, i32), i64>, ClientError> {
     // Versions before 8 contain one group, later ones several.
-    let of_group = topic.map(|topic| {
-        let (name, partition_indexes) = (topic.name.as_str().into(), partitions(topic));
-        vec![OffsetFetchRequestTopics { name, partition_indexes, ..Default::default() }]
-    });
-    let topics = topic.map(|topic| {
-        vec![OffsetFetchRequestTopic { name: topic.name.as_str().into(), partition_indexes: partitions(topic) }]
-    });
-    let wanted = OffsetFetchRequestGroup { group_id: group.into(), topics: of_group, ..Default::default() };
-    let request = OffsetFetchRequest { group_id: group.into(), topics, groups: vec![wanted], require_stable: false };
+    let groups = vec![OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() }];
+    let request = OffsetFetchRequest { group_id: group.into(), topics: None, groups, require_stable: false };
     client.retry(|client| {
         let to: To = client.coordinator(group)?;
         let answer = client.ask_waiting(to, &request, BY_NAME, Duration::ZERO)?;
@@ -125,32 +111,43 @@ pub fn commit<'a>(
     group: &str,
     offsets: impl Iterator<Item = (&'a str, i32, i64)>,
 ) -> Result<(), ClientError> {
-    let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
-    for (topic, partition_index, committed_offset) in offsets {
-        let partition = OffsetCommitRequestPartition {
+    // Without a member, the coordinator accepts offsets only while the group is empty.
+    let (by, offsets) = (Committer { group, member_id: "", generation: -1 }, Vec::from_iter(offsets));
+    client.retry(|client| client.coordinator(group).and_then(|to| by.commit(client, to, &offsets)))
+}
+
+/// Who commits offsets.
+pub(crate) struct Committer<'a> {
+    pub group: &'a str,
+    pub member_id: &'a str,
+    pub generation: i32,
+}
+
+impl Committer<'_> {
+    /// Sends the offsets to this coordinator, if there are any.
+    pub fn commit(&self, client: &mut Client, to: To, offsets: &[(&str, i32, i64)]) -> Result<(), ClientError> {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let partition = |&(_, partition_index, committed_offset): &(&str, i32, i64)| OffsetCommitRequestPartition {
             partition_index,
             committed_offset,
             committed_leader_epoch: -1,
             committed_metadata: Some("".into()),
         };
-        topics.entry(topic).or_default().push(partition);
-    }
-    let topic = |(name, partitions): (&str, _)| OffsetCommitRequestTopic {
-        name: name.into(),
-        partitions,
-        ..Default::default()
-    };
-    // Without a member, the coordinator accepts offsets only while the group is empty.
-    let request = OffsetCommitRequest {
-        group_id: group.into(),
-        generation_id_or_member_epoch: -1,
-        topics: topics.into_iter().map(topic).collect(),
-        ..Default::default()
-    };
-    client.retry(|client| {
-        let to = client.coordinator(group)?;
-        let answer = client.ask_waiting(to, &request, BY_NAME, Duration::ZERO)?;
-        for topic in &answer.topics {
+        let topics = offsets.chunk_by(|one, other| one.0 == other.0).map(|of_topic| OffsetCommitRequestTopic {
+            name: of_topic[0].0.into(),
+            partitions: of_topic.iter().map(partition).collect(),
+            ..Default::default()
+        });
+        let request = OffsetCommitRequest {
+            group_id: self.group.into(),
+            generation_id_or_member_epoch: self.generation,
+            member_id: self.member_id.into(),
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        for topic in client.ask_waiting(to, &request, BY_NAME, Duration::ZERO)?.topics {
             for at in &topic.partitions {
                 let joined = (ErrorCode(at.error_code) == ErrorCode::UNKNOWN_MEMBER_ID)
                     .then(|| "the group has members; stop its consumers first".into());
@@ -159,5 +156,5 @@ pub fn commit<'a>(
             }
         }
         Ok(())
-    })
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use chronik_proto_kafka::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use chronik_proto_kafka::api::list_offsets::ListOffsetsRequest;
 use chronik_proto_kafka::api::metadata::{MetadataResponseBroker, MetadataResponsePartition};
 use chronik_proto_kafka::api::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use chronik_proto_kafka::api::sasl_handshake::SaslHandshakeRequest;

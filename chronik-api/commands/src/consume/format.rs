@@ -2,7 +2,8 @@
 
 use super::super::output::Failure;
 use super::super::unescaped;
-use super::reader::Read;
+use chronik_client::compression::records::StampedRecord;
+use chronik_client::leaders::Led;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 
@@ -66,20 +67,20 @@ impl Format {
         Ok(Self::Template { parts, null: null.into() })
     }
 
-    pub fn print(&self, out: &mut dyn Write, read: &Read<'_>) -> io::Result<()> {
+    pub fn print(&self, out: &mut impl Write, led: &Led, read: &StampedRecord<'_>) -> io::Result<()> {
         match self {
-            Self::Json => writeln!(out, "{}", as_json(read)),
-            Self::Template { parts, null } => parts.iter().try_for_each(|part| part.print(out, read, null)),
+            Self::Json => writeln!(out, "{}", as_json(led, read)),
+            Self::Template { parts, null } => parts.iter().try_for_each(|part| part.print(out, led, read, null)),
         }
     }
 }
 
 impl Part {
-    fn print(&self, out: &mut dyn Write, read: &Read<'_>, null: &[u8]) -> io::Result<()> {
+    fn print(&self, out: &mut impl Write, led: &Led, read: &StampedRecord<'_>, null: &[u8]) -> io::Result<()> {
         match self {
             Self::Text(text) => out.write_all(text),
-            Self::Topic => out.write_all(read.topic.as_bytes()),
-            Self::Partition => write!(out, "{}", read.partition),
+            Self::Topic => out.write_all(led.topic.as_bytes()),
+            Self::Partition => write!(out, "{}", led.id.partition),
             Self::Offset => write!(out, "{}", read.offset),
             Self::Timestamp => write!(out, "{}", read.timestamp_ms),
             Self::Key => out.write_all(read.record.key.unwrap_or(null)),
@@ -100,10 +101,10 @@ impl Part {
 }
 
 /// Converts a record to JSON. Values that are not UTF-8 are in a field with the suffix `_hex`.
-fn as_json(read: &Read<'_>) -> Value {
+fn as_json(led: &Led, read: &StampedRecord<'_>) -> Value {
     let mut object = json!({
-        "topic": read.topic,
-        "partition": read.partition,
+        "topic": &*led.topic,
+        "partition": led.id.partition,
         "offset": read.offset,
         "timestamp_ms": read.timestamp_ms,
     });
@@ -140,6 +141,7 @@ pub(super) fn hexadecimal(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
     use chronik_core::batch::{Builder, RecordOut, Records};
+    use chronik_core::ids::LogId;
     use chronik_core::time::Timestamp;
 
     fn printed(format: &Format, key: Option<&[u8]>, value: Option<&[u8]>) -> String {
@@ -148,8 +150,8 @@ mod tests {
         let batch = builder.build();
         let record = Records::new(&batch.records).next().expect("one").expect("whole");
         let mut out = Vec::new();
-        let read = Read { topic: "t", partition: 2, offset: 3, timestamp_ms: 7, record };
-        format.print(&mut out, &read).expect("memory takes it");
+        let led = Led { id: LogId { partition: 2, ..LogId::default() }, topic: "t".into(), leader: 1, epoch: 0 };
+        format.print(&mut out, &led, &StampedRecord { offset: 3, timestamp_ms: 7, record }).expect("memory takes it");
         String::from_utf8(out).expect("text")
     }
 

@@ -1,29 +1,26 @@
 //! `chronik consume TOPIC`: prints records, as a single consumer or as a member of a consumer group.
 //!
-//! - [`format`](self::format): the output format.
-//! - [`reader`]: fetches batches from the leaders. [`span`]: where it begins and ends. [`troubles`]: the partitions that
-//!   cannot be read. [`aborted`]: the records of aborted transactions.
-//! - [`member`]: joins a group and commits offsets.
+//! [`format`](self::format) is the output format, and [`span`] says where reading begins and ends.
 //!
 //! In a group, an offset is committed only after its record has been written to standard output. After a crash, records
 //! may be printed twice, but none is skipped.
 
-mod aborted;
 mod format;
-mod member;
-mod reader;
 mod span;
-mod troubles;
 
 use super::ClientArgs;
+use super::hints::explained;
 use super::offsets::Place;
 use super::output::Failure;
 use super::signals::Asked;
+use chronik_client::compression::records::StampedRecord;
+use chronik_client::leaders::Led;
+use chronik_client::member::Member;
+use chronik_client::reader::Reader;
 use chronik_client::{Client, Isolation, Topic};
 use clap::Args;
 use format::Format;
-use member::Member;
-use reader::Reader;
+use span::Span;
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -96,21 +93,51 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let begin = args.begin(chronik_client::now().0)?;
     let stop = stop_when_asked()?;
     let mut client = args.client.connect()?;
-    client.isolation = match args.isolation_level {
+    let isolation = match args.isolation_level {
         Level::ReadUncommitted => Isolation::ReadUncommitted,
         Level::ReadCommitted => Isolation::ReadCommitted,
     };
     let mut topic = Topic::new(&args.topic, &client.describe_topic(&args.topic, false)?);
     topic.keep(args.partition.as_slice()).map_err(Failure::usage)?;
-    let out = Output { out: BufWriter::with_capacity(64 << 10, io::stdout().lock()), format, left: args.max_messages };
-    let mut reader = Reader::new(topic.clone(), begin, args.exit_at_end, args.client.timeout);
-    match args.group {
-        None => {
-            reader.assign(topic.leaders.keys().map(|partition| (*partition, None)));
-            alone(client, reader, out, &stop)
+    let out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
+    let mut out = Output { out, format, left: args.max_messages, failure: None, stop };
+    let locate = Box::new(move |client: &mut Client, all: &[Led]| Span { begin, isolation }.look_up(client, all));
+    let reader = Reader::new(topic.partitions(), isolation, args.exit_at_end, locate, explained);
+    let mut member = args.group.map(|group| Member::new(&group, &[&args.topic]));
+    let done = read(&mut client, reader, member.as_mut(), &mut out);
+    // A member also leaves after a failure, so that the others do not wait for its session timeout.
+    let left = member.map_or(Ok(()), |mut member| member.leave(&mut client));
+    done.and(left.map_err(Failure::from))
+}
+
+fn read(
+    client: &mut Client,
+    mut reader: Reader,
+    mut member: Option<&mut Member>,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    while !out.is_over() {
+        if let Some(member) = &mut member
+            && let Some(assigned) = member.join(client)?
+        {
+            reader.assign(assigned);
         }
-        Some(group) => in_group(client, &topic, reader, out, &stop, &group),
+        if reader.is_done() {
+            break;
+        }
+        let notices = reader.poll(client, |led, record| out.take(led, record));
+        out.flush()?;
+        say(notices?)?;
+        if let Some(member) = &mut member {
+            member.stay(client, &reader.take_moved())?;
+        }
     }
+    let given_up = reader.given_up();
+    if given_up.is_empty() { Ok(()) } else { Err(Failure::failed(given_up.join("\n"))) }
+}
+
+fn say(notices: Vec<String>) -> io::Result<()> {
+    notices.iter().try_for_each(|notice| writeln!(io::stderr(), "chronik: {notice}"))
 }
 
 /// Becomes true at the first signal, so that a member can leave its group. The second signal ends the process
@@ -136,70 +163,33 @@ fn stop_when_asked() -> Result<Arc<AtomicBool>, Failure> {
 }
 
 /// Standard output, with a limit on the number of records.
-struct Output<'o> {
-    out: BufWriter<io::StdoutLock<'o>>,
+struct Output {
+    out: BufWriter<io::StdoutLock<'static>>,
     format: Format,
     /// Records until the limit; `None` without a limit.
     left: Option<u64>,
+    /// Why a record could not be written.
+    failure: Option<io::Error>,
+    stop: Arc<AtomicBool>,
 }
 
-impl Output<'_> {
-    fn is_full(&self) -> bool {
-        self.left == Some(0)
+impl Output {
+    fn is_over(&self) -> bool {
+        self.left == Some(0) || self.stop.load(Ordering::Relaxed)
     }
 
-    /// Prints a record, unless the limit is reached. Then it returns false.
-    fn take(&mut self, record: &reader::Read<'_>) -> Result<bool, Failure> {
-        if self.is_full() {
-            return Ok(false);
+    /// Prints a record. Returns false if the limit is reached, or after a failure.
+    fn take(&mut self, led: &Led, record: &StampedRecord<'_>) -> bool {
+        if self.left == Some(0) || self.failure.is_some() {
+            return false;
         }
-        self.format.print(&mut self.out, record)?;
-        self.left = self.left.map(|left| left.saturating_sub(1));
-        Ok(true)
+        self.failure = self.format.print(&mut self.out, led, record).err();
+        self.left = self.left.map(|left| left - 1);
+        self.failure.is_none()
     }
-}
 
-fn alone(mut client: Client, mut reader: Reader, mut out: Output<'_>, stop: &AtomicBool) -> Result<(), Failure> {
-    while !stop.load(Ordering::Relaxed) && !out.is_full() && !reader.is_done() {
-        let read = reader.poll(&mut client, |record| out.take(record));
-        out.out.flush()?;
-        read?;
+    /// Succeeds if all records that were taken are written.
+    fn flush(&mut self) -> io::Result<()> {
+        self.failure.take().map_or_else(|| self.out.flush(), Err)
     }
-    reader.result()
-}
-
-/// Reads as a member of a group, and leaves it after success or failure, so that the other members do not wait for the
-/// session timeout.
-fn in_group(
-    mut client: Client,
-    topic: &Topic,
-    mut reader: Reader,
-    mut out: Output<'_>,
-    stop: &AtomicBool,
-    group: &str,
-) -> Result<(), Failure> {
-    let mut member = Member::new(group, topic);
-    let over = |out: &Output<'_>| stop.load(Ordering::Relaxed) || out.is_full();
-    let mut read_as_member = || -> Result<(), Failure> {
-        'joined: while !over(&out) {
-            let assigned = member.join(&mut client)?;
-            let committed = chronik_client::offsets::committed(&mut client, group, Some(topic))?;
-            let committed = |partition| committed.get(&(topic.name.clone(), partition)).copied();
-            reader.assign(assigned.into_iter().map(|partition| (partition, committed(partition))));
-            while !over(&out) && !reader.is_done() {
-                let read = reader.poll(&mut client, |record| out.take(record));
-                out.out.flush()?;
-                read?;
-                if !member.commit(&mut client, &reader.take_moved())? || !member.heartbeat(&mut client)? {
-                    continue 'joined;
-                }
-            }
-            break;
-        }
-        reader.result()
-    };
-    let done = read_as_member();
-    let left = member.leave(&mut client);
-    // Report the first error.
-    done.and(left.map_err(Failure::from))
 }

@@ -3,18 +3,16 @@
 //!
 //! The assignor is Kafka's "range", so that members with other clients can join the same group.
 
+use crate::fetcher::millis;
+use crate::offsets::{self, Committer};
+use crate::{Client, ClientError, To, check};
 use bytes::{BufMut, Bytes, BytesMut};
-use chronik_client::groups::decode_assignment;
-use chronik_client::{Client, ClientError, To, Topic, check};
 use chronik_proto_kafka::api::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, ResponseTopicPartition,
 };
 use chronik_proto_kafka::api::heartbeat::HeartbeatRequest;
 use chronik_proto_kafka::api::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponseMember};
 use chronik_proto_kafka::api::leave_group::{LeaveGroupRequest, MemberIdentity};
-use chronik_proto_kafka::api::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use chronik_proto_kafka::api::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 use chronik_proto_kafka::{Decoder, ErrorCode, Message, Str};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,50 +31,47 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
 /// After this time without a completed rebalance, an error is returned.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(super) struct Member {
-    group: String,
-    topic: Topic,
+/// Partitions by topic and number, each with its committed offset if it has one.
+pub type Assigned = Vec<((String, i32), Option<i64>)>;
+
+pub struct Member {
+    group: Str,
+    topics: Vec<Str>,
     coordinator: To,
     member_id: Str,
     generation: i32,
-    last_heartbeat: Instant,
+    /// `None` if this member must join.
+    last_heartbeat: Option<Instant>,
 }
 
 impl Member {
-    pub fn new(group: &str, topic: &Topic) -> Self {
-        Self {
-            group: group.to_owned(),
-            topic: topic.clone(),
-            coordinator: To::Any,
-            member_id: Str::default(),
-            generation: -1,
-            last_heartbeat: Instant::now(),
-        }
+    pub fn new(group: &str, topics: &[&str]) -> Self {
+        let (group, topics) = (group.into(), topics.iter().map(|topic| (*topic).into()).collect());
+        Self { group, topics, coordinator: To::Any, member_id: Str::default(), generation: -1, last_heartbeat: None }
     }
 
-    /// Joins the group, with retries. Returns the assigned partitions of the topic.
-    pub fn join(&mut self, client: &mut Client) -> Result<Vec<i32>, ClientError> {
+    /// Joins the group if that is necessary, with retries. Then it returns the partitions to read from now on.
+    pub fn join(&mut self, client: &mut Client) -> Result<Option<Assigned>, ClientError> {
         let until = Instant::now() + JOIN_TIMEOUT;
-        loop {
+        while self.last_heartbeat.is_none() {
             self.coordinator = client.coordinator(&self.group)?;
             match self.try_join(client) {
-                Ok(Some(partitions)) => return Ok(partitions),
-                Ok(None) => {}
-                Err(why) if Instant::now() >= until => return Err(why),
-                Err(why) => {
-                    self.prepare_to_rejoin(why)?;
-                    std::thread::sleep(Duration::from_millis(50));
+                Ok(partitions) => {
+                    let mut committed = offsets::committed(client, &self.group)?;
+                    return Ok(Some(partitions.into_iter().map(|key| (key.clone(), committed.remove(&key))).collect()));
                 }
+                Err(why) if Instant::now() >= until => return Err(why),
+                Err(why) => self.prepare_to_rejoin(why)?,
             }
+            std::thread::sleep(Duration::from_millis(50));
         }
+        Ok(None)
     }
 
-    /// One attempt. Returns `None` if the coordinator has assigned a member id to join with (KIP-394).
-    fn try_join(&mut self, client: &mut Client) -> Result<Option<Vec<i32>>, ClientError> {
-        let subscription =
-            ConsumerProtocolSubscription { topics: vec![self.topic.name.as_str().into()], ..Default::default() };
+    fn try_join(&mut self, client: &mut Client) -> Result<Vec<(String, i32)>, ClientError> {
+        let subscription = ConsumerProtocolSubscription { topics: self.topics.clone(), ..Default::default() };
         let request = JoinGroupRequest {
-            group_id: self.group.as_str().into(),
+            group_id: self.group.clone(),
             session_timeout_ms: millis(SESSION),
             rebalance_timeout_ms: millis(REBALANCE),
             member_id: self.member_id.clone(),
@@ -88,8 +83,8 @@ impl Member {
         // not.
         let joined = client.ask_waiting(self.coordinator, &request, 7, REBALANCE)?;
         if ErrorCode(joined.error_code) == ErrorCode::MEMBER_ID_REQUIRED {
-            self.member_id = joined.member_id;
-            return Ok(None);
+            // The next attempt uses the id that the coordinator has assigned (KIP-394).
+            self.member_id = joined.member_id.clone();
         }
         check(joined.error_code, None, || format!("joining group {}", self.group))?;
         self.member_id = joined.member_id;
@@ -97,7 +92,7 @@ impl Member {
         let assignments =
             if joined.leader == self.member_id { self.assign(client, &joined.members)? } else { Vec::new() };
         let request = SyncGroupRequest {
-            group_id: self.group.as_str().into(),
+            group_id: self.group.clone(),
             generation_id: self.generation,
             member_id: self.member_id.clone(),
             protocol_type: Some(PROTOCOL.into()),
@@ -107,10 +102,8 @@ impl Member {
         };
         let synced = client.ask_waiting(self.coordinator, &request, i16::MAX, REBALANCE)?;
         check(synced.error_code, None, || format!("taking part in group {}", self.group))?;
-        self.last_heartbeat = Instant::now();
-        let assignment = decode_assignment(synced.assignment).unwrap_or_default();
-        let ours = assignment.assigned_partitions.iter().filter(|of| of.topic == self.topic.name.as_str());
-        Ok(Some(ours.flat_map(|of| of.partitions.iter().copied()).collect()))
+        self.last_heartbeat = Some(Instant::now());
+        Ok(assigned(&synced.assignment))
     }
 
     /// Computes the assignment as the group's leader: for each topic, a range of partitions per subscriber.
@@ -121,14 +114,14 @@ impl Member {
     ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
         let mut subscribers: BTreeMap<Str, BTreeSet<Str>> = BTreeMap::new();
         for member in members {
-            for topic in subscription(&member.metadata).topics {
+            for topic in extract::<ConsumerProtocolSubscription>(&member.metadata).topics {
                 subscribers.entry(topic).or_default().insert(member.member_id.clone());
             }
         }
         let mut shares: BTreeMap<Str, Vec<ResponseTopicPartition>> = BTreeMap::new();
         for (topic, of_topic) in subscribers {
             let partitions: Vec<i32> = match client.describe_topic(&topic, false) {
-                Ok(described) => Topic::new(&topic, &described).leaders.into_keys().collect(),
+                Ok(described) => (0..).take(described.partitions.len()).collect(),
                 // A missing topic of another member must not block this group.
                 Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
                 Err(why) => return Err(why),
@@ -147,69 +140,26 @@ impl Member {
         Ok(members.iter().map(assignment).collect())
     }
 
-    /// Sends a heartbeat if it is due. Returns false if this member must rejoin.
-    pub fn heartbeat(&mut self, client: &mut Client) -> Result<bool, ClientError> {
-        if self.last_heartbeat.elapsed() < HEARTBEAT_EVERY {
-            return Ok(true);
-        }
-        self.last_heartbeat = Instant::now();
-        let request = HeartbeatRequest {
-            group_id: self.group.as_str().into(),
-            generation_id: self.generation,
-            member_id: self.member_id.clone(),
-            group_instance_id: None,
-        };
-        let answer = client.ask(self.coordinator, &request)?;
-        let done = check(answer.error_code, None, || format!("staying in group {}", self.group));
-        self.is_still_member(done)
+    /// Commits positions, each with its topic and partition, and sends a heartbeat if one is due. Call [`Member::join`] next.
+    pub fn stay(&mut self, client: &mut Client, positions: &[(&str, i32, i64)]) -> Result<(), ClientError> {
+        let by = Committer { group: &self.group, member_id: &self.member_id, generation: self.generation };
+        let committed = client.retry(|client| by.commit(client, self.coordinator, positions));
+        committed.and_then(|()| self.heartbeat(client)).or_else(|why| self.prepare_to_rejoin(why))
     }
 
-    /// Commits positions. Returns false if this member must rejoin.
-    pub fn commit(&mut self, client: &mut Client, positions: &BTreeMap<i32, i64>) -> Result<bool, ClientError> {
-        /// The last version with topic names instead of ids.
-        const BY_NAME: i16 = 9;
-        if positions.is_empty() {
-            return Ok(true);
-        }
-        let partition = |(partition, position): (&i32, &i64)| OffsetCommitRequestPartition {
-            partition_index: *partition,
-            committed_offset: *position,
-            committed_metadata: Some(Str::default()),
-            ..Default::default()
+    fn heartbeat(&mut self, client: &mut Client) -> Result<(), ClientError> {
+        let Some(last) = self.last_heartbeat.as_mut().filter(|last| last.elapsed() >= HEARTBEAT_EVERY) else {
+            return Ok(());
         };
-        let request = OffsetCommitRequest {
-            group_id: self.group.as_str().into(),
-            generation_id_or_member_epoch: self.generation,
-            member_id: self.member_id.clone(),
-            topics: vec![OffsetCommitRequestTopic {
-                name: self.topic.name.as_str().into(),
-                partitions: positions.iter().map(partition).collect(),
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let coordinator = self.coordinator;
-        let done = client.retry(|client| {
-            let answer = client.ask_waiting(coordinator, &request, BY_NAME, Duration::ZERO)?;
-            for at in answer.topics.iter().flat_map(|topic| &topic.partitions) {
-                check(at.error_code, None, || {
-                    format!("committing partition {} in group {}", at.partition_index, self.group)
-                })?;
-            }
-            Ok(())
-        });
-        self.is_still_member(done)
-    }
-
-    fn is_still_member(&mut self, done: Result<(), ClientError>) -> Result<bool, ClientError> {
-        match done {
-            Ok(()) => Ok(true),
-            Err(why) => self.prepare_to_rejoin(why).map(|()| false),
-        }
+        *last = Instant::now();
+        let (group_id, member_id) = (self.group.clone(), self.member_id.clone());
+        let request = HeartbeatRequest { group_id, generation_id: self.generation, member_id, group_instance_id: None };
+        check(client.ask(self.coordinator, &request)?.error_code, None, || format!("staying in group {}", self.group))
     }
 
     /// Prepares a rejoin. Returns errors that a rejoin cannot fix.
     fn prepare_to_rejoin(&mut self, why: ClientError) -> Result<(), ClientError> {
+        self.last_heartbeat = None;
         match why.code() {
             Some(ErrorCode::UNKNOWN_MEMBER_ID) => {
                 self.member_id = Str::default();
@@ -217,7 +167,8 @@ impl Member {
                 Ok(())
             }
             Some(
-                ErrorCode::REBALANCE_IN_PROGRESS
+                ErrorCode::MEMBER_ID_REQUIRED
+                | ErrorCode::REBALANCE_IN_PROGRESS
                 | ErrorCode::ILLEGAL_GENERATION
                 | ErrorCode::NOT_COORDINATOR
                 | ErrorCode::COORDINATOR_NOT_AVAILABLE
@@ -233,7 +184,7 @@ impl Member {
             return Ok(());
         }
         let request = LeaveGroupRequest {
-            group_id: self.group.as_str().into(),
+            group_id: self.group.clone(),
             member_id: self.member_id.clone(),
             members: vec![MemberIdentity { member_id: self.member_id.clone(), ..Default::default() }],
         };
@@ -244,10 +195,6 @@ impl Member {
     }
 }
 
-fn millis(span: Duration) -> i32 {
-    i32::try_from(span.as_millis()).unwrap_or(i32::MAX)
-}
-
 /// Encodes a message of the consumer protocol, with its version.
 fn embed(message: &impl Message) -> Bytes {
     let mut bytes = BytesMut::new();
@@ -256,13 +203,19 @@ fn embed(message: &impl Message) -> Bytes {
     bytes.freeze()
 }
 
-/// The subscription of a member; empty if its metadata is not in the consumer protocol.
-fn subscription(metadata: &Bytes) -> ConsumerProtocolSubscription {
-    let Some((version, _)) = metadata.split_first_chunk::<2>() else { return Default::default() };
+/// Decodes a message of the consumer protocol. It is empty if the bytes are something else.
+fn extract<M: Message>(bytes: &Bytes) -> M {
+    let Some(version) = bytes.first_chunk() else { return M::default() };
     // Newer versions only add fields at the end, which are ignored.
     let known = i16::from_be_bytes(*version).clamp(0, 3);
-    let mut input = Decoder::new(metadata.slice(2..));
-    chronik_proto_kafka::wire::Wire::get(&mut input, ConsumerProtocolSubscription::form(known)).unwrap_or_default()
+    M::get(&mut Decoder::new(bytes.slice(2..)), M::form(known)).unwrap_or_default()
+}
+
+/// The topics and partitions in an assignment, sorted; none if the group does not use the consumer protocol.
+pub(crate) fn assigned(assignment: &Bytes) -> Vec<(String, i32)> {
+    let topics = extract::<ConsumerProtocolAssignment>(assignment).assigned_partitions;
+    let all = topics.iter().flat_map(|of| of.partitions.iter().map(|partition| (of.topic.to_string(), *partition)));
+    all.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Splits partitions into one contiguous range per member. The first ranges are longer by one if necessary, as in
@@ -291,6 +244,7 @@ mod tests {
 
     #[test]
     fn messages_of_the_consumer_protocol_round_trip() {
+        let subscription = |bytes: &Bytes| extract::<ConsumerProtocolSubscription>(bytes);
         let wanted = ConsumerProtocolSubscription { topics: vec!["a".into(), "b".into()], ..Default::default() };
         assert_eq!(subscription(&embed(&wanted)).topics, wanted.topics);
         assert!(subscription(&Bytes::from_static(b"\x00\x00\xff")).topics.is_empty());
@@ -298,7 +252,7 @@ mod tests {
             assigned_partitions: vec![ResponseTopicPartition { topic: "a".into(), partitions: vec![1, 2] }],
             user_data: None,
         };
-        assert_eq!(decode_assignment(embed(&given)), Some(given));
-        assert_eq!(decode_assignment(Bytes::from_static(b"x")), None);
+        assert_eq!(assigned(&embed(&given)), [("a".into(), 1), ("a".into(), 2)]);
+        assert_eq!(assigned(&Bytes::from_static(b"x")), []);
     }
 }

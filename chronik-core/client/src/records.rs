@@ -1,12 +1,79 @@
-//! Skips the records of aborted transactions, for readers of committed records.
+//! Reads the records in fetched batches, without the markers of transactions and the records of aborted ones.
 
+use crate::compression::records::{StampedRecord, inflate_batch, stamped_records};
+use crate::fetcher::batches;
 use chronik_core::batch::{Batch, EndMarker};
+use chronik_proto_kafka::Records;
 use chronik_proto_kafka::api::fetch::AbortedTransaction;
 use std::collections::BTreeSet;
 
+/// The offsets of a partition that are still to be read.
+#[derive(Clone, Copy, Debug)]
+pub struct Unread {
+    pub next: i64,
+    pub end: i64,
+    /// The maximum decompressed size of a batch. The default is much larger than usual batches.
+    pub inflated_bytes_max: usize,
+}
+
+impl Unread {
+    pub fn new(next: i64, end: i64) -> Self {
+        Self { next, end, inflated_bytes_max: 256 << 20 }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.next >= self.end
+    }
+
+    /// Passes the unread records of a response to `each`, until it returns false. That record stays unread. The error is a
+    /// message for users.
+    pub fn read(
+        &mut self,
+        records: Option<&Records>,
+        aborted: Option<&[AbortedTransaction]>,
+        mut each: impl FnMut(&StampedRecord<'_>) -> bool,
+    ) -> Result<(), String> {
+        let (mut aborted, mut batches) = (Aborted::new(aborted.unwrap_or_default()), batches(records));
+        while !self.is_empty()
+            && let Some(batch) = batches.next().transpose()?
+        {
+            if !self.read_batch(&batch, aborted.contains(&batch), &mut each)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`Unread::read`], for one batch. Returns false if `each` does.
+    pub fn read_batch(
+        &mut self,
+        batch: &Batch,
+        is_aborted: bool,
+        mut each: impl FnMut(&StampedRecord<'_>) -> bool,
+    ) -> Result<bool, String> {
+        let header = &batch.header;
+        if header.next_offset().0 <= self.next {
+            return Ok(true);
+        }
+        if !header.attributes.is_control() && !is_aborted && header.base_offset.0 < self.end {
+            let body = inflate_batch(batch, self.inflated_bytes_max)?;
+            for record in stamped_records(header, &body) {
+                let record = record?;
+                if (self.next..self.end).contains(&record.offset) {
+                    if !each(&record) {
+                        return Ok(false);
+                    }
+                    self.next = record.offset + 1;
+                }
+            }
+        }
+        self.next = header.next_offset().0.min(self.end);
+        Ok(true)
+    }
+}
+
 /// The aborted transactions in the records of one fetch response.
-#[derive(Debug, Default)]
-pub(super) struct Aborted {
+struct Aborted {
     /// The first offset of each transaction, with its producer. The last one comes first.
     to_come: Vec<(i64, i64)>,
     /// The producers whose aborted transactions are open at the current batch.
@@ -14,14 +81,14 @@ pub(super) struct Aborted {
 }
 
 impl Aborted {
-    pub fn new(transactions: &[AbortedTransaction]) -> Self {
+    fn new(transactions: &[AbortedTransaction]) -> Self {
         let mut to_come: Vec<_> = transactions.iter().map(|one| (one.first_offset, one.producer_id)).collect();
         to_come.sort_unstable_by(|a, b| b.cmp(a));
         Self { to_come, open: BTreeSet::new() }
     }
 
     /// Whether the next batch belongs to an aborted transaction. Must be called for each batch.
-    pub fn contains(&mut self, batch: &Batch) -> bool {
+    fn contains(&mut self, batch: &Batch) -> bool {
         let (producer, last) = (batch.header.producer_id.0, batch.header.last_offset().0);
         while let Some((_, begun)) = self.to_come.pop_if(|(first, _)| *first <= last) {
             self.open.insert(begun);

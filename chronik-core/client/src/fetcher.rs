@@ -1,0 +1,108 @@
+//! Fetches batches from the leaders of partitions.
+
+use crate::leaders::Led;
+use crate::{Client, ClientError, Isolation, check};
+use chronik_core::batch::{Batch, NotABatch};
+use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use chronik_proto_kafka::{ErrorCode, Records, Uuid};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The settings of fetches. The first partition that has batches returns at least one, whatever the limits.
+#[derive(Clone, Copy, Debug)]
+pub struct Fetcher {
+    pub isolation: Isolation,
+    /// How long a leader without records waits for some.
+    pub wait: Duration,
+    pub bytes_max: i32,
+    pub partition_bytes_max: i32,
+}
+
+/// Where a fetch of a partition begins.
+pub struct Position<'a> {
+    pub partition: &'a Led,
+    pub offset: i64,
+    /// The leader epoch of the batch before the offset; −1 if it is unknown. A leader whose log differs answers with a
+    /// `diverging_epoch`.
+    pub last_epoch: i32,
+}
+
+impl Fetcher {
+    /// Fetches all records that there are, up to this size, without waiting.
+    pub const fn up_to(bytes_max: i32) -> Self {
+        Self { isolation: Isolation::ReadUncommitted, wait: Duration::ZERO, bytes_max, partition_bytes_max: bytes_max }
+    }
+
+    /// Fetches from partitions of one leader. Returns their data in the same order, each with its own error code. Returns
+    /// nothing if a quota is used up.
+    pub fn fetch(&self, client: &mut Client, positions: &[Position<'_>]) -> Result<Vec<PartitionData>, ClientError> {
+        let Some(first) = positions.first().map(|position| position.partition) else { return Ok(Vec::new()) };
+        let wanted = |position: &Position<'_>| FetchPartition {
+            partition: position.partition.id.partition,
+            current_leader_epoch: position.partition.epoch,
+            fetch_offset: position.offset,
+            last_fetched_epoch: position.last_epoch,
+            partition_max_bytes: self.partition_bytes_max,
+            ..Default::default()
+        };
+        let topics = positions.chunk_by(|one, other| one.partition.topic == other.partition.topic).map(|of_topic| {
+            let (Led { id, topic, .. }, partitions) = (of_topic[0].partition, of_topic.iter().map(wanted).collect());
+            FetchTopic { topic: (&**topic).into(), topic_id: Uuid(id.topic.0), partitions }
+        });
+        let request = FetchRequest {
+            max_wait_ms: millis(self.wait),
+            min_bytes: i32::from(!self.wait.is_zero()),
+            max_bytes: self.bytes_max,
+            isolation_level: self.isolation as i8,
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        let answer = client.ask_waiting(first.to()?, &request, i16::MAX, self.wait)?;
+        check(answer.error_code, None, || format!("reading {first}"))?;
+        if answer.responses.is_empty() && answer.throttle_time_ms > 0 {
+            return Ok(Vec::new());
+        }
+        // Depending on its version, a response has the ids of topics or their names.
+        let (mut by_id, mut by_name) = (BTreeMap::new(), BTreeMap::new());
+        for topic in answer.responses {
+            for data in topic.partitions {
+                match topic.topic.is_empty() {
+                    true => by_id.insert((topic.topic_id.0, data.partition_index), data),
+                    false => by_name.insert((topic.topic.to_string(), data.partition_index), data),
+                };
+            }
+        }
+        let data = |Position { partition: led, .. }: &Position<'_>| {
+            let found = by_id.remove(&(led.id.topic.0, led.id.partition));
+            let found = found.or_else(|| by_name.remove(&(led.topic.to_string(), led.id.partition)));
+            found.ok_or_else(|| not_now(format!("reading {led}"), "the response lacks it"))
+        };
+        positions.iter().map(data).collect()
+    }
+}
+
+/// The batches of a response, with verified checksums. They end after the first error, which is a message for users. A last
+/// batch that the broker has cut at a size limit is left out: the next fetch returns it completely.
+pub fn batches(records: Option<&Records>) -> impl Iterator<Item = Result<Batch, String>> + use<> {
+    let mut rest = records.map(Records::to_bytes);
+    std::iter::from_fn(move || {
+        let why = match Batch::split_from(rest.as_mut()?) {
+            Ok(batch) if batch.is_intact() => return Some(Ok(batch)),
+            Ok(batch) => format!("the batch at offset {} has a wrong checksum", batch.header.base_offset),
+            Err(NotABatch::Truncated { .. }) => return None,
+            Err(why) => why.to_string(),
+        };
+        rest = None;
+        Some(Err(why))
+    })
+}
+
+/// A condition that may pass, with its cause.
+pub fn not_now(doing: String, why: impl Into<String>) -> ClientError {
+    ClientError::Refused { doing, code: ErrorCode::LEADER_NOT_AVAILABLE, message: Some(why.into()) }
+}
+
+/// A duration in a request.
+pub(crate) fn millis(span: Duration) -> i32 {
+    i32::try_from(span.as_millis()).unwrap_or(i32::MAX)
+}

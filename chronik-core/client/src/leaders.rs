@@ -1,0 +1,127 @@
+//! Partitions with their leaders, and the offsets that the leaders report.
+
+use crate::{Client, ClientError, Isolation, To, Topic, check};
+use chronik_core::ids::{LogId, TopicId};
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// A partition with its leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Led {
+    pub id: LogId,
+    pub topic: Arc<str>,
+    /// −1 if there is none.
+    pub leader: i32,
+    /// Requests name it, so that no other leader answers them. −1 if it is unknown.
+    pub epoch: i32,
+}
+
+/// The result for one of several partitions. They share the error of a request that has failed as a whole.
+pub type OfPartition<T> = Result<T, Rc<ClientError>>;
+
+impl Led {
+    /// The destination of requests. Fails with a transient error if there is no leader.
+    pub(crate) fn to(&self) -> Result<To, ClientError> {
+        if self.leader < 0 { Err(ClientError::not_yet(&self.to_string())) } else { Ok(To::Node(self.leader)) }
+    }
+}
+
+impl fmt::Display for Led {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} partition {}", self.topic, self.id.partition)
+    }
+}
+
+impl Topic {
+    /// Its partitions, without leader epochs.
+    pub fn partitions(&self) -> Vec<Led> {
+        let (id, topic) = (TopicId(self.id.0), Arc::<str>::from(&*self.name));
+        let led =
+            |(&partition, &leader)| Led { id: LogId { topic: id, partition }, topic: topic.clone(), leader, epoch: -1 };
+        self.leaders.iter().map(led).collect()
+    }
+}
+
+/// The partitions by their leaders, in the same order.
+pub fn by_leader<'a>(partitions: impl IntoIterator<Item = &'a Led>) -> BTreeMap<i32, Vec<&'a Led>> {
+    let mut by_leader: BTreeMap<i32, Vec<&Led>> = BTreeMap::new();
+    partitions.into_iter().for_each(|partition| by_leader.entry(partition.leader).or_default().push(partition));
+    by_leader
+}
+
+impl Client {
+    /// Asks the one leader of these partitions for an offset of each: [`crate::EARLIEST`], [`crate::LATEST`], or the first one
+    /// at or after a timestamp, which is −1 if there is none. The results are in the same order.
+    pub fn offsets_at(
+        &mut self,
+        partitions: &[&Led],
+        timestamp: i64,
+        isolation: Isolation,
+    ) -> Result<Vec<Result<i64, ClientError>>, ClientError> {
+        let doing = |led: &Led| format!("asking for the offsets of {led}");
+        let Some(Ok(leader)) = partitions.first().map(|first| first.to()) else {
+            return Ok(partitions.iter().map(|led| Err(ClientError::not_yet(&doing(led)))).collect());
+        };
+        let wanted = |led: &&Led| ListOffsetsPartition {
+            partition_index: led.id.partition,
+            current_leader_epoch: led.epoch,
+            timestamp,
+        };
+        let topics = partitions.chunk_by(|one, other| one.topic == other.topic).map(|of_topic| ListOffsetsTopic {
+            name: (&*of_topic[0].topic).into(),
+            partitions: of_topic.iter().map(wanted).collect(),
+        });
+        let (isolation_level, topics) = (isolation as i8, topics.collect());
+        let answer =
+            self.ask(leader, &ListOffsetsRequest { replica_id: -1, isolation_level, topics, timeout_ms: 30_000 })?;
+        let found = answer.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|at| ((&*topic.name, at.partition_index), (at.error_code, at.offset)))
+        });
+        let found: BTreeMap<(&str, i32), _> = found.collect();
+        let offset = |led: &&Led| {
+            let missing = (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0, -1);
+            let (code, offset) = found.get(&(&*led.topic, led.id.partition)).copied().unwrap_or(missing);
+            check(code, None, || doing(led)).map(|()| offset)
+        };
+        Ok(partitions.iter().map(offset).collect())
+    }
+
+    /// Like [`Client::offsets_at`], with one request to each leader. A leader that fails does not affect the others.
+    pub fn offsets_of(&mut self, partitions: &[Led], timestamp: i64, isolation: Isolation) -> Vec<OfPartition<i64>> {
+        let mut results = BTreeMap::new();
+        for (leader, of_leader) in by_leader(partitions) {
+            let found: Vec<_> = match self.offsets_at(&of_leader, timestamp, isolation) {
+                Ok(found) => found.into_iter().map(|offset| offset.map_err(Rc::new)).collect(),
+                Err(why) => vec![Err(Rc::new(why)); of_leader.len()],
+            };
+            results.insert(leader, found.into_iter());
+        }
+        partitions.iter().filter_map(|led| results.get_mut(&led.leader)?.next()).collect()
+    }
+
+    /// An offset of each partition of a topic, as in [`Client::offsets_at`], with retries.
+    pub fn offsets(&mut self, topic: &Topic, timestamp: i64) -> Result<BTreeMap<i32, i64>, ClientError> {
+        let mut offsets = BTreeMap::new();
+        for partitions in by_leader(&topic.partitions()).into_values() {
+            let found: Vec<i64> = self.retry(|client| {
+                client.offsets_at(&partitions, timestamp, Isolation::default())?.into_iter().collect()
+            })?;
+            offsets.extend(partitions.iter().map(|led| led.id.partition).zip(found));
+        }
+        Ok(offsets)
+    }
+
+    /// Like [`Client::offsets`], in a single attempt, with the partitions that fail.
+    pub fn offsets_or_errors(&mut self, topic: &Topic, timestamp: i64) -> BTreeMap<i32, OfPartition<i64>> {
+        topic
+            .leaders
+            .keys()
+            .copied()
+            .zip(self.offsets_of(&topic.partitions(), timestamp, Isolation::default()))
+            .collect()
+    }
+}

@@ -1,0 +1,275 @@
+//! Reads the records of topics, from one leader after the other.
+//!
+//! A partition that cannot be read does not keep the others from being read. It is tried again, or given up.
+
+use crate::compression::records::StampedRecord;
+use crate::fetcher::{Fetcher, Position};
+use crate::leaders::{Led, OfPartition};
+use crate::member::Assigned;
+use crate::records::Unread;
+use crate::{Client, ClientError, EARLIEST, Isolation, Topic, check};
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::fetch::PartitionData;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+/// The maximum wait for records, and the pause before a partition is tried again. It is short, so that signals and heartbeats are
+/// handled in time.
+pub(crate) const WAIT: Duration = Duration::from_millis(500);
+
+/// The size limits of a response and of one partition in it. The first batch may be larger.
+pub(crate) const FETCH_BYTES: i32 = 16 << 20;
+const PARTITION_BYTES: i32 = 1 << 20;
+
+/// Finds the offsets to read in each of these partitions. A committed offset replaces the start.
+pub type Locate = Box<dyn Fn(&mut Client, &[Led]) -> Vec<OfPartition<Range<i64>>>>;
+
+/// Turns an error into a message for users.
+pub type Explain = fn(&ClientError) -> String;
+
+pub struct Reader {
+    isolation: Isolation,
+    /// Whether it stops at the ends that `locate` finds, so that it cannot wait for a partition without end.
+    is_finite: bool,
+    locate: Locate,
+    explain: Explain,
+    /// By topic and partition, also those that another member of the group reads at present.
+    cursors: BTreeMap<(String, i32), Cursor>,
+    /// When the leaders were looked up.
+    looked_up: Instant,
+    /// The number of fetches. Leaders take turns, and so do their partitions at the first place of a request.
+    turn: usize,
+}
+
+/// The state of one partition.
+struct Cursor {
+    led: Led,
+    /// `None` until it is found.
+    range: Option<Range<i64>>,
+    is_assigned: bool,
+    /// The committed offset, and later the offset to read next. `None` stands for the start of `range`.
+    next: Option<i64>,
+    /// Whether `next` has changed since [`Reader::take_moved`].
+    has_moved: bool,
+    trouble: Option<Trouble>,
+}
+
+/// A partition fails.
+struct Trouble {
+    /// A message for users.
+    why: String,
+    since: Instant,
+    last: Instant,
+    /// The partition is given up.
+    is_final: bool,
+    is_reported: bool,
+}
+
+impl Reader {
+    /// Reads all these partitions, unless [`Reader::assign`] is called.
+    pub fn new(partitions: Vec<Led>, isolation: Isolation, is_finite: bool, locate: Locate, explain: Explain) -> Self {
+        let cursors = partitions.into_iter().map(|led| (key(&led), Cursor::new(led))).collect();
+        Self { isolation, is_finite, locate, explain, cursors, looked_up: Instant::now(), turn: 0 }
+    }
+
+    /// Reads only these partitions from now on.
+    pub fn assign(&mut self, assigned: Assigned) {
+        let mut assigned = BTreeMap::from_iter(assigned);
+        for (key, cursor) in &mut self.cursors {
+            let committed = assigned.remove(key);
+            let (is_assigned, next, range) = (committed.is_some(), committed.flatten(), cursor.range.take());
+            *cursor = Cursor { is_assigned, next, range, ..Cursor::new(cursor.led.clone()) };
+        }
+    }
+
+    /// The positions that have changed since the last call, each with its topic and partition.
+    pub fn take_moved(&mut self) -> Vec<(&str, i32, i64)> {
+        let moved = self.cursors.iter_mut().filter_map(|((topic, partition), cursor)| {
+            cursor.next.filter(|_| std::mem::take(&mut cursor.has_moved)).map(|next| (&**topic, *partition, next))
+        });
+        moved.collect()
+    }
+
+    /// Whether there is nothing left to read: everything up to the end was read, or every partition has failed.
+    pub fn is_done(&self) -> bool {
+        (self.is_finite || !self.given_up().is_empty()) && !self.cursors.values().any(Cursor::is_open)
+    }
+
+    /// Why partitions were given up, as messages for users.
+    pub fn given_up(&self) -> Vec<&str> {
+        let troubles = self.cursors.values().filter_map(|cursor| cursor.trouble.as_ref());
+        troubles.filter(|trouble| trouble.is_final).map(|trouble| &*trouble.why).collect()
+    }
+
+    /// Fetches once from one leader, and passes each record to `each`. If `each` returns false, the record stays unread. Returns
+    /// messages for users.
+    pub fn poll(
+        &mut self,
+        client: &mut Client,
+        mut each: impl FnMut(&Led, &StampedRecord<'_>) -> bool,
+    ) -> Result<Vec<String>, ClientError> {
+        self.find_leaders(client)?;
+        self.find_ranges(client);
+        let (mut notices, is_done) = (Vec::new(), self.is_done());
+        let mut due: Vec<_> = self.cursors.values_mut().filter(|it| it.is_due() && it.range.is_some()).collect();
+        let leaders: BTreeSet<i32> = due.iter().map(|cursor| cursor.led.leader).collect();
+        if let Some(leader) = leaders.iter().nth(self.turn % leaders.len().max(1)) {
+            due.retain(|cursor| cursor.led.leader == *leader);
+            let first = self.turn / leaders.len() % due.len();
+            due.rotate_left(first);
+            self.turn = self.turn.wrapping_add(1);
+            // With several leaders, a wait at one delays the records of the others.
+            let (isolation, wait) = (self.isolation, if leaders.len() == 1 { WAIT } else { WAIT / 10 });
+            let fetcher = Fetcher { isolation, wait, bytes_max: FETCH_BYTES, partition_bytes_max: PARTITION_BYTES };
+            match fetcher.fetch(client, &due.iter().map(|cursor| cursor.position()).collect::<Vec<_>>()) {
+                Ok(fetched) => {
+                    for (cursor, data) in due.into_iter().zip(fetched) {
+                        cursor
+                            .take(client, &data, &mut each, &mut notices)
+                            .unwrap_or_else(|why| cursor.fail(&why, self.explain));
+                    }
+                }
+                Err(why) => due.into_iter().for_each(|cursor| cursor.fail(&why, self.explain)),
+            }
+        } else if !is_done {
+            // A member without partitions only waits, and so does a reader of partitions that fail.
+            std::thread::sleep(WAIT / 5);
+        }
+        self.review_troubles(client.timeout(), &mut notices);
+        Ok(notices)
+    }
+
+    /// Looks up the leaders again if there is a partition that fails.
+    fn find_leaders(&mut self, client: &mut Client) -> Result<(), ClientError> {
+        let fails = |cursor: &Cursor| cursor.is_open() && cursor.trouble.is_some();
+        if self.looked_up.elapsed() < WAIT || !self.cursors.values().any(fails) {
+            return Ok(());
+        }
+        self.looked_up = Instant::now();
+        for name in self.cursors.values().map(|cursor| cursor.led.topic.clone()).collect::<BTreeSet<_>>() {
+            let partitions = match client.describe_topic(&name, false) {
+                Ok(described) => Topic::new(&name, &described).partitions(),
+                // No broker answers. The partitions that fail say so.
+                Err(why) if why.code().is_none() && why.is_transient() => break,
+                Err(why) => return Err(why),
+            };
+            for led in partitions {
+                self.cursors.entry(key(&led)).and_modify(|cursor| cursor.led = led);
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds all missing ranges as soon as one is needed: in a group, the other partitions may follow later.
+    fn find_ranges(&mut self, client: &mut Client) {
+        let missing: Vec<&mut Cursor> = self.cursors.values_mut().filter(|cursor| cursor.range.is_none()).collect();
+        if missing.iter().any(|cursor| cursor.is_due()) {
+            let partitions: Vec<Led> = missing.iter().map(|cursor| cursor.led.clone()).collect();
+            for (cursor, found) in missing.into_iter().zip((self.locate)(client, &partitions)) {
+                match found {
+                    Ok(range) => cursor.range = Some(range.start..if self.is_finite { range.end } else { i64::MAX }),
+                    Err(why) if cursor.is_open() => cursor.fail(&why, self.explain),
+                    Err(_) => {}
+                }
+            }
+        }
+    }
+
+    /// A finite reader gives up the partitions that have failed for too long. Another one reports them, since its end may be far away.
+    fn review_troubles(&mut self, patience: Duration, notices: &mut Vec<String>) {
+        let is_done = self.is_done();
+        for trouble in self.cursors.values_mut().filter_map(|cursor| cursor.trouble.as_mut()) {
+            let is_lasting = trouble.is_final || trouble.last - trouble.since >= patience;
+            if self.is_finite {
+                trouble.is_final = is_lasting;
+            } else if is_lasting && !is_done && !std::mem::replace(&mut trouble.is_reported, true) {
+                let outlook = match trouble.is_final {
+                    true => "The other partitions are still read.",
+                    false => "The partition is read as soon as that is over.",
+                };
+                notices.push(format!("{}\n  {outlook}", trouble.why));
+            }
+        }
+    }
+}
+
+fn key(led: &Led) -> (String, i32) {
+    (led.topic.to_string(), led.id.partition)
+}
+
+impl Cursor {
+    fn new(led: Led) -> Self {
+        Self { led, range: None, is_assigned: true, next: None, has_moved: false, trouble: None }
+    }
+
+    fn unread(&self) -> Unread {
+        let Range { start, end } = self.range.clone().unwrap_or(0..i64::MAX);
+        Unread::new(self.next.unwrap_or(start), end)
+    }
+
+    fn position(&self) -> Position<'_> {
+        Position { partition: &self.led, offset: self.unread().next, last_epoch: -1 }
+    }
+
+    /// Whether more is to be read.
+    fn is_open(&self) -> bool {
+        self.is_assigned && !self.unread().is_empty() && self.trouble.as_ref().is_none_or(|trouble| !trouble.is_final)
+    }
+
+    /// Whether it is time to try the partition.
+    fn is_due(&self) -> bool {
+        self.is_open() && self.trouble.as_ref().is_none_or(|trouble| trouble.last.elapsed() >= WAIT)
+    }
+
+    fn move_to(&mut self, next: i64) {
+        if next != self.unread().next {
+            (self.next, self.has_moved) = (Some(next), true);
+        }
+    }
+
+    fn fail(&mut self, why: &ClientError, explain: Explain) {
+        // Errors of the broker name the partition, and those of connections do not.
+        let text = if why.code().is_some() { explain(why) } else { format!("{}: {}", self.led, explain(why)) };
+        self.note(text, !why.is_transient());
+    }
+
+    fn note(&mut self, why: String, is_final: bool) {
+        let last = Instant::now();
+        let earlier = self.trouble.take().filter(|_| !is_final);
+        let (since, is_reported) = earlier.map_or((last, false), |earlier| (earlier.since, earlier.is_reported));
+        self.trouble = Some(Trouble { why, since, last, is_final, is_reported });
+    }
+
+    /// Takes the response to a fetch from its position.
+    fn take(
+        &mut self,
+        client: &mut Client,
+        data: &PartitionData,
+        mut each: impl FnMut(&Led, &StampedRecord<'_>) -> bool,
+        notices: &mut Vec<String>,
+    ) -> Result<(), ClientError> {
+        let (led, mut unread) = (&self.led, self.unread());
+        let (offset, mut final_failure) = (unread.next, None);
+        if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
+            let start = client.offsets_at(&[led], EARLIEST, Isolation::default())?.remove(0)?;
+            let end = data.high_watermark;
+            if end >= 0 && offset > end.max(start) {
+                final_failure = Some(format!("offset {offset} of {led} does not exist yet: it ends at {end}"));
+            } else {
+                notices.push(format!("{led} begins at {start} now; offset {offset} is gone"));
+                unread.next = start;
+            }
+        } else {
+            check(data.error_code, None, || format!("fetching from {led}"))?;
+            let read = unread.read(data.records.as_ref(), data.aborted_transactions.as_deref(), |it| each(led, it));
+            final_failure = read.err().map(|why| format!("a batch of {led} cannot be read: {why}"));
+        }
+        if self.trouble.take().is_some_and(|trouble| trouble.is_reported) && final_failure.is_none() {
+            notices.push(format!("{led} can be read again"));
+        }
+        self.move_to(unread.next);
+        final_failure.into_iter().for_each(|why| self.note(why, true));
+        Ok(())
+    }
+}

@@ -15,6 +15,7 @@ mod any_broker;
 mod cluster_commands;
 mod command_line;
 mod config_check;
+mod consume;
 mod descriptors;
 mod disks;
 mod everyday;

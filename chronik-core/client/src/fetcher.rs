@@ -102,7 +102,44 @@ pub fn not_now(doing: String, why: impl Into<String>) -> ClientError {
     ClientError::Refused { doing, code: ErrorCode::LEADER_NOT_AVAILABLE, message: Some(why.into()) }
 }
 
+/// A batch cannot be read, and another attempt would not help.
+pub fn unreadable(led: &Led, why: String) -> ClientError {
+    ClientError::Refused {
+        doing: format!("reading a batch of {led}"),
+        code: ErrorCode::INVALID_RECORD,
+        message: Some(why),
+    }
+}
+
 /// A duration in a request.
 pub(crate) fn millis(span: Duration) -> i32 {
     i32::try_from(span.as_millis()).unwrap_or(i32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_core::batch::{Builder, RecordOut};
+    use chronik_core::time::Timestamp;
+
+    #[test]
+    fn a_cut_batch_is_left_out_and_a_damaged_one_is_an_error() {
+        let mut builder = Builder::new(Timestamp(1));
+        builder.push(&RecordOut::default());
+        let batch = builder.build().to_payload().to_bytes();
+        let results = |second: &[u8]| {
+            let records = Records::from(bytes::Bytes::from([&batch, second].concat()));
+            batches(Some(&records)).map(|batch| batch.is_ok()).collect::<Vec<_>>()
+        };
+        assert_eq!(results(&batch), [true, true]);
+        for length in 0..batch.len() {
+            assert_eq!(results(&batch[..length]), [true], "cut after {length} bytes");
+        }
+        // The format's version, and a byte of the record.
+        for at in [16, batch.len() - 1] {
+            let mut changed = batch.repeat(2);
+            changed[at] ^= 3;
+            assert_eq!(results(&changed), [true, false], "byte {at}");
+        }
+    }
 }

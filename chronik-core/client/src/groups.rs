@@ -40,6 +40,22 @@ pub struct Tasks {
     pub standby: Vec<String>,
 }
 
+/// Repeats an attempt at the group's coordinator after transient failures. `known` is looked up again then, or if it is [`To::Any`].
+pub(crate) fn at_coordinator<T>(
+    client: &mut Client,
+    group: &str,
+    known: &mut To,
+    mut attempt: impl FnMut(&mut Client, To) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let mut is_known = *known != To::Any;
+    client.retry_anywhere(|client| {
+        if !std::mem::take(&mut is_known) {
+            *known = client.coordinator(group)?;
+        }
+        attempt(client, *known)
+    })
+}
+
 /// Like [`describe`], at the group's coordinator.
 pub fn find(client: &mut Client, name: &str) -> Result<Group, ClientError> {
     client.retry(|client| {

@@ -4,6 +4,7 @@ use crate::{Client, ClientError, Isolation, To, Topic, check};
 use chronik_core::ids::{LogId, TopicId};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use chronik_proto_kafka::api::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
@@ -53,7 +54,47 @@ pub fn by_leader<'a>(partitions: impl IntoIterator<Item = &'a Led>) -> BTreeMap<
     by_leader
 }
 
+/// The partitions of a topic in the metadata, in order.
+pub fn partitions_in(name: &str, metadata: &MetadataResponseTopic) -> Vec<Led> {
+    let topic = Arc::<str>::from(name);
+    let led = |at: &MetadataResponsePartition| {
+        let id = LogId { topic: TopicId(metadata.topic_id.0), partition: at.partition_index };
+        Led { id, topic: topic.clone(), leader: at.leader_id, epoch: at.leader_epoch }
+    };
+    let mut partitions: Vec<Led> = metadata.partitions.iter().map(led).collect();
+    partitions.sort_unstable_by_key(|led| led.id);
+    partitions
+}
+
 impl Client {
+    /// All current partitions of the topics of these ones; `None` after a transient failure. Fails if a topic was deleted, also if
+    /// another one has its name now: offsets in the former topic mean nothing there.
+    pub fn look_up_again<'a>(
+        &mut self,
+        known: impl IntoIterator<Item = &'a Led>,
+    ) -> Result<Option<Vec<Led>>, ClientError> {
+        let ids: BTreeMap<&str, TopicId> = known.into_iter().map(|led| (&*led.topic, led.id.topic)).collect();
+        let topics = match self.metadata(Some(&Vec::from_iter(ids.keys().copied())), false) {
+            Err(why) if why.is_transient() => return Ok(None),
+            answer => answer?.topics,
+        };
+        let mut partitions = Vec::new();
+        for (name, id) in ids {
+            let Some(topic) = topics.iter().find(|topic| topic.name.as_deref() == Some(name)) else { return Ok(None) };
+            let (code, why) = match ErrorCode(topic.error_code) {
+                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => (topic.error_code, Some("it was deleted".into())),
+                ErrorCode::NONE if topic.topic_id.0 != id.0 => {
+                    (ErrorCode::UNKNOWN_TOPIC_ID.0, Some("it was deleted, and another topic has its name now".into()))
+                }
+                code if code.is_retriable() => return Ok(None),
+                code => (code.0, None),
+            };
+            check(code, why.as_ref(), || format!("topic {name}"))?;
+            partitions.extend(partitions_in(name, topic));
+        }
+        Ok(Some(partitions))
+    }
+
     /// Asks the one leader of these partitions for an offset of each: [`crate::EARLIEST`], [`crate::LATEST`], or the first one
     /// at or after a timestamp, which is −1 if there is none. The results are in the same order.
     pub fn offsets_at(

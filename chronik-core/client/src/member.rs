@@ -4,6 +4,7 @@
 //! The assignor is Kafka's "range", so that members with other clients can join the same group.
 
 use crate::fetcher::millis;
+use crate::groups::at_coordinator;
 use crate::offsets::{self, Committer};
 use crate::{Client, ClientError, To, check};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -42,12 +43,15 @@ pub struct Member {
     generation: i32,
     /// `None` if this member must join.
     last_heartbeat: Option<Instant>,
+    /// The numbers of partitions that this member has assigned as the group's leader. It joins again when one changes.
+    counts: BTreeMap<Str, usize>,
 }
 
 impl Member {
     pub fn new(group: &str, topics: &[&str]) -> Self {
         let (group, topics) = (group.into(), topics.iter().map(|topic| (*topic).into()).collect());
-        Self { group, topics, coordinator: To::Any, member_id: Str::default(), generation: -1, last_heartbeat: None }
+        let (member_id, counts) = (Str::default(), BTreeMap::new());
+        Self { group, topics, coordinator: To::Any, member_id, generation: -1, last_heartbeat: None, counts }
     }
 
     /// Joins the group if that is necessary, with retries. Then it returns the partitions to read from now on.
@@ -89,6 +93,7 @@ impl Member {
         check(joined.error_code, None, || format!("joining group {}", self.group))?;
         self.member_id = joined.member_id;
         self.generation = joined.generation_id;
+        self.counts.clear();
         let assignments =
             if joined.leader == self.member_id { self.assign(client, &joined.members)? } else { Vec::new() };
         let request = SyncGroupRequest {
@@ -108,7 +113,7 @@ impl Member {
 
     /// Computes the assignment as the group's leader: for each topic, a range of partitions per subscriber.
     fn assign(
-        &self,
+        &mut self,
         client: &mut Client,
         members: &[JoinGroupResponseMember],
     ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
@@ -120,14 +125,12 @@ impl Member {
         }
         let mut shares: BTreeMap<Str, Vec<ResponseTopicPartition>> = BTreeMap::new();
         for (topic, of_topic) in subscribers {
-            let partitions: Vec<i32> = match client.describe_topic(&topic, false) {
-                Ok(described) => (0..).take(described.partitions.len()).collect(),
-                // A missing topic of another member must not block this group.
-                Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
-                Err(why) => return Err(why),
-            };
+            let partitions: Vec<i32> = (0..).take(count_partitions(client, &topic)?).collect();
+            self.counts.insert(topic.clone(), partitions.len());
             let members: Vec<Str> = of_topic.into_iter().collect();
-            for (member, share) in members.iter().zip(ranges(&partitions, members.len())) {
+            for (member, share) in
+                members.iter().zip(ranges(&partitions, members.len())).filter(|(_, it)| !it.is_empty())
+            {
                 let share = ResponseTopicPartition { topic: topic.clone(), partitions: share.to_vec() };
                 shares.entry(member.clone()).or_default().push(share);
             }
@@ -143,7 +146,8 @@ impl Member {
     /// Commits positions, each with its topic and partition, and sends a heartbeat if one is due. Call [`Member::join`] next.
     pub fn stay(&mut self, client: &mut Client, positions: &[(&str, i32, i64)]) -> Result<(), ClientError> {
         let by = Committer { group: &self.group, member_id: &self.member_id, generation: self.generation };
-        let committed = client.retry(|client| by.commit(client, self.coordinator, positions));
+        let committed =
+            at_coordinator(client, &self.group, &mut self.coordinator, |client, to| by.commit(client, to, positions));
         committed.and_then(|()| self.heartbeat(client)).or_else(|why| self.prepare_to_rejoin(why))
     }
 
@@ -154,7 +158,14 @@ impl Member {
         *last = Instant::now();
         let (group_id, member_id) = (self.group.clone(), self.member_id.clone());
         let request = HeartbeatRequest { group_id, generation_id: self.generation, member_id, group_instance_id: None };
-        check(client.ask(self.coordinator, &request)?.error_code, None, || format!("staying in group {}", self.group))
+        at_coordinator(client, &self.group, &mut self.coordinator, |client, to| {
+            check(client.ask(to, &request)?.error_code, None, || format!("staying in group {}", self.group))
+        })?;
+        // A failed look-up is repeated with the next heartbeat.
+        if self.counts.iter().any(|(topic, count)| count_partitions(client, topic).is_ok_and(|now| now != *count)) {
+            self.last_heartbeat = None;
+        }
+        Ok(())
     }
 
     /// Prepares a rejoin. Returns errors that a rejoin cannot fix.
@@ -192,6 +203,14 @@ impl Member {
         let doing = || format!("leaving group {}", self.group);
         check(answer.error_code, None, doing)?;
         answer.members.iter().try_for_each(|member| check(member.error_code, None, doing))
+    }
+}
+
+fn count_partitions(client: &mut Client, topic: &str) -> Result<usize, ClientError> {
+    match client.describe_topic(topic, false) {
+        // A missing topic of another member must not block this group.
+        Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Ok(0),
+        described => Ok(described?.partitions.len()),
     }
 }
 

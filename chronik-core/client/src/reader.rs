@@ -1,13 +1,16 @@
 //! Reads the records of topics, from one leader after the other.
 //!
 //! A partition that cannot be read does not keep the others from being read. It is tried again, or given up.
+//!
+//! Partitions that are added to a topic are read from their beginning. The deletion of a topic ends the reading with an error.
 
 use crate::compression::records::StampedRecord;
-use crate::fetcher::{Fetcher, Position};
+use crate::fetcher::{Fetcher, Position, not_now};
 use crate::leaders::{Led, OfPartition};
 use crate::member::Assigned;
 use crate::records::Unread;
-use crate::{Client, ClientError, EARLIEST, Isolation, Topic, check};
+use crate::{Client, ClientError, EARLIEST, Isolation, LATEST, check};
+use chronik_core::ids::LogId;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::fetch::PartitionData;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +20,9 @@ use std::time::{Duration, Instant};
 /// The maximum wait for records, and the pause before a partition is tried again. It is short, so that signals and heartbeats are
 /// handled in time.
 pub(crate) const WAIT: Duration = Duration::from_millis(500);
+
+/// How often a reader without an end looks for added partitions.
+const LOOK_UP_EVERY: Duration = Duration::from_secs(5);
 
 /// The size limits of a response and of one partition in it. The first batch may be larger.
 pub(crate) const FETCH_BYTES: i32 = 16 << 20;
@@ -32,6 +38,8 @@ pub struct Reader {
     isolation: Isolation,
     /// Whether it stops at the ends that `locate` finds, so that it cannot wait for a partition without end.
     is_finite: bool,
+    /// Whether it reads all partitions, also added ones.
+    reads_all: bool,
     locate: Locate,
     explain: Explain,
     /// By topic and partition, also those that another member of the group reads at present.
@@ -52,6 +60,9 @@ struct Cursor {
     next: Option<i64>,
     /// Whether `next` has changed since [`Reader::take_moved`].
     has_moved: bool,
+    /// The leader epoch of the last batch that was read, and that of the leader which has sent it. A leader of another epoch is asked
+    /// whether its log has that batch.
+    last_epochs: Option<(i32, i32)>,
     trouble: Option<Trouble>,
 }
 
@@ -70,11 +81,19 @@ impl Reader {
     /// Reads all these partitions, unless [`Reader::assign`] is called.
     pub fn new(partitions: Vec<Led>, isolation: Isolation, is_finite: bool, locate: Locate, explain: Explain) -> Self {
         let cursors = partitions.into_iter().map(|led| (key(&led), Cursor::new(led))).collect();
-        Self { isolation, is_finite, locate, explain, cursors, looked_up: Instant::now(), turn: 0 }
+        Self { isolation, is_finite, reads_all: true, locate, explain, cursors, looked_up: Instant::now(), turn: 0 }
     }
 
     /// Reads only these partitions from now on.
     pub fn assign(&mut self, assigned: Assigned) {
+        self.reads_all = false;
+        for ((topic, partition), _) in &assigned {
+            // The group may know an added partition before this reader does.
+            if let Some(Cursor { led, .. }) = self.cursors.get(&(topic.clone(), 0)) {
+                let id = LogId { partition: *partition, ..led.id };
+                self.add(Led { id, topic: led.topic.clone(), leader: -1, epoch: -1 });
+            }
+        }
         let mut assigned = BTreeMap::from_iter(assigned);
         for (key, cursor) in &mut self.cursors {
             let committed = assigned.remove(key);
@@ -140,25 +159,31 @@ impl Reader {
         Ok(notices)
     }
 
-    /// Looks up the leaders again if there is a partition that fails.
+    /// Looks up the partitions again if one fails, and from time to time.
     fn find_leaders(&mut self, client: &mut Client) -> Result<(), ClientError> {
-        let fails = |cursor: &Cursor| cursor.is_open() && cursor.trouble.is_some();
-        if self.looked_up.elapsed() < WAIT || !self.cursors.values().any(fails) {
+        let open = || self.cursors.values().filter(|cursor| cursor.is_open());
+        let (fails, is_idle) = (open().any(|cursor| cursor.trouble.is_some()), open().next().is_none());
+        let elapsed = self.looked_up.elapsed();
+        let is_due = if fails { elapsed >= WAIT / 2 } else { elapsed >= LOOK_UP_EVERY && !self.is_finite };
+        if !is_due {
             return Ok(());
         }
+        let partitions = match client.look_up_again(self.cursors.values().map(|cursor| &cursor.led)) {
+            // As long as the leaders serve the topic, it is only unknown to a broker that lags behind.
+            Err(why) if !fails && !is_idle && why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => None,
+            partitions => partitions?,
+        };
         self.looked_up = Instant::now();
-        for name in self.cursors.values().map(|cursor| cursor.led.topic.clone()).collect::<BTreeSet<_>>() {
-            let partitions = match client.describe_topic(&name, false) {
-                Ok(described) => Topic::new(&name, &described).partitions(),
-                // No broker answers. The partitions that fail say so.
-                Err(why) if why.code().is_none() && why.is_transient() => break,
-                Err(why) => return Err(why),
-            };
-            for led in partitions {
-                self.cursors.entry(key(&led)).and_modify(|cursor| cursor.led = led);
-            }
+        for led in partitions.unwrap_or_default() {
+            self.add(led.clone()).led = led.clone();
         }
         Ok(())
+    }
+
+    /// The cursor of a partition. A new one had no records when the reader began.
+    fn add(&mut self, led: Led) -> &mut Cursor {
+        let (range, is_assigned) = (Some(0..if self.is_finite { 0 } else { i64::MAX }), self.reads_all);
+        self.cursors.entry(key(&led)).or_insert(Cursor { range, is_assigned, ..Cursor::new(led) })
     }
 
     /// Finds all missing ranges as soon as one is needed: in a group, the other partitions may follow later.
@@ -200,7 +225,7 @@ fn key(led: &Led) -> (String, i32) {
 
 impl Cursor {
     fn new(led: Led) -> Self {
-        Self { led, range: None, is_assigned: true, next: None, has_moved: false, trouble: None }
+        Self { led, range: None, is_assigned: true, next: None, has_moved: false, last_epochs: None, trouble: None }
     }
 
     fn unread(&self) -> Unread {
@@ -209,7 +234,9 @@ impl Cursor {
     }
 
     fn position(&self) -> Position<'_> {
-        Position { partition: &self.led, offset: self.unread().next, last_epoch: -1 }
+        let last_epoch =
+            self.last_epochs.filter(|(_, leader)| *leader != self.led.epoch).map_or(-1, |(batch, _)| batch);
+        Position { partition: &self.led, offset: self.unread().next, last_epoch }
     }
 
     /// Whether more is to be read.
@@ -252,17 +279,38 @@ impl Cursor {
         let (led, mut unread) = (&self.led, self.unread());
         let (offset, mut final_failure) = (unread.next, None);
         if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
-            let start = client.offsets_at(&[led], EARLIEST, Isolation::default())?.remove(0)?;
-            let end = data.high_watermark;
-            if end >= 0 && offset > end.max(start) {
-                final_failure = Some(format!("offset {offset} of {led} does not exist yet: it ends at {end}"));
-            } else {
+            // Kafka sends no offsets with this error.
+            let mut offset_at = |at| client.offsets_at(&[led], at, Isolation::ReadUncommitted)?.remove(0);
+            let (start, end) = (offset_at(EARLIEST)?, offset_at(LATEST)?);
+            let has_named_epoch = self.position().last_epoch >= 0;
+            self.last_epochs = None;
+            if offset < start {
                 notices.push(format!("{led} begins at {start} now; offset {offset} is gone"));
                 unread.next = start;
+            } else if offset > end {
+                final_failure = Some(format!("offset {offset} of {led} does not exist yet: it ends at {end}"));
+            } else if has_named_epoch {
+                notices.push(format!(
+                    "the new leader of {led} may have other records than were read before offset {offset}"
+                ));
+            } else {
+                return Err(not_now(
+                    format!("fetching from {led}"),
+                    format!("the leader refuses offset {offset}, which it has"),
+                ));
             }
+        } else if data.error_code == 0 && data.diverging_epoch.end_offset >= 0 {
+            (unread.next, self.last_epochs) = (offset.min(data.diverging_epoch.end_offset), None);
+            notices.push(format!(
+                "the new leader of {led} lacks records that were read; reading continues at offset {}",
+                unread.next
+            ));
         } else {
             check(data.error_code, None, || format!("fetching from {led}"))?;
             let read = unread.read(data.records.as_ref(), data.aborted_transactions.as_deref(), |it| each(led, it));
+            if unread.next != offset {
+                self.last_epochs = Some((unread.last_epoch, led.epoch));
+            }
             final_failure = read.err().map(|why| format!("a batch of {led} cannot be read: {why}"));
         }
         if self.trouble.take().is_some_and(|trouble| trouble.is_reported) && final_failure.is_none() {

@@ -12,13 +12,15 @@ use std::collections::BTreeSet;
 pub struct Unread {
     pub next: i64,
     pub end: i64,
+    /// The leader epoch of the batch in which `next` has last advanced; −1 before.
+    pub last_epoch: i32,
     /// The maximum decompressed size of a batch. The default is much larger than usual batches.
     pub inflated_bytes_max: usize,
 }
 
 impl Unread {
     pub fn new(next: i64, end: i64) -> Self {
-        Self { next, end, inflated_bytes_max: 256 << 20 }
+        Self { next, end, last_epoch: -1, inflated_bytes_max: 256 << 20 }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -63,11 +65,11 @@ impl Unread {
                     if !each(&record) {
                         return Ok(false);
                     }
-                    self.next = record.offset + 1;
+                    (self.next, self.last_epoch) = (record.offset + 1, header.leader_epoch.0);
                 }
             }
         }
-        self.next = header.next_offset().0.min(self.end);
+        (self.next, self.last_epoch) = (header.next_offset().0.min(self.end), header.leader_epoch.0);
         Ok(true)
     }
 }

@@ -150,6 +150,7 @@ pub const PARTS: &[Part] = &[
         "chronik command_line::crlf_",
         "chronik command_line::records_are_deleted",
         "chronik command_line::topics_",
+        "chronik consume::",
         "chronik everyday::",
         "chronik records_by_command::",
     ])) },

@@ -14,7 +14,7 @@ use super::offsets::Place;
 use super::output::Failure;
 use super::signals::Asked;
 use chronik_client::compression::records::StampedRecord;
-use chronik_client::leaders::Led;
+use chronik_client::leaders::{Led, partitions_in};
 use chronik_client::member::Member;
 use chronik_client::reader::Reader;
 use chronik_client::{Client, Isolation, Topic};
@@ -97,12 +97,17 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
         Level::ReadUncommitted => Isolation::ReadUncommitted,
         Level::ReadCommitted => Isolation::ReadCommitted,
     };
-    let mut topic = Topic::new(&args.topic, &client.describe_topic(&args.topic, false)?);
-    topic.keep(args.partition.as_slice()).map_err(Failure::usage)?;
+    let described = client.describe_topic(&args.topic, false)?;
+    Topic::new(&args.topic, &described).keep(args.partition.as_slice()).map_err(Failure::usage)?;
+    let mut partitions = partitions_in(&args.topic, &described);
+    partitions.retain(|led| args.partition.is_none_or(|only| only == led.id.partition));
     let out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
     let mut out = Output { out, format, left: args.max_messages, failure: None, stop };
     let locate = Box::new(move |client: &mut Client, all: &[Led]| Span { begin, isolation }.look_up(client, all));
-    let reader = Reader::new(topic.partitions(), isolation, args.exit_at_end, locate, explained);
+    let mut reader = Reader::new(partitions, isolation, args.exit_at_end, locate, explained);
+    if let Some(only) = args.partition {
+        reader.assign(vec![((args.topic.clone(), only), None)]);
+    }
     let mut member = args.group.map(|group| Member::new(&group, &[&args.topic]));
     let done = read(&mut client, reader, member.as_mut(), &mut out);
     // A member also leaves after a failure, so that the others do not wait for its session timeout.

@@ -1,9 +1,16 @@
 //! Where reading a partition begins and ends.
 
 use super::super::offsets::Place;
+use chronik_client::fetcher::{Fetcher, Position, not_now, unreadable};
 use chronik_client::leaders::{Led, OfPartition};
-use chronik_client::{Client, Isolation, LATEST};
+use chronik_client::records::Unread;
+use chronik_client::{Client, ClientError, Isolation, LATEST, check};
+use chronik_proto_kafka::ErrorCode;
 use std::ops::Range;
+use std::time::{Duration, Instant};
+
+/// The most offsets in which records are counted at a time.
+const WINDOW_MAX: i64 = 100_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
@@ -16,10 +23,55 @@ impl Span {
     pub fn look_up(self, client: &mut Client, partitions: &[Led]) -> Vec<OfPartition<Range<i64>>> {
         let [found, ends] =
             [self.begin.timestamp(), LATEST].map(|at| client.offsets_of(partitions, at, self.isolation));
-        found
-            .into_iter()
-            .zip(ends)
-            .map(|(found, end)| end.and_then(|end| Ok(self.begin.resolve(found?, end)..end)))
-            .collect()
+        let mut range = |led, found: OfPartition<i64>, end: OfPartition<i64>| {
+            let (found, end) = (found?, end?);
+            match self.begin {
+                Place::BeforeEnd(count) => Ok(self.last_records(client, led, found..end, count)?..end),
+                begin => Ok(begin.resolve(found, end)..end),
+            }
+        };
+        partitions.iter().zip(found).zip(ends).map(|((led, found), end)| range(led, found, end)).collect()
+    }
+
+    /// The offset at which the last `count` records of a range begin. Some offsets have no record to print: markers, aborted
+    /// records and compacted ones. So the records are counted, backwards in growing windows.
+    fn last_records(self, client: &mut Client, led: &Led, range: Range<i64>, count: i64) -> Result<i64, ClientError> {
+        let (mut missing, mut from, mut width) = (count, range.end, 0);
+        while missing < from - range.start {
+            width = missing.max(width * 4).clamp(16, WINDOW_MAX);
+            let begin = (from - width).max(range.start);
+            let found = self.offsets_of_records(client, led, Unread::new(begin, from))?;
+            if let Ok(first) = usize::try_from(found.len() as i64 - missing) {
+                return Ok(found.get(first).copied().unwrap_or(from));
+            }
+            (missing, from) = (missing - found.len() as i64, begin);
+        }
+        Ok(range.start)
+    }
+
+    fn offsets_of_records(self, client: &mut Client, led: &Led, mut unread: Unread) -> Result<Vec<i64>, ClientError> {
+        let fetcher =
+            Fetcher { isolation: self.isolation, wait: Duration::from_millis(500), ..Fetcher::up_to(1 << 20) };
+        let (mut offsets, mut advanced, doing) =
+            (Vec::new(), Instant::now(), || format!("counting the records of {led}"));
+        while !unread.is_empty() {
+            let position = Position { partition: led, offset: unread.next, last_epoch: -1 };
+            let (offset, data) = (unread.next, fetcher.fetch(client, &[position])?.pop().unwrap_or_default());
+            if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
+                return Err(not_now(doing(), format!("offset {offset} was deleted meanwhile")));
+            }
+            check(data.error_code, None, doing)?;
+            let read = unread.read(data.records.as_ref(), data.aborted_transactions.as_deref(), |record| {
+                offsets.push(record.offset);
+                true
+            });
+            read.map_err(|why| unreadable(led, why))?;
+            if unread.next > offset {
+                advanced = Instant::now();
+            } else if advanced.elapsed() >= client.timeout() {
+                return Err(not_now(doing(), "the broker sends no records"));
+            }
+        }
+        Ok(offsets)
     }
 }

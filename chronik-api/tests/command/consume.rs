@@ -1,0 +1,232 @@
+//! Tests of `chronik consume`: where it begins and ends, its groups, and changes while it runs.
+
+use crate::any_broker;
+use crate::broker::*;
+use crate::group_test::{at_once, on_disk};
+use crate::producer::{Producer, Protocol, all_ended};
+use crate::records_by_command::{Done, chronik};
+use chronik_kit::broker::Process;
+use chronik_proto_kafka::api::fetch::{FetchRequest, PartitionData};
+use chronik_proto_kafka::{ErrorCode, Request, decode_response, encode_response, in_memory};
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::process::Command;
+
+/// Runs a command that must succeed, and returns its output.
+fn ok(broker: &Running, line: &str, input: &str) -> String {
+    let words: Vec<&str> = line.split(' ').chain(["--timeout", "60"]).collect();
+    let Done(code, printed, said) = chronik(broker, &words, input.as_bytes());
+    assert_eq!(code, Some(0), "{line}: {said}");
+    printed
+}
+
+/// A `chronik consume` that runs in the background.
+struct Consumer {
+    process: Process,
+    /// It gets both standard output and standard error.
+    log: tempfile::NamedTempFile,
+}
+
+impl Consumer {
+    fn command(broker: &Running, line: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        command.arg("consume").args(line.split(' ')).args(["--timeout", "60", "-b", &broker.address.to_string()]);
+        command
+    }
+
+    fn start(broker: &Running, line: &str) -> Self {
+        let log = tempfile::NamedTempFile::new().expect("a file");
+        Self { process: Process::spawn_with_log(&mut Self::command(broker, line), log.path()).expect("it starts"), log }
+    }
+
+    fn text(&self) -> String {
+        std::fs::read_to_string(self.log.path()).expect("text")
+    }
+
+    async fn prints(&self, line: &str) {
+        let has_line = || self.text().lines().any(|printed| printed == line);
+        until(&format!("it prints {line}"), async || has_line() || self.process.has_ended()).await;
+        assert!(has_line(), "{}", self.text());
+    }
+
+    async fn fails_with(&self, why: &str) {
+        until("it ends", async || self.process.has_ended()).await;
+        let code = self.process.status().and_then(|status| status.code());
+        assert!(code == Some(1) && self.text().contains(why), "{code:?}: {}", self.text());
+    }
+
+    fn stop(self) -> String {
+        let status = self.process.terminate(crate::executable::TIMEOUT);
+        assert_eq!(status.and_then(|status| status.code()), Some(0), "{}", self.text());
+        self.text()
+    }
+}
+
+/// Passes the requests of a connection to the broker, and changes the partitions in its responses to fetches.
+fn relay(mut client: TcpStream, broker: SocketAddr, change: fn(&mut PartitionData)) -> io::Result<()> {
+    let frame = |from: &mut TcpStream| {
+        let mut frame = vec![0; 4];
+        from.read_exact(&mut frame)?;
+        frame.resize(4 + u32::from_be_bytes([frame[0], frame[1], frame[2], frame[3]]) as usize, 0);
+        from.read_exact(&mut frame[4..]).map(|()| frame)
+    };
+    let mut broker = TcpStream::connect(broker)?;
+    loop {
+        let request = frame(&mut client)?;
+        broker.write_all(&request)?;
+        let mut answer = frame(&mut broker)?;
+        let [key, version] = [4, 6].map(|at| i16::from_be_bytes([request[at], request[at + 1]]));
+        if key == FetchRequest::KEY {
+            let (id, mut fetched) =
+                decode_response::<FetchRequest>(answer.split_off(4).into(), version).expect("valid");
+            fetched.responses.iter_mut().flat_map(|topic| &mut topic.partitions).for_each(change);
+            answer = in_memory(encode_response::<FetchRequest>(id, version, &fetched)).expect("no files").concat();
+        }
+        client.write_all(&answer)?;
+    }
+}
+
+/// A broker whose fetches end inside a batch, and have no offsets if they fail, as those of Kafka.
+async fn with_fetches_of_kafka() -> Running {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let advertised = listener.local_addr().expect("an address").to_string();
+    let broker = start(|config| {
+        at_once(config);
+        config.kafka.advertise = Some(advertised.parse().expect("an address"));
+    })
+    .await;
+    let change = |data: &mut PartitionData| {
+        if data.error_code != 0 {
+            (data.high_watermark, data.last_stable_offset, data.log_start_offset) = (-1, -1, -1);
+        }
+        let bytes = data.records.take().unwrap_or_default().to_bytes();
+        let first = chronik_core::batch::Header::parse(&bytes).map_or(0, |header| header.size_bytes());
+        data.records = Some(bytes.slice(..bytes.len().min(first + 65)).into());
+    };
+    let address = broker.address;
+    std::thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            std::thread::spawn(move || relay(client, address, change));
+        }
+    });
+    broker
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offsets_outside_a_partition_are_reported() {
+    let broker = if any_broker::is_kafka() { any_broker::start().await } else { with_fetches_of_kafka().await };
+    ok(&broker, "topic create t", "");
+    ok(&broker, "produce t", "a\nb\nc\n");
+    let beyond = Consumer::start(&broker, "t --offset 100");
+    beyond.fails_with("does not exist").await;
+    assert_eq!(beyond.text(), "chronik: offset 100 of t partition 0 does not exist yet: it ends at 3\n");
+    ok(&broker, "topic delete-records t --before-offset 2", "");
+    let deleted = Consumer::start(&broker, "t --offset 0");
+    deleted.prints("c").await;
+    assert_eq!(deleted.stop(), "chronik: t partition 0 begins at 2 now; offset 0 is gone\nc\n");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cut_last_batch_is_fetched_again() {
+    let (broker, place) = (with_fetches_of_kafka().await, tempfile::tempdir().expect("a directory"));
+    ok(&broker, "topic create t", "");
+    for line in ["a\n", "b\n", "c\n"] {
+        ok(&broker, "produce t", line);
+    }
+    assert_eq!(ok(&broker, "consume t --from-beginning -e", ""), "a\nb\nc\n");
+    ok(&broker, &format!("backup create {}", place.path().join("backup").display()), "");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_negative_offset_counts_records_and_not_markers() {
+    let broker = any_broker::start().await;
+    ok(&broker, "topic create t", "");
+    ok(&broker, "produce t", &"old\n".repeat(50));
+    let mut producer = Producer::new(&broker, Protocol::V2).await;
+    for (values, commits, end) in [(&["a", "b"][..], true, 53), (&["x"; 40], false, 94)] {
+        producer.write("t", values).await;
+        assert_eq!(producer.end(commits).await, ErrorCode::NONE);
+        all_ended(&mut producer.client, "t", end).await;
+    }
+    assert_eq!(ok(&broker, "consume t -o -1 -e", ""), "x\n");
+    assert_eq!(ok(&broker, "consume t -o -41 -e", ""), format!("b\n{}", "x\n".repeat(40)));
+    assert_eq!(ok(&broker, "consume t -o -3 -e --isolation-level read_committed", ""), "old\na\nb\n");
+    assert_eq!(ok(&broker, "consume t -o -93 -e", "").lines().count(), 92);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn added_partitions_are_read_and_a_deleted_topic_ends_the_command() {
+    let broker = any_broker::start().await;
+    ok(&broker, "topic create t", "");
+    ok(&broker, "produce t", "first\n");
+    let consumers =
+        ["", " --group g", " -p 0"].map(|more| Consumer::start(&broker, &format!("t --from-beginning{more}")));
+    for consumer in &consumers {
+        consumer.prints("first").await;
+    }
+    ok(&broker, "topic add-partitions t --total 2", "");
+    ok(&broker, "produce t -p 1", "added\n");
+    for consumer in &consumers[..2] {
+        consumer.prints("added").await;
+    }
+    ok(&broker, "topic delete t", "");
+    for consumer in &consumers {
+        consumer.fails_with("UNKNOWN_TOPIC").await;
+    }
+    assert!(consumers[2].text().contains("it was deleted") && !consumers[2].text().contains("added"));
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_is_created_again_is_not_read_from_the_former_offset() {
+    let broker = any_broker::start().await;
+    ok(&broker, "topic create t", "");
+    ok(&broker, "produce t", "first\n");
+    let consumer = Consumer::start(&broker, "t --from-beginning");
+    consumer.prints("first").await;
+    consumer.process.signal(rustix::process::Signal::STOP);
+    ok(&broker, "topic delete t", "");
+    ok(&broker, "topic create t", "");
+    ok(&broker, "produce t", "skipped\nsecond\n");
+    consumer.process.signal(rustix::process::Signal::CONT);
+    consumer.fails_with("it was deleted").await;
+    assert!(!consumer.text().contains("second"), "{}", consumer.text());
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_a_new_leader_has_replaced_are_read_again() {
+    let place = tempfile::tempdir().expect("a directory");
+    let [data, older] = ["data", "older"].map(|name| place.path().join(name));
+    let port = chronik_kit::ports::free_port().expect("a port");
+    let start_at = async |port| {
+        start(|config| {
+            on_disk(&data)(config);
+            config.kafka.listen.port = port;
+        })
+        .await
+    };
+    let broker = start_at(0).await;
+    ok(&broker, "produce t", "kept\n");
+    broker.stop().await;
+    assert!(Command::new("cp").arg("-a").args([&data, &older]).status().expect("it runs").success());
+    let broker = start_at(port).await;
+    ok(&broker, "produce t", "lost\n");
+    let consumer = Consumer::start(&broker, "t --from-beginning");
+    consumer.prints("lost").await;
+    broker.stop().await;
+    std::fs::remove_dir_all(&data).and_then(|()| std::fs::rename(&older, &data)).expect("replaced");
+    // Each start begins a leader epoch. The second one has not been used before.
+    start_at(0).await.stop().await;
+    let broker = start_at(0).await;
+    ok(&broker, "produce t", "new\nnewer\n");
+    broker.stop().await;
+    let broker = start_at(port).await;
+    consumer.prints("newer").await;
+    let said = "chronik: the new leader of t partition 0 lacks records that were read; reading continues at offset 1";
+    assert_eq!(consumer.stop(), format!("kept\nlost\n{said}\nnew\nnewer\n"));
+    broker.stop().await;
+}

@@ -230,3 +230,84 @@ async fn records_that_a_new_leader_has_replaced_are_read_again() {
     assert_eq!(consumer.stop(), format!("kept\nlost\n{said}\nnew\nnewer\n"));
     broker.stop().await;
 }
+
+fn sorted(text: String) -> Vec<String> {
+    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
+    lines.sort_unstable();
+    lines
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn several_topics_are_read_up_to_an_offset_or_a_time() {
+    let broker = any_broker::start().await;
+    let (mut client, then) = (Client::to(&broker).await, now_ms() - 600_000);
+    for topic in ["a", "b"] {
+        ok(&broker, &format!("topic create {topic} --partitions 2"), "");
+        for (time, values) in [(then, ["0", "1"]), (then + 1_000, ["2", "3"]), (then + 2_000, ["4", "5"])] {
+            let records = sealed(batch_at(time, &values));
+            until("it is written", async || client.produce(topic, -1, records.clone()).await.error_code == 0).await;
+        }
+    }
+    let read = |line: &str| sorted(ok(&broker, &format!("consume {line} -f %t%v\\n"), "")).join(" ");
+    assert_eq!(read("a b a -o beginning -e"), "a0 a1 a2 a3 a4 a5 b0 b1 b2 b3 b4 b5");
+    assert_eq!(read("a b -o 1 --until-offset 3"), "a1 a2 b1 b2");
+    assert_eq!(read("a b -o -1 --until-offset 3 -p 0"), "a2 b2");
+    assert_eq!(read(&format!("a --timestamp {} --until-time {}", then + 1, then + 2_000)), "a2 a3");
+    assert_eq!(read("a --until-time 1m"), "a0 a1 a2 a3 a4 a5");
+    // A group commits no further than it has printed, also inside a batch.
+    assert_eq!(read("a b --group g --until-offset 3"), "a0 a1 a2 b0 b1 b2");
+    assert_eq!(read("a b --group g --until-offset 100"), "a3 a4 a5 b3 b4 b5");
+    for wrong in ["a -o 3 --until-offset 1", "a -t 1h --until-time 2h", "a --share-group w -e", "a b -p 2"] {
+        let words: Vec<&str> = ["consume"].into_iter().chain(wrong.split(' ')).collect();
+        assert_eq!(chronik(&broker, &words, b"").0, Some(2), "{wrong}");
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn json_has_all_bytes_of_a_record() {
+    use chronik_core::batch::{Builder, RecordOut};
+    let broker = any_broker::start().await;
+    ok(&broker, "topic create t", "");
+    let (mut client, time) = (Client::to(&broker).await, now_ms());
+    let mut builder = Builder::new(chronik_core::time::Timestamp(time));
+    let headers: &[(&[u8], Option<&[u8]>)] = &[(b"a", None), (b"a", Some(b"")), (b"\xfe", Some(b"\x80"))];
+    builder.push(&RecordOut { timestamp: None, key: Some(b"\xff\0"), value: None, headers });
+    let records = sealed(builder.build());
+    until("it is written", async || client.produce("t", -1, records.clone()).await.error_code == 0).await;
+    let printed: serde_json::Value = serde_json::from_str(&ok(&broker, "consume t -o 0 -e --json", "")).expect("JSON");
+    let expected = serde_json::json!({
+        "topic": "t", "partition": 0, "offset": 0, "timestamp_ms": time, "key_hex": "ff00", "value": null,
+        "headers": [{"key": "a", "value": null}, {"key": "a", "value": ""}, {"key": "\u{fffd}", "key_hex": "fe", "value_hex": "80"}],
+    });
+    assert_eq!(printed, expected);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_accepts_only_what_it_has_printed_and_leaves_on_a_signal() {
+    let broker = any_broker::start().await;
+    for line in ["topic create jobs", "topic create more", "group configure workers share.auto.offset.reset=earliest"] {
+        ok(&broker, line, "");
+    }
+    ok(&broker, "produce jobs", "a\nb\nc\nd\n");
+    assert_eq!(ok(&broker, "consume jobs --share-group workers -n 2", ""), "a\nb\n");
+    // The reader of its output has ended.
+    let (reader, writer) = io::pipe().expect("a pipe");
+    drop(reader);
+    let unheard =
+        Process::spawn(Consumer::command(&broker, "jobs --share-group workers").stdout(writer)).expect("it starts");
+    until("it ends", async || unheard.has_ended()).await;
+
+    let worker = Consumer::start(&broker, "jobs more --share-group workers");
+    worker.prints("d").await;
+    ok(&broker, "produce more", "e\n");
+    worker.prints("e").await;
+    assert_eq!(sorted(worker.stop()), ["c", "d", "e"]);
+    let group: serde_json::Value =
+        serde_json::from_str(&ok(&broker, "group describe workers --json", "")).expect("JSON");
+    assert_eq!(group["state"], "Empty", "{group}");
+    ok(&broker, "produce jobs", "f\n");
+    assert_eq!(ok(&broker, "consume jobs more --share-group workers -n 1", ""), "f\n");
+    broker.stop().await;
+}

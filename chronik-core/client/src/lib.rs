@@ -7,7 +7,7 @@
 //! - [`producer`]: writes records. [`partitioner`]: the partitions of keys.
 //! - [`operations`]: the commands and reports for which Kafka has no API.
 //! - [`leaders`]: the offsets of partitions. [`fetcher`]: their batches. [`records`]: the records in these. [`reader`]: follows
-//!   topics. [`member`]: shares their partitions in a consumer group.
+//!   topics. [`member`]: shares their partitions in a consumer group. [`worker`]: shares their records in a share group.
 //! - [`compression`], [`scram`]: what clients and the broker both compute.
 //!
 //! It first requests each broker's versions (KIP-35), learns the leaders from metadata, sends each request to the right
@@ -33,6 +33,7 @@ pub mod security;
 pub mod shares;
 pub mod status;
 mod stream;
+pub mod worker;
 
 pub use connection::Pending;
 pub use error::{ClientError, TlsFault, check, printable};

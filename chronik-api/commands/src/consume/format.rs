@@ -4,6 +4,7 @@ use super::super::output::Failure;
 use super::super::unescaped;
 use chronik_client::compression::records::StampedRecord;
 use chronik_client::leaders::Led;
+use chronik_core::batch::RecordHeader;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 
@@ -100,7 +101,7 @@ impl Part {
     }
 }
 
-/// Converts a record to JSON. Values that are not UTF-8 are in a field with the suffix `_hex`.
+/// Converts a record to JSON. Bytes that are not UTF-8 are in a field with the suffix `_hex`.
 fn as_json(led: &Led, read: &StampedRecord<'_>) -> Value {
     let mut object = json!({
         "topic": &*led.topic,
@@ -108,32 +109,28 @@ fn as_json(led: &Led, read: &StampedRecord<'_>) -> Value {
         "offset": read.offset,
         "timestamp_ms": read.timestamp_ms,
     });
-    let mut put = |name: &str, bytes: Option<&[u8]>| match bytes.map(std::str::from_utf8) {
+    let put = |object: &mut Value, name: &str, bytes: Option<&[u8]>| match bytes.map(std::str::from_utf8) {
         None => object[name] = Value::Null,
         Some(Ok(text)) => object[name] = text.into(),
         Some(Err(_)) => object[format!("{name}_hex")] = hexadecimal(bytes.unwrap_or_default()).into(),
     };
-    put("key", read.record.key);
-    put("value", read.record.value);
-    let headers: Vec<Value> = read
-        .record
-        .headers()
-        .map(|header| match header.value.map(std::str::from_utf8) {
-            None => json!({ "key": String::from_utf8_lossy(header.key), "value": null }),
-            Some(Ok(text)) => json!({ "key": String::from_utf8_lossy(header.key), "value": text }),
-            Some(Err(_)) => {
-                let value = hexadecimal(header.value.unwrap_or_default());
-                json!({ "key": String::from_utf8_lossy(header.key), "value_hex": value })
-            }
-        })
-        .collect();
+    put(&mut object, "key", read.record.key);
+    put(&mut object, "value", read.record.value);
+    let header = |header: RecordHeader<'_>| {
+        // A header always has a `key`, also beside `key_hex`.
+        let mut object = json!({ "key": String::from_utf8_lossy(header.key) });
+        put(&mut object, "key", Some(header.key));
+        put(&mut object, "value", header.value);
+        object
+    };
+    let headers: Vec<Value> = read.record.headers().map(header).collect();
     if !headers.is_empty() {
         object["headers"] = headers.into();
     }
     object
 }
 
-pub(super) fn hexadecimal(bytes: &[u8]) -> String {
+fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -1,8 +1,8 @@
-//! `chronik consume TOPIC`: prints records, as a single consumer or as a member of a consumer group.
+//! `chronik consume TOPIC…`: prints records, alone, as a member of a consumer group, or as a worker of a share group.
 //!
 //! [`format`](self::format) is the output format, and [`span`] says where reading begins and ends.
 //!
-//! In a group, an offset is committed only after its record has been written to standard output. After a crash, records
+//! In a group, a record is committed or accepted only after it has been written to standard output. After a crash, records
 //! may be printed twice, but none is skipped.
 
 mod format;
@@ -13,37 +13,53 @@ use super::hints::explained;
 use super::offsets::Place;
 use super::output::Failure;
 use super::signals::Asked;
+use super::values;
 use chronik_client::compression::records::StampedRecord;
 use chronik_client::leaders::{Led, partitions_in};
 use chronik_client::member::Member;
 use chronik_client::reader::Reader;
+use chronik_client::worker::Worker;
 use chronik_client::{Client, Isolation, Topic};
 use clap::Args;
 use format::Format;
 use span::Span;
+use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 #[derive(Args, Debug)]
 pub struct ConsumeArgs {
-    topic: String,
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
     /// Begin with the oldest record
     #[arg(long, conflicts_with_all = ["offset", "timestamp"])]
     from_beginning: bool,
-    /// Begin at this offset of each partition; a negative one counts from the end. Also: beginning, end
-    #[arg(long, short, value_parser = Place::parse, allow_negative_numbers = true, conflicts_with = "timestamp")]
+    /// Begin at this offset of each partition, or at its `beginning` or `end`. -N begins with its last N records
+    #[arg(long, short, allow_negative_numbers = true, conflicts_with = "timestamp", value_parser = Place::parse)]
     offset: Option<Place>,
     /// Begin with the first record at or after this time: how long ago, like 10m, a date like 2026-05-01T08:00:00Z, or
     /// milliseconds since 1970
     #[arg(long, short, value_name = "TIME")]
     timestamp: Option<String>,
-    /// Only this partition
+    /// Stop before this offset of each partition, or at its current end. By default, begin with the oldest record
+    #[arg(long, value_name = "OFFSET", conflicts_with = "until_time", value_parser = clap::value_parser!(i64).range(0..))]
+    until_offset: Option<i64>,
+    /// Stop before the first record of each partition at or after this time, or at its current end. By default, begin with the
+    /// oldest record
+    #[arg(long, value_name = "TIME")]
+    until_time: Option<String>,
+    /// Only this partition of each topic
     #[arg(long, short, conflicts_with = "group")]
     partition: Option<i32>,
     /// Read as a member of this group, which shares the partitions, and commit what was printed
     #[arg(long, short)]
     group: Option<String>,
+    /// Work for this share group, and accept what was printed. The group's configuration says where it begins
+    #[arg(long, value_name = "GROUP", conflicts_with_all = [
+        "from_beginning", "offset", "timestamp", "until_offset", "until_time", "partition", "group", "exit_at_end", "isolation_level",
+    ])]
+    share_group: Option<String>,
     /// Stop after so many records
     #[arg(long, short = 'n')]
     max_messages: Option<u64>,
@@ -74,45 +90,77 @@ enum Level {
 }
 
 impl ConsumeArgs {
-    /// The start position in a partition without a committed offset.
-    fn begin(&self, now_ms: i64) -> Result<Place, Failure> {
-        if self.from_beginning {
-            return Ok(Place::Earliest);
+    /// What to read of a partition without a committed offset.
+    fn span(&self, now_ms: i64) -> Result<Span, Failure> {
+        let time = |text| values::any_time(text, now_ms).map_err(|why| Failure::usage(format!("--until-time: {why}")));
+        let until =
+            self.until_time.as_deref().map(time).transpose()?.map(Place::Time).or(self.until_offset.map(Place::At));
+        let begin = match (self.offset, &self.timestamp) {
+            (Some(place), _) => place,
+            (None, Some(text)) => Place::at_time("--timestamp", text, now_ms)?,
+            (None, None) if self.from_beginning || until.is_some() => Place::Earliest,
+            (None, None) => Place::Latest,
+        };
+        if let (Place::At(first), Some(Place::At(last))) | (Place::Time(first), Some(Place::Time(last))) =
+            (begin, until)
+            && first > last
+        {
+            return Err(Failure::usage(
+                "the beginning is after the end that --until-offset or --until-time gives: swap them",
+            ));
         }
-        match (self.offset, &self.timestamp) {
-            (Some(place), _) => Ok(place),
-            (None, None) => Ok(Place::Latest),
-            (None, Some(text)) => Place::at_time("--timestamp", text, now_ms),
-        }
+        let isolation = match self.isolation_level {
+            Level::ReadUncommitted => Isolation::ReadUncommitted,
+            Level::ReadCommitted => Isolation::ReadCommitted,
+        };
+        Ok(Span { begin, until: until.unwrap_or(Place::Latest), isolation })
     }
 }
 
 pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let null = args.null_marker.as_deref().unwrap_or_default();
     let format = if args.client.json { Format::Json } else { Format::template(&args.format, null)? };
-    let begin = args.begin(chronik_client::now().0)?;
+    let span = args.span(values::now_ms())?;
     let stop = stop_when_asked()?;
     let mut client = args.client.connect()?;
-    let isolation = match args.isolation_level {
-        Level::ReadUncommitted => Isolation::ReadUncommitted,
-        Level::ReadCommitted => Isolation::ReadCommitted,
-    };
-    let described = client.describe_topic(&args.topic, false)?;
-    Topic::new(&args.topic, &described).keep(args.partition.as_slice()).map_err(Failure::usage)?;
-    let mut partitions = partitions_in(&args.topic, &described);
+    let topics = Vec::from_iter(args.topics.iter().map(String::as_str).collect::<BTreeSet<_>>());
+    let mut partitions = Vec::new();
+    for name in &topics {
+        let described = client.describe_topic(name, false)?;
+        Topic::new(name, &described).keep(args.partition.as_slice()).map_err(Failure::usage)?;
+        partitions.extend(partitions_in(name, &described));
+    }
     partitions.retain(|led| args.partition.is_none_or(|only| only == led.id.partition));
     let out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
     let mut out = Output { out, format, left: args.max_messages, failure: None, stop };
-    let locate = Box::new(move |client: &mut Client, all: &[Led]| Span { begin, isolation }.look_up(client, all));
-    let mut reader = Reader::new(partitions, isolation, args.exit_at_end, locate, explained);
-    if let Some(only) = args.partition {
-        reader.assign(vec![((args.topic.clone(), only), None)]);
-    }
-    let mut member = args.group.map(|group| Member::new(&group, &[&args.topic]));
-    let done = read(&mut client, reader, member.as_mut(), &mut out);
-    // A member also leaves after a failure, so that the others do not wait for its session timeout.
-    let left = member.map_or(Ok(()), |mut member| member.leave(&mut client));
+    // Workers and members also leave after a failure, so that the others do not wait for their session timeout.
+    let (done, left) = if let Some(group) = &args.share_group {
+        let worker = Worker::new(group, partitions, explained);
+        let mut worker =
+            worker.map_err(|why| Failure::failed(format!("cannot choose a random id for the worker: {why}")))?;
+        (work(&mut client, &mut worker, &mut out), worker.leave(&mut client))
+    } else {
+        let is_finite = args.exit_at_end || span.until != Place::Latest;
+        let locate = Box::new(move |client: &mut Client, all: &[Led]| span.look_up(client, all));
+        let mut reader = Reader::new(partitions, span.isolation, is_finite, locate, explained);
+        if let Some(only) = args.partition {
+            reader.assign(topics.iter().map(|topic| ((topic.to_string(), only), None)).collect());
+        }
+        let mut member = args.group.as_ref().map(|group| Member::new(group, &topics));
+        let done = read(&mut client, reader, member.as_mut(), &mut out);
+        (done, member.map_or(Ok(()), |mut member| member.leave(&mut client)))
+    };
     done.and(left.map_err(Failure::from))
+}
+
+fn work(client: &mut Client, worker: &mut Worker, out: &mut Output) -> Result<(), Failure> {
+    while !out.is_over() {
+        let notices = worker.poll(client, out.left, |led, record| out.take(led, record));
+        out.flush()?;
+        say(worker.acknowledge(client)?)?;
+        say(notices?)?;
+    }
+    Ok(())
 }
 
 fn read(

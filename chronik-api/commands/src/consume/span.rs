@@ -15,22 +15,31 @@ const WINDOW_MAX: i64 = 100_000;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub begin: Place,
+    /// Reading ends before this place, or at the current end if that comes first.
+    pub until: Place,
     pub isolation: Isolation,
 }
 
 impl Span {
-    /// The offsets in each partition, up to its current end.
+    /// The offsets to read in each partition.
     pub fn look_up(self, client: &mut Client, partitions: &[Led]) -> Vec<OfPartition<Range<i64>>> {
-        let [found, ends] =
-            [self.begin.timestamp(), LATEST].map(|at| client.offsets_of(partitions, at, self.isolation));
-        let mut range = |led, found: OfPartition<i64>, end: OfPartition<i64>| {
+        let mut offsets = |at| client.offsets_of(partitions, at, self.isolation);
+        let (found, ends) = (offsets(self.begin.timestamp()), offsets(LATEST));
+        let limits = if self.until.timestamp() == LATEST { ends.clone() } else { offsets(self.until.timestamp()) };
+        let mut range = |led, found: OfPartition<i64>, (end, limit): (OfPartition<i64>, OfPartition<i64>)| {
             let (found, end) = (found?, end?);
+            let limit = self.until.resolve(limit?, end).min(end);
             match self.begin {
-                Place::BeforeEnd(count) => Ok(self.last_records(client, led, found..end, count)?..end),
-                begin => Ok(begin.resolve(found, end)..end),
+                Place::BeforeEnd(count) => Ok(self.last_records(client, led, found..limit, count)?..limit),
+                begin => Ok(begin.resolve(found, end)..limit),
             }
         };
-        partitions.iter().zip(found).zip(ends).map(|((led, found), end)| range(led, found, end)).collect()
+        partitions
+            .iter()
+            .zip(found)
+            .zip(ends.into_iter().zip(limits))
+            .map(|((led, found), ends)| range(led, found, ends))
+            .collect()
     }
 
     /// The offset at which the last `count` records of a range begin. Some offsets have no record to print: markers, aborted

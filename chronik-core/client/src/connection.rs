@@ -4,10 +4,9 @@
 //! request.
 
 use super::error::TlsFault;
-use super::sasl::Exchange;
 use super::security::{Login, Mechanism, Security};
 use super::stream::{self, Stream};
-use super::{ClientError, check};
+use super::{ClientError, check, sasl};
 use bytes::Bytes;
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
 use chronik_proto_kafka::api::chronik_backup::ChronikBackupRequest;
@@ -144,27 +143,19 @@ impl Connection {
         if answer.error_code != 0 {
             return Err(no_such(answer.mechanisms.iter().map(|name| name.to_string()).collect()));
         }
-        let user = match &login {
-            Login::Password { user, .. } => user.clone(),
-            Login::Token(file) => format!("the token in {}", file.display()),
-        };
-        let refused = |why: String| ClientError::Login { address: address.clone(), user: user.clone(), why };
         let version = self.version::<SaslAuthenticateRequest>(i16::MAX)?;
-        let mut exchange = Exchange::new(&login, mechanism)?;
-        let mut received = Secret::default();
-        while let Some(message) = exchange.answer(&received).map_err(|why| refused(why.0))? {
+        sasl::exchange(&address, &login, mechanism, |message| {
             let asked = Instant::now();
             let answer = self.ask(&SaslAuthenticateRequest { auth_bytes: Secret(message.into()) }, version)?;
             if answer.error_code != 0 {
-                let message = answer.error_message.map(|message| message.to_string());
-                return Err(refused(message.unwrap_or_else(|| ErrorCode(answer.error_code).to_string())));
+                let why = answer.error_message.unwrap_or_else(|| ErrorCode(answer.error_code).to_string().into());
+                return Err(sasl::refused(&address, &login, why));
             }
             let lifetime = u64::try_from(answer.session_lifetime_ms).ok().filter(|ms| *ms > 0);
             let at = lifetime.and_then(|ms| asked.checked_add(Duration::from_millis(ms).mul_f64(SESSION_USED_MAX)));
             self.next_login = at.map(|at| (at, mechanism));
-            received = answer.auth_bytes;
-        }
-        Ok(())
+            Ok(answer.auth_bytes.0)
+        })
     }
 
     fn fetch_versions(&mut self) -> Result<(), ClientError> {

@@ -370,23 +370,20 @@ impl Client {
     }
 
     fn look_up(&mut self, name: &str, create: bool, with_leaders: bool) -> Result<MetadataResponseTopic, ClientError> {
-        let doing = || format!("topic {name}");
-        let looked_up = self.retry(|client| {
-            let answer = client.metadata(Some(&[name]), create)?;
-            let topic = answer.topics.into_iter().next();
-            let code = topic.as_ref().map_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0, |topic| topic.error_code);
-            // The error is retriable, since the topic may be being created. Without `create`, report it immediately.
-            if ErrorCode(code) == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && !create {
-                return Ok(Err(code));
+        let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        self.retry(|client| {
+            let topic = client.metadata(Some(&[name]), create)?.topics.into_iter().next();
+            let topic = topic.unwrap_or_else(|| MetadataResponseTopic { error_code: unknown.0, ..Default::default() });
+            match check(topic.error_code, None, || format!("topic {name}")) {
+                // The error is retriable, since the topic may be being created. Without `create`, report it immediately.
+                Err(why) if why.code() == Some(unknown) && !create => return Ok(Err(why)),
+                checked => checked?,
             }
-            check(code, None, doing)?;
-            let topic = topic.unwrap_or_default();
             for partition in topic.partitions.iter().filter(|_| with_leaders) {
                 check(partition.error_code, None, || format!("topic {name}, partition {}", partition.partition_index))?;
             }
             Ok(Ok(topic))
-        })?;
-        looked_up.map_err(|code| ClientError::Refused { doing: doing(), code: ErrorCode(code), message: None })
+        })?
     }
 
     /// The controller, or any broker if it is unknown, since brokers forward these requests.
@@ -412,16 +409,11 @@ impl Client {
             client.metadata(Some(&[]), false)?;
             let answer = client.ask(To::Any, &request)?;
             let doing = || format!("finding the coordinator of {what} {key}");
-            match answer.coordinators.first() {
-                Some(found) => {
-                    check(found.error_code, found.error_message.as_ref(), doing)?;
-                    Ok(To::Node(found.node_id))
-                }
-                None => {
-                    check(answer.error_code, answer.error_message.as_ref(), doing)?;
-                    Ok(To::Node(answer.node_id))
-                }
-            }
+            let (code, message, node) = match answer.coordinators.first() {
+                Some(found) => (found.error_code, &found.error_message, found.node_id),
+                None => (answer.error_code, &answer.error_message, answer.node_id),
+            };
+            check(code, message.as_ref(), doing).map(|()| To::Node(node))
         })
     }
 

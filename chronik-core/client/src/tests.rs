@@ -77,6 +77,14 @@ fn with_metadata(
     }))
 }
 
+fn closed_port() -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], chronik_kit::ports::free_port().expect("a free port")))
+}
+
+fn node(node_id: i32, at: SocketAddr) -> MetadataResponseBroker {
+    MetadataResponseBroker { node_id, host: "127.0.0.1".into(), port: at.port().into(), rack: None }
+}
+
 fn client(address: SocketAddr) -> Client {
     Client::connect(&address.to_string(), TIMEOUT).expect("it listens")
 }
@@ -147,14 +155,9 @@ fn no_other_broker_answers_for_a_node_that_is_down() {
 
 #[test]
 fn an_advertised_address_that_does_not_answer_is_explained() {
-    let gone = SocketAddr::from(([127, 0, 0, 1], chronik_kit::ports::free_port().expect("a free port")));
+    let gone = closed_port();
     let address = with_metadata(move |_, _, _| MetadataResponse {
-        brokers: vec![MetadataResponseBroker {
-            node_id: 1,
-            host: "127.0.0.1".into(),
-            port: gone.port().into(),
-            rack: None,
-        }],
+        brokers: vec![node(1, gone)],
         topics: vec![topic(ErrorCode::NONE, ErrorCode::NONE)],
         ..Default::default()
     });
@@ -184,7 +187,7 @@ fn timeouts_and_closed_connections_are_distinguished() {
 #[test]
 fn the_next_bootstrap_address_is_tried() {
     let address = with_metadata(|_, _, _| MetadataResponse::default());
-    let gone = SocketAddr::from(([127, 0, 0, 1], chronik_kit::ports::free_port().expect("a free port")));
+    let gone = closed_port();
     assert!(Client::connect(&format!("{gone}, {address}"), TIMEOUT).is_ok());
     let why = Client::connect(&gone.to_string(), TIMEOUT).err().expect("nobody is there");
     assert!(matches!(why, ClientError::Unreachable { .. }), "{why}");
@@ -216,15 +219,9 @@ fn the_hint_for_too_many_replicas_holds_for_any_number_of_nodes() {
 #[test]
 fn a_request_for_a_dead_controller_goes_to_its_successor() {
     let successor = with_metadata(|_, _, _| MetadataResponse { controller_id: 7, ..Default::default() });
-    let dead = SocketAddr::from(([127, 0, 0, 1], chronik_kit::ports::free_port().expect("a free port")));
+    let dead = closed_port();
     let address = with_metadata(move |earlier, _, _| {
-        let node = |(node_id, at): (i32, SocketAddr)| MetadataResponseBroker {
-            node_id,
-            host: "127.0.0.1".into(),
-            port: at.port().into(),
-            ..Default::default()
-        };
-        let brokers = [(1, dead), (2, successor)].map(node).into();
+        let brokers = vec![node(1, dead), node(2, successor)];
         MetadataResponse { brokers, controller_id: if earlier < 2 { 1 } else { 2 }, ..Default::default() }
     });
     let mut client = Client::connect(&address.to_string(), TIMEOUT).expect("connected");
@@ -242,9 +239,8 @@ fn a_slow_broker_does_not_delay_the_responses_of_another() {
         gate.recv().expect("the test goes on");
         MetadataResponse { controller_id: earlier as i32, ..Default::default() }
     });
-    let node = MetadataResponseBroker { node_id: 1, host: "127.0.0.1".into(), port: slow.port().into(), rack: None };
     let mut client =
-        client(with_metadata(move |_, _, _| MetadataResponse { brokers: vec![node.clone()], ..Default::default() }));
+        client(with_metadata(move |_, _, _| MetadataResponse { brokers: vec![node(1, slow)], ..Default::default() }));
     let send = |to| client.send(to, &MetadataRequest::default(), i16::MAX, TIMEOUT).expect("sent");
     let pending = [To::Node(1), To::Node(1), To::Node(1), To::Any].map(send);
     assert_eq!(client.first_answered(pending.iter(), TIMEOUT), Some(3));

@@ -2,8 +2,7 @@
 //!
 //! They do not pass through a listener: clients need certificates, passwords or rights there, which a node does not have. A
 //! request to this node is dispatched in this process. A request to another node uses the connection for metadata, on which
-//! nodes prove who they are. So responses should stay below about a megabyte: on a slow network, they delay the heartbeats
-//! between nodes.
+//! nodes prove who they are.
 
 use bytes::Bytes;
 use chronik_core::ids::NodeId;

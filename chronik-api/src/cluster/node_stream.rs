@@ -5,12 +5,16 @@ use bytes::Bytes;
 use chronik_client::security::Security;
 use chronik_client::{Client, ClientError, Connector, Stream};
 use chronik_core::ids::NodeId;
+use chronik_proto_kafka::api::metadata::MetadataResponseBroker;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
+
+/// The address of a node is this text and its id.
+const NODE: &str = "node ";
 
 /// A client that finds the cluster through `node`. It blocks, so it must not be used on a thread of the runtime.
 pub(crate) fn client(
@@ -20,7 +24,7 @@ pub(crate) fn client(
     timeout: Duration,
 ) -> Result<Client, ClientError> {
     let first = NodeStream { requests, node, runtime, responses: VecDeque::new() };
-    Client::over(first, &format!("node {node}"), timeout, Security::default())
+    Client::over(first, &format!("{NODE}{node}"), timeout, Security::default())
 }
 
 #[derive(Clone)]
@@ -33,8 +37,14 @@ struct NodeStream {
 }
 
 impl Connector for NodeStream {
-    fn connect(&self, node: Option<i32>, _: &str, _: Duration) -> Result<Box<dyn Stream>, ClientError> {
-        Ok(Box::new(Self { node: node.map_or(self.node, NodeId), ..self.clone() }))
+    /// Several nodes may advertise the same address, for example one on loopback.
+    fn address(&self, node: &MetadataResponseBroker) -> String {
+        format!("{NODE}{}", node.node_id)
+    }
+
+    fn connect(&self, address: &str, _: Duration) -> Result<Box<dyn Stream>, ClientError> {
+        let node = address.trim_start_matches(NODE).parse().map_or(self.node, NodeId);
+        Ok(Box::new(Self { node, ..self.clone() }))
     }
 }
 

@@ -1,7 +1,9 @@
 //! The audit log in a topic of the same broker.
 
 use crate::broker::*;
-use chronik_api::config::AuditEvents;
+use chronik_api::config::{
+    AdvertisedAddress, AuditEvents, Config, Engine, ListenAddress, Listener, Millis, Voter, Voters,
+};
 use std::time::{Duration, Instant};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -39,4 +41,42 @@ async fn events_are_written_to_a_topic_and_cause_no_further_ones() {
     };
     assert!(written.matches(r#""api":"Produce""#).count() == 1 && !written.contains("Node:"), "{written}");
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_nodes_reach_the_leader_also_if_they_advertise_the_same_address() {
+    let home = tempfile::tempdir().expect("a directory");
+    let at = |port| ListenAddress { host: "127.0.0.1".into(), port };
+    let free_port = || chronik_kit::ports::free_port().expect("some are free");
+    let voters: Vec<Voter> = (1..=3).map(|node| Voter { node, address: at(free_port()) }).collect();
+    let advertise = Some(AdvertisedAddress { host: "127.0.0.1".into(), port: Some(free_port()) });
+    let start = |voter: &Voter| {
+        let mut config = Config::default();
+        (config.node.id, config.node.data_dir) = (voter.node, home.path().join(voter.node.to_string()));
+        (config.storage.engine, config.admin.enabled) = (Engine::Memory, false);
+        let advertise = advertise.clone();
+        config.kafka.listeners =
+            vec![Listener { name: "local".into(), listen: at(0), advertise, ..Listener::default() }];
+        (config.raft.listen, config.replication.listen) = (voter.address.clone(), at(0));
+        (config.cluster.voters, config.limits.shutdown_ms) = (Voters(voters.clone()), Millis::seconds(1));
+        (config.audit.topic, config.audit.events) = (Some("audit-log".into()), AuditEvents::All);
+        tokio::spawn(run(config))
+    };
+    let mut brokers = Vec::new();
+    for starting in voters.iter().map(start).collect::<Vec<_>>() {
+        brokers.push(starting.await.expect("it starts"));
+    }
+    // Each fetch is an event of its node. The topic has one partition.
+    let has_all_nodes = async || {
+        let mut text = String::new();
+        for broker in &brokers {
+            let records = Client::to(broker).await.fetch("audit-log", 0, 0).await.records;
+            text.extend(records.map(|records| String::from_utf8_lossy(&records.to_bytes()).into_owned()));
+        }
+        (1..=3).all(|node| text.contains(&format!(r#""node":{node},"#)))
+    };
+    until("the topic has events of all nodes", has_all_nodes).await;
+    for broker in brokers {
+        broker.stop().await;
+    }
 }

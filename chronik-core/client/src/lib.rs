@@ -174,9 +174,9 @@ impl Client {
     }
 
     /// Takes the connection to this address out of the client, or opens one.
-    fn take(&mut self, node: Option<i32>, address: &str) -> Result<Connection, ClientError> {
+    fn take(&mut self, address: &str) -> Result<Connection, ClientError> {
         let open = self.connections.remove(address).and_then(Connection::prepared);
-        let connect = || self.connector.connect(node, address, self.timeout);
+        let connect = || self.connector.connect(address, self.timeout);
         open.map_or_else(|| Connection::open(address, connect, self.timeout, &self.security), Ok)
     }
 
@@ -187,9 +187,9 @@ impl Client {
         let why = io::Error::new(io::ErrorKind::InvalidInput, "no address is given");
         let mut found = Err(ClientError::Unreachable { address: String::new(), why });
         // If no address answers any more, the other nodes of the cluster may.
-        let others = self.nodes.iter().filter(|_| !self.is_of_one_broker).map(|(node, at)| (Some(*node), at.clone()));
-        for (node, address) in self.bootstrap.iter().map(|at| (None, at.clone())).chain(others).collect::<Vec<_>>() {
-            found = found.or_else(|_| self.take(node, &address));
+        let others = self.nodes.values().filter(|_| !self.is_of_one_broker);
+        for address in self.bootstrap.iter().chain(others).cloned().collect::<Vec<_>>() {
+            found = found.or_else(|_| self.take(&address));
         }
         found.inspect(|connection| self.bootstrapped_at.clone_from(&connection.address))
     }
@@ -200,7 +200,7 @@ impl Client {
             self.metadata(Some(&[]), false)?;
         }
         let address = self.nodes.get(&node).cloned().ok_or(ClientError::NodeDown { node })?;
-        self.take(Some(node), &address).map_err(|why| match why {
+        self.take(&address).map_err(|why| match why {
             ClientError::Unreachable { address, why } => {
                 ClientError::UnreachableNode { bootstrap: self.bootstrapped_at.clone(), node, address, why }
             }
@@ -353,9 +353,7 @@ impl Client {
         };
         let answer = self.ask(To::Any, &request)?;
         check(answer.error_code, None, || "asking for metadata".into())?;
-        let address =
-            |host: &str, port| if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-        self.nodes = answer.brokers.iter().map(|node| (node.node_id, address(&node.host, node.port))).collect();
+        self.nodes = answer.brokers.iter().map(|node| (node.node_id, self.connector.address(node))).collect();
         Ok(answer)
     }
 

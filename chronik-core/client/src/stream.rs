@@ -4,6 +4,7 @@ use super::ClientError;
 use super::error::TlsFault;
 use super::security::Tls;
 use bytes::Bytes;
+use chronik_proto_kafka::api::metadata::MetadataResponseBroker;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
@@ -21,8 +22,10 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// Opens the streams of a client.
 pub trait Connector: Send {
-    /// `node` is `None` for a bootstrap address.
-    fn connect(&self, node: Option<i32>, address: &str, timeout: Duration) -> Result<Box<dyn Stream>, ClientError>;
+    /// The address at which this connector reaches a node of the metadata.
+    fn address(&self, node: &MetadataResponseBroker) -> String;
+
+    fn connect(&self, address: &str, timeout: Duration) -> Result<Box<dyn Stream>, ClientError>;
 }
 
 /// Carries requests to one broker, and its responses back in the same order.
@@ -65,7 +68,11 @@ pub fn connect_tls(mut socket: TcpStream, address: &str, config: Arc<ClientConfi
 pub(super) struct Sockets(pub Option<Tls>);
 
 impl Connector for Sockets {
-    fn connect(&self, _: Option<i32>, address: &str, timeout: Duration) -> Result<Box<dyn Stream>, ClientError> {
+    fn address(&self, MetadataResponseBroker { host, port, .. }: &MetadataResponseBroker) -> String {
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+
+    fn connect(&self, address: &str, timeout: Duration) -> Result<Box<dyn Stream>, ClientError> {
         let socket = open(address, timeout).map_err(|why| ClientError::Unreachable { address: address.into(), why })?;
         let Some(tls) = &self.0 else { return Ok(Box::new(Socket::Plain(socket))) };
         match connect_tls(socket, address, tls.config.clone()) {

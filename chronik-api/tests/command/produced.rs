@@ -1,9 +1,13 @@
 //! `chronik produce` in pipes that stay open, and with its options for keys, headers, times and JSON.
 
+use crate::any_broker;
 use crate::broker::*;
 use crate::group_test::at_once;
 use crate::records_by_command::{Done, chronik};
 use chronik_client::partitioner::partition_of_key;
+use chronik_core::batch::{Builder, RecordOut};
+use chronik_core::time::Timestamp;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
@@ -77,7 +81,7 @@ async fn no_line_is_lost_after_the_broker_has_closed_an_idle_connection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_acks_0_the_command_does_not_go_on_while_all_lines_are_refused() {
-    let broker = start(at_once).await;
+    let broker = any_broker::start().await;
     run(&broker, "topic create table --config cleanup.policy=compact", "");
     let mut pipe = Pipe::open(&broker, "table --acks 0");
     let has_ended = async || {
@@ -92,7 +96,7 @@ async fn with_acks_0_the_command_does_not_go_on_while_all_lines_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_follow_added_partitions_and_a_topic_that_was_created_again() {
-    let broker = start(at_once).await;
+    let broker = any_broker::start().await;
     let lines = |value: &str| (0..20).map(|key| format!("{key}:{value}\n")).collect::<String>();
     let assert_placed = |records: String, value: &str, partitions| {
         let found: BTreeSet<_> = records.lines().filter(|line| line.ends_with(value)).map(str::to_owned).collect();
@@ -119,7 +123,7 @@ async fn keys_follow_added_partitions_and_a_topic_that_was_created_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_fails_after_its_topic_was_deleted() {
-    let broker = start(at_once).await;
+    let broker = any_broker::start().await;
     run(&broker, "topic create t", "");
     let mut pipe = Pipe::open(&broker, "t --acks 0 --timeout 5");
     pipe.write("one\n");
@@ -134,7 +138,7 @@ async fn the_command_fails_after_its_topic_was_deleted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_follow_a_changed_limit() {
-    let broker = start(at_once).await;
+    let broker = any_broker::start().await;
     // Less than a pipe passes in one piece.
     let lines = format!("{}\n", "x".repeat(99)).repeat(5);
     for (topic, acks, before, after, batches) in [("lowered", 0, 100_000, 250, 6), ("raised", 1, 250, 100_000, 2)] {
@@ -154,7 +158,7 @@ async fn batches_follow_a_changed_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn short_runs_without_keys_use_several_partitions() {
-    let broker = start(at_once).await;
+    let broker = any_broker::start().await;
     run(&broker, "topic create t --partitions 8", "");
     // They all choose the same one with a probability of 2^-33.
     (0..12).for_each(|_| drop(run(&broker, "produce t", "line\n")));
@@ -164,7 +168,7 @@ async fn short_runs_without_keys_use_several_partitions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_line_without_the_separator_is_reported() {
-    let broker = start(at_once).await;
+    let broker = any_broker::start().await;
     let Done(code, _, said) = chronik(&broker, &["produce", "t", "-k", ":"], b"a:1\nb\nc\n");
     assert!(code == Some(0) && said.contains(r#"line 2 of standard input lacks the separator ":""#), "{said}");
     assert_eq!((said.matches("warning").count(), read(&broker, "t", "%k=%v")), (1, "a=1\n=b\n=c\n".into()));
@@ -174,15 +178,140 @@ async fn the_first_line_without_the_separator_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_arguments_create_no_topic() {
-    let broker = start(at_once).await;
+    let broker = any_broker::start().await;
     for (words, code, reason) in [
         ("--file missing", 1, "cannot read missing"),
         ("--file .", 1, "is a directory"),
         ("--partition=-1", 2, "--partition"),
+        ("--timestamp soon", 2, "--timestamp: soon"),
+        ("--record-key a -k :", 2, "cannot be used with"),
+        ("--input json -k :", 2, "--key-separator is for text"),
+        ("--input json --null-marker N", 2, "--null-marker is for text"),
+        ("--keep-partitions", 2, "needs --input json"),
     ] {
         let said = Pipe::open(&broker, &format!("typo {words}")).end(code);
         assert!(said.contains(reason), "{words}: {said}");
     }
     assert!(!run(&broker, "topic list", "").contains("typo"));
+    broker.stop().await;
+}
+
+/// The records of a topic as JSON Lines.
+fn dump(broker: &Running, topic: &str) -> String {
+    run(broker, &format!("consume {topic} --from-beginning --exit-at-end --json"), "")
+}
+
+/// Some fields of each record of a topic.
+fn fields(broker: &Running, topic: &str, names: &[&str]) -> Vec<Value> {
+    let parse = |line| serde_json::from_str::<Value>(line).expect("JSON");
+    dump(broker, topic).lines().map(parse).map(|one| names.iter().map(|name| one[name].clone()).collect()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn options_give_every_record_a_key_headers_and_a_time() {
+    let broker = any_broker::start().await;
+    run(&broker, "topic create t --config retention.ms=-1", "");
+    let options = "--record-key user1 -H a=b=c --header empty= -H null --timestamp 2020-01-02T03:04:05Z";
+    run(&broker, &format!("produce t {options}"), "k:text\n");
+    let line = r#"{"key":"own","value":"json","timestamp_ms":5,"headers":[{"key":"own","value":"x"}]}"#;
+    run(&broker, &format!("produce t --input json {options}"), line);
+    let header = |key: &str, value: Option<&str>| json!({ "key": key, "value": value });
+    let headers = [header("own", Some("x")), header("a", Some("b=c")), header("empty", Some("")), header("null", None)];
+    let time = 1_577_934_245_000_i64;
+    let expected = [json!(["user1", "k:text", time, headers[1..]]), json!(["user1", "json", time, headers])];
+    assert_eq!(fields(&broker, "t", &["key", "value", "timestamp_ms", "headers"]), expected);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pipe_of_json_copies_records_exactly() {
+    let broker = any_broker::start().await;
+    ["from", "to"].map(|topic| run(&broker, &format!("topic create {topic} --config retention.ms=-1"), "")).concat();
+    let all: [Option<&[u8]>; 5] = [None, Some(b""), Some(b"null"), Some(b"\xff\0\n"), Some("ä\"\\\r\n\0".as_bytes())];
+    let mut builder = Builder::new(Timestamp(9));
+    for (index, (key, value)) in all.iter().flat_map(|key| all.map(|value| (*key, value))).enumerate() {
+        let timestamp = Some(Timestamp([9, -1, 0, 1_500_000_000_000][index % 4]));
+        // Kafka refuses names of headers that are not UTF-8.
+        let name = key.filter(|key| !any_broker::is_kafka() || str::from_utf8(key).is_ok()).unwrap_or(b"twice");
+        builder.push(&RecordOut { timestamp, key, value, headers: &[(name, value), (b"twice", key)][..index % 3] });
+    }
+    let (original, mut client) = (builder.build(), Client::to(&broker).await);
+    assert_eq!(client.produce("from", -1, sealed(original.clone())).await.error_code, 0);
+    let place = tempfile::tempdir().expect("a directory");
+    let file = place.path().join("records");
+    std::fs::write(&file, dump(&broker, "from")).expect("written");
+    run(&broker, &format!("produce to --input json --file {}", file.display()), "");
+    let mut copy = client.fetch("to", 0, 0).await.records.expect("there are records").to_bytes();
+    let copy = chronik_core::batch::Batch::split_from(&mut copy).expect("a batch");
+    assert_eq!((copy.header.base_timestamp, copy.records), (original.header.base_timestamp, original.records));
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn json_keeps_partitions_on_request_and_ends_at_a_wrong_line() {
+    let broker = any_broker::start().await;
+    run(&broker, "topic create t --partitions 3", "");
+    let other = (partition_of_key(b"k", 3) + 1) % 3;
+    let line = |value: &str, partition| format!("{}\n", json!({ "key": "k", "value": value, "partition": partition }));
+    run(&broker, "produce t --input json", &line("by-key", other));
+    for (wrong, reason) in [(line("lost", 3), "only the partitions 0 to 2"), ("{\"id\":1}\n".into(), "unknown field")] {
+        let input = format!("{}\n{wrong}", line("kept", other));
+        let Done(code, _, said) =
+            chronik(&broker, &["produce", "t", "--input", "json", "--keep-partitions"], input.as_bytes());
+        assert!(
+            code == Some(1) && said.contains("line 3 of standard input was not") && said.contains(reason),
+            "{said}"
+        );
+    }
+    let mut records: Vec<_> = read(&broker, "t", "%v,%p").lines().map(str::to_owned).collect();
+    records.sort();
+    assert_eq!(
+        records,
+        [format!("by-key,{}", partition_of_key(b"k", 3)), format!("kept,{other}"), format!("kept,{other}")]
+    );
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_split_batch_keeps_its_headers_and_times() {
+    let broker = any_broker::start().await;
+    run(&broker, "topic create t --config cleanup.policy=compact", "");
+    let headers = json!([{ "key": "h", "value": "1" }]);
+    let line = |key: Option<&str>, time| {
+        format!("{}\n", json!({ "key": key, "value": "v", "timestamp_ms": time, "headers": headers }))
+    };
+    let input = [line(Some("a"), 7), line(Some("b"), 5), line(None, 9)].concat();
+    let Done(code, _, said) = chronik(&broker, &["produce", "t", "--input", "json"], input.as_bytes());
+    assert!(code == Some(1) && said.contains("line 3 of standard input was not written"), "{said}");
+    assert_eq!(fields(&broker, "t", &["timestamp_ms", "headers"]), [json!([7, headers]), json!([5, headers])]);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commands_of_the_manual_replay_each_dead_letter_once() {
+    const REJECT: i8 = 3;
+    let broker = start(at_once).await;
+    let mut client = Client::to(&broker).await;
+    let jobs = client.create_topic("jobs", 1, &[]).await;
+    client.create_topic("dlq.jobs", 1, &[("errors.deadletterqueue.group.enable", "true")]).await;
+    let letters = "errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true";
+    run(&broker, &format!("group configure workers {letters}"), "");
+    run(&broker, "produce jobs -k :", "a:fine\nb:fails\n");
+    run(&broker, "group reset-offsets workers --share --topic jobs --to-start", "");
+    client.work_on("workers", jobs, 0, &[1, REJECT]).await;
+    awaited(&broker, "dlq.jobs", "%v", 1).await;
+
+    let section = include_str!("../../docs/produce.md").split_once("## Replay dead letters").expect("a section").1;
+    let script = section.split("```").nth(1).and_then(|block| block.strip_prefix("sh")).expect("a script");
+    let script = format!("set -e; chronik() {{ \"$BINARY\" \"$@\" --bootstrap {}; }}{script}", broker.address);
+    let place = tempfile::tempdir().expect("a directory");
+    for _ in 0..2 {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &script]).env("BINARY", env!("CARGO_BIN_EXE_chronik")).current_dir(place.path());
+        let output = shell.output().expect("a shell");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+    assert_eq!(read(&broker, "jobs", "%k=%v"), "a=fine\nb=fails\nb=fails\n");
+    assert!(read(&broker, "jobs", "%h").contains("__dlq.errors.offset=1"));
     broker.stop().await;
 }

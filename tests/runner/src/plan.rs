@@ -152,6 +152,7 @@ pub const PARTS: &[Part] = &[
         "chronik command_line::topics_",
         "chronik consume::",
         "chronik everyday::",
+        "chronik produced::",
         "chronik records_by_command::",
     ])) },
     real("cluster-admin", Full, 1, Tests(e2e!["cluster_admin::"])),

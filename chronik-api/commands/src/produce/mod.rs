@@ -7,14 +7,19 @@
 //! requests, and typed lines are sent immediately.
 //!
 //! **The command ends at the first line that cannot be written,** with its number. All lines before it have been written.
+//!
+//! - [`json`]: reads the records that `chronik consume --json` prints.
+
+mod json;
 
 use super::hints::explained;
-use super::output::{Failure, print_json};
-use super::{ClientArgs, unescaped};
+use super::output::{self, Failure};
+use super::{ClientArgs, unescaped, values};
 use chronik_client::Client;
 use chronik_client::producer::{Acks, Origin, Producer, Unwritten};
 use chronik_core::batch::{Compression, RecordOut};
 use chronik_core::text::is_utf16;
+use chronik_core::time::Timestamp;
 use chronik_proto_kafka::Uuid;
 use clap::Args;
 use serde_json::json;
@@ -31,9 +36,21 @@ pub struct ProduceArgs {
     /// Read lines from a file instead of standard input
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// What each line contains
+    #[arg(long, value_name = "FORM", value_enum, ignore_case = true, default_value_t = Input::Text)]
+    input: Input,
     /// Text between a record's key and its value, like : or \t; lines without it have no key
     #[arg(long, short, value_name = "TEXT", value_parser = unescaped)]
     key_separator: Option<String>,
+    /// Give every record this key
+    #[arg(long, value_name = "TEXT", conflicts_with = "key_separator")]
+    record_key: Option<String>,
+    /// Add a header to every record; without =VALUE its value is null; repeatable
+    #[arg(long, short = 'H', value_name = "NAME=VALUE")]
+    header: Vec<String>,
+    /// Give every record this time, like now, 2026-05-01T08:00:00Z, 10m (ago) or milliseconds since 1970
+    #[arg(long, value_name = "TIME")]
+    timestamp: Option<String>,
     /// Write null for keys and values that are exactly this text. A null value deletes its key from a compacted topic
     #[arg(long, value_name = "TEXT")]
     null_marker: Option<String>,
@@ -46,8 +63,19 @@ pub struct ProduceArgs {
     /// Send everything to this partition
     #[arg(long, short, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
+    /// With --input json: send each record to the partition that its line names
+    #[arg(long, conflicts_with = "partition")]
+    keep_partitions: bool,
     #[command(flatten)]
     client: ClientArgs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Input {
+    /// A value, or a key and a value with --key-separator
+    Text,
+    /// A record as `chronik consume --json` prints it
+    Json,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -73,6 +101,17 @@ enum Replicas {
 }
 
 impl ProduceArgs {
+    /// Refuses options that would have no effect on this form of input.
+    fn check(&self) -> Result<(), Failure> {
+        let wrong = match self.input {
+            Input::Json if self.key_separator.is_some() => "--key-separator is for text. In JSON, write the field key",
+            Input::Json if self.null_marker.is_some() => "--null-marker is for text. In JSON, write null",
+            Input::Text if self.keep_partitions => "--keep-partitions needs --input json: text names no partitions",
+            _ => return Ok(()),
+        };
+        Err(Failure::usage(wrong))
+    }
+
     fn producer(&self, client: &mut Client) -> Result<Producer, Failure> {
         let codec = match self.compression {
             Codec::None => Compression::None,
@@ -106,6 +145,12 @@ impl ProduceArgs {
 
 pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     // The producer may create the topic, so everything else is checked before it.
+    args.check()?;
+    let time = args.timestamp.as_deref().map(|text| values::any_time(text, values::now_ms())).transpose();
+    let timestamp = time.map_err(|why| Failure::usage(format!("--timestamp: {why}")))?.map(Timestamp);
+    let headers: Vec<_> = args.header.iter().map(|text| header(text)).collect();
+    let fixed =
+        RecordOut { timestamp, key: args.record_key.as_deref().map(str::as_bytes), value: None, headers: &headers };
     let (input, source) = args.open()?;
     let mut client = args.client.connect()?;
     let producer = args.producer(&mut client)?;
@@ -113,7 +158,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
         writeln!(io::stderr(), "Each line is a record; end with Ctrl-D.")?;
     }
     let topic_id = producer.topic().id;
-    let mut lines = Lines { args: &args, client, producer, source, topic_id, has_warned: false };
+    let mut lines = Lines { args: &args, fixed, client, producer, source, topic_id, has_warned: false };
     let done = lines.read(input);
     // After a failure, too: it says how much was written.
     let written = lines.producer.written();
@@ -129,7 +174,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
             "batches": written.batches,
             "partitions": partitions.collect::<Vec<_>>(),
         });
-        print_json(&mut io::stdout().lock(), &summary)?;
+        output::json(summary)?;
     } else {
         // Standard error, so that the output of a pipeline is not changed.
         writeln!(io::stderr(), "topic {}: records {}, batches {}", args.topic, written.records, written.batches)?;
@@ -140,6 +185,8 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
 /// The state of producing lines.
 struct Lines<'a> {
     args: &'a ProduceArgs,
+    /// The key, the time and the headers that the options give to every record.
+    fixed: RecordOut<'a>,
     client: Client,
     producer: Producer,
     /// Where the lines come from, for errors.
@@ -175,7 +222,9 @@ impl Lines<'_> {
                 line.pop_if(|last| *last == b'\r');
             }
             let text = if number == 1 { chronik_core::text::without_mark(&line) } else { &line };
-            if text.is_empty() && self.args.key_separator.is_some() {
+            if self.args.input == Input::Json {
+                self.json_record(number, text)?;
+            } else if text.is_empty() && self.args.key_separator.is_some() {
                 empty += 1;
             } else {
                 (number - empty..number).try_for_each(|number| self.record(number, b""))?;
@@ -198,15 +247,39 @@ impl Lines<'_> {
         };
         if let Some(separator) = separator.filter(|_| key.is_none() && !std::mem::replace(&mut self.has_warned, true)) {
             let source = &self.source;
-            warn(&format!(
-                "line {number} of {source} lacks the separator {separator:?}, so its record has no key. Further such lines \
-                 are not reported"
+            output::note(&format!(
+                "chronik: warning: line {number} of {source} lacks the separator {separator:?}, so its record has no key. \
+                 Further such lines are not reported.\n  \
+                 -k names the text between key and value. --record-key gives all records one key."
             ));
         }
         let is_null = |field: &&[u8]| self.args.null_marker.as_deref().map(str::as_bytes) == Some(field);
         let (key, value) = (key.filter(|key| !is_null(key)), Some(value).filter(|value| !is_null(value)));
-        let record = RecordOut { key, value, ..RecordOut::default() };
+        let record = RecordOut { key: self.fixed.key.or(key), value, ..self.fixed };
         self.push(self.args.partition, &record, Origin { number, bytes: line.len() })
+    }
+
+    fn json_record(&mut self, number: u64, line: &[u8]) -> Result<(), Failure> {
+        if line.trim_ascii().is_empty() {
+            return Ok(());
+        }
+        let read = match json::Record::parse(line) {
+            Ok(read) if self.args.keep_partitions && read.partition.is_none() => {
+                return self.refuse(number, "it lacks the field partition, which --keep-partitions needs");
+            }
+            Ok(read) => read,
+            Err(why) => return self.refuse(number, &why),
+        };
+        let own = read.headers.iter().map(|(name, value)| (&name[..], value.as_deref()));
+        let headers: Vec<_> = own.chain(self.fixed.headers.iter().copied()).collect();
+        let record = RecordOut {
+            timestamp: self.fixed.timestamp.or(read.timestamp),
+            key: self.fixed.key.or(read.key.as_deref()),
+            value: read.value.as_deref(),
+            headers: &headers,
+        };
+        let partition = if self.args.keep_partitions { read.partition } else { self.args.partition };
+        self.push(partition, &record, Origin { number, bytes: line.len() })
     }
 
     fn push(&mut self, partition: Option<i32>, record: &RecordOut<'_>, origin: Origin) -> Result<(), Failure> {
@@ -217,7 +290,10 @@ impl Lines<'_> {
         let flushed = self.producer.flush(&mut self.client);
         let topic = self.producer.topic();
         if std::mem::replace(&mut self.topic_id, topic.id) != topic.id {
-            warn(&format!("topic {} was deleted and created again. Later lines go to the new topic.", topic.name));
+            let name = &topic.name;
+            output::note(&format!(
+                "chronik: warning: topic {name} was deleted and created again. Later lines go to the new topic."
+            ));
         }
         flushed.map_err(|unwritten| self.failure(&unwritten))
     }
@@ -247,9 +323,9 @@ impl Lines<'_> {
     }
 }
 
-fn warn(text: &str) {
-    // Records are written also if standard error is closed.
-    let _ = writeln!(io::stderr(), "chronik: warning: {text}");
+/// The name and the value of `NAME=VALUE` or `NAME`.
+fn header(text: &str) -> (&[u8], Option<&[u8]>) {
+    text.split_once('=').map_or((text.as_bytes(), None), |(name, value)| (name.as_bytes(), Some(value.as_bytes())))
 }
 
 /// Whether the text begins with the byte order mark of UTF-16. Other binary data may begin with the same two bytes.

@@ -1,0 +1,150 @@
+//! Reads a record in the form that `chronik consume --json` prints.
+//!
+//! Unknown fields and a missing value are errors. Otherwise any other JSON document would become a null value, which
+//! deletes a key from a compacted topic.
+
+use chronik_client::printable;
+use chronik_core::time::Timestamp;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
+use std::borrow::Cow;
+
+const FORM: &str = r#"A line looks like {"key":"a","value":"text"}, as `chronik consume --json` prints it."#;
+
+/// A part of the line, or a copy if it has escapes or is hexadecimal.
+type Field<'l> = Cow<'l, [u8]>;
+
+#[derive(Debug, PartialEq)]
+pub(super) struct Record<'l> {
+    pub partition: Option<i32>,
+    pub timestamp: Option<Timestamp>,
+    pub key: Option<Field<'l>>,
+    pub value: Option<Field<'l>>,
+    pub headers: Vec<(Field<'l>, Option<Field<'l>>)>,
+}
+
+#[derive(Deserialize)]
+struct Text<'l>(#[serde(borrow)] Cow<'l, str>);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, bound(deserialize = "'de: 'l"))]
+struct Line<'l> {
+    key: Option<Text<'l>>,
+    key_hex: Option<Text<'l>>,
+    /// `Some(None)` is null.
+    #[serde(default, deserialize_with = "present")]
+    value: Option<Option<Text<'l>>>,
+    value_hex: Option<Text<'l>>,
+    headers: Option<Vec<Header<'l>>>,
+    timestamp_ms: Option<i64>,
+    partition: Option<i32>,
+    /// The place of the record that was read.
+    #[serde(default, rename = "topic")]
+    _topic: IgnoredAny,
+    #[serde(default, rename = "offset")]
+    _offset: IgnoredAny,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, bound(deserialize = "'de: 'l"), expecting = "a header with key and value")]
+struct Header<'l> {
+    key: Option<Text<'l>>,
+    key_hex: Option<Text<'l>>,
+    value: Option<Text<'l>>,
+    value_hex: Option<Text<'l>>,
+}
+
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(input).map(Some)
+}
+
+impl<'l> Record<'l> {
+    /// The error is a message for users.
+    pub fn parse(line: &'l [u8]) -> Result<Self, String> {
+        Self::read(line).map_err(|why| format!("{}\n  {FORM}", printable(&why)))
+    }
+
+    fn read(line: &'l [u8]) -> Result<Self, String> {
+        if !line.trim_ascii_start().starts_with(b"{") {
+            return Err("it is no JSON object".into());
+        }
+        // The parser sees only this line, so its number of the line is always 1.
+        let line: Line<'l> =
+            serde_json::from_slice(line).map_err(|why| why.to_string().replace(" line 1 column ", " column "))?;
+        if line.value.is_none() && line.value_hex.is_none() {
+            return Err("it lacks the field value or value_hex".into());
+        }
+        if let Some(time) = line.timestamp_ms.filter(|time| *time < Timestamp::NONE.0) {
+            return Err(format!("timestamp_ms is {time}. Write milliseconds since 1970, or -1 for no time"));
+        }
+        let header = |header: Header<'l>| {
+            // A name that is not UTF-8 is printed in both forms.
+            let name = field("key", header.key.filter(|_| header.key_hex.is_none()), header.key_hex)?;
+            Ok((name.ok_or("a header lacks its key")?, field("value", header.value, header.value_hex)?))
+        };
+        Ok(Self {
+            partition: line.partition,
+            timestamp: line.timestamp_ms.map(Timestamp),
+            key: field("key", line.key, line.key_hex)?,
+            value: field("value", line.value.flatten(), line.value_hex)?,
+            headers: line.headers.into_iter().flatten().map(header).collect::<Result<_, String>>()?,
+        })
+    }
+}
+
+/// The bytes of the field `name` or `name_hex`.
+fn field<'l>(name: &str, text: Option<Text<'l>>, hex: Option<Text<'l>>) -> Result<Option<Field<'l>>, String> {
+    match (text, hex) {
+        (None, None) => Ok(None),
+        (Some(Text(Cow::Borrowed(text))), None) => Ok(Some(text.as_bytes().into())),
+        (Some(Text(Cow::Owned(text))), None) => Ok(Some(text.into_bytes().into())),
+        (None, Some(Text(hex))) => {
+            let digit = |digit: u8| char::from(digit).to_digit(16);
+            let byte = |pair: &[u8]| Some((digit(pair[0])? * 16 + digit(*pair.get(1)?)?) as u8);
+            let bytes: Option<Vec<u8>> = hex.as_bytes().chunks(2).map(byte).collect();
+            Ok(Some(bytes.ok_or_else(|| format!("{name}_hex must have two hexadecimal digits for each byte"))?.into()))
+        }
+        (Some(_), Some(_)) => Err(format!("it has both {name} and {name}_hex")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_bytes_empty_and_null_stay_apart() {
+        let line = br#"{"topic":"t","offset":7,"partition":2,"timestamp_ms":-1,"key":"","value_hex":"fF00",
+            "headers":[{"key":"a\n","value":null},{"key":"\ufffd","key_hex":"ff","value":"x"}]}"#;
+        let bytes = |bytes: &'static [u8]| Field::from(bytes);
+        let expected = Record {
+            partition: Some(2),
+            timestamp: Some(Timestamp::NONE),
+            key: Some(bytes(b"")),
+            value: Some(bytes(b"\xff\0")),
+            headers: vec![(bytes(b"a\n"), None), (bytes(b"\xff"), Some(bytes(b"x")))],
+        };
+        assert_eq!(Record::parse(line), Ok(expected));
+        let null = Record { partition: None, timestamp: None, key: None, value: None, headers: Vec::new() };
+        assert_eq!(Record::parse(br#"{"value":null}"#), Ok(null));
+    }
+
+    #[test]
+    fn a_line_that_is_no_record_is_refused_with_the_reason() {
+        for (line, reason) in [
+            ("hello", "no JSON object"),
+            (r#"{"key":"a"}"#, "lacks the field value"),
+            (r#"{"value":"a","Key":"b"}"#, "unknown field `Key`"),
+            (r#"{"value":{"id":1}}"#, "expected a string at column"),
+            (r#"{"value":"a"}{"value":"b"}"#, "trailing characters"),
+            (r#"{"value":"a","value_hex":"00"}"#, "both value and value_hex"),
+            (r#"{"value_hex":"abc"}"#, "two hexadecimal digits"),
+            (r#"{"value":"a","key_hex":"+1"}"#, "two hexadecimal digits"),
+            (r#"{"value":"a","timestamp_ms":-2}"#, "timestamp_ms is -2"),
+            (r#"{"value":"a","headers":[{"value":"b"}]}"#, "a header lacks its key"),
+        ] {
+            let why = Record::parse(line.as_bytes()).expect_err(line);
+            assert!(why.contains(reason), "{line}: {why}");
+        }
+    }
+}

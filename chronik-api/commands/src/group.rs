@@ -8,6 +8,7 @@ use super::announce::DryRun;
 use super::configs::{self, ChangeArgs, Owner};
 use super::output::{self, Failure, Table, counted};
 use super::{ClientArgs, acl};
+use crate::hints::explained;
 use chronik_client::groups::{self, Group, GroupMember};
 use chronik_client::offsets::{Offsets, Progress};
 use chronik_client::{Client, ClientError, LATEST, To, Topic, check};
@@ -252,13 +253,11 @@ fn delete(names: &[String], dry_run: DryRun, args: &ClientArgs) -> Result<(), Fa
                 .then(|| format!("stop its consumers first. `chronik group describe {name}` shows them").into());
             check(result.error_code, members.as_ref(), || format!("deleting group {name}"))
         });
-        shown.push(
-            json!({ "group": name, "deleted": done.is_ok(), "error": done.as_ref().err().map(ToString::to_string) }),
-        );
+        shown.push(json!({ "group": name, "deleted": done.is_ok(), "error": done.as_ref().err().map(explained) }));
         match done {
             Ok(()) if !args.json => output::line(&format!("group {name} deleted"))?,
             Ok(()) => {}
-            Err(why) => failed.push(why.to_string()),
+            Err(why) => failed.push(explained(&why)),
         }
     }
     if args.json {

@@ -11,6 +11,7 @@ use super::configs::{self, ChangeArgs, Owner, shown};
 use super::earlier;
 use super::output::{self, Failure, Table, print_json};
 use super::{ClientArgs, acl, values};
+use crate::hints::explained;
 use chronik_client::operations::CompactTopic;
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
 use chronik_core::ids::TopicId;
@@ -352,10 +353,10 @@ fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &
         let deleted = done.is_ok();
         match done {
             Err(_) if if_exists && missing => {}
-            Err(why) => failed.push(why.to_string()),
+            Err(why) => failed.push(explained(&why)),
             Ok(()) if now => {
                 let erased = undo::erase_deleted(&mut client, &name, TopicId(result.topic_id.0));
-                failed.extend(erased.err().map(|why| why.to_string()));
+                failed.extend(erased.as_ref().err().map(explained));
             }
             Ok(()) => {}
         }

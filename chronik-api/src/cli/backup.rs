@@ -7,6 +7,7 @@ use crate::backup::target::Target;
 use crate::backup::{BackupError, Progress};
 use chronik_client::ClientError;
 use chronik_commands::ClientArgs;
+use chronik_commands::hints::explained;
 use chronik_commands::output::{Failure, Table, counted, date, print_json, printable, size};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ConfigResource;
@@ -119,6 +120,7 @@ pub(super) fn reporter(done: &'static str, total_bytes: Option<u64>) -> impl FnM
                 let total = total_bytes.map(|total| format!(" of {}", size(total))).unwrap_or_default();
                 format!("{}{total} {done}, {} left", size(bytes), counted(partitions_left, "partition"))
             }
+            Progress::Retrying(BackupError::Client(why)) => format!("Trying again: {}", explained(why)),
             Progress::Retrying(why) => format!("Trying again: {why}"),
         };
         // The work goes on without a reader.
@@ -181,7 +183,10 @@ fn create(directory: &Path, keep: Option<usize>, args: &ClientArgs) -> Result<()
             }
             _ => return why.into(),
         };
-        Failure::failed(format!("{why}\n  If the directory had a backup, that is still complete. {hint}"))
+        Failure::failed(format!(
+            "{}\n  If the directory had a backup, that is still complete. {hint}",
+            Failure::from(why).text()
+        ))
     })?;
     let (text, mut json) = summary(&manifest);
     let printed = (|| {

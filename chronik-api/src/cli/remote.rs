@@ -12,6 +12,7 @@ use chronik_client::operations::DescribeRemote;
 use chronik_client::operations::reports::{RemoteFailure, RemoteNode, RemotePartition};
 use chronik_commands::ClientArgs;
 use chronik_commands::earlier;
+use chronik_commands::hints::explained;
 use chronik_commands::output::rfc3339;
 use chronik_commands::output::{Failure, Table, counted, print_json, printable, size};
 use chronik_core::ids::NodeId;
@@ -140,7 +141,7 @@ fn reports(client: &mut Client) -> Result<Reports, Failure> {
                 all.partitions.extend(report.partitions);
             }
             Err(why) if why.is_transient() => {
-                all.problems.push(format!("the partitions of a node are not shown: {why}"))
+                all.problems.push(format!("the partitions of a node are not shown: {}", explained(&why)))
             }
             Err(why) => return Err(why.into()),
         }

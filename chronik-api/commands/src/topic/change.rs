@@ -1,6 +1,7 @@
 //! `chronik topic add-partitions|delete-records`.
 
 use crate::announce::DryRun;
+use crate::hints::explained;
 use crate::offsets::{Found, Place};
 use crate::output::{Failure, Table, counted};
 use crate::{ClientArgs, values};
@@ -83,7 +84,7 @@ pub(super) fn delete_records(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     for ((partition, at), leader) in places.into_iter().zip(topic.leaders.into_values()) {
         let to = at.inside();
         let start = if args.dry_run.is_on { Ok(to) } else { delete(&mut client, leader, name, partition, to) };
-        let start = start.map_err(|why| failed.push(why.to_string())).unwrap_or(at.start);
+        let start = start.map_err(|why| failed.push(explained(&why))).unwrap_or(at.start);
         let deleted = start.saturating_sub(at.start).max(0);
         rows.push(
             json!({ "partition": partition, "start_before": at.start, "start": start, "offsets_deleted": deleted }),

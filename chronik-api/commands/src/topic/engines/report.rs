@@ -2,6 +2,7 @@
 
 use crate::configs::{self, Owner};
 use crate::earlier;
+use crate::hints::explained;
 use crate::output::{Table, printable, size};
 use chronik_client::operations::reports::SecondLogs;
 use chronik_client::operations::{DescribeSecondLogs, Place};
@@ -48,7 +49,7 @@ impl Report {
                 true => Ok(report),
                 false => Err("it has not begun".into()),
             };
-            let report = answer.map_err(|why| why.to_string()).and_then(current);
+            let report = answer.map_err(|why| explained(&why)).and_then(current);
             (node, Node { replicas, report })
         };
         let nodes = replicas.into_iter().map(ask).collect();

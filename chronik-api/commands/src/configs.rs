@@ -3,7 +3,7 @@
 use super::announce::DryRun;
 use super::output::{self, Failure, Table, printable};
 use super::{ClientArgs, values};
-use chronik_client::{Client, ClientError, To, check};
+use chronik_client::{Client, ClientError, Retries, To, check};
 use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use chronik_proto_kafka::api::incremental_alter_configs::{
@@ -12,12 +12,16 @@ use chronik_proto_kafka::api::incremental_alter_configs::{
 use clap::Args;
 use serde_json::{Value, json};
 use std::fmt;
+use std::time::Duration;
 
 pub use chronik_proto_kafka::api::describe_configs::DescribeConfigsResourceResult as Described;
 
 /// Kafka's numbers for two sources of a value.
 pub const OF_TOPIC: i8 = 1;
 pub const DEFAULT: i8 = 5;
+
+/// Kafka confirms a change before its brokers know it. Commands wait for them this long.
+pub const BROKERS_LAG_MAX: Duration = Duration::from_secs(3);
 
 /// What the configurations belong to.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +44,21 @@ impl fmt::Display for Owner<'_> {
 }
 
 impl Owner<'_> {
+    /// Whether the descriptions show that the owner has set this value, or none. Brokers may spell it in another way.
+    fn has(self, configs: &[Described], name: &str, value: Option<&str>) -> bool {
+        let source = match self {
+            Self::Topic(_) => OF_TOPIC,
+            Self::Broker(_) => 2,
+            Self::AllBrokers => 3,
+            Self::Group(_) => 8,
+        };
+        let plain = |text: &str| text.trim().parse::<f64>().map_err(|_| text.replace(' ', "").to_lowercase());
+        match (configs.iter().find(|config| config.name == name && config.config_source == source), value) {
+            (Some(own), Some(value)) => own.value.as_deref().is_none_or(|shown| plain(shown) == plain(value)),
+            (own, value) => own.is_none() && value.is_none(),
+        }
+    }
+
     /// Kafka's number for the type, and the name. An empty name stands for all brokers.
     fn type_and_name(self) -> (i8, Str) {
         match self {
@@ -192,8 +211,14 @@ pub fn configure(owner: Owner<'_>, changes: &ChangeArgs, args: &ClientArgs) -> R
     }
     // The controller knows the new values before the other nodes.
     let to = client.controller()?;
-    let names = names.into_iter().map(Into::into).collect();
-    let now = describe(&mut client, to, owner, Some(names), || format!("asking for the configuration of {owner}"))?;
+    let doing = || format!("asking for the configuration of {owner}");
+    let mut retries = Retries::within(BROKERS_LAG_MAX);
+    let now = loop {
+        let now = describe(&mut client, to, owner, Some(names.iter().copied().map(Into::into).collect()), doing)?;
+        if all.iter().all(|(name, value)| owner.has(&now, name, *value)) || !retries.pause() {
+            break now;
+        }
+    };
     if args.json {
         return output::json(by_name(&now, |config| json!(config.value.as_deref())));
     }
@@ -239,5 +264,21 @@ pub fn shown(config: &Described) -> String {
         Some(value) => printable(value),
         None if config.is_sensitive => "(not shown)".to_owned(),
         None => "(not set)".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_is_known_when_the_owner_has_the_value() {
+        let has = |config_source, shown: &str, value| {
+            let config = Described { name: "a".into(), value: Some(shown.into()), config_source, ..Default::default() };
+            Owner::Topic("t").has(&[config], "a", value)
+        };
+        assert!(has(OF_TOPIC, "0.5", Some("0.50")) && has(OF_TOPIC, "compact,delete", Some("compact, delete")));
+        assert!(!has(OF_TOPIC, "1", Some("2")) && !has(DEFAULT, "1", Some("1")));
+        assert!(has(DEFAULT, "1", None) && !has(OF_TOPIC, "1", None));
     }
 }

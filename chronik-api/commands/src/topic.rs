@@ -13,14 +13,16 @@ use super::output::{self, Failure, Table, print_json};
 use super::{ClientArgs, acl, values};
 use crate::hints::explained;
 use chronik_client::operations::CompactTopic;
-use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
+use chronik_client::{Client, ClientError, EARLIEST, LATEST, Retries, To, Topic, check};
 use chronik_core::ids::TopicId;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use chronik_proto_kafka::api::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use chronik_proto_kafka::api::delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest};
 use chronik_proto_kafka::api::describe_configs::DescribeConfigsResourceResult;
+use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
 use chronik_proto_kafka::{ErrorCode, Str};
 use clap::Subcommand;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 #[derive(Debug, Subcommand)]
@@ -365,8 +367,19 @@ fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &
         }
         shown.push(json!({ "topic": name, "deleted": deleted, "error": ErrorCode(result.error_code).name() }));
     }
+    wait_until_gone(&mut client, &answer.responses);
     if args.json {
         output::json(shown)?;
     }
     Failure::all(failed)
+}
+
+/// Waits for a short time until the broker knows of the deletions, so that the next command of a script does not see the topics.
+fn wait_until_gone(client: &mut Client, results: &[DeletableTopicResult]) {
+    let deleted: Vec<_> = results.iter().filter(|result| result.error_code == 0).collect();
+    let names: Vec<&str> = deleted.iter().filter_map(|result| result.name.as_deref()).collect();
+    let ids: BTreeSet<_> = deleted.iter().map(|result| result.topic_id.0).collect();
+    let is_left = |topic: &MetadataResponseTopic| topic.error_code == 0 && ids.contains(&topic.topic_id.0);
+    let mut retries = Retries::within(configs::BROKERS_LAG_MAX);
+    while client.metadata(Some(&names), false).is_ok_and(|known| known.topics.iter().any(is_left)) && retries.pause() {}
 }

@@ -53,6 +53,20 @@ async fn a_topic_is_described_with_effective_values_and_their_sources() {
     broker.stop().await;
 }
 
+/// Kafka confirms a change before its broker knows it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_is_visible_when_its_command_ends() {
+    let broker = any_broker::start().await;
+    for round in 1..=10 {
+        command(&broker, "topic create t").ok();
+        assert_eq!(json(&broker, &format!("topic configure t flush.ms={round}s"))["flush.ms"], format!("{round}000"));
+        assert_eq!(json(&broker, "topic configure t --reset flush.ms")["flush.ms"], i64::MAX.to_string());
+        command(&broker, "topic delete t").ok();
+        assert_eq!(json(&broker, "topic list"), json!([]));
+    }
+    broker.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn brokers_are_listed() {
     let broker = any_broker::start().await;

@@ -40,6 +40,11 @@ pub struct Running {
     task: JoinHandle<Result<(), server::ServeError>>,
 }
 
+/// Whether the tests of commands use Apache Kafka where they can.
+pub fn is_kafka() -> bool {
+    std::env::var_os("CHRONIK_TEST_KAFKA").is_some()
+}
+
 pub async fn start(adjust: impl FnOnce(&mut Config)) -> Running {
     let mut config = Config::default();
     config.storage.engine = Engine::Memory;
@@ -186,7 +191,7 @@ impl Client {
         let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
         let created = self.ask(request).await.topics.remove(0);
         assert_eq!(created.error_code, 0, "{:?}", created.error_message);
-        if std::env::var_os("CHRONIK_TEST_KAFKA").is_some() {
+        if is_kafka() {
             // Kafka answers before its broker knows the topic.
             until("the topic has a leader", async || self.offset_at(7, name, -1).await.error_code == 0).await;
         }

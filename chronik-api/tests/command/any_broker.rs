@@ -15,6 +15,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
 use tokio::sync::Mutex;
 
+pub use crate::broker::is_kafka;
+
 /// The script stops Kafka when its standard input closes, which is at the end of this process.
 static KAFKA: LazyLock<Mutex<(SocketAddr, Child)>> = LazyLock::new(|| {
     let port = chronik_kit::ports::free_block().expect("free ports").start.to_string();
@@ -30,10 +32,6 @@ static KAFKA: LazyLock<Mutex<(SocketAddr, Child)>> = LazyLock::new(|| {
     std::thread::spawn(move || lines.for_each(drop));
     Mutex::new((address, script))
 });
-
-pub fn is_kafka() -> bool {
-    std::env::var_os("CHRONIK_TEST_KAFKA").is_some()
-}
 
 pub async fn start() -> Running {
     if !is_kafka() {

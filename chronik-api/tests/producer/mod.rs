@@ -114,7 +114,12 @@ impl Producer {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }
-        assert_eq!(self.send(topic, values).await, ErrorCode::NONE);
+        let mut code = self.send(topic, values).await;
+        // Kafka waits only for a moment until the former transaction has ended.
+        while code == ErrorCode::CONCURRENT_TRANSACTIONS && crate::broker::is_kafka() {
+            code = self.send(topic, values).await;
+        }
+        assert_eq!(code, ErrorCode::NONE);
     }
 
     pub async fn end(&mut self, committed: bool) -> ErrorCode {

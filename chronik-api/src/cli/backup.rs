@@ -1,5 +1,6 @@
 //! `chronik backup create|list|verify|restore`.
 
+use super::runtime;
 use crate::backup::create::{self, Created};
 use crate::backup::manifest::Manifest;
 use crate::backup::reading::{Backup, RestoredBroker, States, Verified};
@@ -22,6 +23,7 @@ use std::time::{Duration, Instant};
 const PRINT_EVERY: Duration = Duration::from_secs(2);
 /// Longer lists are complete only with --json.
 const NAMED_MAX: usize = 10;
+pub(super) const LEFT_OUT: &str = "Left out, because they are about other nodes or storage engines";
 const REPAIR: &str = "While the cluster runs, delete each such file and run `chronik backup create` again.";
 const REPAIR_STORE: &str = "All other records can be restored. Put the objects back and run `chronik backup create` again, or give \
                             these records up with `chronik topic delete-records`.";
@@ -167,11 +169,6 @@ pub(super) fn left_out(configs: &[(ConfigResource, String)]) -> Vec<String> {
     named.collect()
 }
 
-pub(super) fn block_on<T>(work: impl Future<Output = T>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    Ok(runtime.map_err(|why| Failure::failed(format!("cannot start: {why}")))?.block_on(work))
-}
-
 fn create(directory: &Path, keep: Option<usize>, args: &ClientArgs) -> Result<(), Failure> {
     let created = create::create(&mut args.connect()?, directory, keep, &mut reporter("copied", None));
     let Created { manifest, written_bytes, kept } = created.map_err(|why| {
@@ -260,7 +257,8 @@ fn verify(directory: &Path, as_json: bool) -> Result<(), Failure> {
 
 fn restore(directory: &Path, state: Option<u64>, target: &Target, as_json: bool) -> Result<(), Failure> {
     let backup = Backup::open(directory, state)?;
-    let restored = block_on(backup.restore(target, &mut reporter("restored", Some(backup.manifest.bytes()))))?;
+    let restored =
+        runtime()?.block_on(backup.restore(target, &mut reporter("restored", Some(backup.manifest.bytes()))));
     let data = target.data_directory.display();
     let RestoredBroker { cluster_id, abort_markers, configs_left_out, expired } = restored.map_err(|why| match &why {
         BackupError::Damaged { path, .. } | BackupError::Io { path, .. } if path.starts_with(directory) => {
@@ -287,11 +285,7 @@ fn restore(directory: &Path, state: Option<u64>, target: &Target, as_json: bool)
         writeln!(out, "Transactions that were open are aborted, with {}.", counted(abort_markers, "marker"))?;
     }
     if !left_out.is_empty() {
-        writeln!(
-            out,
-            "Left out, because they are about other nodes or storage engines: {}.",
-            some_of(&left_out, ", ")
-        )?;
+        writeln!(out, "{LEFT_OUT}: {}.", some_of(&left_out, ", "))?;
     }
     if !expired.is_empty() {
         writeln!(

@@ -1,5 +1,6 @@
 //! `chronik completions` and the manual pages. Both are generated from the definition of the command line.
 
+use super::cannot;
 use chronik_commands::output::Failure;
 use clap::{Args, Command};
 use std::io::{self, Write};
@@ -30,7 +31,5 @@ pub(super) fn run(args: &CompletionsArgs, mut grammar: Command) -> Result<(), Fa
 }
 
 pub(super) fn write_manual(args: &ManualArgs, grammar: Command) -> Result<(), Failure> {
-    let directory = args.directory.display();
-    clap_mangen::generate_to(grammar, &args.directory)
-        .map_err(|why| Failure::failed(format!("cannot write manual pages to {directory}: {why}")))
+    clap_mangen::generate_to(grammar, &args.directory).map_err(cannot("write manual pages to", &args.directory))
 }

@@ -36,8 +36,9 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
@@ -197,20 +198,10 @@ impl Cli {
             let wrong = format!("write --{} behind the command", option.replace('_', "-"));
             return Err(grammar.error(ErrorKind::ArgumentConflict, wrong));
         }
-        let given = LeadingOptions::before(&matches, &cli.serve);
-        given.pass_to(command, &matches).map_err(|wrong| grammar.error(ErrorKind::ArgumentConflict, wrong))?;
+        let passed = cli.serve.clone().pass_to(command, &matches);
+        passed.map_err(|wrong| grammar.error(ErrorKind::ArgumentConflict, wrong))?;
         Ok(cli)
     }
-}
-
-/// Options of the broker that precede a command. Values from the environment are not included, since they apply to
-/// every command.
-struct LeadingOptions {
-    config: Option<PathBuf>,
-    set: Vec<String>,
-    bootstrap: bool,
-    first_user: Option<PathBuf>,
-    replace: bool,
 }
 
 fn is_typed(matches: &ArgMatches, option: &str) -> bool {
@@ -240,15 +231,11 @@ fn exit(wrong: &clap::Error) -> ! {
     wrong.exit()
 }
 
-impl LeadingOptions {
-    fn before(matches: &ArgMatches, args: &ServeArgs) -> Self {
-        let config = args.config.config.clone().filter(|_| is_typed(matches, "config"));
-        let ServeArgs { bootstrap, replace, .. } = *args;
-        Self { config, set: args.config.set.clone(), bootstrap, first_user: args.first_user.clone(), replace }
-    }
-
-    /// Passes each option to the command, or returns why that is impossible.
+impl ServeArgs {
+    /// Passes each option that precedes a command to it, or returns why that is impossible. Values from the environment are
+    /// not included, since they apply to every command.
     fn pass_to(mut self, command: &mut Command, matches: &ArgMatches) -> Result<(), String> {
+        let (mut file, mut set) = (self.config.config.filter(|_| is_typed(matches, "config")), self.config.set);
         let (source, sets) = match command {
             Command::Serve(args) => {
                 args.bootstrap |= std::mem::take(&mut self.bootstrap);
@@ -263,20 +250,19 @@ impl LeadingOptions {
             Command::Dev(args) => (None, Some(&mut args.set)),
             _ => (None, None),
         };
-        if let (Some(source), Some(given)) = (source, self.config.as_ref()) {
+        if let Some(source) = source.filter(|_| file.is_some()) {
             if is_typed(innermost(matches), "config") {
                 return Err("--config is given twice, before the command and behind it".into());
             }
-            *source = Some(given.clone());
-            self.config = None;
+            *source = file.take();
         }
         if let Some(sets) = sets {
             // Later options override earlier ones.
-            sets.splice(0..0, std::mem::take(&mut self.set));
+            sets.splice(0..0, std::mem::take(&mut set));
         }
         let left = [
-            ("--config", self.config.is_some()),
-            ("--set", !self.set.is_empty()),
+            ("--config", file.is_some()),
+            ("--set", !set.is_empty()),
             ("--bootstrap", self.bootstrap),
             ("--first-user", self.first_user.is_some()),
             ("--replace", self.replace),
@@ -289,6 +275,17 @@ impl LeadingOptions {
             None => Ok(()),
         }
     }
+}
+
+/// Converts the error of an operation on a file or directory.
+fn cannot<Why: Display>(doing: &str, path: &Path) -> impl Fn(Why) -> Failure + Copy {
+    move |why| Failure::failed(format!("cannot {doing} {}: {why}", path.display()))
+}
+
+/// A runtime on this thread.
+fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|why| Failure::failed(format!("cannot start: {why}")))
 }
 
 /// The release, with the commit if it is known.
@@ -305,34 +302,30 @@ pub fn grammar() -> clap::Command {
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     let cli = Cli::read(std::env::args_os()).unwrap_or_else(|wrong| exit(&wrong));
-    let done = match cli.command {
-        None => serve::run(cli.serve),
-        Some(Command::Serve(args)) => serve::run(args),
-        Some(Command::Dev(args)) => dev::run(args),
-        Some(Command::Cluster(command)) => cluster::run(command),
-        Some(Command::Config(command)) => config::run(command),
-        Some(Command::Broker(command)) => broker::run(command),
-        Some(Command::Topic(command)) => topic::run(command),
-        Some(Command::Group(command)) => group::run(command),
-        Some(Command::Transaction(command)) => transaction::run(command),
-        Some(Command::Quota(command)) => quota::run(command),
-        Some(Command::User(command)) => user::run(command),
-        Some(Command::Acl(command)) => acl::run(command),
-        Some(Command::Remote(command)) => remote::run(command),
-        Some(Command::Backup(command)) => backup::run(command),
-        Some(Command::Profile(command)) => chronik_commands::profile::run(command),
-        Some(Command::Produce(args)) => produce::run(args),
-        Some(Command::Consume(args)) => consume::run(args),
-        Some(Command::Log(command)) => dump::run(command),
-        Some(Command::Plugin(command)) => plugin::run(command),
-        Some(Command::Bench(args)) => bench::run(args),
-        Some(Command::Completions(args)) => completions::run(&args, grammar()),
-        Some(Command::Manual(args)) => completions::write_manual(&args, grammar()),
+    let done = match cli.command.unwrap_or(Command::Serve(cli.serve)) {
+        Command::Serve(args) => serve::run(args),
+        Command::Dev(args) => dev::run(args),
+        Command::Cluster(command) => cluster::run(command),
+        Command::Config(command) => config::run(command),
+        Command::Broker(command) => broker::run(command),
+        Command::Topic(command) => topic::run(command),
+        Command::Group(command) => group::run(command),
+        Command::Transaction(command) => transaction::run(command),
+        Command::Quota(command) => quota::run(command),
+        Command::User(command) => user::run(command),
+        Command::Acl(command) => acl::run(command),
+        Command::Remote(command) => remote::run(command),
+        Command::Backup(command) => backup::run(command),
+        Command::Profile(command) => chronik_commands::profile::run(command),
+        Command::Produce(args) => produce::run(args),
+        Command::Consume(args) => consume::run(args),
+        Command::Log(command) => dump::run(command),
+        Command::Plugin(command) => plugin::run(command),
+        Command::Bench(args) => bench::run(args),
+        Command::Completions(args) => completions::run(&args, grammar()),
+        Command::Manual(args) => completions::write_manual(&args, grammar()),
     };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(),
-    }
+    done.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 
 mod adopt;
 
-use super::ConfigArgs;
-use super::backup::{block_on, left_out, reporter, some_of};
+use super::backup::{LEFT_OUT, left_out, reporter, some_of};
+use super::{ConfigArgs, runtime};
 use crate::backup::BackupError;
 use crate::backup::bucket::{self, Bucket, Contents, Role};
 use crate::backup::target::Target;
@@ -13,8 +13,7 @@ use chronik_client::operations::reports::{RemoteFailure, RemoteNode, RemoteParti
 use chronik_commands::ClientArgs;
 use chronik_commands::earlier;
 use chronik_commands::hints::explained;
-use chronik_commands::output::rfc3339;
-use chronik_commands::output::{Failure, Table, counted, print_json, printable, size};
+use chronik_commands::output::{Failure, Table, counted, print_json, printable, rfc3339, size};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::backup::Restored;
 use chronik_core::remote::earlier::Earlier;
@@ -96,14 +95,14 @@ pub(super) struct StoreArgs {
 pub(super) fn run(command: RemoteCommand) -> Result<(), Failure> {
     match command {
         RemoteCommand::Status { topic, client } => status(topic.as_deref(), &client),
-        RemoteCommand::Verify { topic, state, store } => block_on(verify(topic.as_deref(), state, store))?,
-        RemoteCommand::States { store } => block_on(states(store))?,
+        RemoteCommand::Verify { topic, state, store } => runtime()?.block_on(verify(topic.as_deref(), state, store)),
+        RemoteCommand::States { store } => runtime()?.block_on(states(store)),
         RemoteCommand::Restore { old_cluster_is_gone: false, read_only: false, .. } => Err(Failure::usage(
             "the restored broker takes over the store, and the old cluster can no longer upload to it.\n  \
              If the old cluster is not used any more, add --old-cluster-is-gone. For a trial, add --read-only.",
         )),
         RemoteCommand::Restore { read_only, state, no_retention, store, .. } => {
-            block_on(restore(if read_only { Role::Reader } else { Role::Owner }, state, no_retention, store))?
+            runtime()?.block_on(restore(if read_only { Role::Reader } else { Role::Owner }, state, no_retention, store))
         }
         RemoteCommand::Adopt(args) => adopt::run(args),
     }
@@ -233,23 +232,16 @@ fn partitions_table(partitions: &[RemotePartition]) -> Table {
 
 /// The contents as a sentence and as JSON.
 fn summary(bucket: &Bucket, Contents { partitions, objects, bytes, damage, unused }: &Contents) -> (String, Value) {
-    let id = bucket.image.cluster_id();
-    (
-        format!(
-            "{} in {} of {}",
-            size(*bytes),
-            counted(*objects as usize, "object"),
-            counted(*partitions, "partition")
-        ),
-        json!({
-            "cluster_id": id,
-            "partitions": partitions,
-            "objects": objects,
-            "bytes": bytes,
-            "damage": damage,
-            "unused": unused,
-        }),
-    )
+    let json = json!({
+        "cluster_id": bucket.image.cluster_id(),
+        "partitions": partitions,
+        "objects": objects,
+        "bytes": bytes,
+        "damage": damage,
+        "unused": unused,
+    });
+    let (objects, partitions) = (counted(*objects as usize, "object"), counted(*partitions, "partition"));
+    (format!("{} in {objects} of {partitions}", size(*bytes)), json)
 }
 
 async fn states(args: StoreArgs) -> Result<(), Failure> {
@@ -312,7 +304,7 @@ async fn restore(role: Role, state: Option<Earlier>, keeps_all_records: bool, ar
     writeln!(out, "Restored node {} to {}. The store has {text}.", target.node, target.data_directory.display())?;
     for (what, names) in [
         ("Empty, because they have no remote tier", &empty),
-        ("Left out, because they are about other nodes or storage engines", &configs),
+        (LEFT_OUT, &configs),
         ("Deleted, and kept for `chronik topic restore` until chronik.undo.ms from now", &deleted),
         ("Deleted, and not restorable because they have no remote tier", &lost),
         ("Not restored, and left in the store", &contents.unused),

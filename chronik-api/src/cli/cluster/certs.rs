@@ -6,6 +6,7 @@
 //! certificate, both with their key.
 
 use crate::certificates::WARN_DAYS;
+use crate::cli::cannot;
 use crate::tls::host_names::Hosts;
 use chronik_commands::output::Failure;
 use chronik_core::causes::with_causes;
@@ -20,7 +21,6 @@ use rcgen::{
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::collections::BTreeSet;
-use std::fmt::{self, Write as _};
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
@@ -61,6 +61,11 @@ pub(super) fn run(args: &CertsArgs) -> Result<(), Failure> {
     let done = update(args)?;
     let mut out = io::stdout();
     for Done { name, what, until } in &done {
+        let what = match what {
+            What::Made => "was made",
+            What::Renewed => "was renewed",
+            What::Kept => "was kept",
+        };
         writeln!(out, "{name} {what}, valid until {until}")?;
     }
     if done.iter().any(|done| done.what == What::Renewed) {
@@ -83,15 +88,9 @@ pub(super) fn run(args: &CertsArgs) -> Result<(), Failure> {
 }
 
 /// Creates `ca.pem`, `ca.key`, and `node-ID.pem`, `node-ID.key` for each node.
-pub(in crate::cli) fn make(directory: &Path, nodes: &[i32], hosts: &[String]) -> Result<(), Failure> {
-    let args = CertsArgs {
-        directory: directory.to_owned(),
-        nodes: Some(nodes.to_vec()),
-        hosts: Some(hosts.to_vec()),
-        days: NODE_DAYS,
-        renew: false,
-    };
-    update(&args).map(drop)
+pub(in crate::cli) fn make(directory: PathBuf, nodes: Vec<i32>) -> Result<(), Failure> {
+    let hosts = Some(HOSTS.map(str::to_owned).to_vec());
+    update(&CertsArgs { directory, nodes: Some(nodes), hosts, days: NODE_DAYS, renew: false }).map(drop)
 }
 
 /// What happened to a certificate.
@@ -100,16 +99,6 @@ enum What {
     Made,
     Renewed,
     Kept,
-}
-
-impl fmt::Display for What {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Made => "was made",
-            Self::Renewed => "was renewed",
-            Self::Kept => "was kept",
-        })
-    }
 }
 
 #[derive(Debug)]
@@ -121,19 +110,15 @@ struct Done {
     until: String,
 }
 
-fn failed(what: &str, path: &Path, why: &dyn fmt::Display) -> Failure {
-    Failure::failed(format!("cannot {what} {}: {why}", path.display()))
-}
-
 /// Creates what is missing, and renews what expires soon.
 fn update(args: &CertsArgs) -> Result<Vec<Done>, Failure> {
     let directory = &args.directory;
-    fs::create_dir_all(directory).map_err(|why| failed("make", directory, &why))?;
+    fs::create_dir_all(directory).map_err(cannot("make", directory))?;
     let (authority, made) = Authority::open(directory)?;
     let mut done = vec![made];
     let nodes: BTreeSet<i32> = match &args.nodes {
         Some(nodes) => nodes.iter().copied().collect(),
-        None => nodes_in(directory).map_err(|why| failed("read", directory, &why))?.chain(NODES).collect(),
+        None => nodes_in(directory).map_err(cannot("read", directory))?.chain(NODES).collect(),
     };
     for node in nodes {
         done.push(authority.certify(node, args)?);
@@ -171,15 +156,14 @@ impl Authority {
             }
             (false, has_key) => {
                 let pair = if has_key { read_key(&key)? } else { new_key(&key)? };
-                let pem = Self::sign_itself(&pair).map_err(|why| failed("make", &certificate, &why))?;
+                let pem = Self::sign_itself(&pair).map_err(cannot("make", &certificate))?;
                 replace(&certificate, &pem, PUBLIC)?;
                 What::Made
             }
         };
-        let pem = fs::read_to_string(&certificate).map_err(|why| failed("read", &certificate, &why))?;
+        let pem = fs::read_to_string(&certificate).map_err(cannot("read", &certificate))?;
         let validity = validity(&certificate)?;
-        let issuer = Issuer::from_ca_cert_pem(&pem, read_key(&key)?);
-        let issuer = issuer.map_err(|why| failed("read", &certificate, &why))?;
+        let issuer = Issuer::from_ca_cert_pem(&pem, read_key(&key)?).map_err(cannot("read", &certificate))?;
         let until = time_of(&validity);
         Ok((Self { certificate, issuer, until }, Done { name: "ca.pem".into(), what, until: validity.date }))
     }
@@ -187,12 +171,8 @@ impl Authority {
     fn sign_itself(key: &KeyPair) -> Result<String, rcgen::Error> {
         let mut params = CertificateParams::default();
         // Clients that trust two authorities with the same name may try only one of them.
-        let mut own_name = "chronik cluster authority ".to_owned();
-        for byte in params.key_identifier(key).iter().take(4) {
-            // Writing to a string cannot fail.
-            let _ = write!(own_name, "{byte:02x}");
-        }
-        params.distinguished_name = name(&own_name);
+        let id: String = params.key_identifier(key).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+        params.distinguished_name = name(&format!("chronik cluster authority {id}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let now = SystemTime::now();
@@ -216,7 +196,7 @@ impl Authority {
             let defaults = || HOSTS.map(str::to_owned).to_vec();
             let hosts = args.hosts.clone().or_else(|| Some(former).filter(|former| !former.is_empty()));
             let pem = self.sign(node, &hosts.unwrap_or_else(defaults), &pair, args.days);
-            replace(&certificate, &pem.map_err(|why| failed("make", &certificate, &why))?, PUBLIC)?;
+            replace(&certificate, &pem.map_err(cannot("make", &certificate))?, PUBLIC)?;
         }
         Ok(Done { name, what, until: validity(&certificate)?.date })
     }
@@ -257,19 +237,19 @@ fn name(common: &str) -> DistinguishedName {
 }
 
 fn read_key(path: &Path) -> Result<KeyPair, Failure> {
-    let pem = fs::read_to_string(path).map_err(|why| failed("read", path, &why))?;
-    KeyPair::from_pem(&pem).map_err(|why| failed("read", path, &why))
+    let pem = fs::read_to_string(path).map_err(cannot("read", path))?;
+    KeyPair::from_pem(&pem).map_err(cannot("read", path))
 }
 
 fn new_key(path: &Path) -> Result<KeyPair, Failure> {
-    let pair = KeyPair::generate().map_err(|why| failed("make", path, &why))?;
+    let pair = KeyPair::generate().map_err(cannot("make", path))?;
     write_secret(path, &pair.serialize_pem())?;
     Ok(pair)
 }
 
 /// The expiry of the certificate in this file.
 fn validity(path: &Path) -> Result<Validity, Failure> {
-    Ok(Authorities::read(path).map_err(|why| failed("read", path, &with_causes(&why)))?.validity)
+    Ok(Authorities::read(path).map_err(|why| cannot("read", path)(with_causes(&why)))?.validity)
 }
 
 fn time_of(validity: &Validity) -> SystemTime {
@@ -312,7 +292,7 @@ fn replace(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
         let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         fs::File::open(parent)?.sync_all()
     };
-    write().map_err(|why| failed("write", path, &why))
+    write().map_err(cannot("write", path))
 }
 
 #[cfg(test)]

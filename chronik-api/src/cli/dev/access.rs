@@ -3,11 +3,11 @@
 //! All files are beside the data of the nodes. Those with passwords are for their owner only. The next start in the same
 //! directory uses the same passwords.
 
+use crate::cli::cannot;
 use crate::cli::cluster::certs::write_secret;
 use chronik_client::security::{self, BadSecurity, Security};
 use chronik_commands::output::Failure;
 use chronik_commands::properties;
-use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -83,8 +83,7 @@ impl Access {
 
     fn write_settings(&self, user: &str) -> Result<(), Failure> {
         let file = self.password_file(user);
-        let password = fs::read(&file)
-            .map_err(|why| Failure::failed(format!("cannot read the password in {}: {why}", file.display())))?;
+        let password = fs::read(&file).map_err(cannot("read the password in", &file))?;
         let password = security::password(&password, &file.display().to_string());
         let password = password.map_err(|BadSecurity(why)| Failure::failed(why))?;
         let (password, bootstrap) = (password.reveal(), &self.bootstrap);
@@ -128,10 +127,6 @@ impl Access {
         let (properties, librdkafka) = (self.properties(APP), self.librdkafka(APP));
         let (properties, librdkafka) = (properties.display(), librdkafka.display());
         let (admin, bootstrap) = (self.properties(ADMIN), &self.bootstrap);
-        let mut text = format!(
-            "There are two users: {ADMIN} may do everything, {APP} may use topics and groups whose names begin with {PREFIX}\n\
-             Their passwords and settings are in the same directory. To connect as {APP}, in another terminal:\n\n"
-        );
         let lines = [
             ("chronik", format!("export CHRONIK_BOOTSTRAP={bootstrap} CHRONIK_COMMAND_CONFIG={properties}")),
             ("", format!("chronik topic create {PREFIX}hello --partitions 3")),
@@ -141,16 +136,13 @@ impl Access {
             ("Python", "from confluent_kafka import Producer".to_owned()),
             ("", format!("producer = Producer(dict(line.strip().split('=', 1) for line in open('{librdkafka}')))")),
         ];
-        for (client, line) in lines {
-            // Writing to a string cannot fail.
-            let _ = writeln!(text, "  {client:<10}{line}");
-        }
-        let _ = writeln!(
-            text,
-            "\nJava programs can load the same .properties file. To connect as {ADMIN}: {}",
+        let lines = lines.map(|(client, line)| format!("  {client:<10}{line}\n")).concat();
+        format!(
+            "There are two users: {ADMIN} may do everything, {APP} may use topics and groups whose names begin with {PREFIX}\n\
+             Their passwords and settings are in the same directory. To connect as {APP}, in another terminal:\n\n\
+             {lines}\nJava programs can load the same .properties file. To connect as {ADMIN}: {}\n",
             admin.display()
-        );
-        text
+        )
     }
 }
 
@@ -162,10 +154,10 @@ fn random_password() -> Result<String, Failure> {
 
 /// Runs a command of this program without its output.
 fn chronik(words: &[&str]) -> Result<(), Failure> {
-    let cannot = |why: std::io::Error| Failure::failed(format!("cannot run this program again: {why}"));
-    let mut command = Command::new(std::env::current_exe().map_err(cannot)?);
+    let failed = |why: std::io::Error| Failure::failed(format!("cannot run this program again: {why}"));
+    let mut command = Command::new(std::env::current_exe().map_err(failed)?);
     // Variables like CHRONIK_USER may be for another cluster.
-    let output = command.args(words).env_clear().stdin(Stdio::null()).output().map_err(cannot)?;
+    let output = command.args(words).env_clear().stdin(Stdio::null()).output().map_err(failed)?;
     if output.status.success() {
         return Ok(());
     }

@@ -8,16 +8,15 @@ mod access;
 mod nodes;
 mod watch;
 
+use super::runtime;
 use super::signals::{Asked, HangUps};
 use access::Access;
-use chronik_client::security::Security;
-use chronik_client::{Client, ClientError};
 use chronik_commands::output::Failure;
 use clap::Args;
 use nodes::{Nodes, Plan};
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use watch::Watch;
 
 /// The maximum number of nodes. More of them would not demonstrate anything else.
@@ -57,47 +56,46 @@ pub(super) struct DevArgs {
 }
 
 pub(super) fn run(args: DevArgs) -> Result<(), Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|why| Failure::failed(format!("cannot start: {why}")))?;
+    let runtime = runtime()?;
     // From here on this process handles Ctrl-C. The nodes have their own process groups.
     let (mut asked, mut hang_ups) = runtime
         .block_on(async { Ok((Asked::listen()?, HangUps::listen()?)) })
         .map_err(|why: io::Error| Failure::failed(format!("cannot listen for signals: {why}")))?;
-    let (count, has_faults) = (args.nodes, args.faults);
-    let plan = Plan::new(args)?;
-    let mut nodes = Nodes::start(plan)?;
-    let mut messages = nodes.wait_until_ready(READY_TIMEOUT)?;
-    let mut out = io::stdout();
-    writeln!(out, "{count} nodes are up; their files are in {}\n", nodes.dir().display())?;
-    writeln!(out, "  bootstrap   {}", nodes.bootstrap())?;
-    writeln!(out, "  transport   {}", nodes.transport())?;
+    let mut nodes = Nodes::start(Plan::new(args)?)?;
+    nodes.wait_until_ready(READY_TIMEOUT)?;
+    let (plan, mut out) = (&nodes.plan, io::stdout());
+    let (count, bootstrap) = (plan.args.nodes, plan.bootstrap());
+    writeln!(out, "{count} nodes are up; their files are in {}\n", plan.dir.display())?;
+    writeln!(out, "  bootstrap   {bootstrap}")?;
+    writeln!(out, "  transport   {}{}", plan.args.transport, if plan.tls { ", encrypted" } else { "" })?;
     if let Some(build) = super::greeting::UNOPTIMISED {
         writeln!(out, "  build       {build}")?;
     }
-    if has_faults {
-        let routes: Vec<_> = nodes.bootstrap().split(',').map(|node| format!("http://{node}/faults")).collect();
+    if plan.args.faults {
+        let routes: Vec<_> = bootstrap.split(',').map(|node| format!("http://{node}/faults")).collect();
         writeln!(out, "  faults      {}", routes.join("  "))?;
     }
-    writeln!(out, "  browser     {}", nodes.page())?;
+    writeln!(out, "  browser     {}", plan.page())?;
     let mut with_token = String::new();
-    if let Some(token) = nodes.access().map(Access::token_file) {
+    if let Some(token) = nodes.access.as_ref().map(Access::token_file) {
         writeln!(out, "              with any user name, and the password in {}", token.display())?;
         with_token = format!(" --token-file {}", token.display());
     }
     writeln!(out)?;
-    match nodes.access() {
+    match &nodes.access {
         Some(access) => writeln!(out, "{}\nTo see the nodes:\n", access.instructions())?,
         None => {
             writeln!(out, "Try it, in another terminal:\n")?;
-            writeln!(out, "  export CHRONIK_BOOTSTRAP={}", nodes.bootstrap())?;
+            writeln!(out, "  export CHRONIK_BOOTSTRAP={bootstrap}")?;
             writeln!(out, "  chronik topic create hello --partitions 3")?;
         }
     }
-    writeln!(out, "  chronik cluster status --admin {}{with_token}\n", nodes.admin())?;
+    writeln!(out, "  chronik cluster status --admin {}{with_token}\n", plan.admin())?;
     writeln!(out, "Ctrl-C stops all of them. What happens:\n")?;
-    let mut watch = Watch::new(nodes.bootstrap(), nodes.security().clone());
+    writeln!(out, "  {count} nodes know each other")?;
+    let mut watch = Watch::new(bootstrap, nodes.security.clone());
     loop {
-        for line in messages.drain(..).chain(nodes.ended()).chain(watch.look()) {
+        for line in nodes.ended().into_iter().chain(watch.look()) {
             writeln!(out, "  {line}")?;
         }
         let signal = runtime.block_on(async {
@@ -118,43 +116,21 @@ pub(super) fn run(args: DevArgs) -> Result<(), Failure> {
     nodes.stop()
 }
 
-/// Retries until the attempt succeeds or the deadline has passed.
-fn until<T>(deadline: Instant, mut attempt: impl FnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
-    loop {
-        match attempt() {
-            Err(_) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(100)),
-            done => return done,
-        }
-    }
-}
-
-/// Connects to one node with a short timeout.
-fn connect(address: &str, security: &Security) -> Result<Client, ClientError> {
-    Client::connect_with(address, Duration::from_secs(2), security.clone())
-}
-
 /// The command line that starts a node.
 fn command(purpose: &str, config: &std::path::Path) -> String {
     format!("chronik serve {purpose} --config {}", config.display())
 }
 
-/// Parses [`command`] as arguments of `serve`.
-#[cfg(test)]
-fn parsed(line: &str) -> super::ServeArgs {
-    use clap::Parser;
-    match super::Cli::parse_from(line.split_whitespace()).command {
-        Some(super::Command::Serve(args)) => args,
-        other => panic!("{line} is {other:?}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::{Cli, Command};
+    use clap::Parser;
 
     #[test]
     fn the_printed_command_is_valid() {
-        let args = parsed(&command("--faults", "/tmp/x/node-1.toml".as_ref()));
+        let line = command("--faults", "/tmp/x/node-1.toml".as_ref());
+        let Some(Command::Serve(args)) = Cli::parse_from(line.split_whitespace()).command else { panic!("{line}") };
         assert_eq!(args.config.config.as_deref(), Some("/tmp/x/node-1.toml".as_ref()));
     }
 }

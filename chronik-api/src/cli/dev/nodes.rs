@@ -1,14 +1,18 @@
 //! The nodes of a `chronik dev` cluster: their files and processes.
 
 use super::access::{Access, TOKEN_FILE};
-use super::{DevArgs, command, connect, until};
+use super::{DevArgs, command};
+use crate::cli::cannot;
+use crate::cli::cluster::certs;
 use chronik_client::security::Security;
+use chronik_client::{Client, ClientError};
 use chronik_commands::output::Failure;
+use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
@@ -38,40 +42,45 @@ fn worker_threads(cores: usize, nodes: usize) -> usize {
 
 /// The configuration of the cluster.
 pub(super) struct Plan {
-    dir: PathBuf,
-    is_temporary: bool,
-    transport: String,
-    tls: bool,
-    /// Clients need TLS and a login, and authorization is on.
-    secure: bool,
-    faults: bool,
+    pub args: DevArgs,
+    pub dir: PathBuf,
+    /// The connections between nodes are encrypted.
+    pub tls: bool,
     ports: Vec<Ports>,
-    set: Vec<String>,
 }
 
 impl Plan {
     pub fn new(args: DevArgs) -> Result<Self, Failure> {
-        let DevArgs { nodes: count, transport, tls, secure, faults, dir, port: first_port, set } = args;
         // Authorization needs certificates between nodes.
-        let tls = tls || secure || transport == "quic";
-        let is_temporary = dir.is_none();
-        let dir = dir.unwrap_or_else(|| std::env::temp_dir().join(format!("chronik-dev-{}", std::process::id())));
-        let first_port = if first_port == 0 { free_ports(count)? } else { first_port };
-        let ports = (0..u16::from(count)).map(|node| ports(first_port, node)).collect::<Result<_, _>>()?;
-        Ok(Self { dir, is_temporary, transport, tls, secure, faults, ports, set })
+        let tls = args.tls || args.secure || args.transport == "quic";
+        let temporary = || std::env::temp_dir().join(format!("chronik-dev-{}", std::process::id()));
+        let first_port = if args.port == 0 { free_ports(args.nodes)? } else { args.port };
+        let ports = (0..u16::from(args.nodes)).map(|node| ports(first_port, node)).collect::<Result<_, _>>()?;
+        Ok(Self { dir: args.dir.clone().unwrap_or_else(temporary), args, tls, ports })
     }
 
     /// The option of `chronik serve` that says what the nodes are for.
     fn purpose(&self) -> &'static str {
-        if self.faults { "--faults" } else { "--development" }
+        if self.args.faults { "--faults" } else { "--development" }
     }
 
     fn address(port: u16) -> String {
         format!("127.0.0.1:{port}")
     }
 
-    fn bootstrap(&self) -> String {
+    pub fn bootstrap(&self) -> String {
         self.ports.iter().map(|ports| Self::address(ports.kafka)).collect::<Vec<_>>().join(",")
+    }
+
+    /// The first node's admin port.
+    pub fn admin(&self) -> String {
+        self.ports.first().map(|ports| Self::address(ports.admin)).unwrap_or_default()
+    }
+
+    /// The link to the first node's web page, with the key that shows records.
+    pub fn page(&self) -> String {
+        let key = crate::page::key::fragment_in(&self.data_dir(1)).unwrap_or_default();
+        format!("http://{}/{key}", self.admin())
     }
 
     fn config_file(&self, node: usize) -> PathBuf {
@@ -94,14 +103,14 @@ impl Plan {
         let quoted = |path: PathBuf| toml::Value::String(path.display().to_string());
         let file = |name: String| quoted(self.dir.join("certs").join(name));
         let [cert, key] = ["pem", "key"].map(|kind| file(format!("node-{node}.{kind}")));
-        let for_clients = match self.secure {
+        let for_clients = match self.args.secure {
             true => format!(
                 "tls = {{ cert = {cert}, key = {key} }}\nsasl = {{ mechanisms = [\"SCRAM-SHA-256\", \"SCRAM-SHA-512\"] }}\n\n\
                  [authorization]\nenabled = true\n"
             ),
             false => String::new(),
         };
-        let token = match self.secure {
+        let token = match self.args.secure {
             true => format!("token_file = {}\n", quoted(self.dir.join(TOKEN_FILE))),
             false => String::new(),
         };
@@ -118,7 +127,7 @@ impl Plan {
             text += &format!("tls = {{ cert = {cert}, key = {key}, ca = {} }}\n", file("ca.pem".into()));
         }
         for (plane, port) in [("raft", ports.raft), ("replication", ports.replication)] {
-            let (at, transport) = (Self::address(port), &self.transport);
+            let (at, transport) = (Self::address(port), &self.args.transport);
             text += &format!("\n[{plane}]\nlisten = \"{at}\"\ntransport = \"{transport}\"\n");
         }
         text + &format!(
@@ -154,28 +163,23 @@ fn ports(first: u16, node: u16) -> Result<Ports, Failure> {
 
 /// The running processes.
 pub(super) struct Nodes {
-    plan: Plan,
+    pub plan: Plan,
     /// Only with `--secure`.
-    access: Option<Access>,
+    pub access: Option<Access>,
     /// How this process connects.
-    security: Security,
+    pub security: Security,
     running: Vec<(usize, Child)>,
 }
 
 impl Nodes {
     pub fn start(plan: Plan) -> Result<Self, Failure> {
         let failed = |what: &str, why: std::io::Error| Failure::failed(format!("cannot {what}: {why}"));
-        fs::create_dir_all(&plan.dir).map_err(|why| failed(&format!("make {}", plan.dir.display()), why))?;
+        fs::create_dir_all(&plan.dir).map_err(cannot("make", &plan.dir))?;
         if plan.tls {
-            let nodes: Vec<i32> = (1..).take(plan.ports.len()).collect();
-            crate::cli::cluster::certs::make(
-                &plan.dir.join("certs"),
-                &nodes,
-                &["127.0.0.1".into(), "localhost".into()],
-            )?;
+            certs::make(plan.dir.join("certs"), (1..).take(plan.ports.len()).collect())?;
         }
         let executable = std::env::current_exe().map_err(|why| failed("find this program", why))?;
-        let access = plan.secure.then(|| Access::prepare(&plan.dir, plan.bootstrap())).transpose()?;
+        let access = plan.args.secure.then(|| Access::prepare(&plan.dir, plan.bootstrap())).transpose()?;
         let security = access.as_ref().map(Access::security).transpose()?.unwrap_or_default();
         let mut nodes = Self { running: Vec::new(), plan, access, security };
         for (node, ports) in (1..).zip(nodes.plan.ports.clone()) {
@@ -188,7 +192,7 @@ impl Nodes {
             if let Some(access) = &nodes.access {
                 start.arg("--first-user").arg(access.first_user());
             }
-            for set in &nodes.plan.set {
+            for set in &nodes.plan.args.set {
                 start.args(["--set", set]);
             }
             // The node gets its own process group: Ctrl-C only reaches this command, which then stops the nodes
@@ -199,63 +203,35 @@ impl Nodes {
         Ok(nodes)
     }
 
-    pub fn dir(&self) -> &Path {
-        &self.plan.dir
-    }
-
-    pub fn bootstrap(&self) -> String {
-        self.plan.bootstrap()
-    }
-
-    pub fn access(&self) -> Option<&Access> {
-        self.access.as_ref()
-    }
-
-    pub fn security(&self) -> &Security {
-        &self.security
-    }
-
-    /// A description of the transport.
-    pub fn transport(&self) -> String {
-        format!("{}{}", self.plan.transport, if self.plan.tls { ", encrypted" } else { "" })
-    }
-
-    /// The first node's admin port.
-    pub fn admin(&self) -> String {
-        self.plan.ports.first().map(|ports| Plan::address(ports.admin)).unwrap_or_default()
-    }
-
-    /// The link to the first node's web page, with the key that shows records.
-    pub fn page(&self) -> String {
-        let key = crate::page::key::fragment_in(&self.plan.data_dir(1)).unwrap_or_default();
-        format!("http://{}/{key}", self.admin())
-    }
-
     pub fn is_empty(&self) -> bool {
         self.running.is_empty()
     }
 
     /// Waits until all nodes answer and know each other, and the users exist.
-    pub fn wait_until_ready(&mut self, timeout: Duration) -> Result<Vec<String>, Failure> {
-        let deadline = Instant::now() + timeout;
-        let count = self.plan.ports.len();
+    pub fn wait_until_ready(&mut self, timeout: Duration) -> Result<(), Failure> {
+        let (deadline, logs) = (Instant::now() + timeout, format!("{}/node-*.log", self.plan.dir.display()));
+        let failed = |line: String| Err(Failure::failed(format!("{line}\n  Its log: {logs}")));
         for ports in self.plan.ports.clone() {
-            let all_known = until(deadline, || {
+            loop {
                 if let Some(line) = self.ended().into_iter().next() {
-                    return Ok(Err(line));
+                    return failed(line);
                 }
-                let mut client = connect(&Plan::address(ports.kafka), &self.security)?;
-                let known = client.metadata(Some(&[]), false)?.brokers.len();
-                if known < count { Err(chronik_client::ClientError::not_yet("waiting for nodes")) } else { Ok(Ok(())) }
-            });
-            let messages =
-                |line: String| Failure::failed(format!("{line}\n  Its log: {}/node-*.log", self.plan.dir.display()));
-            all_known
-                .map_err(|why| messages(format!("the nodes do not come up: {}", Failure::from(why).text())))?
-                .map_err(messages)?;
+                match self.knows_all(&ports) {
+                    Ok(()) => break,
+                    Err(_) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(100)),
+                    Err(why) => return failed(format!("the nodes do not come up: {}", Failure::from(why).text())),
+                }
+            }
         }
-        self.access.as_ref().map_or(Ok(()), Access::create_application)?;
-        Ok(vec![format!("{count} nodes know each other")])
+        self.access.as_ref().map_or(Ok(()), Access::create_application)
+    }
+
+    /// Asks one node, with a short timeout.
+    fn knows_all(&self, ports: &Ports) -> Result<(), ClientError> {
+        let address = Plan::address(ports.kafka);
+        let mut client = Client::connect_with(&address, Duration::from_secs(2), self.security.clone())?;
+        let known = client.metadata(Some(&[]), false)?.brokers.len();
+        if known < self.plan.ports.len() { Err(ClientError::not_yet("waiting for nodes")) } else { Ok(()) }
     }
 
     /// Returns messages about nodes that have exited.
@@ -276,7 +252,8 @@ impl Nodes {
     /// Stops all nodes and removes the temporary directory.
     pub fn stop(mut self) -> Result<(), Failure> {
         for (_, child) in &self.running {
-            signal(child, rustix::process::Signal::TERM);
+            // The process id cannot be reused before the child was waited for.
+            let _ = kill_process(Pid::from_child(child), Signal::TERM);
         }
         let deadline = Instant::now() + STOP_TIMEOUT;
         while self.running.iter_mut().any(|(_, child)| matches!(child.try_wait(), Ok(None)))
@@ -284,35 +261,25 @@ impl Nodes {
         {
             std::thread::sleep(Duration::from_millis(20));
         }
-        for (_, child) in &mut self.running {
-            if matches!(child.try_wait(), Ok(None)) {
-                let _ = child.kill();
-            }
-            let _ = child.wait();
-        }
-        self.running.clear();
-        if self.plan.is_temporary {
-            let failed = |why| Failure::failed(format!("cannot remove {}: {why}", self.plan.dir.display()));
-            fs::remove_dir_all(&self.plan.dir).map_err(failed)?;
+        self.kill();
+        if self.plan.args.dir.is_none() {
+            fs::remove_dir_all(&self.plan.dir).map_err(cannot("remove", &self.plan.dir))?;
         }
         Ok(())
     }
-}
 
-impl Drop for Nodes {
-    /// After an error, kills the remaining processes.
-    fn drop(&mut self) {
-        for (_, child) in &mut self.running {
+    fn kill(&mut self) {
+        for (_, mut child) in self.running.drain(..) {
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 }
 
-fn signal(child: &Child, signal: rustix::process::Signal) {
-    // The process id cannot be reused before the child was waited for.
-    if let Some(id) = i32::try_from(child.id()).ok().and_then(rustix::process::Pid::from_raw) {
-        let _ = rustix::process::kill_process(id, signal);
+impl Drop for Nodes {
+    /// After an error, kills the remaining processes.
+    fn drop(&mut self) {
+        self.kill();
     }
 }
 

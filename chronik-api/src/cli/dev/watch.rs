@@ -44,21 +44,13 @@ impl Watch {
 
     /// The events since the last call; none while no node answers.
     pub fn look(&mut self) -> Vec<String> {
-        let client = match self.client.take() {
-            Some(client) => Ok(client),
-            None => Client::connect_with(&self.bootstrap, STATUS_TIMEOUT, self.security.clone()),
-        };
-        let Ok(mut client) = client else { return Vec::new() };
-        match see(&mut client) {
-            Ok(snapshot) => {
-                self.client = Some(client);
-                let lines = changes(&self.last, &snapshot);
-                self.last = snapshot;
-                lines
-            }
-            // The node may be down. The next call connects to another one.
-            Err(_) => Vec::new(),
-        }
+        let connect = || Client::connect_with(&self.bootstrap, STATUS_TIMEOUT, self.security.clone()).ok();
+        let Some(mut client) = self.client.take().or_else(connect) else { return Vec::new() };
+        // The node may be down. The next call connects to another one.
+        let Ok(snapshot) = see(&mut client) else { return Vec::new() };
+        let lines = changes(&self.last, &snapshot);
+        (self.client, self.last) = (Some(client), snapshot);
+        lines
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariant: the project builds with `make` and the tools of its language only, and passes all rules of `chronik
 //! plugin check`. So authors start with a working engine and change it step by step.
 
+use crate::cli::cannot;
 use chronik_commands::output::Failure;
 use clap::{Args, ValueEnum};
 use std::fs::{self, DirBuilder};
@@ -59,10 +60,8 @@ pub(super) fn run(args: &NewArgs) -> Result<(), Failure> {
         Language::C => in_c(name),
         Language::Rust => in_rust(name, args.sdk.as_deref())?,
     };
-    let failed =
-        |doing: &str, path: &Path, why: io::Error| Failure::failed(format!("cannot {doing} {}: {why}", path.display()));
     // The broker refuses plug-ins that other users can write, so the permissions do not depend on the umask.
-    let make = |path: &Path| DirBuilder::new().mode(0o755).create(path).map_err(|why| failed("make", path, why));
+    let make = |path: &Path| DirBuilder::new().mode(0o755).create(path).map_err(cannot("make", path));
     let root = Path::new(name);
     make(root)?;
     for (file, content) in &files {
@@ -70,7 +69,7 @@ pub(super) fn run(args: &NewArgs) -> Result<(), Failure> {
         if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
             make(directory)?;
         }
-        fs::write(&path, content).map_err(|why| failed("write", &path, why))?;
+        fs::write(&path, content).map_err(cannot("write", &path))?;
     }
     let mut out = io::stdout().lock();
     writeln!(

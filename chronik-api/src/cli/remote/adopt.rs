@@ -2,13 +2,13 @@
 
 use super::{Reports, reports};
 use crate::backup::bucket::Adoption;
-use crate::cli::ConfigArgs;
-use crate::cli::backup::{block_on, some_of};
+use crate::cli::backup::some_of;
+use crate::cli::{ConfigArgs, runtime};
 use crate::config::Config;
 use chronik_client::operations::reports::RemoteNode;
 use chronik_commands::ClientArgs;
 use chronik_commands::follow::follow;
-use chronik_commands::output::{Failure, print_json, printable};
+use chronik_commands::output::{self, Failure, printable};
 use chronik_core::remote::keys::Name;
 use chronik_core::remote::owner::Claim;
 use clap::Args;
@@ -43,7 +43,7 @@ pub(super) fn run(
         Some((format!("{}-{}", printable(&it.topic), log.partition), log, name))
     });
     let (manifests, cluster_id) = (manifests.collect::<Vec<_>>(), printable(&node.cluster_id));
-    let (generation, lacks) = block_on(async {
+    let (generation, lacks) = runtime()?.block_on(async {
         let store = Adoption::open(&config, &cluster_id).await?;
         let own = node.claim.as_deref().and_then(Claim::parse);
         if let Some(other) = store.claims.iter().max().filter(|last| Some(**last) > own && !old_cluster_is_gone) {
@@ -62,7 +62,7 @@ pub(super) fn run(
             )));
         }
         Ok((store.grant(grant).await?, lacks))
-    })??;
+    })?;
     let owns = |node: &RemoteNode| node.generation == generation && node.owner == Some(true);
     follow(POLL_EVERY, |waiting| match reports(&mut client)?.nodes.iter().all(owns) {
         false if waiting.elapsed() > client.timeout() => Err(Failure::failed(
@@ -72,10 +72,7 @@ pub(super) fn run(
     })?;
     let mut out = io::stdout();
     if args.json {
-        return Ok(print_json(
-            &mut out,
-            &json!({ "cluster_id": cluster_id, "generation": generation, "damage": lacks }),
-        )?);
+        return output::json(json!({ "cluster_id": cluster_id, "generation": generation, "damage": lacks }));
     }
     let url = printable(node.url.as_deref().unwrap_or_default());
     writeln!(out, "Cluster {cluster_id} owns {url} now, in generation {generation}.")?;

@@ -4,7 +4,7 @@ use super::ConfigArgs;
 use super::broker_user::become_owner;
 use crate::config::{self, ConfigError, Entry, Problem};
 use crate::server::trial::{self, Finding};
-use chronik_commands::output::{Failure, print_json};
+use chronik_commands::output::{self, Failure};
 use clap::Subcommand;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -36,21 +36,19 @@ pub(super) enum ConfigCommand {
 }
 
 pub(super) fn run(command: ConfigCommand) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
     match command {
-        ConfigCommand::Check { source, json } => check(source, json, &mut out)?,
+        ConfigCommand::Check { source, json } => check(source, json),
         ConfigCommand::Print { source, json, verbose, secrets } => {
             let mut entries = source.load()?.entries();
             for entry in &mut entries {
                 entry.is_secret &= !secrets;
             }
             match json {
-                true => print_json(&mut out, &entries.iter().map(entry_json).collect::<Vec<_>>().into())?,
-                false => print(&entries, verbose, &mut out)?,
+                true => output::json(entries.iter().map(entry_json).collect::<Vec<_>>()),
+                false => Ok(print(&entries, verbose, &mut io::stdout().lock())?),
             }
         }
     }
-    Ok(())
 }
 
 /// The problems of a configuration, and warnings.
@@ -62,17 +60,18 @@ struct Checked {
     user: Option<(String, PathBuf)>,
 }
 
-fn check(source: ConfigArgs, json: bool, out: &mut dyn Write) -> Result<(), Failure> {
+fn check(source: ConfigArgs, json: bool) -> Result<(), Failure> {
     let Checked { problems, warnings, user } = find_problems(source)?;
     if json {
         let shown = |problems: &[Problem]| problems.iter().map(problem_json).collect::<Vec<_>>();
         let (shown, warnings) = (shown(&problems), shown(&warnings));
-        print_json(out, &serde_json::json!({ "ok": shown.is_empty(), "problems": shown, "warnings": warnings }))?;
+        output::json(serde_json::json!({ "ok": shown.is_empty(), "problems": shown, "warnings": warnings }))?;
         return match problems.len() {
             0 => Ok(()),
             count => Err(Failure::usage(format!("problems in the configuration: {count}"))),
         };
     }
+    let mut out = io::stdout().lock();
     if let Some((user, directory)) = user {
         writeln!(out, "Checked with the rights of {user}, the owner of {}.", directory.display())?;
     }

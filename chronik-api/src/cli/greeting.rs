@@ -2,7 +2,6 @@
 
 use crate::config::{ClientAuth, Config, Durability, Engine, Listener, SaslMechanism};
 use crate::server::Up;
-use std::fmt::Write as _;
 use std::io::Write as _;
 
 /// Prints the message to standard output. A closed standard output is not an error.
@@ -30,7 +29,6 @@ pub const UNOPTIMISED: Option<&str> = if cfg!(debug_assertions) {
 };
 
 fn greeting(config: &Config, up: &Up) -> String {
-    let mut text = format!("chronik {} is ready\n\n", env!("CARGO_PKG_VERSION"));
     let mut rows: Vec<(String, String)> = Vec::new();
     let mut line = |name: &str, value: String| rows.push((name.to_owned(), value));
     let several = up.listeners.len() > 1;
@@ -73,20 +71,14 @@ fn greeting(config: &Config, up: &Up) -> String {
         }
     };
     line("durability", format!("{} ({meaning})", config.topics.durability));
-    match up.admin {
-        Some(admin) => {
-            let scheme = if config.admin.tls.is_on() { "https" } else { "http" };
-            match &up.page_key {
-                Some(key) => {
-                    line("admin", format!("{scheme}://{admin}/  (healthz, readyz, metrics)"));
-                    line("browser", format!("{scheme}://{admin}/{key}  (keep this link: it shows records)"));
-                }
-                None => {
-                    line("admin", format!("{scheme}://{admin}/  (for your browser; also healthz, readyz, metrics)"))
-                }
-            }
+    let scheme = if config.admin.tls.is_on() { "https" } else { "http" };
+    match (up.admin.map(|admin| format!("{scheme}://{admin}/")), &up.page_key) {
+        (Some(url), Some(key)) => {
+            line("admin", format!("{url}  (healthz, readyz, metrics)"));
+            line("browser", format!("{url}{key}  (keep this link: it shows records)"));
         }
-        None => line("admin", "off".to_owned()),
+        (Some(url), None) => line("admin", format!("{url}  (for your browser; also healthz, readyz, metrics)")),
+        (None, _) => line("admin", "off".to_owned()),
     }
     let with_http = up.listeners.iter().find(|(listener, ..)| up.control.is_some() && listener.is_plain());
     if let Some((_, _, advertised)) = with_http {
@@ -97,10 +89,7 @@ fn greeting(config: &Config, up: &Up) -> String {
     }
     // The first column is wider if a listener has a long name.
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + 2;
-    for (name, value) in rows {
-        // Writing to a string cannot fail.
-        let _ = writeln!(text, "  {name:<width$}{value}");
-    }
+    let rows: String = rows.iter().map(|(name, value)| format!("  {name:<width$}{value}\n")).collect();
     // The simplest commands are those for a listener without security.
     let listener = up.listeners.iter().min_by_key(|(listener, ..)| !variables(listener).is_empty());
     let export = listener.map(|(listener, ..)| variables(listener)).filter(|variables| !variables.is_empty());
@@ -110,14 +99,13 @@ fn greeting(config: &Config, up: &Up) -> String {
         None | Some(chronik_commands::DEFAULT_BOOTSTRAP) => String::new(),
         Some(address) => format!(" --bootstrap {address}"),
     };
-    let _ = write!(
-        text,
-        "\nNext, in another terminal:\n\n  \
+    format!(
+        "chronik {} is ready\n\n{rows}\nNext, in another terminal:\n\n  \
          {export}chronik topic create hello --partitions 3{bootstrap}\n  \
          echo 'hello, world' | chronik produce hello{bootstrap}\n  \
-         chronik consume hello --from-beginning{bootstrap}\n\n"
-    );
-    text
+         chronik consume hello --from-beginning{bootstrap}\n\n",
+        env!("CARGO_PKG_VERSION")
+    )
 }
 
 /// The environment variables that commands need for a connection to this listener. FILE and NAME are placeholders.

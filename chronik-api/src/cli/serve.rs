@@ -11,10 +11,10 @@ use crate::platform;
 use crate::service_manager::ServiceManager;
 use chronik_commands::output::Failure;
 use chronik_commands::user::verifier;
+use chronik_core::causes::with_causes;
 use chronik_core::wal::Cause;
 use chronik_host::engines::Orders;
 use chronik_host::log_levels;
-use std::fmt::Write;
 use std::io::IsTerminal;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -92,11 +92,8 @@ fn start_again() -> Failure {
 
 /// Formats an error with its causes, and a hint for known causes.
 fn describe(error: &dyn std::error::Error) -> Failure {
-    let mut text = error.to_string();
     let mut hint = "";
-    let mut cause = error.source();
-    while let Some(why) = cause {
-        let _ = write!(text, ": {why}");
+    for why in std::iter::successors(error.source(), |&why| why.source()) {
         let of_storage = || why.downcast_ref::<Cause>().and_then(|cause| cause.get().downcast_ref());
         match why.downcast_ref().or_else(of_storage).map(std::io::Error::kind) {
             Some(std::io::ErrorKind::AddrInUse) => {
@@ -115,9 +112,8 @@ fn describe(error: &dyn std::error::Error) -> Failure {
             }
             _ => {}
         }
-        cause = why.source();
     }
-    Failure::failed(text + hint)
+    Failure::failed(with_causes(error) + hint)
 }
 
 fn log_to_standard_error(log: &Log, limit: &LogLimit) -> Result<(), Failure> {

@@ -6,13 +6,15 @@
 mod segment;
 mod show;
 
-use chronik_commands::output::{Failure, Table, print_json, printable};
+use super::cannot;
+use chronik_commands::output::{self, Failure, Table, printable};
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_proto_kafka::Uuid;
 use clap::{Args, Subcommand};
 use segment::{End, Segment};
 use serde_json::json;
 use show::Show;
+use std::fs::DirEntry;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
@@ -45,7 +47,7 @@ pub(super) struct DumpArgs {
 
 pub(super) fn run(command: LogCommand) -> Result<(), Failure> {
     let LogCommand::Dump(args) = command;
-    let unreadable = |why: io::Error| Failure::failed(format!("cannot read {}: {why}", args.path.display()));
+    let unreadable = cannot("read", &args.path);
     let path = std::fs::canonicalize(&args.path).map_err(unreadable)?;
     if path.is_file() {
         let segment = Segment::at(&path).ok_or_else(|| {
@@ -87,21 +89,14 @@ fn log_named(name: &str) -> Option<LogId> {
 
 /// All logs in a data directory, or in its subdirectory that contains them.
 fn logs_in(dir: &Path) -> io::Result<Vec<(LogId, PathBuf)>> {
-    let mut logs = Vec::new();
-    let mut below = Vec::new();
-    for entry in std::fs::read_dir(dir)? {
-        let entry = entry?;
-        match log_named(&entry.file_name().to_string_lossy()) {
-            Some(log) => logs.push((log, entry.path())),
-            None if entry.file_type()?.is_dir() => below.push(entry.path()),
-            None => {}
-        }
-    }
+    let entries = |dir: &Path| std::fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>();
+    let log = |entry: &DirEntry| Some((log_named(&entry.file_name().to_string_lossy())?, entry.path()));
+    let top = entries(dir)?;
+    let mut logs: Vec<_> = top.iter().filter_map(log).collect();
     if logs.is_empty() {
-        for dir in below {
-            for entry in std::fs::read_dir(dir)? {
-                let entry = entry?;
-                logs.extend(log_named(&entry.file_name().to_string_lossy()).map(|log| (log, entry.path())));
+        for entry in top {
+            if entry.file_type()?.is_dir() {
+                logs.extend(entries(&entry.path())?.iter().filter_map(log));
             }
         }
     }
@@ -115,31 +110,27 @@ fn kafka_id(topic: TopicId) -> Uuid {
 }
 
 fn list(args: &DumpArgs, logs: &[(LogId, PathBuf)]) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
-    let mut table = Table::new(&["TOPIC ID", "#PARTITION", "#SEGMENTS", "#BYTES", "#FROM", "DIRECTORY"]);
     let mut shown = Vec::new();
     for (log, dir) in logs {
-        let segments =
-            Segment::of_log(dir).map_err(|why| Failure::failed(format!("cannot read {}: {why}", dir.display())))?;
-        let bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
-        let from = segments.first().map_or(Offset::ZERO, |segment| segment.base);
-        if args.json {
-            shown.push(json!({
-                "topic_id": kafka_id(log.topic).to_string(),
-                "partition": log.partition,
-                "segments": segments.len(),
-                "bytes": bytes,
-                "first_segment": from.0,
-                "directory": dir.to_string_lossy(),
-            }));
-        } else {
-            table.row([&kafka_id(log.topic), &log.partition, &segments.len(), &bytes, &from, &dir.display()]);
-        }
+        let segments = Segment::of_log(dir).map_err(cannot("read", dir))?;
+        shown.push(json!({
+            "topic_id": kafka_id(log.topic).to_string(),
+            "partition": log.partition,
+            "segments": segments.len(),
+            "bytes": segments.iter().map(|segment| segment.bytes).sum::<u64>(),
+            "first_segment": segments.first().map_or(Offset::ZERO, |segment| segment.base).0,
+            "directory": dir.to_string_lossy(),
+        }));
     }
-    if args.json {
-        return Ok(print_json(&mut out, &shown.into())?);
-    }
-    Ok(table.print(&mut out)?)
+    let columns = [
+        ("TOPIC ID", "topic_id"),
+        ("#PARTITION", "partition"),
+        ("#SEGMENTS", "segments"),
+        ("#BYTES", "bytes"),
+        ("#FROM", "first_segment"),
+        ("DIRECTORY", "directory"),
+    ];
+    if args.json { output::json(shown) } else { Table::of(&shown, &columns).show() }
 }
 
 fn dump(args: &DumpArgs, log: LogId, segments: Vec<Segment>) -> Result<(), Failure> {
@@ -157,7 +148,7 @@ fn dump(args: &DumpArgs, log: LogId, segments: Vec<Segment>) -> Result<(), Failu
             continue;
         }
         show.segment(log, segment)?;
-        let unreadable = |why: io::Error| Failure::failed(format!("cannot read {}: {why}", segment.path.display()));
+        let unreadable = cannot("read", &segment.path);
         let mut frames = segment.frames(log).map_err(unreadable)?;
         while left > 0 {
             let Some(frame) = frames.next().map_err(unreadable)? else { break };

@@ -17,15 +17,6 @@ pub(super) struct Show<W> {
     pub json: bool,
 }
 
-/// A record as it is printed.
-struct Row {
-    offset: i64,
-    timestamp_ms: i64,
-    key: Value,
-    value: Value,
-    headers: Vec<(String, Value)>,
-}
-
 impl<W: Write> Show<W> {
     pub fn segment(&mut self, log: LogId, segment: &Segment) -> io::Result<()> {
         if self.json {
@@ -74,7 +65,6 @@ impl<W: Write> Show<W> {
         let header = &batch.header;
         let codec = header.attributes.compression();
         let codec_name = codec.map_or("unknown codec", |codec| codec.name());
-        let rows = if self.records { Some(rows(batch)) } else { None };
         if self.json {
             let mut shown = json!({
                 "position": frame.position,
@@ -94,8 +84,8 @@ impl<W: Write> Show<W> {
             if header.is_idempotent() {
                 shown["producer"] = producer_json(header);
             }
-            match rows {
-                Some(Ok(rows)) => shown["records"] = rows.iter().map(Row::json).collect(),
+            match self.records.then(|| records(batch, record_json)) {
+                Some(Ok(records)) => shown["records"] = records.into(),
                 Some(Err(why)) => shown["unreadable"] = why.into(),
                 None => {}
             }
@@ -125,8 +115,8 @@ impl<W: Write> Show<W> {
             write!(self.out, "  {flag}")?;
         }
         writeln!(self.out)?;
-        match rows {
-            Some(Ok(rows)) => rows.iter().try_for_each(|row| row.print(&mut self.out)),
+        match self.records.then(|| records(batch, record_line)) {
+            Some(Ok(lines)) => lines.iter().try_for_each(|line| writeln!(self.out, "{line}")),
             Some(Err(why)) => writeln!(self.out, "      cannot be read: {why}"),
             None => Ok(()),
         }
@@ -165,70 +155,48 @@ fn producer_json(header: &Header) -> Value {
     json!({ "id": header.producer_id.0, "epoch": header.producer_epoch, "base_sequence": header.base_sequence })
 }
 
-fn rows(batch: &Batch) -> Result<Vec<Row>, String> {
-    let header = &batch.header;
+/// Each record of a batch, as `show` converts it.
+fn records<T>(batch: &Batch, show: fn(StampedRecord<'_>) -> T) -> Result<Vec<T>, String> {
     let body = inflate_batch(batch, INFLATED_BYTES_MAX)?;
-    let mut rows = Vec::new();
-    for record in stamped_records(header, &body) {
-        let StampedRecord { offset, timestamp_ms, record } = record?;
-        rows.push(Row {
-            offset,
-            timestamp_ms,
-            key: shown(record.key),
-            value: shown(record.value),
-            headers: record
-                .headers()
-                .map(|header| (String::from_utf8_lossy(header.key).into_owned(), shown(header.value)))
-                .collect(),
-        });
-    }
-    Ok(rows)
+    stamped_records(&batch.header, &body).map(|record| record.map(show)).collect()
 }
 
-/// Converts bytes to JSON: text as a string, other bytes as an object with hexadecimal digits.
-fn shown(bytes: Option<&[u8]>) -> Value {
-    match bytes.map(std::str::from_utf8) {
+/// Bytes as text, or else as hexadecimal digits.
+fn decoded(bytes: &[u8]) -> Result<&str, String> {
+    std::str::from_utf8(bytes).map_err(|_| bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+fn record_json(StampedRecord { offset, timestamp_ms, record }: StampedRecord<'_>) -> Value {
+    let value = |bytes: Option<&[u8]>| match bytes.map(decoded) {
         None => Value::Null,
         Some(Ok(text)) => text.into(),
-        Some(Err(_)) => {
-            let digits: String = bytes.unwrap_or_default().iter().map(|byte| format!("{byte:02x}")).collect();
-            json!({ "hex": digits })
-        }
+        Some(Err(digits)) => json!({ "hex": digits }),
+    };
+    let mut shown = json!({
+        "offset": offset,
+        "timestamp_ms": timestamp_ms,
+        "key": value(record.key),
+        "value": value(record.value),
+    });
+    let headers =
+        record.headers().map(|it| json!({ "key": String::from_utf8_lossy(it.key), "value": value(it.value) }));
+    let headers: Vec<_> = headers.collect();
+    if !headers.is_empty() {
+        shown["headers"] = headers.into();
     }
+    shown
 }
 
-impl Row {
-    fn json(&self) -> Value {
-        let mut shown = json!({
-            "offset": self.offset,
-            "timestamp_ms": self.timestamp_ms,
-            "key": self.key,
-            "value": self.value,
-        });
-        if !self.headers.is_empty() {
-            let header = |(key, value): &(String, Value)| json!({ "key": key, "value": value });
-            shown["headers"] = self.headers.iter().map(header).collect();
-        }
-        shown
+fn record_line(StampedRecord { offset, timestamp_ms, record }: StampedRecord<'_>) -> String {
+    let text = |bytes: Option<&[u8]>| match bytes.map(decoded) {
+        None => "null".to_owned(),
+        Some(Ok(text)) => format!("{text:?}"),
+        Some(Err(digits)) => format!("0x{digits}"),
+    };
+    let mut line =
+        format!("      {offset}  time {timestamp_ms}  key {}  value {}", text(record.key), text(record.value));
+    for header in record.headers() {
+        line += &format!("  {}={}", printable(&String::from_utf8_lossy(header.key)), text(header.value));
     }
-
-    fn print(&self, out: &mut dyn Write) -> io::Result<()> {
-        let text = |value: &Value| match value {
-            Value::Null => "null".to_owned(),
-            Value::String(text) => format!("{text:?}"),
-            other => format!("0x{}", other["hex"].as_str().unwrap_or_default()),
-        };
-        write!(
-            out,
-            "      {}  time {}  key {}  value {}",
-            self.offset,
-            self.timestamp_ms,
-            text(&self.key),
-            text(&self.value)
-        )?;
-        for (key, value) in &self.headers {
-            write!(out, "  {}={}", printable(key), text(value))?;
-        }
-        writeln!(out)
-    }
+    line
 }

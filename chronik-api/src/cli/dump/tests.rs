@@ -68,6 +68,11 @@ fn segment_file(data: &tempfile::TempDir) -> PathBuf {
     Segment::of_log(&dir).expect("readable").remove(0).path
 }
 
+fn first_frame_bytes(path: &Path) -> usize {
+    let mut frames = Segment::at(path).expect("a segment").frames(LOG).expect("readable");
+    frames.next().expect("readable").expect("one").header.span(0).end() as usize
+}
+
 #[tokio::test]
 async fn batches_and_records_are_shown_with_their_offsets() {
     let data = data_with(3).await;
@@ -85,10 +90,7 @@ async fn a_truncated_end_is_distinguished_from_damage() {
     let data = data_with(3).await;
     let path = segment_file(&data);
     let whole = std::fs::read(&path).expect("readable");
-    let frame_bytes = {
-        let mut frames = Segment::at(&path).expect("a segment").frames(LOG).expect("readable");
-        frames.next().expect("readable").expect("one").header.span(0).end() as usize
-    };
+    let frame_bytes = first_frame_bytes(&path);
     std::fs::write(&path, &whole[..frame_bytes * 3 - 10]).expect("written");
     let (text, ends) = dumped(&data, false, false);
     assert_eq!(text.lines().count(), 2);
@@ -136,10 +138,7 @@ async fn the_freed_space_of_deleted_records_is_no_damage() {
     let data = data_with(3).await;
     let path = segment_file(&data);
     let mut bytes = std::fs::read(&path).expect("readable");
-    let frame_bytes = {
-        let mut frames = Segment::at(&path).expect("a segment").frames(LOG).expect("readable");
-        frames.next().expect("readable").expect("one").header.span(0).end() as usize
-    };
+    let frame_bytes = first_frame_bytes(&path);
     bytes[..frame_bytes + 10].fill(0);
     std::fs::write(&path, &bytes).expect("written");
     let (text, ends) = dumped(&data, false, false);

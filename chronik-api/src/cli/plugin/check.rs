@@ -4,7 +4,7 @@
 //! Each rule is checked in a separate process of this program ([`chronik_plugin_check`]). The hidden last argument
 //! tells that process what to do.
 
-use chronik_commands::output::{Failure, Table, print_json, printable};
+use chronik_commands::output::{self, Failure, Table, printable};
 use chronik_core::wal::Survives;
 use chronik_plugin_check::trial::{self, Introduced, Verdict};
 use chronik_plugin_check::{Again, NOT_CHECKED, Rule, Subject, bench, judge, writer};
@@ -35,6 +35,15 @@ pub(in crate::cli) struct CheckArgs {
     part: Option<String>,
 }
 
+/// What a check has found.
+struct Checked {
+    subject: Subject,
+    introduced: Option<Introduced>,
+    results: Vec<(Rule, Verdict)>,
+    broken: usize,
+    measured: Option<Vec<bench::Measured>>,
+}
+
 pub(super) fn run(args: CheckArgs) -> Result<(), Failure> {
     let library = std::path::absolute(&args.file)
         .map_err(|why| Failure::usage(format!("{} is no path: {why}", args.file.display())))?;
@@ -61,12 +70,8 @@ pub(super) fn run(args: CheckArgs) -> Result<(), Failure> {
         }
         _ => None,
     };
-    let mut out = io::stdout().lock();
-    if args.json {
-        print_json(&mut out, &as_json(&subject, introduced.as_ref(), &results, measured.as_deref()))?;
-    } else {
-        print(&mut out, &subject, introduced.as_ref(), &results, measured.as_deref())?;
-    }
+    let checked = Checked { subject, introduced, results, broken, measured };
+    if args.json { output::json(as_json(&checked)) } else { print(&checked) }?;
     match broken {
         0 => Ok(()),
         1 => Err(Failure::failed("one rule is broken")),
@@ -86,19 +91,12 @@ fn run_part(subject: &Subject, again: &Again, part: &str) -> Result<(), Failure>
     if let Err(why) = logging {
         return Err(Failure::failed(format!("nobody would hear what the plug-in says: {why}")));
     }
-    if part == "introduce" {
-        let is = trial::introduce(subject).map_err(|why| Failure::failed(chronik_plugin_check::whole(&why)))?;
-        let mut out = io::stdout().lock();
-        writeln!(out, "{}", is.line()).and_then(|()| out.flush())?;
-        exit(0);
-    }
-    match part.split_once(' ') {
-        Some(("rule", name)) => {
-            let Some(line) = judge::one(subject, again, name) else { exit(1) };
-            let mut out = io::stdout().lock();
-            out.write_all(line.as_bytes()).and_then(|()| out.flush())?;
-            exit(0);
+    let line = match part.split_once(' ') {
+        None if part == "introduce" => {
+            let is = trial::introduce(subject).map_err(|why| Failure::failed(chronik_plugin_check::whole(&why)))?;
+            format!("{}\n", is.line())
         }
+        Some(("rule", name)) => judge::one(subject, again, name).unwrap_or_else(|| exit(1)),
         Some(("writer", directory)) => match writer::serve(subject, Path::new(directory)) {
             Ok(()) => exit(0),
             Err(why) => {
@@ -106,8 +104,11 @@ fn run_part(subject: &Subject, again: &Again, part: &str) -> Result<(), Failure>
                 exit(1);
             }
         },
-        _ => Err(Failure::usage(format!("unexpected argument {:?}", printable(part)))),
-    }
+        _ => return Err(Failure::usage(format!("unexpected argument {:?}", printable(part)))),
+    };
+    let mut out = io::stdout().lock();
+    out.write_all(line.as_bytes()).and_then(|()| out.flush())?;
+    exit(0)
 }
 
 fn survives(is: Survives) -> &'static str {
@@ -127,12 +128,7 @@ fn word(verdict: &Verdict) -> &'static str {
     }
 }
 
-fn as_json(
-    subject: &Subject,
-    introduced: Option<&Introduced>,
-    results: &[(Rule, Verdict)],
-    measured: Option<&[bench::Measured]>,
-) -> Value {
+fn as_json(Checked { subject, introduced, results, measured, .. }: &Checked) -> Value {
     let rules = results.iter().map(|(rule, verdict)| {
         let why = match verdict {
             Verdict::Broken(why) | Verdict::NotChecked(why) => Some(why),
@@ -145,7 +141,7 @@ fn as_json(
             "why": why,
         })
     });
-    let engine = introduced.map(|is| {
+    let engine = introduced.as_ref().map(|is| {
         json!({
             "name": is.info.name,
             "version": is.info.version,
@@ -155,7 +151,7 @@ fn as_json(
             "run_bytes_max": is.run_bytes_max,
         })
     });
-    let bench = measured.map(|all| {
+    let bench = measured.as_ref().map(|all| {
         let one = |one: &bench::Measured| {
             json!({
                 "engine": one.engine,
@@ -176,13 +172,8 @@ fn as_json(
     })
 }
 
-fn print(
-    out: &mut dyn Write,
-    subject: &Subject,
-    introduced: Option<&Introduced>,
-    results: &[(Rule, Verdict)],
-    measured: Option<&[bench::Measured]>,
-) -> Result<(), Failure> {
+fn print(Checked { subject, introduced, results, broken, measured }: &Checked) -> Result<(), Failure> {
+    let out = &mut io::stdout().lock();
     writeln!(out, "{}", subject.library.display())?;
     if let Some(is) = introduced {
         let (name, version) = (printable(&is.info.name), printable(&is.info.version));
@@ -227,7 +218,6 @@ fn print(
         writeln!(out, "  {what}")?;
     }
     let kept = results.iter().filter(|(_, verdict)| *verdict == Verdict::Kept).count();
-    let broken = results.iter().filter(|(_, verdict)| matches!(verdict, Verdict::Broken(_))).count();
     writeln!(out, "\n{kept} rules kept, {broken} broken, {} not judged", results.len() - kept - broken)?;
     Ok(())
 }

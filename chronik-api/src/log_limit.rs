@@ -11,10 +11,10 @@
 //! Debug and trace lines are not limited, since an operator who enables them needs all of them. Lines that `log.level`
 //! disables do not reach this layer and cost nothing.
 
+use chronik_host::runtime::lock;
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tracing::callsite::Identifier;
 use tracing::{Event, Level, Metadata, Subscriber};
@@ -52,13 +52,6 @@ struct Place {
     example: String,
 }
 
-/// The omitted lines of a source location since the last report.
-struct Report {
-    metadata: &'static Metadata<'static>,
-    left_out: u64,
-    example: String,
-}
-
 impl Place {
     fn new(metadata: &'static Metadata<'static>) -> Self {
         Self { metadata, written: 0, same: HashMap::new(), left_out: 0, example: String::new() }
@@ -67,19 +60,12 @@ impl Place {
     fn admits(&mut self, line: String) -> bool {
         let mut hasher = DefaultHasher::new();
         line.hash(&mut hasher);
-        let has_room = self.written < PLACE_MAX;
-        let is_admitted = match self.same.entry(hasher.finish()) {
-            Entry::Occupied(mut known) => {
-                *known.get_mut() = known.get().saturating_add(1);
-                has_room && *known.get() <= SAME_MAX
-            }
-            Entry::Vacant(new) => {
-                if has_room {
-                    new.insert(1);
-                }
-                has_room
-            }
-        };
+        let (hash, has_room) = (hasher.finish(), self.written < PLACE_MAX);
+        let count = self.same.get(&hash).map_or(1, |count| count.saturating_add(1));
+        if has_room || count > 1 {
+            self.same.insert(hash, count);
+        }
+        let is_admitted = has_room && count <= SAME_MAX;
         if is_admitted {
             self.written += 1;
         } else {
@@ -92,24 +78,24 @@ impl Place {
     }
 
     /// Starts the next period. A line that was omitted stays omitted until it has not occurred for a whole period.
-    fn report(&mut self) -> Option<Report> {
-        self.written = 0;
-        self.same.retain(|_, count| std::mem::replace(count, SAME_MAX) > SAME_MAX);
-        let (left_out, example) = (std::mem::take(&mut self.left_out), std::mem::take(&mut self.example));
-        (left_out > 0).then_some(Report { metadata: self.metadata, left_out, example })
+    /// Returns the period that has ended.
+    fn next_period(&mut self) -> Self {
+        let mut same = std::mem::take(&mut self.same);
+        same.retain(|_, count| std::mem::replace(count, SAME_MAX) > SAME_MAX);
+        std::mem::replace(self, Self { same, ..Self::new(self.metadata) })
     }
 }
 
 impl LogLimit {
     /// Writes the number of omitted lines since the last report. Call this every [`REPORT_EVERY`] and at the end.
     pub fn report(&self) {
-        let mut reports: Vec<Report> = Vec::new();
-        self.places.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, place| {
-            reports.extend(place.report());
+        let mut ended = Vec::new();
+        lock(&self.places).retain(|_, place| {
+            ended.push(place.next_period());
             !place.same.is_empty()
         });
         // Without the lock, since these lines pass through this layer, too.
-        for Report { metadata, left_out, mut example } in reports {
+        for Place { metadata, left_out, mut example, .. } in ended.into_iter().filter(|place| place.left_out > 0) {
             if let Some((end, _)) = example.char_indices().nth(SHOWN_CHARS_MAX) {
                 example.truncate(end);
             }
@@ -139,7 +125,7 @@ impl<S: Subscriber> Layer<S> for LogLimit {
         }
         // Format before taking the lock: formatting a value may log.
         let line = text(event);
-        let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut places = lock(&self.places);
         places.entry(metadata.callsite()).or_insert_with(|| Place::new(metadata)).admits(line)
     }
 }

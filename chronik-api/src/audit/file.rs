@@ -21,19 +21,16 @@ pub(super) struct RotatingFile {
 }
 
 fn open(path: &Path) -> io::Result<File> {
-    let options = || {
-        let mut options = OpenOptions::new();
-        options.append(true).mode(MODE);
-        options
-    };
-    match options().create_new(true).open(path) {
+    let mut options = OpenOptions::new();
+    options.append(true).mode(MODE);
+    match options.clone().create_new(true).open(path) {
         Ok(file) => {
             // Some file systems have no permissions.
             let _ = file.set_permissions(std::fs::Permissions::from_mode(MODE));
             Ok(file)
         }
         // An operator may have changed the permissions of an existing file.
-        Err(why) if why.kind() == io::ErrorKind::AlreadyExists => options().create(true).open(path),
+        Err(why) if why.kind() == io::ErrorKind::AlreadyExists => options.create(true).open(path),
         Err(why) => Err(why),
     }
 }

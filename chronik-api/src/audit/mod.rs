@@ -25,8 +25,7 @@ use std::borrow::Cow;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError, channel, sync_channel};
+use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
@@ -59,8 +58,6 @@ struct Queue {
     clock: Clock,
     sender: SyncSender<Message>,
     metrics: Arc<Metrics>,
-    /// Not reported yet.
-    dropped: Arc<AtomicU64>,
     /// Users whose allowed requests cause no events.
     except_users: Vec<Principal>,
     /// The events go to a topic, so what nodes do themselves must cause none.
@@ -109,12 +106,11 @@ impl Audit {
         let cannot = |source| AuditError { path, source };
         let without_nodes = matches!(target, Target::Topic(_));
         let (sender, waiting) = sync_channel(QUEUE_MAX);
-        let dropped = Arc::new(AtomicU64::new(0));
-        let writer = Writer { node, target, waiting, metrics: metrics.clone(), dropped: dropped.clone() };
+        let writer = Writer { node, target, waiting, reported: metrics.audit_dropped.get(), metrics: metrics.clone() };
         let thread = std::thread::Builder::new().name("chronik-audit".into()).spawn(move || writer.run());
         let writer = Some((sender.clone(), thread.map_err(cannot)?));
         let (events, except_users) = (config.events, config.except_users.0.clone());
-        let queue = Queue { events, clock, sender, metrics, dropped, except_users, without_nodes };
+        let queue = Queue { events, clock, sender, metrics, except_users, without_nodes };
         Ok(Self { log: Arc::new(queue), writer, serving })
     }
 
@@ -177,12 +173,8 @@ impl AuditLog for Queue {
         if let Cow::Owned(route) = &mut event.api {
             shorten(route);
         }
-        match self.sender.try_send(Message::Event(self.clock.wall(), Box::new(event))) {
-            Ok(()) => {}
-            Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {
-                self.metrics.audit_dropped.one();
-                self.dropped.fetch_add(1, Ordering::Relaxed);
-            }
+        if self.sender.try_send(Message::Event(self.clock.wall(), Box::new(event))).is_err() {
+            self.metrics.audit_dropped.one();
         }
     }
 }
@@ -201,16 +193,16 @@ struct Writer {
     target: Target,
     waiting: Receiver<Message>,
     metrics: Arc<Metrics>,
-    dropped: Arc<AtomicU64>,
+    /// The dropped events that the log has reported.
+    reported: u64,
 }
 
 impl Writer {
     fn run(mut self) {
-        let mut reported: Option<Instant> = None;
+        let mut reported_at: Option<Instant> = None;
         let mut next = self.waiting.recv().ok();
-        while let Some(Message::Event(time, event)) = next {
-            let (mut lines, mut count, first) = (Vec::new(), 0, time);
-            next = Some(Message::Event(time, event));
+        while let Some(Message::Event(first, _)) = next {
+            let (mut lines, mut count) = (Vec::new(), 0);
             while let Some(Message::Event(time, event)) = &next
                 && lines.len() < WRITE_BYTES
             {
@@ -226,15 +218,12 @@ impl Writer {
             };
             match &written {
                 Ok(()) => self.metrics.audit_written.add(count),
-                Err(_) => {
-                    self.metrics.audit_dropped.add(count);
-                    self.dropped.fetch_add(count, Ordering::Relaxed);
-                }
+                Err(_) => self.metrics.audit_dropped.add(count),
             }
-            if self.dropped.load(Ordering::Relaxed) > 0 && reported.is_none_or(|when| when.elapsed() >= REPORT_INTERVAL)
-            {
-                reported = Some(Instant::now());
-                report(self.dropped.swap(0, Ordering::Relaxed), written);
+            let dropped = self.metrics.audit_dropped.get() - self.reported;
+            if dropped > 0 && reported_at.is_none_or(|when| when.elapsed() >= REPORT_INTERVAL) {
+                (self.reported, reported_at) = (self.reported + dropped, Some(Instant::now()));
+                report(dropped, written);
             }
             next = next.or_else(|| self.waiting.recv().ok());
         }
@@ -287,8 +276,6 @@ fn line(node: i32, time: Timestamp, event: &AuditEvent) -> Value {
 mod tests {
     use super::*;
     use chronik_core::security::Operation;
-    use chronik_core::security::Principal;
-    use chronik_host::identity::AuthenticationMethod;
 
     fn event(client_id: &str, outcome: Outcome) -> AuditEvent {
         AuditEvent {
@@ -349,10 +336,9 @@ mod tests {
     fn a_disk_that_does_not_accept_events_drops_them_and_blocks_nobody() {
         let (sender, waiting) = sync_channel(1);
         let metrics = Arc::new(Metrics::default());
-        let dropped = Arc::new(AtomicU64::new(0));
         let (events, clock) = (AuditEvents::All, Clock::start());
         let (except_users, without_nodes) = (Vec::new(), false);
-        let queue = Queue { events, clock, sender, metrics: metrics.clone(), dropped, except_users, without_nodes };
+        let queue = Queue { events, clock, sender, metrics: metrics.clone(), except_users, without_nodes };
         (0..5).for_each(|_| queue.record(event("c", Outcome::Allowed)));
         assert_eq!(metrics.audit_dropped.get(), 4);
         drop(waiting);

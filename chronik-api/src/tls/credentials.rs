@@ -15,7 +15,6 @@ use chronik_core::security::Principal;
 use chronik_host::identity::{AuthenticationMethod, Identity};
 use chronik_link::tls::TlsError;
 use chronik_link::tls::files::{Authorities, KeyPair};
-use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::Ticketer;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
@@ -30,17 +29,21 @@ use std::sync::{Arc, PoisonError, RwLock};
 pub struct ServerCredentials(Arc<Shared>);
 
 struct Shared {
+    source: Source,
+    /// What log lines call its connections.
+    connections: String,
+    present: RwLock<Arc<Loaded>>,
+}
+
+/// What the certificates are read from.
+struct Source {
     settings: ServerTls,
     /// The section of the configuration, like `kafka.tls`.
     section: String,
     /// The name of the listener, or `admin`.
     listener: String,
-    /// What log lines call its connections.
-    connections: String,
     /// Each certificate with its key, and the name of the former below the section.
     pairs: Vec<(String, [PathBuf; 2])>,
-    provider: Arc<CryptoProvider>,
-    present: RwLock<Arc<Loaded>>,
 }
 
 /// Clients that connect to this host do not accept the certificate that they get.
@@ -74,17 +77,9 @@ impl ServerCredentials {
             Some(pair(format!("certificates[{index}].cert"), further.cert.as_ref()?, &further.key))
         });
         let pairs: Vec<_> = [pair("cert".into(), cert, &settings.key)].into_iter().chain(further).collect();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let loaded = Loaded::read(settings, section, listener, &pairs, &provider)?;
-        Ok(Some(Self(Arc::new(Shared {
-            settings: settings.clone(),
-            section: section.to_owned(),
-            listener: listener.to_owned(),
-            connections: format!("to listener {listener}"),
-            pairs,
-            provider,
-            present: RwLock::new(Arc::new(loaded)),
-        }))))
+        let source = Source { settings: settings.clone(), section: section.into(), listener: listener.into(), pairs };
+        let present = RwLock::new(Arc::new(Loaded::read(&source)?));
+        Ok(Some(Self(Arc::new(Shared { source, connections: format!("to listener {listener}"), present }))))
     }
 
     fn present(&self) -> Arc<Loaded> {
@@ -116,7 +111,7 @@ impl ServerCredentials {
     pub fn identify(&self, certificates: Option<&[CertificateDer<'_>]>) -> Result<Identity, Refused> {
         let Some(certificate) = certificates.and_then(<[_]>::first) else { return Ok(Identity::anonymous()) };
         let name = distinguished_name::of(certificate).map_err(Refused::InvalidCertificate)?;
-        match self.0.settings.principal_mapping_rules.name_of(&name) {
+        match self.0.source.settings.principal_mapping_rules.name_of(&name) {
             Some(user) => Ok(Identity { principal: Principal::user(&user), method: AuthenticationMethod::Certificate }),
             None => Err(Refused::NoUser(name)),
         }
@@ -129,17 +124,16 @@ impl Renewable for ServerCredentials {
     }
 
     fn files(&self) -> Vec<PathBuf> {
-        let pairs = self.0.pairs.iter().flat_map(|(_, files)| files).cloned();
-        pairs.chain(self.0.settings.ca.clone()).collect()
+        let pairs = self.0.source.pairs.iter().flat_map(|(_, files)| files).cloned();
+        pairs.chain(self.0.source.settings.ca.clone()).collect()
     }
 
     fn read_again(&self) -> Result<bool, TlsError> {
-        let Shared { settings, section, listener, pairs, provider, present, .. } = &*self.0;
-        let new = Loaded::read(settings, section, listener, pairs, provider)?;
+        let new = Loaded::read(&self.0.source)?;
         if new.certificates == self.present().certificates {
             return Ok(false);
         }
-        *present.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+        *self.0.present.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
         Ok(true)
     }
 
@@ -149,13 +143,8 @@ impl Renewable for ServerCredentials {
 }
 
 impl Loaded {
-    fn read(
-        settings: &ServerTls,
-        section: &str,
-        listener: &str,
-        pairs: &[(String, [PathBuf; 2])],
-        provider: &Arc<CryptoProvider>,
-    ) -> Result<Self, TlsError> {
+    fn read(Source { settings, section, listener, pairs }: &Source) -> Result<Self, TlsError> {
+        let provider = &Arc::new(rustls::crypto::ring::default_provider());
         let in_use = |key: &str, validity, consequence| InUse {
             section: section.to_owned(),
             key: key.to_owned(),

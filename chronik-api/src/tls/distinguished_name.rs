@@ -1,7 +1,6 @@
 //! The name in a certificate, in the form that Kafka gives to its mapping rules and access control lists: RFC 2253, as Java
 //! writes it. The most specific part comes first, like `CN=alice,OU=Payments,O=Example`.
 
-use std::fmt::Write;
 use x509_parser::der_parser::asn1_rs::{Any, Tag};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 
@@ -61,25 +60,19 @@ fn escape(text: &str) -> String {
 
 /// The encoding of a value that is not text.
 fn hexadecimal(value: &Any<'_>) -> String {
-    let mut text = String::from("#");
-    let mut add = |byte: u8| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    };
     let (class, length) = (value.header.class() as u8, value.data.len());
-    add(class << 6 | u8::from(value.header.is_constructed()) << 5 | value.tag().0 as u8);
+    let mut header = vec![class << 6 | u8::from(value.header.is_constructed()) << 5 | value.tag().0 as u8];
     // The length, in the shortest form.
     match length {
-        0..0x80 => add(length as u8),
+        0..0x80 => header.push(length as u8),
         _ => {
-            let bytes = length.to_be_bytes();
-            let significant = &bytes[length.leading_zeros() as usize / 8..];
-            add(0x80 | significant.len() as u8);
-            significant.iter().copied().for_each(&mut add);
+            let significant = &length.to_be_bytes()[length.leading_zeros() as usize / 8..];
+            header.push(0x80 | significant.len() as u8);
+            header.extend(significant);
         }
     }
-    value.data.iter().copied().for_each(&mut add);
-    text
+    let digits: String = header.iter().chain(value.data).map(|byte| format!("{byte:02x}")).collect();
+    format!("#{digits}")
 }
 
 #[cfg(test)]

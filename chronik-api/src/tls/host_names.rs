@@ -79,29 +79,21 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
 
 /// Whether a name in a certificate, perhaps with a wildcard, matches a host name.
 fn matches(pattern: &str, host: &str) -> bool {
-    let host = host.strip_suffix('.').unwrap_or(host);
-    let Some((before, after)) = pattern.split_once('*') else { return pattern.eq_ignore_ascii_case(host) };
+    let (pattern, host) = (pattern.to_ascii_lowercase(), host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase());
+    let Some((before, after)) = pattern.split_once('*') else { return pattern == host };
     let (Some((in_label, domain)), Some((label, parent))) = (after.split_once('.'), host.split_once('.')) else {
         return false;
     };
     // Encoded names with other letters are not matched in part.
     let is_whole_label = before.is_empty() && in_label.is_empty();
-    let has_prefix =
-        |text: &str, prefix: &str| text.get(..prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(prefix));
-    let has_suffix = |text: &str, suffix: &str| {
-        text.len()
-            .checked_sub(suffix.len())
-            .and_then(|at| text.get(at..))
-            .is_some_and(|it| it.eq_ignore_ascii_case(suffix))
-    };
     !before.contains('.')
         && !after.contains('*')
         && domain.contains('.')
-        && domain.eq_ignore_ascii_case(parent)
+        && domain == parent
         && label.len() > before.len() + in_label.len()
-        && has_prefix(label, before)
-        && has_suffix(label, in_label)
-        && (is_whole_label || !has_prefix(label, "xn--"))
+        && label.starts_with(before)
+        && label.ends_with(in_label)
+        && (is_whole_label || !label.starts_with("xn--"))
 }
 
 #[cfg(test)]

@@ -6,8 +6,7 @@ pub mod owners;
 pub mod plugin;
 pub mod remote;
 
-use crate::config::Transport;
-use crate::config::{ByteSize, Config, Congestion, Raft, Replication, SyncFilesystem as Wanted};
+use crate::config::{ByteSize, Config, Congestion, Raft, Replication, SyncFilesystem as Wanted, Transport};
 use crate::platform::CONGESTION_ADVICE;
 use chronik_core::wal::EngineError;
 use chronik_link::Link;
@@ -78,11 +77,7 @@ pub fn links(config: &Config, plane: Plane, tls: Option<&Tls>) -> Result<Vec<Arc
 
 /// The name of a transport, equal in the configuration and in the transport itself.
 pub fn transport_name(transport: Transport) -> &'static str {
-    match transport {
-        Transport::Tcp => "tcp",
-        Transport::Grpc => "grpc",
-        Transport::Quic => "quic",
-    }
+    transport.word()
 }
 
 fn congestion(configured: Congestion) -> chronik_link::Congestion {
@@ -104,8 +99,7 @@ fn link(
         | (Plane::Replication, _, Replication { tcp, grpc, quic, .. }) => (tcp, grpc, quic),
     };
     let of_kernel = |configured: Option<Congestion>| {
-        let (wanted, key) =
-            (configured.map(congestion), format!("{}.{}.congestion", plane.name(), transport_name(transport)));
+        let (wanted, key) = (configured.map(congestion), format!("{}.{transport}.congestion", plane.name()));
         chronik_link::tcp::check_congestion(wanted)
             .map(|()| wanted)
             .map_err(|source| LinkSetupError::Congestion { key, source })

@@ -4,8 +4,7 @@
 //! `storage.engine = "memory"`, which has only `memory`: its metadata does not survive a restart, so logs in other
 //! engines could not be found again.
 
-use super::{LOGS_DIRECTORY, Purpose, StorageError, segment_engine, segment_options};
-use super::{owners, plugin};
+use super::{LOGS_DIRECTORY, Purpose, StorageError, owners, plugin, segment_engine, segment_options};
 use crate::config::{Config, ConfiguredPlugin, Durability, Engine, PluginOptions};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::TopicId;
@@ -41,11 +40,7 @@ pub async fn start_with(config: &Config, purpose: Purpose, memory: Arc<MemoryEng
         Purpose::Serve => start_plugins(&mut engines, config).await,
         Purpose::Trial => try_plugins(&mut engines, config).await,
     };
-    let started = match started {
-        Ok(()) => check_defaults(&engines, config),
-        failed => failed,
-    };
-    if let Err(why) = started {
+    if let Err(why) = started.and_then(|()| check_defaults(&engines, config)) {
         // Close the engines, so that their directories are free when the operator corrects the configuration and
         // restarts.
         if let Err(error) = engines.close().await {

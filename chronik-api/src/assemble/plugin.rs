@@ -3,14 +3,13 @@
 //! Invariant: the checksums and the offsets of all batches that a plug-in returns are verified before they are used.
 
 use super::owners;
-use crate::config::{Config, Engine, Millis, PluginOptions as Given};
+use crate::config::{Config, Engine, PluginOptions as Given};
 use chronik_core::batch::batches;
 use chronik_core::ids::Offset;
 use chronik_core::wal::{Chunk, EngineError, WalEngine};
 use chronik_plugin_host::{PluginEngine, PluginInfo, PluginOptions, StartError};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The directory of the plug-in of `storage.plugin` in the data directory.
 pub(super) const PLUGIN_DIRECTORY: &str = "plugin";
@@ -82,12 +81,11 @@ async fn run<T: Send + 'static>(
     let Some(path) = given.path.clone() else {
         return Err(PluginStartError::Configuration("its path is missing".into()));
     };
-    let wait = |wait: Millis| Duration::from_millis(u64::try_from(wait.0).unwrap_or(0));
     let options = PluginOptions {
         options: given.options.as_ref().map_or_else(|| "{}".to_owned(), |options| options.0.clone()),
         sha256: given.pin().map_err(PluginStartError::Configuration)?,
-        lifecycle_timeout: wait(given.lifecycle_timeout_ms),
-        call_timeout: wait(given.call_timeout_ms),
+        lifecycle_timeout: given.lifecycle_timeout_ms.duration(),
+        call_timeout: given.call_timeout_ms.duration(),
         verify: Some(Arc::new(verify)),
         ..PluginOptions::new(path, directory)
     };
@@ -145,35 +143,23 @@ mod tests {
 
     #[test]
     fn every_offset_of_a_read_must_be_there_in_order() {
+        let instead = |expected: i64, base: i64, end: i64| {
+            Some(format!("offset {expected} is expected, but the next batch holds the offsets from {base} up to {end}"))
+        };
         for (from, offsets, next_offset, why) in [
             (3, &[(3, 5), (5, 6)][..], 6, None),
             (4, &[(3, 5), (5, 6)], 6, None),
             (6, &[], 6, None),
-            (
-                3,
-                &[(5, 6), (3, 5)],
-                6,
-                Some("offset 3 is expected, but the next batch holds the offsets from 5 up to 6"),
-            ),
-            (
-                3,
-                &[(3, 5), (6, 7)],
-                7,
-                Some("offset 5 is expected, but the next batch holds the offsets from 6 up to 7"),
-            ),
-            (
-                3,
-                &[(3, 5), (3, 5)],
-                5,
-                Some("offset 5 is expected, but the next batch holds the offsets from 3 up to 5"),
-            ),
-            (3, &[(4, 5)], 5, Some("offset 3 is expected, but the next batch holds the offsets from 4 up to 5")),
-            (3, &[(3, 5)], 6, Some("end at offset 5, and not at 6")),
+            (3, &[(5, 6), (3, 5)], 6, instead(3, 5, 6)),
+            (3, &[(3, 5), (6, 7)], 7, instead(5, 6, 7)),
+            (3, &[(3, 5), (3, 5)], 5, instead(5, 3, 5)),
+            (3, &[(4, 5)], 5, instead(3, 4, 5)),
+            (3, &[(3, 5)], 6, Some("end at offset 5, and not at 6".into())),
         ] {
             let verdict = verify(Offset(from), &chunk(offsets, next_offset));
             assert_eq!(verdict.is_err(), why.is_some(), "{offsets:?} from {from}: {verdict:?}");
             let said = verdict.err().unwrap_or_default();
-            assert!(said.contains(why.unwrap_or_default()), "{offsets:?} from {from}: {said}");
+            assert!(said.contains(&why.unwrap_or_default()), "{offsets:?} from {from}: {said}");
         }
     }
 }

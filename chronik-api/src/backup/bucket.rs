@@ -202,21 +202,12 @@ impl Bucket {
                 report(Progress::Working { bytes, partitions_left: wanted.len() - contents.partitions });
             }
             let start = if lost.is_empty() { pointer.start } else { self.current_start(log).await? };
-            contents.damage.extend(lost.into_iter().filter(|(offsets, _)| offsets.end > start).map(
-                |(offsets, why)| {
-                    format!(
-                        "{}-{}, offsets {} to {}: {why}",
-                        topic.name,
-                        log.partition,
-                        offsets.start,
-                        offsets.end + -1
-                    )
-                },
-            ));
+            let lost = lost.into_iter().filter(|(offsets, _)| offsets.end > start);
             if skipped.is_empty() {
                 contents.unused.extend(self.unnamed(topic, log, &pointer).await?);
             }
-            contents.damage.extend(skipped.iter().map(|why| format!("{}-{}, {why}", topic.name, log.partition)));
+            let damage = lost.map(|(offsets, why)| why.at(offsets)).chain(skipped);
+            contents.damage.extend(damage.map(|why| format!("{}-{}, {why}", topic.name, log.partition)));
             contents.add(&pointer);
         }
         for partition in self.offset_partitions().filter(|_| only.is_none()) {

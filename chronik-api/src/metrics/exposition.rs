@@ -6,14 +6,16 @@ mod shares;
 use super::formats::{Format, to_text};
 use super::process::{ProcessSample, unix_seconds};
 use chronik_host::metrics::{
-    ApiMetrics, GroupSample, Metrics, MetricsSource, PartitionLag, PartitionSample, Snapshot, ThrottleSample,
-    TopicMetrics, TransactionSample,
+    ApiMetrics, Metrics, MetricsSource, PartitionLag, PartitionSample, Snapshot, ThrottleSample, TopicMetrics,
+    TransactionSample,
 };
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, MetricEncoder, NoLabelSet};
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeLabelSet, MetricEncoder, NoLabelSet,
+};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Registry, Unit};
-use std::fmt::{self, Debug};
+use std::fmt;
 use std::sync::Arc;
 
 /// The maximum number of partitions with their own series, seven each. It keeps the response below 10 MB.
@@ -32,7 +34,7 @@ pub struct Exposition {
 }
 
 /// Functions that name the protocol's numbers in labels.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub struct Names {
     pub api: fn(i16) -> String,
     pub error: fn(i16) -> String,
@@ -75,6 +77,7 @@ impl Exposition {
 type Series<T, V> = (&'static str, &'static str, fn(&T) -> V);
 
 /// The values of one scrape.
+#[derive(Debug)]
 struct Scrape {
     metrics: Arc<Metrics>,
     snapshot: Snapshot,
@@ -82,12 +85,6 @@ struct Scrape {
     start_seconds: f64,
     names: Names,
     ready: bool,
-}
-
-impl Debug for Scrape {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Scrape").finish_non_exhaustive()
-    }
 }
 
 impl Collector for Scrape {
@@ -114,27 +111,16 @@ impl Collector for Scrape {
 
 impl Scrape {
     fn process(&self, out: &mut Families<'_>) -> fmt::Result {
-        out.family("chronik_build", "The running version", MetricType::Info, |mut m| {
-            m.encode_info(&[("version", env!("CARGO_PKG_VERSION"))])
-        })?;
+        let version = [("version", env!("CARGO_PKG_VERSION"))];
+        out.family("chronik_build", "The running version", MetricType::Info)?.encode_info(&version)?;
         out.gauge("chronik_ready", "1 once clients are served", i64::from(self.ready))?;
         let help = "How long features of this release have not been finalized; 0 if all are";
         out.gauge("chronik_upgrade_unfinalized_seconds", help, self.snapshot.unfinalized_seconds)?;
-        out.family_in("process_cpu", "CPU time spent", Unit::Seconds, MetricType::Counter, |mut m| {
-            m.encode_counter::<NoLabelSet, f64, f64>(&self.process.cpu_seconds, None)
-        })?;
-        out.family_in("process_start_time", "Start since 1970", Unit::Seconds, MetricType::Gauge, |mut m| {
-            m.encode_gauge(&self.start_seconds)
-        })?;
-        let of_system = [
-            ("process_resident_memory_bytes", "Memory in use", self.process.resident_bytes),
-            ("process_open_fds", "Open file handles", self.process.open_fds),
-            ("process_max_fds", "File handles the process may open", self.process.max_fds),
-        ];
-        of_system
-            .into_iter()
-            .filter_map(|(name, help, value)| Some((name, help, value?)))
-            .try_for_each(|(name, help, value)| out.gauge(name, help, i64::try_from(value).unwrap_or(i64::MAX)))
+        encode_counter(out.seconds("process_cpu", "CPU time spent", MetricType::Counter)?, self.process.cpu_seconds)?;
+        out.seconds("process_start_time", "Start since 1970", MetricType::Gauge)?.encode_gauge(&self.start_seconds)?;
+        out.known_gauge("process_resident_memory_bytes", "Memory in use", self.process.resident_bytes)?;
+        out.known_gauge("process_open_fds", "Open file handles", self.process.open_fds)?;
+        out.known_gauge("process_max_fds", "File handles the process may open", self.process.max_fds)
     }
 
     fn connections(&self, out: &mut Families<'_>) -> fmt::Result {
@@ -195,24 +181,18 @@ impl Scrape {
         });
         out.counters("chronik_request_errors", "Errors in answers, also of parts of them", errors)?;
         let help = "From the request's last byte to the answer's being ready; a parked fetch includes its wait";
-        out.family_in("chronik_request_duration", help, Unit::Seconds, MetricType::Histogram, |mut m| {
-            apis.iter().try_for_each(|(name, api)| {
-                encode_histogram(
-                    m.encode_family(&[("api", name.as_str())])?,
-                    api.latency.sum_seconds(),
-                    &api.latency.buckets(),
-                )
-            })
+        let mut family = out.seconds("chronik_request_duration", help, MetricType::Histogram)?;
+        apis.iter().try_for_each(|(name, api)| {
+            encode_histogram(family.encode_family(&[("api", name)])?, api.latency.sum_seconds(), &api.latency.buckets())
         })
     }
 
     fn ack_stages(&self, out: &mut Families<'_>) -> fmt::Result {
         let help = "Where the time of acknowledged records went, of a sample; stages of one path follow each other";
-        out.family_in("chronik_ack_stage", help, Unit::Seconds, MetricType::Histogram, |mut m| {
-            let transport = self.snapshot.cluster.as_ref().map(|cluster| cluster.replication_transport);
-            self.metrics.ack_stages.each(transport, |(labels, times)| {
-                encode_histogram(m.encode_family(&labels)?, times.sum_seconds(), &times.buckets())
-            })
+        let mut family = out.seconds("chronik_ack_stage", help, MetricType::Histogram)?;
+        let transport = self.snapshot.cluster.as_ref().map(|cluster| cluster.replication_transport);
+        self.metrics.ack_stages.each(transport, |(labels, times)| {
+            encode_histogram(family.encode_family(&labels)?, times.sum_seconds(), &times.buckets())
         })
     }
 
@@ -231,32 +211,23 @@ impl Scrape {
 
     fn storage(&self, out: &mut Families<'_>) -> fmt::Result {
         let Some(usage) = self.snapshot.storage else { return Ok(()) };
-        let phases = self.snapshot.second_logs.iter().map(|(phase, logs)| ([("phase", *phase)], *logs as i64));
+        let phases = self.snapshot.second_logs.iter().map(|(phase, logs)| ([("phase", *phase)], *logs));
         out.gauges("chronik_second_logs", "Logs of shadows and of moves to another storage engine", phases)?;
-        let of_engine = [
-            ("chronik_storage_logs", "Logs the engine keeps", Some(usage.logs)),
-            ("chronik_stray_logs", "Logs that the metadata does not name", Some(self.snapshot.stray_logs)),
-            ("chronik_storage_bytes", "Bytes the logs occupy", Some(usage.bytes)),
-            (
-                "chronik_storage_kept_bytes",
-                "Bytes kept so that deletions can be undone",
-                Some(self.snapshot.kept_bytes),
-            ),
-            ("chronik_storage_memory_bytes", "Memory held for logs", Some(usage.memory_bytes)),
-            ("chronik_storage_device_bytes", "Size of the device", usage.device_total_bytes),
-            ("chronik_storage_device_free_bytes", "Room left on the device", usage.device_free_bytes),
-        ];
-        of_engine
-            .into_iter()
-            .filter_map(|(name, help, value)| Some((name, help, value?)))
-            .try_for_each(|(name, help, value)| out.gauge(name, help, i64::try_from(value).unwrap_or(i64::MAX)))
+        out.gauge("chronik_storage_logs", "Logs the engine keeps", usage.logs)?;
+        out.gauge("chronik_stray_logs", "Logs that the metadata does not name", self.snapshot.stray_logs)?;
+        out.gauge("chronik_storage_bytes", "Bytes the logs occupy", usage.bytes)?;
+        let help = "Bytes kept so that deletions can be undone";
+        out.gauge("chronik_storage_kept_bytes", help, self.snapshot.kept_bytes)?;
+        out.gauge("chronik_storage_memory_bytes", "Memory held for logs", usage.memory_bytes)?;
+        out.known_gauge("chronik_storage_device_bytes", "Size of the device", usage.device_total_bytes)?;
+        out.known_gauge("chronik_storage_device_free_bytes", "Room left on the device", usage.device_free_bytes)
     }
 
     fn partitions(&self, out: &mut Families<'_>) -> fmt::Result {
         let all = &self.snapshot.partitions;
-        let count = |which: fn(&&PartitionSample) -> bool| all.iter().filter(which).count() as i64;
+        let count = |which: fn(&&PartitionSample) -> bool| all.iter().filter(which).count();
         out.gauge("chronik_partitions", "Partitions that this broker leads", count(|sample| sample.leads))?;
-        out.gauge("chronik_replicas", "Replicas on this broker, led or not", all.len() as i64)?;
+        out.gauge("chronik_replicas", "Replicas on this broker, led or not", all.len())?;
         out.gauge(
             "chronik_under_replicated_partitions",
             "Partitions led here of which not all replicas are in sync",
@@ -268,7 +239,7 @@ impl Scrape {
             count(|sample| sample.under_min_isr),
         )?;
         out.gauge("chronik_offline_partitions", "Partitions whose log failed", count(|sample| sample.offline))?;
-        let omitted = all.len().saturating_sub(PARTITIONS_MAX) as i64;
+        let omitted = all.len().saturating_sub(PARTITIONS_MAX);
         out.gauge("chronik_partitions_omitted", "Partitions too many to be shown one by one", omitted)?;
         let values: [Series<PartitionSample, i64>; 9] = [
             ("chronik_partition_log_start_offset", "First offset that can be read", |sample| sample.log_start),
@@ -286,31 +257,26 @@ impl Scrape {
             ("chronik_partition_offline", "1 if the log failed", |sample| i64::from(sample.offline)),
         ];
         for (name, help, value) in values {
-            let shown = all.iter().take(PARTITIONS_MAX).map(|sample| {
-                let labels = [("topic", sample.topic.clone()), ("partition", sample.partition.to_string())];
-                (labels, value(sample))
-            });
-            out.gauges(name, help, shown)?;
+            out.gauges(name, help, self.shown_partitions().map(|(labels, sample)| (labels, value(sample))))?;
         }
         self.compaction(out)
     }
 
+    /// The partitions with their own series, and their labels.
+    fn shown_partitions(&self) -> impl Iterator<Item = ([(&'static str, String); 2], &PartitionSample)> {
+        let shown = self.snapshot.partitions.iter().take(PARTITIONS_MAX);
+        shown.map(|sample| ([("topic", sample.topic.clone()), ("partition", sample.partition.to_string())], sample))
+    }
+
     fn compaction(&self, out: &mut Families<'_>) -> fmt::Result {
-        let samples = self.snapshot.partitions.iter().take(PARTITIONS_MAX);
-        let all: Vec<_> = samples
-            .filter_map(|sample| {
-                let labels = [("topic", sample.topic.clone()), ("partition", sample.partition.to_string())];
-                Some((labels, sample.compaction?))
-            })
-            .collect();
+        let all: Vec<_> = self.shown_partitions().filter_map(|(labels, it)| Some((labels, it.compaction?))).collect();
+        let ratios = all.iter().map(|(labels, log)| (labels.clone(), log.dirty_ratio));
         let help = "Part of a compacted log that was not compacted yet, from 0 to 1";
-        out.family("chronik_compaction_dirty_ratio", help, MetricType::Gauge, |mut metric| {
-            all.iter().try_for_each(|(labels, log)| metric.encode_family(labels)?.encode_gauge(&log.dirty_ratio))
-        })?;
+        out.gauges("chronik_compaction_dirty_ratio", help, ratios)?;
         let last_runs = all.iter().filter_map(|(labels, log)| Some((labels.clone(), log.last_run?.0 / 1_000)));
         let help = "End of the log's last compaction since the start, in seconds since 1970";
         out.gauges("chronik_compaction_last_run_timestamp_seconds", help, last_runs)?;
-        let due = all.iter().filter_map(|(labels, log)| Some((labels.clone(), log.due_for?.as_secs().cast_signed())));
+        let due = all.iter().filter_map(|(labels, log)| Some((labels.clone(), log.due_for?.as_secs())));
         out.gauges("chronik_compaction_due_seconds", "For how long the log has been due for compaction", due)?;
         let saved = all.iter().map(|(labels, log)| (labels.clone(), log.saved_bytes));
         out.counters("chronik_compaction_saved_bytes", "Bytes by which compaction made the log smaller", saved)?;
@@ -324,10 +290,7 @@ impl Scrape {
     fn throttles(&self, out: &mut Families<'_>) -> fmt::Result {
         let all = &self.snapshot.throttles;
         let side = |sample: &ThrottleSample| [("side", sample.side)];
-        let rates = all.iter().filter_map(|sample| {
-            let rate = i64::try_from(sample.rate?).unwrap_or(i64::MAX);
-            Some((side(sample), rate))
-        });
+        let rates = all.iter().filter_map(|sample| Some((side(sample), sample.rate?)));
         let help = "Bytes a second that throttled replicas are kept to; absent where there is no limit";
         out.gauges("chronik_replication_throttle_rate_bytes", help, rates)?;
         let help = "Bytes for replicas that catch up, sent by a leader or asked for by a follower, under a throttle";
@@ -343,11 +306,9 @@ impl Scrape {
         let pauses = all().map(|(labels, counts)| (labels, counts.pauses.get()));
         out.counters("chronik_client_throttles", "Pauses of clients that exceeded a quota", pauses)?;
         let help = "Time for which clients that exceeded a quota had to pause";
-        out.family_in("chronik_client_throttle", help, Unit::Seconds, MetricType::Counter, |mut metric| {
-            all().try_for_each(|(labels, counts)| {
-                let seconds = counts.milliseconds.get() as f64 / 1e3;
-                metric.encode_family(&labels)?.encode_counter::<NoLabelSet, f64, f64>(&seconds, None)
-            })
+        let mut family = out.seconds("chronik_client_throttle", help, MetricType::Counter)?;
+        all().try_for_each(|(labels, counts)| {
+            encode_counter(family.encode_family(&labels)?, counts.milliseconds.get() as f64 / 1e3)
         })
     }
 
@@ -355,31 +316,20 @@ impl Scrape {
         let Some(cluster) = &self.snapshot.cluster else { return Ok(()) };
         let known = i64::from(cluster.controller_known);
         out.gauge("chronik_controller_known", "1 if this node hears the cluster's controller, or is it", known)?;
-        let counts = [
-            ("chronik_voters", "Nodes that vote on the metadata", cluster.voters),
-            (
-                "chronik_voters_reachable",
-                "Voters that this node is connected to, itself included",
-                cluster.voters_reachable,
-            ),
-            ("chronik_voters_to_spare", "Reachable voters that the cluster can do without", cluster.voters_to_spare),
-            ("chronik_brokers", "Registered brokers", cluster.brokers),
-            (
-                "chronik_brokers_fenced",
-                "Registered brokers that lead nothing, because they are not heard",
-                cluster.brokers_fenced,
-            ),
-            (
-                "chronik_partitions_without_leader",
-                "Partitions of the cluster that nobody can write to or read from",
-                cluster.partitions_without_leader,
-            ),
-        ];
-        counts.into_iter().try_for_each(|(name, help, count)| out.gauge(name, help, count as i64))?;
+        out.gauge("chronik_voters", "Nodes that vote on the metadata", cluster.voters)?;
+        let help = "Voters that this node is connected to, itself included";
+        out.gauge("chronik_voters_reachable", help, cluster.voters_reachable)?;
+        let help = "Reachable voters that the cluster can do without";
+        out.gauge("chronik_voters_to_spare", help, cluster.voters_to_spare)?;
+        out.gauge("chronik_brokers", "Registered brokers", cluster.brokers)?;
+        let help = "Registered brokers that lead nothing, because they are not heard";
+        out.gauge("chronik_brokers_fenced", help, cluster.brokers_fenced)?;
+        let help = "Partitions of the cluster that nobody can write to or read from";
+        out.gauge("chronik_partitions_without_leader", help, cluster.partitions_without_leader)?;
         let obstacles = cluster.obstacles.iter().map(|(reason, applies)| ([("reason", *reason)], i64::from(*applies)));
         let help = "1 if other brokers should lead this one's partitions for this reason";
         out.gauges("chronik_leadership_obstacle", help, obstacles)?;
-        let down = cluster.sessions_down.iter().map(|(plane, count)| ([("plane", *plane)], *count as i64));
+        let down = cluster.sessions_down.iter().map(|(plane, count)| ([("plane", *plane)], *count));
         out.gauges("chronik_sessions_down", "Nodes that this one has no connection to", down)?;
         let links = cluster.links.iter().map(|link| {
             let tls = if link.is_encrypted { "true" } else { "false" };
@@ -388,7 +338,7 @@ impl Scrape {
         out.gauges("chronik_link", "1 for each connection to another node, with its transport", links)?;
         let held_back = cluster.sessions_down.iter().map(|(plane, _)| {
             let links = cluster.links.iter().filter(|link| link.plane == *plane && link.is_held_back);
-            ([("plane", *plane)], links.count() as i64)
+            ([("plane", *plane)], links.count())
         });
         let help = "Connections of this node that cannot use the transport or the TLS that they should";
         out.gauges("chronik_links_on_other_transport", help, held_back)?;
@@ -414,7 +364,7 @@ impl Scrape {
 
     fn groups(&self, out: &mut Families<'_>) -> fmt::Result {
         let groups = &self.snapshot.groups;
-        out.gauge("chronik_groups", "Groups of all types", groups.len() as i64)?;
+        out.gauge("chronik_groups", "Groups of all types", groups.len())?;
         out.counter(
             "chronik_group_offsets_expired",
             "Committed offsets that were dropped for their age",
@@ -423,36 +373,26 @@ impl Scrape {
         let members = groups
             .iter()
             .take(GROUP_PARTITIONS_MAX)
-            .map(|sample| ([("group", sample.group.clone()), ("state", sample.state.clone())], sample.members as i64));
+            .map(|sample| ([("group", sample.group.clone()), ("state", sample.state.clone())], sample.members));
         out.gauges("chronik_group_members", "Members of the group, with its state", members)?;
-        let pairs = |value: fn(&PartitionLag) -> i64| {
-            let of_group = move |group: &GroupSample| -> Vec<_> {
-                let labels = |lag: &PartitionLag| {
-                    let partition = lag.partition.to_string();
-                    [("group", group.group.clone()), ("topic", lag.topic.clone()), ("partition", partition)]
-                };
-                group.partitions.iter().map(|lag| (labels(lag), value(lag))).collect()
-            };
-            groups.iter().flat_map(of_group).take(GROUP_PARTITIONS_MAX)
-        };
-        out.gauges("chronik_group_lag", "Records the group has still to read", pairs(|lag| lag.lag))?;
-        out.gauges("chronik_group_committed_offset", "Offset the group committed", pairs(|lag| lag.committed))?;
-        let all: usize = groups.iter().map(|group| group.partitions.len()).sum();
-        let omitted = all.saturating_sub(GROUP_PARTITIONS_MAX) as i64;
+        let gauges: [Series<PartitionLag, i64>; 2] = [
+            ("chronik_group_lag", "Records the group has still to read", |it| it.lag),
+            ("chronik_group_committed_offset", "Offset the group committed", |it| it.committed),
+        ];
+        let omitted = out.lags(gauges, groups.iter().map(|group| (&group.group, &group.partitions)))?;
         out.gauge("chronik_group_partitions_omitted", "Group partitions too many to be shown one by one", omitted)
     }
 
     fn transactions(&self, out: &mut Families<'_>) -> fmt::Result {
         let TransactionSample { ids, refused_ids, open, oldest_ms, timed_out } = self.snapshot.transactions;
-        out.gauge("chronik_transactional_ids", "Transactional ids that this broker coordinates", ids as i64)?;
+        out.gauge("chronik_transactional_ids", "Transactional ids that this broker coordinates", ids)?;
         let help = "Requests for new transactional ids refused because of transactions.max_ids";
         out.counter("chronik_transactional_ids_refused", help, refused_ids)?;
         let help = "Transactions coordinated here that have not ended in all their partitions";
-        out.gauge("chronik_open_transactions", help, open as i64)?;
-        let help = "Age of the oldest of them";
-        out.family_in("chronik_open_transaction_age_max", help, Unit::Seconds, MetricType::Gauge, |mut m| {
-            m.encode_gauge(&(oldest_ms as f64 / 1e3))
-        })?;
+        out.gauge("chronik_open_transactions", help, open)?;
+        let mut age =
+            out.seconds("chronik_open_transaction_age_max", "Age of the oldest of them", MetricType::Gauge)?;
+        age.encode_gauge(&(oldest_ms as f64 / 1e3))?;
         out.counter("chronik_transactions_timed_out", "Transactions aborted because they took too long", timed_out)
     }
 }
@@ -464,52 +404,46 @@ fn encode_histogram(mut metric: MetricEncoder<'_>, sum: f64, buckets: &[(f64, u6
     metric.encode_histogram::<NoLabelSet>(sum, count, buckets, None)
 }
 
+fn encode_counter(mut metric: MetricEncoder<'_>, value: impl EncodeCounterValue) -> fmt::Result {
+    metric.encode_counter::<NoLabelSet, _, f64>(&value, None)
+}
+
 /// Writes families of metrics.
 struct Families<'a> {
     encoder: DescriptorEncoder<'a>,
 }
 
 impl Families<'_> {
-    fn family(
-        &mut self,
-        name: &str,
-        help: &str,
-        kind: MetricType,
-        write: impl FnOnce(MetricEncoder<'_>) -> fmt::Result,
-    ) -> fmt::Result {
-        write(self.encoder.encode_descriptor(name, help, None, kind)?)
+    fn family<'s>(&'s mut self, name: &'s str, help: &str, kind: MetricType) -> Result<MetricEncoder<'s>, fmt::Error> {
+        self.encoder.encode_descriptor(name, help, None, kind)
     }
 
-    fn family_in(
-        &mut self,
-        name: &str,
-        help: &str,
-        unit: Unit,
-        kind: MetricType,
-        write: impl FnOnce(MetricEncoder<'_>) -> fmt::Result,
-    ) -> fmt::Result {
-        write(self.encoder.encode_descriptor(name, help, Some(&unit), kind)?)
+    /// A family whose name gets the unit `seconds`.
+    fn seconds<'s>(&'s mut self, name: &'s str, help: &str, kind: MetricType) -> Result<MetricEncoder<'s>, fmt::Error> {
+        self.encoder.encode_descriptor(name, help, Some(&Unit::Seconds), kind)
     }
 
-    fn gauge(&mut self, name: &str, help: &str, value: i64) -> fmt::Result {
-        self.family(name, help, MetricType::Gauge, |mut metric| metric.encode_gauge(&value))
+    fn gauge(&mut self, name: &str, help: &str, value: impl EncodeGaugeValue) -> fmt::Result {
+        self.family(name, help, MetricType::Gauge)?.encode_gauge(&value)
+    }
+
+    /// Writes nothing if the value is unknown.
+    fn known_gauge(&mut self, name: &str, help: &str, value: Option<u64>) -> fmt::Result {
+        value.map_or(Ok(()), |value| self.gauge(name, help, value))
     }
 
     fn counter(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
-        self.family(name, help, MetricType::Counter, |mut metric| {
-            metric.encode_counter::<NoLabelSet, u64, f64>(&value, None)
-        })
+        encode_counter(self.family(name, help, MetricType::Counter)?, value)
     }
 
     fn gauges<L: EncodeLabelSet>(
         &mut self,
         name: &str,
         help: &str,
-        values: impl IntoIterator<Item = (L, i64)>,
+        values: impl IntoIterator<Item = (L, impl EncodeGaugeValue)>,
     ) -> fmt::Result {
-        self.family(name, help, MetricType::Gauge, |mut metric| {
-            values.into_iter().try_for_each(|(labels, value)| metric.encode_family(&labels)?.encode_gauge(&value))
-        })
+        let mut family = self.family(name, help, MetricType::Gauge)?;
+        values.into_iter().try_for_each(|(labels, value)| family.encode_family(&labels)?.encode_gauge(&value))
     }
 
     fn counters<L: EncodeLabelSet>(
@@ -518,10 +452,24 @@ impl Families<'_> {
         help: &str,
         values: impl IntoIterator<Item = (L, u64)>,
     ) -> fmt::Result {
-        self.family(name, help, MetricType::Counter, |mut metric| {
-            values.into_iter().try_for_each(|(labels, value)| {
-                metric.encode_family(&labels)?.encode_counter::<NoLabelSet, u64, f64>(&value, None)
-            })
-        })
+        let mut family = self.family(name, help, MetricType::Counter)?;
+        values.into_iter().try_for_each(|(labels, value)| encode_counter(family.encode_family(&labels)?, value))
+    }
+
+    /// Writes gauges for the partitions of groups. Returns how many partitions are omitted.
+    fn lags<'g>(
+        &mut self,
+        gauges: [Series<PartitionLag, i64>; 2],
+        groups: impl Iterator<Item = (&'g String, &'g Vec<PartitionLag>)> + Clone,
+    ) -> Result<usize, fmt::Error> {
+        let all = groups.flat_map(|(group, partitions)| partitions.iter().map(move |it| (group, it)));
+        for (name, help, value) in gauges {
+            let series = all.clone().take(GROUP_PARTITIONS_MAX).map(|(group, it)| {
+                let partition = it.partition.to_string();
+                ([("group", group.clone()), ("topic", it.topic.clone()), ("partition", partition)], value(it))
+            });
+            self.gauges(name, help, series)?;
+        }
+        Ok(all.count().saturating_sub(GROUP_PARTITIONS_MAX))
     }
 }

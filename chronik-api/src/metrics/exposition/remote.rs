@@ -17,11 +17,7 @@ pub(super) fn encode(sample: &RemoteSample, out: &mut Families<'_>) -> fmt::Resu
         }),
     ];
     for (name, help, value) in counters {
-        out.counters(
-            name,
-            help,
-            sample.requests.iter().map(|it| (vec![("operation", it.operation.to_owned())], value(it))),
-        )?;
+        out.counters(name, help, sample.requests.iter().map(|it| ([("operation", it.operation)], value(it))))?;
     }
     let gauges: [Series<RemotePartition, u64>; 4] = [
         ("chronik_remote_log_size_bytes", "Records of a topic in the object store", |it| it.remote_bytes),
@@ -30,25 +26,17 @@ pub(super) fn encode(sample: &RemoteSample, out: &mut Families<'_>) -> fmt::Resu
         ("chronik_remote_copy_lag_segments", "Sealed segments that are not uploaded", |it| it.lag_segments),
     ];
     for (name, help, value) in gauges {
-        let mut sums = BTreeMap::<&str, i64>::new();
-        sample.partitions.iter().for_each(|it| *sums.entry(&it.topic).or_default() += value(it).cast_signed());
-        out.gauges(
-            name,
-            help,
-            sums.into_iter().take(TOPICS_MAX).map(|(topic, sum)| (vec![("topic", topic.to_owned())], sum)),
-        )?;
+        let mut sums = BTreeMap::<&str, u64>::new();
+        sample.partitions.iter().for_each(|it| *sums.entry(&it.topic).or_default() += value(it));
+        out.gauges(name, help, sums.into_iter().take(TOPICS_MAX).map(|(topic, sum)| ([("topic", topic)], sum)))?;
     }
     let facts = sample.facts();
-    let [lag, failing] = [facts.upload_lag, facts.failure.unwrap_or_default().0].map(|it| it.as_secs().cast_signed());
+    let [lag, failing] = [facts.upload_lag, facts.failure.unwrap_or_default().0].map(|it| it.as_secs());
     out.gauge("chronik_remote_copy_lag_seconds", "The longest time for which an upload has been due", lag)?;
     out.gauge(
         "chronik_remote_failing_seconds",
         "The longest time for which a use of the object store has failed",
         failing,
     )?;
-    out.gauge(
-        "chronik_remote_erased_topics",
-        "Erased topics whose objects are being deleted",
-        sample.erased_topics as i64,
-    )
+    out.gauge("chronik_remote_erased_topics", "Erased topics whose objects are being deleted", sample.erased_topics)
 }

@@ -1,7 +1,7 @@
 //! The metrics of share groups, by group and topic, for the partitions that this broker leads, and the lag of the groups
 //! that it coordinates.
 
-use super::{Families, GROUP_PARTITIONS_MAX, Series};
+use super::{Families, Series};
 use chronik_host::metrics::{PartitionLag, ShareLags, ShareSample};
 use std::fmt;
 
@@ -19,11 +19,11 @@ pub(super) fn encode(all: &[ShareSample], out: &mut Families<'_>) -> fmt::Result
         ("chronik_share_dead_letters_waiting", "Failed records that are not in their topic yet", |it| it.archiving),
     ];
     for (name, help, value) in gauges {
-        out.gauges(name, help, shown().map(|sample| (labels(sample, None), value(sample).cast_signed())))?;
+        out.gauges(name, help, shown().map(|sample| (labels(sample, None), value(sample))))?;
     }
     let failing = shown().flat_map(|sample| {
         let of = |deliveries: &i16| labels(sample, Some(("deliveries", deliveries.to_string())));
-        sample.failing.iter().map(move |(deliveries, records)| (of(deliveries), records.cast_signed()))
+        sample.failing.iter().map(move |(deliveries, records)| (of(deliveries), *records))
     });
     out.gauges("chronik_share_failing_records", "Unfinished records, by their failed deliveries", failing)?;
     let events = shown().flat_map(|sample| {
@@ -31,29 +31,21 @@ pub(super) fn encode(all: &[ShareSample], out: &mut Families<'_>) -> fmt::Result
         counts.named().map(|(event, count)| (labels(sample, Some(("event", event.to_owned()))), *count))
     });
     out.counters("chronik_share_records", "What has happened to the records of a share group", events)?;
-    let omitted = all.len().saturating_sub(PAIRS_MAX) as i64;
+    let omitted = all.len().saturating_sub(PAIRS_MAX);
     out.gauge("chronik_share_topics_omitted", "Topics of share groups too many to be shown one by one", omitted)
 }
 
 pub(super) fn encode_lags(lags: &ShareLags, out: &mut Families<'_>) -> fmt::Result {
-    let all = || lags.groups.iter().flat_map(|(group, partitions)| partitions.iter().map(move |it| (group, it)));
     let gauges: [Series<PartitionLag, i64>; 2] = [
         ("chronik_share_lag", "Records that a share group has not finished", |it| it.lag),
         ("chronik_share_start_offset", "Offset before which a share group has finished all records", |it| it.committed),
     ];
-    for (name, help, value) in gauges {
-        let series = all().take(GROUP_PARTITIONS_MAX).map(|(group, it)| {
-            let partition = it.partition.to_string();
-            ([("group", group.clone()), ("topic", it.topic.clone()), ("partition", partition)], value(it))
-        });
-        out.gauges(name, help, series)?;
-    }
-    let omitted = all().count().saturating_sub(GROUP_PARTITIONS_MAX) as i64;
+    let omitted = out.lags(gauges, lags.groups.iter())?;
     out.gauge(
         "chronik_share_partitions_omitted",
         "Partitions of share groups too many to be shown one by one",
         omitted,
     )?;
     let help = "Share groups whose lag is unknown in some or all partitions";
-    out.gauge("chronik_share_groups_without_lag", help, lags.incomplete as i64)
+    out.gauge("chronik_share_groups_without_lag", help, lags.incomplete)
 }

@@ -31,14 +31,14 @@ use crate::service_manager::ServiceManager;
 use certificates::NodeCertificates;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
+use chronik_core::metadata::ClusterDefaults;
 use chronik_core::metadata::controller::FirstUser;
 use chronik_core::metadata::raft::{Member, Role};
-use chronik_core::metadata::{ClusterDefaults, Image};
 use chronik_host::cluster::controller_client::ControllerClient;
 use chronik_host::cluster::disk::{Disk, DiskError};
 use chronik_host::cluster::growth::{Growth, GrowthError};
 use chronik_host::cluster::node::{Forwarded, Node, NodeError, QuorumStatus};
-use chronik_host::cluster::opening::{self, EVENTS_MAX, NodeChannels, Opening, OpeningError};
+use chronik_host::cluster::opening::{self, EVENTS_MAX, Opening, OpeningError};
 use chronik_host::cluster::publisher::PublisherTask;
 use chronik_host::kafka::forwarded::is_for_controller;
 use chronik_host::metadata::MetadataLog;
@@ -132,7 +132,6 @@ pub struct Cluster {
     forwarded: watch::Sender<Option<Arc<dyn Forwarded>>>,
     stop: mpsc::Sender<Command>,
     disk: Arc<Disk>,
-    thread: std::thread::JoinHandle<()>,
 }
 
 impl Cluster {
@@ -151,17 +150,14 @@ impl Cluster {
         if let Err(why) = self.disk.close(clean).await {
             tracing::warn!(error = &why as &dyn std::error::Error, "the metadata log was not closed cleanly");
         }
-        // Not joined: the thread holds no resources, and the process exits.
-        drop(self.thread);
     }
 }
 
 /// Resolves a listen address to its first socket address.
 pub async fn resolve(at: &ListenAddress) -> Result<SocketAddr, ClusterError> {
-    let address = || format!("{}:{}", at.host, at.port);
     let found = tokio::net::lookup_host(at.pair()).await;
-    let found = found.map_err(|source| ClusterError::Resolve { address: address(), source })?.next();
-    found.ok_or_else(|| ClusterError::Resolve { address: address(), source: std::io::ErrorKind::NotFound.into() })
+    let first = found.and_then(|mut all| all.next().ok_or_else(|| std::io::ErrorKind::NotFound.into()));
+    first.map_err(|source| ClusterError::Resolve { address: format!("{}:{}", at.host, at.port), source })
 }
 
 /// Starts the storage engine of the Raft group, which has its own sync thread. It may fill the device completely: deleting
@@ -169,18 +165,6 @@ pub async fn resolve(at: &ListenAddress) -> Result<SocketAddr, ClusterError> {
 fn metadata_engine(directory: &Path, purpose: Purpose) -> Result<SegmentEngine, StartError> {
     let options = SegmentOptions { free_bytes_min: 0, ..SegmentOptions::default() };
     assemble::segment_engine(directory.to_owned(), options, purpose)
-}
-
-/// What the Raft thread returns once the node is in its cluster.
-struct StartedParts {
-    transport: Arc<RaftLanes>,
-    directory_id: [u8; 16],
-    incarnation: [u8; 16],
-    clean: bool,
-    disk: Arc<Disk>,
-    controller_client: Arc<ControllerClient>,
-    publisher_task: PublisherTask,
-    images: watch::Receiver<Arc<Image>>,
 }
 
 /// What all parts of the process share.
@@ -203,33 +187,21 @@ pub async fn start(
     options: StartOptions,
     quorum_monitor: Arc<QuorumMonitor>,
 ) -> Result<Cluster, ClusterError> {
-    let ProcessContext { clock, serving, metrics } = context;
-    let (channels, handle) = opening::channels();
     let (fail, failures) = watch::channel(None);
-    let (send_parts, parts) = oneshot::channel();
+    let (send_started, started) = oneshot::channel();
     let must_start_again = options.must_start_again.clone();
-    let setup = Setup {
-        config: config.clone(),
-        defaults,
-        growth,
-        clock,
-        options,
-        quorum_monitor,
-        metrics,
-        channels,
-        status: handle.status.clone(),
-        serving: serving.clone(),
-    };
+    let config = config.clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let thread = std::thread::Builder::new().name("chronik-raft".into()).spawn(move || {
+    // Not joined: the thread holds no resources, and the process exits.
+    std::thread::Builder::new().name("chronik-raft".into()).spawn(move || {
         let ended = runtime.block_on(async {
-            match set_up(setup).await {
+            match set_up(config, defaults, growth, context, options, quorum_monitor, failures).await {
                 Err(why) => {
-                    let _ = send_parts.send(Err(why));
+                    let _ = send_started.send(Err(why));
                     Ok(())
                 }
-                Ok((node, parts)) => {
-                    let _ = send_parts.send(Ok(parts));
+                Ok((node, cluster, publisher_task)) => {
+                    let _ = send_started.send(Ok((cluster, publisher_task)));
                     node.run().await
                 }
             }
@@ -243,47 +215,22 @@ pub async fn start(
         // Drops connections without waiting for their peers.
         runtime.shutdown_background();
     })?;
-    let parts = parts.await.map_err(|_| ClusterError::Ended)??;
-    tokio::spawn(parts.publisher_task.run());
-    let node = NodeId(config.node.id);
-    Ok(Cluster {
-        metadata: MetadataLog::of_cluster(
-            serving,
-            node,
-            parts.directory_id,
-            handle.commands.clone(),
-            parts.images,
-            failures,
-        ),
-        controller_client: parts.controller_client,
-        roles: handle.roles,
-        status: handle.status,
-        transport: parts.transport,
-        directory_id: parts.directory_id,
-        incarnation: parts.incarnation,
-        clean: parts.clean,
-        forwarded: handle.forwarded,
-        stop: handle.commands,
-        disk: parts.disk,
-        thread,
-    })
+    let (cluster, publisher_task) = started.await.map_err(|_| ClusterError::Ended)??;
+    tokio::spawn(publisher_task.run());
+    Ok(cluster)
 }
 
-struct Setup {
+/// Runs on the Raft thread, which keeps the node. Returns once the node is in its cluster.
+async fn set_up(
     config: Config,
     defaults: ClusterDefaults,
     growth: Option<Growth>,
-    clock: Clock,
+    ProcessContext { clock, serving, metrics }: ProcessContext,
     options: StartOptions,
     quorum_monitor: Arc<QuorumMonitor>,
-    metrics: Arc<Metrics>,
-    channels: NodeChannels,
-    status: watch::Receiver<QuorumStatus>,
-    serving: Runtime,
-}
-
-async fn set_up(setup: Setup) -> Result<(Node, StartedParts), ClusterError> {
-    let Setup { config, defaults, growth, clock, options, quorum_monitor, metrics, channels, status, serving } = setup;
+    failures: watch::Receiver<Option<String>>,
+) -> Result<(Node, Cluster, PublisherTask), ClusterError> {
+    let (channels, handle) = opening::channels();
     // The Raft thread has a runtime of its own, and passes all writes to other threads.
     let runtime = Runtime::tokio_without_writes(clock);
     let node = NodeId(config.node.id);
@@ -306,10 +253,10 @@ async fn set_up(setup: Setup) -> Result<(Node, StartedParts), ClusterError> {
     let (sender, events) = mpsc::channel(EVENTS_MAX);
     let transport = RaftLanes::start(link, incoming, identity, chronik_link::raft::settings(), sender);
     listeners.serve(transport.hub());
-    quorum_monitor.set_sources(transport.clone(), status);
+    quorum_monitor.set_sources(transport.clone(), handle.status.clone());
     let opening = Opening {
         runtime,
-        serving,
+        serving: serving.clone(),
         settings: opening::settings(&config),
         config,
         defaults,
@@ -328,17 +275,27 @@ async fn set_up(setup: Setup) -> Result<(Node, StartedParts), ClusterError> {
     };
     let waits_for = |what| quorum_monitor.set_waits_for(what);
     let opened = opening::open(opening, &waits_for).await?;
-    let parts = StartedParts {
+    let cluster = Cluster {
+        metadata: MetadataLog::of_cluster(
+            serving,
+            node,
+            directory_id,
+            handle.commands.clone(),
+            opened.images,
+            failures,
+        ),
+        controller_client: opened.controller_client,
+        roles: handle.roles,
+        status: handle.status,
         transport,
         directory_id,
         incarnation,
         clean,
+        forwarded: handle.forwarded,
+        stop: handle.commands,
         disk: opened.disk,
-        controller_client: opened.controller_client,
-        publisher_task: opened.publisher_task,
-        images: opened.images,
     };
-    Ok((opened.node, parts))
+    Ok((opened.node, cluster, opened.publisher_task))
 }
 
 /// The address at which other nodes reach this node's Raft plane.

@@ -8,11 +8,11 @@ use chronik_core::ids::NodeId;
 use chronik_core::problems::Quorum;
 use chronik_host::cluster::node::QuorumStatus;
 use chronik_host::runtime::clock::Clock;
-use chronik_host::runtime::watch;
+use chronik_host::runtime::{lock, watch};
 use chronik_link::raft::RaftLanes;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -57,7 +57,7 @@ impl QuorumMonitor {
     }
 
     pub(super) fn set_waits_for(&self, waits_for: Option<String>) {
-        *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = waits_for;
+        *lock(&self.waits_for) = waits_for;
     }
 
     pub fn quorum(&self) -> Quorum {
@@ -93,7 +93,7 @@ impl QuorumMonitor {
 
     /// Why this node is not ready as a member of the cluster, if so.
     pub fn trouble(&self) -> Option<String> {
-        let waits_for = self.waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let waits_for = lock(&self.waits_for).clone();
         if let Some(waits_for) = waits_for {
             return Some(waits_for + &self.unreachable());
         }

@@ -32,7 +32,6 @@ use chronik_host::metadata::super_users::NoSuperUser;
 use chronik_host::start::StartError;
 use chronik_link::tls::TlsError;
 use futures_util::future::{BoxFuture, join};
-use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -145,8 +144,8 @@ fn boxed_phases(
         if options.faults.is_some() {
             faults::guard::check(config)?;
         }
-        let mut bound = bind::bind(config, &options).await?;
-        let Some(mut opened) = open::open(config, options, &bound, shutdown.as_mut()).await? else { return Ok(()) };
+        let mut bound = bind::bind(config, options).await?;
+        let Some(mut opened) = open::open(config, &bound, shutdown.as_mut()).await? else { return Ok(()) };
         let mut serving = serve::serve(config, &mut bound, &opened, shutdown.as_mut(), ready).await;
         let failure = serving.until_stopped(&mut opened, shutdown).await;
         let is_clean = failure.is_none();

@@ -6,9 +6,6 @@ use super::monitoring::Monitoring;
 use crate::audit::Audit;
 use crate::cluster::StartOptions;
 use crate::config::Config;
-use crate::config::kafka_variables::Additions;
-use crate::faults;
-use crate::service_manager::ServiceManager;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::Runtime;
 use chronik_host::runtime::clock::Clock;
@@ -22,24 +19,19 @@ pub struct Bound {
     pub runtime: Runtime,
     /// The engine "memory".
     pub memory: Arc<MemoryEngine>,
-    /// Set for a broker for tests.
-    pub faults: Option<faults::Options>,
-    /// The users and the configurations of topics in the variables of Kafka's images.
-    pub additions: Additions,
+    pub options: StartOptions,
     /// Empty once the broker accepts connections.
     pub listeners: Vec<BoundListener>,
     pub metrics: Arc<Metrics>,
     pub audit: Audit,
     pub monitoring: Monitoring,
-    pub manager: ServiceManager,
     /// Stops the listeners and the admin endpoint.
     pub stop: watch::Sender<bool>,
 }
 
 /// Binds the listeners. Their connections wait. The admin endpoint already answers.
-pub async fn bind(config: &Config, options: &StartOptions) -> Result<Bound, ServeError> {
-    let (manager, faults) = (options.manager.clone(), options.faults.clone());
-    let (clock, runtime, memory) = match faults.as_ref().and_then(|faults| faults.shared.clone()) {
+pub async fn bind(config: &Config, options: StartOptions) -> Result<Bound, ServeError> {
+    let (clock, runtime, memory) = match options.faults.as_ref().and_then(|faults| faults.shared.clone()) {
         Some(shared) => (shared.clock, shared.runtime, shared.engine),
         None => {
             let (clock, memory) = (Clock::start(), MemoryEngine::new(config.storage.memory.bytes.as_u64()));
@@ -51,21 +43,9 @@ pub async fn bind(config: &Config, options: &StartOptions) -> Result<Bound, Serv
     let metrics = Arc::new(Metrics::default());
     let audit = Audit::open(&config.audit, config.node.id, clock, metrics.clone())?;
     let parts = (metrics.clone(), audit.log.clone());
-    let monitoring = Monitoring::start(config, options, clock, &listeners, parts, stopping).await?;
-    tokio::spawn(manager.clone().follow(monitoring.readiness.clone()));
-    Ok(Bound {
-        clock,
-        runtime,
-        memory,
-        faults,
-        additions: options.additions.clone(),
-        listeners,
-        metrics,
-        audit,
-        monitoring,
-        manager,
-        stop,
-    })
+    let monitoring = Monitoring::start(config, &options, clock, &listeners, parts, stopping).await?;
+    tokio::spawn(options.manager.clone().follow(monitoring.readiness.clone()));
+    Ok(Bound { clock, runtime, memory, options, listeners, metrics, audit, monitoring, stop })
 }
 
 impl Bound {

@@ -9,7 +9,7 @@ use crate::certificates::Certificates;
 use crate::cluster::links::ClusterLinks;
 use crate::cluster::quorum_monitor::QuorumMonitor;
 use crate::cluster::replication::{self, Replication};
-use crate::cluster::{self, Cluster, ProcessContext, StartOptions, directory};
+use crate::cluster::{self, Cluster, ProcessContext, directory};
 use crate::config::Config;
 use crate::kafka::admission::{Admission, AlteredLimits};
 use crate::shadow::ShadowProcesses;
@@ -23,7 +23,6 @@ use chronik_host::kafka::broker::ClusterHandles;
 use chronik_host::metadata::{self, MetadataLog, OpenError, super_users};
 use chronik_host::partitions::{NoPeers, PartitionTable};
 use chronik_host::start::{self, ClusterParts, Running, StartError};
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio::task::JoinHandle;
@@ -55,17 +54,16 @@ struct Joined {
 /// Opens everything. `None` if `shutdown` came first.
 pub async fn open(
     config: &Config,
-    options: StartOptions,
     bound: &Bound,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Opened>, ServeError> {
-    let (engines, defaults, growth) = open_engines(config, &options, bound).await?;
+    let (engines, defaults, growth) = open_engines(config, bound).await?;
     let remote_store = crate::assemble::remote::store(config, Purpose::Serve)?;
-    options.node_certificates.load(config)?;
-    watch_certificates(config, &options, bound);
+    bound.options.node_certificates.load(config)?;
+    watch_certificates(config, bound);
     let registered: Vec<_> = bound.listeners.iter().map(BoundListener::registered).collect();
     let (joined, metadata) = if let Some(quorum_monitor) = &bound.monitoring.quorum_monitor {
-        let joining = join(config, options, defaults, growth, bound, quorum_monitor);
+        let joining = join(config, defaults, growth, bound, quorum_monitor);
         let joined = tokio::select! {
             () = &mut shutdown => return Ok(None),
             joined = joining => joined,
@@ -78,7 +76,7 @@ pub async fn open(
         let metadata = joined.cluster.metadata.clone();
         (Some(joined), metadata)
     } else {
-        (None, open_metadata(config, options, defaults, &engines, bound, registered.clone()).await?)
+        (None, open_metadata(config, defaults, &engines, bound, registered.clone()).await?)
     };
 
     crate::assemble::owners::check_cluster(config, &engines, metadata.image().cluster_id());
@@ -144,7 +142,6 @@ pub async fn open(
 /// Starts the storage engines, and checks that the data directory fits the configuration.
 async fn open_engines(
     config: &Config,
-    options: &StartOptions,
     bound: &Bound,
 ) -> Result<(Arc<Engines>, ClusterDefaults, Option<Growth>), ServeError> {
     let mut engines = engines::start_with(config, Purpose::Serve, bound.memory.clone()).await?;
@@ -155,21 +152,21 @@ async fn open_engines(
         engines.close().await?;
     }
     let growth = growth?;
-    engines.orders = options.orders.clone();
-    if let Some(program) = &options.program {
+    engines.orders = bound.options.orders.clone();
+    if let Some(program) = &bound.options.program {
         engines.shadows = Some(Box::new(ShadowProcesses::new(program.clone(), config)));
     }
     Ok((Arc::new(engines), defaults, growth))
 }
 
 /// Reads all certificates again when they change.
-fn watch_certificates(config: &Config, options: &StartOptions, bound: &Bound) {
+fn watch_certificates(config: &Config, bound: &Bound) {
     let of_listeners = bound.listeners.iter().map(|listener| &listener.credentials);
     let for_clients = of_listeners.chain([&bound.monitoring.credentials]).flatten().map(ServerCredentials::renewable);
-    let for_nodes =
-        (config.is_cluster() || config.cluster.tls.files().is_some()).then(|| options.node_certificates.renewable());
+    let has_node_certificates = config.is_cluster() || config.cluster.tls.files().is_some();
+    let for_nodes = has_node_certificates.then(|| bound.options.node_certificates.renewable());
     let certificates = Certificates::new(for_nodes.into_iter().chain(for_clients).collect());
-    let _ = options.certificates.set(certificates.clone());
+    let _ = bound.options.certificates.set(certificates.clone());
     bound.monitoring.observed.set_certificates(certificates.clone());
     tokio::spawn(certificates.watch(bound.clock));
 }
@@ -177,12 +174,12 @@ fn watch_certificates(config: &Config, options: &StartOptions, bound: &Bound) {
 /// Starts the node of a cluster. Returns when its metadata is up to date.
 async fn join(
     config: &Config,
-    options: StartOptions,
     defaults: ClusterDefaults,
     growth: Option<Growth>,
     bound: &Bound,
     quorum_monitor: &Arc<QuorumMonitor>,
 ) -> Result<Joined, ServeError> {
+    let options = bound.options.clone();
     let replication = replication::bind(config, &options.node_certificates).await?;
     let watching = tokio::spawn(quorum_monitor.clone().watch());
     let context = ProcessContext { clock: bound.clock, serving: bound.runtime.clone(), metrics: bound.metrics.clone() };
@@ -193,14 +190,13 @@ async fn join(
 /// Opens the metadata of a single broker, and registers it.
 async fn open_metadata(
     config: &Config,
-    options: StartOptions,
     defaults: ClusterDefaults,
     engines: &Engines,
     bound: &Bound,
     listeners: Vec<chronik_core::metadata::Listener>,
 ) -> Result<MetadataLog, ServeError> {
     let options = metadata::Options {
-        first_user: options.first_user,
+        first_user: bound.options.first_user.clone(),
         authorization: config.authorization.clone(),
         ..metadata::Options::new(NodeId(config.node.id), defaults)
     };

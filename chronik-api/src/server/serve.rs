@@ -14,7 +14,6 @@ use crate::readiness::Readiness;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::forwarded::Serve;
 use chronik_host::runtime::memory_budget::MemoryBudget;
-use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -80,8 +79,8 @@ pub async fn serve(
     let mut failure = None;
     if !stops_early {
         let create = async {
-            users::create(broker, &bound.additions).await.map_err(ServeError::Users)?;
-            topics::create(broker, &bound.additions, &readiness).await
+            users::create(broker, &bound.options.additions).await.map_err(ServeError::Users)?;
+            topics::create(broker, &bound.options.additions, &readiness).await
         };
         tokio::select! {
             biased;
@@ -95,7 +94,8 @@ pub async fn serve(
     if serving.stops_early || serving.failure.is_some() {
         return serving;
     }
-    let control = bound.faults.as_ref().map(|faults| Control::new(node_requests, copies(bound, faults, broker)));
+    let faults = bound.options.faults.as_ref();
+    let control = faults.map(|faults| Control::new(node_requests, copies(bound, faults, broker)));
     let shared = Shared {
         limits: clients::limits(config),
         memory: MemoryBudget::new(config.limits.memory_bytes.as_usize() / 2),
@@ -117,11 +117,11 @@ pub async fn serve(
     }
     serving.accepting = clients::accept(listeners, &contexts, &shared, broker, up.control.as_ref());
     serving.readiness.set_ready();
-    bound.manager.ready();
+    bound.options.manager.ready();
     if membership.is_some() {
         tokio::spawn(notice_removal(broker.clone(), serving.readiness.clone()));
     }
-    match &bound.faults {
+    match faults {
         None => drop(tokio::spawn(warn_about_addresses(up.listeners.clone()))),
         // Tests advertise ports that only their own machine reaches, so warnings about the addresses would be wrong.
         Some(faults::Options { shared: None, .. }) => tracing::warn!(

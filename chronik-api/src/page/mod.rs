@@ -21,11 +21,11 @@ use crate::config::{Config, Listener};
 use crate::http::{self, Answer, Error, Response, refuse};
 use crate::observed::Observed;
 use crate::readiness::Readiness;
-use crate::status::cluster_snapshot::{self, ClusterSnapshot};
-use crate::status::{CACHE_FOR, Sampler};
+use crate::status::{CACHE_FOR, Sampler, cluster_snapshot};
 use cache::ResponseCache;
 use chronik_client::{To, groups};
 use chronik_core::ids::{LogId, NodeId};
+use chronik_core::metadata::Image;
 use chronik_core::security::{Operation, Resource};
 use chronik_host::audit::{AuditEvent, Kind, Outcome};
 use chronik_host::kafka::broker::Broker;
@@ -34,11 +34,11 @@ use chronik_host::metrics::Metrics;
 use chronik_host::runtime::lock;
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::fetch::FetchRequest;
+use futures_util::future::join_all;
 use guard::{Guard, Visitor};
 use hyper::header::ACCEPT;
 use hyper::{HeaderMap, StatusCode, Uri};
 use key::PageKey;
-use overview::{LocalData, Snapshots};
 use records::Filter;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -183,41 +183,12 @@ impl Page {
         }
     }
 
-    async fn state(&self, broker: &Arc<Broker>) -> Value {
-        let Sampler { observed, readiness, .. } = &*self.sampler;
-        let (now, before) = self.sampler.samples(broker).await;
-        let controller = match observed.quorum() {
-            Some(quorum) => quorum.controller,
-            None => Some(broker.node),
-        };
-        let history = lock(&self.sampler.history);
-        let local = LocalData {
-            node: broker.node,
-            controller,
-            is_ready: readiness.get().is_ok(),
-            allows_changes: self.allows_changes,
-            now_ms: broker.runtime.wall().0,
-            problems: self.sampler.problems(broker, &now.cluster.image, &now.cluster, &history),
-            links: observed.links().map(|links| links.listed(&now.cluster.image)),
-            upgrade: observed.upgrade.status(broker, observed.links()),
-            history: &history,
-            stages: &now.stages,
-            stages_before: before.as_ref().map(|before| &before.stages),
-        };
-        overview::state(&Snapshots { now: &now.cluster, before: before.as_ref().map(|before| &before.cluster) }, &local)
-    }
-
     async fn topic(&self, broker: &Arc<Broker>, name: &str) -> Answer {
-        let (now, before) = self.sampler.samples(broker).await;
-        let snapshots = Snapshots { now: &now.cluster, before: before.as_ref().map(|before| &before.cluster) };
-        match overview::topic(&snapshots, name) {
-            Some(topic) => found(topic),
-            None => no_topic(name),
-        }
+        overview::topic(&self.sampler.samples(broker).await, name).map_or_else(|| no_topic(name), found)
     }
 
     async fn group(&self, broker: &Arc<Broker>, name: &str) -> Answer {
-        let (now, _) = self.sampler.samples(broker).await;
+        let now = self.sampler.samples(broker).await.now;
         let shown = overview::group(&now.cluster, &lock(&self.sampler.history), name);
         let Some((coordinator, mut group)) = shown else {
             let missing = now.cluster.nodes.iter().filter(|(_, node)| node.data.is_err()).map(|(id, _)| id.to_string());
@@ -233,7 +204,7 @@ impl Page {
             };
             return refuse(StatusCode::NOT_FOUND, why);
         };
-        let address = self.address(broker, &now.cluster, coordinator);
+        let address = self.address(broker, &now.cluster.image, coordinator).unwrap_or_default();
         let asked = name.to_owned();
         let describe = move |client: &mut chronik_client::Client| groups::describe(client, To::Any, &asked);
         match self.sampler.brokers.ask(coordinator, &address, MEMBERS_TIMEOUT, describe).await {
@@ -275,7 +246,7 @@ impl Page {
             return refuse(StatusCode::NOT_FOUND, format!("Topic {name} has no such partition."));
         }
         if chosen.len() > records::PARTITIONS_MAX {
-            let (sample, _) = self.sampler.samples(broker).await;
+            let sample = self.sampler.samples(broker).await.now;
             let log = |partition| sample.cluster.log(LogId { topic: topic.id, partition });
             chosen.retain(|(partition, _)| log(*partition).is_none_or(|log| log.end > log.start));
         }
@@ -296,27 +267,21 @@ impl Page {
         let filter = Filter { text: asked.get("text").cloned().unwrap_or_default(), until_ms };
         let mut readings = Vec::new();
         for (leader, leaders) in leaders {
-            let address = match image.broker(leader) {
-                _ if leader == broker.node => self.kafka.to_string(),
-                Some(known) => cluster_snapshot::address(known, &self.sampler.listener),
-                None => continue,
-            };
+            let Some(address) = self.address(broker, &image, leader) else { continue };
             let of_leader =
                 chronik_client::Topic { name: name.to_owned(), id: chronik_proto_kafka::Uuid(topic.id.0), leaders };
-            let (readers, filter, before) = (self.sampler.readers.clone(), filter.clone(), before.clone());
-            readings.push(tokio::spawn(async move {
-                let read =
-                    move |client: &mut chronik_client::Client| records::read(client, &of_leader, &before, &filter);
-                let read = readers.ask(leader, &address, RECORDS_TIMEOUT, read).await;
+            let (filter, before) = (filter.clone(), before.clone());
+            let read = move |client: &mut chronik_client::Client| records::read(client, &of_leader, &before, &filter);
+            readings.push(async move {
+                let read = self.sampler.readers.ask(leader, &address, RECORDS_TIMEOUT, read).await;
                 read.map_err(|why| format!("Node {leader} at {address} was not read: {why}"))
-            }));
+            });
         }
         let mut reads = Vec::new();
-        for reading in readings {
-            match reading.await {
-                Ok(Ok(read)) => reads.extend(read),
-                Ok(Err(why)) => missing.push(why),
-                Err(why) => missing.push(why.to_string()),
+        for read in join_all(readings).await {
+            match read {
+                Ok(read) => reads.extend(read),
+                Err(why) => missing.push(why),
             }
         }
         let mut shown = records::merge_newest(reads);
@@ -325,10 +290,10 @@ impl Page {
     }
 
     /// The address of a broker for connections from this machine.
-    fn address(&self, broker: &Broker, snapshot: &ClusterSnapshot, node: NodeId) -> String {
-        match snapshot.nodes.get(&node) {
-            Some(other) if node != broker.node => other.address.clone(),
-            _ => self.kafka.to_string(),
+    fn address(&self, broker: &Broker, image: &Image, node: NodeId) -> Option<String> {
+        match node == broker.node {
+            true => Some(self.kafka.to_string()),
+            false => image.broker(node).map(|known| cluster_snapshot::address(known, &self.sampler.listener)),
         }
     }
 }

@@ -1,16 +1,19 @@
 //! The JSON data of all views of the page except the records.
 
+use super::Page;
 use crate::cluster::status::numbers;
-use crate::status::acks::Stages;
+use crate::status::Recent;
 use crate::status::cluster_snapshot::{BrokerData, ClusterSnapshot, Log};
 use crate::status::history::{History, SAMPLE_EVERY};
 use crate::status::shares::{GROUPS_MAX, Shares, by_lag, group_summary};
 use chronik_client::offsets::Progress;
-use chronik_client::status::Problem;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{ConfigResource, Topic};
 use chronik_core::remote::Pointer;
+use chronik_host::kafka::broker::Broker;
+use chronik_host::runtime::lock;
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 /// The maximum number of topics in a response, in the order of their names. More would be megabytes every two seconds.
 /// The page can open other topics by name.
@@ -21,12 +24,6 @@ const NOT_IN_SYNC_MAX: usize = 25;
 const DRAWN_GROUPS_MAX: usize = 100;
 /// … and the number of points in this chart.
 const DRAWN_POINTS: usize = 60;
-
-/// The newest snapshot of the cluster and one from some seconds before. Rates are computed from both.
-pub(super) struct Snapshots<'a> {
-    pub now: &'a ClusterSnapshot,
-    pub before: Option<&'a ClusterSnapshot>,
-}
 
 /// The write rate of a partition, per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -45,15 +42,15 @@ struct Totals {
     missing: usize,
 }
 
-impl Snapshots<'_> {
+impl Recent {
     /// The write rate of a partition. `None` if the earlier snapshot has no data of the same leader.
     fn rate(&self, id: LogId, now: &Log) -> Option<Rate> {
-        let before = self.before?;
+        let (newest, before) = (&self.now.cluster, &self.before.as_ref()?.cluster);
         let leader = |snapshot: &ClusterSnapshot| {
             snapshot.image.partition(id.topic, id.partition).and_then(|facts| facts.leader)
         };
-        let then = before.log(id).filter(|_| leader(before) == leader(self.now))?;
-        let seconds = self.now.at.duration_since(before.at).as_secs_f64();
+        let then = before.log(id).filter(|_| leader(before) == leader(newest))?;
+        let seconds = newest.at.duration_since(before.at).as_secs_f64();
         if seconds <= 0.0 {
             return None;
         }
@@ -61,7 +58,7 @@ impl Snapshots<'_> {
         let count = (now.end - now.start).max(1) as f64;
         // If records were deleted in the meantime, the size does not show how much was written. Estimate it from the
         // mean size of a record.
-        let bytes = match self.now.image.pointer(id).filter(|pointer| pointer.has_records()) {
+        let bytes = match newest.image.pointer(id).filter(|pointer| pointer.has_records()) {
             Some(Pointer { head, .. }) => head.bytes as f64 / head.end.since(head.start) as f64 * records,
             None if now.start == then.start => (now.bytes - then.bytes).max(0) as f64,
             None => now.bytes as f64 / count * records,
@@ -73,7 +70,7 @@ impl Snapshots<'_> {
         let mut totals = Totals::default();
         for (partition, _) in (0..).zip(&topic.partitions) {
             let id = LogId { topic: topic.id, partition };
-            let Some(log) = self.now.log(id) else {
+            let Some(log) = self.now.cluster.log(id) else {
                 totals.missing += 1;
                 continue;
             };
@@ -88,68 +85,55 @@ impl Snapshots<'_> {
     }
 }
 
-/// The data of this broker that is not in the snapshots.
-pub(super) struct LocalData<'a> {
-    pub node: NodeId,
-    /// `None` without a controller. The metadata about fenced brokers and in-sync replicas may then be out of date.
-    pub controller: Option<NodeId>,
-    pub is_ready: bool,
-    pub allows_changes: bool,
-    pub now_ms: i64,
-    pub problems: Vec<Problem>,
-    /// The links between the nodes.
-    pub links: Option<Value>,
-    /// See [`crate::upgrade::Upgrade::status`].
-    pub upgrade: Value,
-    pub history: &'a History,
-    pub stages: &'a Stages,
-    pub stages_before: Option<&'a Stages>,
+impl Page {
+    pub(super) async fn state(&self, broker: &Arc<Broker>) -> Value {
+        let (observed, recent) = (&self.sampler.observed, self.sampler.samples(broker).await);
+        let (snapshot, history) = (&recent.now.cluster, lock(&self.sampler.history));
+        // `None` without a controller. The metadata about fenced brokers and in-sync replicas may then be out of date.
+        let controller = observed.quorum().map_or(Some(broker.node), |quorum| quorum.controller);
+        let not_ready = self.sampler.readiness.get().is_err().then_some(broker.node);
+        let image = &snapshot.image;
+        let (lags, shares) = (by_lag(snapshot), Shares::of(snapshot));
+        let mut topics: Vec<_> = image.topics().collect();
+        topics.sort_by(|a, b| (a.internal, &a.name).cmp(&(b.internal, &b.name)));
+        let not_in_sync = controller.map(|_| not_in_sync(snapshot)).unwrap_or_default();
+        let groups = lags.iter().take(GROUPS_MAX).enumerate().map(|(place, lag)| {
+            let drawn =
+                if place < DRAWN_GROUPS_MAX { history.downsampled(&lag.group.name, DRAWN_POINTS) } else { Vec::new() };
+            let mut shown = group_summary(lag, &shares);
+            shown["history"] = drawn.into();
+            shown
+        });
+        json!({
+            "now": broker.runtime.wall().0,
+            "node": broker.node.0,
+            "changes": self.allows_changes,
+            "version": env!("CARGO_PKG_VERSION"),
+            "cluster_id": image.cluster_id(),
+            "problems": self.sampler.problems(broker, image, snapshot, &history),
+            "nodes": snapshot.nodes.keys().map(|id| node(snapshot, *id, controller, not_ready)).collect::<Vec<_>>(),
+            "links": observed.links().map(|links| links.listed(image)),
+            "upgrade": observed.upgrade.status(broker, observed.links()),
+            "partitions": image.partitions_count(),
+            "in_sync_known": controller.is_some(),
+            "not_in_sync": not_in_sync.iter().take(NOT_IN_SYNC_MAX).collect::<Vec<_>>(),
+            "not_in_sync_count": not_in_sync.len(),
+            "topics": topics.iter().take(TOPICS_MAX).map(|it| topic_summary(&recent, it)).collect::<Vec<_>>(),
+            "topics_count": topics.len(),
+            "groups": groups.collect::<Vec<_>>(),
+            "groups_count": lags.len(),
+            "history_since": history.since(),
+            "acks": recent.now.stages.to_json(recent.before.as_ref().map(|before| &before.stages)),
+        })
+    }
 }
 
-pub(super) fn state(snapshots: &Snapshots<'_>, local: &LocalData<'_>) -> Value {
-    let image = &snapshots.now.image;
-    let (lags, shares) = (by_lag(snapshots.now), Shares::of(snapshots.now));
-    let mut topics: Vec<_> = image.topics().collect();
-    topics.sort_by(|a, b| (a.internal, &a.name).cmp(&(b.internal, &b.name)));
-    let not_in_sync = local.controller.map(|_| not_in_sync(snapshots.now)).unwrap_or_default();
-    let groups = lags.iter().take(GROUPS_MAX).enumerate().map(|(place, lag)| {
-        let drawn = if place < DRAWN_GROUPS_MAX {
-            local.history.downsampled(&lag.group.name, DRAWN_POINTS)
-        } else {
-            Vec::new()
-        };
-        let mut shown = group_summary(lag, &shares);
-        shown["history"] = drawn.into();
-        shown
-    });
-    json!({
-        "now": local.now_ms,
-        "node": local.node.0,
-        "changes": local.allows_changes,
-        "version": env!("CARGO_PKG_VERSION"),
-        "cluster_id": image.cluster_id(),
-        "problems": local.problems,
-        "nodes": snapshots.now.nodes.keys().map(|id| node(snapshots.now, local, *id)).collect::<Vec<_>>(),
-        "links": local.links,
-        "upgrade": local.upgrade,
-        "partitions": image.partitions_count(),
-        "in_sync_known": local.controller.is_some(),
-        "not_in_sync": not_in_sync.iter().take(NOT_IN_SYNC_MAX).collect::<Vec<_>>(),
-        "not_in_sync_count": not_in_sync.len(),
-        "topics": topics.iter().take(TOPICS_MAX).map(|it| topic_summary(snapshots, it)).collect::<Vec<_>>(),
-        "topics_count": topics.len(),
-        "groups": groups.collect::<Vec<_>>(),
-        "groups_count": lags.len(),
-        "history_since": local.history.since(),
-        "acks": local.stages.to_json(local.stages_before),
-    })
-}
-
-fn node(snapshot: &ClusterSnapshot, local: &LocalData<'_>, id: NodeId) -> Value {
+/// `not_ready` is this broker, if it is not ready.
+fn node(snapshot: &ClusterSnapshot, id: NodeId, controller: Option<NodeId>, not_ready: Option<NodeId>) -> Value {
     let (Some(node), Some(known)) = (snapshot.nodes.get(&id), snapshot.image.broker(id)) else { return Value::Null };
     let state = match &node.data {
-        _ if id == local.node && !local.is_ready => "not ready",
-        _ if known.fenced && local.controller.is_some() => "down",
+        _ if not_ready == Some(id) => "not ready",
+        _ if known.fenced && controller.is_some() => "down",
         Err(_) => "no answer",
         Ok(_) if known.in_controlled_shutdown => "stopping",
         Ok(_) => "serves",
@@ -160,7 +144,7 @@ fn node(snapshot: &ClusterSnapshot, local: &LocalData<'_>, id: NodeId) -> Value 
         "address": node.address,
         "state": state,
         "why": node.data.as_ref().err(),
-        "controller": local.controller == Some(id),
+        "controller": controller == Some(id),
         "rack": known.rack,
         "leads": data.map(|data| data.logs.len()),
         "device_bytes": data.and_then(|data| data.device).map(|(total, _)| total),
@@ -193,9 +177,9 @@ fn not_in_sync(snapshot: &ClusterSnapshot) -> Vec<Value> {
     found.into_iter().map(|(_, shown)| shown).collect()
 }
 
-fn topic_summary(snapshots: &Snapshots<'_>, topic: &Topic) -> Value {
-    let totals = snapshots.totals(topic);
-    let tiers = (0..).zip(&topic.partitions).filter_map(|(partition, _)| snapshots.now.image.tier(topic, partition));
+fn topic_summary(recent: &Recent, topic: &Topic) -> Value {
+    let (totals, image) = (recent.totals(topic), &recent.now.cluster.image);
+    let tiers = (0..).zip(&topic.partitions).filter_map(|(partition, _)| image.tier(topic, partition));
     json!({
         "topic": &*topic.name,
         "internal": topic.internal,
@@ -211,13 +195,13 @@ fn topic_summary(snapshots: &Snapshots<'_>, topic: &Topic) -> Value {
 }
 
 /// The details of a topic: partitions, configurations, and the groups that have offsets for it.
-pub(super) fn topic(snapshots: &Snapshots<'_>, name: &str) -> Option<Value> {
-    let snapshot = snapshots.now;
+pub(super) fn topic(recent: &Recent, name: &str) -> Option<Value> {
+    let snapshot = &recent.now.cluster;
     let topic = snapshot.image.topic(name)?;
     let partitions = (0..).zip(&topic.partitions).map(|(partition, facts)| {
         let id = LogId { topic: topic.id, partition };
         let log = snapshot.log(id);
-        let rate = log.and_then(|log| snapshots.rate(id, log));
+        let rate = log.and_then(|log| recent.rate(id, log));
         let error =
             facts.leader.and_then(|leader| snapshot.nodes.get(&leader)).and_then(|node| node.data.as_ref().err());
         json!({
@@ -250,7 +234,7 @@ pub(super) fn topic(snapshots: &Snapshots<'_>, name: &str) -> Option<Value> {
         })
     });
     Some(json!({
-        "summary": topic_summary(snapshots, topic),
+        "summary": topic_summary(recent, topic),
         "partitions": partitions.collect::<Vec<_>>(),
         "configs": snapshot.image.overrides(&ConfigResource::Topic(name.to_owned())),
         "groups": groups.take(GROUPS_MAX).collect::<Vec<_>>(),

@@ -13,7 +13,6 @@ use chronik_core::batch::Record;
 use chronik_proto_kafka::{ErrorCode, Records};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// The maximum number of records in a response.
@@ -49,14 +48,13 @@ pub(super) struct Filter {
 /// One record as JSON.
 #[derive(Clone, Debug)]
 pub(super) struct FoundRecord {
-    pub partition: i32,
     pub offset: i64,
     pub timestamp_ms: i64,
     shown: Value,
 }
 
 /// The records found in one partition.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct PartitionRecords {
     pub partition: i32,
     /// Newest first.
@@ -89,76 +87,63 @@ pub(super) fn read(
     let mut all = Vec::new();
     for (led, (partition, end)) in topic.partitions().iter().zip(ends) {
         let end = before.get(&partition).map_or(end, |before| end.min(*before));
-        let mut reading = PartitionReader { led, needle: &needle, read: 0, unreadable: Vec::new() };
         let start = starts.get(&partition).copied().unwrap_or(0);
-        let (found, from) = reading.read_backwards(client, start..end, bytes_max, deadline)?;
-        all.push(PartitionRecords {
-            partition,
-            found,
-            from,
-            start,
-            read: reading.read,
-            unreadable: reading.unreadable,
-        });
+        let mut records = PartitionRecords { partition, start, from: end, ..PartitionRecords::default() };
+        records.read_backwards(client, led, &needle, bytes_max, deadline)?;
+        all.push(records);
     }
     Ok(all)
 }
 
-struct PartitionReader<'a> {
-    led: &'a Led,
-    /// In lower case.
-    needle: &'a str,
-    read: u64,
-    unreadable: Vec<String>,
-}
-
-impl PartitionReader<'_> {
-    /// Returns the newest matching records of this range, newest first, and the offset from which on all records were
-    /// read.
+impl PartitionRecords {
+    /// Finds the newest records before `from` that contain `needle`, which must be in lower case. Moves `from` back over the
+    /// records that were read.
     fn read_backwards(
         &mut self,
         client: &mut Client,
-        range: Range<i64>,
+        led: &Led,
+        needle: &str,
         bytes_max: usize,
         deadline: Instant,
-    ) -> Result<(Vec<FoundRecord>, i64), ClientError> {
-        let (mut found, mut from, mut bytes) = (Vec::new(), range.end, 0);
+    ) -> Result<(), ClientError> {
+        let (end, mut bytes) = (self.from, 0);
         let mut width = SHOWN_MAX as i64;
         // Read at least one window of each partition, even after the deadline.
-        let has_time = |from| from == range.end || Instant::now() < deadline;
-        while from > range.start && found.len() < SHOWN_MAX && bytes < bytes_max && has_time(from) {
-            let begin = from.saturating_sub(width).max(range.start);
-            let position = Position { partition: self.led, offset: begin, last_epoch: -1 };
+        let has_time = |from| from == end || Instant::now() < deadline;
+        while self.from > self.start && self.found.len() < SHOWN_MAX && bytes < bytes_max && has_time(self.from) {
+            let begin = self.from.saturating_sub(width).max(self.start);
+            let position = Position { partition: led, offset: begin, last_epoch: -1 };
             let data = Fetcher::up_to(FETCH_BYTES).fetch(client, &[position])?.pop().unwrap_or_default();
             if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
                 // These records were deleted in the meantime, and so were all older ones.
-                return Ok((found, range.start));
+                self.from = self.start;
+                break;
             }
-            check(data.error_code, None, || format!("reading {}", self.led))?;
+            check(data.error_code, None, || format!("reading {led}"))?;
             let records = data.records.unwrap_or_default();
             bytes += records.len();
-            let Some(mut window) = self.window(&records, begin, from, SHOWN_MAX - found.len()) else {
+            let Some(mut window) = self.window(&records, begin, needle) else {
                 // The response does not reach the end of the window, so its newest records are missing. Retry with a
                 // smaller window.
                 width = (width / 8).max(1);
                 continue;
             };
             // Matching records beyond the limit are returned by the next request.
-            from = if window.is_cut { window.found.front().map_or(begin, |first| first.offset) } else { begin };
-            found.extend(window.found.drain(..).rev());
+            self.from = if window.is_cut { window.found.front().map_or(begin, |first| first.offset) } else { begin };
+            self.found.extend(window.found.drain(..).rev());
             width = (width * 4).min(WIDTH_MAX);
         }
-        Ok((found, from))
+        Ok(())
     }
 
-    /// The last `room` matching records from `begin` up to `end`; `None` if `records` ends before `end`.
-    fn window(&mut self, records: &Records, begin: i64, end: i64, room: usize) -> Option<Window> {
+    /// The last matching records from `begin` up to `from` that there is room for; `None` if `records` ends before `from`.
+    fn window(&mut self, records: &Records, begin: i64, needle: &str) -> Option<Window> {
         let (mut window, mut read, mut unreadable) = (Window::default(), 0, Vec::new());
-        let partition = self.led.id.partition;
+        let (partition, end, room) = (self.partition, self.from, SHOWN_MAX - self.found.len());
         let mut take = |&StampedRecord { offset, timestamp_ms, ref record }: &StampedRecord<'_>| {
             read += 1;
-            if matches(record, self.needle) {
-                window.found.push_back(FoundRecord { partition, offset, timestamp_ms, shown: record_json(record) });
+            if matches(record, needle) {
+                window.found.push_back(FoundRecord { offset, timestamp_ms, shown: record_json(record) });
                 if window.found.len() > room {
                     window.found.pop_front();
                     window.is_cut = true;
@@ -249,7 +234,7 @@ pub(super) fn merge_newest(reads: Vec<PartitionRecords>) -> Value {
         let found = &read.found[*taken];
         *taken += 1;
         let mut shown = found.shown.clone();
-        shown["partition"] = found.partition.into();
+        shown["partition"] = read.partition.into();
         shown["offset"] = found.offset.into();
         shown["timestamp"] = found.timestamp_ms.into();
         records.push(shown);
@@ -289,7 +274,6 @@ mod tests {
     fn the_newest_records_come_first_and_the_next_request_continues_after_them() {
         let read = |partition, times: &[i64], from, start| {
             let found = times.iter().enumerate().map(|(place, timestamp_ms)| FoundRecord {
-                partition,
                 offset: from + (times.len() - 1 - place) as i64,
                 timestamp_ms: *timestamp_ms,
                 shown: json!({}),

@@ -10,8 +10,9 @@ use crate::config::Listener;
 use crate::observed::Observed;
 use chronik_client::{Client, ClientError};
 use chronik_core::ids::NodeId;
+use chronik_host::runtime::lock;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -58,23 +59,17 @@ pub struct Brokers {
     threads: Arc<Semaphore>,
 }
 
-impl Default for Brokers {
-    fn default() -> Self {
-        Self { between_nodes: None, slots: Mutex::default(), threads: Arc::new(Semaphore::new(THREADS_MAX)) }
-    }
-}
-
 impl Brokers {
     /// `listener` is the one that the page would use. With `avoids_listeners` it does not, whatever the listener demands.
     pub fn new(listener: Option<&Listener>, avoids_listeners: bool, observed: &Arc<Observed>) -> Self {
         let is_protected = avoids_listeners || listener.is_some_and(|listener| !listener.is_plain());
-        Self { between_nodes: is_protected.then(|| observed.clone()), ..Self::default() }
+        let between_nodes = is_protected.then(|| observed.clone());
+        Self { between_nodes, slots: Mutex::default(), threads: Arc::new(Semaphore::new(THREADS_MAX)) }
     }
 
     /// Closes all connections except those to `addresses`.
     pub fn retain(&self, addresses: &[String]) {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-        slots.retain(|address, _| addresses.contains(address));
+        lock(&self.slots).retain(|address, _| addresses.contains(address));
     }
 
     /// Sends a request to this node, whose broker listens at this address. The error is a message for users.
@@ -85,10 +80,7 @@ impl Brokers {
         timeout: Duration,
         request: impl FnOnce(&mut Client) -> Result<T, ClientError> + Send + 'static,
     ) -> Result<T, String> {
-        let slot = {
-            let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-            slots.entry(address.to_owned()).or_default().clone()
-        };
+        let slot = lock(&self.slots).entry(address.to_owned()).or_default().clone();
         let response = async {
             let mut slot = slot.lock_owned().await;
             if let Some((when, why)) = &slot.failed
@@ -129,7 +121,7 @@ mod tests {
     #[tokio::test]
     async fn a_broker_gets_no_request_for_a_while_after_a_failure() {
         let closed = format!("127.0.0.1:{}", chronik_kit::ports::free_port().expect("a free port"));
-        let brokers = Brokers::default();
+        let brokers = Brokers::new(None, false, &Observed::new(1, None));
         let ask = || brokers.ask(NodeId(1), &closed, Duration::from_secs(5), |_| Ok(()));
         let first = ask().await.expect_err("the port is closed");
         assert!(first.contains(&closed), "{first}");

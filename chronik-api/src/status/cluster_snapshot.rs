@@ -4,9 +4,10 @@
 //! over the Kafka protocol. Only the values of share groups, which that protocol lacks, always pass between the nodes.
 
 use super::brokers::Brokers;
-use crate::cluster::node_requests::NodeRequests;
+use crate::config::ListenAddress;
+use chronik_client::leaders::Led;
 use chronik_client::offsets::{Offsets, Progress, ProgressByPartition};
-use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, check};
+use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, To, check};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{self, Image};
 use chronik_host::kafka::broker::Broker;
@@ -14,8 +15,8 @@ use chronik_host::kafka::operations::share_samples;
 use chronik_host::metrics::ShareSample;
 use chronik_proto_kafka::api::describe_log_dirs::DescribeLogDirsRequest;
 use chronik_proto_kafka::api::list_groups::ListGroupsRequest;
-use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use chronik_proto_kafka::api::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -106,61 +107,47 @@ impl Lag<'_> {
 
 impl ClusterSnapshot {
     /// Requests the data of all brokers, at their addresses for the listener `listener`.
-    pub async fn take(broker: &Arc<Broker>, brokers: &Arc<Brokers>, listener: &str) -> Self {
+    pub async fn take(broker: &Broker, brokers: &Brokers, listener: &str) -> Self {
         let image = broker.metadata.image();
-        let mut nodes = BTreeMap::new();
-        let mut requests = Vec::new();
-        for (id, known) in image.brokers() {
-            let address = address(known, listener);
-            if *id == broker.node {
-                nodes.insert(*id, Node { address, data: Ok(data_of_this_broker(broker)) });
-                continue;
-            }
-            let (brokers, image, id) = (brokers.clone(), image.clone(), *id);
-            requests.push(tokio::spawn(async move {
-                let data = brokers.ask(id, &address, TIMEOUT, move |client| fetch_data(client, &image, id)).await;
+        let requests = image.brokers().iter().map(|(&id, known)| {
+            let (address, image) = (address(known, listener), image.clone());
+            async move {
+                let data = match id == broker.node {
+                    true => Ok(data_of_this_broker(broker)),
+                    false => brokers.ask(id, &address, TIMEOUT, move |client| fetch_data(client, &image, id)).await,
+                };
                 (id, Node { address, data })
-            }));
-        }
-        for answer in requests {
-            // A broker is omitted if its task panicked or was cancelled.
-            nodes.extend(answer.await);
-        }
+            }
+        });
+        let nodes = BTreeMap::from_iter(join_all(requests).await);
         brokers.retain(&nodes.values().map(|node| node.address.clone()).collect::<Vec<_>>());
         Self { at: Instant::now(), image, nodes }
     }
 
     /// Adds the offsets and the values of share groups. `brokers` has connections of its own: a coordinator asks other nodes for
     /// these offsets, and must not count as silent if one of them hangs.
-    pub async fn add_shares(&mut self, brokers: &Arc<Brokers>, between_nodes: &Arc<NodeRequests>) {
+    pub async fn add_shares(&mut self, broker: &Arc<Broker>, brokers: &Brokers) {
         let is_used = self.image.topic(metadata::names::SHARE_GROUP_STATE).is_some();
         let mut requests = Vec::new();
-        for (id, node) in &mut self.nodes {
-            let Ok(data) = &mut node.data else { continue };
+        for (&id, Node { address, data }) in &mut self.nodes {
+            let Ok(data) = data else { continue };
             if !is_used {
                 data.shares = Some(Vec::new());
                 continue;
             }
             let names = data.groups.iter().filter(|group| group.is_share()).map(|group| group.name.clone());
             let names: Vec<String> = names.take(SHARE_GROUPS_MAX).collect();
-            let (id, address, brokers, between_nodes) =
-                (*id, node.address.clone(), brokers.clone(), between_nodes.clone());
-            let answers = tokio::spawn(async move {
-                tokio::join!(
-                    brokers.ask(id, &address, TIMEOUT, move |client| start_offsets(client, names)),
-                    share_samples(&between_nodes.serve.broker, id, SHARES_TIMEOUT),
-                )
+            let starts = brokers.ask(id, address, TIMEOUT, move |client| start_offsets(client, names));
+            requests.push(async move {
+                let (starts, samples) = tokio::join!(starts, share_samples(broker, id, SHARES_TIMEOUT));
+                data.shares = samples;
+                let mut starts = starts.unwrap_or_default();
+                for group in data.groups.iter_mut().filter(|group| group.is_share()) {
+                    group.progress = starts.remove(&group.name).unwrap_or_default();
+                }
             });
-            requests.push((data, answers));
         }
-        for (data, answers) in requests {
-            let Ok((starts, samples)) = answers.await else { continue };
-            data.shares = samples;
-            let mut starts = starts.unwrap_or_default();
-            for group in data.groups.iter_mut().filter(|group| group.is_share()) {
-                group.progress = starts.remove(&group.name).unwrap_or_default();
-            }
-        }
+        join_all(requests).await;
         brokers.retain(&self.nodes.values().map(|node| node.address.clone()).collect::<Vec<_>>());
     }
 
@@ -211,11 +198,8 @@ impl ClusterSnapshot {
 /// The address of a broker for the listener of this name. Without such a listener, that of its first one.
 pub fn address(broker: &metadata::Broker, listener: &str) -> String {
     let same = broker.listeners.iter().find(|other| other.name == listener);
-    same.or(broker.listeners.first()).map_or_else(String::new, |found| host_and_port(&found.host, found.port))
-}
-
-pub fn host_and_port(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    let Some(found) = same.or(broker.listeners.first()) else { return String::new() };
+    ListenAddress { host: found.host.clone(), port: found.port }.to_string()
 }
 
 fn data_of_this_broker(broker: &Broker) -> BrokerData {
@@ -277,26 +261,15 @@ fn offsets(
     node: NodeId,
     timestamp: i64,
 ) -> Result<BTreeMap<LogId, i64>, ClientError> {
-    let of_topic = |topic: &Arc<metadata::Topic>| {
-        let led = (0..).zip(&topic.partitions).filter(|(_, facts)| facts.leader == Some(node));
-        let of_partition =
-            |(partition_index, _)| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
-        let partitions: Vec<_> = led.map(of_partition).collect();
-        (!partitions.is_empty()).then(|| ListOffsetsTopic { name: (&*topic.name).into(), partitions })
-    };
-    let topics: Vec<_> = image.topics().filter_map(of_topic).collect();
-    if topics.is_empty() {
-        return Ok(BTreeMap::new());
+    let mut led = Vec::new();
+    for topic in image.topics() {
+        for (partition, _) in (0..).zip(&topic.partitions).filter(|(_, facts)| facts.leader == Some(node)) {
+            let id = LogId { topic: topic.id, partition };
+            led.push(Led { id, topic: topic.name.clone(), leader: node.0, epoch: -1 });
+        }
     }
-    let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    let mut offsets = BTreeMap::new();
-    for topic in client.ask(To::Any, &request)?.topics {
-        let Some(known) = image.topic(&topic.name) else { continue };
-        let found = topic.partitions.iter().filter(|partition| partition.error_code == 0);
-        let id = |partition| LogId { topic: known.id, partition };
-        offsets.extend(found.map(|partition| (id(partition.partition_index), partition.offset)));
-    }
-    Ok(offsets)
+    let found = client.offsets_at(&Vec::from_iter(&led), timestamp, Isolation::ReadUncommitted)?;
+    Ok(led.iter().zip(found).filter_map(|(led, offset)| Some((led.id, offset.ok()?))).collect())
 }
 
 fn groups(client: &mut Client) -> Result<Vec<Group>, ClientError> {

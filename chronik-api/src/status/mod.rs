@@ -42,6 +42,12 @@ pub struct Sample {
     pub stages: Stages,
 }
 
+/// The newest sample and one from some seconds before. Rates are computed from both.
+pub struct Recent {
+    pub now: Arc<Sample>,
+    pub before: Option<Arc<Sample>>,
+}
+
 /// The newest sample, and earlier ones for rates.
 #[derive(Default)]
 struct Samples {
@@ -63,11 +69,11 @@ pub struct Sampler {
     /// Locked while a sample is taken.
     sampling: tokio::sync::Mutex<()>,
     pub history: Mutex<History>,
-    pub brokers: Arc<Brokers>,
+    pub brokers: Brokers,
     /// Separate connections for records, so that a long search does not delay the overview.
-    pub readers: Arc<Brokers>,
+    pub readers: Brokers,
     /// For the offsets of share groups.
-    coordinators: Arc<Brokers>,
+    coordinators: Brokers,
 }
 
 impl Sampler {
@@ -81,10 +87,10 @@ impl Sampler {
         let listener = config.listeners().into_iter().next();
         // The requests of the page must not use up the faults of a test.
         let avoids_listeners = config.authorization.enabled || options.faults.is_some();
-        let [brokers, readers] =
-            [(); 2].map(|()| Arc::new(Brokers::new(listener.as_ref(), avoids_listeners, &observed)));
         Arc::new(Self {
-            coordinators: Arc::new(Brokers::new(None, true, &observed)),
+            brokers: Brokers::new(listener.as_ref(), avoids_listeners, &observed),
+            readers: Brokers::new(listener.as_ref(), avoids_listeners, &observed),
+            coordinators: Brokers::new(None, true, &observed),
             observed,
             readiness,
             metrics,
@@ -93,8 +99,6 @@ impl Sampler {
             samples: Mutex::default(),
             sampling: tokio::sync::Mutex::default(),
             history: Mutex::default(),
-            brokers,
-            readers,
         })
     }
 
@@ -109,7 +113,7 @@ impl Sampler {
             if !broker.groups.topic_exists() {
                 continue;
             }
-            let (sample, _) = self.samples(broker).await;
+            let sample = self.samples(broker).await.now;
             let known = |lag: &Lag<'_>| lag.total().filter(|_| lag.unknown == 0);
             let lags = sample.cluster.lags().map(|lag| (lag.group.name.as_str(), known(&lag)));
             lock(&self.history).add(broker.runtime.wall().0, lags);
@@ -120,7 +124,7 @@ impl Sampler {
     pub async fn findings(self: &Arc<Self>) -> (Vec<Problem>, Option<Vec<Value>>) {
         let Some(broker) = self.observed.broker() else { return (Vec::from_iter(self.problem_at_start()), None) };
         let (sampler, asking) = (self.clone(), broker.clone());
-        let sampling = tokio::spawn(async move { sampler.samples(&asking).await.0 });
+        let sampling = tokio::spawn(async move { sampler.samples(&asking).await.now });
         let sample = match tokio::time::timeout(PROBLEMS_TIMEOUT, sampling).await {
             Ok(Ok(sample)) => Some(sample),
             _ => lock(&self.samples).now.clone(),
@@ -138,17 +142,17 @@ impl Sampler {
     }
 
     /// Returns the newest sample, and an earlier one for rates if there is one.
-    pub async fn samples(&self, broker: &Arc<Broker>) -> (Arc<Sample>, Option<Arc<Sample>>) {
+    pub async fn samples(&self, broker: &Arc<Broker>) -> Recent {
         let _sampling = self.sampling.lock().await;
         {
             let samples = lock(&self.samples);
             if let Some(now) = samples.now.as_ref().filter(|now| now.cluster.at.elapsed() < CACHE_FOR) {
-                return (now.clone(), samples.before.clone());
+                return Recent { now: now.clone(), before: samples.before.clone() };
             }
         }
         let mut cluster = ClusterSnapshot::take(broker, &self.brokers, &self.listener).await;
-        if let Some(between_nodes) = self.observed.node_requests() {
-            cluster.add_shares(&self.coordinators, between_nodes).await;
+        if self.observed.node_requests().is_some() {
+            cluster.add_shares(broker, &self.coordinators).await;
         }
         let transport = self.observed.links().map(|links| links.replication_transport(broker));
         let now = Arc::new(Sample { cluster, stages: Stages::now(&self.metrics.ack_stages, transport) });
@@ -163,6 +167,6 @@ impl Sampler {
             samples.before = samples.next_before.replace(now.clone());
         }
         samples.now = Some(now.clone());
-        (now, samples.before.clone())
+        Recent { now, before: samples.before.clone() }
     }
 }

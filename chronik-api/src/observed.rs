@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use std::sync::{Arc, OnceLock};
 
 /// The data of `/readyz`, `/cluster` and `/metrics`, before and after the broker has started.
+#[derive(Default)]
 pub struct Observed {
     node: i32,
     pub upgrade: Arc<Upgrade>,
@@ -35,14 +36,7 @@ pub struct Observed {
 
 impl Observed {
     pub fn new(node: i32, quorum_monitor: Option<Arc<QuorumMonitor>>) -> Arc<Self> {
-        Arc::new(Self {
-            node,
-            upgrade: Arc::default(),
-            quorum_monitor,
-            certificates: OnceLock::new(),
-            node_requests: OnceLock::new(),
-            broker: OnceLock::new(),
-        })
+        Arc::new(Self { node, quorum_monitor, ..Self::default() })
     }
 
     pub fn set_certificates(&self, certificates: Certificates) {
@@ -135,21 +129,16 @@ impl Observed {
 #[async_trait]
 impl MetricsSource for Observed {
     async fn snapshot(&self) -> Snapshot {
-        match self.broker.get() {
-            Some((broker, links)) => {
-                let cluster = links.as_ref().map(|links| links.sample(broker));
-                let certificates =
-                    self.certificates.get().map(|certificates| certificates.samples(broker.runtime.wall()));
-                let unfinalized = self.upgrade.unfinalized_for(broker.runtime.wall());
-                let unfinalized_seconds = i64::try_from(unfinalized.as_secs()).unwrap_or(i64::MAX);
-                let mut snapshot = broker.snapshot();
-                if let Some(listener) = self.node_requests().and_then(|it| it.serve.listeners.values().next()) {
-                    let own = OwnRequests::new(broker.clone(), listener.clone());
-                    snapshot.share_lags = share_lag::collect(&own, &snapshot.groups).await;
-                }
-                Snapshot { cluster, certificates: certificates.unwrap_or_default(), unfinalized_seconds, ..snapshot }
-            }
-            None => Snapshot::default(),
+        let Some((broker, links)) = self.broker.get() else { return Snapshot::default() };
+        let now = broker.runtime.wall();
+        let cluster = links.as_ref().map(|links| links.sample(broker));
+        let certificates = self.certificates.get().map(|certificates| certificates.samples(now)).unwrap_or_default();
+        let unfinalized_seconds = i64::try_from(self.upgrade.unfinalized_for(now).as_secs()).unwrap_or(i64::MAX);
+        let mut snapshot = broker.snapshot();
+        if let Some(listener) = self.node_requests().and_then(|it| it.serve.listeners.values().next()) {
+            let own = OwnRequests::new(broker.clone(), listener.clone());
+            snapshot.share_lags = share_lag::collect(&own, &snapshot.groups).await;
         }
+        Snapshot { cluster, certificates, unfinalized_seconds, ..snapshot }
     }
 }

@@ -14,6 +14,7 @@ use chronik_core::time::Timestamp;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::runtime::{Runtime, lock};
 use chronik_link::handshake::{PROTOCOL_REVISION, RELEASE};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,9 +26,9 @@ use std::{fs, io};
 const FILE: &str = "unfinalized.json";
 
 /// When levels were first found not to be finalized.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 struct Note {
-    since: Timestamp,
+    since_ms: i64,
     levels: BTreeMap<String, i64>,
 }
 
@@ -41,19 +42,17 @@ impl Note {
         let levels = left.iter().map(|it| (it.feature.name.to_owned(), it.feature.latest.into())).collect();
         former
             .filter(|note| note.levels.iter().any(is_left))
-            .or((!left.is_empty()).then_some(Self { since: now, levels }))
+            .or((!left.is_empty()).then_some(Self { since_ms: now.0, levels }))
     }
 
     /// `None` if the file is missing or damaged. The time then begins again.
     fn read(file: &Path) -> Option<Self> {
-        let stored: Value = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
-        let levels = serde_json::from_value(stored["levels"].clone()).ok()?;
-        Some(Self { since: Timestamp(stored["since_ms"].as_i64()?), levels })
+        serde_json::from_slice(&fs::read(file).ok()?).ok()
     }
 
     fn store(note: Option<&Self>, file: &Path) -> io::Result<()> {
         match note {
-            Some(note) => fs::write(file, json!({ "since_ms": note.since.0, "levels": note.levels }).to_string()),
+            Some(note) => fs::write(file, json!(note).to_string()),
             None => fs::remove_file(file),
         }
     }
@@ -98,13 +97,13 @@ impl Upgrade {
         }
     }
 
-    fn since(&self) -> Option<Timestamp> {
-        lock(&self.note).as_ref().map(|note| note.since)
+    fn since_ms(&self) -> Option<i64> {
+        lock(&self.note).as_ref().map(|note| note.since_ms)
     }
 
     /// How long features have not been finalized; zero if all are.
     pub fn unfinalized_for(&self, now: Timestamp) -> Duration {
-        let millis = self.since().map_or(0, |since| now.0.saturating_sub(since.0));
+        let millis = self.since_ms().map_or(0, |since| now.0.saturating_sub(since));
         Duration::from_millis(u64::try_from(millis).unwrap_or(0))
     }
 
@@ -136,7 +135,7 @@ impl Upgrade {
         let left = unfinalized(&image);
         let (summary, todo) = upgrade_summary(&left, self.unfinalized_for(now));
         // The note follows the image by a moment.
-        let since_ms = (!left.is_empty()).then(|| self.since().unwrap_or(now).0);
+        let since_ms = (!left.is_empty()).then(|| self.since_ms().unwrap_or(now.0));
         let (nodes, unfinalized) = (image.brokers().keys().map(node).collect(), left.iter().map(feature).collect());
         status::Upgrade { nodes, unfinalized, since_ms, summary, todo }
     }

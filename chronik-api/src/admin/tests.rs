@@ -30,19 +30,11 @@ impl MetricsSource for MockBroker {
             under_min_isr: partition == 1,
             leads: true,
             under_replicated: partition == 1,
-            leader_epoch: 0,
-            follower_lag: 0,
             ..PartitionSample::default()
         };
         let lag = PartitionLag { topic: "orders".into(), partition: 0, committed: 40, lag: 2 };
         Snapshot {
-            remote: Default::default(),
-            kept_bytes: 0,
-            stray_logs: 0,
-            second_logs: Vec::new(),
             partitions: vec![partition(0, 42), partition(1, 7)],
-            shares: Vec::new(),
-            share_lags: Default::default(),
             groups: vec![GroupSample {
                 kind: "classic",
                 group: "bil\"l\ning\\".into(),
@@ -50,15 +42,11 @@ impl MetricsSource for MockBroker {
                 members: 3,
                 partitions: vec![lag],
             }],
-            storage: None,
-            transactions: Default::default(),
             throttles: vec![
                 ThrottleSample { side: "leader", rate: Some(1_000), bytes: 70, waits: 3 },
                 ThrottleSample { side: "follower", rate: None, bytes: 0, waits: 0 },
             ],
-            cluster: None,
-            certificates: Vec::new(),
-            unfinalized_seconds: 0,
+            ..Snapshot::default()
         }
     }
 }

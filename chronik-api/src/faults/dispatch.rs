@@ -17,7 +17,7 @@ use chronik_proto_kafka::api::fetch::{FetchRequest, FetchResponse};
 use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::api::share_fetch::ShareFetchRequest;
 use chronik_proto_kafka::{Decoder, ErrorCode, Part, Request, RequestHeader, decode_response, encode_response};
-use std::future::{Future, ready};
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

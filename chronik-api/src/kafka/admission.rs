@@ -254,10 +254,6 @@ mod tests {
         Limits { connections_max: usize::MAX, per_second: usize::MAX }
     }
 
-    fn refusal<T>(admitted: Result<T, TooMany>) -> Option<TooMany> {
-        admitted.err()
-    }
-
     #[test]
     fn connections_are_limited_in_total_and_per_address() {
         let all = Limits { connections_max: 3, ..unlimited() };
@@ -265,15 +261,15 @@ mod tests {
         let admission = ListenerAdmission::new(broker.clone(), unlimited());
         let first = admission.admit(HERE);
         let _second = admission.admit(HERE);
-        assert_eq!(refusal(admission.admit(HERE)), Some(TooMany::FromAddress(2)));
+        assert_eq!(admission.admit(HERE).err(), Some(TooMany::FromAddress(2)));
         let _third = admission.admit(THERE);
-        assert_eq!(refusal(admission.admit(THERE)), Some(TooMany::InAll(3)));
+        assert_eq!(admission.admit(THERE).err(), Some(TooMany::InAll(3)));
         drop(first);
         assert!(admission.admit(THERE).is_ok());
         broker.configure(DynamicLimits { per_address_max: Some(1), ..Default::default() });
-        assert_eq!(refusal(admission.admit(THERE)), Some(TooMany::FromAddress(1)));
+        assert_eq!(admission.admit(THERE).err(), Some(TooMany::FromAddress(1)));
         broker.configure(DynamicLimits { connections_max: Some(0), ..Default::default() });
-        assert_eq!(refusal(admission.admit(THERE)), Some(TooMany::InAll(0)));
+        assert_eq!(admission.admit(THERE).err(), Some(TooMany::InAll(0)));
         broker.configure(DynamicLimits::default());
         assert!(admission.admit(THERE).is_ok());
     }
@@ -284,7 +280,7 @@ mod tests {
         let of_clients = ListenerAdmission::new(broker.clone(), Limits { connections_max: 1, ..unlimited() });
         let of_operators = ListenerAdmission::new(broker.clone(), unlimited());
         let first = of_clients.admit(HERE);
-        assert_eq!(refusal(of_clients.admit(THERE)), Some(TooMany::OnListener(1)));
+        assert_eq!(of_clients.admit(THERE).err(), Some(TooMany::OnListener(1)));
         assert!(of_operators.admit(THERE).is_ok());
         drop(first);
         assert!(of_clients.admit(THERE).is_ok());

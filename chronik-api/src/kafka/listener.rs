@@ -12,7 +12,6 @@ use chronik_host::kafka::stream::ClientStream;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::memory_budget::MemoryBudget;
 use chronik_host::sasl::user_connections::TooManyOfUser;
-use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use super::ClientArgs;
 use super::announce::DryRun;
 use super::output::{self, Failure, Table, counted};
-use chronik_client::{Client, ClientError, To, check};
+use chronik_client::{Client, ClientError, Role, To, check};
 use chronik_core::security::acl::{
     Acl, AclOperation, HostPattern, InvalidAcl, PatternType, Permission, RawAcl, WILDCARD,
 };
@@ -374,12 +374,10 @@ fn add(acls: &[Acl], args: &ClientArgs) -> Result<(), Failure> {
         permission_type: acl.permission.number(),
     };
     let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
-    args.connect()?.retry(|client| {
-        let to = client.controller()?;
-        for (acl, result) in acls.iter().zip(client.ask(to, &request)?.results) {
-            check(result.error_code, result.error_message.as_ref(), || format!("adding {acl}"))?;
-        }
-        Ok(())
+    args.connect()?.call(Role::Controller, &request, |answer| {
+        acls.iter().zip(answer.results).try_for_each(|(acl, result)| {
+            check(result.error_code, result.error_message.as_ref(), || format!("adding {acl}"))
+        })
     })?;
     let shown = request.creations.iter().map(|acl| {
         let resource = (acl.resource_type, &*acl.resource_name, acl.resource_pattern_type);
@@ -396,10 +394,9 @@ fn remove(filters: Vec<DeleteAclsFilter>, dry_run: DryRun, args: &ClientArgs) ->
     if dry_run.is_on {
         return show(found?, args);
     }
-    let request = DeleteAclsRequest { filters };
-    let removed = client.retry(|client| {
-        let (to, mut removed) = (client.controller()?, Vec::new());
-        for result in client.ask(to, &request)?.filter_results {
+    let removed = client.call(Role::Controller, &DeleteAclsRequest { filters }, |answer| {
+        let mut removed = Vec::new();
+        for result in answer.filter_results {
             check(result.error_code, result.error_message.as_ref(), || "removing ACLs".into())?;
             for acl in &result.matching_acls {
                 let resource = (acl.resource_type, &*acl.resource_name, acl.pattern_type);

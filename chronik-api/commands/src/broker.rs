@@ -3,7 +3,7 @@
 use super::ClientArgs;
 use super::configs::{self, ChangeArgs, Owner};
 use super::output::{self, Failure, Table};
-use chronik_client::{To, check};
+use chronik_client::{Role, To, check};
 use chronik_proto_kafka::api::describe_cluster::{DescribeClusterBroker, DescribeClusterRequest};
 use clap::Subcommand;
 use serde_json::json;
@@ -49,10 +49,8 @@ pub fn run(command: BrokerCommand) -> Result<(), Failure> {
 
 fn list(args: &ClientArgs) -> Result<(), Failure> {
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-    let mut brokers = args.connect()?.retry(|client| {
-        let answer = client.ask(To::Any, &request)?;
-        check(answer.error_code, answer.error_message.as_ref(), || "listing brokers".into())?;
-        Ok(answer.brokers)
+    let mut brokers = args.connect()?.call(Role::Fixed(To::Any), &request, |answer| {
+        check(answer.error_code, answer.error_message.as_ref(), || "listing brokers".into()).map(|()| answer.brokers)
     })?;
     brokers.sort_by_key(|broker| broker.broker_id);
     let row = |DescribeClusterBroker { broker_id, host, port, rack, is_fenced }: &DescribeClusterBroker| {

@@ -11,7 +11,7 @@ use super::{ClientArgs, acl};
 use crate::hints::explained;
 use chronik_client::groups::{self, Group, GroupMember};
 use chronik_client::offsets::{Offsets, Progress};
-use chronik_client::{Client, ClientError, LATEST, To, Topic, check};
+use chronik_client::{Client, ClientError, LATEST, Role, To, Topic, check};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
 use chronik_proto_kafka::api::list_groups::{ListGroupsRequest, ListedGroup};
@@ -88,12 +88,9 @@ fn list(args: &ClientArgs) -> Result<(), Failure> {
     let mut groups: Vec<ListedGroup> = Vec::new();
     for node in client.all_nodes() {
         // Each node returns the groups that it coordinates.
-        let answer = client.retry(|client| {
-            let answer = client.ask(node, &ListGroupsRequest::default())?;
-            check(answer.error_code, None, || "listing groups".into())?;
-            Ok(answer)
-        })?;
-        groups.extend(answer.groups);
+        groups.extend(client.call(Role::Fixed(node), &ListGroupsRequest::default(), |answer| {
+            check(answer.error_code, None, || "listing groups".into()).map(|()| answer.groups)
+        })?);
     }
     groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     if groups.is_empty() && !args.json {
@@ -246,9 +243,8 @@ fn delete(names: &[String], dry_run: DryRun, args: &ClientArgs) -> Result<(), Fa
     let (mut shown, mut failed) = (Vec::new(), Vec::new());
     for name in names {
         let request = DeleteGroupsRequest { groups_names: vec![name.as_str().into()] };
-        let done = client.retry(|client| {
-            let to = client.coordinator(name)?;
-            let result = client.ask(to, &request)?.results.into_iter().next().unwrap_or_default();
+        let done = client.call(Role::Group(name), &request, |answer| {
+            let result = answer.results.into_iter().next().unwrap_or_default();
             let members = (ErrorCode(result.error_code) == ErrorCode::NON_EMPTY_GROUP)
                 .then(|| format!("stop its consumers first. `chronik group describe {name}` shows them").into());
             check(result.error_code, members.as_ref(), || format!("deleting group {name}"))

@@ -13,7 +13,7 @@ use super::output::{self, Failure, Table, print_json};
 use super::{ClientArgs, acl, values};
 use crate::hints::explained;
 use chronik_client::operations::CompactTopic;
-use chronik_client::{Client, ClientError, EARLIEST, LATEST, Retries, To, Topic, check};
+use chronik_client::{Client, ClientError, EARLIEST, LATEST, Retries, Role, To, Topic, check};
 use chronik_core::ids::TopicId;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use chronik_proto_kafka::api::delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest};
@@ -180,12 +180,9 @@ fn create(topic: CreatableTopic, if_not_exists: bool, args: &ClientArgs) -> Resu
     let mut client = args.connect()?;
     let name = topic.name.to_string();
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: args.timeout_ms(), ..Default::default() };
-    let made = client.retry(|client| {
-        let to = client.controller()?;
-        let answer = client.ask(to, &request)?;
+    let made = client.call(Role::Controller, &request, |answer| {
         let result = answer.topics.into_iter().next().unwrap_or_default();
-        check(result.error_code, result.error_message.as_ref(), || format!("creating topic {name}"))?;
-        Ok(result)
+        check(result.error_code, result.error_message.as_ref(), || format!("creating topic {name}"))
     });
     let exists = |why: &ClientError| why.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS);
     let existed = if_not_exists && made.as_ref().is_err_and(exists);

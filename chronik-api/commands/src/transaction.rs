@@ -3,7 +3,7 @@
 use super::announce::DryRun;
 use super::output::{self, Failure, Table, counted};
 use super::{ClientArgs, acl, values};
-use chronik_client::{Client, ClientError, To, check};
+use chronik_client::{Client, ClientError, Role, To, check};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::describe_producers::{DescribeProducersRequest, ProducerState, TopicRequest};
 use chronik_proto_kafka::api::describe_transactions::{DescribeTransactionsRequest, TransactionState};
@@ -117,11 +117,9 @@ fn as_json(state: &TransactionState) -> Value {
 /// The state of a transactional id, from its coordinator.
 fn state_of(client: &mut Client, id: &str) -> Result<TransactionState, ClientError> {
     let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
-    client.retry(|client| {
-        let to = client.transaction_coordinator(id)?;
-        let state = client.ask(to, &request)?.transaction_states.into_iter().next().unwrap_or_default();
-        check(state.error_code, None, || format!("transactional id {id}"))?;
-        Ok(state)
+    client.call(Role::Transaction(id), &request, |answer| {
+        let state = answer.transaction_states.into_iter().next().unwrap_or_default();
+        check(state.error_code, None, || format!("transactional id {id}")).map(|()| state)
     })
 }
 
@@ -160,10 +158,9 @@ fn abort(id: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
         transaction_timeout_ms: state.transaction_timeout_ms,
         ..Default::default()
     };
-    client.retry(|client| {
-        let to = client.transaction_coordinator(id)?;
+    client.call(Role::Transaction(id), &request, |answer| {
         // "Concurrent transactions" until the transaction is aborted in all partitions.
-        check(client.ask(to, &request)?.error_code, None, || format!("aborting the transaction of {id}"))
+        check(answer.error_code, None, || format!("aborting the transaction of {id}"))
     })?;
     output::line(&format!("aborted the transaction of {id} in {} partitions", partitions(&state).len()))
 }

@@ -1,6 +1,6 @@
 //! Descriptions of groups of all types.
 
-use super::{Client, ClientError, To, check};
+use super::{Client, ClientError, Role, To, check};
 use crate::member::assigned;
 use chronik_proto_kafka::api::consumer_group_describe::{self as described, ConsumerGroupDescribeRequest};
 use chronik_proto_kafka::api::describe_groups::{DescribeGroupsRequest, DescribedGroupMember};
@@ -50,7 +50,7 @@ pub(crate) fn at_coordinator<T>(
     let mut is_known = *known != To::Any;
     client.retry_anywhere(|client| {
         if !std::mem::take(&mut is_known) {
-            *known = client.coordinator(group)?;
+            *known = client.find(Role::Group(group))?;
         }
         attempt(client, *known)
     })
@@ -58,10 +58,7 @@ pub(crate) fn at_coordinator<T>(
 
 /// Like [`describe`], at the group's coordinator.
 pub fn find(client: &mut Client, name: &str) -> Result<Group, ClientError> {
-    client.retry(|client| {
-        let to = client.coordinator(name)?;
-        describe(client, to, name)
-    })
+    client.retry_with(Role::Group(name), |client, to| describe(client, to, name))
 }
 
 /// Describes a group. A missing group is an error, also in old versions, which report it as `Dead`.
@@ -87,18 +84,13 @@ pub fn describe(client: &mut Client, to: To, name: &str) -> Result<Group, Client
         partitions: assigned(&member.member_assignment),
         tasks: None,
     };
-    Ok(Group {
-        name: name.to_owned(),
-        state: group.group_state.to_string(),
-        kind: "classic",
-        protocol_type: group.protocol_type.to_string(),
-        assignor: group.protocol_data.to_string(),
-        members: group.members.iter().map(member).collect(),
-    })
+    let members = group.members.iter().map(member).collect();
+    let described = Group::of_type("classic", name, &group.group_state, &group.protocol_data, members);
+    Ok(Group { protocol_type: group.protocol_type.to_string(), ..described })
 }
 
 impl Group {
-    /// A group whose coordinator computes the assignment.
+    /// Its protocol type is its type, as in all groups whose coordinator computes the assignment.
     fn of_type(kind: &'static str, name: &str, state: &str, assignor: &str, members: Vec<GroupMember>) -> Self {
         let (name, state, assignor) = (name.to_owned(), state.to_owned(), assignor.to_owned());
         Self { name, state, kind, protocol_type: kind.to_owned(), assignor, members }

@@ -79,6 +79,17 @@ pub enum To {
     Node(i32),
 }
 
+/// Who answers a request that is repeated. The node is looked up for each attempt, since another one may take over.
+#[derive(Clone, Copy, Debug)]
+pub enum Role<'a> {
+    Fixed(To),
+    Controller,
+    /// The coordinator of this group.
+    Group(&'a str),
+    /// The coordinator of this transactional id.
+    Transaction(&'a str),
+}
+
 /// A client for a cluster.
 pub struct Client {
     connector: Box<dyn Connector>,
@@ -329,6 +340,25 @@ impl Client {
         self.retry_if(|_, why| why.is_transient(), attempt)
     }
 
+    /// Like [`Client::retry`], with the node that has the role.
+    pub fn retry_with<T>(
+        &mut self,
+        role: Role<'_>,
+        attempt: impl Fn(&mut Self, To) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        self.retry(|client| client.find(role).and_then(|to| attempt(client, to)))
+    }
+
+    /// Like [`Client::retry_with`], for one request. `read` checks its response.
+    pub fn call<R: Request, T>(
+        &mut self,
+        role: Role<'_>,
+        request: &R,
+        read: impl Fn(R::Response) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        self.retry_with(role, |client, to| read(client.ask(to, request)?))
+    }
+
     fn retry_if<T>(
         &mut self,
         may_pass: impl Fn(&Self, &ClientError) -> bool,
@@ -391,17 +421,14 @@ impl Client {
         Ok(if known { To::Node(answer.controller_id) } else { To::Any })
     }
 
-    /// The node that coordinates a group.
-    pub fn coordinator(&mut self, group: &str) -> Result<To, ClientError> {
-        self.coordinator_of(0, "group", group)
-    }
-
-    /// The node that coordinates a transactional id.
-    pub fn transaction_coordinator(&mut self, id: &str) -> Result<To, ClientError> {
-        self.coordinator_of(1, "transactional id", id)
-    }
-
-    fn coordinator_of(&mut self, key_type: i8, what: &str, key: &str) -> Result<To, ClientError> {
+    /// The node that has the role now.
+    fn find(&mut self, role: Role<'_>) -> Result<To, ClientError> {
+        let (key_type, what, key) = match role {
+            Role::Fixed(to) => return Ok(to),
+            Role::Controller => return self.controller(),
+            Role::Group(name) => (0, "group", name),
+            Role::Transaction(id) => (1, "transactional id", id),
+        };
         let request = FindCoordinatorRequest { key: key.into(), key_type, coordinator_keys: vec![key.into()] };
         self.retry(|client| {
             client.metadata(Some(&[]), false)?;

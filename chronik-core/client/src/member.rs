@@ -6,7 +6,7 @@
 use crate::fetcher::millis;
 use crate::groups::at_coordinator;
 use crate::offsets::{self, Committer};
-use crate::{Client, ClientError, To, check};
+use crate::{Client, ClientError, Role, To, check};
 use bytes::{BufMut, Bytes, BytesMut};
 use chronik_proto_kafka::api::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, ResponseTopicPartition,
@@ -58,7 +58,7 @@ impl Member {
     pub fn join(&mut self, client: &mut Client) -> Result<Option<Assigned>, ClientError> {
         let until = Instant::now() + JOIN_TIMEOUT;
         while self.last_heartbeat.is_none() {
-            self.coordinator = client.coordinator(&self.group)?;
+            self.coordinator = client.find(Role::Group(&self.group))?;
             match self.try_join(client) {
                 Ok(partitions) => {
                     let mut committed = offsets::committed(client, &self.group)?;

@@ -1,6 +1,6 @@
 //! Reads and sets the offsets of groups.
 
-use super::{Client, ClientError, To, check, shares};
+use super::{Client, ClientError, Role, To, check, shares};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -59,10 +59,7 @@ impl Offsets {
             let offsets = committed(client, group)?.into_iter();
             return Ok(offsets.map(|(partition, offset)| (partition, Progress::committed(offset))).collect());
         }
-        client.retry(|client| {
-            let to = client.coordinator(group)?;
-            shares::starts(client, to, group)
-        })
+        client.retry_with(Role::Group(group), |client, to| shares::starts(client, to, group))
     }
 
     /// Sets offsets, each with its topic and partition, for a group without members.
@@ -72,10 +69,12 @@ impl Offsets {
         group: &str,
         offsets: impl Iterator<Item = (&'a str, i32, i64)>,
     ) -> Result<(), ClientError> {
-        match self {
-            Self::Committed => commit(client, group, offsets),
-            Self::Start => shares::set_starts(client, group, offsets),
+        if self == Self::Start {
+            return shares::set_starts(client, group, offsets);
         }
+        // Without a member, the coordinator accepts offsets only while the group is empty.
+        let (by, offsets) = (Committer { group, member_id: "", generation: -1 }, Vec::from_iter(offsets));
+        client.retry_with(Role::Group(group), |client, to| by.commit(client, to, &offsets))
     }
 }
 
@@ -84,8 +83,7 @@ pub fn committed(client: &mut Client, group: &str) -> Result<BTreeMap<(String, i
     // Versions before 8 contain one group, later ones several.
     let groups = vec![OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() }];
     let request = OffsetFetchRequest { group_id: group.into(), topics: None, groups, require_stable: false };
-    client.retry(|client| {
-        let to: To = client.coordinator(group)?;
+    client.retry_with(Role::Group(group), |client, to| {
         let answer = client.ask_waiting(to, &request, BY_NAME, Duration::ZERO)?;
         let doing = || format!("asking for the offsets of group {group}");
         check(answer.error_code, None, doing)?;
@@ -103,17 +101,6 @@ pub fn committed(client: &mut Client, group: &str) -> Result<BTreeMap<(String, i
         }
         Ok(offsets)
     })
-}
-
-/// Commits offsets, each with its topic and partition, for a group without members.
-pub fn commit<'a>(
-    client: &mut Client,
-    group: &str,
-    offsets: impl Iterator<Item = (&'a str, i32, i64)>,
-) -> Result<(), ClientError> {
-    // Without a member, the coordinator accepts offsets only while the group is empty.
-    let (by, offsets) = (Committer { group, member_id: "", generation: -1 }, Vec::from_iter(offsets));
-    client.retry(|client| client.coordinator(group).and_then(|to| by.commit(client, to, &offsets)))
 }
 
 /// Who commits offsets.

@@ -1,7 +1,7 @@
 //! Reads and sets the start offsets of share groups.
 
 use super::offsets::{Progress, ProgressByPartition};
-use super::{Client, ClientError, To, check};
+use super::{Client, ClientError, Role, To, check};
 use chronik_proto_kafka::api::share_group_offsets::{
     AlterPartition, AlterShareGroupOffsetsRequest, AlterTopic, DescribeGroup, DescribeShareGroupOffsetsRequest,
 };
@@ -39,9 +39,7 @@ pub(super) fn set_starts<'a>(
     }
     let topics = topics.into_iter().map(|(name, partitions)| AlterTopic { topic_name: name.into(), partitions });
     let request = AlterShareGroupOffsetsRequest { group_id: group.into(), topics: topics.collect() };
-    client.retry(|client| {
-        let to = client.coordinator(group)?;
-        let answer = client.ask(to, &request)?;
+    client.call(Role::Group(group), &request, |answer| {
         check(answer.error_code, answer.error_message.as_ref(), || format!("setting the offsets of group {group}"))?;
         for topic in &answer.responses {
             for at in &topic.partitions {

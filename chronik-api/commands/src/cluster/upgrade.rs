@@ -7,8 +7,8 @@ use crate::announce::DryRun;
 use crate::follow::follow;
 use crate::output::rfc3339;
 use crate::output::{Failure, Table, or_dash, print_json, printable};
-use chronik_client::check;
 use chronik_client::status::{Feature, Status, Upgrade};
+use chronik_client::{Role, check};
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use clap::Args;
@@ -96,9 +96,7 @@ fn finalize(
     };
     let feature_updates = features.iter().map(update).collect();
     let request = UpdateFeaturesRequest { timeout_ms: args.timeout_ms(), feature_updates, validate_only: false };
-    source.client(status)?.retry(|client| {
-        let to = client.controller()?;
-        let answer = client.ask(to, &request)?;
+    source.client(status)?.call(Role::Controller, &request, |answer| {
         check(answer.error_code, answer.error_message.as_ref(), || "finalizing the upgrade".to_owned())
     })?;
     let done_but = |what: &str| Failure::failed(format!("the upgrade is finalized, but {what}"));

@@ -2,13 +2,11 @@
 
 use crate::ClientArgs;
 use crate::output::{Failure, print_json};
-use chronik_client::RAFT;
 use chronik_client::{Client, ClientError, To, check};
+use chronik_client::{RAFT, Role};
 use chronik_core::metadata::names::CLUSTER_METADATA;
 use chronik_proto_kafka::api::add_raft_voter::{AddRaftVoterRequest, Listener};
-use chronik_proto_kafka::api::describe_quorum::{
-    DescribeQuorumRequest, DescribeQuorumResponse, PartitionData, ReplicaState, ResponsePartitionData, TopicData,
-};
+use chronik_proto_kafka::api::describe_quorum::{DescribeQuorumRequest, Node, PartitionData, ReplicaState, TopicData};
 use chronik_proto_kafka::api::remove_raft_voter::RemoveRaftVoterRequest;
 use chronik_proto_kafka::api::unregister_broker::UnregisterBrokerRequest;
 use clap::Args;
@@ -28,7 +26,9 @@ pub struct VoterArgs {
 
 /// The voters and observers of the metadata quorum.
 struct Quorum {
-    answer: DescribeQuorumResponse,
+    voters: Vec<ReplicaState>,
+    observers: Vec<ReplicaState>,
+    nodes: Vec<Node>,
 }
 
 impl Quorum {
@@ -37,34 +37,28 @@ impl Quorum {
         let topic = TopicData { topic_name: CLUSTER_METADATA.into(), partitions };
         let request = DescribeQuorumRequest { topics: vec![topic] };
         let doing = || "asking who votes".to_owned();
-        let answer = client.retry(|client| {
-            let answer = client.ask(To::Any, &request)?;
-            check(answer.error_code, answer.error_message.as_ref(), doing)?;
-            Ok(answer)
+        let answer = client.call(Role::Fixed(To::Any), &request, |answer| {
+            check(answer.error_code, answer.error_message.as_ref(), doing).map(|()| answer)
         })?;
-        let quorum = Self { answer };
-        let partition = quorum.partition().ok_or_else(|| ClientError::not_yet("asking who votes"))?;
+        let partition = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
+        let partition = partition.ok_or_else(|| ClientError::not_yet(&doing()))?;
         check(partition.error_code, partition.error_message.as_ref(), doing)?;
-        Ok(quorum)
+        Ok(Self { voters: partition.current_voters, observers: partition.observers, nodes: answer.nodes })
     }
 
-    fn partition(&self) -> Option<&ResponsePartitionData> {
-        self.answer.topics.first()?.partitions.first()
-    }
-
-    fn voters(&self) -> &[ReplicaState] {
-        self.partition().map_or(&[], |partition| &partition.current_voters)
+    fn voter(&self, node: i32) -> Option<&ReplicaState> {
+        self.voters.iter().find(|voter| voter.replica_id == node)
     }
 
     /// The node as an observer. If it has several data directories, the most recently active one.
     fn observer(&self, node: i32) -> Option<&ReplicaState> {
-        let observers = self.partition()?.observers.iter().filter(|observer| observer.replica_id == node);
+        let observers = self.observers.iter().filter(|observer| observer.replica_id == node);
         observers.max_by_key(|observer| observer.last_fetch_timestamp)
     }
 
     /// How many voters may fail without loss of the majority.
     fn to_spare(&self) -> usize {
-        let voters = self.voters();
+        let voters = &self.voters;
         let newest = voters.iter().map(|voter| voter.last_fetch_timestamp).max().unwrap_or(0);
         let heard = voters.iter().filter(|voter| newest - voter.last_fetch_timestamp < HEARD_WITHIN_MS).count();
         heard.saturating_sub(voters.len() / 2 + 1)
@@ -74,7 +68,7 @@ impl Quorum {
 pub(super) fn add(args: &VoterArgs) -> Result<(), Failure> {
     let (node, mut client) = (args.node, args.client.connect()?);
     let quorum = Quorum::fetch(&mut client)?;
-    if quorum.voters().iter().any(|voter| voter.replica_id == node) {
+    if quorum.voter(node).is_some() {
         return Err(Failure::failed(format!("node {node} votes already")));
     }
     let absent = || {
@@ -83,8 +77,7 @@ pub(super) fn add(args: &VoterArgs) -> Result<(), Failure> {
         ))
     };
     let observer = quorum.observer(node).ok_or_else(absent)?;
-    let known =
-        quorum.answer.nodes.iter().find(|known| known.node_id == node).and_then(|known| known.listeners.first());
+    let known = quorum.nodes.iter().find(|known| known.node_id == node).and_then(|known| known.listeners.first());
     let at = known.ok_or_else(absent)?;
     let request = AddRaftVoterRequest {
         timeout_ms: args.client.timeout_ms(),
@@ -102,8 +95,7 @@ pub(super) fn add(args: &VoterArgs) -> Result<(), Failure> {
 pub(super) fn remove(args: &VoterArgs) -> Result<(), Failure> {
     let (node, mut client) = (args.node, args.client.connect()?);
     let quorum = Quorum::fetch(&mut client)?;
-    let voter = quorum.voters().iter().find(|voter| voter.replica_id == node);
-    let voter = voter.ok_or_else(|| Failure::failed(format!("node {node} has no vote")))?;
+    let voter = quorum.voter(node).ok_or_else(|| Failure::failed(format!("node {node} has no vote")))?;
     let request =
         RemoveRaftVoterRequest { voter_id: node, voter_directory_id: voter.replica_directory_id, ..Default::default() };
     let answer = client.ask(To::Any, &request)?;
@@ -114,7 +106,7 @@ pub(super) fn remove(args: &VoterArgs) -> Result<(), Failure> {
 /// Removes a node permanently.
 pub(super) fn unregister(args: &VoterArgs) -> Result<(), Failure> {
     let (node, mut client) = (args.node, args.client.connect()?);
-    if Quorum::fetch(&mut client)?.voters().iter().any(|voter| voter.replica_id == node) {
+    if Quorum::fetch(&mut client)?.voter(node).is_some() {
         return Err(Failure::failed(format!(
             "node {node} votes on the metadata\n  Run `chronik cluster remove-voter {node}` first."
         )));
@@ -131,7 +123,7 @@ pub(super) fn unregister(args: &VoterArgs) -> Result<(), Failure> {
 /// Prints the current voters, and a warning if none of them may fail.
 fn print_voters(client: &mut Client, args: &VoterArgs) -> Result<(), Failure> {
     let quorum = Quorum::fetch(client)?;
-    let mut voters: Vec<i32> = quorum.voters().iter().map(|voter| voter.replica_id).collect();
+    let mut voters: Vec<i32> = quorum.voters.iter().map(|voter| voter.replica_id).collect();
     voters.sort_unstable();
     let to_spare = quorum.to_spare();
     let mut out = io::stdout().lock();

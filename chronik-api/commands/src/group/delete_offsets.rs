@@ -5,7 +5,7 @@ use crate::announce::DryRun;
 use crate::output::{Failure, counted};
 use chronik_client::groups::{self, GroupMember};
 use chronik_client::offsets::Offsets;
-use chronik_client::{Client, ClientError, check};
+use chronik_client::{Client, ClientError, Role, To, check};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
@@ -48,7 +48,8 @@ pub(super) fn run(DeleteOffsetsArgs { name, topic, dry_run, client: args }: &Del
     if dry_run.is_on {
         return dry_run.print(args, json);
     }
-    client.retry(|client| delete(client, offsets, name, topic, &partitions)).map_err(|why| match why.code() {
+    let attempt = |client: &mut Client, to| delete(client, to, offsets, name, topic, &partitions);
+    client.retry_with(Role::Group(name), attempt).map_err(|why| match why.code() {
         Some(ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC | ErrorCode::NON_EMPTY_GROUP) => Failure::failed(in_use()),
         _ => why.into(),
     })?;
@@ -57,12 +58,13 @@ pub(super) fn run(DeleteOffsetsArgs { name, topic, dry_run, client: args }: &Del
 
 fn delete(
     client: &mut Client,
+    to: To,
     offsets: Offsets,
     group: &str,
     topic: &str,
     partitions: &[i32],
 ) -> Result<(), ClientError> {
-    let (to, group_id) = (client.coordinator(group)?, group.into());
+    let group_id = group.into();
     let doing = || format!("deleting the offsets of group {group} in topic {topic}");
     if offsets == Offsets::Start {
         let topics = vec![DeleteTopic { topic_name: topic.into() }];

@@ -5,7 +5,7 @@ use crate::hints::explained;
 use crate::offsets::{Found, Place};
 use crate::output::{Failure, Table, counted};
 use crate::{ClientArgs, values};
-use chronik_client::{Client, ClientError, To, check};
+use chronik_client::{Client, ClientError, Role, To, check};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use chronik_proto_kafka::api::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
@@ -19,9 +19,8 @@ pub(super) fn add_partitions(name: &str, total: i32, dry_run: DryRun, args: &Cli
     let request =
         CreatePartitionsRequest { topics: vec![topic], timeout_ms: args.timeout_ms(), validate_only: dry_run.is_on };
     dry_run.announce(&mut client, &format!("change the partitions of topic {name} from {before} to {total}"))?;
-    client.retry(|client| {
-        let to = client.controller()?;
-        let result = client.ask(to, &request)?.results.into_iter().next().unwrap_or_default();
+    client.call(Role::Controller, &request, |answer| {
+        let result = answer.results.into_iter().next().unwrap_or_default();
         check(result.error_code, result.error_message.as_ref(), || format!("adding partitions to {name}"))
     })?;
     let json = json!({ "topic": name, "partitions": total, "before": before });
@@ -106,8 +105,7 @@ fn delete(client: &mut Client, leader: i32, topic: &str, partition: i32, to: i64
     let partitions = vec![DeleteRecordsPartition { partition_index: partition, offset: to }];
     let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
-    client.retry(|client| {
-        let answer = client.ask(To::Node(leader), &request)?;
+    client.call(Role::Fixed(To::Node(leader)), &request, |answer| {
         let result = answer.topics.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
         let why = match ErrorCode(result.error_code) {
             ErrorCode::POLICY_VIOLATION => {

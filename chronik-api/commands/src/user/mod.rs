@@ -7,8 +7,8 @@ pub mod verifier;
 use super::announce::DryRun;
 use super::output::{self, Failure, Table, counted};
 use super::{ClientArgs, password};
-use chronik_client::scram;
 use chronik_client::{Client, ClientError, To, check};
+use chronik_client::{Role, scram};
 use chronik_core::metadata::controller::FirstUser;
 use chronik_core::security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};
 use chronik_proto_kafka::api::alter_user_scram_credentials::{
@@ -171,9 +171,7 @@ fn what_was_done(
 
 /// Sends a request to the controller. Fails if a user could not be changed.
 fn alter(client: &mut Client, request: &AlterUserScramCredentialsRequest, doing: &str) -> Result<(), ClientError> {
-    client.retry(|client| {
-        let to = client.controller()?;
-        let answer = client.ask(to, request)?;
+    client.call(Role::Controller, request, |answer| {
         answer.results.iter().try_for_each(|result| {
             check(result.error_code, result.error_message.as_ref(), || format!("{doing} user {}", result.user))
         })

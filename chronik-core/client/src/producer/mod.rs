@@ -16,7 +16,7 @@
 mod batches;
 
 use crate::partitioner::partition_of_key;
-use crate::{Client, ClientError, Pending, Retries, To, Topic, check};
+use crate::{Client, ClientError, Pending, Retries, Role, To, Topic, check};
 use batches::{Filling, Mark, Outgoing};
 use chronik_core::batch::{Compression, RecordOut, sequence_after};
 use chronik_core::ids::ProducerId;
@@ -461,8 +461,7 @@ fn identity(client: &mut Client) -> Option<(ProducerId, i16)> {
         producer_epoch: -1,
         ..Default::default()
     };
-    let given = client.retry(|client| {
-        let given = client.ask(To::Any, &request)?;
+    let given = client.call(Role::Fixed(To::Any), &request, |given| {
         check(given.error_code, None, || "asking for a producer id".into()).map(|()| given)
     });
     given.ok().map(|given| (ProducerId(given.producer_id), given.producer_epoch))

@@ -80,8 +80,7 @@ fn describe(node: Option<i32>, all: bool, args: &ClientArgs) -> Result<(), Failu
             "broker {node} is not running, or does not exist. `chronik broker list` shows all brokers"
         )));
     }
-    let mut configs =
-        configs::describe(&mut client, to, owner, None, || format!("asking for the configuration of {owner}"))?;
+    let mut configs = owner.describe(&mut client, to, &[])?;
     configs.retain(|config| all || config.config_source != configs::DEFAULT);
     if configs.is_empty() && !args.json {
         let hint = if node.is_none() {

@@ -3,7 +3,8 @@
 use super::announce::DryRun;
 use super::output::{self, Failure, Table, printable};
 use super::{ClientArgs, values};
-use chronik_client::{Client, ClientError, Retries, To, check};
+use chronik_client::operations::Place;
+use chronik_client::{Client, ClientError, Retries, Role, To, check};
 use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use chronik_proto_kafka::api::incremental_alter_configs::{
@@ -44,6 +45,11 @@ impl fmt::Display for Owner<'_> {
 }
 
 impl Owner<'_> {
+    /// Like [`describe`], with the owner's name in errors.
+    pub fn describe(self, client: &mut Client, to: To, names: &[&str]) -> Result<Vec<Described>, ClientError> {
+        describe(client, to, self, names, &format!("asking for the configuration of {self}"))
+    }
+
     /// Whether the descriptions show that the owner has set this value, or none. Brokers may spell it in another way.
     fn has(self, configs: &[Described], name: &str, value: Option<&str>) -> bool {
         let source = match self {
@@ -70,46 +76,26 @@ impl Owner<'_> {
     }
 }
 
-/// Returns the configurations with these names, or all. `doing` describes the request in errors.
+/// Returns the configurations with these names, or all if there are none. `doing` describes the request in errors.
 pub fn describe(
     client: &mut Client,
     to: To,
     owner: Owner<'_>,
-    names: Option<Vec<Str>>,
-    doing: impl FnOnce() -> String,
+    names: &[&str],
+    doing: &str,
 ) -> Result<Vec<Described>, ClientError> {
     let (resource_type, resource_name) = owner.type_and_name();
-    let resource = DescribeConfigsResource { resource_type, resource_name, configuration_keys: names };
+    let configuration_keys = (!names.is_empty()).then(|| names.iter().copied().map(Str::from).collect());
+    let resource = DescribeConfigsResource { resource_type, resource_name, configuration_keys };
     let answer = client.ask(to, &DescribeConfigsRequest { resources: vec![resource], ..Default::default() })?;
     let described = answer.results.into_iter().next().unwrap_or_default();
-    check(described.error_code, described.error_message.as_ref(), doing)?;
+    check(described.error_code, described.error_message.as_ref(), || doing.into())?;
     Ok(described.configs)
 }
 
-/// Sets a configuration. `doing` describes the request in errors.
-pub fn set(
-    client: &mut Client,
-    to: To,
-    owner: Owner<'_>,
-    name: &str,
-    value: &str,
-    doing: impl FnOnce() -> String,
-) -> Result<(), ClientError> {
-    alter(client, to, owner, &[(name, Some(value))], false, doing)
-}
-
-/// Sets configurations, and returns those without a value to their defaults. With `validate_only`, the controller only
-/// checks whether it would accept this.
-pub fn alter(
-    client: &mut Client,
-    to: To,
-    owner: Owner<'_>,
-    changes: &[(&str, Option<&str>)],
-    validate_only: bool,
-    doing: impl FnOnce() -> String,
-) -> Result<(), ClientError> {
-    let changes = changes.iter().map(|(name, value)| (*name, value.map_or(Operation::Delete, Operation::Set)));
-    send(client, to, &[owner], &changes.collect::<Vec<_>>(), validate_only, doing)
+/// The value of one configuration; empty if it has none. A long one may come in several entries.
+pub fn value(client: &mut Client, to: To, owner: Owner<'_>, name: &str, doing: &str) -> Result<String, ClientError> {
+    Ok(describe(client, to, owner, &[name], doing)?.iter().filter_map(|entry| entry.value.as_deref()).collect())
 }
 
 /// A change of one configuration.
@@ -122,7 +108,14 @@ pub enum Operation<'a> {
     Subtract(&'a str),
 }
 
-/// Makes the same changes for all owners, also if the controller changes meanwhile.
+impl<'a> Operation<'a> {
+    /// Sets the value, or returns the configuration to its default if there is none.
+    pub fn to(value: Option<&'a str>) -> Self {
+        value.map_or(Self::Delete, Self::Set)
+    }
+}
+
+/// Like [`alter`], also if the controller changes meanwhile.
 pub fn alter_at_controller(
     client: &mut Client,
     owners: &[Owner<'_>],
@@ -132,21 +125,19 @@ pub fn alter_at_controller(
 ) -> Result<(), ClientError> {
     const OWNERS_PER_REQUEST: usize = 200;
     owners.chunks(OWNERS_PER_REQUEST).try_for_each(|some| {
-        client.retry_anywhere(|client| {
-            let to = client.controller()?;
-            send(client, to, some, changes, validate_only, || doing.to_owned())
-        })
+        client.retry_at(Place::Controller, |client, to| alter(client, to, some, changes, validate_only, doing))
     })
 }
 
-/// Fails with the first refusal.
-fn send(
+/// Makes the same changes for all owners, and fails with the first refusal. With `validate_only`, the controller only checks
+/// whether it would accept them.
+pub fn alter(
     client: &mut Client,
     to: To,
     owners: &[Owner<'_>],
     changes: &[(&str, Operation<'_>)],
     validate_only: bool,
-    doing: impl FnOnce() -> String,
+    doing: &str,
 ) -> Result<(), ClientError> {
     let change = |(name, operation): &(&str, Operation<'_>)| {
         // Kafka's numbers.
@@ -165,7 +156,7 @@ fn send(
     let resources = owners.iter().map(resource).collect();
     let answer = client.ask(to, &IncrementalAlterConfigsRequest { resources, validate_only })?;
     let refused = answer.responses.into_iter().find(|altered| altered.error_code != 0).unwrap_or_default();
-    check(refused.error_code, refused.error_message.as_ref(), doing)
+    check(refused.error_code, refused.error_message.as_ref(), || doing.into())
 }
 
 /// The changes that a command makes to configurations.
@@ -198,23 +189,21 @@ pub fn configure(owner: Owner<'_>, changes: &ChangeArgs, args: &ClientArgs) -> R
         return Err(Failure::usage(format!("{} is given twice", twice[0])));
     }
     let mut client = args.connect()?;
-    let doing = || format!("changing the configuration of {owner}");
+    let doing = format!("changing the configuration of {owner}");
     // Some values delete records, like a lower retention.
     DryRun { is_on: changes.dry_run }.announce(&mut client, &format!("change {} of {owner}", names.join(", ")))?;
-    client.retry(|client| {
-        let to = client.controller()?;
-        alter(client, to, owner, &all, changes.dry_run, doing)
-    })?;
+    let operations: Vec<_> = all.iter().map(|(name, value)| (*name, Operation::to(*value))).collect();
+    let attempt = |client: &mut Client, to| alter(client, to, &[owner], &operations, changes.dry_run, &doing);
+    client.retry_with(Role::Controller, attempt)?;
     if changes.dry_run {
         let line = format!("{owner} accepts this change; nothing was changed, because of --dry-run");
         return args.say(json!({ "accepted": true, "changed": false }), &line);
     }
     // The controller knows the new values before the other nodes.
     let to = client.controller()?;
-    let doing = || format!("asking for the configuration of {owner}");
     let mut retries = Retries::within(BROKERS_LAG_MAX);
     let now = loop {
-        let now = describe(&mut client, to, owner, Some(names.iter().copied().map(Into::into).collect()), doing)?;
+        let now = owner.describe(&mut client, to, &names)?;
         if all.iter().all(|(name, value)| owner.has(&now, name, *value)) || !retries.pause() {
             break now;
         }

@@ -35,13 +35,12 @@ pub struct Node<'a> {
 
 impl Node<'_> {
     fn set(&mut self, owner: Owner<'_>, key: &str, value: Option<&str>, dry_run: bool) -> Outcome<()> {
-        configs::alter(self.client, self.to, owner, &[(key, value)], dry_run, || self.doing.to_owned())
+        configs::alter(self.client, self.to, &[owner], &[(key, configs::Operation::to(value))], dry_run, self.doing)
     }
 
     /// The values of all entries with this key, joined.
     fn get(&mut self, owner: Owner<'_>, key: &str) -> Outcome<String> {
-        let entries = configs::describe(self.client, self.to, owner, Some(vec![key.into()]), || self.doing.to_owned())?;
-        Ok(entries.iter().filter_map(|entry| entry.value.as_deref()).collect())
+        configs::value(self.client, self.to, owner, key, self.doing)
     }
 
     /// A report that is one JSON value.

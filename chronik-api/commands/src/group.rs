@@ -69,17 +69,14 @@ pub fn run(command: GroupCommand) -> Result<(), Failure> {
     match command {
         GroupCommand::List { client } => list(&client),
         GroupCommand::Describe { name, client } => describe(&name, &client),
-        GroupCommand::Configure { name, changes, client } if changes.is_empty() => show_configs(&name, &client),
+        GroupCommand::Configure { name, changes, client } if changes.is_empty() => {
+            configs::print(Owner::Group(&name).describe(&mut client.connect()?, To::Any, &[])?, &client)
+        }
         GroupCommand::Configure { name, changes, client } => configs::configure(Owner::Group(&name), &changes, &client),
         GroupCommand::ResetOffsets(args) => reset::run(&args),
         GroupCommand::DeleteOffsets(args) => delete_offsets::run(&args),
         GroupCommand::Delete { names, dry_run, client } => delete(&names, dry_run, &client),
     }
-}
-
-fn show_configs(name: &str, args: &ClientArgs) -> Result<(), Failure> {
-    let doing = || format!("asking for the configuration of group {name}");
-    configs::print(configs::describe(&mut args.connect()?, To::Any, Owner::Group(name), None, doing)?, args)
 }
 
 fn list(args: &ClientArgs) -> Result<(), Failure> {

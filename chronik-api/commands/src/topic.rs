@@ -17,7 +17,6 @@ use chronik_client::{Client, ClientError, EARLIEST, LATEST, Retries, Role, To, T
 use chronik_core::ids::TopicId;
 use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use chronik_proto_kafka::api::delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest};
-use chronik_proto_kafka::api::describe_configs::DescribeConfigsResourceResult;
 use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
 use chronik_proto_kafka::{ErrorCode, Str};
 use clap::Subcommand;
@@ -229,7 +228,8 @@ fn describe(name: &str, all: bool, args: &ClientArgs) -> Result<(), Failure> {
     let mut described = client.describe_topic(name, false)?;
     described.partitions.sort_by_key(|partition| partition.partition_index);
     let topic = Topic::new(name, &described);
-    let mut configs = describe_configs(&mut client, name, None)?;
+    let doing = format!("asking for the configs of {name}");
+    let mut configs = configs::describe(&mut client, To::Any, Owner::Topic(name), &[], &doing)?;
     configs.sort_by(|a, b| a.name.cmp(&b.name));
     // Partitions without a leader, or whose leader does not answer, have unknown offsets.
     let [starts, ends] = [EARLIEST, LATEST].map(|end| client.offsets_or_errors(&topic, end));
@@ -277,19 +277,10 @@ fn describe(name: &str, all: bool, args: &ClientArgs) -> Result<(), Failure> {
     table.show()
 }
 
-/// The topic's configurations with these names, or all.
-fn describe_configs(
-    client: &mut Client,
-    topic: &str,
-    names: Option<Vec<Str>>,
-) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
-    configs::describe(client, To::Any, Owner::Topic(topic), names, || format!("asking for the configs of {topic}"))
-}
-
 fn compact(name: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
-    let configs = describe_configs(&mut client, name, Some(vec!["cleanup.policy".into()]))?;
-    let policy = configs.into_iter().find_map(|config| config.value).unwrap_or_default();
+    let doing = format!("asking for the configs of {name}");
+    let policy = configs::value(&mut client, To::Any, Owner::Topic(name), "cleanup.policy", &doing)?;
     if !policy.split(',').any(|word| word.trim() == "compact") {
         return Err(Failure::failed(format!(
             "topic {name} is not compacted: its cleanup.policy is {}. Set it to compact first, for example with \

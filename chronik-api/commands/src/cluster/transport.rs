@@ -1,11 +1,11 @@
 //! `chronik cluster transport`: shows the transports of all links, and changes the rules for them.
 
 use super::source::{Source, SourceArgs};
-use crate::configs::{self, Owner};
+use crate::configs::{self, Operation, Owner};
 use crate::follow::follow;
 use crate::output::{Failure, Table, print_json, printable};
-use chronik_client::Client;
 use chronik_client::status::{Cluster, Link, Status};
+use chronik_client::{Client, Role};
 use chronik_core::metadata::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT, TransportRules};
 use clap::Args;
 use serde_json::json;
@@ -73,10 +73,9 @@ pub(super) fn run(args: &TransportArgs) -> Result<(), Failure> {
 }
 
 fn set(client: &mut Client, planes: &[(&str, &str)], rules: Option<&str>) -> Result<(), Failure> {
-    let changes: Vec<_> = planes.iter().map(|(_, name)| (*name, rules)).collect();
-    Ok(client.retry(|client| {
-        let to = client.controller()?;
-        configs::alter(client, to, Owner::AllBrokers, &changes, false, || "changing the transport".to_owned())
+    let changes: Vec<_> = planes.iter().map(|(_, name)| (*name, Operation::to(rules))).collect();
+    Ok(client.retry_with(Role::Controller, |client, to| {
+        configs::alter(client, to, &[Owner::AllBrokers], &changes, false, "changing the transport")
     })?)
 }
 

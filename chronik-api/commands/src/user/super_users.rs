@@ -1,22 +1,18 @@
 //! The super users of a running cluster: the value of `super.users` for all brokers.
 
-use crate::configs::{self, Owner};
-use chronik_client::{Client, ClientError};
+use crate::configs::{self, Operation, Owner};
+use chronik_client::{Client, ClientError, Role};
 use chronik_core::metadata::access::parse_super_users;
 use chronik_core::security::{Principal, SUPER_USERS};
 
 /// Adds a user, unless it is there already.
 pub(super) fn add(client: &mut Client, name: &str) -> Result<(), ClientError> {
-    client.retry(|client| {
-        // Another node may not know the latest change.
-        let to = client.controller()?;
-        let names = Some(vec![SUPER_USERS.into()]);
-        let described =
-            configs::describe(client, to, Owner::AllBrokers, names, || format!("asking for {SUPER_USERS}"))?;
-        let value = described.into_iter().find_map(|config| config.value);
-        let Some(value) = with(value.as_deref().unwrap_or_default(), Principal::user(name)) else { return Ok(()) };
-        let doing = || format!("adding {name} to {SUPER_USERS}");
-        configs::set(client, to, Owner::AllBrokers, SUPER_USERS, &value, doing)
+    // Another node may not know the latest change.
+    client.retry_with(Role::Controller, |client, to| {
+        let value = configs::value(client, to, Owner::AllBrokers, SUPER_USERS, &format!("asking for {SUPER_USERS}"))?;
+        let Some(value) = with(&value, Principal::user(name)) else { return Ok(()) };
+        let doing = format!("adding {name} to {SUPER_USERS}");
+        configs::alter(client, to, &[Owner::AllBrokers], &[(SUPER_USERS, Operation::Set(&value))], false, &doing)
     })
 }
 

@@ -2,12 +2,12 @@
 
 mod report;
 
-use crate::configs::{self, Owner};
+use crate::configs::{self, Operation, Owner};
 use crate::follow::follow;
 use crate::output::{Failure, print_json};
 use crate::{ClientArgs, earlier};
 use chronik_client::Client;
-use chronik_client::operations::{Place, RestartShadow};
+use chronik_client::operations::RestartShadow;
 use chronik_core::metadata::engines::STORAGE;
 use chronik_core::metadata::second_engine::{MOVE, Move, SHADOW, SecondEngine, Shadow};
 use clap::Args;
@@ -56,10 +56,9 @@ pub struct MoveArgs {
     client: ClientArgs,
 }
 
-fn change(client: &mut Client, topic: &str, changes: &[(&str, Option<&str>)]) -> Result<(), Failure> {
-    let doing = || format!("changing the storage of topic {topic}");
-    let alter = |client: &mut Client, to| configs::alter(client, to, Owner::Topic(topic), changes, false, doing);
-    Ok(client.retry_at(Place::Controller, alter)?)
+fn change(client: &mut Client, topic: &str, changes: &[(&str, Operation<'_>)]) -> Result<(), Failure> {
+    let doing = format!("changing the storage of topic {topic}");
+    Ok(configs::alter_at_controller(client, &[Owner::Topic(topic)], changes, false, &doing)?)
 }
 
 /// Prints the result of a change: this text, or the report as JSON.
@@ -78,7 +77,7 @@ pub(super) fn shadow(args: &ShadowArgs) -> Result<(), Failure> {
             format!("topic {name} has this shadow already. {see}")
         }
         (Some(engine), _) => {
-            change(&mut client, name, &[(SHADOW, Some(engine))])?;
+            change(&mut client, name, &[(SHADOW, Operation::Set(engine))])?;
             format!("topic {name} has the shadow {engine}. {see}")
         }
         (None, None) if args.stop => format!("topic {name} has no shadow"),
@@ -88,7 +87,7 @@ pub(super) fn shadow(args: &ShadowArgs) -> Result<(), Failure> {
             )));
         }
         (None, Some(_)) if args.stop => {
-            change(&mut client, name, &[(SHADOW, None)])?;
+            change(&mut client, name, &[(SHADOW, Operation::Delete)])?;
             format!("topic {name} has no shadow any more")
         }
         (None, Some(_)) if args.restart || args.kill => {
@@ -139,7 +138,7 @@ pub(super) fn move_storage(args: &MoveArgs) -> Result<(), Failure> {
             };
             if engine != storage {
                 wait(&mut client, name, &moves, Report::is_equal)?;
-                change(&mut client, name, &[(STORAGE, Some(engine))])?;
+                change(&mut client, name, &[(STORAGE, Operation::Set(engine))])?;
             }
             wait(&mut client, name, &moves, Report::is_served_by_its_engine)?;
             let (other, ends) = (moves.other_than(engine), if *engine == moves.to { "--confirm" } else { "--cancel" });
@@ -162,7 +161,7 @@ pub(super) fn move_storage(args: &MoveArgs) -> Result<(), Failure> {
             if args.confirm && !report.is_served_by_its_engine() {
                 return Err(Failure::failed(format!("not all replicas have moved: {}", report.progress())));
             }
-            change(&mut client, name, &[(MOVE, None)])?;
+            change(&mut client, name, &[(MOVE, Operation::Delete)])?;
             let other = moves.other_than(storage);
             match report.is_served_by_its_engine() {
                 true => format!("topic {name} is kept by {storage} alone; its records in {other} are deleted"),
@@ -200,7 +199,7 @@ fn begin(client: &mut Client, report: &Report, engine: &str, args: &MoveArgs) ->
         return Err(Failure::failed(format!("{doubt}\n  To move anyway, add --without-shadow.")));
     }
     let moves = Move { from: report.storage.clone(), to: engine.to_owned() };
-    change(client, name, &[(SHADOW, None), (MOVE, Some(&moves.to_string()))])?;
+    change(client, name, &[(SHADOW, Operation::Delete), (MOVE, Operation::Set(&moves.to_string()))])?;
     Ok(moves)
 }
 

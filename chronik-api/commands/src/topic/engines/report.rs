@@ -33,8 +33,7 @@ impl Report {
         let doing = format!("asking for the storage of topic {topic}");
         // The controller knows a change first.
         let values = client.retry_at(Place::Controller, |client, to| {
-            let names = [STORAGE, MOVE, SHADOW].map(Into::into).to_vec();
-            configs::describe(client, to, Owner::Topic(topic), Some(names), || doing.clone())
+            configs::describe(client, to, Owner::Topic(topic), &[STORAGE, MOVE, SHADOW], &doing)
         })?;
         let value = |name: &str| values.iter().find(|it| *it.name == *name).and_then(|it| it.value.as_deref());
         let (moves, shadow) = (value(MOVE).unwrap_or_default(), value(SHADOW).unwrap_or_default());

@@ -43,11 +43,8 @@ impl DryRun {
 /// How much a topic has, like "3 partitions and 120 offsets".
 pub fn amount_of_topic(client: &mut Client, name: &str) -> Result<String, ClientError> {
     let topic = Topic::new(name, &client.describe_topic(name, false)?);
-    let [starts, ends] = [EARLIEST, LATEST].map(|end| client.offsets_or_errors(&topic, end));
-    let offsets = |partition: &i32| {
-        let (start, end) = (starts.get(partition)?.as_ref().ok()?, ends.get(partition)?.as_ref().ok()?);
-        usize::try_from(end.saturating_sub(*start)).ok()
-    };
+    let [starts, ends] = [EARLIEST, LATEST].map(|end| client.known_offsets(&topic, end));
+    let offsets = |at: &i32| usize::try_from(ends.get(at)?.saturating_sub(*starts.get(at)?)).ok();
     let known: Vec<usize> = topic.leaders.keys().filter_map(offsets).collect();
     let at_least = if known.len() < topic.leaders.len() { "at least " } else { "" };
     let offsets = counted(known.into_iter().fold(0, usize::saturating_add), "offset");

@@ -290,13 +290,10 @@ fn positions(client: &mut Client, group: &Group) -> Result<Vec<Position>, Client
 
 /// The known end offsets of a topic; none if it was deleted.
 fn ends_of(client: &mut Client, topic: &str) -> Result<BTreeMap<i32, i64>, ClientError> {
-    let topic = match client.describe_topic(topic, false) {
-        Ok(described) => Topic::new(topic, &described),
-        Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => return Ok(BTreeMap::new()),
-        Err(why) => return Err(why),
-    };
-    let ends = client.offsets_or_errors(&topic, LATEST).into_iter();
-    Ok(ends.filter_map(|(partition, end)| Some((partition, end.ok()?))).collect())
+    match client.describe_topic(topic, false) {
+        Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Ok(BTreeMap::new()),
+        described => Ok(client.known_offsets(&Topic::new(topic, &described?), LATEST)),
+    }
 }
 
 #[cfg(test)]

@@ -87,7 +87,7 @@ impl ClientArgs {
     }
 
     pub fn timeout_ms(&self) -> i32 {
-        i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
+        chronik_client::fetcher::millis(self.timeout)
     }
 
     /// Prints a result: as JSON with `--json`, or else as a line.

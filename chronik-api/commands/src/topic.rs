@@ -232,11 +232,11 @@ fn describe(name: &str, all: bool, args: &ClientArgs) -> Result<(), Failure> {
     let mut configs = configs::describe(&mut client, To::Any, Owner::Topic(name), &[], &doing)?;
     configs.sort_by(|a, b| a.name.cmp(&b.name));
     // Partitions without a leader, or whose leader does not answer, have unknown offsets.
-    let [starts, ends] = [EARLIEST, LATEST].map(|end| client.offsets_or_errors(&topic, end));
+    let [starts, ends] = [EARLIEST, LATEST].map(|end| client.known_offsets(&topic, end));
     let mut table = Table::new(&["#PARTITION", "#LEADER", "REPLICAS", "IN SYNC", "#START", "#END", "#OFFSETS"]);
     let mut partitions = Vec::new();
     for at in &described.partitions {
-        let [start, end] = [&starts, &ends].map(|offsets| offsets.get(&at.partition_index)?.as_ref().ok().copied());
+        let [start, end] = [&starts, &ends].map(|offsets| offsets.get(&at.partition_index).copied());
         let records = start.zip(end).map(|(start, end)| end.saturating_sub(start).max(0));
         partitions.push(json!({
             "partition": at.partition_index,

@@ -4,7 +4,7 @@
 
 use chronik_config::{ByteSize, Millis};
 use chronik_proto_kafka::wire::STRING_BYTES_MAX;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -22,7 +22,7 @@ const OF_BYTES: [&str; 5] = [".bytes", ".bytes.per.second", ".buffer.size", ".th
 
 /// The milliseconds since 1970.
 pub fn now_ms() -> i64 {
-    i64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(i64::MAX)
+    chronik_client::now().0
 }
 
 /// Parses a number of bytes above 0.

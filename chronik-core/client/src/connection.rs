@@ -67,6 +67,11 @@ struct InFlight {
     slot: Slot,
 }
 
+pub(super) fn versions_request() -> ApiVersionsRequest {
+    let (client_software_name, client_software_version) = (CLIENT_ID.into(), env!("CARGO_PKG_VERSION").into());
+    ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() }
+}
+
 /// A connection with the versions that its broker supports.
 pub(super) struct Connection {
     pub address: String,
@@ -159,11 +164,7 @@ impl Connection {
     }
 
     fn fetch_versions(&mut self) -> Result<(), ClientError> {
-        let request = ApiVersionsRequest {
-            client_software_name: CLIENT_ID.into(),
-            client_software_version: env!("CARGO_PKG_VERSION").into(),
-            ..Default::default()
-        };
+        let request = versions_request();
         let mut answer = self.ask(&request, 3);
         // A broker that does not support version 3 answers in version 0, with or without its own range (KIP-511).
         if matches!(&answer, Ok(known) if ErrorCode(known.error_code) == ErrorCode::UNSUPPORTED_VERSION)

@@ -89,6 +89,11 @@ pub fn check(code: i16, message: Option<&Str>, doing: impl FnOnce() -> String) -
 }
 
 impl ClientError {
+    /// An error code with a message of the client's own.
+    pub fn refused(doing: impl Into<String>, code: ErrorCode, message: impl Into<String>) -> Self {
+        Self::Refused { doing: doing.into(), code, message: Some(message.into()) }
+    }
+
     /// A condition that the client waits for does not hold yet.
     pub fn not_yet(doing: &str) -> Self {
         Self::Refused { doing: doing.into(), code: ErrorCode::LEADER_NOT_AVAILABLE, message: None }

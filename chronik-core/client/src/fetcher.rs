@@ -99,20 +99,16 @@ pub fn batches(records: Option<&Records>) -> impl Iterator<Item = Result<Batch, 
 
 /// A condition that may pass, with its cause.
 pub fn not_now(doing: String, why: impl Into<String>) -> ClientError {
-    ClientError::Refused { doing, code: ErrorCode::LEADER_NOT_AVAILABLE, message: Some(why.into()) }
+    ClientError::refused(doing, ErrorCode::LEADER_NOT_AVAILABLE, why)
 }
 
 /// A batch cannot be read, and another attempt would not help.
 pub fn unreadable(led: &Led, why: String) -> ClientError {
-    ClientError::Refused {
-        doing: format!("reading a batch of {led}"),
-        code: ErrorCode::INVALID_RECORD,
-        message: Some(why),
-    }
+    ClientError::refused(format!("reading a batch of {led}"), ErrorCode::INVALID_RECORD, why)
 }
 
 /// A duration in a request.
-pub(crate) fn millis(span: Duration) -> i32 {
+pub fn millis(span: Duration) -> i32 {
     i32::try_from(span.as_millis()).unwrap_or(i32::MAX)
 }
 

@@ -156,13 +156,9 @@ impl Client {
         Ok(offsets)
     }
 
-    /// Like [`Client::offsets`], in a single attempt, with the partitions that fail.
-    pub fn offsets_or_errors(&mut self, topic: &Topic, timestamp: i64) -> BTreeMap<i32, OfPartition<i64>> {
-        topic
-            .leaders
-            .keys()
-            .copied()
-            .zip(self.offsets_of(&topic.partitions(), timestamp, Isolation::default()))
-            .collect()
+    /// Like [`Client::offsets`], in a single attempt, without the partitions that fail.
+    pub fn known_offsets(&mut self, topic: &Topic, timestamp: i64) -> BTreeMap<i32, i64> {
+        let found = self.offsets_of(&topic.partitions(), timestamp, Isolation::default());
+        topic.leaders.keys().zip(found).filter_map(|(partition, offset)| Some((*partition, offset.ok()?))).collect()
     }
 }

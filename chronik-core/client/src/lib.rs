@@ -469,10 +469,8 @@ pub struct Topic {
 
 impl Topic {
     pub fn new(name: &str, metadata: &MetadataResponseTopic) -> Self {
-        let leader = |partition: &chronik_proto_kafka::api::metadata::MetadataResponsePartition| {
-            (partition.partition_index, partition.leader_id)
-        };
-        Self { name: name.to_owned(), id: metadata.topic_id, leaders: metadata.partitions.iter().map(leader).collect() }
+        let leaders = metadata.partitions.iter().map(|at| (at.partition_index, at.leader_id)).collect();
+        Self { name: name.to_owned(), id: metadata.topic_id, leaders }
     }
 
     /// Removes all partitions but these. An empty list keeps all. Fails if the topic lacks one of them.

@@ -119,19 +119,15 @@ mod tests {
 
     #[test]
     fn only_batches_between_the_begin_and_the_marker_of_an_aborted_transaction_are_skipped() {
-        let records = |offset, producer| {
-            let mut builder = Builder::new(Timestamp(1)).in_transaction(ProducerId(producer), 0);
+        let filled = |offset, mut builder: Builder| {
             builder.push(&RecordOut::default());
             at(offset, builder.build())
         };
+        let records = |offset, id| filled(offset, Builder::new(Timestamp(1)).in_transaction(ProducerId(id), 0));
         let marker = |offset, producer, commits| {
             at(offset, EndMarker { commits, coordinator_epoch: 0 }.to_batch(ProducerId(producer), 0, Timestamp(1)))
         };
-        let plain = {
-            let mut builder = Builder::new(Timestamp(1)).idempotent(ProducerId(7), 0, 0);
-            builder.push(&RecordOut::default());
-            at(4, builder.build())
-        };
+        let plain = filled(4, Builder::new(Timestamp(1)).idempotent(ProducerId(7), 0, 0));
         let batches = [
             (records(0, 7), false), // committed by the next marker
             (marker(1, 7, true), false),

@@ -10,7 +10,6 @@ use chronik_core::metadata::features::OPERATIONS;
 use chronik_core::metadata::undo::Command;
 use chronik_core::security::Operation::{self as Access, *};
 use chronik_proto_kafka::ErrorCode;
-use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
 use chronik_proto_kafka::api::chronik_operation::{ChronikOperationRequest, ChronikOperationResponse};
 use reports::*;
 use serde::de::DeserializeOwned;
@@ -125,18 +124,14 @@ pub trait Operation: Serialize + DeserializeOwned + Send + Sync + 'static {
         check(response.error_code, response.error_message.as_ref(), || doing.to_owned())?;
         let message = |why| format!("the node's report cannot be read: {why}. Use the command line of its release");
         serde_json::from_slice(&response.report)
-            .map_err(|why| refused(doing, ErrorCode::UNKNOWN_SERVER_ERROR, message(why)))
+            .map_err(|why| ClientError::refused(doing, ErrorCode::UNKNOWN_SERVER_ERROR, message(why)))
     }
-}
-
-fn refused(doing: &str, code: ErrorCode, message: String) -> ClientError {
-    ClientError::Refused { doing: doing.to_owned(), code, message: Some(message) }
 }
 
 /// The error for a node that lacks an operation.
 pub fn unsupported(doing: &str) -> ClientError {
     let message = "the node runs an older release, which cannot do this. Upgrade all nodes first";
-    refused(doing, ErrorCode::UNSUPPORTED_VERSION, message.into())
+    ClientError::refused(doing, ErrorCode::UNSUPPORTED_VERSION, message)
 }
 
 impl Client {
@@ -160,9 +155,7 @@ impl Client {
     /// Sends an operation to a node, once. Fails with `UNSUPPORTED_VERSION` if the node lacks it.
     pub fn operate_at<O: Operation>(&mut self, to: To, request: &O, doing: &str) -> Result<O::Report, ClientError> {
         // A broker without the API would close the connection.
-        let (client_software_name, client_software_version) = ("chronik-cli".into(), env!("CARGO_PKG_VERSION").into());
-        let versions =
-            self.ask(to, &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() })?;
+        let versions = self.ask(to, &crate::connection::versions_request())?;
         if !versions.supported_features.iter().any(|feature| *feature.name == *OPERATIONS) {
             return Err(unsupported(doing));
         }

@@ -15,6 +15,7 @@
 
 mod batches;
 
+use crate::fetcher::millis;
 use crate::partitioner::partition_of_key;
 use crate::{Client, ClientError, Pending, Retries, Role, To, Topic, check};
 use batches::{Filling, Mark, Outgoing};
@@ -265,7 +266,7 @@ impl Producer {
         let request = ProduceRequest {
             transactional_id: None,
             acks: acks as i16,
-            timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
+            timeout_ms: millis(timeout),
             topic_data: vec![TopicProduceData { name, topic_id, partition_data }],
         };
         match acks {
@@ -379,11 +380,7 @@ impl Producer {
     }
 
     fn unknown(&self, batch: &Outgoing, why: String) -> ClientError {
-        ClientError::Refused {
-            doing: self.doing(batch),
-            code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            message: Some(why),
-        }
+        ClientError::refused(self.doing(batch), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why)
     }
 
     /// Reads the topic again, while nothing is in flight. If that fails, the producer keeps what it knows.

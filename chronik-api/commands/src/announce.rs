@@ -2,11 +2,10 @@
 //! and the line goes to standard error, so that scripts can use them.
 
 use super::ClientArgs;
-use super::output::{Failure, counted, print_json, printable};
+use super::output::{self, Failure, counted, printable};
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, Topic};
 use clap::Args;
 use serde_json::Value;
-use std::io::{self, Write};
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct DryRun {
@@ -24,8 +23,7 @@ impl DryRun {
             true => format!("{cluster}: would {what}. Nothing is changed, because of --dry-run."),
             false => format!("{cluster}: about to {what}."),
         };
-        // A closed standard error must not end the command as a success.
-        let _ = writeln!(io::stderr(), "{}", printable(&line));
+        output::note(&printable(&line));
         Ok(())
     }
 
@@ -36,7 +34,7 @@ impl DryRun {
             object => std::slice::from_mut(object),
         };
         objects.iter_mut().for_each(|object| object["dry_run"] = self.is_on.into());
-        Ok(if args.json { print_json(&mut io::stdout(), &result) } else { Ok(()) }?)
+        if args.json { output::json(result) } else { Ok(()) }
     }
 }
 

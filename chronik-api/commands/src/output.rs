@@ -52,8 +52,7 @@ impl Failure {
             Self::Failed(what) => (what, 1),
             Self::OutputClosed => return ExitCode::SUCCESS,
         };
-        // Standard error may be closed, too.
-        let _ = writeln!(io::stderr(), "chronik: {}", printable_lines(&what));
+        note(&format!("chronik: {what}"));
         ExitCode::from(code)
     }
 }
@@ -84,7 +83,7 @@ impl From<ClientError> for Failure {
 /// A table with aligned columns.
 #[derive(Debug)]
 pub struct Table {
-    headings: Vec<&'static str>,
+    /// The first one has the headings.
     rows: Vec<Vec<String>>,
     /// Columns of numbers are right-aligned.
     numeric: Vec<bool>,
@@ -94,15 +93,16 @@ impl Table {
     /// The prefix `#` marks a column of numbers.
     pub fn new(headings: &[&'static str]) -> Self {
         let numeric = headings.iter().map(|heading| heading.starts_with('#')).collect();
-        let headings = headings.iter().map(|heading| heading.trim_start_matches('#')).collect();
-        Self { headings, rows: Vec::new(), numeric }
+        let headings = headings.iter().map(|heading| heading.trim_start_matches('#').to_owned()).collect();
+        Self { rows: vec![headings], numeric }
     }
 
     /// A table with a row for each JSON object. A column is a heading and the name of a field.
     pub fn of(objects: &[Value], columns: &[(&'static str, &str)]) -> Self {
         let row = |object: &Value| columns.iter().map(|(_, field)| cell(&object[field])).collect();
-        let headings: Vec<_> = columns.iter().map(|(heading, _)| *heading).collect();
-        Self { rows: objects.iter().map(row).collect(), ..Self::new(&headings) }
+        let mut table = Self::new(&columns.iter().map(|(heading, _)| *heading).collect::<Vec<_>>());
+        table.rows.extend(objects.iter().map(row));
+        table
     }
 
     /// Prints the table to standard output.
@@ -111,18 +111,14 @@ impl Table {
     }
 
     pub fn row<const N: usize>(&mut self, cells: [&dyn Display; N]) {
-        debug_assert_eq!(N, self.headings.len(), "a cell for each heading");
+        debug_assert_eq!(N, self.numeric.len(), "a cell for each heading");
         self.rows.push(cells.iter().map(|cell| printable(&cell.to_string())).collect());
     }
 
     pub fn print(&self, out: &mut dyn Write) -> io::Result<()> {
-        let width = |column: usize| {
-            let cells = self.rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.width());
-            cells.chain([self.headings[column].len()]).max().unwrap_or(0)
-        };
-        let widths: Vec<usize> = (0..self.headings.len()).map(width).collect();
-        let headings: Vec<String> = self.headings.iter().map(|heading| heading.to_string()).collect();
-        for row in [&headings].into_iter().chain(&self.rows) {
+        let width = |column: usize| self.rows.iter().filter_map(|row| Some(row.get(column)?.width())).max();
+        let widths: Vec<usize> = (0..self.numeric.len()).filter_map(width).collect();
+        for row in &self.rows {
             let mut line = String::new();
             for ((cell, width), numeric) in row.iter().zip(&widths).zip(&self.numeric) {
                 let pad = " ".repeat(width.saturating_sub(cell.width()));
@@ -169,7 +165,7 @@ pub fn json(json: impl Into<Value>) -> Result<(), Failure> {
 }
 
 /// A number for a table, where a dash stands for an unknown one.
-pub fn or_dash(number: Option<i64>) -> String {
+pub fn or_dash(number: Option<impl Display>) -> String {
     number.map_or("-".to_owned(), |number| number.to_string())
 }
 

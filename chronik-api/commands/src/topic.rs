@@ -9,7 +9,7 @@ mod undo;
 use super::announce::{DryRun, amount_of_topic};
 use super::configs::{self, ChangeArgs, Owner, shown};
 use super::earlier;
-use super::output::{self, Failure, Table, print_json};
+use super::output::{self, Failure, Table};
 use super::{ClientArgs, acl, values};
 use crate::hints::explained;
 use chronik_client::operations::CompactTopic;
@@ -22,7 +22,6 @@ use chronik_proto_kafka::{ErrorCode, Str};
 use clap::Subcommand;
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::io::{self, Write};
 
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {
@@ -295,17 +294,11 @@ fn compact(name: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure
     }
     let doing = format!("asking to compact topic {name}");
     earlier::operate(&mut client, &CompactTopic { topic: name.to_owned() }, &doing)?;
-    let mut out = io::stdout().lock();
-    if args.json {
-        print_json(&mut out, &json!({ "topic": name, "requested": true }))?;
-    } else {
-        writeln!(
-            out,
-            "topic {name} is compacted as soon as its brokers have time. The metric \
-             chronik_compaction_last_run_timestamp_seconds shows when a partition is done"
-        )?;
-    }
-    Ok(())
+    let line = format!(
+        "topic {name} is compacted as soon as its brokers have time. The metric \
+         chronik_compaction_last_run_timestamp_seconds shows when a partition is done"
+    );
+    args.say(json!({ "topic": name, "requested": true }), &line)
 }
 
 fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {

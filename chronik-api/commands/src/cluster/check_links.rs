@@ -44,7 +44,7 @@ fn show(planes: &[Probes], failures: &[String], out: &mut dyn Write) -> io::Resu
                 None => "-".to_owned(),
             });
             lacks_quic |= quic == "-";
-            let mtu = or_dash(probes.iter().filter_map(|probe| probe.mtu_bytes).min().map(i64::from));
+            let mtu = or_dash(probes.iter().filter_map(|probe| probe.mtu_bytes).min());
             table.row([plane, &probes[0].from, &probes[0].to, &tcp, &grpc, &quic, &mtu]);
         }
     }

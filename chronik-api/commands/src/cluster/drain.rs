@@ -2,12 +2,11 @@
 
 use crate::configs::{self, Operation, Owner};
 use crate::moves::{Left, Look, MoveArgs, NOT_COUNTED, PartitionState, Progress, conclude, follow, warn_of_room};
-use crate::output::{Failure, about, counted, size};
+use crate::output::{self, Failure, about, counted, size};
 use chronik_client::Client;
 use chronik_core::metadata::moves::{DRAIN, MOVE_RATE};
 use clap::Args;
 use serde_json::json;
-use std::io::{self, Write};
 
 #[derive(Args, Debug)]
 pub struct DrainArgs {
@@ -42,34 +41,29 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
     request(&changes, &format!("draining node {node}"))?;
     let (left, rate) = (left(&mut client, &look, node), moves.rate.unwrap_or(look.moves.rate));
     if !moves.client.json {
-        writeln!(
-            io::stdout(),
+        output::line(&format!(
             "Node {node} has {}, leads {} and has {} vote. {} to copy, {}. Producers continue.",
             counted(left.replicas, "replica"),
             counted(leaders(&look, node), "partition"),
             if look.moves.voters.contains(&node) { "a" } else { "no" },
             size(left.bytes),
             about(left.time(rate))
-        )?;
+        ))?;
     }
-    warn_of_room(left)?;
+    warn_of_room(left);
     if look.may_lack_topics(&mut client) {
-        writeln!(io::stderr(), "Warning: node {node} may have more replicas. {NOT_COUNTED}")?;
+        output::note(&format!("Warning: node {node} may have more replicas. {NOT_COUNTED}"));
     } else if let hidden @ 1.. = left.replicas.saturating_sub(listed(&look, node)) {
         let hidden = counted(hidden, "replica");
-        writeln!(io::stderr(), "The bytes and the time leave out {hidden} of topics that this user may not describe.")?;
+        output::note(&format!("The bytes and the time leave out {hidden} of topics that this user may not describe."));
     }
     let result = json!({ "node": node, "plan": left.to_json(rate) });
+    let end = |state, text: &str| conclude(&moves.client, result, state, text);
     if moves.dry_run {
-        return conclude(&moves.client, result, "planned", "Nothing was changed, because of --dry-run.");
+        return end("planned", "Nothing was changed, because of --dry-run.");
     }
     if moves.no_wait {
-        return conclude(
-            &moves.client,
-            result,
-            "draining",
-            "The cluster drains it. Run the command again to watch it.",
-        );
+        return end("draining", "The cluster drains it. Run the command again to watch it.");
     }
     let look = follow(&mut client, |client, look| progress(client, look, node))?;
     // Only the controller removes a node from the list, and only an empty one.
@@ -81,19 +75,11 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
     }
     if look.moves.voters.len() < 3 {
         let voters = counted(look.moves.voters.len(), "voter");
-        writeln!(
-            io::stderr(),
-            "Warning: the cluster has {voters}. If one fails, it decides nothing until it is back."
-        )?;
+        output::note(&format!("Warning: the cluster has {voters}. If one fails, it decides nothing until it is back."));
     }
     match look.moves.drained.contains(&node) {
-        true => conclude(
-            &moves.client,
-            result,
-            "empty",
-            &format!("Node {node} is empty. Stop it: it then leaves the cluster."),
-        ),
-        false => conclude(&moves.client, result, "removed", &format!("Node {node} is empty and has left the cluster.")),
+        true => end("empty", &format!("Node {node} is empty. Stop it: it then leaves the cluster.")),
+        false => end("removed", &format!("Node {node} is empty and has left the cluster.")),
     }
 }
 

@@ -1,7 +1,7 @@
 //! `chronik cluster status`: the cluster's status as one node sees it.
 
 use super::source::LookArgs;
-use crate::output::{Failure, Table, print_json, printable};
+use crate::output::{Failure, Table, or_dash, print_json, printable};
 use chronik_client::status::{Cluster, Member, NotInSync, Peer, Problem, Status};
 use std::io::{self, Write};
 
@@ -49,7 +49,7 @@ fn show(status: &Status, out: &mut dyn Write) -> io::Result<()> {
         if former.iter().any(|member| member.role != "learner") {
             role.push_str(", its former disk votes");
         }
-        let lag = present.first().and_then(|member| member.lag).map_or("-".into(), |lag| lag.to_string());
+        let lag = or_dash(present.first().and_then(|member| member.lag));
         let planes = [&cluster.raft_peers, &cluster.replication_peers];
         let peers = planes.map(|peers| peers.iter().find(|peer| peer.node == node.node));
         let both = |show: fn(&Peer) -> String| match peers {

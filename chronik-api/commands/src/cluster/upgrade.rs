@@ -5,8 +5,7 @@ use super::status::joined;
 use crate::ClientArgs;
 use crate::announce::DryRun;
 use crate::follow::follow;
-use crate::output::rfc3339;
-use crate::output::{Failure, Table, or_dash, print_json, printable};
+use crate::output::{Failure, Table, or_dash, print_json, printable, rfc3339};
 use chronik_client::status::{Feature, Status, Upgrade};
 use chronik_client::{Role, check};
 use chronik_core::time::Timestamp;
@@ -119,7 +118,7 @@ fn show(upgrade: &Upgrade, out: &mut dyn Write) -> io::Result<()> {
         let release =
             crate::with_commit(node.release.as_deref().unwrap_or(unnamed), node.commit.as_deref().unwrap_or(""));
         let lacks = at_latest(left.iter().filter(|it| it.lacking.contains(&node.node)));
-        nodes.row([&node.node, &release, &or_dash(node.protocol_revision.map(i64::from)), &lacks]);
+        nodes.row([&node.node, &release, &or_dash(node.protocol_revision), &lacks]);
     }
     nodes.print(out)?;
     writeln!(out, "\n{}", printable(&upgrade.summary))?;

@@ -1,9 +1,9 @@
 //! `chronik cluster add-voter|remove-voter|unregister`: changes the voters and members of the cluster.
 
+use super::status::joined;
 use crate::ClientArgs;
-use crate::output::{Failure, print_json};
-use chronik_client::{Client, ClientError, To, check};
-use chronik_client::{RAFT, Role};
+use crate::output::{self, Failure};
+use chronik_client::{Client, ClientError, RAFT, Role, To, check};
 use chronik_core::metadata::names::CLUSTER_METADATA;
 use chronik_proto_kafka::api::add_raft_voter::{AddRaftVoterRequest, Listener};
 use chronik_proto_kafka::api::describe_quorum::{DescribeQuorumRequest, Node, PartitionData, ReplicaState, TopicData};
@@ -11,7 +11,6 @@ use chronik_proto_kafka::api::remove_raft_voter::RemoveRaftVoterRequest;
 use chronik_proto_kafka::api::unregister_broker::UnregisterBrokerRequest;
 use clap::Args;
 use serde_json::json;
-use std::io::{self, Write};
 
 /// A voter counts as failed if the leader has not heard from it for this time.
 const HEARD_WITHIN_MS: i64 = 10_000;
@@ -115,7 +114,7 @@ pub(super) fn unregister(args: &VoterArgs) -> Result<(), Failure> {
     let answer = client.ask(To::Any, &request)?;
     check(answer.error_code, answer.error_message.as_ref(), || format!("unregistering node {node}"))?;
     if !args.client.json {
-        writeln!(io::stdout(), "Node {node} is unregistered. It takes part again if it is started again.")?;
+        output::line(&format!("Node {node} is unregistered. It takes part again if it is started again."))?;
     }
     Ok(())
 }
@@ -126,18 +125,12 @@ fn print_voters(client: &mut Client, args: &VoterArgs) -> Result<(), Failure> {
     let mut voters: Vec<i32> = quorum.voters.iter().map(|voter| voter.replica_id).collect();
     voters.sort_unstable();
     let to_spare = quorum.to_spare();
-    let mut out = io::stdout().lock();
-    if args.client.json {
-        print_json(&mut out, &json!({ "voters": voters, "voters_to_spare": to_spare }))?;
-    } else {
-        let voters: Vec<String> = voters.iter().map(i32::to_string).collect();
-        writeln!(out, "Voters: {}", voters.join(", "))?;
-    }
+    let line = format!("Voters: {}", joined(&voters, ", "));
+    args.client.say(json!({ "voters": voters, "voters_to_spare": to_spare }), &line)?;
     if to_spare == 0 {
-        writeln!(
-            io::stderr(),
-            "Warning: no voter can be spared now. If one fails, the cluster decides nothing until it is back."
-        )?;
+        output::note(
+            "Warning: no voter can be spared now. If one fails, the cluster decides nothing until it is back.",
+        );
     }
     Ok(())
 }

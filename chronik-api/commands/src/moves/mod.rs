@@ -6,7 +6,7 @@ mod look;
 pub use look::{Left, Look, PartitionState};
 
 use super::ClientArgs;
-use super::output::{Failure, about, print_json, printable, size};
+use super::output::{self, Failure, about, printable, size};
 use crate::follow;
 use chronik_client::Client;
 use clap::Args;
@@ -56,16 +56,15 @@ pub struct Progress {
 }
 
 /// Warns if the copies of a plan do not fit. It is no error: the copies wait at a full disk, and retention may make room.
-pub fn warn_of_room(left: Left) -> io::Result<()> {
-    let Some(room) = left.room.filter(|room| *room < left.bytes) else { return Ok(()) };
-    writeln!(
-        io::stderr(),
+pub fn warn_of_room(left: Left) {
+    let Some(room) = left.room.filter(|room| *room < left.bytes) else { return };
+    output::note(&format!(
         "Warning: the copies need {}, but the receiving nodes have only {} until their disks are {} % full. A full disk \
          refuses writes. Add a node or make room; --cancel stops the copies.",
         size(left.bytes),
         size(room),
         look::FILLED_PERCENT_MAX
-    )
+    ));
 }
 
 /// Prints the progress until the request is done, and returns the last look. Fails if there is no progress.
@@ -124,12 +123,8 @@ pub fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) -> Prog
 
 /// Ends a command: prints `result` with the `state` as JSON, or else the `text`.
 pub fn conclude(client: &ClientArgs, mut result: Value, state: &str, text: &str) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
-    if client.json {
-        result["state"] = state.into();
-        return Ok(print_json(&mut out, &result)?);
-    }
-    Ok(writeln!(out, "{text}")?)
+    result["state"] = state.into();
+    client.say(result, text)
 }
 
 /// The seconds that are left, from the planned ones at the beginning and now.

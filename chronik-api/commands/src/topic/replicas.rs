@@ -2,7 +2,7 @@
 
 use crate::configs::{self, Operation, Owner};
 use crate::moves::{Left, Look, MoveArgs, NOT_COUNTED, PartitionState, Progress, conclude, follow, warn_of_room};
-use crate::output::{Failure, Table, about, counted, size};
+use crate::output::{self, Failure, Table, about, counted, size};
 use chronik_client::Client;
 use chronik_core::metadata::moves::{DEFAULT_REPLICAS, MOVE_RATE, REPLICAS};
 use chronik_proto_kafka::{ErrorCode, Str};
@@ -100,25 +100,21 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
     if !moves.client.json {
         print_plan(left, &topics, rate, of_new)?;
     }
-    warn_of_room(left)?;
+    warn_of_room(left);
     if args.all && look.may_lack_topics(&mut client) {
-        writeln!(io::stderr(), "Warning: more topics may lack replicas. {NOT_COUNTED}")?;
+        output::note(&format!("Warning: more topics may lack replicas. {NOT_COUNTED}"));
     }
     let topic =
         |(name, left): (&Str, &Left)| json!({ "topic": &**name, "replicas": left.replicas, "bytes": left.bytes });
     let listed: Vec<Value> = topics.iter().map(topic).collect();
     let result = json!({ "replicas": wanted, "new_topics": of_new, "plan": left.to_json(rate), "topics": listed });
+    let end = |state, text: &str| conclude(&moves.client, result, state, text);
     if moves.dry_run {
-        return conclude(&moves.client, result, "planned", "Nothing was changed, because of --dry-run.");
+        return end("planned", "Nothing was changed, because of --dry-run.");
     }
     configs::alter_at_controller(&mut client, &owners, &changes, false, &doing)?;
     if moves.no_wait && left.replicas > 0 {
-        return conclude(
-            &moves.client,
-            result,
-            "copying",
-            "The cluster adds the replicas. Run the command again to watch it.",
-        );
+        return end("copying", "The cluster adds the replicas. Run the command again to watch it.");
     }
     let look = follow(&mut client, |client, look| {
         let (left, _) = lacking(client, look, wanted, |partition| topics.contains_key(&partition.topic));
@@ -140,7 +136,7 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
             return Err(why.into());
         }
     }
-    conclude(&moves.client, result, "done", &format!("Each partition has at least {}.", counted(wanted, "replica")))
+    end("done", &format!("Each partition has at least {}.", counted(wanted, "replica")))
 }
 
 /// The number of partitions with fewer replicas than `wanted`.

@@ -2,7 +2,7 @@
 
 use crate::announce::DryRun;
 use crate::earlier;
-use crate::output::{Failure, Table, counted, date, print_json, printable};
+use crate::output::{self, Failure, Table, counted, date, printable};
 use crate::{ClientArgs, acl};
 use chronik_client::operations::reports::{Kept, Text};
 use chronik_client::operations::{ListKept, Undo};
@@ -82,24 +82,20 @@ fn send(client: &mut Client, name: &str, command: Command, dry_run: bool, doing:
 pub(super) fn list(args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let all = all_kept(&mut client)?;
-    let mut out = io::stdout().lock();
-    if args.json {
-        return Ok(print_json(&mut out, &json!(all))?);
-    }
-    if all.is_empty() {
+    if all.is_empty() && !args.json {
         let seen = if acl::may_hide(&mut client) { " of the topics that this user may describe" } else { "" };
-        return Ok(writeln!(
-            io::stderr(),
+        output::note(&format!(
             "Nothing can be restored{seen}. Deleted topics are kept for chronik.undo.ms while the disk has room, and only after \
              `chronik cluster upgrade --finalize` if the data is from an earlier release."
-        )?);
+        ));
+        return Ok(());
     }
     let mut table = Table::new(&["TOPIC", "KEPT", "#PARTITIONS", "SINCE", "UNTIL", "ID"]);
     for kept in &all {
         let (since, until) = (date(kept.since_ms), date(kept.until_ms));
         table.row([&kept.topic, &kept.kept, &kept.partitions, &since, &until, &kept.id]);
     }
-    Ok(table.print(&mut out)?)
+    args.show(json!(all), &table)
 }
 
 pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
@@ -113,15 +109,12 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let command = if kept.is_topic() { Command::Restore(kept.key.0, how) } else { Command::RestoreRecords(kept.key.0) };
     let replaces = if args.replace && kept.is_topic() { ", and delete the topic that has its name" } else { "" };
     args.dry_run.announce(&mut client, &format!("restore {}{replaces}", with_amount(&kept)))?;
-    send(&mut client, name, command, args.dry_run.is_on, &format!("restoring topic {name}")).map_err(
-        |why| match why {
-            // The message has the remedy. The usual hints for its code are about creating a topic.
-            ClientError::Refused { doing, message: Some(message), .. } => {
-                Failure::failed(format!("{doing}: {}", printable(&message)))
-            }
-            why => why.into(),
-        },
-    )?;
+    let sent = send(&mut client, name, command, args.dry_run.is_on, &format!("restoring topic {name}"));
+    // The message has the remedy. The usual hints for its code are about creating a topic.
+    if let Err(ClientError::Refused { doing, message: Some(message), .. }) = sent {
+        return Err(Failure::failed(format!("{doing}: {}", printable(&message))));
+    }
+    sent?;
     if args.dry_run.is_on {
         return args.dry_run.print(&args.client, json!(kept));
     }
@@ -136,7 +129,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     if args.client.json {
         let mut shown = json!(kept);
         (shown["replicas"], shown["offline_partitions"]) = (replicas.into(), offline.into());
-        return Ok(print_json(&mut out, &shown)?);
+        return output::json(shown);
     }
     match kept.is_topic() {
         true => writeln!(out, "restored {}; partitions: {}, replicas: {replicas}", describe(&kept), kept.partitions)?,
@@ -154,13 +147,12 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
 pub(super) fn erase(args: &EraseArgs) -> Result<(), Failure> {
     let (mut client, name) = (args.client.connect()?, &args.name);
     let all = select(&mut client, name, args.id.as_deref())?;
-    let mut out = io::stdout().lock();
     for kept in &all {
         let command = if kept.is_topic() { Command::Erase(kept.key.0) } else { Command::EraseRecords(kept.key.0) };
         args.dry_run.announce(&mut client, &format!("erase {}", with_amount(kept)))?;
         send(&mut client, name, command, args.dry_run.is_on, &format!("erasing topic {name}"))?;
         if !args.client.json && !args.dry_run.is_on {
-            writeln!(out, "erased {}", describe(kept))?;
+            output::line(&format!("erased {}", describe(kept)))?;
         }
     }
     args.dry_run.print(&args.client, json!(all))

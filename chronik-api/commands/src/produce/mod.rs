@@ -22,6 +22,7 @@ use chronik_core::text::is_utf16;
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::Uuid;
 use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
@@ -55,8 +56,8 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "TEXT")]
     null_marker: Option<String>,
     /// How to compress batches
-    #[arg(long, short, value_enum, ignore_case = true, default_value_t = Codec::None)]
-    compression: Codec,
+    #[arg(long, short, ignore_case = true, default_value = "none", value_parser = codec())]
+    compression: Compression,
     /// Which replicas must store a record before it counts as written
     #[arg(long, short, value_enum, ignore_case = true, default_value_t = Replicas::All)]
     acks: Replicas,
@@ -78,13 +79,10 @@ enum Input {
     Json,
 }
 
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum Codec {
-    None,
-    Gzip,
-    Snappy,
-    Lz4,
-    Zstd,
+fn codec() -> impl TypedValueParser<Value = Compression> {
+    let known = |name: &str| Compression::ALL.into_iter().find(|codec| codec.name().eq_ignore_ascii_case(name));
+    PossibleValuesParser::new(Compression::ALL.map(Compression::name))
+        .try_map(move |name| known(&name).ok_or("no codec"))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -113,19 +111,12 @@ impl ProduceArgs {
     }
 
     fn producer(&self, client: &mut Client) -> Result<Producer, Failure> {
-        let codec = match self.compression {
-            Codec::None => Compression::None,
-            Codec::Gzip => Compression::Gzip,
-            Codec::Snappy => Compression::Snappy,
-            Codec::Lz4 => Compression::Lz4,
-            Codec::Zstd => Compression::Zstd,
-        };
         let acks = match self.acks {
             Replicas::None => Acks::None,
             Replicas::Leader => Acks::Leader,
             Replicas::All => Acks::All,
         };
-        let producer = Producer::new(client, &self.topic, true, codec, acks)?;
+        let producer = Producer::new(client, &self.topic, true, self.compression, acks)?;
         producer.topic().clone().keep(self.partition.as_slice()).map_err(Failure::usage)?;
         Ok(producer)
     }

@@ -7,8 +7,7 @@ pub mod verifier;
 use super::announce::DryRun;
 use super::output::{self, Failure, Table, counted};
 use super::{ClientArgs, password};
-use chronik_client::{Client, ClientError, To, check};
-use chronik_client::{Role, scram};
+use chronik_client::{Client, ClientError, Role, To, check, scram};
 use chronik_core::metadata::controller::FirstUser;
 use chronik_core::security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};
 use chronik_proto_kafka::api::alter_user_scram_credentials::{
@@ -88,22 +87,28 @@ pub fn run(command: UserCommand) -> Result<(), Failure> {
     }
 }
 
-/// The result of hashing a password with a new salt for each mechanism.
-struct Hashed {
-    mechanism: ScramMechanism,
-    salt: Vec<u8>,
-    salted_password: Vec<u8>,
+fn new_salt() -> Result<Vec<u8>, Failure> {
+    let mut random = [0; 64];
+    getrandom::fill(&mut random).map_err(|why| Failure::failed(format!("there are no random numbers: {why}")))?;
+    Ok(scram::kafka_salt(&random).into_bytes())
 }
 
-fn hash(password: &str, mechanisms: &[ScramMechanism], iterations: u32) -> Result<Vec<Hashed>, Failure> {
-    let hashed = |mechanism: &ScramMechanism| {
-        let mut random = [0; 64];
-        getrandom::fill(&mut random).map_err(|why| Failure::failed(format!("there are no random numbers: {why}")))?;
-        let salt = scram::kafka_salt(&random).into_bytes();
-        let salted_password = scram::salt_password(*mechanism, password.as_bytes(), &salt, iterations);
-        Ok(Hashed { mechanism: *mechanism, salt, salted_password })
-    };
-    mechanisms.iter().map(hashed).collect()
+/// Hashes the password of a user for one mechanism.
+fn upsertion(
+    name: &str,
+    password: &str,
+    mechanism: ScramMechanism,
+    salt: &[u8],
+    iterations: u32,
+) -> ScramCredentialUpsertion {
+    ScramCredentialUpsertion {
+        name: name.into(),
+        mechanism: mechanism.number(),
+        iterations: i32::try_from(iterations).unwrap_or(i32::MAX),
+        salt: salt.to_vec().into(),
+        salted_password: Secret(scram::salt_password(mechanism, password.as_bytes(), salt, iterations).into()),
+        keep_old_ms: 0,
+    }
 }
 
 fn credentials(
@@ -111,11 +116,12 @@ fn credentials(
     mechanisms: &[ScramMechanism],
     iterations: u32,
 ) -> Result<Vec<(ScramMechanism, ScramCredential)>, Failure> {
-    let stored = |hashed: Hashed| {
-        let credential = scram::credential(hashed.mechanism, &hashed.salted_password, &hashed.salt, iterations);
-        (hashed.mechanism, credential)
+    let stored = |&mechanism: &ScramMechanism| {
+        let salt = new_salt()?;
+        let salted_password = scram::salt_password(mechanism, password.as_bytes(), &salt, iterations);
+        Ok((mechanism, scram::credential(mechanism, &salted_password, &salt, iterations)))
     };
-    Ok(hash(password, mechanisms, iterations)?.into_iter().map(stored).collect())
+    mechanisms.iter().map(stored).collect()
 }
 
 fn create(args: &CreateArgs) -> Result<(), Failure> {
@@ -133,16 +139,10 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
     // Whoever may create users may not be allowed to describe them.
     let before = described(&mut client, Some(&args.name));
     let password = password::new(args.new_password_file.as_deref(), &args.name)?;
-    let iterations = i32::try_from(args.iterations).unwrap_or(i32::MAX);
-    let upsertion = |hashed: Hashed| ScramCredentialUpsertion {
-        name: args.name.as_str().into(),
-        mechanism: hashed.mechanism.number(),
-        iterations,
-        salt: hashed.salt.into(),
-        salted_password: Secret(hashed.salted_password.into()),
-        keep_old_ms: 0,
-    };
-    let upsertions = hash(&password, &args.mechanisms, args.iterations)?.into_iter().map(upsertion).collect();
+    let mut upsertions = Vec::new();
+    for mechanism in &args.mechanisms {
+        upsertions.push(upsertion(&args.name, &password, *mechanism, &new_salt()?, args.iterations));
+    }
     alter(&mut client, &AlterUserScramCredentialsRequest { upsertions, ..Default::default() }, "creating")?;
     if args.is_super {
         super_users::add(&mut client, &args.name)?;

@@ -4,15 +4,13 @@
 //! SCRAM tells a client the salt and the iterations before the client shows which password it has. So the new password is hashed
 //! with those of the old one.
 
-use super::{alter, described};
+use super::{alter, described, upsertion};
 use crate::output::{Failure, rfc3339};
 use crate::{ClientArgs, password, values};
-use chronik_client::scram;
 use chronik_core::metadata::controller::OLD_PASSWORD_MAX;
 use chronik_core::metadata::records::{METADATA_VERSION, METADATA_VERSION_LATEST, OLD_PASSWORDS_SINCE};
 use chronik_core::security::ScramMechanism;
 use chronik_core::time::Timestamp;
-use chronik_proto_kafka::Secret;
 use chronik_proto_kafka::api::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialUpsertion,
 };
@@ -67,20 +65,13 @@ pub(super) fn run(args: &RotateArgs) -> Result<(), Failure> {
         )));
     }
     let password = password::new(args.new_password_file.as_deref(), &args.name)?;
-    let upsertion = |info: &CredentialInfo| {
-        let mechanism = ScramMechanism::by_number(info.mechanism)?;
-        let iterations = u32::try_from(info.iterations).ok()?;
-        let salted_password = scram::salt_password(mechanism, password.as_bytes(), &info.salt, iterations);
-        Some(ScramCredentialUpsertion {
-            name: args.name.as_str().into(),
-            mechanism: info.mechanism,
-            iterations: info.iterations,
-            salt: info.salt.clone(),
-            salted_password: Secret(salted_password.into()),
-            keep_old_ms: i64::try_from(args.keep_old.as_millis()).unwrap_or(i64::MAX),
-        })
+    let keep_old_ms = i64::try_from(args.keep_old.as_millis()).unwrap_or(i64::MAX);
+    let hashed = |info: &CredentialInfo| {
+        let (mechanism, iterations) = (ScramMechanism::by_number(info.mechanism)?, info.iterations.try_into().ok()?);
+        let plain = upsertion(&args.name, &password, mechanism, &info.salt, iterations);
+        Some(ScramCredentialUpsertion { keep_old_ms, ..plain })
     };
-    let upsertions = present.into_iter().map(upsertion).collect::<Option<Vec<_>>>().ok_or_else(|| {
+    let upsertions = present.into_iter().map(hashed).collect::<Option<Vec<_>>>().ok_or_else(|| {
         Failure::failed(format!(
             "{} has a mechanism that this release does not know: use the one of the cluster",
             args.name

@@ -2,6 +2,7 @@
 
 use chronik_api::config;
 use chronik_core::metadata::config_advice;
+use chronik_core::metadata::config_roles::Role;
 use chronik_core::metadata::dynamic_broker_config::DYNAMIC_BROKER_CONFIGS;
 use chronik_core::metadata::group_config::GROUP_CONFIGS;
 use chronik_core::metadata::topic_config::{TOPIC_CONFIGS, TopicConfigDef, Valid};
@@ -68,7 +69,7 @@ fn every_configuration_key_is_documented() {
     check("configuration-keys.md", &(tables.collect::<String>() + "\n"));
 }
 
-/// The values of a topic configuration, if its meaning does not name them.
+/// The values that a topic configuration accepts, if its type allows more.
 fn values_of(def: &TopicConfigDef) -> String {
     match def.valid {
         Valid::AtLeast(lowest) => format!("at least {lowest}"),
@@ -86,7 +87,7 @@ fn every_topic_configuration_is_documented() {
     let mut table =
         "\n| Topic configuration | Default | Accepts | Default of brokers | Meaning |\n|---|---|---|---|---|\n"
             .to_owned();
-    for def in TOPIC_CONFIGS.iter().filter(|def| !def.internal) {
+    for def in TOPIC_CONFIGS.iter().filter(|def| !def.internal && def.role != Role::Private) {
         let default = match def.default {
             "" => "–".to_owned(),
             unlimited if unlimited == i64::MAX.to_string() => "no limit".to_owned(),

@@ -172,7 +172,7 @@ where
 {
     // Here the oracle differs from Kafka: it accepts null in all versions of a field that may be null in some, and it
     // accepts only two markers for a nullable struct, where Kafka checks the sign.
-    const NULLS_DIFFER: [&str; 10] = [
+    const NULLS_DIFFER: [&str; 9] = [
         "MetadataRequest",
         "MetadataResponse",
         "OffsetFetchRequest",
@@ -181,7 +181,6 @@ where
         "DescribeTopicPartitionsRequest",
         "DescribeTopicPartitionsResponse",
         "ConsumerGroupHeartbeatResponse",
-        "ShareGroupHeartbeatResponse",
         "ShareFetchResponse",
     ];
     // These have tagged fields that Kafka does not know, so the oracle does not check their content.

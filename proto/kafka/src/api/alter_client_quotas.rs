@@ -40,10 +40,6 @@ message! {
     entity: Vec<ResponseEntityData> [since(0)];
 }
 
-message! {
-    pub struct ResponseEntityData flexible 1;
-    entity_type: Str [since(0)];
-    entity_name: Option<Str> [since(0).null(0)];
-}
+pub type ResponseEntityData = EntityData;
 
 api!(AlterClientQuotasRequest => AlterClientQuotasResponse, key 49, versions 0..=1);

@@ -15,8 +15,8 @@ message! {
 
 message! {
     pub struct TopicPartition flexible never;
-    topic: Str [since(1)];
-    partitions: Vec<i32> [since(1)];
+    topic: Str [since(0)];
+    partitions: Vec<i32> [since(0)];
 }
 
 message! {
@@ -25,8 +25,4 @@ message! {
     user_data: Option<Bytes> [since(0).null(0)];
 }
 
-message! {
-    pub struct ResponseTopicPartition flexible never;
-    topic: Str [since(0)];
-    partitions: Vec<i32> [since(0)];
-}
+pub type ResponseTopicPartition = TopicPartition;

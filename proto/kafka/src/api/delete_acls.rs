@@ -7,16 +7,7 @@ message! {
     filters: Vec<DeleteAclsFilter> [since(0)];
 }
 
-message! {
-    pub struct DeleteAclsFilter flexible 2;
-    resource_type_filter: i8 [since(0)];
-    resource_name_filter: Option<Str> [since(0).null(0)];
-    pattern_type_filter: i8 [since(1)] = 3;
-    principal_filter: Option<Str> [since(0).null(0)];
-    host_filter: Option<Str> [since(0).null(0)];
-    operation: i8 [since(0)];
-    permission_type: i8 [since(0)];
-}
+pub type DeleteAclsFilter = super::describe_acls::DescribeAclsRequest;
 
 message! {
     pub struct DeleteAclsResponse flexible 2;

@@ -29,11 +29,7 @@ message! {
     values: Vec<ValueData> [since(0)];
 }
 
-message! {
-    pub struct EntityData flexible 1;
-    entity_type: Str [since(0)];
-    entity_name: Option<Str> [since(0).null(0)];
-}
+pub type EntityData = super::alter_client_quotas::EntityData;
 
 message! {
     pub struct ValueData flexible 1;

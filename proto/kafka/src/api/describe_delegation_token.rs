@@ -1,5 +1,6 @@
 //! DescribeDelegationToken (key 41). Lists delegation tokens.
 
+use super::create_delegation_token::CreatableRenewers;
 use crate::wire::{Secret, Str};
 
 message! {
@@ -7,11 +8,7 @@ message! {
     owners: Option<Vec<DescribeDelegationTokenOwner>> [since(0).null(0)];
 }
 
-message! {
-    pub struct DescribeDelegationTokenOwner flexible 2;
-    principal_type: Str [since(0)];
-    principal_name: Str [since(0)];
-}
+pub type DescribeDelegationTokenOwner = CreatableRenewers;
 
 message! {
     pub struct DescribeDelegationTokenResponse flexible 2;
@@ -34,10 +31,6 @@ message! {
     renewers: Vec<DescribedDelegationTokenRenewer> [since(0)];
 }
 
-message! {
-    pub struct DescribedDelegationTokenRenewer flexible 2;
-    principal_type: Str [since(0)];
-    principal_name: Str [since(0)];
-}
+pub type DescribedDelegationTokenRenewer = CreatableRenewers;
 
 api!(DescribeDelegationTokenRequest => DescribeDelegationTokenResponse, key 41, versions 1..=3);

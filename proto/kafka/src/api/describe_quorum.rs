@@ -50,12 +50,7 @@ message! {
     listeners: Vec<Listener> [since(2)];
 }
 
-message! {
-    pub struct Listener flexible 0;
-    name: Str [since(2)];
-    host: Str [since(2)];
-    port: u16 [since(2)];
-}
+pub type Listener = super::add_raft_voter::Listener;
 
 message! {
     pub struct ReplicaState flexible 0;

@@ -50,10 +50,6 @@ message! {
     offline_replicas: Vec<i32> [since(0)];
 }
 
-message! {
-    pub struct ResponseCursor flexible 0;
-    topic_name: Str [since(0)];
-    partition_index: i32 [since(0)];
-}
+pub type ResponseCursor = Cursor;
 
 api!(DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse, key 75, versions 0..=0);

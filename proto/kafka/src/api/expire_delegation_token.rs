@@ -8,11 +8,6 @@ message! {
     expiry_time_period_ms: i64 [since(0)];
 }
 
-message! {
-    pub struct ExpireDelegationTokenResponse flexible 2;
-    error_code: i16 [since(0)];
-    expiry_timestamp_ms: i64 [since(0)];
-    throttle_time_ms: i32 [since(0)];
-}
+pub type ExpireDelegationTokenResponse = super::renew_delegation_token::RenewDelegationTokenResponse;
 
 api!(ExpireDelegationTokenRequest => ExpireDelegationTokenResponse, key 40, versions 1..=2);

@@ -58,11 +58,11 @@ message! {
 
 message! {
     pub struct OffsetFetchResponsePartition flexible 6;
-    partition_index: i32 [since(0).until(7)];
-    committed_offset: i64 [since(0).until(7)];
-    committed_leader_epoch: i32 [since(5).until(7)] = -1;
-    metadata: Option<Str> [since(0).until(7).null(0)];
-    error_code: i16 [since(0).until(7)];
+    partition_index: i32 [since(0)];
+    committed_offset: i64 [since(0)];
+    committed_leader_epoch: i32 [since(5)] = -1;
+    metadata: Option<Str> [since(0).null(0)];
+    error_code: i16 [since(0)];
 }
 
 message! {
@@ -79,13 +79,6 @@ message! {
     partitions: Vec<OffsetFetchResponsePartitions> [since(8)];
 }
 
-message! {
-    pub struct OffsetFetchResponsePartitions flexible 6;
-    partition_index: i32 [since(8)];
-    committed_offset: i64 [since(8)];
-    committed_leader_epoch: i32 [since(8)] = -1;
-    metadata: Option<Str> [since(8).null(8)];
-    error_code: i16 [since(8)];
-}
+pub type OffsetFetchResponsePartitions = OffsetFetchResponsePartition;
 
 api!(OffsetFetchRequest => OffsetFetchResponse, key 9, versions 1..=10);

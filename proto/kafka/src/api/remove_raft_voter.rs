@@ -9,11 +9,6 @@ message! {
     voter_directory_id: Uuid [since(0)];
 }
 
-message! {
-    pub struct RemoveRaftVoterResponse flexible 0;
-    throttle_time_ms: i32 [since(0)];
-    error_code: i16 [since(0)];
-    error_message: Option<Str> [since(0).null(0)];
-}
+pub type RemoveRaftVoterResponse = super::add_raft_voter::AddRaftVoterResponse;
 
 api!(RemoveRaftVoterRequest => RemoveRaftVoterResponse, key 81, versions 0..=0);

@@ -1,6 +1,5 @@
 //! ShareGroupHeartbeat (key 76). Joins a share group, stays in it and leaves (KIP-932). Kafka has removed version 0.
 
-use super::consumer_group_heartbeat::Assignment;
 use crate::wire::Str;
 
 message! {
@@ -14,16 +13,6 @@ message! {
     subscribed_topic_names: Option<Vec<Str>> [since(0).null(0)];
 }
 
-message! {
-    pub struct ShareGroupHeartbeatResponse flexible 0;
-    throttle_time_ms: i32 [since(0)];
-    error_code: i16 [since(0)];
-    error_message: Option<Str> [since(0).null(0)];
-    member_id: Option<Str> [since(0).null(0)];
-    member_epoch: i32 [since(0)];
-    heartbeat_interval_ms: i32 [since(0)];
-    /// Null if unchanged.
-    assignment: Option<Assignment> [since(0).null(0)];
-}
+pub type ShareGroupHeartbeatResponse = super::consumer_group_heartbeat::ConsumerGroupHeartbeatResponse;
 
 api!(ShareGroupHeartbeatRequest => ShareGroupHeartbeatResponse, key 76, versions 1..=1);

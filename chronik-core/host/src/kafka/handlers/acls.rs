@@ -39,12 +39,8 @@ fn check_change(call: &Call) -> Result<(), CodeAndMessage> {
 
 impl Handler for DescribeAclsRequest {
     fn handle(self, call: Call) -> Reply<DescribeAclsResponse> {
-        let described = check(&call, Operation::Describe).and_then(|()| {
-            let (kind, pattern) = (self.resource_type_filter, self.pattern_type_filter);
-            let numbers = AclFilter::of_numbers(kind, pattern, self.operation, self.permission_type);
-            let filter = filter(numbers, self.resource_name_filter, self.principal_filter, self.host_filter);
-            Ok(describe(&call, &filter.map_err(|why| why.code_and_message())?))
-        });
+        let described = check(&call, Operation::Describe)
+            .and_then(|()| Ok(describe(&call, &filter(self).map_err(|why| why.code_and_message())?)));
         Reply::Now(match described {
             Ok(resources) => DescribeAclsResponse { resources, ..Default::default() },
             Err((error_code, error_message)) => {
@@ -54,14 +50,15 @@ impl Handler for DescribeAclsRequest {
     }
 }
 
-fn filter(
-    numbers: Result<AclFilter, UnknownFilter>,
-    name: Option<Str>,
-    principal: Option<Str>,
-    host: Option<Str>,
-) -> Result<AclFilter, UnknownFilter> {
+fn filter(asked: DeleteAclsFilter) -> Result<AclFilter, UnknownFilter> {
+    let (kind, pattern) = (asked.resource_type_filter, asked.pattern_type_filter);
     let text = |text: Option<Str>| text.map(|text| text.to_string());
-    Ok(AclFilter { name: text(name), principal: text(principal), host: text(host), ..numbers? })
+    Ok(AclFilter {
+        name: text(asked.resource_name_filter),
+        principal: text(asked.principal_filter),
+        host: text(asked.host_filter),
+        ..AclFilter::of_numbers(kind, pattern, asked.operation, asked.permission_type)?
+    })
 }
 
 fn describe(call: &Call, filter: &AclFilter) -> Vec<DescribeAclsResource> {
@@ -138,12 +135,7 @@ impl Handler for DeleteAclsRequest {
             return Reply::Now(DeleteAclsResponse { filter_results, ..Default::default() });
         }
         Reply::exclusive(async move {
-            let requested = self.filters.into_iter().map(|asked| {
-                let (kind, pattern) = (asked.resource_type_filter, asked.pattern_type_filter);
-                let numbers = AclFilter::of_numbers(kind, pattern, asked.operation, asked.permission_type);
-                filter(numbers, asked.resource_name_filter, asked.principal_filter, asked.host_filter)
-            });
-            let filters: Vec<_> = requested.collect();
+            let filters: Vec<_> = self.filters.into_iter().map(filter).collect();
             let valid: Vec<AclFilter> = filters.iter().flatten().cloned().collect();
             let delete = move |image: &Image| controller::delete_acls(image, &valid).map(|it| with_a_record(image, it));
             let deleted = call.broker.metadata.propose(delete).await;

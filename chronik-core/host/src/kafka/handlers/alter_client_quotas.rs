@@ -50,11 +50,10 @@ fn alteration(entry: &EntryData) -> QuotaAlteration {
 
 /// The response contains the entities as the client has named them.
 fn respond(entries: Vec<EntryData>, outcomes: Vec<(i16, Option<Str>)>) -> AlterClientQuotasResponse {
-    let part = |part: EntityData| ResponseEntityData { entity_type: part.entity_type, entity_name: part.entity_name };
     let entries = entries.into_iter().zip(outcomes).map(|(entry, (error_code, error_message))| ResponseEntryData {
         error_code,
         error_message,
-        entity: entry.entity.into_iter().map(part).collect(),
+        entity: entry.entity,
     });
     AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
 }

@@ -5,15 +5,17 @@ use crate::groups::regex;
 use crate::kafka::coordination::{Refusal, check_subscription, coordinator_of_heartbeat};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::resolve;
+use chronik_config::Config;
 use chronik_core::group::Reply as GroupReply;
 use chronik_core::group::consumer::assignor::Assignor;
-use chronik_core::group::consumer::heartbeat::{Answer, Heartbeat};
+use chronik_core::group::consumer::heartbeat::Heartbeat;
 use chronik_core::group::roster::members::{LEAVE, LEAVE_FOR_A_WHILE};
 use chronik_core::group::roster::records::Partitions;
 use chronik_core::metadata::group_config::GroupType;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::consumer_group_heartbeat::*;
 use chronik_proto_kafka::{ErrorCode, Str};
+use tokio::sync::oneshot;
 
 pub use chronik_proto_kafka::api::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 
@@ -25,7 +27,7 @@ const QUOTED_BYTES_MAX: usize = 1_000;
 
 type Response = ConsumerGroupHeartbeatResponse;
 
-fn refused(Refusal(code, error_message): Refusal) -> Response {
+pub(super) fn refused(Refusal(code, error_message): Refusal) -> Response {
     Response { error_code: code.0, error_message, ..Default::default() }
 }
 
@@ -53,13 +55,7 @@ impl Handler for ConsumerGroupHeartbeatRequest {
                 shard.with(|coordinator, now| coordinator.topics_found(now, &image, &group, found));
             });
         }
-        Reply::later(async move {
-            match answer.await {
-                Ok(GroupReply::Heartbeat(Ok(answer))) => response(*answer),
-                Ok(GroupReply::Heartbeat(Err(error))) => refused(Refusal::of_heartbeat(&broker.config, error)),
-                Ok(_) | Err(_) => refused(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()),
-            }
-        })
+        Reply::later(async move { answered(&broker.config, answer).await.unwrap_or_else(refused) })
     }
 }
 
@@ -133,17 +129,22 @@ fn heartbeat(request: ConsumerGroupHeartbeatRequest, call: &Call) -> Heartbeat {
     }
 }
 
-fn response(answer: Answer) -> Response {
-    Response {
-        member_id: Some(answer.member_id.into()),
-        member_epoch: answer.epoch,
-        heartbeat_interval_ms: answer.interval_ms,
-        assignment: answer.assignment.map(assignment),
-        ..Default::default()
+/// Waits for the coordinator's answer. Share groups have the same response.
+pub(super) async fn answered(config: &Config, answer: oneshot::Receiver<GroupReply>) -> Result<Response, Refusal> {
+    match answer.await {
+        Ok(GroupReply::Heartbeat(Ok(answer))) => Ok(Response {
+            member_id: Some(answer.member_id.into()),
+            member_epoch: answer.epoch,
+            heartbeat_interval_ms: answer.interval_ms,
+            assignment: answer.assignment.map(assignment),
+            ..Default::default()
+        }),
+        Ok(GroupReply::Heartbeat(Err(error))) => Err(Refusal::of_heartbeat(config, error)),
+        Ok(_) | Err(_) => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()),
     }
 }
 
-pub(super) fn assignment(partitions: Partitions) -> Assignment {
+fn assignment(partitions: Partitions) -> Assignment {
     let topics = partitions.into_iter().map(|(topic, partitions)| TopicPartitions {
         topic_id: resolve::uuid(topic),
         partitions: partitions.into_iter().collect(),

@@ -229,8 +229,7 @@ impl Handler for RenewDelegationTokenRequest {
             let renewed = change(&call, &self.hmac, move |image, now, id, by| {
                 controller::renew_token(image, now, lifetimes, id, by, period_ms)
             });
-            let (error_code, expiry_timestamp_ms) = outcome(&call, renewed.await);
-            RenewDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() }
+            respond(&call, renewed.await)
         })
     }
 }
@@ -245,18 +244,18 @@ impl Handler for ExpireDelegationTokenRequest {
             let expired = change(&call, &self.hmac, move |image, now, id, by| {
                 controller::expire_token(image, now, id, by, period_ms)
             });
-            let (error_code, expiry_timestamp_ms) = outcome(&call, expired.await);
-            ExpireDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() }
+            respond(&call, expired.await)
         })
     }
 }
 
 /// The error code and the new time of expiry.
-fn outcome(call: &Call, changed: Result<Timestamp, TokenRequestError>) -> (i16, i64) {
-    match changed {
+fn respond(call: &Call, changed: Result<Timestamp, TokenRequestError>) -> RenewDelegationTokenResponse {
+    let (error_code, expiry_timestamp_ms) = match changed {
         Ok(expires) => (ErrorCode::NONE.0, expires.0),
         Err(why) => (refuse(call, &why), NO_TIME),
-    }
+    };
+    RenewDelegationTokenResponse { error_code, expiry_timestamp_ms, ..Default::default() }
 }
 
 impl Handler for DescribeDelegationTokenRequest {

@@ -84,26 +84,14 @@ fn fetch(call: &Call, request: OffsetFetchRequest) -> OffsetFetchResponse {
     });
     let group = OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() };
     let answer = fetch_group(call, group, require_stable);
-    let in_partitions = if call.version() < GROUP_ERROR_SINCE { answer.error_code } else { 0 };
-    let topic = |topic: OffsetFetchResponseTopics| OffsetFetchResponseTopic {
-        name: topic.name,
-        partitions: topic
-            .partitions
-            .into_iter()
-            .map(|partition| OffsetFetchResponsePartition {
-                partition_index: partition.partition_index,
-                committed_offset: partition.committed_offset,
-                committed_leader_epoch: partition.committed_leader_epoch,
-                metadata: partition.metadata,
-                error_code: if partition.error_code == 0 { in_partitions } else { partition.error_code },
-            })
-            .collect(),
-    };
-    OffsetFetchResponse {
-        topics: answer.topics.into_iter().map(topic).collect(),
-        error_code: answer.error_code,
-        ..Default::default()
+    let mut topics = Vec::new();
+    for OffsetFetchResponseTopics { name, mut partitions, .. } in answer.topics {
+        if call.version() < GROUP_ERROR_SINCE {
+            partitions.iter_mut().filter(|it| it.error_code == 0).for_each(|it| it.error_code = answer.error_code);
+        }
+        topics.push(OffsetFetchResponseTopic { name, partitions });
     }
+    OffsetFetchResponse { topics, error_code: answer.error_code, ..Default::default() }
 }
 
 fn fetch_group(call: &Call, requested: OffsetFetchRequestGroup, require_stable: bool) -> OffsetFetchResponseGroup {

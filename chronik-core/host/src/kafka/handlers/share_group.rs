@@ -1,13 +1,13 @@
 //! ShareGroupHeartbeat (76): a member of a share group joins, stays or leaves, and gets its assignment. ShareGroupDescribe (77): the
 //! members of share groups (KIP-932).
 
-use super::{consumer_group_describe, consumer_group_heartbeat};
+use super::consumer_group_describe;
+use super::consumer_group_heartbeat::{answered, refused};
 use crate::kafka::coordination::{Refusal, check_subscription, coordinator_of_heartbeat, describe};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::own_requests::OwnRequests;
 use crate::kafka::shares::changes;
 use crate::kafka::{authorized, resolve};
-use chronik_core::group::Reply as GroupReply;
 use chronik_core::group::roster::members::LEAVE;
 use chronik_core::group::share::heartbeat::Heartbeat;
 use chronik_core::group::share::states::StateChanges;
@@ -15,17 +15,13 @@ use chronik_core::group::share::{ShareGroup, assignor};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::group_config::GroupType;
 use chronik_core::security::Resource;
+use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::share_group_describe::*;
 use chronik_proto_kafka::api::share_group_heartbeat::ShareGroupHeartbeatResponse as Response;
-use chronik_proto_kafka::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
 pub use chronik_proto_kafka::api::share_group_describe::ShareGroupDescribeRequest;
 pub use chronik_proto_kafka::api::share_group_heartbeat::ShareGroupHeartbeatRequest;
-
-fn refused(Refusal(code, error_message): Refusal) -> Response {
-    Response { error_code: code.0, error_message, ..Default::default() }
-}
 
 impl Handler for ShareGroupHeartbeatRequest {
     fn handle(self, call: Call) -> Reply<Response> {
@@ -48,27 +44,15 @@ impl Handler for ShareGroupHeartbeatRequest {
         let mut due = StateChanges::default();
         let answer = shard.request(|coordinator, now, key| due = coordinator.share_heartbeat(now, &image, beat, key));
         Reply::later(async move {
-            let answer = match answer.await {
-                Ok(GroupReply::Heartbeat(Ok(answer))) => *answer,
-                Ok(GroupReply::Heartbeat(Err(error))) => {
-                    return refused(Refusal::of_heartbeat(&call.broker.config, error));
-                }
-                Ok(_) | Err(_) => return refused(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()),
-            };
-            if !due.is_empty() {
+            let response = answered(&call.broker.config, answer).await;
+            if response.is_ok() && !due.is_empty() {
                 let (own, group) = (OwnRequests::of(&call), self.group_id);
                 // A later heartbeat repeats what fails.
                 call.broker
                     .runtime
                     .spawn(async move { drop(changes::carry_out(&own, &group, due, &BTreeMap::new()).await) });
             }
-            Response {
-                member_id: Some(answer.member_id.into()),
-                member_epoch: answer.epoch,
-                heartbeat_interval_ms: answer.interval_ms,
-                assignment: answer.assignment.map(consumer_group_heartbeat::assignment),
-                ..Default::default()
-            }
+            response.unwrap_or_else(refused)
         })
     }
 }

@@ -99,8 +99,7 @@ pub fn check_subscription(call: &Call, topics: Option<&[Str]>) -> Result<(), Ref
 
 /// Refuses a client that may not describe all of these topics.
 pub fn authorize_topics<'a>(call: &Call, mut topics: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
-    let are_allowed = topics.all(|topic| call.allows(Operation::Describe, Resource::Topic(topic)));
-    if are_allowed { Ok(()) } else { Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED.into()) }
+    Ok(topics.try_for_each(|topic| call.require(Operation::Describe, Resource::Topic(topic)))?)
 }
 
 /// Describes a group of this type. `describe` also returns the group's topics. As in Kafka, the client must be allowed to
@@ -135,7 +134,7 @@ pub fn describe<T>(
 
 /// Whether the client may carry out an operation on a group.
 pub fn authorize(call: &Call, group: &str, operation: Operation) -> Result<(), ErrorCode> {
-    if call.allows(operation, Resource::Group(group)) { Ok(()) } else { Err(ErrorCode::GROUP_AUTHORIZATION_FAILED) }
+    call.require(operation, Resource::Group(group))
 }
 
 /// The group's coordinator, if the client is authorized and the groups are loaded.

@@ -4,12 +4,13 @@ use super::answer::{Answer, Close, Encoded, Working};
 use super::context::RequestContext;
 use super::quotas::{self, MutationQuota};
 use super::{audited, rights};
+use crate::identity::AuthenticationMethod;
 use crate::kafka::broker::Broker;
 use crate::runtime::Runtime;
 use bytes::Bytes;
 use chronik_core::security::{Operation, Resource, ResourceKind};
 use chronik_core::time::Monotonic;
-use chronik_proto_kafka::{Decoder, Message, Request, decode_request, decode_response, encode_response};
+use chronik_proto_kafka::{Decoder, ErrorCode, Message, Request, decode_request, decode_response, encode_response};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -44,6 +45,32 @@ impl Call {
         let is_allowed = self.broker.authorizer.allows(&self.context, operation, resource);
         audited::authorized(&*self.broker.audit, &self.context, operation, resource, is_allowed);
         is_allowed
+    }
+
+    /// Like [`Call::allows`]. The error is Kafka's code for this kind of resource.
+    pub(super) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
+        self.allows(operation, resource).then_some(()).ok_or(match resource {
+            Resource::Cluster => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            Resource::Topic(_) => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            Resource::Group(_) => ErrorCode::GROUP_AUTHORIZATION_FAILED,
+            Resource::TransactionalId(_) => ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+            Resource::DelegationToken(_) | Resource::User(_) => ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED,
+        })
+    }
+
+    /// Like [`Call::require`], with Kafka's message, such as "Topic authorization failed."
+    pub(super) fn require_with_message(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), (ErrorCode, String)> {
+        self.require(operation, resource)
+            .map_err(|code| (code, format!("{} authorization failed.", resource.type_and_name().0)))
+    }
+
+    /// Whether a node of this cluster has sent the request itself.
+    pub(super) fn is_node(&self) -> bool {
+        self.context.identity.method == AuthenticationMethod::Node
     }
 
     /// Like [`Call::allows`], for a right without which the client may have another one that is checked next. So a refusal is

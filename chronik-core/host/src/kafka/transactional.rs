@@ -14,10 +14,7 @@ pub fn identity(producer_id: i64, epoch: i16) -> Identity {
 
 /// Whether the client is authorized to write in transactions with this id.
 pub fn check_id(call: &Call, id: &str) -> Result<(), ErrorCode> {
-    match call.allows(Operation::Write, Resource::TransactionalId(id)) {
-        true => Ok(()),
-        false => Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
-    }
+    call.require(Operation::Write, Resource::TransactionalId(id))
 }
 
 /// The error code for a client that knows PRODUCER_FENCED only from version `since` on.

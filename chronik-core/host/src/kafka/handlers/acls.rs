@@ -22,9 +22,7 @@ use std::collections::BTreeMap;
 
 /// Checks the client's right, and whether there is anything to ask about.
 fn check(call: &Call, operation: Operation) -> Result<(), CodeAndMessage> {
-    if !call.allows(operation, Resource::Cluster) {
-        return Err(with_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "Cluster authorization failed."));
-    }
+    call.require_with_message(operation, Resource::Cluster).map_err(|(code, words)| with_message(code, words))?;
     if !call.broker.authorizer.uses_acls() {
         return Err(with_message(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured."));
     }

@@ -29,9 +29,7 @@ impl Handler for AddOffsetsToTxnRequest {
 async fn add(call: &Call, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
     let AddOffsetsToTxnRequest { transactional_id: id, group_id, producer_id, producer_epoch } = request;
     check_id(call, id)?;
-    if !call.allows(Operation::Read, Resource::Group(group_id)) {
-        return Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
-    }
+    call.require(Operation::Read, Resource::Group(group_id))?;
     call.broker.transactions.find(id)?;
     if !call.broker.groups.topic_exists() {
         // The group has no members, so nobody has looked up its coordinator. The lookup creates the topic.

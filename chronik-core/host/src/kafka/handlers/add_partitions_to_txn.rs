@@ -27,9 +27,8 @@ impl Handler for AddPartitionsToTxnRequest {
                 AddPartitionsToTxnResponse { results_by_topic, ..Default::default() }
             });
         }
-        if !call.allows(Operation::ClusterAction, Resource::Cluster) {
-            let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-            return Reply::Now(AddPartitionsToTxnResponse { error_code, ..Default::default() });
+        if let Err(code) = call.require(Operation::ClusterAction, Resource::Cluster) {
+            return Reply::Now(AddPartitionsToTxnResponse { error_code: code.0, ..Default::default() });
         }
         Reply::later(async move {
             let adder = call.broker.transactions.adder();

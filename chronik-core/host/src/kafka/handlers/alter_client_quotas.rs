@@ -2,12 +2,12 @@
 
 pub use chronik_proto_kafka::api::alter_client_quotas::AlterClientQuotasRequest;
 
-use crate::error_codes::{KafkaError, code_and_message};
+use crate::error_codes::{KafkaError, code_and_message, with_message};
 use crate::kafka::handler::{Call, Handler, Reply};
 use chronik_core::metadata::controller::{self, QuotaAlteration};
 use chronik_core::security::{Operation, Resource};
+use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::alter_client_quotas::*;
-use chronik_proto_kafka::{ErrorCode, Str};
 use std::convert::Infallible;
 
 impl Handler for AlterClientQuotasRequest {
@@ -15,9 +15,8 @@ impl Handler for AlterClientQuotasRequest {
     const LEVEL: i16 = controller::QUOTAS_LEVEL;
 
     fn handle(self, call: Call) -> Reply<AlterClientQuotasResponse> {
-        if !call.allows(Operation::AlterConfigs, Resource::Cluster) {
-            let refused = (ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0, Some("Cluster authorization failed.".into()));
-            let outcomes = vec![refused; self.entries.len()];
+        if let Err((code, words)) = call.require_with_message(Operation::AlterConfigs, Resource::Cluster) {
+            let outcomes = vec![with_message(code, words); self.entries.len()];
             return Reply::Now(respond(self.entries, outcomes));
         }
         let asked: Vec<QuotaAlteration> = self.entries.iter().map(alteration).collect();

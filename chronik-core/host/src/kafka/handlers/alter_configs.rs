@@ -3,6 +3,7 @@
 
 pub use chronik_proto_kafka::api::alter_configs::AlterConfigsRequest;
 
+use super::describe_configs::secured;
 use crate::audit::{self, AuditEvent, Kind};
 use crate::error_codes::{KafkaError, code_and_message};
 use crate::kafka::audited;
@@ -14,13 +15,9 @@ use chronik_core::metadata::controller::{
 };
 use chronik_core::metadata::moves::NEED_ALTER;
 use chronik_core::security::{Operation, Resource, SUPER_USERS};
+use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::alter_configs::*;
-use chronik_proto_kafka::{ErrorCode, Str};
 use std::convert::Infallible;
-
-/// Kafka's numbers for topics and groups. Other resources belong to the cluster.
-const TOPIC: i8 = 2;
-const GROUP: i8 = 32;
 
 impl Handler for AlterConfigsRequest {
     const BY_CONTROLLER: bool = true;
@@ -60,7 +57,7 @@ pub async fn alter<T: Send + 'static>(
 ) -> Vec<Outcome> {
     let (mut allowed, mut forbidden) = (Vec::new(), Vec::new());
     for alteration in requested {
-        match authorize(call, &alteration.resource) {
+        match call.require(Operation::AlterConfigs, secured(alteration.resource.kind, &alteration.resource.name)) {
             Ok(()) => allowed.push(alteration),
             Err(code) => forbidden.push((alteration.resource, (code.0, None))),
         }
@@ -118,13 +115,4 @@ fn record(call: &Call, reply: &AlterConfigsReply, changes: Vec<ConfigChange>) {
     if log.wants(Kind::Other, audit::Outcome::Allowed) {
         changes.into_iter().for_each(|change| log.record(AuditEvent::config_change(&call.context, change)));
     }
-}
-
-fn authorize(call: &Call, resource: &AlterResource) -> Result<(), ErrorCode> {
-    let (resource, refused) = match resource.kind {
-        TOPIC => (Resource::Topic(&resource.name), ErrorCode::TOPIC_AUTHORIZATION_FAILED),
-        GROUP => (Resource::Group(&resource.name), ErrorCode::GROUP_AUTHORIZATION_FAILED),
-        _ => (Resource::Cluster, ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
-    };
-    if call.allows(Operation::AlterConfigs, resource) { Ok(()) } else { Err(refused) }
 }

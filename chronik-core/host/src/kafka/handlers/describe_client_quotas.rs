@@ -2,6 +2,7 @@
 
 pub use chronik_proto_kafka::api::describe_client_quotas::DescribeClientQuotasRequest;
 
+use crate::error_codes::with_message;
 use crate::kafka::handler::{Call, Handler, Reply};
 use chronik_core::metadata::client_quotas::{BadFilter, EntityName, FilterPart, QuotaEntity, QuotaFilter, QuotaKey};
 use chronik_core::security::{Operation, Resource};
@@ -11,18 +12,13 @@ use std::collections::BTreeMap;
 
 impl Handler for DescribeClientQuotasRequest {
     fn handle(self, call: Call) -> Reply<DescribeClientQuotasResponse> {
-        let refused = |code: ErrorCode, words: String| DescribeClientQuotasResponse {
-            error_code: code.0,
-            error_message: Some(words.into()),
-            ..Default::default()
-        };
-        if !call.allows(Operation::DescribeConfigs, Resource::Cluster) {
-            let words = "Cluster authorization failed.".to_owned();
-            return Reply::Now(refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, words));
-        }
-        let filter = match filter(&self) {
+        let allowed = call.require_with_message(Operation::DescribeConfigs, Resource::Cluster);
+        let filter = match allowed.and_then(|()| filter(&self)) {
             Ok(filter) => filter,
-            Err((code, words)) => return Reply::Now(refused(code, words)),
+            Err((code, words)) => {
+                let (error_code, error_message) = with_message(code, words);
+                return Reply::Now(DescribeClientQuotasResponse { error_code, error_message, ..Default::default() });
+            }
         };
         let image = call.broker.metadata.image();
         let entries = image.client_quotas().matching(&filter).map(|(entity, quotas)| entry(entity, quotas));

@@ -26,10 +26,19 @@ const STORAGE_SURVIVES: &str = "chronik.storage.survives";
 const UNKNOWN: &str = "unknown";
 
 /// Kafka's numbers for kinds of resources.
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
-const CLIENT_METRICS: i8 = 16;
-const GROUP: i8 = 32;
+pub(in crate::kafka) const TOPIC: i8 = 2;
+pub(in crate::kafka) const BROKER: i8 = 4;
+pub(super) const CLIENT_METRICS: i8 = 16;
+pub(super) const GROUP: i8 = 32;
+
+/// What a client needs rights on for the configuration of a resource. All but topics and groups belong to the cluster.
+pub(super) fn secured(kind: i8, name: &str) -> Resource<'_> {
+    match kind {
+        TOPIC => Resource::Topic(name),
+        GROUP => Resource::Group(name),
+        _ => Resource::Cluster,
+    }
+}
 
 impl Handler for DescribeConfigsRequest {
     fn handle(self, call: Call) -> Reply<DescribeConfigsResponse> {
@@ -82,34 +91,10 @@ fn entries(
     requested: &DescribeConfigsResource,
 ) -> Result<Vec<ConfigEntry>, (ErrorCode, String)> {
     let invalid = |words: String| (ErrorCode::INVALID_REQUEST, words);
-    let allowed = |resource| call.allows(Operation::DescribeConfigs, resource);
     let name = &*requested.resource_name;
-    if requested.resource_type == TOPIC {
-        if !allowed(Resource::Topic(name)) {
-            return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, "Topic authorization failed.".into()));
-        }
-        names::check_topic_name(name).map_err(|why| (ErrorCode::INVALID_TOPIC_EXCEPTION, why.to_string()))?;
-        if image.topic(name).is_none() {
-            let words = format!("This server does not host topic '{name}'.");
-            return Err((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, words));
-        }
-        let mut entries =
-            describe_config::topic_entries(image, image.overrides(&ConfigResource::Topic(name.to_owned())));
-        // This cannot be set for a topic, but it matters to users who check the topic's durability.
-        let engine = image.topic(name).map_or("", |topic| &topic.config.storage);
-        let survives = call.broker.partitions.engines().stored(engine).map_or(UNKNOWN, Stored::survives);
-        let def = broker_config::definition(STORAGE_SURVIVES);
-        entries.extend(def.map(|def| ConfigEntry::read_only(def.name, survives.to_owned(), def.documentation)));
-        entries.sort_by(|one, other| one.name.cmp(&other.name));
-        return Ok(entries);
-    }
-    if requested.resource_type == GROUP && !allowed(Resource::Group(name)) {
-        return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, "Group authorization failed.".into()));
-    }
-    if requested.resource_type != GROUP && !allowed(Resource::Cluster) {
-        return Err((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "Cluster authorization failed.".into()));
-    }
+    call.require_with_message(Operation::DescribeConfigs, secured(requested.resource_type, name))?;
     match requested.resource_type {
+        TOPIC => topic_entries(call, image, name),
         BROKER if name.is_empty() => Ok(describe_config::all_brokers_entries(image)),
         BROKER => {
             check_own_id(call, name, " or empty string,")?;
@@ -123,6 +108,19 @@ fn entries(
         GROUP => Ok(describe_config::group_entries(image, name)),
         kind => Err(invalid(format!("Unsupported resource type: {kind}"))),
     }
+}
+
+fn topic_entries(call: &Call, image: &Image, name: &str) -> Result<Vec<ConfigEntry>, (ErrorCode, String)> {
+    names::check_topic_name(name).map_err(|why| (ErrorCode::INVALID_TOPIC_EXCEPTION, why.to_string()))?;
+    let unknown = || (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format!("This server does not host topic '{name}'."));
+    let topic = image.topic(name).ok_or_else(unknown)?;
+    let mut entries = describe_config::topic_entries(image, image.overrides(&ConfigResource::Topic(name.to_owned())));
+    // This cannot be set for a topic, but it matters to users who check the topic's durability.
+    let survives = call.broker.partitions.engines().stored(&topic.config.storage).map_or(UNKNOWN, Stored::survives);
+    let def = broker_config::definition(STORAGE_SURVIVES);
+    entries.extend(def.map(|def| ConfigEntry::read_only(def.name, survives.to_owned(), def.documentation)));
+    entries.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(entries)
 }
 
 fn own_settings(call: &Call, image: &Image) -> BrokerSettings {

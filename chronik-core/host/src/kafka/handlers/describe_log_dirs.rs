@@ -12,9 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 impl Handler for DescribeLogDirsRequest {
     fn handle(self, call: Call) -> Reply<DescribeLogDirsResponse> {
-        if !call.allows(Operation::Describe, Resource::Cluster) {
-            let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-            return Reply::Now(DescribeLogDirsResponse { error_code, ..Default::default() });
+        if let Err(code) = call.require(Operation::Describe, Resource::Cluster) {
+            return Reply::Now(DescribeLogDirsResponse { error_code: code.0, ..Default::default() });
         }
         let wanted: Option<BTreeMap<&str, BTreeSet<i32>>> = self.topics.as_ref().map(|topics| {
             let mut wanted: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();

@@ -21,9 +21,8 @@ impl Handler for DescribeQuorumRequest {
     const BY_CONTROLLER: bool = true;
 
     fn handle(self, call: Call) -> Reply<DescribeQuorumResponse> {
-        if !call.allows(Operation::Describe, Resource::Cluster) {
-            let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-            return Reply::Now(DescribeQuorumResponse { error_code, ..Default::default() });
+        if let Err(code) = call.require(Operation::Describe, Resource::Cluster) {
+            return Reply::Now(DescribeQuorumResponse { error_code: code.0, ..Default::default() });
         }
         let topics =
             resolve::without_duplicates(self.topics, |topic| topic.topic_name.clone()).into_iter().map(|topic| {

@@ -22,9 +22,7 @@ impl Handler for DescribeTransactionsRequest {
 }
 
 fn state(call: &Call, id: &str) -> Result<TransactionState, ErrorCode> {
-    if !call.allows(Operation::Describe, Resource::TransactionalId(id)) {
-        return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
-    }
+    call.require(Operation::Describe, Resource::TransactionalId(id))?;
     if id.is_empty() {
         return Err(ErrorCode::INVALID_REQUEST);
     }

@@ -73,18 +73,15 @@ async fn find(call: &Call, key_type: i8, key: &Str, deadline: Monotonic) -> Coor
 }
 
 async fn of_group(call: &Call, group: &str, deadline: Monotonic) -> Result<NodeId, (ErrorCode, &'static str)> {
-    if !call.allows(Operation::Describe, Resource::Group(group)) {
-        return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, "not allowed to describe the group"));
-    }
+    let allowed = call.require(Operation::Describe, Resource::Group(group));
+    allowed.map_err(|code| (code, "not allowed to describe the group"))?;
     let found = call.broker.groups.coordinator(group, deadline).await;
     found.map_err(|code| (code, "the group's coordinator is not available now"))
 }
 
 async fn of_transaction(call: &Call, id: &str, deadline: Monotonic) -> Result<NodeId, (ErrorCode, &'static str)> {
-    if !call.allows(Operation::Describe, Resource::TransactionalId(id)) {
-        let code = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
-        return Err((code, "not allowed to describe the transactional id"));
-    }
+    let allowed = call.require(Operation::Describe, Resource::TransactionalId(id));
+    allowed.map_err(|code| (code, "not allowed to describe the transactional id"))?;
     if !call.broker.transactions.are_supported() {
         // Clients retry. So they work as soon as the upgrade is complete.
         let code = ErrorCode::COORDINATOR_NOT_AVAILABLE;
@@ -95,9 +92,8 @@ async fn of_transaction(call: &Call, id: &str, deadline: Monotonic) -> Result<No
 }
 
 async fn of_share_partition(call: &Call, key: &str, deadline: Monotonic) -> Result<NodeId, (ErrorCode, &'static str)> {
-    if !call.allows(Operation::ClusterAction, Resource::Cluster) {
-        return Err((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "only brokers may ask for share coordinators"));
-    }
+    let allowed = call.require(Operation::ClusterAction, Resource::Cluster);
+    allowed.map_err(|code| (code, "only brokers may ask for share coordinators"))?;
     let parts: Vec<&str> = key.rsplitn(3, ':').collect();
     if !matches!(parts[..], [partition, topic, _] if partition.parse::<i32>().is_ok() && topic.parse::<Uuid>().is_ok())
     {

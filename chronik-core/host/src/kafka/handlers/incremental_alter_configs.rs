@@ -47,10 +47,9 @@ impl Handler for IncrementalAlterConfigsRequest {
 }
 
 fn alter_loggers(call: &Call, resource: AlterConfigsResource, validate_only: bool) -> Outcome {
-    let altered = match call.allows(Operation::AlterConfigs, Resource::Cluster) {
-        true => loggers::alter(call, &resource.resource_name, &resource.configs, validate_only),
-        false => Err((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "Cluster authorization failed.".into())),
-    };
+    let allowed = call.require_with_message(Operation::AlterConfigs, Resource::Cluster);
+    let altered =
+        allowed.and_then(|()| loggers::alter(call, &resource.resource_name, &resource.configs, validate_only));
     let (code, words) = altered.map_or_else(|(code, words)| (code, Some(words.into())), |()| (ErrorCode::NONE, None));
     (AlterResource { kind: BROKER_LOGGER, name: resource.resource_name.to_string() }, (code.0, words))
 }

@@ -3,17 +3,13 @@
 
 pub use chronik_proto_kafka::api::list_config_resources::ListConfigResourcesRequest;
 
+use super::describe_configs::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::kafka::handler::{Call, Handler, Reply};
+use crate::kafka::loggers::BROKER_LOGGER;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::list_config_resources::*;
 use chronik_proto_kafka::{ErrorCode, Str};
 
-/// Kafka's numbers for kinds of resources.
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
-const BROKER_LOGGER: i8 = 8;
-const CLIENT_METRICS: i8 = 16;
-const GROUP: i8 = 32;
 const KINDS: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
 impl Handler for ListConfigResourcesRequest {

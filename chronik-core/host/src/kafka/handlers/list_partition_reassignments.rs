@@ -6,7 +6,6 @@ use crate::kafka::handler::{Call, Handler, Reply};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller;
 use chronik_core::security::{Operation, Resource};
-use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::list_partition_reassignments::*;
 use std::collections::BTreeMap;
 
@@ -14,9 +13,8 @@ impl Handler for ListPartitionReassignmentsRequest {
     const BY_CONTROLLER: bool = true;
 
     fn handle(self, call: Call) -> Reply<ListPartitionReassignmentsResponse> {
-        if !call.allows(Operation::Describe, Resource::Cluster) {
-            let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-            return Reply::Now(ListPartitionReassignmentsResponse { error_code, ..Default::default() });
+        if let Err(code) = call.require(Operation::Describe, Resource::Cluster) {
+            return Reply::Now(ListPartitionReassignmentsResponse { error_code: code.0, ..Default::default() });
         }
         let named = self.topics.map(|topics| {
             let each = topics.into_iter().flat_map(|topic| {

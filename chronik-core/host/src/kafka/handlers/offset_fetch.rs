@@ -163,10 +163,6 @@ fn each_once(mut topics: Vec<OffsetFetchRequestTopics>) -> Vec<OffsetFetchReques
     topics
 }
 
-fn may_describe(call: &Call, topic: &str) -> bool {
-    call.allows(Operation::Describe, Resource::Topic(topic))
-}
-
 fn requested_topic(
     call: &Call,
     image: &Image,
@@ -180,9 +176,8 @@ fn requested_topic(
     } else {
         Ok((&requested.name, image.topic(&requested.name).map_or(TopicId::NONE, |topic| topic.id)))
     };
-    let topic = topic.and_then(|(name, id)| {
-        may_describe(call, name).then_some((name, id)).ok_or(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
-    });
+    let topic =
+        topic.and_then(|(name, id)| call.require(Operation::Describe, Resource::Topic(name)).map(|()| (name, id)));
     let partition = |index: &i32| match topic {
         Ok((name, _)) if (committed.is_unstable)(name, *index) => unstable(*index),
         Ok((name, id)) => partition(*index, committed.offsets.get_of(name, id, *index)),

@@ -17,11 +17,9 @@ impl Handler for OffsetForLeaderEpochRequest {
         // Kafka's brokers use this API among themselves, with a right on the whole cluster.
         let allows_all = call.suffices(Operation::ClusterAction, Resource::Cluster);
         let topics = self.topics.into_iter().map(|topic| {
-            let is_allowed = allows_all || call.allows(Operation::Describe, Resource::Topic(&topic.topic));
-            let found = |requested| match is_allowed {
-                true => find(&call, &topic.topic, requested),
-                false => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
-            };
+            let allowed =
+                if allows_all { Ok(()) } else { call.require(Operation::Describe, Resource::Topic(&topic.topic)) };
+            let found = |requested| allowed.and_then(|()| find(&call, &topic.topic, requested));
             let partitions = topic.partitions.iter().map(|requested| {
                 found(requested).unwrap_or_else(|code| EpochEndOffset {
                     error_code: code.0,

@@ -27,11 +27,8 @@ use std::time::Duration;
 
 impl Handler for DescribeUserScramCredentialsRequest {
     fn handle(self, call: Call) -> Reply<DescribeUserScramCredentialsResponse> {
-        if !call.allows(Operation::Describe, Resource::Cluster) {
-            return Reply::Now(DescribeUserScramCredentialsResponse {
-                error_code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0,
-                ..Default::default()
-            });
+        if let Err(code) = call.require(Operation::Describe, Resource::Cluster) {
+            return Reply::Now(DescribeUserScramCredentialsResponse { error_code: code.0, ..Default::default() });
         }
         let (image, now) = (call.broker.metadata.image(), call.broker.runtime.wall());
         let described = |user: &Str| described(&image, now, user);

@@ -3,9 +3,7 @@
 
 use crate::coordinators::shard::Shard;
 use crate::error_codes::KafkaError;
-use crate::identity::AuthenticationMethod;
-use crate::kafka::coordination::Refusal;
-use crate::kafka::coordination::{check_enabled, too_large};
+use crate::kafka::coordination::{Refusal, check_enabled, too_large};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::resolve::{by_topic, log_id};
 use crate::kafka::shares::states::{batches_to_wire, state_of_wire};
@@ -30,16 +28,15 @@ const IDS_BYTES_MAX: usize = 4 << 20;
 
 fn check(call: &Call) -> Result<(), Refusal> {
     // The requests of nodes would fill the audit log.
-    let is_node = call.context.identity.method == AuthenticationMethod::Node;
-    if !is_node && !call.allows(Operation::ClusterAction, Resource::Cluster) {
-        return Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED.into());
+    if !call.is_node() {
+        call.require(Operation::ClusterAction, Resource::Cluster)?;
     }
     check_enabled(&call.broker.metadata.image(), GroupType::Share)
 }
 
 /// Refuses a client's request that would cost far more than its size. Those of nodes follow from groups that are limited.
 fn check_size(call: &Call, group: &str, logs: impl ExactSizeIterator<Item = LogId>) -> Result<(), Refusal> {
-    if call.context.identity.method == AuthenticationMethod::Node {
+    if call.is_node() {
         return Ok(());
     }
     let (count, bytes) = (logs.len(), group.len().saturating_mul(logs.len()));

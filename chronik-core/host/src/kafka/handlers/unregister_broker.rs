@@ -36,9 +36,8 @@ impl Handler for UnregisterBrokerRequest {
     const BY_CONTROLLER: bool = true;
 
     fn handle(self, call: Call) -> Reply<UnregisterBrokerResponse> {
-        if !call.allows(Operation::Alter, Resource::Cluster) {
-            let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-            return Reply::Now(UnregisterBrokerResponse { error_code, ..Default::default() });
+        if let Err(code) = call.require(Operation::Alter, Resource::Cluster) {
+            return Reply::Now(UnregisterBrokerResponse { error_code: code.0, ..Default::default() });
         }
         let node = NodeId(self.broker_id);
         Reply::exclusive(async move {

@@ -23,8 +23,8 @@ impl Handler for UpdateFeaturesRequest {
             error_message: Some(why.into()),
             ..Default::default()
         };
-        if !call.allows(Operation::Alter, Resource::Cluster) {
-            return Reply::Now(failed(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "Cluster authorization failed."));
+        if let Err((code, words)) = call.require_with_message(Operation::Alter, Resource::Cluster) {
+            return Reply::Now(failed(code, &words));
         }
         let mut updates = Vec::with_capacity(self.feature_updates.len());
         for requested in &self.feature_updates {

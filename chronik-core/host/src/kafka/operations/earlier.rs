@@ -10,11 +10,11 @@ use crate::cluster::forward;
 use crate::kafka::broker::Broker;
 use crate::kafka::handler::Call;
 use crate::kafka::handlers::alter_configs;
+use crate::kafka::handlers::describe_configs::{BROKER, TOPIC};
 use crate::kafka::{move_report, undo};
 use crate::metrics::shares;
 use bytes::Bytes;
 use chronik_client::operations::{reports::Text, *};
-use chronik_core::metadata::apply::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use chronik_core::metadata::controller::AlterResource;
 use chronik_core::metadata::describe_config::ConfigEntry;
 use chronik_core::metadata::undo::{Command, NotACommand, UNDO};
@@ -24,7 +24,6 @@ use chronik_proto_kafka::api::incremental_alter_configs::*;
 use chronik_proto_kafka::{ErrorCode, decode_response};
 use serde_json::{Deserializer, json};
 
-const TOPIC: i8 = RESOURCE_TOPIC as i8;
 /// Kafka's number for the operation that sets a value.
 const SET: i8 = 0;
 const ALTER_VERSION: i16 = 1;
@@ -40,7 +39,7 @@ pub fn report_key(resources: &[DescribeConfigsResource]) -> Option<&'static str>
     };
     let known: &[&str] = match *resource_type {
         TOPIC => &[second_engine::REPORT],
-        kind if kind == RESOURCE_BROKER as i8 && resource_name.is_empty() => &[UNDO, REMOTE, moves::REPORT, PROPOSAL],
+        BROKER if resource_name.is_empty() => &[UNDO, REMOTE, moves::REPORT, PROPOSAL],
         _ => &[],
     };
     known.iter().copied().find(|known| matches!(&keys[..], [key] if **key == **known))

@@ -12,7 +12,6 @@ use super::broker::Broker;
 use super::handler::{Call, Handler, Reply};
 use crate::cluster::forward;
 use crate::error_codes::{CodeAndMessage, with_message};
-use crate::identity::AuthenticationMethod;
 use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_client::operations::{Operation, Place, Right};
@@ -64,23 +63,16 @@ fn invalid(why: String) -> CodeAndMessage {
     with_message(ErrorCode::INVALID_REQUEST, why)
 }
 
-fn is_node(call: &Call) -> bool {
-    call.context.identity.method == AuthenticationMethod::Node
-}
-
 /// Calls the handler if the client has all rights. Nodes have them, and their periodic requests would fill the audit log.
 fn begin<O: Operation, F>(call: Call, request: O, handler: impl Fn(Call, O) -> F) -> Outcome<F> {
-    for right in request.rights().into_iter().filter(|_| !is_node(&call)) {
-        let (access, resource, code) = match right {
+    for right in request.rights().into_iter().filter(|_| !call.is_node()) {
+        let (access, resource) = match right {
             Right::TopicOrCluster(access, _) if call.suffices(access, Resource::Cluster) => continue,
-            Right::Cluster(access) => (access, Resource::Cluster, ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
-            Right::Topic(access, name) | Right::TopicOrCluster(access, name) => {
-                (access, Resource::Topic(name), ErrorCode::TOPIC_AUTHORIZATION_FAILED)
-            }
+            Right::Cluster(access) => (access, Resource::Cluster),
+            Right::Topic(access, name) | Right::TopicOrCluster(access, name) => (access, Resource::Topic(name)),
         };
-        if !call.allows(access, resource) {
-            return Err(with_message(code, format!("this needs the right {access}: ask a super user")));
-        }
+        let refusal = |code| with_message(code, format!("this needs the right {access}: ask a super user"));
+        call.require(access, resource).map_err(refusal)?;
     }
     Ok(handler(call, request))
 }
@@ -117,7 +109,7 @@ async fn run(ChronikOperationRequest { name, request }: ChronikOperationRequest,
     if place == Place::Controller && !is_controller && !call.broker.metadata.image().has_operations() {
         return Err(unsupported("cannot be forwarded to the controller before `chronik cluster upgrade --finalize`"));
     }
-    if request.len() > REQUEST_BYTES_MAX && !is_node(&call) {
+    if request.len() > REQUEST_BYTES_MAX && !call.is_node() {
         return Err(invalid(format!("the request has {} bytes; the limit is {REQUEST_BYTES_MAX}", request.len())));
     }
     handler(call, request).await

@@ -4,11 +4,14 @@ use super::fetch_sessions::TopicRef;
 use super::handler::Call;
 use super::limits::with_warning;
 use super::resolve;
-use chronik_core::group::offsets::OffsetToCommit;
-use chronik_core::metadata::{Image, Topic};
+use crate::groups::GroupShard;
+use chronik_core::group::offsets::{Commit, OffsetToCommit};
+use chronik_core::group::{GroupError, Reply};
+use chronik_core::metadata::Topic;
 use chronik_core::security::Operation;
 use chronik_proto_kafka::{ErrorCode, Str};
 use std::collections::BTreeMap;
+use tokio::sync::oneshot;
 
 /// The offset of one partition, as it was sent.
 pub struct SentOffset<'a> {
@@ -39,7 +42,7 @@ impl CheckedOffsets {
         let mut checked = Self::default();
         let mut named = BTreeMap::new();
         for (at, (wanted, partitions)) in topics.enumerate() {
-            let known = known(call, &image, &wanted);
+            let known = resolve::authorized_topic(call, &image, &wanted, Operation::Read);
             let mut codes = Vec::new();
             for (place, sent) in partitions.enumerate() {
                 match known.and_then(|known| has(known, sent.partition)) {
@@ -68,6 +71,25 @@ impl CheckedOffsets {
         checked
     }
 
+    /// Passes the offsets to the coordinator, and notes its result for each of them. Returns the answer that follows when they
+    /// are stored. `code` converts errors for the client's version.
+    pub(super) fn commit(
+        &mut self,
+        call: &Call,
+        shard: &GroupShard,
+        commit: Commit,
+        code: impl Fn(GroupError) -> ErrorCode,
+    ) -> Result<oneshot::Receiver<Reply>, ErrorCode> {
+        let (image, mut outcome) = (call.broker.metadata.image(), Ok(Vec::new()));
+        let answer = shard.request(|coordinator, now, key| {
+            coordinator.set_image(&image);
+            outcome = coordinator.commit(now, commit, key).map_err(|(error, _)| code(error));
+        });
+        let each: Vec<_> = outcome?.into_iter().map(|error| error.map_or(ErrorCode::NONE, &code)).collect();
+        self.set_codes(call, &each);
+        Ok(answer)
+    }
+
     /// The coordinator has returned these results for the offsets.
     pub fn set_codes(&mut self, call: &Call, of_offsets: &[ErrorCode]) {
         for (at, place, which) in &self.places {
@@ -84,11 +106,6 @@ impl CheckedOffsets {
             own => own,
         }
     }
-}
-
-/// The topic, if the client is allowed to read it.
-fn known<'a>(call: &Call, image: &'a Image, wanted: &TopicRef) -> Result<&'a Topic, ErrorCode> {
-    resolve::authorized_topic(call, image, wanted, Operation::Read).map(|topic| &**topic)
 }
 
 fn has(topic: &Topic, partition: i32) -> Result<&Topic, ErrorCode> {

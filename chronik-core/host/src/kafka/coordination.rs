@@ -111,13 +111,11 @@ pub fn describe<T>(
     describe: impl FnOnce(&Coordinator<oneshot::Sender<Reply>>, &Group<oneshot::Sender<Reply>>) -> (T, Vec<String>),
 ) -> Result<T, Refusal> {
     check_enabled(&call.broker.metadata.image(), group_type)?;
-    let found = match coordinator(call, id, Operation::Describe) {
-        Ok(shard) => shard.read(|groups| {
+    let found = if_any(call, coordinator(call, id, Operation::Describe))?.and_then(|shard| {
+        shard.read(|groups| {
             groups.group(id).map(|group| (group.roster_type() == Some(group_type)).then(|| describe(groups, group)))
-        }),
-        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) if !call.broker.groups.topic_exists() => None,
-        Err(code) => return Err(code.into()),
-    };
+        })
+    });
     let exists = found.is_some();
     let Some((described, topics)) = found.flatten() else {
         let name = group_type.name();
@@ -141,6 +139,17 @@ pub fn authorize(call: &Call, group: &str, operation: Operation) -> Result<(), E
 pub fn coordinator(call: &Call, group: &str, operation: Operation) -> Result<Arc<GroupShard>, ErrorCode> {
     authorize(call, group, operation)?;
     loaded(call, group)
+}
+
+/// The result of a search for a coordinator; `None` if `__consumer_offsets` does not exist yet, and so no group does.
+pub(super) fn if_any(
+    call: &Call,
+    found: Result<Arc<GroupShard>, ErrorCode>,
+) -> Result<Option<Arc<GroupShard>>, ErrorCode> {
+    match found {
+        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) if !call.broker.groups.topic_exists() => Ok(None),
+        found => found.map(Some),
+    }
 }
 
 /// The group's coordinator, for callers that have checked the client's rights.

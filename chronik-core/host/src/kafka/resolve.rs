@@ -20,6 +20,11 @@ pub fn uuid(id: TopicId) -> Uuid {
     Uuid(id.0)
 }
 
+/// The topic of a request whose version has either names or ids.
+pub(super) fn topic_ref(name: &str, id: Uuid, by_id: bool) -> TopicRef {
+    if by_id { TopicRef::Id(topic_id(id)) } else { TopicRef::Name(name.into()) }
+}
+
 /// The topic, by name or id. The error depends on which of the two was used.
 pub fn topic<'a>(image: &'a Image, wanted: &TopicRef) -> Result<&'a Arc<Topic>, ErrorCode> {
     match wanted {

@@ -3,15 +3,16 @@
 
 use crate::error_codes::{KafkaError, code_of};
 use crate::groups::stored;
-use crate::kafka::coordination::{coordinator, loaded};
+use crate::kafka::coordination::{coordinator, if_any, loaded};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::own_requests::OwnRequests;
+use crate::kafka::resolve::without_duplicates;
 use crate::kafka::shares::changes::carry_out;
 use chronik_core::group::Reply as GroupReply;
 use chronik_core::security::Operation;
 use chronik_proto_kafka::api::delete_groups::*;
 use chronik_proto_kafka::{ErrorCode, Str};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 
 pub use chronik_proto_kafka::api::delete_groups::DeleteGroupsRequest;
@@ -21,24 +22,19 @@ impl Handler for DeleteGroupsRequest {
         // All deletions are started before the first is awaited, so that they share a sync.
         let image = call.broker.metadata.image();
         let delete = |group_id: Str| {
-            let answer = match coordinator(&call, &group_id, Operation::Delete) {
-                Ok(shard) => Ok(shard.request(|groups, now, key| match groups.group(&group_id) {
+            let shard = if_any(&call, coordinator(&call, &group_id, Operation::Delete));
+            let answer = shard.and_then(|shard| shard.ok_or(ErrorCode::GROUP_ID_NOT_FOUND)).map(|shard| {
+                shard.request(|groups, now, key| match groups.group(&group_id) {
                     Some(group) if group.share.has_states() => {
                         groups.delete_share_states(now, &image, &group_id, None, key)
                     }
                     _ => groups.delete_group(&group_id, key),
-                })),
-                Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) if !call.broker.groups.topic_exists() => {
-                    Err(ErrorCode::GROUP_ID_NOT_FOUND)
-                }
-                Err(code) => Err(code),
-            };
+                })
+            });
             (group_id, answer)
         };
         // A group that is named twice is deleted and reported once.
-        let mut named = BTreeSet::new();
-        let once = self.groups_names.into_iter().filter(|group| named.insert(group.clone()));
-        let requested: Vec<_> = once.map(delete).collect();
+        let requested: Vec<_> = without_duplicates(self.groups_names, Str::clone).into_iter().map(delete).collect();
         Reply::later(async move {
             let mut results = Vec::with_capacity(requested.len());
             for (group_id, answer) in requested {

@@ -1,7 +1,7 @@
 //! DescribeGroups (15): the state and members of classic groups. A missing group is reported as `Dead`, and from
 //! version 6 as an error (KIP-1043).
 
-use crate::kafka::coordination::coordinator;
+use crate::kafka::coordination::{coordinator, if_any};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::{authorized, resolve};
 use chronik_core::group::state::{Group, State};
@@ -27,11 +27,11 @@ impl Handler for DescribeGroupsRequest {
 }
 
 fn describe(call: &Call, group_id: Str) -> DescribedGroup {
-    let found = match coordinator(call, &group_id, Operation::Describe) {
-        Ok(shard) => {
+    let found = match if_any(call, coordinator(call, &group_id, Operation::Describe)) {
+        Ok(Some(shard)) => {
             shard.read(|groups| groups.group(&group_id).filter(|group| group.roster_type().is_none()).map(described))
         }
-        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) if !call.broker.groups.topic_exists() => None,
+        Ok(None) => None,
         Err(code) => return DescribedGroup { error_code: code.0, group_id, ..Default::default() },
     };
     match found {

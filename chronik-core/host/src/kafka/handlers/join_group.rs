@@ -69,7 +69,7 @@ impl Handler for JoinGroupRequest {
 }
 
 fn join_of(request: JoinGroupRequest, call: &Call) -> Join {
-    let client_id = call.context.client_id.as_deref().unwrap_or_default().to_owned();
+    let (client_id, client_host) = call.context.client();
     let instance_id = request.group_instance_id.map(|id| id.to_string());
     let version = call.version();
     let rebalance_timeout_ms =
@@ -81,7 +81,7 @@ fn join_of(request: JoinGroupRequest, call: &Call) -> Join {
         fresh: u128::from_be_bytes(call.broker.runtime.identity()),
         instance_id,
         client_id,
-        client_host: format!("/{}", call.context.connection.peer.ip()),
+        client_host,
         protocol_type: request.protocol_type.to_string(),
         protocols: protocols
             // Copied, so that the group does not keep the whole request in memory.

@@ -5,7 +5,6 @@ use crate::error_codes::KafkaError;
 use crate::groups::stored;
 use crate::kafka::committing::{CheckedOffsets, SentOffset};
 use crate::kafka::coordination::{coordinator, with_room};
-use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::resolve;
 use chronik_core::group::GroupError;
@@ -38,7 +37,7 @@ impl Handler for OffsetCommitRequest {
                 leader_epoch: partition.committed_leader_epoch,
                 metadata: &partition.committed_metadata,
             });
-            (topic_ref(&call, topic), offsets)
+            (resolve::topic_ref(&topic.name, topic.topic_id, call.version() >= TOPIC_IDS_SINCE), offsets)
         });
         let mut checked = CheckedOffsets::new(&call, topics);
         let commit = Commit {
@@ -57,31 +56,13 @@ impl Handler for OffsetCommitRequest {
             GroupError::NotFound if version < NOT_FOUND_SINCE => ErrorCode::ILLEGAL_GENERATION,
             other => other.code(),
         };
-        let mut outcome = Ok(Vec::new());
-        let image = call.broker.metadata.image();
-        let answer = shard.request(|coordinator, now, key| {
-            coordinator.set_image(&image);
-            outcome = coordinator.commit(now, commit, key).map_err(|(error, _)| code(error));
-        });
-        match outcome {
+        match checked.commit(&call, &shard, commit, code) {
             Err(whole) => Reply::Now(respond(self, |at, place| checked.code(at, place, whole))),
-            Ok(each) => {
-                let each: Vec<_> = each.into_iter().map(|error| error.map_or(ErrorCode::NONE, code)).collect();
-                checked.set_codes(&call, &each);
-                Reply::later(async move {
-                    let whole = stored(answer).await;
-                    respond(self, |at, place| checked.code(at, place, whole))
-                })
-            }
+            Ok(answer) => Reply::later(async move {
+                let whole = stored(answer).await;
+                respond(self, |at, place| checked.code(at, place, whole))
+            }),
         }
-    }
-}
-
-fn topic_ref(call: &Call, topic: &OffsetCommitRequestTopic) -> TopicRef {
-    if call.version() >= TOPIC_IDS_SINCE {
-        TopicRef::Id(resolve::topic_id(topic.topic_id))
-    } else {
-        TopicRef::Name((&*topic.name).into())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::error_codes::KafkaError;
 use crate::groups::stored;
-use crate::kafka::coordination::coordinator_of_members;
+use crate::kafka::coordination::{coordinator_of_members, if_any};
 use crate::kafka::handler::{Call, Handler, Reply};
 use chronik_core::metadata::Image;
 use chronik_core::security::{Operation, Resource};
@@ -15,11 +15,9 @@ pub use chronik_proto_kafka::api::offset_delete::OffsetDeleteRequest;
 impl Handler for OffsetDeleteRequest {
     fn handle(self, call: Call) -> Reply<OffsetDeleteResponse> {
         let refused = |code: ErrorCode| OffsetDeleteResponse { error_code: code.0, ..Default::default() };
-        let shard = match coordinator_of_members(&call, &self.group_id, Operation::Delete) {
-            Ok(shard) => shard,
-            Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) if !call.broker.groups.topic_exists() => {
-                return Reply::Now(refused(ErrorCode::GROUP_ID_NOT_FOUND));
-            }
+        let shard = match if_any(&call, coordinator_of_members(&call, &self.group_id, Operation::Delete)) {
+            Ok(Some(shard)) => shard,
+            Ok(None) => return Reply::Now(refused(ErrorCode::GROUP_ID_NOT_FOUND)),
             Err(code) => return Reply::Now(refused(code)),
         };
         // The error of each partition, in request order. `NONE` for those that are passed to the coordinator.

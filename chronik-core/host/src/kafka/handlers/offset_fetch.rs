@@ -9,7 +9,7 @@
 
 use crate::error_codes::KafkaError;
 use crate::groups::GroupShard;
-use crate::kafka::coordination::{coordinator, loaded};
+use crate::kafka::coordination::{coordinator, if_any, loaded};
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::resolve;
@@ -97,12 +97,8 @@ fn fetch(call: &Call, request: OffsetFetchRequest) -> OffsetFetchResponse {
 fn fetch_group(call: &Call, requested: OffsetFetchRequestGroup, require_stable: bool) -> OffsetFetchResponseGroup {
     let by_id = call.version() >= TOPIC_IDS_SINCE;
     let image = call.broker.metadata.image();
-    let shard = match coordinator(call, &requested.group_id, Operation::Describe) {
-        Ok(shard) => Ok(Some(shard)),
-        // Without `__consumer_offsets` there are no committed offsets.
-        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) if !call.broker.groups.topic_exists() => Ok(None),
-        Err(code) => Err(code),
-    };
+    // Without `__consumer_offsets` there are no committed offsets.
+    let shard = if_any(call, coordinator(call, &requested.group_id, Operation::Describe));
     // A member of the new protocol sends its epoch.
     let member = requested.member_id.as_deref();
     let check = |shard: &GroupShard| {
@@ -118,7 +114,7 @@ fn fetch_group(call: &Call, requested: OffsetFetchRequestGroup, require_stable: 
     };
     if code == ErrorCode::GROUP_AUTHORIZATION_FAILED {
         let topics = if call.version() < GROUP_ERROR_SINCE { requested.topics.unwrap_or_default() } else { Vec::new() };
-        let refused = |index: &i32| OffsetFetchResponsePartitions { error_code: code.0, ..partition(*index, None) };
+        let refused = |index: &i32| failed(*index, code);
         let topic = |topic: OffsetFetchRequestTopics| OffsetFetchResponseTopics {
             partitions: topic.partition_indexes.iter().map(refused).collect(),
             topic_id: topic.topic_id,
@@ -179,9 +175,9 @@ fn requested_topic(
     let topic =
         topic.and_then(|(name, id)| call.require(Operation::Describe, Resource::Topic(name)).map(|()| (name, id)));
     let partition = |index: &i32| match topic {
-        Ok((name, _)) if (committed.is_unstable)(name, *index) => unstable(*index),
+        Ok((name, _)) if (committed.is_unstable)(name, *index) => failed(*index, ErrorCode::UNSTABLE_OFFSET_COMMIT),
         Ok((name, id)) => partition(*index, committed.offsets.get_of(name, id, *index)),
-        Err(code) => OffsetFetchResponsePartitions { error_code: code.0, ..partition(*index, None) },
+        Err(code) => failed(*index, code),
     };
     OffsetFetchResponseTopics {
         partitions: requested.partition_indexes.iter().map(partition).collect(),
@@ -213,7 +209,7 @@ fn all_topics<'a>(
         }
         let of_topic = partitions.iter().filter_map(|index| Some((*index, offsets.get_of(name, id, *index)?)));
         let one = |(index, committed)| match is_unstable(name, index) {
-            true => unstable(index),
+            true => failed(index, ErrorCode::UNSTABLE_OFFSET_COMMIT),
             false => partition(index, Some(committed)),
         };
         let partitions: Vec<_> = of_topic.map(one).collect();
@@ -225,8 +221,8 @@ fn all_topics<'a>(
     topics
 }
 
-fn unstable(index: i32) -> OffsetFetchResponsePartitions {
-    OffsetFetchResponsePartitions { error_code: ErrorCode::UNSTABLE_OFFSET_COMMIT.0, ..partition(index, None) }
+fn failed(index: i32, code: ErrorCode) -> OffsetFetchResponsePartitions {
+    OffsetFetchResponsePartitions { error_code: code.0, ..partition(index, None) }
 }
 
 fn partition(partition_index: i32, offset: Option<&CommittedOffset>) -> OffsetFetchResponsePartitions {

@@ -10,7 +10,6 @@ use crate::error_codes::KafkaError;
 use crate::groups::stored;
 use crate::kafka::committing::{CheckedOffsets, SentOffset};
 use crate::kafka::coordination::{coordinator_of_members, loaded, with_room};
-use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::resolve;
 use crate::kafka::transactional::{check_id, identity};
@@ -54,11 +53,7 @@ impl Handler for TxnOffsetCommitRequest {
                 leader_epoch: partition.committed_leader_epoch,
                 metadata: &partition.committed_metadata,
             });
-            let topic = match version >= TOPIC_IDS_SINCE {
-                true => TopicRef::Id(resolve::topic_id(topic.topic_id)),
-                false => TopicRef::Name((&*topic.name).into()),
-            };
-            (topic, offsets)
+            (resolve::topic_ref(&topic.name, topic.topic_id, version >= TOPIC_IDS_SINCE), offsets)
         });
         let mut checked = CheckedOffsets::new(&call, topics);
         if checked.offsets.is_empty() {
@@ -117,20 +112,13 @@ async fn commit(
         }
         other => other.code(),
     };
-    let mut outcome = Ok(Vec::new());
     // Found only now, since a coordinator that is held cannot stop.
     let shard = with_room(call, loaded(call, &request.group_id)?, &request.group_id, commit.generation < 0)?;
-    let image = call.broker.metadata.image();
-    let answer = shard.request(|coordinator, now, key| {
-        coordinator.set_image(&image);
-        outcome = coordinator.commit(now, commit, key).map_err(|(error, _)| code(error));
-    });
+    let answer = checked.commit(call, &shard, commit, code);
     drop(shard);
     // The records are appended, so the producer's next request can continue.
     drop(turn);
-    let each: Vec<_> = outcome?.into_iter().map(|error| error.map_or(ErrorCode::NONE, code)).collect();
-    checked.set_codes(call, &each);
-    match stored(answer).await {
+    match stored(answer?).await {
         ErrorCode::NONE => Ok(()),
         code => Err(code),
     }

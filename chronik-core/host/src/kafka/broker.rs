@@ -92,6 +92,11 @@ impl Broker {
         named.into_iter().find(|node| image.is_active(*node))
     }
 
+    /// Whether this node is the controller, as a single broker always is.
+    pub(super) fn is_controller(&self) -> bool {
+        self.cluster.as_ref().is_none_or(|cluster| cluster.controller_client.is_controller())
+    }
+
     /// Returns the outcome of a change. If it succeeded, first waits until all active brokers have applied the metadata that
     /// this node has: changes of what clients may do are only acknowledged then. Called on the controller, which knows what
     /// the others have applied.

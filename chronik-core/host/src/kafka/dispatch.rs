@@ -4,7 +4,7 @@ use super::answer::{Answer, Close, Dispatch, Encoded};
 use super::context::{ConnectionContext, RequestContext};
 use super::handler::Call;
 use super::handlers::{self, api_versions};
-use super::{loggers, operations};
+use super::{file_parts, loggers, operations};
 use crate::cluster::controller_client::ControllerClient;
 use crate::cluster::forward;
 use crate::identity::{AuthenticationMethod, Identity};
@@ -19,6 +19,9 @@ use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{Decoder, Part, Request, RequestHeader, encode_response};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The length before a frame.
+pub(super) const PREFIX_BYTES: usize = 4;
 
 /// Dispatches the requests of one connection.
 pub struct Dispatcher {
@@ -122,6 +125,17 @@ impl Dispatch for Dispatcher {
 }
 
 impl Dispatcher {
+    /// Handles a frame that has not come from a socket. Returns the response without its length prefix, if there is one.
+    pub(super) async fn respond(mut self, frame: Bytes) -> Option<Bytes> {
+        let encoded = match self.dispatch(frame).ok()? {
+            Answer::Ready(encoded) => encoded,
+            Answer::Later(working) | Answer::InTurn(working) | Answer::Exclusive(working) => working.await.ok()??,
+            Answer::Nothing => return None,
+        };
+        let response = file_parts::read_all(encoded).await.ok()?;
+        (response.len() >= PREFIX_BYTES).then(|| response.slice(PREFIX_BYTES..))
+    }
+
     /// The client as the controller must know it to authorize a request. `None` if the controller cannot do that, because it
     /// is of an earlier release. The request is then not forwarded, and the handler refuses it, since this node is not the
     /// controller.

@@ -1,14 +1,13 @@
 //! Serves requests that other brokers have forwarded. [`crate::cluster::forward`] sends them.
 
-use super::answer::{Answer, Dispatch};
 use super::context::{ConnectionContext, ListenerContext};
 use super::dispatch::Dispatcher;
+use super::handlers;
 use super::operations::earlier;
-use super::{file_parts, handlers};
 use crate::cluster::node::Forwarded;
 use crate::identity::{AuthenticationMethod, Identity};
 use crate::kafka::broker::Broker;
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use chronik_core::metadata::requests::ForwardedClient;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -62,22 +61,10 @@ impl Forwarded for Serve {
             let (identity, address) = sender?;
             let connection = Arc::new(ConnectionContext::new(listener?, SocketAddr::new(address, 0), u64::MAX));
             let identity = Arc::new(identity);
-            let mut dispatcher =
+            let dispatcher =
                 Dispatcher { broker, connection, identity, elements_max, session: None, forwards_to_controller: false };
-            let encoded = match dispatcher.dispatch(frame) {
-                Ok(Answer::Ready(encoded)) => Some(encoded),
-                Ok(Answer::Later(working) | Answer::InTurn(working) | Answer::Exclusive(working)) => {
-                    working.await.ok().flatten()
-                }
-                Ok(Answer::Nothing) | Err(_) => None,
-            }?;
-            let mut response = file_parts::read_all(encoded).await.ok()?;
-            // Remove the length prefix. The forwarding broker adds it again.
-            if response.len() < 4 {
-                return None;
-            }
-            response.advance(4);
-            Some(response)
+            // The forwarding broker adds the length prefix again.
+            dispatcher.respond(frame).await
         })
     }
 }

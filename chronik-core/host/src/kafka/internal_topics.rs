@@ -1,10 +1,8 @@
 //! Creates the internal topics of a streams group. The broker sends CreateTopics in the name of the client, so the controller
 //! applies the client's quota, and explains its refusals.
 
-use super::answer::{Answer, Dispatch};
 use super::context::ConnectionContext;
-use super::dispatch::Dispatcher;
-use super::file_parts;
+use super::dispatch::{Dispatcher, PREFIX_BYTES};
 use super::handler::Call;
 use chronik_core::group::streams::records::InternalTopic;
 use chronik_core::group::streams::topology::some_of;
@@ -16,8 +14,6 @@ use std::sync::Arc;
 /// It has the error for an exceeded quota.
 const VERSION: i16 = 7;
 const TIMEOUT_MS: i32 = 5_000;
-/// The length before a frame.
-const PREFIX_BYTES: usize = 4;
 
 /// Creates the topics. Returns what the client must know of errors, as the end of a status.
 pub async fn create(call: &Call, missing: &[InternalTopic]) -> String {
@@ -65,7 +61,7 @@ async fn send(call: &Call, request: &CreateTopicsRequest) -> Option<CreateTopics
     // The quota pauses a connection. On that of the heartbeats, this would end the member's session.
     let own = &call.context.connection;
     let connection = Arc::new(ConnectionContext::new(own.listener.clone(), own.peer, own.number));
-    let mut dispatcher = Dispatcher {
+    let dispatcher = Dispatcher {
         broker: call.broker.clone(),
         connection,
         identity: call.context.identity.clone(),
@@ -74,11 +70,5 @@ async fn send(call: &Call, request: &CreateTopicsRequest) -> Option<CreateTopics
         forwards_to_controller: true,
     };
     let frame = encode_request(request, VERSION, 0, call.context.client_id.as_deref()).concat().split_off(PREFIX_BYTES);
-    let encoded = match dispatcher.dispatch(frame.into()).ok()? {
-        Answer::Ready(encoded) => encoded,
-        Answer::Later(working) | Answer::InTurn(working) | Answer::Exclusive(working) => working.await.ok()??,
-        Answer::Nothing => return None,
-    };
-    let frame = file_parts::read_all(encoded).await.ok().filter(|frame| frame.len() >= PREFIX_BYTES)?;
-    Some(decode_response::<CreateTopicsRequest>(frame.slice(PREFIX_BYTES..), VERSION).ok()?.1)
+    Some(decode_response::<CreateTopicsRequest>(dispatcher.respond(frame.into()).await?, VERSION).ok()?.1)
 }

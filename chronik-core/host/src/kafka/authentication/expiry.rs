@@ -19,7 +19,7 @@ pub async fn run(broker: Arc<Broker>) {
 /// Returns the number of removed tokens and passwords.
 async fn remove(broker: &Broker) -> usize {
     let now = broker.runtime.wall();
-    let is_controller = broker.cluster.as_ref().is_none_or(|cluster| cluster.controller_client.is_controller());
+    let is_controller = broker.is_controller();
     let image = broker.metadata.image();
     let credentials = image.credentials();
     let has_ended = credentials.tokens().values().any(|token| token.is_expired(now))

@@ -37,7 +37,7 @@ impl Handler for ChronikBackupRequest {
         Reply::in_turn(async move {
             let (broker, mut response) = (&call.broker, ChronikBackupResponse::default());
             // Read before the image, which then has all that earlier controllers have committed.
-            response.is_latest = broker.cluster.as_ref().is_none_or(|it| it.controller_client.is_controller());
+            response.is_latest = broker.is_controller();
             let image = broker.metadata.image();
             response.mark = image.mark().to_bytes().into();
             // It has megabytes in a large cluster.

@@ -105,8 +105,7 @@ async fn run(ChronikOperationRequest { name, request }: ChronikOperationRequest,
     let found = call.broker.operations.find(&name);
     let (place, handler) =
         found.ok_or_else(|| unsupported("is not in this node's release. Upgrade all nodes first"))?;
-    let is_controller = call.broker.cluster.as_ref().is_none_or(|it| it.controller_client.is_controller());
-    if place == Place::Controller && !is_controller && !call.broker.metadata.image().has_operations() {
+    if place == Place::Controller && !call.broker.is_controller() && !call.broker.metadata.image().has_operations() {
         return Err(unsupported("cannot be forwarded to the controller before `chronik cluster upgrade --finalize`"));
     }
     if request.len() > REQUEST_BYTES_MAX && !call.is_node() {

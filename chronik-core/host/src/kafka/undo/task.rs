@@ -49,24 +49,21 @@ pub async fn run(broker: Arc<Broker>) {
 
 /// Lets the controller carry out commands. Returns whether it has. The caller tries again otherwise.
 async fn send(broker: &Broker, commands: Vec<(String, Command)>) -> bool {
-    let sent = match broker.cluster.as_ref().filter(|cluster| !cluster.controller_client.is_controller()) {
-        None => {
-            let propose = || {
-                let (asked, now) = (commands.clone(), broker.runtime.wall());
-                broker.metadata.propose_infallible::<_, Infallible>(move |image| controller::undo(image, &asked, now))
-            };
-            let mut decided = propose().await;
-            if broker.cluster.is_none() && matches!(decided, Err(ProposeError::Unavailable(Refused::Full))) {
-                delete_first(broker, commands.clone()).await;
-                // At once, before producers have used the room.
-                decided = propose().await;
-            }
-            decided.map(drop).map_err(|why| why.to_string())
+    let sent = if broker.is_controller() {
+        let propose = || {
+            let (asked, now) = (commands.clone(), broker.runtime.wall());
+            broker.metadata.propose_infallible::<_, Infallible>(move |image| controller::undo(image, &asked, now))
+        };
+        let mut decided = propose().await;
+        if broker.cluster.is_none() && matches!(decided, Err(ProposeError::Unavailable(Refused::Full))) {
+            delete_first(broker, commands.clone()).await;
+            // At once, before producers have used the room.
+            decided = propose().await;
         }
-        Some(_) => {
-            let commands = commands.into_iter().map(|(name, command)| (name, Text(command))).collect();
-            operations::ask(broker, None, &Undo { commands, dry_run: false }, CONTROLLER_TIMEOUT).await
-        }
+        decided.map(drop).map_err(|why| why.to_string())
+    } else {
+        let commands = commands.into_iter().map(|(name, command)| (name, Text(command))).collect();
+        operations::ask(broker, None, &Undo { commands, dry_run: false }, CONTROLLER_TIMEOUT).await
     };
     if let Err(why) = &sent {
         tracing::warn!(why, "retention, or erasing kept data, waits for the controller; retrying");
@@ -192,8 +189,7 @@ async fn erase(broker: &Broker, kept: &[Restorable<'_>], reason: &str) -> bool {
 
 async fn erase_expired(broker: &Broker, image: &Image) {
     let now = broker.runtime.wall();
-    let is_controller = broker.cluster.as_ref().is_none_or(|cluster| cluster.controller_client.is_controller());
-    if !is_controller || image.restorable().all(|kept| now < kept.until()) {
+    if !broker.is_controller() || image.restorable().all(|kept| now < kept.until()) {
         return;
     }
     match broker.metadata.propose_infallible::<_, Infallible>(move |image| controller::erase_expired(image, now)).await

@@ -11,7 +11,7 @@ use chronik_core::security::{Operation, Resource, ResourceKind};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::create_acls::{AclCreation, CreateAclsRequest};
 use chronik_proto_kafka::api::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
-use chronik_proto_kafka::api::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
+use chronik_proto_kafka::api::describe_acls::DescribeAclsResponse;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -176,16 +176,7 @@ fn filter(principal: Option<&str>) -> DeleteAclsFilter {
 }
 
 fn describe(client: &mut Client, filter: DeleteAclsFilter) -> Result<DescribeAclsResponse, ClientError> {
-    let request = DescribeAclsRequest {
-        resource_type_filter: filter.resource_type_filter,
-        resource_name_filter: filter.resource_name_filter,
-        pattern_type_filter: filter.pattern_type_filter,
-        principal_filter: filter.principal_filter,
-        host_filter: filter.host_filter,
-        operation: filter.operation,
-        permission_type: filter.permission_type,
-    };
-    client.ask(To::Any, &request)
+    client.ask(To::Any, &filter)
 }
 
 /// Whether the brokers may leave something out of their lists, because they check rights.

@@ -28,12 +28,6 @@ message! {
     responses: Vec<AlterConfigsResourceResponse> [since(0)];
 }
 
-message! {
-    pub struct AlterConfigsResourceResponse flexible 1;
-    error_code: i16 [since(0)];
-    error_message: Option<Str> [since(0).null(0)];
-    resource_type: i8 [since(0)];
-    resource_name: Str [since(0)];
-}
+pub type AlterConfigsResourceResponse = super::alter_configs::AlterConfigsResourceResponse;
 
 api!(IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse, key 44, versions 0..=1);

@@ -32,10 +32,6 @@ message! {
     partitions: Vec<OffsetDeleteResponsePartition> [since(0)];
 }
 
-message! {
-    pub struct OffsetDeleteResponsePartition flexible never;
-    partition_index: i32 [since(0)];
-    error_code: i16 [since(0)];
-}
+pub type OffsetDeleteResponsePartition = super::offset_commit::OffsetCommitResponsePartition;
 
 api!(OffsetDeleteRequest => OffsetDeleteResponse, key 47, versions 0..=0);

@@ -49,10 +49,6 @@ message! {
     partitions: Vec<TxnOffsetCommitResponsePartition> [since(0)];
 }
 
-message! {
-    pub struct TxnOffsetCommitResponsePartition flexible 3;
-    partition_index: i32 [since(0)];
-    error_code: i16 [since(0)];
-}
+pub type TxnOffsetCommitResponsePartition = super::offset_commit::OffsetCommitResponsePartition;
 
 api!(TxnOffsetCommitRequest => TxnOffsetCommitResponse, key 28, versions 0..=6);

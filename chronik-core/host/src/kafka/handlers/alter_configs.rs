@@ -34,12 +34,6 @@ impl Handler for AlterConfigsRequest {
             };
             let requested = self.resources.into_iter().map(alteration).collect();
             let outcomes = alter(&call, requested, self.validate_only, controller::replace_configs).await;
-            let response = |(resource, (error_code, error_message)): Outcome| AlterConfigsResourceResponse {
-                error_code,
-                error_message,
-                resource_type: resource.kind,
-                resource_name: resource.name.into(),
-            };
             AlterConfigsResponse { throttle_time_ms: 0, responses: outcomes.into_iter().map(response).collect() }
         })
     }
@@ -47,6 +41,11 @@ impl Handler for AlterConfigsRequest {
 
 /// The result for a resource: error code and message.
 pub type Outcome = (AlterResource, (i16, Option<Str>));
+
+pub(super) fn response((resource, (error_code, error_message)): Outcome) -> AlterConfigsResourceResponse {
+    let (resource_type, resource_name) = (resource.kind, resource.name.into());
+    AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
+}
 
 /// Carries out the changes, or only validates them. Used by both AlterConfigs and IncrementalAlterConfigs.
 pub async fn alter<T: Send + 'static>(

@@ -2,7 +2,7 @@
 
 pub use chronik_proto_kafka::api::incremental_alter_configs::IncrementalAlterConfigsRequest;
 
-use super::alter_configs::{Outcome, alter};
+use super::alter_configs::{Outcome, alter, response};
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::loggers::{self, BROKER_LOGGER};
 use crate::kafka::operations::earlier;
@@ -32,12 +32,6 @@ impl Handler for IncrementalAlterConfigsRequest {
                 let asked = others.into_iter().map(alteration).collect();
                 outcomes.extend(alter(&call, asked, self.validate_only, controller::alter_configs).await);
             }
-            let response = |(resource, (error_code, error_message)): Outcome| AlterConfigsResourceResponse {
-                error_code,
-                error_message,
-                resource_type: resource.kind,
-                resource_name: resource.name.into(),
-            };
             IncrementalAlterConfigsResponse {
                 throttle_time_ms: 0,
                 responses: outcomes.into_iter().map(response).collect(),

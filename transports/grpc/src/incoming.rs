@@ -108,7 +108,7 @@ mod tests {
         let stream = TcpStream::connect(address).await.expect("it is reached");
         let (client, connection) = h2::client::handshake(stream).await.expect("it speaks HTTP/2");
         let connection = tokio::spawn(async move { drop(connection.await) });
-        (incoming, client, connection)
+        (incoming, client.ready().await.expect("it is there"), connection)
     }
 
     fn request(path: &str) -> http::Request<()> {
@@ -133,8 +133,7 @@ mod tests {
             ("cut", |_, connection| connection.abort()),
         ];
         for (how, end) in [("said", said)].into_iter().chain(otherwise) {
-            let (mut incoming, client, connection) = h2_client().await;
-            let mut client = client.ready().await.expect("it is there");
+            let (mut incoming, mut client, connection) = h2_client().await;
             let (_answer, mut body) = client.send_request(request(PATH), false).expect("a call");
             body.send_data(message(), false).expect("it is sent");
             let mut lane = incoming.accept().await.expect("a lane");
@@ -167,7 +166,6 @@ mod tests {
     #[tokio::test]
     async fn unknown_methods_are_refused() {
         let (mut incoming, client, _connection) = h2_client().await;
-        let client = client.ready().await.expect("it is there");
         let (answer, _body) = client.clone().send_request(request("/chronik.link.Link/Other"), true).expect("a call");
         let answer = answer.await.expect("an answer");
         assert_eq!(answer.headers().get("grpc-status").map(|code| code.as_bytes()), Some(&b"12"[..]));

@@ -17,20 +17,17 @@ mod lane;
 mod message;
 
 use async_trait::async_trait;
-use chronik_link::port::{self, HTTP2_ALPN, Port, Protocol};
-use chronik_link::tls::{self, Certified, Credentials, Tls};
-use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError, tcp};
+use chronik_link::port::{self, Port, Protocol};
+use chronik_link::tcp::{self, Dialled};
+use chronik_link::tls::{Credentials, Tls};
+use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
 use connection::Connection;
 use http::header;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use message::broken;
-use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 const NAME: &str = "grpc";
 /// The path of the only gRPC method.
@@ -79,18 +76,12 @@ impl Default for Options {
 
 /// The gRPC transport.
 pub struct GrpcLink {
-    client: Option<Arc<ClientConfig>>,
     tls: Option<Tls>,
     options: Options,
 }
 
 impl GrpcLink {
     pub fn new(tls: Option<Tls>, options: Options) -> Self {
-        let client = tls.as_ref().map(|tls| {
-            let mut config = (*tls.client).clone();
-            config.alpn_protocols = vec![HTTP2_ALPN.to_vec()];
-            Arc::new(config)
-        });
         let options = Options {
             stream_window_bytes: options.stream_window_bytes.min(WINDOW_BYTES_MAX),
             connection_window_bytes: options.connection_window_bytes.min(WINDOW_BYTES_MAX),
@@ -98,41 +89,8 @@ impl GrpcLink {
             frame_bytes: options.frame_bytes.clamp(*FRAME_BYTES.start(), *FRAME_BYTES.end()),
             ..options
         };
-        Self { client, tls, options }
+        Self { tls, options }
     }
-
-    async fn connect(&self, to: &Endpoint) -> Result<Connection, LinkError> {
-        let (stream, remote) = connect(to, self.options.congestion).await?;
-        let Some(tls) = &self.client else { return Ok(Connection::plain(stream, remote)) };
-        match encrypt(tls, stream, remote, to).await {
-            Err(why) if tls::may_lack_tls(self.tls.as_ref().is_some_and(|tls| tls.optional), &why) => {
-                let (stream, remote) = connect(to, self.options.congestion).await?;
-                Ok(Connection::plain(stream, remote))
-            }
-            encrypted => encrypted,
-        }
-    }
-}
-
-async fn connect(to: &Endpoint, congestion: Option<Congestion>) -> Result<(TcpStream, SocketAddr), LinkError> {
-    let stream = TcpStream::connect((to.host.as_str(), to.port)).await.map_err(LinkError::Unreachable)?;
-    tcp::prepare(&stream).map_err(LinkError::Broken)?;
-    tcp::set_congestion(&stream, congestion).map_err(LinkError::Broken)?;
-    let remote = stream.peer_addr().map_err(LinkError::Broken)?;
-    Ok((stream, remote))
-}
-
-async fn encrypt(
-    tls: &Arc<ClientConfig>,
-    stream: TcpStream,
-    remote: SocketAddr,
-    to: &Endpoint,
-) -> Result<Connection, LinkError> {
-    // The host name does not matter; the certificate must name the right node.
-    let host = ServerName::try_from(to.host.clone()).unwrap_or(ServerName::IpAddress(remote.ip().into()));
-    let stream = TlsConnector::from(tls.clone()).connect(host, stream).await.map_err(tls::failure)?;
-    let certified = Certified::of_peer(stream.get_ref().1.peer_certificates())?;
-    Ok(Connection::secure(stream, remote, certified))
 }
 
 #[async_trait]
@@ -146,7 +104,10 @@ impl Link for GrpcLink {
     }
 
     async fn dial(&self, to: &Endpoint, _: LaneClass) -> Result<Lane, LinkError> {
-        let connection = self.connect(to).await?;
+        let connection = match tcp::dial(to, &self.options, self.tls.as_ref(), self.options.congestion).await? {
+            Dialled::Plain(stream, remote) => Connection::plain(stream, remote),
+            Dialled::Secure(stream, remote, certified) => Connection::secure(*stream, remote, certified),
+        };
         let (remote, certified) = (connection.remote, connection.certified.clone());
         let (mut caller, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
             .initial_stream_window_size(self.options.stream_window_bytes)

@@ -2,7 +2,7 @@
 //!
 //! - [`link`]: the trait that transports implement: lanes that carry frames. `tcp`, `grpc` and `quic` are separate crates.
 //! - [`pieces`]: frames over transports that deliver bytes in parts of arbitrary length.
-//! - [`tcp`]: socket options of TCP connections. [`port`]: a TCP port that several transports share.
+//! - [`tcp`]: dials TCP connections and sets their options. [`port`]: a TCP port that several transports share.
 //! - [`route`]: the MTU of the path to a peer.
 //! - [`tls`]: certificates, and the node that a certificate belongs to.
 //! - [`handshake`]: identifies the nodes and checks that they may connect.

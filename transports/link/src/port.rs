@@ -52,8 +52,8 @@ impl Stream {
 pub trait Protocol: Send + Sync + 'static {
     fn is_http2(&self) -> bool;
 
-    /// Sets options of the listening socket, which accepted connections inherit.
-    fn prepare(&self, _listener: &TcpSocket) -> io::Result<()> {
+    /// Sets options of a socket before it dials or listens. Accepted connections inherit them.
+    fn prepare(&self, _socket: &TcpSocket) -> io::Result<()> {
         Ok(())
     }
 

@@ -1,11 +1,18 @@
-//! Socket options of all TCP connections between nodes.
+//! Dials the TCP connections between nodes, and sets the socket options of all of them.
 
-use crate::link::Congestion;
+use crate::link::{Congestion, Endpoint, LinkError};
 use crate::platform;
+use crate::port::{HTTP2_ALPN, Protocol};
+use crate::tls::{self, Certified, Tls};
 use rustix::net::{AddressFamily, SocketType, sockopt};
+use rustls::pki_types::ServerName;
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio_rustls::{TlsConnector, client::TlsStream};
 
 /// Idle time after which the kernel sends keep-alive probes. A session's pings use only its first lane, so other
 /// connections may be idle for long. A firewall may silently drop the state of idle connections, and TCP would notice
@@ -15,6 +22,61 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of unanswered probes after which the connection is broken.
 const KEEPALIVE_PROBES: u32 = 3;
+
+/// A connection that was dialled, with its remote address.
+pub enum Dialled {
+    Plain(TcpStream, SocketAddr),
+    Secure(Box<TlsStream<TcpStream>>, SocketAddr, Certified),
+}
+
+/// Connects to a node. If TLS is optional and the node has none, connects again without it.
+pub async fn dial(
+    to: &Endpoint,
+    protocol: &dyn Protocol,
+    tls: Option<&Tls>,
+    congestion: Option<Congestion>,
+) -> Result<Dialled, LinkError> {
+    let connect = || async {
+        let stream = connect_to_any(to, protocol).await.map_err(LinkError::Unreachable)?;
+        prepare(&stream).and_then(|()| set_congestion(&stream, congestion)).map_err(LinkError::Broken)?;
+        stream.peer_addr().map(|remote| (stream, remote)).map_err(LinkError::Broken)
+    };
+    if let Some(tls) = tls {
+        let (stream, remote) = connect().await?;
+        let mut config = (*tls.client).clone();
+        if protocol.is_http2() {
+            config.alpn_protocols = vec![HTTP2_ALPN.to_vec()];
+        }
+        // The host name does not matter; the certificate must name the right node.
+        let host = ServerName::try_from(to.host.clone()).unwrap_or(ServerName::IpAddress(remote.ip().into()));
+        match TlsConnector::from(Arc::new(config)).connect(host, stream).await.map_err(tls::failure) {
+            Ok(stream) => {
+                let certified = Certified::of_peer(stream.get_ref().1.peer_certificates())?;
+                return Ok(Dialled::Secure(Box::new(stream), remote, certified));
+            }
+            Err(why) if tls::may_lack_tls(tls.optional, &why) => {}
+            Err(why) => return Err(why),
+        }
+    }
+    connect().await.map(|(stream, remote)| Dialled::Plain(stream, remote))
+}
+
+/// A name may have several addresses, and each call uses the first one that answers.
+async fn connect_to_any(to: &Endpoint, protocol: &dyn Protocol) -> io::Result<TcpStream> {
+    let mut failed = io::Error::new(io::ErrorKind::NotFound, "its name has no address");
+    for address in tokio::net::lookup_host((to.host.as_str(), to.port)).await? {
+        let connected = async {
+            let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+            protocol.prepare(&socket)?;
+            socket.connect(address).await
+        };
+        match connected.await {
+            Ok(stream) => return Ok(stream),
+            Err(why) => failed = why,
+        }
+    }
+    Err(failed)
+}
 
 /// Sets the options of a new connection: small frames are sent immediately, and a lost peer is detected.
 pub fn prepare(connection: &impl AsFd) -> io::Result<()> {

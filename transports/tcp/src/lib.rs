@@ -10,14 +10,13 @@ mod lane;
 
 use async_trait::async_trait;
 use chronik_link::port::{self, Port, Protocol, Stream};
-use chronik_link::tls::{self, Certified, Credentials, Tls};
-use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError, tcp};
-use rustls::pki_types::ServerName;
+use chronik_link::tcp::{self, Dialled};
+use chronik_link::tls::{Credentials, Tls};
+use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpSocket;
 use tokio::sync::mpsc;
-use tokio_rustls::TlsConnector;
 
 const NAME: &str = "tcp";
 
@@ -78,15 +77,10 @@ impl Link for TcpLink {
     }
 
     async fn dial(&self, to: &Endpoint, _: LaneClass) -> Result<Lane, LinkError> {
-        let (stream, remote) = self.connect(to).await?;
-        let Some(tls) = &self.tls else { return Ok(lane::plain(stream, remote)) };
-        match encrypt(tls, stream, remote, to).await {
-            Err(why) if tls::may_lack_tls(tls.optional, &why) => {
-                let (stream, remote) = self.connect(to).await?;
-                Ok(lane::plain(stream, remote))
-            }
-            encrypted => encrypted,
-        }
+        Ok(match tcp::dial(to, &self.options, self.tls.as_ref(), self.options.congestion).await? {
+            Dialled::Plain(stream, remote) => lane::plain(stream, remote),
+            Dialled::Secure(stream, remote, certified) => lane::secure(*stream, remote, certified),
+        })
     }
 
     fn credentials(&self) -> Option<&Credentials> {
@@ -95,38 +89,5 @@ impl Link for TcpLink {
 
     fn over_tcp(&self) -> Option<Arc<dyn Protocol>> {
         Some(Arc::new(self.options))
-    }
-}
-
-async fn encrypt(tls: &Tls, stream: TcpStream, remote: SocketAddr, to: &Endpoint) -> Result<Lane, LinkError> {
-    // The host name does not matter; the certificate must name the right node.
-    let host = ServerName::try_from(to.host.clone()).unwrap_or(ServerName::IpAddress(remote.ip().into()));
-    let stream = TlsConnector::from(tls.client.clone()).connect(host, stream).await.map_err(tls::failure)?;
-    let certified = Certified::of_peer(stream.get_ref().1.peer_certificates())?;
-    Ok(lane::secure(stream, remote, certified))
-}
-
-impl TcpLink {
-    /// Returns a new connection and its remote address. A name may have several addresses, and each call uses the first one
-    /// that answers.
-    async fn connect(&self, to: &Endpoint) -> Result<(TcpStream, SocketAddr), LinkError> {
-        let stream = self.connect_to_any(to).await.map_err(LinkError::Unreachable)?;
-        tcp::prepare(&stream).map_err(LinkError::Broken)?;
-        tcp::set_congestion(&stream, self.options.congestion).map_err(LinkError::Broken)?;
-        let remote = stream.peer_addr().map_err(LinkError::Broken)?;
-        Ok((stream, remote))
-    }
-
-    async fn connect_to_any(&self, to: &Endpoint) -> std::io::Result<TcpStream> {
-        let mut failed = None;
-        for address in tokio::net::lookup_host((to.host.as_str(), to.port)).await? {
-            let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-            self.options.prepare(&socket)?;
-            match socket.connect(address).await {
-                Ok(stream) => return Ok(stream),
-                Err(why) => failed = Some(why),
-            }
-        }
-        Err(failed.unwrap_or_else(|| std::io::Error::new(std::io::ErrorKind::NotFound, "its name has no address")))
     }
 }

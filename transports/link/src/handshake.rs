@@ -283,7 +283,7 @@ pub(crate) async fn identify(
 ) -> Result<Peer, HandshakeError> {
     let welcome = exchange(lane, own, to, place).await?;
     let node = NodeId(welcome.node_id);
-    if lane.certified.as_ref().is_some_and(|certified| certified.node != node) {
+    if node_of(lane).is_some_and(|certified| certified != node) {
         return Err(HandshakeError::Refused(format!("it says it is node {node}, and its certificate says otherwise")));
     }
     peer_of_welcome(&welcome)
@@ -364,13 +364,10 @@ pub(crate) async fn welcome(
         is_clone: is_clone && checked.is_err(),
     };
     send(lane, WELCOME, welcome.encode_to_vec()).await?;
-    match checked {
-        Ok(accepted) => Ok(accepted),
-        Err(words) => {
-            lane.sender.finish().await;
-            Err(HandshakeError::RefusedPeer { node: NodeId(hello.node_id), words })
-        }
+    if checked.is_err() {
+        lane.sender.finish().await;
     }
+    checked.map_err(|words| HandshakeError::RefusedPeer { node: NodeId(hello.node_id), words })
 }
 
 /// The node that the other end's certificate names.

@@ -185,7 +185,6 @@ impl Hub {
     /// Maintains sessions with these peers, and ends those with peers that are no longer listed. A peer with several
     /// possible addresses is listed several times.
     pub fn set_peers(&self, endpoints: Vec<Endpoint>) {
-        let Some(me) = self.me.upgrade() else { return };
         let mut wanted: BTreeMap<NodeId, Vec<Endpoint>> = BTreeMap::new();
         for endpoint in endpoints.into_iter().filter(|endpoint| endpoint.node != self.own.node) {
             let of_peer = wanted.entry(endpoint.node).or_default();
@@ -201,8 +200,7 @@ impl Hub {
                 other => {
                     let moved = other.inspect(|moved| moved.task.abort()).map(|moved| moved.transport);
                     let live = peers.live.get(&node).map(|session| session.transport);
-                    let task =
-                        self.runtime.spawn(dialling::maintain_session(Arc::downgrade(&me), node, endpoints.clone()));
+                    let task = self.runtime.spawn(dialling::maintain_session(self.me.clone(), node, endpoints.clone()));
                     Dialled {
                         endpoints,
                         task: task.abort_handle(),
@@ -244,31 +242,9 @@ impl Hub {
 
     pub fn status(&self) -> Vec<PeerStatus> {
         let peers = lock(&self.peers);
-        let known = peers.dialled.iter().map(|(node, dialled)| {
-            let live = peers.live.get(node);
-            PeerStatus {
-                node: *node,
-                address: live
-                    .map(|live| &live.peer.address)
-                    .filter(|address| !address.is_empty())
-                    .cloned()
-                    .unwrap_or_else(|| {
-                        dialled.endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or ")
-                    }),
-                is_up: live.is_some(),
-                round_trip: live.and_then(|session| session.round_trip()),
-                transport: live.map_or(dialled.transport, |session| session.transport),
-                is_encrypted: live.is_some_and(|session| session.is_encrypted()),
-                trouble: dialled.trouble.clone().filter(|_| live.is_none()),
-                protocol_revision: live.map(|session| session.peer.protocol_revision),
-                release: live.map(|session| session.peer.release.clone()).unwrap_or_default(),
-                commit: live.map(|session| session.peer.commit.clone()).unwrap_or_default(),
-            }
-        });
-        let others = peers.live.iter().filter(|(node, _)| !peers.dialled.contains_key(node));
-        let others = others.map(|(node, session)| PeerStatus {
-            node: *node,
-            address: session.remote.to_string(),
+        let up = |session: &Session, address| PeerStatus {
+            node: session.peer.node,
+            address,
             is_up: true,
             round_trip: session.round_trip(),
             transport: session.transport,
@@ -277,8 +253,28 @@ impl Hub {
             protocol_revision: Some(session.peer.protocol_revision),
             release: session.peer.release.clone(),
             commit: session.peer.commit.clone(),
+        };
+        let known = peers.dialled.iter().map(|(node, dialled)| {
+            let configured = dialled.endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or ");
+            match peers.live.get(node) {
+                Some(live) if live.peer.address.is_empty() => up(live, configured),
+                Some(live) => up(live, live.peer.address.clone()),
+                None => PeerStatus {
+                    node: *node,
+                    address: configured,
+                    is_up: false,
+                    round_trip: None,
+                    transport: dialled.transport,
+                    is_encrypted: false,
+                    trouble: dialled.trouble.clone(),
+                    protocol_revision: None,
+                    release: String::new(),
+                    commit: String::new(),
+                },
+            }
         });
-        known.chain(others).collect()
+        let others = peers.live.values().filter(|live| !peers.dialled.contains_key(&live.peer.node));
+        known.chain(others.map(|live| up(live, live.remote.to_string()))).collect()
     }
 
     /// Ends all sessions and stops the hub permanently.
@@ -288,6 +284,11 @@ impl Hub {
         let mut peers = lock(&self.peers);
         std::mem::take(&mut peers.dialled).values().for_each(|dialled| dialled.task.abort());
         peers.live.values().for_each(|session| session.end());
+    }
+
+    /// Applies the time limit for dialling and the handshake.
+    async fn in_time<T>(&self, work: impl Future<Output = Result<T, HandshakeError>>) -> Result<T, HandshakeError> {
+        tokio::time::timeout(self.settings.handshake_within, work).await.unwrap_or(Err(HandshakeError::TimedOut))
     }
 
     fn is_up(&self, peer: NodeId) -> bool {
@@ -406,8 +407,7 @@ async fn check_again(hub: Weak<Hub>, credentials: Credentials) {
     let mut authorities = credentials.authorities();
     while authorities.changed().await.is_ok() {
         let Some(hub) = hub.upgrade() else { return };
-        let sessions: Vec<_> = lock(&hub.peers).live.values().cloned().collect();
-        sessions.iter().for_each(|session| hub.end_untrusted(session));
+        hub.sessions().iter().for_each(|session| hub.end_untrusted(session));
     }
 }
 

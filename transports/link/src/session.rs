@@ -220,8 +220,7 @@ pub(crate) async fn carry(
         () = session.end.notified() => "closed by this node".into(),
     };
     session.end();
-    tasks.abort_all();
-    while tasks.join_next().await.is_some() {}
+    tasks.shutdown().await;
     why
 }
 

@@ -38,9 +38,7 @@ pub(super) async fn listen(hub: Weak<Hub>, mut incoming: Box<dyn Incoming>) {
         let Some(hub) = hub.upgrade() else { return };
         tokio::spawn(async move {
             let remote = lane.remote;
-            let within = hub.settings.handshake_within;
-            let answered = tokio::time::timeout(within, hub.answer(lane)).await;
-            if let Err(why) = answered.unwrap_or(Err(HandshakeError::TimedOut)) {
+            if let Err(why) = hub.in_time(hub.answer(lane)).await {
                 tracing::warn!(plane = hub.own.plane.name(), %remote, "refused a connection from another node: {}", with_causes(&why));
                 if let HandshakeError::RefusedPeer { node, words } = why {
                     hub.record_refusal(node, words);

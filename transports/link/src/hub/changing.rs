@@ -8,7 +8,6 @@
 //! last.
 
 use super::Hub;
-use crate::handshake::HandshakeError;
 use crate::lane::Order;
 use crate::link::Frame;
 use crate::lock;
@@ -98,7 +97,7 @@ impl Hub {
         Some((failure.why.clone(), failure.at))
     }
 
-    fn sessions(&self) -> Vec<Arc<Session>> {
+    pub(super) fn sessions(&self) -> Vec<Arc<Session>> {
         lock(&self.peers).live.values().cloned().collect()
     }
 
@@ -149,8 +148,7 @@ impl Hub {
     /// Changes the transport of a session's link, which has been proven. The old session continues after a failure.
     pub(super) async fn change(&self, old: &Session, proven: Ready) {
         let (Ready { goal, at }, peer) = (proven, old.peer.node);
-        let dialled = tokio::time::timeout(self.settings.handshake_within, self.dial(goal.transport, &at)).await;
-        match dialled.unwrap_or(Err(HandshakeError::TimedOut)) {
+        match self.in_time(self.dial(goal.transport, &at)).await {
             Ok((known, number, lanes)) => {
                 if let Some(dialled) = lock(&self.peers).dialled.get_mut(&peer) {
                     (dialled.failed_change, dialled.changed_at) = (None, Some(Instant::now()));

@@ -88,9 +88,7 @@ async fn connect(
         }
         let mut failures = Vec::new();
         for at in (*first..endpoints.len()).chain(0..*first) {
-            let dialling = hub.dial(hub.transport_to(node), &endpoints[at]);
-            let dialled = tokio::time::timeout(hub.settings.handshake_within, dialling).await;
-            match dialled.unwrap_or(Err(HandshakeError::TimedOut)) {
+            match hub.in_time(hub.dial(hub.transport_to(node), &endpoints[at])).await {
                 // Even if the peer has connected meanwhile: for the peer this session is the later one.
                 Ok((peer, number, lanes)) => {
                     *first = at;
@@ -228,7 +226,7 @@ impl Hub {
             let place = Place { session: random(), lane: 0, lanes: self.settings.lanes, is_probe: true };
             handshake::identify(&mut lane, &self.own, at.node, place).await
         };
-        tokio::time::timeout(self.settings.handshake_within, asked).await.unwrap_or(Err(HandshakeError::TimedOut))
+        self.in_time(asked).await
     }
 
     /// Reports that a peer was not reached at any of its addresses.

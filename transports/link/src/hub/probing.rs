@@ -96,9 +96,9 @@ impl Hub {
             }
             Ok(Proven { round_trip, mtu_bytes: route::mtu_bytes(lane.remote), is_encrypted: lane.certified.is_some() })
         };
-        let probed = tokio::time::timeout(self.settings.handshake_within, probed).await;
+        let probed = self.in_time(probed).await;
         let port = format!("{} port {} of {}", if link.over_tcp().is_some() { "TCP" } else { "UDP" }, to.port, to.host);
-        probed.unwrap_or(Err(HandshakeError::TimedOut)).map_err(|why| match why {
+        probed.map_err(|why| match why {
             HandshakeError::TimedOut if is_greeted => {
                 format!("small packets reach {port}, but large ones do not: the MTU of the path may be smaller than that of the interface")
             }

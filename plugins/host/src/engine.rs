@@ -7,7 +7,7 @@ mod start;
 
 pub use start::{PluginOptions, StartError};
 
-use crate::lifecycle::{self, NoAnswer};
+use crate::lifecycle;
 use crate::log::Request;
 use crate::minor::HostMinor;
 use crate::plugin::{Functions, PluginInfo};
@@ -70,10 +70,6 @@ pub struct PluginEngine {
     capabilities: Capabilities,
 }
 
-fn no_answer(doing: &str, why: NoAnswer) -> EngineError {
-    EngineError::Io { doing: doing.to_owned(), source: Cause::new(why) }
-}
-
 impl PluginEngine {
     pub fn info(&self) -> &PluginInfo {
         &self.info
@@ -95,10 +91,8 @@ impl PluginEngine {
             let _lifecycle_lock = shared.lifecycle_lock.lock().unwrap_or_else(PoisonError::into_inner);
             work(&shared)
         };
-        match lifecycle::run(doing, self.shared.engine_context.lifecycle_timeout, lifecycle_call, drop).await {
-            Ok(outcome) => outcome,
-            Err(why) => Err(no_answer(doing, why)),
-        }
+        let answer = lifecycle::run(doing, self.shared.engine_context.lifecycle_timeout, lifecycle_call).await;
+        answer.map_err(|why| EngineError::Io { doing: doing.to_owned(), source: Cause::new(why) })?
     }
 }
 
@@ -173,7 +167,7 @@ impl Drop for PluginEngine {
                     );
                 }
             };
-            drop(lifecycle::run("engine_close", self.shared.engine_context.lifecycle_timeout, close, drop));
+            drop(lifecycle::run("engine_close", self.shared.engine_context.lifecycle_timeout, close));
         }
     }
 }

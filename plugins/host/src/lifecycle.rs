@@ -17,12 +17,11 @@ pub(crate) enum NoAnswer {
     NoThread(#[source] io::Error),
 }
 
-/// Starts `work`. If it finishes after the deadline, its result is passed to `too_late`.
+/// Starts `work`. If it finishes after the deadline, its result is dropped.
 pub(crate) fn run<T: Send + 'static>(
     call: &'static str,
     deadline: Duration,
     work: impl FnOnce() -> T + Send + 'static,
-    too_late: impl FnOnce(T) + Send + 'static,
 ) -> Pending<Result<T, NoAnswer>> {
     Pending::start(|done| {
         // Taken by the first of the two threads that has a result: the worker, or the one that watches the deadline.
@@ -34,7 +33,7 @@ pub(crate) fn run<T: Send + 'static>(
             let answer = work();
             match take(&worker_done) {
                 Some(done) => done.complete(Ok(answer)),
-                None => too_late(answer),
+                None => drop(answer),
             }
             drop(over);
         };
@@ -76,5 +75,3 @@ pub(crate) fn wait<T: Send + 'static>(pending: Pending<T>) -> T {
         }
     }
 }
-
-use std::future::Future;

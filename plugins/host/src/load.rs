@@ -9,7 +9,6 @@ use chronik_plugin_abi::{ENTRY_SYMBOL, ck_entry};
 use libloading::os::unix::{Library, RTLD_LOCAL, RTLD_NOW};
 use ring::digest::{SHA256, digest};
 use std::ffi::c_void;
-use std::fmt::Write;
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -181,10 +180,7 @@ fn trusted(path: &Path, is: &Metadata) -> Result<(), NotLoaded> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _writing_to_a_string_succeeds = write!(text, "{byte:02x}");
-        text
-    })
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]
@@ -193,13 +189,19 @@ mod tests {
     use std::fs;
     use std::process::Command;
 
+    /// Builds `libNAME.so`.
+    fn build(directory: &Path, name: &str, code: &str, arguments: &[&str]) -> PathBuf {
+        let (source, library) = (directory.join(format!("{name}.c")), directory.join(format!("lib{name}.so")));
+        fs::write(&source, code).expect("written");
+        let mut cc = Command::new("cc");
+        cc.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).args(arguments);
+        assert!(cc.status().is_ok_and(|status| status.success()), "a C compiler named cc builds it");
+        library
+    }
+
     /// Builds a library whose entry point returns `number`.
     fn library(directory: &Path, number: u8) -> PathBuf {
-        let (source, library) = (directory.join(format!("{number}.c")), directory.join(format!("{number}.so")));
-        fs::write(&source, format!("long {ENTRY_SYMBOL}(void) {{ return {number}; }}\n")).expect("written");
-        let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status();
-        assert!(built.is_ok_and(|status| status.success()), "a C compiler named cc builds it");
-        library
+        build(directory, &number.to_string(), &format!("long {ENTRY_SYMBOL}(void) {{ return {number}; }}\n"), &[])
     }
 
     /// Calls the entry point.
@@ -213,15 +215,7 @@ mod tests {
     #[cfg(target_os = "linux")]
     fn the_loaders_message_is_reported() {
         let place = tempfile::tempdir().expect("a directory");
-        let file = |name: &str| place.path().join(name);
-        let build = |name: &str, code: &str, arguments: &[&str]| {
-            let source = file(&format!("{name}.c"));
-            fs::write(&source, code).expect("written");
-            let mut cc = Command::new("cc");
-            cc.args(["-shared", "-fPIC", "-o"]).arg(file(&format!("lib{name}.so"))).arg(&source).args(arguments);
-            assert!(cc.status().is_ok_and(|status| status.success()), "a C compiler named cc builds it");
-            file(&format!("lib{name}.so"))
-        };
+        let build = |name: &str, code: &str, arguments: &[&str]| build(place.path(), name, code, arguments);
         let told = |library: &Path| match load(library, None) {
             Err(why) => why.to_string(),
             Ok(_) => panic!("{} is loaded", library.display()),

@@ -78,12 +78,17 @@ impl Shared {
         if !log.is_closing() {
             return Ok(Some(log));
         }
+        self.remove_when_closed(id, &log, "opening a log").map(|()| None)
+    }
+
+    /// Waits for a close in progress.
+    fn remove_when_closed(&self, id: LogId, log: &PluginLog, doing: &str) -> Result<(), EngineError> {
         if log.wait_closed() == Closing::TimedOut {
             let why = "the plug-in never closed the log, and may still use it";
-            return Err(EngineError::Io { doing: "opening a log".into(), source: Cause::new(why) });
+            return Err(EngineError::Io { doing: doing.to_owned(), source: Cause::new(why) });
         }
         self.logs().remove(&id);
-        Ok(None)
+        Ok(())
     }
 
     /// Releases closed logs so that the plug-in can free them. Otherwise a broker that opens and closes many different
@@ -156,8 +161,9 @@ impl Shared {
         Ok(log)
     }
 
-    /// Closes a log and waits. The log itself applies the deadline.
-    fn close_log(log: &Arc<PluginLog>) -> Closing {
+    /// Closes the log if it is open, and waits. The log itself applies the deadline.
+    fn close_if_open(&self, id: LogId, doing: &str) -> Result<(), EngineError> {
+        let Some(log) = self.open_log(id)? else { return Ok(()) };
         match lifecycle::wait(Pending::start(|done| log.close(done))) {
             Ok(()) | Err(WalError::Closed) => {}
             Err(error) => {
@@ -165,19 +171,7 @@ impl Shared {
                 log.log_breach(&format!("could not close a log: {error}{cause}"));
             }
         }
-        log.wait_closed()
-    }
-
-    /// Closes the log if it is open.
-    fn close_if_open(&self, id: LogId, doing: &str) -> Result<(), EngineError> {
-        if let Some(log) = self.open_log(id)? {
-            if Self::close_log(&log) == Closing::TimedOut {
-                let why = "the plug-in never closed the log, and may still use it";
-                return Err(EngineError::Io { doing: doing.to_owned(), source: Cause::new(why) });
-            }
-            self.logs().remove(&id);
-        }
-        Ok(())
+        self.remove_when_closed(id, &log, doing)
     }
 
     pub(super) fn delete(&self, id: LogId) -> Result<(), EngineError> {

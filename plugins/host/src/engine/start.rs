@@ -94,7 +94,7 @@ fn on_thread<T: Send + 'static>(
         let plugin = plugin.map_err(|source| StartError::NotUsable { path: options.path.clone(), source })?;
         finish(plugin, options)
     };
-    lifecycle::wait(lifecycle::run("engine_start", waited, work, drop)).map_err(|why| match why {
+    lifecycle::wait(lifecycle::run("engine_start", waited, work)).map_err(|why| match why {
         NoAnswer::Late { waited, .. } => StartError::Late { path, waited },
         NoAnswer::NoThread(error) => StartError::NoThread(error),
     })?

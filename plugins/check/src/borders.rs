@@ -3,12 +3,12 @@
 
 use crate::damage::files_of;
 use crate::judge::{Judge, skip};
-use crate::killed::Writer;
-use crate::process::{started, temp_dir};
+use crate::killed::{Writer, writer_of};
+use crate::process::{closed, started, temp_dir};
 use crate::subject;
 use crate::writer::Step;
 use chronik_base::ids::Offset;
-use chronik_base::wal::{ReadRange, Run, WalEngine};
+use chronik_base::wal::{ReadRange, Run};
 use chronik_conformance::wal::{Log, run_of};
 use futures::executor::block_on;
 use std::path::Path;
@@ -32,7 +32,7 @@ fn run(offset: i64) -> Run {
 /// writer is killed, so that the files are as a crash leaves them.
 fn fill_files(judge: &Judge, directory: &Path) -> (i64, Vec<i64>) {
     let count = || files_of(directory).map_or(0, |files| files.len());
-    let mut writer = Writer::start(&mut judge.again.command(&format!("writer {}", directory.display())));
+    let mut writer = Writer::start(&mut judge.again.command(&writer_of(directory)));
     let (mut files, mut borders) = (0, Vec::new());
     for offset in 0..RUNS_MAX {
         for step in [Step::Order(offset, 1, 0, offset, RUN_BYTES), Step::Wait] {
@@ -108,7 +108,5 @@ pub(crate) fn whole(judge: &Judge) {
         assert!((state.start.0, state.end.0) == (border, upto), "{}: the log has {state:?}", when("with a new start"));
         check(&log, border..upto, &when("with a new start")).await;
     });
-    if let Err(why) = block_on(engine.close()) {
-        panic!("the engine does not close: {}", subject::whole(&why));
-    }
+    closed(&engine);
 }

@@ -1,7 +1,8 @@
 //! Rules D: damaged files, and files and devices that are full.
 
 use crate::judge::Judge;
-use crate::killed::{find_state, run_and_kill, run_to_end};
+use crate::killed::{find_state, run_and_kill, run_to_end, writer_of};
+use crate::process::{started, temp_dir};
 use crate::snapshot::{Expected, Snapshot};
 use crate::subject::whole;
 use crate::writer::Step;
@@ -71,8 +72,18 @@ fn blank(file: &Path, rng: &mut Rng) -> io::Result<()> {
     fs::write(file, content)
 }
 
-fn writer_of(directory: &Path) -> String {
-    format!("writer {}", directory.display())
+/// Starts an append of the log that is damaged.
+fn order(number: i64) -> Step {
+    Step::Order(number * 2, 2, 0, number, 100 + number as usize % 7 * 40)
+}
+
+/// Writes the runs of the log that is damaged and its values, does the `last` steps, and closes it. Returns all steps.
+fn write_log(judge: &Judge, directory: &Path, last: &[Step]) -> Vec<Step> {
+    let values = [Step::Wait, Step::Put("value".into(), "another".into())];
+    let steps: Vec<_> = (0..RUNS).map(order).chain(values).chain(last.iter().cloned()).collect();
+    let (done, why) = run_to_end(&mut judge.again.command(&writer_of(directory)), &steps);
+    assert!(done == steps.len(), "{:?} failed: {why}", steps[done].to_string());
+    steps
 }
 
 fn io_failure(error: io::Error) -> ! {
@@ -83,19 +94,11 @@ fn io_failure(error: io::Error) -> ! {
 fn damaged(judge: &Judge, how: &str, damage: fn(&Path, &mut Rng) -> io::Result<()>) {
     let temp_dir = tempfile::tempdir().unwrap_or_else(|error| io_failure(error));
     let directory = temp_dir.path().join("data");
-    let mut expected = Expected::default();
-    let mut steps = Vec::new();
-    for number in 0..RUNS {
-        steps.push(Step::Order(number * 2, 2, 0, number, 100 + number as usize % 7 * 40));
-    }
-    steps.extend([Step::Wait, Step::Put("value".into(), "another".into()), Step::Prefix(21), Step::Sync]);
-    let mut moments = Vec::new();
-    for step in &steps {
-        expected.step(step);
+    let (mut expected, mut moments) = (Expected::default(), Vec::new());
+    for step in write_log(judge, &directory, &[Step::Prefix(21), Step::Sync]) {
+        expected.step(&step);
         moments.push(expected.snapshot());
     }
-    let (done, why) = run_to_end(&mut judge.again.command(&writer_of(&directory)), &steps);
-    assert!(done == steps.len(), "{:?} failed: {why}", steps[done].to_string());
     let whole = expected.snapshot();
 
     for number in 0..DAMAGES {
@@ -129,8 +132,8 @@ pub(crate) fn before_synced(judge: &Judge) {
     for sync in 0..SYNCS {
         synced = expected.model.end;
         for number in sync * RUNS / SYNCS..(sync + 1) * RUNS / SYNCS {
-            steps.push(Step::Order(number * 2, 2, 0, number, 100 + number as usize % 7 * 40));
-            expected.step(&steps[steps.len() - 1]);
+            steps.push(order(number));
+            expected.step(&order(number));
         }
         steps.extend([Step::Wait, Step::Sync]);
     }
@@ -174,11 +177,7 @@ fn found_in(judge: &Judge, directory: &Path) -> Option<Snapshot> {
 pub(crate) fn set_aside(judge: &Judge) {
     let temp_dir = tempfile::tempdir().unwrap_or_else(|error| io_failure(error));
     let directory = temp_dir.path().join("data");
-    let mut steps: Vec<_> =
-        (0..RUNS).map(|number| Step::Order(number * 2, 2, 0, number, 100 + number as usize % 7 * 40)).collect();
-    steps.extend([Step::Wait, Step::Put("value".into(), "another".into()), Step::Sync]);
-    let (done, why) = run_to_end(&mut judge.again.command(&writer_of(&directory)), &steps);
-    assert!(done == steps.len(), "{:?} failed: {why}", steps[done].to_string());
+    write_log(judge, &directory, &[Step::Sync]);
     let files = files_of(&directory).unwrap_or_else(|error| io_failure(error));
     for number in 0..DAMAGES_SET_ASIDE {
         let mut rng = Rng(number);
@@ -282,7 +281,7 @@ pub(crate) fn files_of(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Appends to files until their size limit is reached.
 pub(crate) fn failed_writes(judge: &Judge) {
-    let temp_dir = tempfile::tempdir().unwrap_or_else(|error| panic!("no directory for temporary files: {error}"));
+    let temp_dir = temp_dir();
     let directory = temp_dir.path().join("data");
     let mut expected = Expected::default();
     let (mut steps, mut moments) = (Vec::new(), vec![expected.clone()]);
@@ -294,10 +293,8 @@ pub(crate) fn failed_writes(judge: &Judge) {
         }
     }
     let (done, _why) = run_to_end(&mut judge.again.limited(&writer_of(&directory), FILE_BLOCKS), &steps);
-    let found = match Snapshot::of(&judge.subject, &directory) {
-        Ok(found) => found,
-        Err(why) => panic!("after {done} steps, what is left cannot be opened: {why}"),
-    };
+    let found = Snapshot::of(&judge.subject, &directory)
+        .unwrap_or_else(|why| panic!("after {done} steps, what is left cannot be opened: {why}"));
     if let Err(why) = find_state(&moments, done / 2 * 2, &found) {
         panic!("files could not grow any more after {done} steps: {why}");
     }
@@ -327,7 +324,7 @@ fn small_device() -> (TempDir, PathBuf) {
 /// Makes calls that need space on a full device. They may succeed, since an engine may have reserved space.
 pub(crate) fn says_full(judge: &Judge) {
     let (_temp_dir, device) = small_device();
-    let engine = judge.subject.start(&device.join("data")).unwrap_or_else(|error| panic!("{}", whole(&error)));
+    let engine = started(judge, &device.join("data"));
     let run = |base: Offset| run_of(base.0, 1, 0, 0, DEVICE_RUN_BYTES);
     let wrong = |call: &str, why: &str| -> ! {
         panic!(
@@ -371,8 +368,7 @@ pub(crate) fn says_full(judge: &Judge) {
 pub(crate) fn full_device(judge: &Judge) {
     let (_temp_dir, device) = small_device();
     let (directory, ballast) = (device.join("data"), device.join("ballast"));
-    let started = || judge.subject.start(&directory).unwrap_or_else(|error| panic!("{}", whole(&error)));
-    let engine = started();
+    let engine = started(judge, &directory);
     let run = |base: Offset| run_of(base.0, 1, 0, 0, DEVICE_RUN_BYTES);
     let acknowledged = block_on(async {
         let log = Log::open_with(&engine, 1, 16 << 20).await;
@@ -399,7 +395,7 @@ pub(crate) fn full_device(judge: &Judge) {
         acknowledged
     });
     let _may_have_failed = block_on(engine.close());
-    let engine = started();
+    let engine = started(judge, &directory);
     block_on(async {
         let log = Log::open_with(&engine, 1, 16 << 20).await;
         let state = log.state();

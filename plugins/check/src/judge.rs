@@ -40,12 +40,9 @@ pub fn one(subject: &Subject, again: &Again, name: &str) -> Option<String> {
         return None;
     }
     std::panic::set_hook(Box::new(|why| {
-        let payload = why.payload();
-        if payload.is::<Skipped>() {
-            return;
+        if !why.payload().is::<Skipped>() {
+            eprintln!("{}", why.payload_as_str().unwrap_or("it panics"));
         }
-        let words = payload.downcast_ref::<String>().map(String::as_str);
-        eprintln!("{}", words.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or("it panics"));
     }));
     match rule.check {
         Check::Suite => {
@@ -63,13 +60,8 @@ pub fn one(subject: &Subject, again: &Again, name: &str) -> Option<String> {
                 };
                 let _nobody_waits_any_more = verdict.send(line);
             });
-            let answer = match checking {
-                Ok(_) => wait.recv_timeout(PATIENCE),
-                Err(why) => {
-                    eprintln!("no thread for the rule: {why}");
-                    return None;
-                }
-            };
+            checking.inspect_err(|why| eprintln!("no thread for the rule: {why}")).ok()?;
+            let answer = wait.recv_timeout(PATIENCE);
             if answer == Err(RecvTimeoutError::Timeout) {
                 eprintln!("the rule has not ended within {PATIENCE:?}");
             }

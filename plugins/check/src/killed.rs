@@ -2,11 +2,12 @@
 
 use crate::device::Device;
 use crate::judge::Judge;
+use crate::process::temp_dir;
 use crate::snapshot::{Expected, Snapshot};
 use crate::trial::last_calls;
 use crate::writer::Step;
 use chronik_conformance::wal::Rng;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::thread;
@@ -100,11 +101,15 @@ pub(crate) fn add_appends(expected: &Expected, rng: &mut Rng, steps: &mut Vec<St
     steps.push(Step::Wait);
 }
 
+pub(crate) fn writer_of(directory: &Path) -> String {
+    format!("writer {}", directory.display())
+}
+
 /// A writer process. It prints an acknowledgement for each step that it has received and done.
 pub(crate) struct Writer {
     child: Child,
     steps: Option<ChildStdin>,
-    done: BufReader<ChildStdout>,
+    done: Lines<BufReader<ChildStdout>>,
 }
 
 impl Writer {
@@ -114,7 +119,7 @@ impl Writer {
         let (steps, Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             panic!("the writer has no pipes");
         };
-        Self { child, steps, done: BufReader::new(stdout) }
+        Self { child, steps, done: BufReader::new(stdout).lines() }
     }
 
     /// Sends the process all its steps.
@@ -135,22 +140,18 @@ impl Writer {
     /// Sends a step and waits for its acknowledgement. Returns `false` if the process has ended.
     pub fn does(&mut self, step: &Step) -> bool {
         self.send(step);
-        self.next_acknowledgement()
+        self.acknowledgements(1) == 1
     }
 
-    /// Waits for the next acknowledgement. Returns `false` if the process has ended.
-    fn next_acknowledgement(&mut self) -> bool {
-        let mut line = String::new();
-        self.done.read_line(&mut line).is_ok() && line == "done\n"
+    /// Waits for this many more acknowledgements, and returns their number. It is less if the process has ended.
+    fn acknowledgements(&mut self, wanted: usize) -> usize {
+        self.done.by_ref().take(wanted).take_while(|line| matches!(line.as_deref(), Ok("done"))).count()
     }
 
-    /// Kills the process and returns the number of acknowledgements that it had printed since the last `next_acknowledgement`.
+    /// Kills the process and returns the number of acknowledgements that were not awaited yet.
     pub fn kill(mut self) -> usize {
         let _it_may_have_ended = self.child.kill();
-        let mut next_steps = 0;
-        while self.next_acknowledgement() {
-            next_steps += 1;
-        }
+        let next_steps = self.acknowledgements(usize::MAX);
         let _ended = self.child.wait();
         next_steps
     }
@@ -159,10 +160,7 @@ impl Writer {
     /// complete all.
     pub fn wait(mut self) -> (usize, String) {
         self.steps = None;
-        let mut done = 0;
-        while self.next_acknowledgement() {
-            done += 1;
-        }
+        let done = self.acknowledgements(usize::MAX);
         let process = self.child.id();
         let words = match self.child.wait_with_output() {
             Ok(output) => {
@@ -187,7 +185,7 @@ pub(crate) fn run_to_end(command: &mut Command, steps: &[Step]) -> (usize, Strin
 /// Runs a writer until it has completed all steps, and then kills it, so that its log is not closed.
 pub(crate) fn run_and_kill(command: &mut Command, steps: &[Step]) {
     let mut writer = Writer::with_steps(command, steps);
-    let done = steps.iter().take_while(|_| writer.next_acknowledgement()).count();
+    let done = writer.acknowledgements(steps.len());
     if done < steps.len() {
         let (_, why) = writer.wait();
         panic!("{:?} failed: {why}", steps[done].to_string());
@@ -208,7 +206,7 @@ pub(crate) fn find_state(moments: &[Expected], acknowledged: usize, found: &Snap
 
 /// Like [`interrupt_often`], but only the process is killed.
 fn kill_often(judge: &Judge, next_steps: impl Fn(&Expected, &mut Rng, &mut Vec<Step>)) {
-    let temp_dir = tempfile::tempdir().unwrap_or_else(|error| panic!("no directory for temporary files: {error}"));
+    let temp_dir = temp_dir();
     // `Order` only starts an append; the following `Wait` acknowledges it.
     let acknowledged = |step: &Step| !matches!(step, Step::Order(..));
     interrupt_often(judge, &temp_dir.path().join("data"), acknowledged, || {}, next_steps);
@@ -229,21 +227,17 @@ fn interrupt_often(
         let mut rng = Rng(kill);
         let (mut steps, mut moments) = (Vec::new(), vec![expected.clone()]);
         while (steps.len() as u64) < STEPS {
-            let (mut next, before) = (Vec::new(), expected.clone());
-            next_steps(&before, &mut rng, &mut next);
+            let mut next = Vec::new();
+            next_steps(&expected, &mut rng, &mut next);
             for step in next {
                 expected.step(&step);
                 moments.push(expected.clone());
                 steps.push(step);
             }
         }
-        let mut command = judge.again.command(&format!("writer {}", directory.display()));
-        let mut writer = Writer::with_steps(&mut command, &steps);
+        let mut writer = Writer::with_steps(&mut judge.again.command(&writer_of(directory)), &steps);
         let wanted = rng.below(steps.len() as u64 + 1) as usize;
-        let mut acknowledged = 0;
-        while acknowledged < wanted && writer.next_acknowledgement() {
-            acknowledged += 1;
-        }
+        let mut acknowledged = writer.acknowledgements(wanted);
         if acknowledged < wanted {
             let why = writer.wait().1;
             panic!(
@@ -254,14 +248,10 @@ fn interrupt_often(
         thread::sleep(Duration::from_micros(rng.below(MICROSECONDS_MORE)));
         acknowledged += writer.kill();
         after_kill();
-        let found = match Snapshot::of(&judge.subject, directory) {
-            Ok(found) => found,
-            Err(why) => panic!("kill {kill}: the store cannot be opened after {acknowledged} steps: {why}"),
-        };
+        let found = Snapshot::of(&judge.subject, directory)
+            .unwrap_or_else(|why| panic!("kill {kill}: the store cannot be opened after {acknowledged} steps: {why}"));
         let sure = steps[..acknowledged].iter().rposition(&sure).map_or(0, |at| at + 1);
-        expected = match find_state(&moments, sure, &found) {
-            Ok(expected) => expected,
-            Err(why) => panic!("kill {kill}, after {acknowledged} steps: {why}"),
-        };
+        expected = find_state(&moments, sure, &found)
+            .unwrap_or_else(|why| panic!("kill {kill}, after {acknowledged} steps: {why}"));
     }
 }

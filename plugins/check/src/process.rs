@@ -187,9 +187,7 @@ pub(crate) fn process_is_unchanged(judge: &Judge) {
     let during = process_state();
     closed(&engine);
     let after = process_state();
-    for ((what, before), (now, then)) in
-        before.iter().zip(during.iter().map(|(_, now)| now).zip(after.iter().map(|(_, then)| then)))
-    {
+    for (((what, before), (_, now)), (_, then)) in before.iter().zip(&during).zip(&after) {
         assert!(before == now && before == then, "{what}: {before:?} before, {now:?} at work, {then:?} after");
     }
     platform::skip_if_hidden("the umask, signal handlers and child processes");

@@ -23,21 +23,12 @@ pub struct Subject {
 }
 
 impl Subject {
-    fn options(&self, directory: &Path) -> PluginOptions {
-        PluginOptions {
-            options: self.options.clone(),
-            lifecycle_timeout: CALL_TIMEOUT,
-            call_timeout: CALL_TIMEOUT,
-            ..PluginOptions::new(self.library.clone(), directory.to_owned())
-        }
-    }
-
     /// Starts an engine on a directory.
     ///
     /// # Errors
     /// As for a broker that uses the plug-in.
     pub fn start(&self, directory: &Path) -> Result<PluginEngine, StartError> {
-        PluginEngine::start(self.options(directory))
+        self.start_by(HostMinor::Own, directory)
     }
 
     /// Like [`Self::start`], with a host that emulates another minor version.
@@ -45,7 +36,13 @@ impl Subject {
     /// # Errors
     /// As for [`Self::start`].
     pub fn start_by(&self, minor: HostMinor, directory: &Path) -> Result<PluginEngine, StartError> {
-        PluginEngine::start(PluginOptions { minor, ..self.options(directory) })
+        PluginEngine::start(PluginOptions {
+            options: self.options.clone(),
+            lifecycle_timeout: CALL_TIMEOUT,
+            call_timeout: CALL_TIMEOUT,
+            minor,
+            ..PluginOptions::new(self.library.clone(), directory.to_owned())
+        })
     }
 
     /// A store for the conformance suite. It panics with a message if the engine does not start.
@@ -88,21 +85,14 @@ impl Apart {
 /// Whether this user may mount such a device.
 pub(crate) fn may_mount(apart: Apart) -> bool {
     let Ok(place) = tempfile::tempdir() else { return false };
-    let mut command = Command::new("unshare");
-    command.args(apart.arguments());
-    match apart {
-        Apart::Memory => {
-            command.args(["mount", "-t", "tmpfs", "-o", "size=64k", "chronik-may-mount"]).arg(place.path())
+    let mount: &[&str] = match apart {
+        Apart::Memory => &["mount", "-t", "tmpfs", "-o", "size=64k", "chronik-may-mount"],
+        Apart::Disk => {
+            &["sh", "-ec", "truncate -s 16M $0/image; mkfs.ext4 -q -F $0/image; mount -t ext4 -o loop $0/image $0"]
         }
-        Apart::Disk => command
-            .args([
-                "sh",
-                "-ec",
-                "truncate -s 16M $0/image; mkfs.ext4 -q -F $0/image; mount -t ext4 -o loop $0/image $0",
-            ])
-            .arg(place.path()),
     };
-    command.output().is_ok_and(|output| output.status.success())
+    let mounted = Command::new("unshare").args(apart.arguments()).args(mount).arg(place.path()).output();
+    mounted.is_ok_and(|output| output.status.success())
 }
 
 /// The command line that starts this program again, to check one rule or to run a writer.
@@ -122,22 +112,18 @@ impl Again {
 
     /// The same in a private mount namespace.
     pub(crate) fn apart(&self, apart: Apart, part: &str) -> Command {
-        let mut command = Command::new("unshare");
-        command.args(apart.arguments()).arg(&self.program).args(&self.arguments).arg(part);
-        command
+        self.through("unshare", apart.arguments(), part)
     }
 
     /// The same with a limit on the size of files. A write beyond it fails without the signal that would end the
     /// process. This uses a shell, which sets the limit before it executes the program.
     pub(crate) fn limited(&self, part: &str, file_blocks: u32) -> Command {
-        let mut command = Command::new("sh");
-        command
-            .arg("-c")
-            .arg(format!("trap '' XFSZ; ulimit -f {file_blocks}; exec \"$@\""))
-            .arg("sh")
-            .arg(&self.program)
-            .args(&self.arguments)
-            .arg(part);
+        self.through("sh", &["-c", &format!("trap '' XFSZ; ulimit -f {file_blocks}; exec \"$@\""), "sh"], part)
+    }
+
+    fn through(&self, starter: &str, arguments: &[&str], part: &str) -> Command {
+        let mut command = Command::new(starter);
+        command.args(arguments).arg(&self.program).args(&self.arguments).arg(part);
         command
     }
 }

@@ -11,9 +11,9 @@ use std::io::{self, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -174,18 +174,16 @@ pub fn all(again: &Again, only: &[String]) -> Result<Told, TrialError> {
         return Ok((None, vec![(*first, loads)]));
     }
     let introduced = introduced(again)?;
-    let chosen: Vec<_> = rest
-        .iter()
-        .filter(|rule| only.is_empty() || only.iter().any(|prefix| rule.name.starts_with(prefix.as_str())))
-        .collect();
-    let (next, verdicts) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let is_chosen = |rule: &&Rule| only.is_empty() || only.iter().any(|prefix| rule.name.starts_with(prefix.as_str()));
+    let next = AtomicUsize::new(0);
+    let verdicts: Vec<_> = rest.iter().filter(is_chosen).map(|rule| (*rule, OnceLock::new())).collect();
     let disk: OnceLock<Result<SlowDisk, String>> = OnceLock::new();
     let at_a_time = thread::available_parallelism().map_or(2, usize::from).min(AT_A_TIME_MAX);
     thread::scope(|scope| {
         for _ in 0..at_a_time {
             scope.spawn(|| {
-                while let Some(rule) = chosen.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let verdict = match rule.needs {
+                while let Some((rule, slot)) = verdicts.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    slot.get_or_init(|| match rule.needs {
                         needs if !introduced.promises(needs) => Ok(Verdict::NotPromised),
                         needs if let Some(why) = platform::lacks(needs) => Ok(Verdict::NotChecked(why.to_owned())),
                         Needs::SlowDisk => match disk.get_or_init(SlowDisk::build) {
@@ -196,18 +194,14 @@ pub fn all(again: &Again, only: &[String]) -> Result<Told, TrialError> {
                             Some(apart) => Ok(Verdict::NotChecked(apart.is_missing().to_owned())),
                             None => judged(again, rule, None),
                         },
-                    };
-                    verdicts.lock().unwrap_or_else(PoisonError::into_inner).push((**rule, verdict));
+                    });
                 }
             });
         }
     });
     let mut results = vec![(*first, loads)];
-    let place = |rule: &Rule| every.iter().position(|one| one.name == rule.name);
-    let mut judged = verdicts.into_inner().unwrap_or_else(PoisonError::into_inner);
-    judged.sort_by_key(|(rule, _)| place(rule));
-    for (rule, verdict) in judged {
-        results.push((rule, verdict?));
+    for (rule, slot) in verdicts {
+        results.extend(slot.into_inner().transpose()?.map(|verdict| (rule, verdict)));
     }
     Ok((Some(introduced), results))
 }

@@ -4,7 +4,7 @@
 //! Kafka releases are included, also with underscores instead of dots, as TOML and environment variables need them.
 
 use super::problem::all_keys;
-use chronik_core::metadata::{dynamic_broker_config, topic_config};
+use chronik_core::metadata::{config_advice, dynamic_broker_config, topic_config};
 
 /// A Kafka key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,30 +43,21 @@ const NO_ZOOKEEPER: Equivalent =
     Nothing("there is no ZooKeeper; cluster.voters names the nodes that keep the metadata");
 const NOT_NEEDED: Equivalent = Nothing("chronik needs no such setting");
 
-/// Looks up an exact key.
+/// Looks up an exact key. Those that are not listed here have the key that [`config_advice::in_file`] names.
 fn exact(name: &str) -> Option<Equivalent> {
     Some(match name {
-        "broker.id" | "node.id" => Key("node.id"),
-        "broker.rack" => Key("node.rack"),
-        "log.dir" | "log.dirs" | "metadata.log.dir" => Key("node.data_dir"),
-        "num.network.threads" | "num.io.threads" => Key("node.worker_threads"),
+        "metadata.log.dir" => Key("node.data_dir"),
         "listeners" => Addresses("kafka.listen"),
         "host.name" | "port" => Key("kafka.listen"),
         "advertised.listeners" => Addresses("kafka.advertise"),
         "advertised.host.name" | "advertised.port" => Key("kafka.advertise"),
-        "controller.quorum.voters" | "controller.quorum.bootstrap.servers" => Key("cluster.voters"),
-        "broker.heartbeat.interval.ms" => Key("cluster.heartbeat_ms"),
-        "broker.session.timeout.ms" => Key("cluster.session_timeout_ms"),
+        "controller.quorum.bootstrap.servers" => Key("cluster.voters"),
         "controller.listener.names" => Key("raft.listen"),
         "controller.quorum.election.timeout.ms" | "controller.quorum.fetch.timeout.ms" => {
             Key("raft.election_timeout_ms")
         }
         "inter.broker.listener.name" => Key("replication.listen"),
-        "num.replica.fetchers" => Key("replication.lanes"),
-        "replica.lag.time.max.ms" => Key("replication.replica_lag_max_ms"),
         "replica.socket.receive.buffer.bytes" => Key("replication.tcp.receive_buffer_bytes"),
-        "auto.create.topics.enable" => Key("topics.auto_create"),
-        "num.partitions" => Key("topics.default_partitions"),
         "default.replication.factor" => Key("topics.default_replication_factor"),
         "min.insync.replicas" => Key("topics.min_insync_replicas"),
         "log.flush.interval.messages" | "log.flush.interval.ms" | "log.flush.scheduler.interval.ms" => {
@@ -76,7 +67,6 @@ fn exact(name: &str) -> Option<Equivalent> {
         "log.retention.minutes" | "retention.minutes" => InUnit("topics.retention_ms", "m"),
         "log.retention.hours" | "retention.hours" => InUnit("topics.retention_ms", "h"),
         "log.retention.bytes" => Key("topics.retention_bytes"),
-        "log.retention.check.interval.ms" => Key("topics.retention_check_interval_ms"),
         "log.segment.bytes" => Key("topics.segment_bytes"),
         "log.roll.ms" => Key("topics.segment_ms"),
         "log.roll.hours" => InUnit("topics.segment_ms", "h"),
@@ -90,26 +80,6 @@ fn exact(name: &str) -> Option<Equivalent> {
         "log.message.timestamp.after.max.ms" => Key("topics.message_timestamp_after_max_ms"),
         "message.max.bytes" => Key("topics.max_message_bytes"),
         "compression.type" => Key("topics.compression_type"),
-        "group.initial.rebalance.delay.ms" => Key("groups.initial_rebalance_delay_ms"),
-        "group.min.session.timeout.ms" => Key("groups.min_session_timeout_ms"),
-        "group.max.session.timeout.ms" => Key("groups.max_session_timeout_ms"),
-        "group.max.size" => Key("groups.max_size"),
-        "group.consumer.assignment.interval.ms" => Key("groups.consumer.assignment_interval_ms"),
-        "group.consumer.assignors" => Key("groups.consumer.assignors"),
-        "group.consumer.heartbeat.interval.ms" => Key("groups.consumer.heartbeat_interval_ms"),
-        "group.consumer.max.assignment.interval.ms" => Key("groups.consumer.max_assignment_interval_ms"),
-        "group.consumer.max.heartbeat.interval.ms" => Key("groups.consumer.max_heartbeat_interval_ms"),
-        "group.consumer.max.session.timeout.ms" => Key("groups.consumer.max_session_timeout_ms"),
-        "group.consumer.max.size" => Key("groups.consumer.max_size"),
-        "group.consumer.migration.policy" => Key("groups.consumer.migration_policy"),
-        "group.consumer.min.assignment.interval.ms" => Key("groups.consumer.min_assignment_interval_ms"),
-        "group.consumer.min.heartbeat.interval.ms" => Key("groups.consumer.min_heartbeat_interval_ms"),
-        "group.consumer.min.session.timeout.ms" => Key("groups.consumer.min_session_timeout_ms"),
-        "group.consumer.session.timeout.ms" => Key("groups.consumer.session_timeout_ms"),
-        "group.consumer.regex.refresh.interval.ms" => Key("groups.consumer.regex_refresh_interval_ms"),
-        "group.share.assignment.interval.ms" => Key("groups.share.assignment_interval_ms"),
-        "group.share.delivery.count.limit" => Key("groups.share.delivery_count_limit"),
-        "group.share.heartbeat.interval.ms" => Key("groups.share.heartbeat_interval_ms"),
         "group.share.max.assignment.interval.ms" => Key("groups.share.max_assignment_interval_ms"),
         "group.share.max.delivery.count.limit" => Key("groups.share.max_delivery_count_limit"),
         "group.share.max.heartbeat.interval.ms" => Key("groups.share.max_heartbeat_interval_ms"),
@@ -117,90 +87,43 @@ fn exact(name: &str) -> Option<Equivalent> {
         "group.share.max.record.lock.duration.ms" => Key("groups.share.max_record_lock_duration_ms"),
         "group.share.max.session.timeout.ms" => Key("groups.share.max_session_timeout_ms"),
         "group.share.max.share.sessions" => Key("groups.share.max_sessions"),
-        "group.share.max.size" => Key("groups.share.max_size"),
         "group.share.min.assignment.interval.ms" => Key("groups.share.min_assignment_interval_ms"),
         "group.share.min.delivery.count.limit" => Key("groups.share.min_delivery_count_limit"),
         "group.share.min.heartbeat.interval.ms" => Key("groups.share.min_heartbeat_interval_ms"),
         "group.share.min.partition.max.record.locks" => Key("groups.share.min_record_locks"),
         "group.share.min.record.lock.duration.ms" => Key("groups.share.min_record_lock_duration_ms"),
         "group.share.min.session.timeout.ms" => Key("groups.share.min_session_timeout_ms"),
-        "group.share.partition.max.record.locks" => Key("groups.share.record_locks"),
-        "group.share.record.lock.duration.ms" => Key("groups.share.record_lock_duration_ms"),
-        "group.share.session.timeout.ms" => Key("groups.share.session_timeout_ms"),
-        "group.streams.assignment.interval.ms" => Key("groups.streams.assignment_interval_ms"),
-        "group.streams.heartbeat.interval.ms" => Key("groups.streams.heartbeat_interval_ms"),
-        "group.streams.initial.rebalance.delay.ms" => Key("groups.streams.initial_rebalance_delay_ms"),
         "group.streams.max.assignment.interval.ms" => Key("groups.streams.max_assignment_interval_ms"),
         "group.streams.max.heartbeat.interval.ms" => Key("groups.streams.max_heartbeat_interval_ms"),
         "group.streams.max.session.timeout.ms" => Key("groups.streams.max_session_timeout_ms"),
-        "group.streams.max.size" => Key("groups.streams.max_size"),
         "group.streams.max.standby.replicas" => Key("groups.streams.max_standby_replicas"),
         "group.streams.min.assignment.interval.ms" => Key("groups.streams.min_assignment_interval_ms"),
         "group.streams.min.heartbeat.interval.ms" => Key("groups.streams.min_heartbeat_interval_ms"),
         "group.streams.min.session.timeout.ms" => Key("groups.streams.min_session_timeout_ms"),
-        "group.streams.num.standby.replicas" => Key("groups.streams.standby_replicas"),
-        "group.streams.session.timeout.ms" => Key("groups.streams.session_timeout_ms"),
         "errors.deadletterqueue.auto.create.topics.enable" => Key("groups.share.create_dead_letter_topics"),
         "errors.deadletterqueue.topic.name.prefix" => Key("groups.share.dead_letter_prefix"),
         "share.coordinator.state.topic.min.isr" => Key("groups.share.state_min_insync_replicas"),
         "share.coordinator.state.topic.num.partitions" => Key("groups.share.state_partitions"),
         "share.coordinator.state.topic.replication.factor" => Key("groups.share.state_replication_factor"),
         "share.coordinator.state.topic.segment.bytes" => Key("groups.share.state_segment_bytes"),
-        "offsets.retention.minutes" => Key("groups.offsets_retention_minutes"),
-        "offsets.retention.check.interval.ms" => Key("groups.offsets_retention_check_interval_ms"),
-        "offsets.topic.num.partitions" => Key("groups.offsets_partitions"),
-        "offsets.topic.replication.factor" => Key("groups.offsets_replication_factor"),
-        "offsets.topic.segment.bytes" => Key("groups.offsets_segment_bytes"),
-        "transaction.max.timeout.ms" => Key("transactions.max_timeout_ms"),
-        "transactional.id.expiration.ms" => Key("transactions.id_expiration_ms"),
-        "transaction.state.log.num.partitions" => Key("transactions.state_partitions"),
-        "transaction.state.log.replication.factor" => Key("transactions.state_replication_factor"),
-        "transaction.state.log.min.isr" => Key("transactions.state_min_insync_replicas"),
-        "transaction.state.log.segment.bytes" => Key("transactions.state_segment_bytes"),
         "transaction.two.phase.commit.enable" => Nothing("there are no two-phase commits in this version"),
-        "offset.metadata.max.bytes" => Key("groups.offset_metadata_bytes"),
-        "socket.request.max.bytes" => Key("limits.request_bytes"),
         "max.connections" => Key("limits.connections"),
         "max.connections.per.ip" => Key("limits.connections_per_ip"),
         "max.connection.creation.rate" => Key("limits.connections_per_second"),
-        "connections.max.idle.ms" => Key("limits.connection_idle_ms"),
-        "queued.max.requests" => Key("limits.pending_requests_per_connection"),
-        "queued.max.request.bytes" => Key("limits.memory_bytes"),
-        "max.incremental.fetch.session.cache.slots" => Key("limits.fetch_sessions"),
-        "fetch.max.bytes" => Key("limits.fetch_bytes"),
-        "max.request.partition.size.limit" => Key("limits.request_partitions"),
         "producer.id.expiration.ms" => Key("limits.producer_id_expiration_ms"),
 
         "process.roles" => Nothing("every node is a broker, and a controller if cluster.voters names it"),
         "listener.security.protocol.map" => Nothing("a listener uses TLS if it has a certificate in tls.cert"),
         "security.inter.broker.protocol" => Nothing("nodes use TLS if cluster.tls names their certificates"),
-        "ssl.keystore.location" | "ssl.keystore.certificate.chain" => Key("kafka.tls.cert"),
-        "ssl.keystore.key" => Key("kafka.tls.key"),
-        "ssl.truststore.location" | "ssl.truststore.certificates" => Key("kafka.tls.ca"),
         "ssl.keystore.type" | "ssl.truststore.type" => PEM_FILES,
         "ssl.key.password" | "ssl.keystore.password" | "ssl.truststore.password" => PLAIN_KEY,
-        "ssl.client.auth" => Key("kafka.tls.client_auth"),
-        "ssl.enabled.protocols" | "ssl.protocol" => Key("kafka.tls.min_version"),
-        "ssl.principal.mapping.rules" => Key("kafka.tls.principal_mapping_rules"),
-        "sasl.enabled.mechanisms" => Key("kafka.sasl.mechanisms"),
-        "connections.max.reauth.ms" => Key("kafka.sasl.session_lifetime_ms"),
-        "sasl.oauthbearer.jwks.endpoint.url" => Key("kafka.sasl.oauthbearer.jwks"),
-        "sasl.oauthbearer.jwks.endpoint.refresh.ms" => Key("kafka.sasl.oauthbearer.jwks_refresh_ms"),
-        "sasl.oauthbearer.expected.audience" => Key("kafka.sasl.oauthbearer.audience"),
-        "sasl.oauthbearer.expected.issuer" => Key("kafka.sasl.oauthbearer.issuer"),
         "sasl.oauthbearer.clock.skew.seconds" => InUnit("kafka.sasl.oauthbearer.clock_skew_ms", "s"),
-        "sasl.oauthbearer.scope.claim.name" => Key("kafka.sasl.oauthbearer.scope_claim"),
-        "sasl.oauthbearer.sub.claim.name" => Key("kafka.sasl.oauthbearer.user_claim"),
         "sasl.jaas.config" => USERS,
         "principal.builder.class" | "security.providers" => NO_SASL_CLASS,
         "sasl.mechanism.inter.broker.protocol" => Nothing("nodes authenticate with the certificates in cluster.tls"),
         "delegation.token.secret.key" | "delegation.token.master.key" => {
             Nothing("the cluster makes this key itself; delegation_tokens.enabled = true allows tokens")
         }
-        "delegation.token.max.lifetime.ms" => Key("delegation_tokens.max_lifetime_ms"),
-        "delegation.token.expiry.time.ms" => Key("delegation_tokens.expiry_time_ms"),
-        "delegation.token.expiry.check.interval.ms" => Key("delegation_tokens.expiry_check_interval_ms"),
-        "authorizer.class.name" => Key("authorization.enabled"),
         "super.users" => Key("authorization.super_users"),
         "allow.everyone.if.no.acl.found" => Key("authorization.allow_everyone_if_no_acl_found"),
         "early.start.listeners" => NOT_NEEDED,
@@ -214,7 +137,9 @@ fn exact(name: &str) -> Option<Equivalent> {
         "inter.broker.protocol.version" | "log.message.format.version" => {
             Nothing("nodes say to each other what they speak")
         }
-        _ => return None,
+        "remote.log.storage.system.enable" => BUILT_IN_TIERS,
+        _ if name.starts_with("chronik.") => return None,
+        _ => Key(config_advice::in_file(name)?),
     })
 }
 
@@ -364,11 +289,10 @@ impl KafkaName {
     pub fn advice(&self, value: &str) -> String {
         let (name, value) = (&self.name, value.trim());
         match self.equivalent {
-            Key(key) => format!("Kafka's {name} is {key} here."),
             InUnit(key, unit) if value.parse::<u32>().is_ok() => {
                 format!("Kafka's {name} is {key} here: write \"{value}{unit}\".")
             }
-            InUnit(key, _) => format!("Kafka's {name} is {key} here."),
+            Key(key) | InUnit(key, _) => format!("Kafka's {name} is {key} here."),
             Addresses(key) => match addresses(value)[..] {
                 [ref one] => format!("Kafka's {name} is {key} here: write \"{one}\"."),
                 [] => format!("Kafka's {name} is {key} here."),

@@ -116,12 +116,7 @@ fn read(layers: sources::Layers, memory: Option<Memory>) -> Result<Loaded, Confi
     let mut config = Config::default();
     let values = figment::Provider::data(&figment)
         .map_err(|why| ConfigError {
-            problems: vec![Problem {
-                key: String::new(),
-                origin: "the configuration".into(),
-                what: format!("cannot be put together: {why}"),
-                suggestion: None,
-            }],
+            problems: vec![sources::unreadable("the configuration".into(), format!("cannot be put together: {why}"))],
         })?
         .remove(&figment::Profile::Default)
         .unwrap_or_default();
@@ -199,6 +194,19 @@ impl Config {
             });
         });
         entries
+    }
+
+    /// The keys that have a value. Numbers are in the key's unit, and commas separate the items of lists.
+    pub fn values(&self) -> BTreeMap<String, String> {
+        fn text(value: &serde_json::Value) -> String {
+            match value {
+                serde_json::Value::String(text) => text.clone(),
+                serde_json::Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(","),
+                other => other.to_string(),
+            }
+        }
+        let set = self.entries(|_| String::new()).into_iter().filter(|entry| !entry.value.is_null());
+        set.map(|entry| (entry.key, text(&entry.value))).collect()
     }
 
     /// Whether this node belongs to a cluster.

@@ -4,7 +4,7 @@ use crate::engines::Engines;
 use chronik_config::{Bounded, Config, GroupTimes, Groups, Listener, TlsVersion};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
-use chronik_core::metadata::broker_config::BrokerSettings;
+use chronik_core::metadata::broker_config::{BROKER_CONFIGS, BrokerSettings};
 use chronik_core::metadata::controller::CoordinatorReplicas;
 use chronik_core::metadata::group_config::{GroupDefaults, Limited, Times};
 use chronik_core::metadata::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
@@ -14,6 +14,10 @@ use std::path::{Path, PathBuf};
 /// Kafka's minimum of `segment.bytes`. The configuration file may set less, as Kafka's own tests do with
 /// `internal.segment.bytes`.
 const SEGMENT_BYTES_MIN: i64 = 1 << 20;
+
+/// The settings that a single broker does not report.
+const ONLY_IN_CLUSTERS: [&str; 3] =
+    ["broker.heartbeat.interval.ms", "broker.session.timeout.ms", "replica.lag.time.max.ms"];
 
 /// The defaults of `[topics]` that differ from Kafka's, and the available storage engines.
 pub fn cluster_defaults(config: &Config, engines: &Engines) -> ClusterDefaults {
@@ -27,38 +31,30 @@ pub fn cluster_defaults(config: &Config, engines: &Engines) -> ClusterDefaults {
     defaults.storage = engines.traits();
     defaults.has_remote_store = config.remote.url.is_some();
     defaults.groups = group_defaults(&config.groups);
-    let standard = Config::default().topics;
-    let mut set = |name: &str, value: &dyn Display, usual: &dyn Display| {
-        let (value, usual) = (value.to_string(), usual.to_string());
-        if value != usual
-            && let Err(why) = defaults.set(name, &value)
+    let (values, standard) = (config.values(), Config::default().values());
+    let segment = if topics.segment_bytes.0 < SEGMENT_BYTES_MIN { "internal.segment.bytes" } else { "segment.bytes" };
+    for (name, key) in [
+        ("min.insync.replicas", "topics.min_insync_replicas"),
+        ("chronik.durability", "topics.durability"),
+        ("cleanup.policy", "topics.cleanup_policy"),
+        ("compression.type", "topics.compression_type"),
+        ("max.message.bytes", "topics.max_message_bytes"),
+        ("message.timestamp.type", "topics.message_timestamp_type"),
+        ("message.timestamp.before.max.ms", "topics.message_timestamp_before_max_ms"),
+        ("message.timestamp.after.max.ms", "topics.message_timestamp_after_max_ms"),
+        ("retention.ms", "topics.retention_ms"),
+        ("retention.bytes", "topics.retention_bytes"),
+        (segment, "topics.segment_bytes"),
+        ("segment.ms", "topics.segment_ms"),
+        ("chronik.undo.ms", "topics.undo_ms"),
+    ] {
+        if values[key] != standard[key]
+            && let Err(why) = defaults.set(name, &values[key])
         {
             // The file's limits were checked when it was read. If Kafka's are stricter, Kafka's default is used.
             tracing::warn!("a topic default of the configuration is not used: {why}");
         }
-    };
-    set("min.insync.replicas", &topics.min_insync_replicas, &standard.min_insync_replicas);
-    set("chronik.durability", &topics.durability, &standard.durability);
-    set("cleanup.policy", &topics.cleanup_policy, &standard.cleanup_policy);
-    set("compression.type", &topics.compression_type, &standard.compression_type);
-    set("max.message.bytes", &topics.max_message_bytes.0, &standard.max_message_bytes.0);
-    set("message.timestamp.type", &topics.message_timestamp_type, &standard.message_timestamp_type);
-    set(
-        "message.timestamp.before.max.ms",
-        &topics.message_timestamp_before_max_ms.0,
-        &standard.message_timestamp_before_max_ms.0,
-    );
-    set(
-        "message.timestamp.after.max.ms",
-        &topics.message_timestamp_after_max_ms.0,
-        &standard.message_timestamp_after_max_ms.0,
-    );
-    set("retention.ms", &topics.retention_ms.0, &standard.retention_ms.0);
-    set("retention.bytes", &topics.retention_bytes.0, &standard.retention_bytes.0);
-    let segment = if topics.segment_bytes.0 < SEGMENT_BYTES_MIN { "internal.segment.bytes" } else { "segment.bytes" };
-    set(segment, &topics.segment_bytes.0, &standard.segment_bytes.0);
-    set("segment.ms", &topics.segment_ms.0, &standard.segment_ms.0);
-    set("chronik.undo.ms", &topics.undo_ms.0, &standard.undo_ms.0);
+    }
     defaults
 }
 
@@ -120,16 +116,20 @@ pub fn broker_settings(
     advertised: &[String],
 ) -> BrokerSettings {
     let mut settings = BrokerSettings::default();
-    security_settings(config, &mut |name, value| {
+    let mut set_optional = |name: &str, value: Option<String>| {
         let outcome = settings.set_optional(name, value);
         debug_assert!(outcome.is_ok(), "{name} is declared");
-    });
-    let mut set = |name: &str, value: &dyn Display| {
-        let outcome = settings.set(name, value);
-        debug_assert!(outcome.is_ok(), "{name} is declared");
     };
-    let (topics, groups, limits) = (&config.topics, &config.groups, &config.limits);
-    let (consumer, transactions) = (&groups.consumer, &config.transactions);
+    // Each setting has the value of its key, unless it gets another one below.
+    let values = config.values();
+    for def in BROKER_CONFIGS.iter().filter(|def| config.is_cluster() || !ONLY_IN_CLUSTERS.contains(&def.name)) {
+        if let Some(key) = def.key {
+            set_optional(def.name, values.get(key).cloned());
+        }
+    }
+    security_settings(config, &mut set_optional);
+    let mut set = |name: &str, value: &dyn Display| set_optional(name, Some(value.to_string()));
+    let (topics, limits) = (&config.topics, &config.limits);
     // Equal to the path in DescribeLogDirs, since tools compare the two.
     let data_dir = absolute(&config.node.data_dir);
     let votes = config.cluster.voters.0.iter().any(|voter| voter.node == config.node.id);
@@ -137,58 +137,14 @@ pub fn broker_settings(
     // Kafka's name for the same rules, which tools look for.
     let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     set("authorizer.class.name", if config.authorization.enabled { &authorizer } else { &"" });
-    set("auto.create.topics.enable", &topics.auto_create);
     set("auto.leader.rebalance.enable", &true);
-    set("broker.id", &config.node.id);
-    if config.is_cluster() {
-        set("broker.heartbeat.interval.ms", &config.cluster.heartbeat_ms.0);
-        set("broker.session.timeout.ms", &config.cluster.session_timeout_ms.0);
-        set("replica.lag.time.max.ms", &config.replication.replica_lag_max_ms.0);
-    }
     let stored = engines.default_stored();
     set("chronik.storage.engine", &stored.engine);
     set("chronik.storage.engines", &engines.names().join(","));
     set("chronik.storage.survives", &stored.survives());
-    set("connections.max.idle.ms", &limits.connection_idle_ms.0);
     set("controlled.shutdown.enable", &true);
-    let voters: Vec<String> = config.cluster.voters.0.iter().map(ToString::to_string).collect();
-    set("controller.quorum.voters", &voters.join(","));
     set("default.replication.factor", &topics.default_replication_factor);
-    let tokens = &config.delegation_tokens;
-    set("delegation.token.expiry.check.interval.ms", &tokens.expiry_check_interval_ms.0);
-    set("delegation.token.expiry.time.ms", &tokens.expiry_time_ms.0);
-    set("delegation.token.max.lifetime.ms", &tokens.max_lifetime_ms.0);
     set("delete.topic.enable", &true);
-    set("fetch.max.bytes", &limits.fetch_bytes.0);
-    set("group.consumer.assignment.interval.ms", &consumer.assignment_interval_ms.0);
-    set("group.consumer.assignors", &consumer.assignors);
-    set("group.consumer.heartbeat.interval.ms", &consumer.heartbeat_interval_ms.0);
-    set("group.consumer.max.assignment.interval.ms", &consumer.max_assignment_interval_ms.0);
-    set("group.consumer.max.heartbeat.interval.ms", &consumer.max_heartbeat_interval_ms.0);
-    set("group.consumer.max.session.timeout.ms", &consumer.max_session_timeout_ms.0);
-    set("group.consumer.max.size", &consumer.max_size);
-    set("group.consumer.migration.policy", &consumer.migration_policy);
-    set("group.consumer.min.assignment.interval.ms", &consumer.min_assignment_interval_ms.0);
-    set("group.consumer.min.heartbeat.interval.ms", &consumer.min_heartbeat_interval_ms.0);
-    set("group.consumer.min.session.timeout.ms", &consumer.min_session_timeout_ms.0);
-    set("group.consumer.session.timeout.ms", &consumer.session_timeout_ms.0);
-    set("group.initial.rebalance.delay.ms", &groups.initial_rebalance_delay_ms.0);
-    set("group.max.session.timeout.ms", &groups.max_session_timeout_ms.0);
-    set("group.max.size", &groups.max_size);
-    set("group.share.assignment.interval.ms", &groups.share.assignment_interval_ms.0);
-    set("group.share.delivery.count.limit", &groups.share.delivery_count_limit);
-    set("group.share.heartbeat.interval.ms", &groups.share.heartbeat_interval_ms.0);
-    set("group.share.max.size", &groups.share.max_size);
-    set("group.share.partition.max.record.locks", &groups.share.record_locks);
-    set("group.share.record.lock.duration.ms", &groups.share.record_lock_duration_ms.0);
-    set("group.share.session.timeout.ms", &groups.share.session_timeout_ms.0);
-    set("group.streams.assignment.interval.ms", &groups.streams.assignment_interval_ms.0);
-    set("group.streams.heartbeat.interval.ms", &groups.streams.heartbeat_interval_ms.0);
-    set("group.streams.initial.rebalance.delay.ms", &groups.streams.initial_rebalance_delay_ms.0);
-    set("group.streams.max.size", &groups.streams.max_size);
-    set("group.streams.num.standby.replicas", &groups.streams.standby_replicas);
-    set("group.streams.session.timeout.ms", &groups.streams.session_timeout_ms.0);
-    set("group.min.session.timeout.ms", &groups.min_session_timeout_ms.0);
     set("listeners", &listeners.join(","));
     set("log.cleaner.enable", &true);
     set("log.cleaner.dedupe.buffer.size", &limits.compaction_memory_bytes.0);
@@ -197,31 +153,13 @@ pub fn broker_settings(
     }
     set("log.dir", &data_dir);
     set("log.dirs", &data_dir);
-    set("log.retention.check.interval.ms", &topics.retention_check_interval_ms.0);
     set("max.connection.creation.rate", &limits.connections_per_second);
     set("max.connections", &limits.connections);
     set("max.connections.per.ip", &limits.connections_per_ip);
-    set("max.incremental.fetch.session.cache.slots", &limits.fetch_sessions);
-    set("max.request.partition.size.limit", &limits.request_partitions);
-    set("node.id", &config.node.id);
     set("num.network.threads", &worker_threads(config));
-    set("num.partitions", &topics.default_partitions);
-    set("offset.metadata.max.bytes", &groups.offset_metadata_bytes.0);
-    set("offsets.retention.check.interval.ms", &groups.offsets_retention_check_interval_ms.0);
-    set("offsets.retention.minutes", &groups.offsets_retention_minutes.0);
-    set("offsets.topic.num.partitions", &groups.offsets_partitions);
-    set("offsets.topic.replication.factor", &groups.offsets_replication_factor);
-    set("offsets.topic.segment.bytes", &groups.offsets_segment_bytes.0);
     set("process.roles", if votes || !config.is_cluster() { &"broker,controller" } else { &"broker" });
     set("producer.id.expiration.ms", &limits.producer_id_expiration_ms.0);
     set("remote.log.storage.system.enable", &config.remote.url.is_some());
-    set("socket.request.max.bytes", &limits.request_bytes.0);
-    set("transaction.max.timeout.ms", &transactions.max_timeout_ms.0);
-    set("transaction.state.log.min.isr", &transactions.state_min_insync_replicas);
-    set("transaction.state.log.num.partitions", &transactions.state_partitions);
-    set("transaction.state.log.replication.factor", &transactions.state_replication_factor);
-    set("transaction.state.log.segment.bytes", &transactions.state_segment_bytes.0);
-    set("transactional.id.expiration.ms", &transactions.id_expiration_ms.0);
     let super_users: Vec<String> = config.authorization.super_users.0.iter().map(ToString::to_string).collect();
     if !super_users.is_empty() {
         set("super.users", &super_users.join(";"));
@@ -229,10 +167,9 @@ pub fn broker_settings(
     settings
 }
 
-/// The settings that protect connections, and those without a value. Secrets are reported without their values, so the texts
-/// given for them only say that they are set.
+/// The settings that protect connections. Secrets are reported without their values, so the texts given for them only
+/// say that they are set.
 fn security_settings(config: &Config, set: &mut dyn FnMut(&str, Option<String>)) {
-    set("broker.rack", config.node.rack.clone());
     set("delegation.token.secret.key", config.delegation_tokens.enabled.then(String::new));
     set(
         "security.inter.broker.protocol",
@@ -310,7 +247,7 @@ mod tests {
     use super::*;
     use chronik_config::{SaslMechanism, Sources, Voters};
     use chronik_core::metadata::Image;
-    use chronik_core::metadata::broker_config::{BROKER_CONFIGS, LISTENER_CONFIGS};
+    use chronik_core::metadata::broker_config::LISTENER_CONFIGS;
     use chronik_core::metadata::describe_config::{self, ConfigEntry, ConfigSource};
     use chronik_storage_memory::MemoryEngine;
     use std::sync::Arc;
@@ -336,22 +273,15 @@ mod tests {
             broker_settings(&config, &engines, &["main://127.0.0.1:9092".into()], &["main://localhost:9092".into()]);
         let entries = describe_config::broker_entries(&image, NodeId(config.node.id), &settings);
         let entry = |name: &str| entries.iter().find(|entry| entry.name == name).expect("reported");
-        assert_eq!(
-            (entry("num.partitions").value.as_deref(), entry("num.partitions").source),
-            (Some("7"), ConfigSource::StaticBroker)
-        );
-        assert_eq!(
-            (entry("group.max.size").value.as_deref(), entry("group.max.size").source),
-            (Some("9"), ConfigSource::StaticBroker)
-        );
+        let value = |name: &str| entry(name).value.as_deref();
+        for (name, set) in [("num.partitions", "7"), ("group.max.size", "9"), ("log.retention.ms", "5000")] {
+            assert_eq!((value(name), entry(name).source), (Some(set), ConfigSource::StaticBroker), "{name}");
+        }
         assert_eq!(entry("delete.topic.enable").source, ConfigSource::Default);
         let survives = entry("chronik.storage.survives");
-        let value = |name: &str| entry(name).value.as_deref();
         assert_eq!((survives.value.as_deref(), survives.read_only), (Some("nothing"), true));
         assert_eq!(value("chronik.storage.engine"), Some("mine"));
         assert_eq!(value("chronik.storage.engines"), Some("mine"));
-        assert_eq!(value("log.retention.ms"), Some("5000"));
-        assert_eq!(entry("log.retention.ms").source, ConfigSource::StaticBroker);
         assert_eq!(entry("message.max.bytes").source, ConfigSource::Default);
         assert_eq!((value("log.segment.bytes"), effective.segment_bytes), (Some("2048"), 2048));
     }
@@ -377,6 +307,8 @@ mod tests {
             assert_eq!(value(&entries, name), (kafkas.to_owned(), source), "{name}");
         }
         assert_eq!(value(&entries, "process.roles"), ("broker,controller".to_owned(), 4));
+        assert_eq!(value(&entries, "group.consumer.assignors"), ("uniform,range".to_owned(), 5));
+        assert!(entries.iter().all(|entry| !ONLY_IN_CLUSTERS.contains(&&*entry.name)));
         // Without TLS and SASL.
         assert_eq!(value(&entries, "ssl.keystore.location"), ("null".to_owned(), 5));
         assert_eq!(value(&entries, "sasl.enabled.mechanisms"), (String::new(), 4));
@@ -387,6 +319,7 @@ mod tests {
         config.cluster.voters = Voters(vec!["2@127.0.0.1:9093".parse().expect("a voter")]);
         let entries = described(&config);
         assert_eq!(value(&entries, "offsets.topic.replication.factor"), ("2".to_owned(), 4));
+        assert_eq!(value(&entries, "controller.quorum.voters"), ("2@127.0.0.1:9093".to_owned(), 4));
         assert_eq!(value(&entries, "num.network.threads"), ("7".to_owned(), 4));
         assert_eq!(value(&entries, "process.roles"), ("broker".to_owned(), 4), "another node is the voter");
         assert_eq!(value(&entries, "replica.lag.time.max.ms"), ("10000".to_owned(), 4));

@@ -90,7 +90,7 @@ pub fn is_loopback(host: &str) -> bool {
     host.parse::<IpAddr>().map_or(host.eq_ignore_ascii_case("localhost"), |ip| ip.to_canonical().is_loopback())
 }
 
-fn write_host(f: &mut fmt::Formatter<'_>, host: &str) -> fmt::Result {
+pub(super) fn write_host(f: &mut fmt::Formatter<'_>, host: &str) -> fmt::Result {
     if host.contains(':') { write!(f, "[{host}]") } else { f.write_str(host) }
 }
 

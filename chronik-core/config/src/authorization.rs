@@ -1,10 +1,8 @@
 //! What clients may do.
 
-use super::sasl::list_text;
 use super::setting::{Leaf, section};
 use chronik_core::metadata::access::parse_super_users;
 use chronik_core::security::Principal;
-use figment::value::Value;
 
 section! {
     /// What clients may do.
@@ -24,6 +22,7 @@ section! {
 pub struct Principals(pub Vec<Principal>);
 
 impl Leaf for Principals {
+    const SEPARATOR: Option<&str> = Some(";");
     fn wanted() -> String {
         "a list like [\"User:alice\", \"User:bob\"]".into()
     }
@@ -33,8 +32,5 @@ impl Leaf for Principals {
     }
     fn json(&self) -> serde_json::Value {
         self.0.iter().map(ToString::to_string).collect()
-    }
-    fn text_of(value: &Value) -> Option<String> {
-        list_text(value, ";")
     }
 }

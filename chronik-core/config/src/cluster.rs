@@ -4,14 +4,11 @@
 //! replication (records). So the transport of each can be chosen and measured separately.
 
 use super::address::{AdvertisedAddress, ListenAddress};
-use super::setting::{Leaf, choice, section};
+use super::setting::{I32_MAX, Leaf, choice, section};
 use super::units::{ByteSize, Millis};
-use figment::value::Value;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
-
-const I32_MAX: i64 = i32::MAX as i64;
 
 section! {
     /// Settings of a cluster. Without voters the broker runs alone and ignores them.
@@ -174,6 +171,7 @@ impl fmt::Display for Voter {
 pub struct Voters(pub Vec<Voter>);
 
 impl Leaf for Voters {
+    const SEPARATOR: Option<&str> = Some(",");
     fn wanted() -> String {
         "a list like [\"1@host:9093\", \"2@host:9093\", \"3@host:9093\"]".into()
     }
@@ -191,9 +189,6 @@ impl Leaf for Voters {
     }
     fn json(&self) -> serde_json::Value {
         self.0.iter().map(ToString::to_string).collect()
-    }
-    fn text_of(value: &Value) -> Option<String> {
-        super::sasl::list_text(value, ",")
     }
 }
 

@@ -1,13 +1,9 @@
 //! Settings of consumer groups of the new protocol (KIP-848).
 
 use super::group_times::group_section;
-use super::sasl::list_text;
-use super::setting::{Leaf, choice};
+use super::setting::{I32_MAX, Leaf, choice};
 use super::units::Millis;
-use figment::value::Value;
 use std::fmt;
-
-const I32_MAX: i64 = i32::MAX as i64;
 
 group_section! {
     /// Consumer groups of the new protocol, `group.protocol=consumer` (KIP-848). `kafka-configs.sh --entity-type groups` sets
@@ -69,6 +65,7 @@ impl fmt::Display for Assignors {
 }
 
 impl Leaf for Assignors {
+    const SEPARATOR: Option<&str> = Some(",");
     fn wanted() -> String {
         format!("a list of {}", Assignor::wanted())
     }
@@ -84,8 +81,5 @@ impl Leaf for Assignors {
     }
     fn json(&self) -> serde_json::Value {
         self.0.iter().map(|assignor| assignor.word()).collect()
-    }
-    fn text_of(value: &Value) -> Option<String> {
-        list_text(value, ",")
     }
 }

@@ -1,9 +1,7 @@
 //! The configuration of delegation tokens.
 
-use super::setting::section;
+use super::setting::{I64_MAX, section};
 use super::units::Millis;
-
-const I64_MAX: i64 = i64::MAX;
 
 section! {
     /// Delegation tokens: clients that have authenticated give them to others, which then log in for them with SCRAM

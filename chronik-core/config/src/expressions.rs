@@ -129,7 +129,7 @@ impl Translation<'_> {
                 let ignores_unicode_case = self.mode.ignores_case && self.mode.unicode_case;
                 self.copy_until(class.span.start.offset);
                 self.translated.push_str(if ignores_unicode_case { "(?i:" } else { "" });
-                self.bracketed(class);
+                self.class_set(&class.kind);
                 self.copy_until(class.span.end.offset);
                 self.translated.push_str(if ignores_unicode_case { ")" } else { "" });
             }
@@ -237,10 +237,6 @@ impl Translation<'_> {
         self.replace(&class.span, &format!("[{}{characters}]", if class.negated { "^" } else { "" }));
     }
 
-    fn bracketed(&mut self, class: &ClassBracketed) {
-        self.class_set(&class.kind);
-    }
-
     fn class_set(&mut self, set: &ClassSet) {
         match set {
             ClassSet::Item(item) => self.class_item(item),
@@ -271,7 +267,7 @@ impl Translation<'_> {
             }
             ClassSetItem::Unicode(class) => self.unicode_class(class),
             ClassSetItem::Perl(class) => self.perl_class(class),
-            ClassSetItem::Bracketed(class) => self.bracketed(class),
+            ClassSetItem::Bracketed(class) => self.class_set(&class.kind),
             ClassSetItem::Union(union) => union.items.iter().for_each(|item| self.class_item(item)),
         }
     }

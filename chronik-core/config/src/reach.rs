@@ -23,11 +23,8 @@ pub struct Advertised {
 
 impl fmt::Display for Advertised {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
-            write!(f, "[{}]:{}", self.host, self.port)
-        } else {
-            write!(f, "{}:{}", self.host, self.port)
-        }
+        address::write_host(f, &self.host)?;
+        write!(f, ":{}", self.port)
     }
 }
 

@@ -1,12 +1,9 @@
 //! The configuration of SASL, with which clients authenticate.
 
-use super::setting::{Leaf, section};
+use super::setting::{I64_MAX, Leaf, choice, section};
 use super::units::Millis;
-use figment::value::Value;
 use std::fmt;
 use std::path::PathBuf;
-
-const I64_MAX: i64 = i64::MAX;
 
 section! {
     /// SASL for clients. It is used if there is a mechanism.
@@ -48,37 +45,13 @@ section! {
     }
 }
 
-/// A mechanism of SASL.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SaslMechanism {
-    ScramSha256,
-    ScramSha512,
-    Plain,
-    OAuthBearer,
-}
-
-impl SaslMechanism {
-    const ALL: [Self; 4] = [Self::ScramSha256, Self::ScramSha512, Self::Plain, Self::OAuthBearer];
-
-    /// The name in SASL.
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::ScramSha256 => "SCRAM-SHA-256",
-            Self::ScramSha512 => "SCRAM-SHA-512",
-            Self::Plain => "PLAIN",
-            Self::OAuthBearer => "OAUTHBEARER",
-        }
-    }
-}
-
-/// The text of a list: an array of strings in a file, otherwise one string with separators.
-pub(super) fn list_text(value: &Value, separator: &str) -> Option<String> {
-    match value {
-        Value::Array(_, items) => {
-            let texts: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
-            texts.map(|texts| texts.join(separator))
-        }
-        other => other.as_str().map(str::to_owned),
+choice! {
+    /// A mechanism of SASL.
+    pub enum SaslMechanism {
+        ScramSha256 = "SCRAM-SHA-256",
+        ScramSha512 = "SCRAM-SHA-512",
+        Plain = "PLAIN",
+        OAuthBearer = "OAUTHBEARER",
     }
 }
 
@@ -98,15 +71,14 @@ impl fmt::Display for Mechanisms {
 }
 
 impl Leaf for Mechanisms {
+    const SEPARATOR: Option<&str> = Some(",");
     fn wanted() -> String {
-        let all = SaslMechanism::ALL.map(|mechanism| format!("{:?}", mechanism.word()));
-        format!("a list of {}", all.join(", "))
+        format!("a list of {}", SaslMechanism::wanted().replace(" or ", ", "))
     }
     fn parse(text: &str) -> Result<Self, Option<String>> {
         let mut mechanisms = Vec::new();
         for name in items(text) {
-            let Some(known) = SaslMechanism::ALL.into_iter().find(|known| known.word().eq_ignore_ascii_case(name))
-            else {
+            let Ok(known) = SaslMechanism::parse(name) else {
                 let why = match name.to_ascii_uppercase().as_str() {
                     "GSSAPI" => "is Kerberos, which chronik does not support",
                     _ => "is none of them",
@@ -122,9 +94,6 @@ impl Leaf for Mechanisms {
     fn json(&self) -> serde_json::Value {
         self.0.iter().map(|mechanism| mechanism.word()).collect()
     }
-    fn text_of(value: &Value) -> Option<String> {
-        list_text(value, ",")
-    }
 }
 
 /// A list of names without commas.
@@ -132,6 +101,7 @@ impl Leaf for Mechanisms {
 pub struct Names(pub Vec<String>);
 
 impl Leaf for Names {
+    const SEPARATOR: Option<&str> = Some(",");
     fn wanted() -> String {
         "a list of texts".into()
     }
@@ -140,9 +110,6 @@ impl Leaf for Names {
     }
     fn json(&self) -> serde_json::Value {
         self.0.iter().map(String::as_str).collect()
-    }
-    fn text_of(value: &Value) -> Option<String> {
-        list_text(value, ",")
     }
 }
 

@@ -8,18 +8,13 @@ use super::consumer_groups::ConsumerGroups;
 use super::delegation_tokens::DelegationTokens;
 use super::remote::Remote;
 use super::sasl::Sasl;
-use super::setting::{choice, section};
+use super::setting::{I32_MAX, I64_MAX, choice, section};
 use super::share_groups::{ShareGroups, StreamsGroups};
 use super::storage::Storage;
 use super::tls::ServerTls;
 use super::topics_at_start::TopicsAtStart;
 use super::units::{ByteSize, Millis, Minutes};
 use std::path::PathBuf;
-
-/// The maximum of values that are 32-bit integers in the Kafka protocol.
-const I32_MAX: i64 = i32::MAX as i64;
-/// Kafka's maximum for 64-bit configurations.
-const I64_MAX: i64 = i64::MAX;
 
 section! {
     /// The configuration of a broker.

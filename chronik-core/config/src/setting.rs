@@ -11,6 +11,11 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+/// The maximum of values that are 32-bit integers in the Kafka protocol.
+pub(super) const I32_MAX: i64 = i32::MAX as i64;
+/// Kafka's maximum for 64-bit configurations.
+pub(super) const I64_MAX: i64 = i64::MAX;
+
 /// A value or a section that can be read from the configuration.
 pub(super) trait Setting {
     /// Applies `value`. Problems are added to `report`, and the previous value stays.
@@ -46,6 +51,9 @@ pub(super) struct Shown<'a> {
 
 /// A single value.
 pub(super) trait Leaf: Sized {
+    /// For a list: what separates its items in a text. In a file it may also be an array of strings.
+    const SEPARATOR: Option<&str> = None;
+
     /// A description of valid values, as the end of "… must be ".
     fn wanted() -> String;
 
@@ -84,7 +92,7 @@ pub(super) trait Leaf: Sized {
 
     /// Converts a value of the file to text for [`Leaf::parse`]. `None` if the type is never valid.
     fn text_of(value: &Value) -> Option<String> {
-        text_of(value)
+        Self::SEPARATOR.map_or_else(|| text_of(value), |separator| list_text(value, separator))
     }
 }
 
@@ -100,6 +108,17 @@ pub(super) fn text_of(value: &Value) -> Option<String> {
             _ => None,
         },
         _ => None,
+    }
+}
+
+/// The text of a list: an array of strings in a file, otherwise one string with separators.
+pub(super) fn list_text(value: &Value, separator: &str) -> Option<String> {
+    match value {
+        Value::Array(_, items) => {
+            let texts: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
+            texts.map(|texts| texts.join(separator))
+        }
+        other => other.as_str().map(str::to_owned),
     }
 }
 

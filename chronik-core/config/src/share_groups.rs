@@ -1,10 +1,9 @@
 //! Settings of share groups (KIP-932) and streams groups (KIP-1071).
 
 use super::group_times::{Bounded, group_section};
+use super::setting::I32_MAX;
 use super::units::{ByteSize, Millis};
 use super::validate::Conflict;
-
-const I32_MAX: i64 = i32::MAX as i64;
 
 group_section! {
     /// Share groups: queues on topics (KIP-932). `kafka-configs.sh --entity-type groups` sets times and limits for single groups.

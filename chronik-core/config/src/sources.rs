@@ -73,65 +73,52 @@ impl Sources {
 
     /// Like [`Sources::layers`], with the name and text of a file that was already read.
     pub(super) fn layers_over(&self, file: Option<(String, Result<String, Problem>)>) -> Layers {
-        let Layers { mut figment, mut lines, mut problems, mut incomplete, mut notes, mut additions } =
-            Layers::default();
+        let mut layers = Layers::default();
         if let Some((name, text)) = file {
             match text {
                 Ok(text) => {
                     let read = file::read(name, &text);
-                    figment = figment.merge(read.layer);
-                    lines = read.lines;
-                    problems = read.problems;
+                    layers.figment = layers.figment.merge(read.layer);
+                    (layers.lines, layers.problems) = (read.lines, read.problems);
                 }
-                Err(problem) => problems.push(problem),
+                Err(problem) => layers.problems.push(problem),
             }
-            incomplete = !problems.is_empty();
+            layers.incomplete = !layers.problems.is_empty();
         }
         if let Some(container) = &self.container {
             let translated = kafka_variables::translate(container);
             for setting in translated.settings {
-                match Layer::single(setting.origin, setting.key, &setting.value) {
-                    Ok(layer) => figment = figment.merge(layer),
-                    Err(problem) => problems.push(problem),
-                }
+                layers.set(setting.origin, setting.key, &setting.value);
             }
-            problems.extend(translated.problems);
-            (notes, additions) = (translated.notes, translated.additions);
+            layers.problems.extend(translated.problems);
+            (layers.notes, layers.additions) = (translated.notes, translated.additions);
         }
         for (name, value) in &self.environment {
             let Some(rest) = name.strip_prefix(ENVIRONMENT_PREFIX) else { continue };
             let origin = format!("environment variable {name}");
             if rest.contains("__") {
-                let key = rest.to_ascii_lowercase().replace("__", ".");
-                match Layer::single(origin, &key, value) {
-                    Ok(layer) => figment = figment.merge(layer),
-                    Err(problem) => problems.push(problem),
-                }
+                layers.set(origin, &rest.to_ascii_lowercase().replace("__", "."), value);
             } else if let Some(key) = all_keys().iter().find(|key| key.replace('.', "_").eq_ignore_ascii_case(rest)) {
                 // Container platforms set variables such as CHRONIK_SERVICE_HOST, so names without `__` are ignored,
                 // unless only the second underscore is missing.
                 let variable = format!("{ENVIRONMENT_PREFIX}{}", key.to_ascii_uppercase().replace('.', "__"));
                 let what = format!("is not what sets {key}");
                 let suggestion = Some(format!("Write {variable}, with two underscores between section and key."));
-                problems.push(Problem { suggestion, ..unreadable(origin, what) });
+                layers.problems.push(Problem { suggestion, ..unreadable(origin, what) });
             } else if let Some(known) = kafka_names::of_variable(rest) {
                 let what = "names no key".to_owned();
-                problems.push(Problem { suggestion: Some(known.advice(value)), ..unreadable(origin, what) });
+                layers.problems.push(Problem { suggestion: Some(known.advice(value)), ..unreadable(origin, what) });
             }
         }
         for set in &self.sets {
             match set.split_once('=') {
                 Some((key, value)) if key.split('.').all(|part| !part.trim().is_empty()) => {
-                    let key = key.trim();
-                    match Layer::single(format!("--set {key}"), key, value) {
-                        Ok(layer) => figment = figment.merge(layer),
-                        Err(problem) => problems.push(problem),
-                    }
+                    layers.set(format!("--set {}", key.trim()), key.trim(), value);
                 }
-                _ => problems.push(unreadable(format!("--set {set}"), "must be written key=value".into())),
+                _ => layers.problems.push(unreadable(format!("--set {set}"), "must be written key=value".into())),
             }
         }
-        Layers { figment, lines, problems, incomplete, notes, additions }
+        layers
     }
 }
 
@@ -146,12 +133,13 @@ pub(super) struct Layer {
     pub values: Dict,
 }
 
-impl Layer {
-    /// Creates a layer with one key. Lists and tables are in TOML syntax; other text is parsed by the key's type.
-    fn single(name: String, key: &str, text: &str) -> Result<Self, Problem> {
+impl Layers {
+    /// Adds a layer with one key. Lists and tables are in TOML syntax; other text is parsed by the key's type.
+    fn set(&mut self, name: String, key: &str, text: &str) {
         let parts = key.split('.').count();
         if parts > KEY_PARTS_MAX {
-            return Err(unreadable(name, format!("has {parts} parts, and no key has more than {KEY_PARTS_MAX}")));
+            let what = format!("has {parts} parts, and no key has more than {KEY_PARTS_MAX}");
+            return self.problems.push(unreadable(name, what));
         }
         let structured = || {
             let mut table = toml::from_str::<toml::Table>(&format!("value = {text}")).ok()?;
@@ -160,7 +148,7 @@ impl Layer {
         let value = if text.trim_start().starts_with(['[', '{']) { structured() } else { None };
         let value = value.unwrap_or_else(|| Value::from(text));
         let values = figment::util::nest(key, value).into_dict().unwrap_or_default();
-        Ok(Self { name, values })
+        self.figment = std::mem::take(&mut self.figment).merge(Layer { name, values });
     }
 }
 

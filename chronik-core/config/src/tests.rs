@@ -7,9 +7,9 @@ use std::io::Write;
 struct File(tempfile::NamedTempFile);
 
 impl File {
-    fn new(text: &str) -> Self {
+    fn new(text: impl AsRef<[u8]>) -> Self {
         let mut file = tempfile::Builder::new().suffix(".toml").tempfile().expect("a temporary file");
-        file.write_all(text.as_bytes()).expect("written");
+        file.write_all(text.as_ref()).expect("written");
         Self(file)
     }
 
@@ -34,6 +34,21 @@ fn refused(file: &str, sets: &[&str]) -> Vec<Problem> {
         problem.origin = problem.origin.replace(&file.name(), "FILE");
     }
     problems
+}
+
+fn accepted(file: &str, sets: &[&str]) -> Config {
+    read(Some(&File::new(file)), &[], sets).expect("it is right").config
+}
+
+/// The keys for which a file is refused.
+fn keys(file: &str) -> Vec<String> {
+    refused(file, &[]).into_iter().map(|problem| problem.key).collect()
+}
+
+/// The first problem with this key.
+fn problem_of(file: &str, sets: &[&str], key: &str) -> Problem {
+    let problems = refused(file, sets);
+    problems.iter().find(|problem| problem.key == key).unwrap_or_else(|| panic!("{key} in {problems:#?}")).clone()
 }
 
 fn origin(loaded: &Loaded, key: &str) -> String {
@@ -127,7 +142,7 @@ fn keys_with_too_many_parts_are_refused_from_every_source() {
 
 #[test]
 fn an_object_store_needs_a_valid_url_and_named_credentials() {
-    for (keys, wrong) in [
+    for (lines, wrong) in [
         ("url = 'bucket'", "url"),
         ("url = 'file://relative'", "url"),
         ("url = 's3://id:secret@bucket'", "url"),
@@ -138,9 +153,7 @@ fn an_object_store_needs_a_valid_url_and_named_credentials() {
         ("url = 'file:///d'\nendpoint = 'http://h'", "endpoint"),
         ("region = 'r'", "region"),
     ] {
-        let found: Vec<_> =
-            refused(&format!("[remote]\n{keys}\n"), &[]).into_iter().map(|problem| problem.key).collect();
-        assert_eq!(found, [format!("remote.{wrong}")], "{keys}");
+        assert_eq!(keys(&format!("[remote]\n{lines}\n")), [format!("remote.{wrong}")], "{lines}");
     }
 }
 
@@ -154,7 +167,6 @@ fn planned_features_are_refused_with_an_explanation() {
 
 #[test]
 fn incomplete_settings_for_tls_are_refused() {
-    let keys = |file: &str| refused(file, &[]).into_iter().map(|problem| problem.key).collect::<Vec<_>>();
     assert_eq!(keys("[kafka.tls]\ncert = 'c'\nclient_auth = 'required'\n"), ["kafka.tls.key", "kafka.tls.ca"]);
     assert_eq!(keys("[kafka.tls]\ncert = 'c'\nkey = 'k'\nca = 'a'\n"), ["kafka.tls.client_auth"]);
     assert_eq!(keys("kafka.tls.min_version = '1.3'\n"), ["kafka.tls.cert", "kafka.tls.key"]);
@@ -176,10 +188,7 @@ fn kafka_keys_are_refused_with_the_equivalent_key() {
 
 #[test]
 fn impossible_combinations_are_refused() {
-    let reported = |file: &str, key: &str| {
-        let problems = refused(file, &[]);
-        assert!(problems.iter().any(|p| p.key == key), "{key} in {problems:#?}");
-    };
+    let reported = |file: &str, key: &str| problem_of(file, &[], key);
     reported("[storage]\nengine = 'memory'\n[topics]\ndurability = 'fsync'", "topics.durability");
     reported("[storage]\nengine = 'plugin'", "storage.plugin.path");
     reported("[storage]\nengine = 'plugin'\nplugin.path = 'engine.so'", "storage.plugin.path");
@@ -199,11 +208,9 @@ fn impossible_combinations_are_refused() {
 
 #[test]
 fn storage_plugins_are_a_list_and_problems_name_the_entry() {
-    let file = File::new(
-        "[storage]\nengine = 'cold-store'\nplugin.path = '/plain.so'\n\
-         [[storage.plugins]]\nname = 'cold-store'\npath = '/cold.so'\noptions = '{\"cache\": 1}'\nrequired = false\n",
-    );
-    let storage = read(Some(&file), &[], &[]).expect("right").config.storage;
+    let file = "[storage]\nengine = 'cold-store'\nplugin.path = '/plain.so'\n\
+                [[storage.plugins]]\nname = 'cold-store'\npath = '/cold.so'\noptions = '{\"cache\": 1}'\nrequired = false\n";
+    let storage = accepted(file, &[]).storage;
     assert_eq!(storage.engine, Engine::Named("cold-store".into()));
     let plugins = storage.configured_plugins();
     let named: Vec<_> = plugins.iter().map(|plugin| (plugin.engine.word(), plugin.options.required)).collect();
@@ -262,11 +269,9 @@ fn case_does_not_matter_in_words() {
 
 #[test]
 fn listeners_can_be_a_list() {
-    let file = File::new(
-        "[[kafka.listeners]]\nname = 'in'\nlisten = '127.0.0.1:0'\n\
-         [[kafka.listeners]]\nname = 'out'\nlisten = '0.0.0.0:0'\nadvertise = 'broker.example.org'\n",
-    );
-    let config = read(Some(&file), &[], &[]).expect("right").config;
+    let file = "[[kafka.listeners]]\nname = 'in'\nlisten = '127.0.0.1:0'\n\
+                [[kafka.listeners]]\nname = 'out'\nlisten = '0.0.0.0:0'\nadvertise = 'broker.example.org'\n";
+    let config = accepted(file, &[]);
     let listeners = config.listeners();
     assert_eq!(listeners.len(), 2);
     assert_eq!(listeners[1].name, "out");
@@ -301,11 +306,8 @@ fn invalid_and_missing_files_are_reported() {
 
 /// The error for a file with this content. Its name is replaced by FILE.
 fn error_of(bytes: &[u8]) -> String {
-    let mut file = tempfile::Builder::new().suffix(".toml").tempfile().expect("a temporary file");
-    file.write_all(bytes).expect("written");
-    let path = file.path().to_owned();
-    let read = load(&Sources { file: Some(path.clone()), ..Sources::default() });
-    read.map_or_else(|error| error.to_string(), |_| "right".into()).replace(&path.display().to_string(), "FILE")
+    let file = File::new(bytes);
+    read(Some(&file), &[], &[]).map_or_else(|error| error.to_string(), |_| "right".into()).replace(&file.name(), "FILE")
 }
 
 #[test]
@@ -396,7 +398,6 @@ fn a_kafka_properties_file_is_translated_key_by_key() {
 
 #[test]
 fn all_conflicts_are_reported_together() {
-    let keys = |file: &str| refused(file, &[]).into_iter().map(|problem| problem.key).collect::<Vec<_>>();
     let alone = "[raft]\nlisten = '127.0.0.1:7'\ntransport = 'grpc'\n[replication]\nlisten = '127.0.0.1:8'\ntransport = 'grpc'\n";
     assert_eq!(keys(alone), ["raft.listen", "raft.transport", "replication.listen", "replication.transport"]);
     let tls = "cluster.voters = ['1@a:1']\ncluster.tls.cert = 'c.pem'\n";
@@ -418,8 +419,7 @@ fn the_output_of_print_is_an_equivalent_configuration_file() {
     let sets = ["limits.memory_bytes=1GiB", "node.rack=a\"b", "kafka.advertise=x:9", "topics.retention_ms=-1"];
     let loaded = read(None, &[], &sets).expect("right");
     let lines: Vec<_> = loaded.entries().into_iter().filter_map(|e| Some(format!("{} = {}", e.key, e.toml?))).collect();
-    let file = File::new(&lines.join("\n"));
-    assert_eq!(read(Some(&file), &[], &[]).expect("right").config, loaded.config);
+    assert_eq!(accepted(&lines.join("\n"), &[]), loaded.config);
 }
 
 #[test]
@@ -468,20 +468,12 @@ fn the_defaults_of_the_segment_engine_equal_its_own() {
 #[test]
 fn unsafe_and_invalid_cluster_configurations_are_refused() {
     let three = "cluster.voters = ['1@a:9093', '2@b:9093', '3@[::1]:9093']\n";
-    let accepted = |file: &str, sets: &[&str]| {
-        let file = File::new(file);
-        read(Some(&file), &[], sets).expect("it is right").config
-    };
     let config = accepted(&format!("{three}topics.default_replication_factor = 3\n"), &[]);
     assert_eq!(config.cluster.voters.0.len(), 3);
     assert_eq!(config.cluster.voters.0[2].to_string(), "3@[::1]:9093");
     let same = accepted("", &["cluster.voters=1@a:9093, 2@b:9093,3@[::1]:9093"]);
     assert_eq!(same.cluster.voters, config.cluster.voters);
-    let message = |file: &str, key: &str| {
-        let problems = refused(file, &[]);
-        let found = problems.iter().find(|p| p.key == key).map(|p| p.what.clone());
-        found.unwrap_or_else(|| panic!("nothing of {key} in {problems:#?}"))
-    };
+    let message = |file: &str, key: &str| problem_of(file, &[], key).what;
     assert!(message("cluster.voters = ['a:9093']\n", "cluster.voters").contains("there is no node id"));
     assert!(message("cluster.voters = ['1@a:9093', '1@b:9093']\n", "cluster.voters").contains("node 1 more than once"));
     assert!(message("[raft]\nlisten = '127.0.0.1:7'\n", "raft.listen").contains("names no node"));
@@ -506,11 +498,9 @@ fn unsafe_and_invalid_cluster_configurations_are_refused() {
 
 #[test]
 fn sasl_is_configured_for_each_listener() {
-    let file = File::new(
-        "[[kafka.listeners]]\nname = 'a'\nlisten = '127.0.0.1:1'\nsasl = { mechanisms = ['SCRAM-SHA-512', 'PLAIN'] }\n\
-         [[kafka.listeners]]\nname = 'b'\nlisten = '127.0.0.1:2'\n",
-    );
-    let listeners = read(Some(&file), &[], &[]).expect("right").config.listeners();
+    let file = "[[kafka.listeners]]\nname = 'a'\nlisten = '127.0.0.1:1'\nsasl = { mechanisms = ['SCRAM-SHA-512', 'PLAIN'] }\n\
+                [[kafka.listeners]]\nname = 'b'\nlisten = '127.0.0.1:2'\n";
+    let listeners = accepted(file, &[]).listeners();
     assert_eq!(listeners[0].sasl.mechanisms.0, [SaslMechanism::ScramSha512, SaslMechanism::Plain]);
     assert!(listeners[0].sasl.is_on() && !listeners[1].sasl.is_on());
     let short = read(
@@ -523,12 +513,7 @@ fn sasl_is_configured_for_each_listener() {
 
 #[test]
 fn unsafe_and_incomplete_sasl_is_refused() {
-    let message = |sets: &[&str], key: &str| {
-        let problems = refused("", sets);
-        let found =
-            problems.iter().find(|problem| problem.key == key).unwrap_or_else(|| panic!("{key} in {problems:#?}"));
-        found.to_string()
-    };
+    let message = |sets: &[&str], key: &str| problem_of("", sets, key).to_string();
     let mechanisms = "kafka.sasl.mechanisms";
     assert!(message(&["kafka.sasl.mechanisms=GSSAPI"], mechanisms).contains("Kerberos"));
     assert!(message(&["kafka.sasl.session_lifetime_ms=1h"], mechanisms).contains("is missing"));
@@ -557,10 +542,7 @@ fn settings_of_consumer_groups_fit_together() {
         ("range,uniform", MigrationPolicy::Upgrade)
     );
     let message = |set: &str, key: &str| {
-        let key = format!("groups.consumer.{key}");
-        let problems = refused("", &[&format!("groups.consumer.{set}")]);
-        let found = problems.iter().find(|problem| problem.key == key);
-        found.unwrap_or_else(|| panic!("{key} in {problems:#?}")).to_string()
+        problem_of("", &[&format!("groups.consumer.{set}")], &format!("groups.consumer.{key}")).to_string()
     };
     assert!(
         message("session_timeout_ms=30s", "session_timeout_ms").contains("is less than groups.consumer.min_session")

@@ -1,8 +1,7 @@
 //! The value of `topics.create`.
 
-use super::sasl::list_text;
 use super::sections::CleanupPolicy;
-use super::setting::Leaf;
+use super::setting::{Leaf, list_text};
 use chronik_core::metadata::names::check_topic_name;
 use figment::value::Value;
 use std::fmt;

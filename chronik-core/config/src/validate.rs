@@ -24,6 +24,10 @@ impl Conflict {
         Self { keys, what: what.into(), suggestion: suggestion.into() }
     }
 
+    fn missing(key: &str, suggestion: &str) -> Self {
+        Self::new(&[key], "is missing", suggestion)
+    }
+
     pub fn into_problem(self, origins: &BTreeMap<String, String>) -> Problem {
         let origin = self.keys.iter().find_map(|key| origins.get(key)).cloned().unwrap_or_default();
         let key = self.keys.into_iter().next().unwrap_or_default();
@@ -107,12 +111,7 @@ impl Config {
             let at = if listed { format!("kafka.listeners[{index}]") } else { "kafka".to_owned() };
             self.check_listener(&at, listener, found);
             if listed && listener.name.is_empty() {
-                let what = "is missing";
-                found.push(Conflict::new(
-                    &[&format!("{at}.name")],
-                    what,
-                    "Give the listener a name, like \"internal\".",
-                ));
+                found.push(Conflict::missing(&format!("{at}.name"), "Give the listener a name, like \"internal\"."));
             } else if !names.insert(listener.name.clone()) {
                 let what = format!("names a second listener {:?}", listener.name);
                 found.push(Conflict::new(&[&format!("{at}.name")], what, "Give each listener a name of its own."));
@@ -129,8 +128,7 @@ impl Config {
 
     fn check_listener(&self, at: &str, listener: &Listener, found: &mut Vec<Conflict>) {
         if listener.listen.host.is_empty() {
-            let key = format!("{at}.listen");
-            found.push(Conflict::new(&[&key], "is missing", "Say where to listen, like \"127.0.0.1:9092\"."));
+            found.push(Conflict::missing(&format!("{at}.listen"), "Say where to listen, like \"127.0.0.1:9092\"."));
         }
         if let Some(advertised) = &listener.advertise
             && address::is_wildcard(&advertised.host)
@@ -213,9 +211,7 @@ impl Config {
                     let keys = [&*path_key, "storage.engine"];
                     found.push(Conflict::new(&keys, what, "Name the shared library, from the root on."));
                 }
-                None => {
-                    found.push(Conflict::new(&[&path_key], "is missing", "Name the shared library, from the root on."))
-                }
+                None => found.push(Conflict::missing(&path_key, "Name the shared library, from the root on.")),
                 Some(path) if !path.is_absolute() => {
                     let what = "is not absolute: what is loaded must not depend on where the broker starts";
                     found.push(Conflict::new(&[&path_key], what, "Say where the shared library is, from the root on."));
@@ -258,7 +254,7 @@ impl Config {
         if given.iter().any(|(_, file)| file.is_some()) {
             for (missing, _) in given.iter().filter(|(_, file)| file.is_none()) {
                 let key = format!("cluster.tls.{missing}");
-                found.push(Conflict::new(&[&key], "is missing", "TLS between nodes takes cert, key and ca together."));
+                found.push(Conflict::missing(&key, "TLS between nodes takes cert, key and ca together."));
             }
         }
         if !self.is_cluster() {
@@ -375,41 +371,24 @@ impl Config {
 
     fn limit_conflicts(&self, found: &mut Vec<Conflict>) {
         let (limits, groups) = (&self.limits, &self.groups);
-        let mut at_most = |key: &str, value: i64, bound_key: &str, bound: i64, why: &str| {
+        let request = ("limits.request_bytes", limits.request_bytes.0);
+        let memory = ("limits.memory_bytes", limits.memory_bytes.0);
+        let batch = ("topics.max_message_bytes", self.topics.max_message_bytes.0);
+        let fetch = ("limits.fetch_bytes", limits.fetch_bytes.0);
+        let shortest = ("groups.min_session_timeout_ms", groups.min_session_timeout_ms.0);
+        let longest = ("groups.max_session_timeout_ms", groups.max_session_timeout_ms.0);
+        for ((key, value), (bound_key, bound), why) in [
+            (request, memory, "the largest request could never be read"),
+            (batch, request, "the largest batch could never be sent"),
+            (fetch, memory, "the largest answer could never be sent"),
+            (shortest, longest, "no session time-out would be right"),
+        ] {
             if value > bound {
                 let what = format!("is more than {bound_key}: {why}");
                 let suggestion = format!("Lower it to that, or raise {bound_key}.");
                 found.push(Conflict::new(&[key, bound_key], what, suggestion));
             }
-        };
-        at_most(
-            "limits.request_bytes",
-            limits.request_bytes.0,
-            "limits.memory_bytes",
-            limits.memory_bytes.0,
-            "the largest request could never be read",
-        );
-        at_most(
-            "topics.max_message_bytes",
-            self.topics.max_message_bytes.0,
-            "limits.request_bytes",
-            limits.request_bytes.0,
-            "the largest batch could never be sent",
-        );
-        at_most(
-            "limits.fetch_bytes",
-            limits.fetch_bytes.0,
-            "limits.memory_bytes",
-            limits.memory_bytes.0,
-            "the largest answer could never be sent",
-        );
-        at_most(
-            "groups.min_session_timeout_ms",
-            groups.min_session_timeout_ms.0,
-            "groups.max_session_timeout_ms",
-            groups.max_session_timeout_ms.0,
-            "no session time-out would be right",
-        );
+        }
         groups.consumer.times().conflicts("consumer", found);
         groups.share.conflicts(found);
         groups.streams.conflicts(found);
@@ -420,13 +399,9 @@ fn check_tls(at: &str, tls: &ServerTls, found: &mut Vec<Conflict>) {
     if *tls == ServerTls::default() {
         return;
     }
-    let mut missing = |key: String, suggestion: &str| found.push(Conflict::new(&[&key], "is missing", suggestion));
-    let pair = "TLS for clients takes cert and key together.";
-    if tls.cert.is_none() {
-        missing(format!("{at}.cert"), pair);
-    }
-    if tls.key.is_none() {
-        missing(format!("{at}.key"), pair);
+    let mut missing = |key: String, suggestion: &str| found.push(Conflict::missing(&key, suggestion));
+    for (key, _) in [("cert", &tls.cert), ("key", &tls.key)].iter().filter(|(_, file)| file.is_none()) {
+        missing(format!("{at}.{key}"), "TLS for clients takes cert and key together.");
     }
     for (index, further) in tls.certificates.iter().enumerate() {
         for (key, file) in [("cert", &further.cert), ("key", &further.key)] {
@@ -486,7 +461,7 @@ fn check_sasl(at: &str, listener: &Listener, found: &mut Vec<Conflict>) {
         ),
     ];
     for (key, _, suggestion) in missing.into_iter().filter(|(_, is_missing, _)| *is_missing) {
-        found.push(Conflict::new(&[&format!("{at}.oauthbearer.{key}")], "is missing", suggestion));
+        found.push(Conflict::missing(&format!("{at}.oauthbearer.{key}"), suggestion));
     }
     if bearer.jwks.as_ref().is_some_and(|jwks| jwks.starts_with("http://")) {
         found.push(Conflict::new(

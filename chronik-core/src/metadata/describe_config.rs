@@ -36,6 +36,12 @@ pub struct ConfigSynonym {
     pub source: ConfigSource,
 }
 
+impl ConfigSynonym {
+    fn new(name: impl Into<Cow<'static, str>>, kind: Kind, text: &str, source: ConfigSource) -> Self {
+        Self { name: name.into(), value: normalised(kind, text), source }
+    }
+}
+
 /// One configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
@@ -83,11 +89,7 @@ impl Sources<'_> {
         in_file: Option<&str>,
         default: Option<(&'static str, &str)>,
     ) -> Vec<ConfigSynonym> {
-        let synonym = |name: &'static str, text: &str, source| ConfigSynonym {
-            name: name.into(),
-            value: normalised(kind, text),
-            source,
-        };
+        let synonym = |name: &'static str, text: &str, source| ConfigSynonym::new(name, kind, text, source);
         let set = |resource, source| Some(synonym(name, self.image.overrides(&resource).get(name)?, source));
         let places = [
             self.broker.and_then(|broker| set(ConfigResource::Broker(broker), ConfigSource::DynamicBroker)),
@@ -128,11 +130,7 @@ pub fn topic_entries(image: &Image, overrides: &BTreeMap<String, String>) -> Vec
     let sources = Sources { image, broker: image.defaults().node };
     let listed = TOPIC_CONFIGS.iter().filter(|def| !def.internal || overrides.contains_key(def.name));
     let entry = |def: &'static TopicConfigDef| {
-        let own = overrides.get(def.name).map(|text| ConfigSynonym {
-            name: def.name.into(),
-            value: normalised(def.kind, text),
-            source: ConfigSource::Topic,
-        });
+        let own = overrides.get(def.name).map(|text| ConfigSynonym::new(def.name, def.kind, text, ConfigSource::Topic));
         let synonyms = own.into_iter().chain(sources.of_topics(def)).collect();
         let default = || Some(image.topic_default(def));
         entry(def.name, def.kind, def.documentation, def.fixed, synonyms, default)
@@ -150,7 +148,7 @@ pub fn broker_entries(image: &Image, broker: NodeId, settings: &BrokerSettings) 
         // Read-only settings have no other sources.
         let in_file = value.filter(|value| def.default != Some(value)).map(|text| (text, ConfigSource::StaticBroker));
         let default = def.default.map(|text| (text, ConfigSource::Default));
-        let synonym = |(text, source)| ConfigSynonym { name: name.clone(), value: normalised(def.kind, text), source };
+        let synonym = |(text, source)| ConfigSynonym::new(name.clone(), def.kind, text, source);
         let synonyms = in_file.into_iter().chain(default).map(synonym).collect();
         Some(entry(name.clone(), def.kind, def.documentation, true, synonyms, || None))
     });
@@ -174,11 +172,7 @@ pub fn group_entries(image: &Image, group: &str) -> Vec<ConfigEntry> {
     let own = image.overrides(&ConfigResource::Group(group.to_owned()));
     let entry = |def: &'static GroupConfigDef| {
         let kind = def.kind;
-        let synonym = |name: &'static str, text: &str, source| ConfigSynonym {
-            name: name.into(),
-            value: normalised(kind, text),
-            source,
-        };
+        let synonym = |name: &'static str, text: &str, source| ConfigSynonym::new(name, kind, text, source);
         let (in_file, of_brokers) = (def.default_text(&image.defaults().groups), def.synonym().unwrap_or(def.name));
         let default = def.fixed_default().or_else(|| broker_config::definition(of_brokers)?.default);
         let synonyms = [
@@ -232,8 +226,11 @@ mod tests {
     use super::*;
     use std::sync::Arc;
 
-    fn synonyms(entry: &ConfigEntry) -> Vec<(&str, &str, i8)> {
-        entry.synonyms.iter().map(|synonym| (&*synonym.name, &*synonym.value, synonym.source as i8)).collect()
+    /// The value of an entry, its source and its synonyms.
+    fn described<'a>(entries: &'a [ConfigEntry], name: &str) -> (&'a str, i8, Vec<(&'a str, &'a str, i8)>) {
+        let entry = entries.iter().find(|entry| entry.name == name).expect("listed");
+        let synonyms = entry.synonyms.iter().map(|synonym| (&*synonym.name, &*synonym.value, synonym.source as i8));
+        (entry.value.as_deref().unwrap_or("null"), entry.source as i8, synonyms.collect())
     }
 
     #[test]
@@ -243,10 +240,7 @@ mod tests {
         let image = Image::empty(defaults);
         let set = BTreeMap::from([("preallocate".into(), "TRUE".into()), ("segment.ms".into(), " 5 ".into())]);
         let entries = topic_entries(&image, &set);
-        let of = |name: &str| {
-            let entry = entries.iter().find(|entry| entry.name == name).expect("listed");
-            (entry.value.as_deref().unwrap_or("null"), entry.source as i8, synonyms(entry))
-        };
+        let of = |name: &str| described(&entries, name);
         // The answers of Kafka 4.4.
         let log = "log.preallocate";
         assert_eq!(of("preallocate"), ("true", 1, vec![("preallocate", "true", 1), (log, "false", 5)]));
@@ -271,7 +265,7 @@ mod tests {
         }
         assert!(settings.set("num.io.threads", 8).is_err());
         let entries = broker_entries(&Image::empty(ClusterDefaults::default()), NodeId(1), &settings);
-        let of = |name: &str| synonyms(entries.iter().find(|entry| entry.name == name).expect("listed"));
+        let of = |name: &str| described(&entries, name).2;
         assert_eq!(of("num.partitions"), [("num.partitions", "1", 5)]);
         assert_eq!(of("fetch.max.bytes"), [("fetch.max.bytes", "1024", 4), ("fetch.max.bytes", "57671680", 5)]);
         assert_eq!(of("max.connections"), [("max.connections", "10000", 4), ("max.connections", "2147483647", 5)]);
@@ -288,10 +282,7 @@ mod tests {
         let own = BTreeMap::from([("consumer.session.timeout.ms".into(), " 46000 ".into())]);
         image.configs = Arc::new(BTreeMap::from([(ConfigResource::Group("g".into()), Arc::new(own))]));
         let entries = group_entries(&image, "g");
-        let of = |name: &str| {
-            let entry = entries.iter().find(|entry| entry.name == name).expect("listed");
-            (entry.value.as_deref().unwrap_or("null"), entry.source as i8, synonyms(entry))
-        };
+        let of = |name: &str| described(&entries, name);
         // The answers of Kafka 4.4.
         let (session, default) = ("consumer.session.timeout.ms", "group.consumer.session.timeout.ms");
         assert_eq!(of(session), ("46000", 8, vec![(session, "46000", 8), (default, "45000", 5)]));

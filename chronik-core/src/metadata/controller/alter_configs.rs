@@ -138,19 +138,12 @@ pub enum SuperUsers {
 impl SuperUsers {
     /// Checks the records of one resource.
     fn check(self, records: Vec<Record>) -> Result<Vec<Record>, AlterConfigError> {
-        let changed = records.iter().find_map(|record| match record {
-            Record::Config(config) if config.name == SUPER_USERS => Some(config.value.as_deref().unwrap_or_default()),
-            _ => None,
-        });
-        let moves = records.iter().find_map(|record| match record {
-            Record::Config(config) if self == Self::Unchanged && NEED_ALTER.contains(&&*config.name) => {
-                Some(&config.name)
-            }
-            _ => None,
-        });
-        if let Some(name) = moves {
-            return Err(AlterConfigError::MovesNeedAlter(name.clone()));
+        let configs =
+            || records.iter().filter_map(|it| if let Record::Config(config) = it { Some(config) } else { None });
+        if let Some(config) = configs().find(|config| self == Self::Unchanged && NEED_ALTER.contains(&&*config.name)) {
+            return Err(AlterConfigError::MovesNeedAlter(config.name.clone()));
         }
+        let changed = configs().find(|it| it.name == SUPER_USERS).map(|it| it.value.as_deref().unwrap_or_default());
         match (self, changed) {
             (Self::Unchanged, Some(_)) => Err(AlterConfigError::SuperUsersNeedAlter),
             (Self::NotEmpty, Some(text)) if parse_super_users(text).next().is_none() => {

@@ -8,6 +8,21 @@ use crate::metadata::image::ConfigResource;
 use crate::metadata::topic_config::InvalidConfig;
 use crate::wal::Survives;
 
+/// A cluster with these defaults and no broker.
+fn with_defaults(defaults: ClusterDefaults) -> Cluster {
+    let mut cluster = Cluster::blank();
+    cluster.image = Image::empty(defaults);
+    cluster.carry_out(bootstrap(&cluster.image, FirstStart { cluster_id: [9; 16] }));
+    cluster
+}
+
+/// Replaces all configurations of a resource.
+fn replace(cluster: &mut Cluster, kind: i8, name: &str, configs: &[(&str, &str)]) -> Result<(), AlterConfigError> {
+    let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect();
+    let alteration = ResourceAlteration { resource: AlterResource { kind, name: name.into() }, configs };
+    cluster.carry_out(replace_configs(&cluster.image, &[alteration], SuperUsers::Any)).0.remove(0).1
+}
+
 #[test]
 fn configurations_can_be_set_removed_and_edited() {
     let mut cluster = Cluster::of(&[1]);
@@ -30,13 +45,7 @@ fn configurations_can_be_set_removed_and_edited() {
     assert_eq!(own(&cluster).into_iter().collect::<Vec<_>>(), [("cleanup.policy".into(), "compact".into())]);
     cluster.alter(2, "t", &[("never.heard.of", AlterOp::Delete)]).expect("there is nothing to delete");
 
-    let replace = |name: &str, value: &str| ResourceAlteration {
-        resource: AlterResource { kind: 2, name: "t".into() },
-        configs: vec![(name.to_owned(), Some(value.to_owned()))],
-    };
-    let (reply, _) =
-        cluster.carry_out(replace_configs(&cluster.image, &[replace("segment.ms", "60000")], SuperUsers::Any));
-    assert_eq!(reply[0].1, Ok(()));
+    replace(&mut cluster, 2, "t", &[("segment.ms", "60000")]).expect("replaced");
     assert_eq!(own(&cluster).into_iter().collect::<Vec<_>>(), [("segment.ms".into(), "60000".into())]);
 }
 
@@ -55,8 +64,7 @@ fn replacing_the_configurations_of_all_brokers_keeps_goals_and_kept_settings() {
     for (name, value) in kept.into_iter().chain([("max.connections", "9")]) {
         cluster.alter(4, "", &[(name, set(value))]).expect("altered");
     }
-    let replace = ResourceAlteration { resource: AlterResource { kind: 4, name: String::new() }, configs: Vec::new() };
-    cluster.carry_out(replace_configs(&cluster.image, &[replace], SuperUsers::Any));
+    replace(&mut cluster, 4, "", &[]).expect("replaced");
     let after = cluster.image.overrides(&ConfigResource::AllBrokers);
     assert_eq!(after.iter().map(|(name, value)| (&**name, &**value)).collect::<Vec<_>>(), kept);
 }
@@ -106,8 +114,7 @@ fn invalid_changes_are_refused_with_a_reason() {
 #[test]
 fn cluster_wide_defaults_apply_to_topics_without_overrides() {
     let mut cluster = Cluster::of(&[1]);
-    let config = ("retention.ms".to_owned(), Some("1".to_owned()));
-    let overridden = cluster.create(NewTopic { configs: vec![config], ..named("overridden") }).expect("created");
+    let overridden = cluster.create(configured("overridden", &[("retention.ms", "1")])).expect("created");
     let plain = cluster.create(named("plain")).expect("created");
     cluster.alter(4, "", &[("log.retention.ms", set("777"))]).expect("altered");
     assert_eq!(cluster.image.topic("plain").expect("there").config.retention_ms, Some(777));
@@ -186,8 +193,7 @@ fn topic_defaults_of_a_broker_apply_only_there() {
     };
     let mut cluster = Cluster::of(&[1, 2]);
     cluster.create(named("t")).expect("created");
-    let own = ("retention.ms".to_owned(), Some("1".to_owned()));
-    cluster.create(NewTopic { configs: vec![own], ..named("overridden") }).expect("created");
+    cluster.create(configured("overridden", &[("retention.ms", "1")])).expect("created");
     cluster.alter(4, "", &[("log.retention.ms", set("3000"))]).expect("altered");
     cluster.alter(4, "2", &[("log.retention.ms", set(" 2000 ")), ("log.roll.ms", set("9"))]).expect("altered");
     let read = |node| {
@@ -222,9 +228,7 @@ fn topic_defaults_of_a_broker_apply_only_there() {
 fn segment_sizes_set_at_run_time_take_precedence_over_the_file() {
     let mut defaults = ClusterDefaults::default();
     defaults.set("internal.segment.bytes", "4096").expect("known");
-    let mut cluster = Cluster::blank();
-    cluster.image = Image::empty(defaults);
-    cluster.carry_out(bootstrap(&cluster.image, FirstStart { cluster_id: [9; 16] }));
+    let mut cluster = with_defaults(defaults);
     cluster.start_broker(1);
     cluster.create(named("t")).expect("created");
     let size = |cluster: &Cluster| cluster.image.topic("t").expect("there").config.segment_bytes;
@@ -263,9 +267,7 @@ fn with_engines() -> Cluster {
     ]);
     let mut defaults = ClusterDefaults::default();
     defaults.storage = StorageEngines::new("plain", configured);
-    let mut cluster = Cluster::blank();
-    cluster.image = Image::empty(defaults);
-    cluster.carry_out(bootstrap(&cluster.image, FirstStart { cluster_id: [9; 16] }));
+    let mut cluster = with_defaults(defaults);
     cluster.start_broker(1);
     cluster
 }
@@ -354,12 +356,7 @@ fn changes_that_the_storage_engine_does_not_support_are_refused() {
     cluster
         .alter(2, "t", &[("chronik.storage", set("plain")), ("retention.ms", set("5"))])
         .expect("the storage engine is unchanged");
-    let replaced = ResourceAlteration {
-        resource: AlterResource { kind: 2, name: "t".into() },
-        configs: vec![("retention.ms".to_owned(), Some("7".to_owned()))],
-    };
-    let (reply, _) = cluster.carry_out(replace_configs(&cluster.image, &[replaced], SuperUsers::Any));
-    assert_eq!(reply[0].1, Ok(()), "replacing all configurations keeps the storage engine");
+    replace(&mut cluster, 2, "t", &[("retention.ms", "7")]).expect("replacing all keeps the storage engine");
     let config = &cluster.image.topic("t").expect("there").config;
     assert_eq!((config.storage.as_str(), config.retention_ms), ("plain", Some(7)));
 }
@@ -418,12 +415,7 @@ fn groups_have_configurations_within_the_limits_of_the_file() {
         assert!(refusal("g", name, set(value)).contains(why), "{name}");
     }
 
-    let replace = ResourceAlteration {
-        resource: AlterResource { kind: GROUP, name: "g".into() },
-        configs: vec![(SESSION.to_owned(), Some("55000".to_owned()))],
-    };
-    let (reply, _) = cluster.carry_out(replace_configs(&cluster.image, &[replace], SuperUsers::Any));
-    assert_eq!(reply[0].1, Ok(()));
+    replace(&mut cluster, GROUP, "g", &[(SESSION, "55000")]).expect("replaced");
     assert_eq!(config(&cluster, "g"), Times { session_timeout_ms: 55_000, ..usual });
     cluster.alter(GROUP, "g", &[(SESSION, AlterOp::Delete)]).expect("removed");
     assert_eq!((config(&cluster, "g"), cluster.image.configured_groups().count()), (usual, 0));
@@ -433,9 +425,7 @@ fn groups_have_configurations_within_the_limits_of_the_file() {
 fn sessions_are_longer_than_the_heartbeat_interval() {
     let mut defaults = ClusterDefaults::default();
     defaults.groups.times[0].session_timeout_ms.min = 1_000;
-    let mut cluster = Cluster::blank();
-    cluster.image = Image::empty(defaults);
-    cluster.carry_out(bootstrap(&cluster.image, FirstStart { cluster_id: [9; 16] }));
+    let mut cluster = with_defaults(defaults);
     let why = cluster.alter(32, "g", &[("consumer.session.timeout.ms", set("5000"))]).expect_err("refused").to_string();
     assert_eq!(why, "consumer.session.timeout.ms must be greater than consumer.heartbeat.interval.ms");
 }

@@ -169,9 +169,7 @@ impl TopicConfig {
             },
         }
     }
-}
 
-impl TopicConfig {
     /// The additional syncs that the topic requires, independent of its durability.
     pub fn flush(&self) -> Flush {
         Flush::new(self.flush_messages, self.flush_ms)

@@ -152,12 +152,9 @@ fn read(kind: Kind, text: &str) -> Result<Value, String> {
 fn check(valid: Valid, value: &Value) -> Result<(), String> {
     match (valid, value) {
         (Valid::AtLeast(min), Value::Number(number)) if *number < min => Err(format!("Value must be at least {min}")),
-        (Valid::Between(min, max) | Valid::Level(min, max), Value::Number(number)) => {
-            if matches!(valid, Valid::Level(..)) && *number == -1 || (min..=max).contains(number) {
-                Ok(())
-            } else {
-                Err(format!("Value must be between {min} and {max}"))
-            }
+        (Valid::Level(..), Value::Number(-1)) => Ok(()),
+        (Valid::Between(min, max) | Valid::Level(min, max), Value::Number(number)) if !(min..=max).contains(number) => {
+            Err(format!("Value must be between {min} and {max}"))
         }
         (Valid::Fraction, Value::Fraction(number)) if !(0.0..=1.0).contains(number) => {
             Err("Value must be between 0 and 1".into())
@@ -169,15 +166,9 @@ fn check(valid: Valid, value: &Value) -> Result<(), String> {
             Some(item) => Err(format!("'{item}' is not one of: {}", names.join(", "))),
             None => Ok(()),
         },
-        (Valid::EngineName, Value::Text(text)) => {
-            if is_engine_name(text) {
-                Ok(())
-            } else {
-                Err(format!(
-                    "Not an engine's name: at most {ENGINE_NAME_BYTES_MAX} small letters, digits and hyphens, a letter first"
-                ))
-            }
-        }
+        (Valid::EngineName, Value::Text(text)) if !is_engine_name(text) => Err(format!(
+            "Not an engine's name: at most {ENGINE_NAME_BYTES_MAX} small letters, digits and hyphens, a letter first"
+        )),
         (Valid::TransportRules, Value::Text(text)) => TransportRules::parse(text).map(drop),
         (Valid::Principals, Value::Text(text)) => {
             let wrong = parse_super_users(text).find_map(Result::err);

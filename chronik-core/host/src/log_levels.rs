@@ -10,7 +10,7 @@
 use crate::runtime::lock;
 use std::collections::BTreeMap;
 use std::str::FromStr;
-use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::sync::{Mutex, OnceLock};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 
@@ -90,10 +90,6 @@ pub fn of_process() -> Option<&'static LogLevels> {
 }
 
 impl LogLevels {
-    fn lock(&self) -> MutexGuard<'_, Levels> {
-        lock(&self.levels)
-    }
-
     /// Replaces `log.level`. The levels that Kafka's tools have set stay.
     pub fn configure(&self, level: &str) -> Result<(), String> {
         self.change(|levels| levels.configured = level.to_owned())
@@ -113,12 +109,12 @@ impl LogLevels {
 
     /// All loggers with their effective levels.
     pub fn all(&self) -> Vec<(&'static str, LevelFilter)> {
-        let levels = self.lock();
+        let levels = lock(&self.levels);
         LOGGERS.iter().map(|logger| (*logger, levels.of(logger))).collect()
     }
 
     fn change(&self, change: impl FnOnce(&mut Levels)) -> Result<(), String> {
-        let mut levels = self.lock();
+        let mut levels = lock(&self.levels);
         let mut changed = levels.clone();
         change(&mut changed);
         (self.apply)(filter(&changed.directives())?)?;

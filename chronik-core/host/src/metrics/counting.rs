@@ -183,10 +183,20 @@ pub struct TlsHandshakes {
     pub unfinished: Count,
 }
 
-/// All metrics of a broker.
+/// The metrics of each API.
 #[derive(Debug)]
+struct Apis(Box<[ApiMetrics]>);
+
+impl Default for Apis {
+    fn default() -> Self {
+        Self((0..API_KEYS).map(|_| ApiMetrics::default()).collect())
+    }
+}
+
+/// All metrics of a broker.
+#[derive(Debug, Default)]
 pub struct Metrics {
-    apis: Box<[ApiMetrics]>,
+    apis: Apis,
     topics: RwLock<BTreeMap<String, Arc<TopicMetrics>>>,
     other_topics: Arc<TopicMetrics>,
 
@@ -229,53 +239,19 @@ pub struct Metrics {
     pub ack_stages: Arc<AckStages>,
 }
 
-impl Default for Metrics {
-    fn default() -> Self {
-        Self {
-            apis: (0..API_KEYS).map(|_| ApiMetrics::default()).collect(),
-            topics: RwLock::default(),
-            other_topics: Arc::default(),
-            connections: Gauge::default(),
-            connections_accepted: Count::default(),
-            connections_refused_total_limit: Count::default(),
-            connections_refused_address_limit: Count::default(),
-            connections_refused_listener_limit: Count::default(),
-            connections_refused_user_limit: Count::default(),
-            connections_broken: Count::default(),
-            connections_idle: Count::default(),
-            tls_handshakes: TlsHandshakes::default(),
-            authentications: Count::default(),
-            authentication_failures: Count::default(),
-            sessions_expired: Count::default(),
-            received_bytes: Count::default(),
-            sent_bytes: Count::default(),
-            sent_from_files_bytes: Count::default(),
-            audit_written: Count::default(),
-            audit_dropped: Count::default(),
-            groups_expired_offsets: Count::default(),
-            fetch_sessions: Gauge::default(),
-            throttled: Throttled::default(),
-            in_sync_joined: Count::default(),
-            in_sync_left: Count::default(),
-            unclean_elections: Count::default(),
-            ack_stages: Arc::default(),
-        }
-    }
-}
-
 impl Metrics {
     /// The metrics of an API. The last two entries are for ChronikOperation and ChronikBackup, whose keys are far
     /// beyond those of Kafka.
     pub fn api(&self, key: i16) -> &ApiMetrics {
         let of_kafka = usize::try_from(key).ok().filter(|key| *key < API_KEYS - 2);
-        &self.apis[of_kafka.unwrap_or(API_KEYS - 1 - usize::from(key == ChronikOperationRequest::KEY))]
+        &self.apis.0[of_kafka.unwrap_or(API_KEYS - 1 - usize::from(key == ChronikOperationRequest::KEY))]
     }
 
     /// The APIs that have received requests.
     pub fn apis(&self) -> impl Iterator<Item = (i16, &ApiMetrics)> {
         (0..API_KEYS as i16 - 2)
             .chain([ChronikOperationRequest::KEY, ChronikBackupRequest::KEY])
-            .zip(self.apis.iter())
+            .zip(self.apis.0.iter())
             .filter(|(_, api)| api.requests.get() > 0)
     }
 

@@ -173,8 +173,7 @@ impl Exchange {
                 Subject::Token { id, salt, iterations } => {
                     peer.user.clone_from(&id);
                     let turn = authentication.turns.next(peer.address, &id, peer.until).await?;
-                    let answered = TokenAnswer { mechanism, challenge: &challenge, salt, iterations, token };
-                    let done = answered.check(authentication, &id).await?;
+                    let done = scram_token(authentication, mechanism, &challenge, &id, salt, iterations, token).await?;
                     turn.was_right();
                     Ok(done)
                 }
@@ -263,44 +262,37 @@ fn scram_first(
     Ok(Step::Continue(Exchange::ScramChallenged { mechanism, challenge, subject }, message))
 }
 
-/// The answer of a client that has a delegation token.
-struct TokenAnswer<'a> {
+/// Checks the answer of a client that has a delegation token.
+async fn scram_token(
+    authentication: &Authentication,
     mechanism: ScramMechanism,
-    challenge: &'a Challenge,
+    challenge: &Challenge,
+    id: &str,
     salt: Vec<u8>,
     iterations: u32,
-    token: &'a [u8],
-}
-
-impl TokenAnswer<'_> {
-    async fn check(self, authentication: &Authentication, id: &str) -> Result<Step, AuthenticationError> {
-        let Self { mechanism, challenge, salt, iterations, token } = self;
-        let image = authentication.metadata.image();
-        // The proof of an invalid id is computed as well, and belongs to no token.
-        let proof = derived::token_proof(authentication.secret(&image), id.parse().unwrap_or(Uuid::ZERO));
-        let stored = authentication
-            .hash(move || {
-                let password = BASE64_STANDARD.encode(proof);
-                credential(
-                    mechanism,
-                    &salt_password(mechanism, password.as_bytes(), &salt, iterations),
-                    &salt,
-                    iterations,
-                )
-            })
-            .await;
-        let answer = challenge.verify(mechanism, &stored, token).map_err(bad_message)?;
-        let known = image.credentials().tokens().get(id).filter(|known| {
+    token: &[u8],
+) -> Result<Step, AuthenticationError> {
+    let image = authentication.metadata.image();
+    // The proof of an invalid id is computed as well, and belongs to no token.
+    let proof = derived::token_proof(authentication.secret(&image), id.parse().unwrap_or(Uuid::ZERO));
+    let stored = authentication
+        .hash(move || {
+            let password = BASE64_STANDARD.encode(proof);
+            let salted = salt_password(mechanism, password.as_bytes(), &salt, iterations);
+            credential(mechanism, &salted, &salt, iterations)
+        })
+        .await;
+    let answer = challenge.verify(mechanism, &stored, token).map_err(bad_message)?;
+    let known =
+        image.credentials().tokens().get(id).filter(|known| {
             authentication.accepts_delegation_tokens && !known.is_expired(authentication.runtime.wall())
         });
-        match (answer, known) {
-            (Some(answer), Some(known)) => {
-                let identity =
-                    Identity { principal: known.owner.clone(), method: AuthenticationMethod::DelegationToken };
-                let client = Authenticated { identity, expires: Some(known.expires), has_old_password: false };
-                Ok(Step::Done(answer, client))
-            }
-            _ => Err(AuthenticationError::WrongToken),
+    match (answer, known) {
+        (Some(answer), Some(known)) => {
+            let identity = Identity { principal: known.owner.clone(), method: AuthenticationMethod::DelegationToken };
+            let client = Authenticated { identity, expires: Some(known.expires), has_old_password: false };
+            Ok(Step::Done(answer, client))
         }
+        _ => Err(AuthenticationError::WrongToken),
     }
 }

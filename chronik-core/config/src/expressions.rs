@@ -9,7 +9,7 @@
 pub mod re2;
 
 use regex_syntax::ast::{
-    AssertionKind, Ast, ClassAsciiKind, ClassBracketed, ClassPerl, ClassPerlKind, ClassSet, ClassSetItem, ClassUnicode,
+    AssertionKind, Ast, ClassAsciiKind, ClassPerl, ClassPerlKind, ClassSet, ClassSetItem, ClassUnicode,
     ClassUnicodeKind, Comment, Flag, Flags, FlagsItemKind, GroupKind, Literal, LiteralKind, Span, SpecialLiteralKind,
     WithComments, parse,
 };

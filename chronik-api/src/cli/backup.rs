@@ -43,7 +43,7 @@ pub(super) enum BackupCommand {
         #[arg(long, value_name = "NUMBER")]
         keep: Option<usize>,
         #[command(flatten)]
-        client: ClientArgs,
+        client: Box<ClientArgs>,
     },
     /// List the states of a backup: the latest one, and the earlier ones that it keeps
     List {

@@ -305,7 +305,8 @@ fn a_used_port_and_a_used_directory_are_reported_with_a_hint() {
 #[test]
 fn a_missing_broker_and_a_closed_output_do_not_panic() {
     let dir = directory();
-    let (code, message) = fails(dir.path(), &["topic", "list", "--bootstrap", "127.0.0.1:1"]);
+    let unused = format!("127.0.0.1:{}", chronik_kit::ports::free_port().expect("a port"));
+    let (code, message) = fails(dir.path(), &["topic", "list", "--bootstrap", &unused]);
     assert_eq!(code, Some(1));
     assert!(message.contains("Start a broker with `chronik`"), "{message}");
     let mut printing = chronik(dir.path(), &["config", "print", "--verbose"])

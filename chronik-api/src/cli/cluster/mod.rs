@@ -12,7 +12,7 @@ pub(super) enum ClusterCommand {
     /// Create a certificate authority and certificates for the connections between nodes, and renew them
     Certs(certs::CertsArgs),
     #[command(flatten)]
-    Running(cluster::ClusterCommand),
+    Running(Box<cluster::ClusterCommand>),
     /// Make a stopped node a cluster of one, after the disks of most voters were lost
     ///
     /// Without --confirm it shows what the node has and what may be lost, and changes nothing. Run it on each node that has kept
@@ -25,7 +25,7 @@ pub(super) enum ClusterCommand {
 pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Certs(args) => certs::run(&args),
-        ClusterCommand::Running(command) => cluster::run(command),
+        ClusterCommand::Running(command) => cluster::run(*command),
         ClusterCommand::Recover(args) => recover::run(*args),
     }
 }

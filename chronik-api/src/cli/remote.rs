@@ -153,8 +153,8 @@ fn status(topic: Option<&str>, args: &ClientArgs) -> Result<(), Failure> {
     partitions.retain(|it| topic.is_none_or(|topic| it.topic == topic));
     partitions.sort_by_key(|it| (it.topic.clone(), it.partition));
     for node in &nodes {
-        problems.extend(node.failures.iter().map(|RemoteFailure { activity, seconds, why }| {
-            printable(&format!("node {}, {activity}, for {seconds} s: {why}", node.node))
+        problems.extend(node.failures.iter().map(|RemoteFailure { activity, lasts, why }| {
+            printable(&format!("node {}, {activity}, for {} s: {why}", node.node, lasts.as_secs()))
         }));
     }
     let urls: BTreeSet<_> = nodes.iter().map(|node| node.url.as_deref()).collect();
@@ -195,7 +195,7 @@ fn status(topic: Option<&str>, args: &ClientArgs) -> Result<(), Failure> {
 /// The cells LOCAL, REMOTE, OBJECTS and WAITING for these partitions.
 fn sizes(partitions: &[RemotePartition]) -> [String; 4] {
     let sum = |of: fn(&RemotePartition) -> u64| partitions.iter().map(of).sum::<u64>();
-    let due = partitions.iter().map(|it| it.lag_seconds).max().filter(|seconds| *seconds > 0);
+    let due = partitions.iter().map(|it| it.lag.as_secs()).max().filter(|seconds| *seconds > 0);
     let waiting = size(sum(|it| it.lag_bytes)) + &due.map(|seconds| format!(" for {seconds} s")).unwrap_or_default();
     [size(sum(|it| it.local_bytes)), size(sum(|it| it.remote_bytes)), sum(|it| it.objects).to_string(), waiting]
 }

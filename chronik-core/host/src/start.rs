@@ -328,7 +328,10 @@ impl Begun {
             tasks.push(runtime.spawn_abortable(transactions.run_expiry()));
             tasks.push(runtime.spawn_abortable(share_states.run_cleanup(expiry_every)));
             tasks.push(runtime.spawn_abortable(expiry::run(broker.clone())));
-            tasks.extend(balancing.map(|balancing| runtime.spawn_abortable(balancing.run(broker.clone()))));
+            if let Some(balancing) = balancing {
+                balancing.source.get_or_init(|| Arc::<Broker>::downgrade(&broker));
+                tasks.push(runtime.spawn_abortable(balancing.run()));
+            }
             let (wants_shutdown, wanted) = watch::channel(false);
             let (allow, may_stop) = watch::channel(false);
             let mut replaced = None;

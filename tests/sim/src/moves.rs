@@ -42,7 +42,7 @@ impl Simulation {
         let partitions = self.node(node).filter(|_| self.scenario.node.moves)?.broker()?.partitions.clone();
         let (engines, storage) = (partitions.engines(), &topic.config.storage);
         let serving = engines.paired_log(log)?.serving().engine;
-        let report = partitions.second_logs.report(topic.id);
+        let report = partitions.describe_second_logs(topic.id);
         let is_settled = match topic.config.second_engine {
             Some(SecondEngine::Move(_)) => ["copying", "comparing", "failed"].iter().all(|it| report.phases[*it] == 0),
             _ => engines.others_with(log, storage).is_empty(),

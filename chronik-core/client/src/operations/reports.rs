@@ -6,6 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::str::FromStr;
+use std::time::Duration;
 
 /// Declares the structs of reports.
 #[macro_export]
@@ -30,6 +31,19 @@ impl<T: Display> Serialize for Text<T> {
 impl<'de, T: FromStr<Err: Display>> Deserialize<'de> for Text<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer)?.parse().map(Self).map_err(de::Error::custom)
+    }
+}
+
+/// A duration is sent as its whole seconds.
+mod seconds {
+    use super::*;
+
+    pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u64(duration.as_secs())
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+        u64::deserialize(deserializer).map(Duration::from_secs)
     }
 }
 
@@ -156,7 +170,7 @@ reports! {
     }
 
     /// An activity that has failed in its last attempts.
-    pub struct RemoteFailure { pub activity: String, pub seconds: u64, pub why: String }
+    pub struct RemoteFailure { pub activity: String, #[serde(rename = "seconds", with = "seconds")] pub lasts: Duration, pub why: String }
 
     /// A partition with a remote tier.
     pub struct RemotePartition {
@@ -176,7 +190,8 @@ reports! {
         pub lag_bytes: u64,
         pub lag_segments: u64,
         /// For how long an upload has been due.
-        pub lag_seconds: u64,
+        #[serde(rename = "lag_seconds", with = "seconds")]
+        pub lag: Duration,
     }
 
     /// `lost_until` is the end of the records that are lost with a missing or damaged object; `None` if the store itself fails.

@@ -17,7 +17,7 @@ use chronik_core::metadata::rebalancing::Mode;
 use chronik_core::metadata::{Change, Delta, Image};
 use futures_util::{StreamExt, stream};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 /// How long a node may take to report its load.
@@ -42,6 +42,8 @@ pub struct Balancing {
     interval: Duration,
     traffic: Mutex<Traffic>,
     memory: Arc<Memory>,
+    /// The broker, which is built later.
+    pub(crate) source: OnceLock<Weak<dyn LoadSource>>,
     /// Held while loads are collected and a plan is computed: one at a time, however many clients ask.
     looking: tokio::sync::Mutex<()>,
 }
@@ -87,7 +89,7 @@ impl Balancing {
         };
         let balancer = Mutex::new(Balancer::new(runtime.monotonic(), interval));
         let memory = Arc::new(Memory { runtime: runtime.clone(), balancer });
-        let (traffic, looking) = Default::default();
+        let (traffic, source, looking) = Default::default();
         Arc::new(Self {
             runtime,
             metadata,
@@ -97,6 +99,7 @@ impl Balancing {
             interval,
             traffic,
             memory,
+            source,
             looking,
         })
     }
@@ -115,10 +118,11 @@ impl Balancing {
     }
 
     /// The loads of the active nodes that answer.
-    async fn loads(&self, source: &dyn LoadSource) -> Loads {
+    async fn loads(&self) -> Loads {
         let image = self.metadata.image();
         let nodes: Vec<NodeId> = image.brokers().keys().copied().filter(|node| image.is_active(*node)).collect();
-        let ask = |node: NodeId| async move { Some((node, source.load(node, LOAD_TIMEOUT).await?)) };
+        let ask =
+            |node: NodeId| async move { Some((node, self.source.get()?.upgrade()?.load(node, LOAD_TIMEOUT).await?)) };
         stream::iter(nodes).map(ask).buffered(ASKED_MAX).filter_map(std::future::ready).collect().await
     }
 
@@ -130,10 +134,10 @@ impl Balancing {
     }
 
     /// Proposes a rebalance for an operator, with the image that it is based on.
-    pub async fn propose(&self, source: &dyn LoadSource) -> Result<(Arc<Image>, Proposal), NoRebalance> {
+    pub async fn propose(&self) -> Result<(Arc<Image>, Proposal), NoRebalance> {
         let _looking = self.looking.lock().await;
         check_rebalance(&self.metadata.image())?;
-        let (loads, image) = (self.loads(source).await, self.image());
+        let (loads, image) = (self.loads().await, self.image());
         check_rebalance(&image).and_then(|()| balance::check_loads(&image, &loads))?;
         let propose = move || {
             let proposal = balance::propose(&image, &loads, &balance::ON_REQUEST);
@@ -143,14 +147,14 @@ impl Balancing {
     }
 
     /// Samples the traffic once per interval, and balances while this node is the controller.
-    pub async fn run(self: Arc<Self>, source: Arc<dyn LoadSource>) {
+    pub async fn run(self: Arc<Self>) {
         let (mut sampled_at, mut has_recommended) = (self.runtime.monotonic(), false);
         loop {
             self.runtime.sleep(self.interval).await;
             let now = self.runtime.monotonic();
             lock(&self.traffic).sample(&self.partitions, now.0.saturating_sub(sampled_at.0));
             sampled_at = now;
-            match self.look(&*source).await {
+            match self.look().await {
                 Some(Action::Start(proposal)) => self.start(&proposal).await,
                 Some(Action::Adjust(records, why)) => {
                     tracing::info!("{why}");
@@ -169,7 +173,7 @@ impl Balancing {
         }
     }
 
-    async fn look(&self, source: &dyn LoadSource) -> Option<Action> {
+    async fn look(&self) -> Option<Action> {
         let image = self.metadata.image();
         let mode = self.mode(&image);
         if !self.controller_client.is_controller() || !Balancer::needs_look(&image, mode) {
@@ -177,7 +181,7 @@ impl Balancing {
             return None;
         }
         let _looking = self.looking.lock().await;
-        let (loads, image) = (self.loads(source).await, self.image());
+        let (loads, image) = (self.loads().await, self.image());
         let (now, mut balancer) = (self.runtime.monotonic(), lock(&self.memory.balancer).clone());
         let look = move || (balancer.look(now, &image, &loads, mode), balancer);
         let (action, balancer) = self.runtime.blocking(look).await;

@@ -1,6 +1,7 @@
 //! The load of this broker: its disk, and the sizes and the traffic of its replicas. The controller asks for it.
 
 use crate::partitions::{Partition, PartitionTable};
+use bytes::Bytes;
 use chronik_client::operations::reports::{self, Text};
 use chronik_core::RELEASE;
 use chronik_core::ids::LogId;
@@ -11,6 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Asks a node of an earlier release for its load. It begins with an API key that does not exist.
+pub const REQUEST: &[u8] = b"\xff\xffload";
 /// A report has at most this many of the largest replicas, and as many of the busiest. That keeps it below 1 MB, since a
 /// large response delays the heartbeats between nodes.
 const REPLICAS_MAX: usize = 5_000;
@@ -72,12 +75,12 @@ impl Traffic {
     }
 }
 
-pub(crate) fn encode(Load { release, device, replicas }: Load) -> reports::Load {
+pub(crate) fn report(Load { release, device, replicas }: Load) -> reports::Load {
     let replicas = replicas.iter().map(|it| (Text(it.log.topic), it.log.partition, it.bytes, it.written, it.read));
     (release, device.map(|device| (device.total, device.used)), replicas.collect())
 }
 
-pub(crate) fn decode((release, device, replicas): reports::Load) -> Load {
+pub(crate) fn of_report((release, device, replicas): reports::Load) -> Load {
     let replica = |(Text(topic), partition, bytes, written, read)| ReplicaLoad {
         log: LogId { topic, partition },
         bytes,
@@ -86,4 +89,14 @@ pub(crate) fn decode((release, device, replicas): reports::Load) -> Load {
     };
     let device = device.map(|(total, used)| Device { total, used });
     Load { release, device, replicas: replicas.into_iter().map(replica).collect() }
+}
+
+/// The response to [`REQUEST`].
+pub fn encode(load: Load) -> Option<Bytes> {
+    serde_json::to_vec(&report(load)).ok().map(Bytes::from)
+}
+
+/// `None` if the response is malformed.
+pub fn decode(response: &[u8]) -> Option<Load> {
+    serde_json::from_slice(response).ok().map(of_report)
 }

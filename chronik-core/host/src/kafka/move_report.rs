@@ -59,7 +59,7 @@ pub async fn proposal(call: Call, _: ProposeRebalance) -> Outcome<Proposal> {
     let Some(balancing) = &call.broker.balancing else {
         return refused("this is a single broker. Add nodes first; the manual's page on clusters says how");
     };
-    let (image, proposal) = match balancing.propose(&*call.broker).await {
+    let (image, proposal) = match balancing.propose().await {
         Ok(proposed) => proposed,
         Err(why) => return refused(&why.to_string()),
     };

@@ -3,7 +3,6 @@
 pub use chronik_client::operations::reports::{RemoteFailure, RemotePartition};
 
 use chronik_core::problems::RemoteFacts;
-use std::time::Duration;
 
 /// The use of the object store.
 #[derive(Clone, Debug, Default)]
@@ -21,8 +20,8 @@ impl RemoteSample {
     /// What problems and alerts go by.
     pub fn facts(&self) -> RemoteFacts {
         RemoteFacts {
-            failure: self.failures.iter().map(|it| (Duration::from_secs(it.seconds), it.why.clone())).max(),
-            upload_lag: self.partitions.iter().map(|it| Duration::from_secs(it.lag_seconds)).max().unwrap_or_default(),
+            failure: self.failures.iter().map(|it| (it.lasts, it.why.clone())).max(),
+            upload_lag: self.partitions.iter().map(|it| it.lag).max().unwrap_or_default(),
         }
     }
 }

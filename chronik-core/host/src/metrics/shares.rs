@@ -2,21 +2,18 @@
 //! shows the sums of the cluster.
 
 use super::ShareSample;
+use bytes::Bytes;
 use chronik_client::operations::reports::Shares;
 
+/// Asks a node of an earlier release for its values. It begins with an API key that does not exist.
+pub const REQUEST: &[u8] = b"\xff\xffshare samples";
 /// Further samples are left out, since a large response delays the heartbeats between nodes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-pub(crate) fn encode(samples: Vec<ShareSample>) -> Vec<Shares> {
+pub(crate) fn report(samples: Vec<ShareSample>) -> Vec<Shares> {
     let all = samples.into_iter().map(|ShareSample { group, topic, acquired, failing, archiving, mut counts }| {
-        (
-            group,
-            topic,
-            acquired,
-            failing,
-            archiving,
-            counts.named().map(|(name, count)| (name.to_owned(), *count)).into(),
-        )
+        let counts = counts.named().map(|(name, count)| (name.to_owned(), *count)).into();
+        (group, topic, acquired, failing, archiving, counts)
     });
     let mut bytes = 0;
     let fits = |shares: &Shares| {
@@ -26,7 +23,7 @@ pub(crate) fn encode(samples: Vec<ShareSample>) -> Vec<Shares> {
     all.take_while(fits).collect()
 }
 
-pub(crate) fn decode(report: Vec<Shares>) -> Vec<ShareSample> {
+pub(crate) fn of_report(report: Vec<Shares>) -> Vec<ShareSample> {
     let sample = |(group, topic, acquired, failing, archiving, counts): Shares| {
         let mut sample = ShareSample { group, topic, acquired, failing, archiving, ..ShareSample::default() };
         for (name, count) in sample.counts.named() {
@@ -35,4 +32,14 @@ pub(crate) fn decode(report: Vec<Shares>) -> Vec<ShareSample> {
         sample
     };
     report.into_iter().map(sample).collect()
+}
+
+/// The response to [`REQUEST`]: one JSON array for each sample.
+pub fn encode(samples: Vec<ShareSample>) -> Option<Bytes> {
+    Some(report(samples).iter().map(serde_json::to_string).collect::<Result<String, _>>().ok()?.into())
+}
+
+/// `None` if the response is malformed.
+pub fn decode(response: &[u8]) -> Option<Vec<ShareSample>> {
+    serde_json::Deserializer::from_slice(response).into_iter().collect::<Result<_, _>>().ok().map(of_report)
 }

@@ -144,19 +144,17 @@ impl Remote {
                 objects: pointer.head.objects,
                 lag_bytes: waiting.iter().map(|segment| segment.bytes).sum(),
                 lag_segments: waiting.len() as u64,
-                lag_seconds: now.0.saturating_sub(due_since.0).as_secs(),
+                lag: now.0.saturating_sub(due_since.0),
             })
         });
         let partitions: Vec<_> = partitions.collect();
         let mut failures = BTreeMap::<Activity, RemoteFailure>::new();
         for ((activity, _), failure) in &lock(&self.health.known).failures {
             // A single failure has lasted no time, however long ago it was.
-            let seconds = failure.last.0.saturating_sub(failure.since.0).as_secs();
-            if counts(*activity, failure, now) && failures.get(activity).is_none_or(|other| other.seconds < seconds) {
-                failures.insert(
-                    *activity,
-                    RemoteFailure { activity: activity.name().into(), seconds, why: failure.why.clone() },
-                );
+            let lasts = failure.last.0.saturating_sub(failure.since.0);
+            if counts(*activity, failure, now) && failures.get(activity).is_none_or(|other| other.lasts < lasts) {
+                let why = failure.why.clone();
+                failures.insert(*activity, RemoteFailure { activity: activity.name().into(), lasts, why });
             }
         }
         RemoteSample {

@@ -97,6 +97,12 @@ pub fn check_together(text_of: impl Fn(&TopicConfigDef) -> String) -> Result<(),
     Ok(())
 }
 
+/// The configurations of `before` that concern storage engines.
+pub fn fixed(before: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let is_fixed = |name: &String| definition(name).is_some_and(|def| def.fixed);
+    before.iter().filter(|(name, _)| is_fixed(name)).map(|(name, text)| (name.clone(), text.clone())).collect()
+}
+
 /// The default if none was set. Internal configurations are then absent, which is an empty text.
 pub fn table_default(def: &TopicConfigDef) -> String {
     if def.internal { String::new() } else { def.default.to_owned() }

@@ -10,7 +10,6 @@ use chronik_core::metadata::controller::{self, AlterOp, AlterResource, ResourceA
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::incremental_alter_configs::*;
-use futures_util::future::join_all;
 
 impl Handler for IncrementalAlterConfigsRequest {
     const BY_CONTROLLER: bool = true;
@@ -26,8 +25,7 @@ impl Handler for IncrementalAlterConfigsRequest {
             let of_loggers = loggers.into_iter().map(|resource| alter_loggers(&call, resource, self.validate_only));
             let mut outcomes: Vec<Outcome> = of_loggers.collect();
             let (commands, others): (Vec<_>, Vec<_>) = others.into_iter().partition(earlier::is_command);
-            outcomes
-                .extend(join_all(commands.into_iter().map(|it| earlier::command(&call, it, self.validate_only))).await);
+            outcomes.extend(earlier::carry_out(&call, commands, self.validate_only).await);
             if !others.is_empty() {
                 let asked = others.into_iter().map(alteration).collect();
                 outcomes.extend(alter(&call, asked, self.validate_only, controller::alter_configs).await);

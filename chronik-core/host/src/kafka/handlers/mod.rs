@@ -145,12 +145,13 @@ pub static APIS: &[Api] = &[
 ];
 
 /// The APIs that Kafka does not have. They are not advertised, since only the commands and nodes use them.
-static OWN: [Api; 2] = [api::<chronik_backup::ChronikBackupRequest>(), api::<ChronikOperationRequest>()];
+pub static BACKUP: Api = api::<chronik_backup::ChronikBackupRequest>();
+static OPERATION: Api = api::<ChronikOperationRequest>();
 
 /// Finds the API with this key.
 pub fn find(key: i16) -> Option<&'static Api> {
     let of_kafka = APIS.binary_search_by_key(&key, |api| api.key).ok().map(|at| &APIS[at]);
-    of_kafka.or_else(|| OWN.iter().find(|api| api.key == key))
+    of_kafka.or_else(|| [&BACKUP, &OPERATION].into_iter().find(|api| api.key == key))
 }
 
 #[cfg(test)]

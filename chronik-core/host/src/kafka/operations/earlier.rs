@@ -6,7 +6,7 @@
 //! - Nodes ask for loads and for the values of share groups with frames whose API key does not exist.
 
 use super::{Outcome, begin, handlers, invalid};
-use crate::cluster::forward;
+use crate::cluster::{forward, load};
 use crate::kafka::broker::Broker;
 use crate::kafka::handler::Call;
 use crate::kafka::handlers::alter_configs;
@@ -18,10 +18,11 @@ use chronik_client::operations::{reports::Text, *};
 use chronik_core::metadata::controller::AlterResource;
 use chronik_core::metadata::describe_config::ConfigEntry;
 use chronik_core::metadata::undo::{Command, NotACommand, UNDO};
-use chronik_core::metadata::{moves, rebalancing::PROPOSAL, remote::REMOTE, second_engine};
+use chronik_core::metadata::{Image, moves, rebalancing::PROPOSAL, remote::REMOTE, second_engine};
 use chronik_proto_kafka::api::describe_configs::DescribeConfigsResource;
 use chronik_proto_kafka::api::incremental_alter_configs::*;
 use chronik_proto_kafka::{ErrorCode, decode_response};
+use futures_util::future::join_all;
 use serde_json::{Deserializer, json};
 
 /// Kafka's number for the operation that sets a value.
@@ -29,8 +30,6 @@ const SET: i8 = 0;
 const ALTER_VERSION: i16 = 1;
 /// The bytes of a proposal in one entry. A string of Kafka's protocol has at most 32,767.
 const ENTRY_BYTES: usize = 32_000;
-const LOAD: &[u8] = b"\xff\xffload";
-const SHARES: &[u8] = b"\xff\xffshare samples";
 
 /// The key of the report that DescribeConfigs asks for, if it asks for one.
 pub fn report_key(resources: &[DescribeConfigsResource]) -> Option<&'static str> {
@@ -47,14 +46,22 @@ pub fn report_key(resources: &[DescribeConfigsResource]) -> Option<&'static str>
 
 /// The entries for a key from [`report_key`].
 pub async fn report(call: Call, key: &'static str, topic: String) -> Result<Vec<ConfigEntry>, (ErrorCode, String)> {
+    if key == UNDO {
+        return Ok(list(&call, &call.broker.metadata.image()));
+    }
     let values =
         values(call, key, topic).await.map_err(|(code, why)| (ErrorCode(code), why.unwrap_or_default().to_string()))?;
     Ok(values.into_iter().map(|value| ConfigEntry::read_only(key, value, "A report, as JSON.")).collect())
 }
 
+/// What can be restored of the topics that the client may describe, with one entry for each.
+pub fn list(call: &Call, image: &Image) -> Vec<ConfigEntry> {
+    let entry = |kept| ConfigEntry::read_only(UNDO, json!(kept).to_string(), "A report, as JSON.");
+    undo::kept(call, image).into_iter().map(entry).collect()
+}
+
 async fn values(call: Call, key: &str, topic: String) -> Outcome<Vec<String>> {
     let values = match key {
-        UNDO => begin(call, ListKept {}, undo::list)?.await?.iter().map(|kept| json!(kept)).collect(),
         moves::REPORT => vec![json!(begin(call, DescribeMoves {}, move_report::moves)?.await?)],
         REMOTE => {
             let reports::Remote { node, partitions } = begin(call, DescribeRemote {}, handlers::remote)?.await?;
@@ -70,12 +77,20 @@ async fn values(call: Call, key: &str, topic: String) -> Outcome<Vec<String>> {
     Ok(values.iter().map(ToString::to_string).collect())
 }
 
-/// Whether this part of IncrementalAlterConfigs is for [`command`].
+/// Whether this part of IncrementalAlterConfigs is for [`carry_out`].
 pub fn is_command(resource: &AlterConfigsResource) -> bool {
     resource.resource_type == TOPIC && resource.configs.iter().any(|config| *config.name == *UNDO)
 }
 
-pub async fn command(call: &Call, resource: AlterConfigsResource, dry_run: bool) -> alter_configs::Outcome {
+pub async fn carry_out(
+    call: &Call,
+    requested: Vec<AlterConfigsResource>,
+    dry_run: bool,
+) -> Vec<alter_configs::Outcome> {
+    join_all(requested.into_iter().map(|resource| command(call, resource, dry_run))).await
+}
+
+async fn command(call: &Call, resource: AlterConfigsResource, dry_run: bool) -> alter_configs::Outcome {
     let name = resource.resource_name.to_string();
     let done = async {
         let text = match &resource.configs[..] {
@@ -85,9 +100,7 @@ pub async fn command(call: &Call, resource: AlterConfigsResource, dry_run: bool)
         let command = text.parse().map_err(|why: NotACommand| invalid(why.to_string()))?;
         let request = Undo { commands: vec![(name.clone(), Text(command))], dry_run };
         // All refusals are about the topic here.
-        begin(call.clone(), request, undo::carry_out)
-            .map_err(|_| (ErrorCode::TOPIC_AUTHORIZATION_FAILED.0, None))?
-            .await
+        begin(call.clone(), request, undo::run).map_err(|_| (ErrorCode::TOPIC_AUTHORIZATION_FAILED.0, None))?.await
     };
     let outcome = done.await.err().unwrap_or_default();
     (AlterResource { kind: TOPIC, name }, outcome)
@@ -95,15 +108,14 @@ pub async fn command(call: &Call, resource: AlterConfigsResource, dry_run: bool)
 
 /// Whether this frame of a node is for [`answer`].
 pub fn is_question(frame: &[u8]) -> bool {
-    [LOAD, SHARES].contains(&frame)
+    [load::REQUEST, shares::REQUEST].contains(&frame)
 }
 
 pub fn answer(broker: &Broker, frame: &[u8]) -> Option<Bytes> {
-    let text: String = match frame {
-        LOAD => json!(handlers::own_load(broker).ok()?).to_string(),
-        _ => shares::encode(broker.shares.samples()).iter().map(|it| json!(it).to_string()).collect(),
-    };
-    Some(text.into())
+    match frame {
+        load::REQUEST => load::encode(broker.balancing.as_ref()?.own_load()),
+        _ => shares::encode(broker.shares.samples()),
+    }
 }
 
 /// An operation that nodes send each other before the feature is finalized.
@@ -114,7 +126,7 @@ pub trait EarlierForm: Operation {
 
 impl EarlierForm for DescribeLoad {
     fn frame(&self) -> Bytes {
-        LOAD.into()
+        load::REQUEST.into()
     }
 
     fn report(frame: Bytes) -> Result<Self::Report, String> {
@@ -124,7 +136,7 @@ impl EarlierForm for DescribeLoad {
 
 impl EarlierForm for DescribeShares {
     fn frame(&self) -> Bytes {
-        SHARES.into()
+        shares::REQUEST.into()
     }
 
     fn report(frame: Bytes) -> Result<Self::Report, String> {

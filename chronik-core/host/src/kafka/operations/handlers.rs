@@ -26,15 +26,15 @@ impl Default for Operations {
         all.serve(compact);
         all.serve(restart_shadow);
         all.serve(second_logs);
-        all.serve(undo::list);
-        all.serve(undo::carry_out);
+        all.serve(undo::list_kept);
+        all.serve(undo::run);
         all.serve(move_report::moves);
         all.serve(move_report::proposal);
         all.serve(|call, Rebalance { plan }| set(call, None, rebalancing::PLAN, plan));
         all.serve(remote);
         all.serve(why_unreadable);
         all.serve(|call, DescribeLoad {}| async move { own_load(&call.broker) });
-        all.serve(|call, DescribeShares {}| async move { Ok(shares::encode(call.broker.shares.samples())) });
+        all.serve(|call, DescribeShares {}| async move { Ok(shares::report(call.broker.shares.samples())) });
         all
     }
 }
@@ -73,7 +73,7 @@ async fn restart_shadow(call: Call, RestartShadow { topic, kills }: RestartShado
 }
 
 pub(super) async fn second_logs(call: Call, request: DescribeSecondLogs) -> Outcome<reports::SecondLogs> {
-    of_topic(&call, &request.topic, |topic| call.broker.partitions.storage_report(topic.id))
+    of_topic(&call, &request.topic, |topic| call.broker.partitions.describe_second_logs(topic.id))
 }
 
 pub(super) async fn remote(call: Call, _: DescribeRemote) -> Outcome<reports::Remote> {
@@ -88,15 +88,15 @@ async fn why_unreadable(call: Call, request: WhyUnreadable) -> Outcome<Option<re
     Ok(found.map(|(why, end)| reports::Unreadable { why: why.to_string(), lost_until: end.map(|end| end.0) }))
 }
 
-pub(super) fn own_load(broker: &Broker) -> Outcome<reports::Load> {
+fn own_load(broker: &Broker) -> Outcome<reports::Load> {
     let balancing = broker.balancing.as_ref().ok_or_else(|| invalid("a single broker measures no load".into()))?;
-    Ok(load::encode(balancing.own_load()))
+    Ok(load::report(balancing.own_load()))
 }
 
 #[async_trait]
 impl LoadSource for Broker {
     async fn load(&self, node: NodeId, timeout: Duration) -> Option<balance::Load> {
-        ask(self, Some(node), &DescribeLoad {}, timeout).await.ok().map(load::decode)
+        ask(self, Some(node), &DescribeLoad {}, timeout).await.ok().map(load::of_report)
     }
 }
 
@@ -105,5 +105,5 @@ pub async fn share_samples(broker: &Broker, node: NodeId, timeout: Duration) -> 
     if node == broker.node {
         return Some(broker.shares.samples());
     }
-    ask(broker, Some(node), &DescribeShares {}, timeout).await.ok().map(shares::decode)
+    ask(broker, Some(node), &DescribeShares {}, timeout).await.ok().map(shares::of_report)
 }

@@ -4,6 +4,8 @@
 
 pub mod task;
 
+pub use super::operations::earlier::{carry_out, is_command, list};
+
 use super::broker::Broker;
 use super::handler::Call;
 use super::operations::Outcome;
@@ -13,9 +15,9 @@ use crate::error_codes::{KafkaError, with_message};
 use chronik_client::operations::reports::{Kept, Text};
 use chronik_client::operations::{ListKept, Undo};
 use chronik_core::ids::LogId;
-use chronik_core::metadata::ConfigResource;
 use chronik_core::metadata::controller::{self, ConfigChange};
 use chronik_core::metadata::undo::{Command, Restorable, UNDO};
+use chronik_core::metadata::{ConfigResource, Image};
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use std::convert::Infallible;
@@ -26,8 +28,11 @@ fn is_gone(broker: &Broker, kept: &Restorable<'_>) -> bool {
     kept.is_topic() && logs.all(|log| broker.partitions.kept.is_missing(log))
 }
 
-pub(super) async fn list(call: Call, _: ListKept) -> Outcome<Vec<Kept>> {
-    let image = call.broker.metadata.image();
+pub(super) async fn list_kept(call: Call, _: ListKept) -> Outcome<Vec<Kept>> {
+    Ok(kept(&call, &call.broker.metadata.image()))
+}
+
+pub(super) fn kept(call: &Call, image: &Image) -> Vec<Kept> {
     let shown = image.restorable().filter(|kept| call.shows(Operation::Describe, Resource::Topic(&kept.topic.name)));
     let all = shown.filter(|kept| !is_gone(&call.broker, kept)).map(|kept| Kept {
         topic: kept.topic.name.to_string(),
@@ -38,10 +43,10 @@ pub(super) async fn list(call: Call, _: ListKept) -> Outcome<Vec<Kept>> {
         since_ms: kept.since.0,
         until_ms: kept.until().0,
     });
-    Ok(all.collect())
+    all.collect()
 }
 
-pub(super) async fn carry_out(call: Call, Undo { commands, dry_run }: Undo) -> Outcome<()> {
+pub(super) async fn run(call: Call, Undo { commands, dry_run }: Undo) -> Outcome<()> {
     let commands: Vec<_> = commands.into_iter().map(|(name, Text(command))| (name, command)).collect();
     let is_lost =
         |id| call.broker.metadata.image().restorable().any(|it| it.topic.id == id && is_gone(&call.broker, &it));

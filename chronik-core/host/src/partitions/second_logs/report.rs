@@ -87,8 +87,8 @@ impl SecondLogs {
     }
 
     /// The report on this broker's replicas of a topic.
-    pub fn report(&self, topic: TopicId) -> reports::SecondLogs {
-        self.report_with(topic, &[])
+    pub fn report(&self, topic: TopicId) -> serde_json::Value {
+        serde_json::json!(self.report_with(topic, &[]))
     }
 
     /// `refused` are the replicas that cannot be opened, with the reasons.

@@ -260,12 +260,12 @@ impl Connection {
     }
 
     /// How long the next response may still take. `None` if no request is in flight.
-    pub fn time_left(&self) -> Option<Duration> {
+    fn time_left(&self) -> Option<Duration> {
         Some(self.in_flight.front()?.timeout.saturating_sub(self.waits_since.elapsed()))
     }
 
     /// Ends the first request in flight if its response is arriving or its time is over. Returns whether it did.
-    pub fn read_next(&mut self) -> bool {
+    fn read_next(&mut self) -> bool {
         let Some(left) = self.time_left() else { return false };
         let frame = match self.stream.is_readable() {
             Ok(true) => self.stream.receive(),

@@ -284,36 +284,6 @@ impl Client {
         }
     }
 
-    /// Waits until one of the requests is answered, has failed or has timed out, and returns its position. `None` if
-    /// `within` passes first.
-    pub fn first_answered<'p, R: Request + 'p>(
-        &mut self,
-        pending: impl Iterator<Item = &'p Pending<R>> + Clone,
-        within: Duration,
-    ) -> Option<usize> {
-        let until = Instant::now() + within;
-        loop {
-            self.connections.values_mut().for_each(|connection| while connection.read_next() {});
-            let found = pending.clone().position(|one| !one.is_in_flight());
-            let left = until.saturating_duration_since(Instant::now());
-            if found.is_some() || left.is_zero() {
-                return found;
-            }
-            let waiting = self.connections.values().filter(|connection| connection.time_left().is_some());
-            let left = waiting.clone().filter_map(Connection::time_left).fold(left, Duration::min);
-            stream::wait(waiting.filter_map(|connection| connection.stream.descriptor()), left);
-        }
-    }
-
-    /// Whether a request would wait before it is sent, because its broker throttles this client.
-    pub fn is_paused(&self, to: To) -> bool {
-        let address = match to {
-            To::Node(node) if !self.is_of_one_broker => self.nodes.get(&node),
-            _ => Some(&self.bootstrapped_at),
-        };
-        address.and_then(|address| self.connections.get(address)).is_some_and(|open| open.paused_until > Instant::now())
-    }
-
     /// Sends a request without a response: produce with acks=0.
     fn tell<R: Request>(&mut self, to: To, request: &R) -> Result<(), ClientError> {
         let timeout = self.timeout;

@@ -243,9 +243,8 @@ fn a_slow_broker_does_not_delay_the_responses_of_another() {
         client(with_metadata(move |_, _, _| MetadataResponse { brokers: vec![node(1, slow)], ..Default::default() }));
     let send = |to| client.send(to, &MetadataRequest::default(), i16::MAX, TIMEOUT).expect("sent");
     let pending = [To::Node(1), To::Node(1), To::Node(1), To::Any].map(send);
-    assert_eq!(client.first_answered(pending.iter(), TIMEOUT), Some(3));
-    assert_eq!(client.first_answered(pending[..3].iter(), Duration::from_millis(10)), None);
-    let [first, dropped, third, _] = pending;
+    let [first, dropped, third, other] = pending;
+    client.receive(other).expect("answered while the slow broker waits");
     drop(dropped);
     (0..3).for_each(|_| go.send(()).expect("the broker waits"));
     assert_eq!([third, first].map(|one| client.receive(one).expect("answered").controller_id), [2, 0]);
@@ -270,10 +269,10 @@ fn a_connection_that_the_broker_has_closed_gets_no_request() {
 fn the_client_pauses_as_long_as_the_broker_throttles_it() {
     let throttled = |throttle_time_ms| MetadataResponse { throttle_time_ms, ..Default::default() };
     let mut client = client(with_metadata(move |earlier, _, _| throttled([300, 100_000][earlier])));
-    assert!(!client.is_paused(To::Any));
     let began = Instant::now();
     (0..2).for_each(|_| drop(client.metadata(None, false).expect("answered")));
-    assert!(began.elapsed() >= Duration::from_millis(300) && client.is_paused(To::Any));
+    assert!(began.elapsed() >= Duration::from_millis(300));
+    assert!(client.connections.values().all(|open| open.paused_until > Instant::now()));
 }
 
 #[test]

@@ -128,6 +128,17 @@ async fn offsets_outside_a_partition_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_closed_standard_error_does_not_end_the_reading() {
+    let broker = start(at_once).await;
+    ok(&broker, "produce t", "a\nb\n");
+    ok(&broker, "topic delete-records t --before-offset 1", "");
+    let (_, closed) = io::pipe().expect("a pipe");
+    // The notice that offset 0 is gone comes before the record.
+    let done = Consumer::command(&broker, "t -o 0 -e").stderr(closed).output().expect("it runs");
+    assert_eq!((done.status.code(), &done.stdout[..]), (Some(0), &b"b\n"[..]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_cut_last_batch_is_fetched_again() {
     let (broker, place) = (with_fetches_of_kafka().await, tempfile::tempdir().expect("a directory"));
     ok(&broker, "topic create t", "");

@@ -3,7 +3,7 @@
 use super::source::{Source, SourceArgs};
 use crate::configs::{self, Operation, Owner};
 use crate::follow::follow;
-use crate::output::{Failure, Table, print_json, printable};
+use crate::output::{self, Failure, Table, print_json, printable};
 use chronik_client::status::{Cluster, Link, Status};
 use chronik_client::{Client, Role};
 use chronik_core::metadata::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT, TransportRules};
@@ -99,7 +99,7 @@ fn wait(source: &mut Source<'_>, planes: &[(&str, &str)], rules: Option<&str>) -
         let is_pending = |link: &&Link| link.changing || (link.transport != link.wanted && link.why.is_none());
         let pending = links(&status.cluster, planes).into_iter().filter(is_pending).count();
         if pending < fewest && pending > 0 {
-            writeln!(io::stderr(), "links that still change: {pending}")?;
+            output::note(&format!("links that still change: {pending}"));
             fewest = pending;
             waiting.advance();
         }

@@ -157,8 +157,8 @@ fn work(client: &mut Client, worker: &mut Worker, out: &mut Output) -> Result<()
     while !out.is_over() {
         let notices = worker.poll(client, out.left, |led, record| out.take(led, record));
         out.flush()?;
-        say(worker.acknowledge(client)?)?;
-        say(notices?)?;
+        say(worker.acknowledge(client)?);
+        say(notices?);
     }
     Ok(())
 }
@@ -180,7 +180,7 @@ fn read(
         }
         let notices = reader.poll(client, |led, record| out.take(led, record));
         out.flush()?;
-        say(notices?)?;
+        say(notices?);
         if let Some(member) = &mut member {
             member.stay(client, &reader.take_moved())?;
         }
@@ -189,8 +189,8 @@ fn read(
     if given_up.is_empty() { Ok(()) } else { Err(Failure::failed(given_up.join("\n"))) }
 }
 
-fn say(notices: Vec<String>) -> io::Result<()> {
-    notices.iter().try_for_each(|notice| writeln!(io::stderr(), "chronik: {notice}"))
+fn say(notices: Vec<String>) {
+    notices.into_iter().for_each(|notice| crate::output::note(&format!("chronik: {notice}")));
 }
 
 /// Becomes true at the first signal, so that a member can leave its group. The second signal ends the process

@@ -11,7 +11,6 @@ use crate::follow;
 use chronik_client::Client;
 use clap::Args;
 use serde_json::Value;
-use std::io::{self, Write};
 use std::time::Duration;
 
 /// The shortest pause between two looks at the cluster.
@@ -91,9 +90,9 @@ pub fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) -> Prog
                 false => String::new(),
             };
             let (replicas, total, bytes) = (left.replicas, first.replicas.max(left.replicas), size(left.bytes));
-            writeln!(io::stderr(), "{replicas} of {total} replicas left, {bytes}{time}{note}")?;
+            output::note(&format!("{replicas} of {total} replicas left, {bytes}{time}{note}"));
             if hindrances != printed_hindrances && !hindrances.is_empty() {
-                writeln!(io::stderr(), "Waiting:{hindrances}")?;
+                output::note(&format!("Waiting:{hindrances}"));
             }
             printed_hindrances.clone_from(&hindrances);
         }

@@ -25,7 +25,7 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use serde_json::json;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
+use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::PathBuf;
 
 /// The maximum length of a line, larger than brokers accept by default.
@@ -146,7 +146,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let mut client = args.client.connect()?;
     let producer = args.producer(&mut client)?;
     if args.file.is_none() && io::stdin().is_terminal() {
-        writeln!(io::stderr(), "Each line is a record; end with Ctrl-D.")?;
+        output::note("Each line is a record; end with Ctrl-D.");
     }
     let topic_id = producer.topic().id;
     let mut lines = Lines { args: &args, fixed, client, producer, source, topic_id, has_warned: false };
@@ -168,7 +168,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
         output::json(summary)?;
     } else {
         // Standard error, so that the output of a pipeline is not changed.
-        writeln!(io::stderr(), "topic {}: records {}, batches {}", args.topic, written.records, written.batches)?;
+        output::note(&format!("topic {}: records {}, batches {}", args.topic, written.records, written.batches));
     }
     done
 }

@@ -4,7 +4,7 @@ mod report;
 
 use crate::configs::{self, Operation, Owner};
 use crate::follow::follow;
-use crate::output::{Failure, print_json};
+use crate::output::{self, Failure, print_json};
 use crate::{ClientArgs, earlier};
 use chronik_client::Client;
 use chronik_client::operations::RestartShadow;
@@ -219,7 +219,7 @@ fn wait(client: &mut Client, topic: &str, moves: &Move, is_done: fn(&Report) -> 
                     (if is_known { "was ended by someone else" } else { "has not begun" }, report.storage);
                 return Err(Failure::failed(format!("the move of topic {topic} {how}: it is kept by {storage}")));
             }
-            writeln!(io::stderr(), "{}", report.progress())?;
+            output::note(&report.progress());
         }
         Ok(None)
     })

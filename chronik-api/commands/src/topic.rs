@@ -15,7 +15,6 @@ use crate::hints::explained;
 use chronik_client::operations::CompactTopic;
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, Retries, Role, To, Topic, check};
 use chronik_core::ids::TopicId;
-use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use chronik_proto_kafka::api::delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest};
 use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
 use chronik_proto_kafka::{ErrorCode, Str};
@@ -142,17 +141,7 @@ pub enum TopicCommand {
 pub fn run(command: TopicCommand) -> Result<(), Failure> {
     match command {
         TopicCommand::Create { name, partitions, replication_factor, config, if_not_exists, client } => {
-            let configs = config
-                .into_iter()
-                .map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
-            let topic = CreatableTopic {
-                name: name.into(),
-                num_partitions: partitions,
-                replication_factor,
-                configs: configs.collect(),
-                ..Default::default()
-            };
-            create(topic, if_not_exists, &client)
+            create(&name, (partitions, replication_factor), config, if_not_exists, &client)
         }
         TopicCommand::List { deleted: true, client, .. } => undo::list(&client),
         TopicCommand::List { internal, client, .. } => list(internal, &client),
@@ -174,23 +163,22 @@ pub fn run(command: TopicCommand) -> Result<(), Failure> {
     }
 }
 
-fn create(topic: CreatableTopic, if_not_exists: bool, args: &ClientArgs) -> Result<(), Failure> {
+fn create(
+    name: &str,
+    counts: (i32, i16),
+    configs: Vec<(String, String)>,
+    if_not_exists: bool,
+    args: &ClientArgs,
+) -> Result<(), Failure> {
     let mut client = args.connect()?;
-    let name = topic.name.to_string();
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: args.timeout_ms(), ..Default::default() };
-    let made = client.call(Role::Controller, &request, |answer| {
-        let result = answer.topics.into_iter().next().unwrap_or_default();
-        check(result.error_code, result.error_message.as_ref(), || format!("creating topic {name}"))
-    });
+    let made = client.create_topic(Role::Controller, name, counts, configs);
     let exists = |why: &ClientError| why.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS);
     let existed = if_not_exists && made.as_ref().is_err_and(exists);
-    // Wait until all partitions have leaders, so that scripts can use the topic immediately.
-    let described = if existed {
-        client.topic(&name, false)?
-    } else {
+    if !existed {
         made?;
-        client.retry(|client| client.topic(&name, false))?
-    };
+    }
+    // Wait until all partitions have leaders, so that scripts can use the topic immediately.
+    let described = client.retry(|client| client.topic(name, false))?;
     let (partitions, what) = (described.leaders.len(), if existed { "exists already" } else { "created" });
     let json = json!({ "topic": name, "id": described.id.to_string(), "partitions": partitions, "created": !existed });
     args.say(json, &format!("topic {name} {what}, partitions: {partitions}"))

@@ -3,11 +3,10 @@
 use crate::cluster::node_requests::NodeRequests;
 use crate::cluster::node_stream;
 use chronik_client::producer::{Acks, Origin, Producer, Unwritten};
-use chronik_client::{Client, ClientError, Retries, To, check};
+use chronik_client::{Client, ClientError, Retries, Role, To};
 use chronik_core::batch::{Compression, RecordOut};
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::ErrorCode;
-use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreateTopicsRequest};
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -73,16 +72,10 @@ impl TopicWriter {
         let mut client = node_stream::client(requests.clone(), own, self.runtime.clone(), REQUEST_TIMEOUT)?;
         let found = client.describe_topic(&self.name, false);
         if found.is_err_and(|why| why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) {
-            let name = (&*self.name).into();
-            let topics =
-                vec![CreatableTopic { name, num_partitions: -1, replication_factor: -1, ..Default::default() }];
-            let request =
-                CreateTopicsRequest { topics, timeout_ms: REQUEST_TIMEOUT.as_millis() as i32, validate_only: false };
-            for created in client.ask(To::Any, &request)?.topics {
+            match client.create_topic(Role::Fixed(To::Any), &self.name, (-1, -1), Vec::new()) {
                 // Another node may have created it.
-                if ErrorCode(created.error_code) != ErrorCode::TOPIC_ALREADY_EXISTS {
-                    check(created.error_code, created.error_message.as_ref(), || "creating the topic".into())?;
-                }
+                Err(why) if why.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
+                created => created?,
             }
         }
         Producer::new(&mut client, &self.name, false, Compression::None, Acks::All).map(|producer| (client, producer))

@@ -4,7 +4,7 @@ use super::BackupError;
 use super::manifest::Missing;
 use bytes::Bytes;
 use chronik_client::fetcher::{Fetcher, Position, not_now};
-use chronik_client::leaders::{Led, by_leader};
+use chronik_client::leaders::{Led, by_leader, partitions_of};
 use chronik_client::operations::WhyUnreadable;
 use chronik_client::operations::reports::Unreadable;
 use chronik_client::{Client, ClientError, Isolation, To, check};
@@ -122,17 +122,10 @@ impl View {
         let answer = ask_for_backup(client, controller, &request)?;
         let (metadata, mark, is_latest) = (answer.metadata.0, Mark::from_bytes(&answer.mark), answer.is_latest);
         let image = Image::from_backup(&metadata)?;
-        let mut partitions = Vec::new();
-        for topic in image.topics() {
-            for (partition, state) in (0..).zip(&topic.partitions) {
-                let (id, leader) = (LogId { topic: topic.id, partition }, state.leader.map_or(-1, |node| node.0));
-                let led = Led { id, topic: topic.name.clone(), leader, epoch: state.leader_epoch.0 };
-                if leader < 0 {
-                    let why = "it has no leader. `chronik cluster status` shows which nodes are missing";
-                    return Err(not_now(format!("reading {led}"), why).into());
-                }
-                partitions.push(led);
-            }
+        let partitions = Vec::from_iter(partitions_of(&image));
+        if let Some(led) = partitions.iter().find(|led| led.leader < 0) {
+            let why = "it has no leader. `chronik cluster status` shows which nodes are missing";
+            return Err(not_now(format!("reading {led}"), why).into());
         }
         Ok(Self { metadata, image, mark, is_latest, partitions })
     }

@@ -8,7 +8,6 @@ use chronik_core::ids::NodeId;
 use chronik_proto_kafka::api::metadata::MetadataResponseBroker;
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -56,15 +55,11 @@ impl Stream for NodeStream {
         Ok(())
     }
 
-    fn is_readable(&mut self) -> io::Result<bool> {
+    fn is_readable(&mut self, _: Duration) -> io::Result<bool> {
         Ok(!self.responses.is_empty())
     }
 
     fn receive(&mut self) -> io::Result<Bytes> {
         self.responses.pop_front().ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
-    }
-
-    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
-        None
     }
 }

@@ -10,10 +10,9 @@ use crate::http::router::Takes;
 use crate::http::{self, Answer, Error, Response, refuse};
 use chronik_client::offsets::Offsets;
 use chronik_client::producer::{Acks, Origin, Producer};
-use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, check, groups};
+use chronik_client::{Client, ClientError, EARLIEST, LATEST, Role, To, check, groups};
 use chronik_core::batch::{Compression, RecordOut};
 use chronik_proto_kafka::ErrorCode;
-use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use chronik_proto_kafka::api::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode, Uri};
@@ -103,7 +102,11 @@ impl Change {
     /// Returns a sentence for the user.
     fn apply(self, client: &mut Client) -> Result<String, Arc<ClientError>> {
         Ok(match self {
-            Self::CreateTopic { topic, partitions, compact } => create_topic(client, &topic, partitions, compact)?,
+            Self::CreateTopic { topic, partitions, compact } => {
+                let policy = compact.then(|| ("cleanup.policy".into(), "compact".into()));
+                client.create_topic(Role::Fixed(To::Any), &topic, (partitions, -1), Vec::from_iter(policy))?;
+                format!("Topic {topic} was created.")
+            }
             Self::DeleteTopic { topic } => delete_topic(client, &topic)?,
             Self::WriteRecord { topic, partition, key, value } => {
                 write(client, &topic, partition, key.as_deref(), &value)?
@@ -111,18 +114,6 @@ impl Change {
             Self::ResetGroup { group, to } => reset(client, &group, to)?,
         })
     }
-}
-
-fn create_topic(client: &mut Client, name: &str, num_partitions: i32, compact: bool) -> Result<String, ClientError> {
-    let policy = CreatableTopicConfig { name: "cleanup.policy".into(), value: Some("compact".into()) };
-    let configs = compact.then_some(policy).into_iter().collect();
-    let topic =
-        CreatableTopic { name: name.into(), num_partitions, replication_factor: -1, configs, ..Default::default() };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, validate_only: false };
-    for created in client.ask(To::Any, &request)?.topics {
-        check(created.error_code, created.error_message.as_ref(), || format!("Topic {name} was not created"))?;
-    }
-    Ok(format!("Topic {name} was created."))
 }
 
 fn delete_topic(client: &mut Client, name: &str) -> Result<String, ClientError> {

@@ -39,7 +39,7 @@ impl Slot {
     ) -> Result<T, String> {
         let answer = match &mut self.client {
             Some(client) => request(client),
-            none => connect().and_then(|connected| request(none.insert(connected))),
+            none => connect().and_then(|connected| request(none.insert(connected.pinned()))),
         };
         // An error code from the broker is a response: the connection stays usable.
         let failure = answer.as_ref().err().filter(|why| why.code().is_none());
@@ -96,10 +96,8 @@ impl Brokers {
                 None => None,
             };
             let connect = move || match requests {
-                Some(requests) => {
-                    node_stream::client(requests, node, Handle::current(), CLIENT_TIMEOUT).map(Client::pinned)
-                }
-                None => Client::of_broker(&address, CLIENT_TIMEOUT),
+                Some(requests) => node_stream::client(requests, node, Handle::current(), CLIENT_TIMEOUT),
+                None => Client::connect(&address, CLIENT_TIMEOUT),
             };
             // The thread continues after a timeout, and keeps its permit until it ends.
             let result = tokio::task::spawn_blocking(move || {

@@ -5,8 +5,8 @@
 
 use super::brokers::Brokers;
 use crate::config::ListenAddress;
-use chronik_client::leaders::Led;
-use chronik_client::offsets::{Offsets, Progress, ProgressByPartition};
+use chronik_client::leaders::{Led, partitions_of};
+use chronik_client::offsets::{BY_NAME, Offsets, Progress, ProgressByPartition, offsets_in};
 use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, To, check};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{self, Image};
@@ -33,8 +33,6 @@ const GROUPS_PER_REQUEST: usize = 200;
 const SHARE_GROUPS_MAX: usize = 200;
 /// The timeout for the values of share groups, which a broker has in memory.
 const SHARES_TIMEOUT: Duration = Duration::from_secs(1);
-/// The last version of OffsetFetch with names of topics. Later versions have their ids.
-const OFFSET_FETCH_WITH_NAMES: i16 = 9;
 
 /// The log of a partition on its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -261,13 +259,8 @@ fn offsets(
     node: NodeId,
     timestamp: i64,
 ) -> Result<BTreeMap<LogId, i64>, ClientError> {
-    let mut led = Vec::new();
-    for topic in image.topics() {
-        for (partition, _) in (0..).zip(&topic.partitions).filter(|(_, facts)| facts.leader == Some(node)) {
-            let id = LogId { topic: topic.id, partition };
-            led.push(Led { id, topic: topic.name.clone(), leader: node.0, epoch: -1 });
-        }
-    }
+    let led =
+        Vec::from_iter(partitions_of(image).filter(|led| led.leader == node.0).map(|led| Led { epoch: -1, ..led }));
     let found = client.offsets_at(&Vec::from_iter(&led), timestamp, Isolation::ReadUncommitted)?;
     Ok(led.iter().zip(found).filter_map(|(led, offset)| Some((led.id, offset.ok()?))).collect())
 }
@@ -287,16 +280,13 @@ fn groups(client: &mut Client) -> Result<Vec<Group>, ClientError> {
         let of_group =
             |group: &Group| OffsetFetchRequestGroup { group_id: group.name.as_str().into(), ..Default::default() };
         let request = OffsetFetchRequest { groups: some.iter().map(of_group).collect(), ..Default::default() };
-        let answer = client.ask_waiting(To::Any, &request, OFFSET_FETCH_WITH_NAMES, Duration::ZERO)?;
+        let answer = client.ask_waiting(To::Any, &request, BY_NAME, Duration::ZERO)?;
         check(answer.error_code, None, || "asking for the offsets of groups".into())?;
         for group in answer.groups.iter().filter(|group| group.error_code == 0) {
             let Some(listed) = some.iter().find(|listed| listed.name == group.group_id.as_str()) else { continue };
-            let of_topic = group.topics.iter().flat_map(|topic| {
-                let committed = topic.partitions.iter().filter(|at| at.committed_offset >= 0);
-                committed
-                    .map(|at| ((topic.name.to_string(), at.partition_index), Progress::committed(at.committed_offset)))
-            });
-            groups.push(Group { progress: of_topic.collect(), ..listed.clone() });
+            let offsets = group.topics.iter().flat_map(|topic| offsets_in(&topic.name, &topic.partitions));
+            let progress = offsets.map(|(partition, offset)| (partition, Progress::committed(offset))).collect();
+            groups.push(Group { progress, ..listed.clone() });
         }
     }
     Ok(groups)

@@ -5,7 +5,7 @@
 
 use super::error::TlsFault;
 use super::security::{Login, Mechanism, Security};
-use super::stream::{self, Stream};
+use super::stream::Stream;
 use super::{ClientError, check, sasl};
 use bytes::Bytes;
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
@@ -211,7 +211,7 @@ impl Connection {
     /// Whether the connection has failed, or the broker has closed it while it was idle.
     pub fn is_closed(&mut self) -> bool {
         // Without a request in flight, the only thing to read is the end.
-        self.has_failed || self.in_flight.is_empty() && self.stream.is_readable().unwrap_or(true)
+        self.has_failed || self.in_flight.is_empty() && self.stream.is_readable(Duration::ZERO).unwrap_or(true)
     }
 
     /// Delays further requests by the throttle time of a response.
@@ -252,35 +252,25 @@ impl Connection {
 
     /// Waits for responses while the condition holds and a request is in flight.
     pub fn read_while(&mut self, condition: impl Fn(&Self) -> bool) {
-        while let Some(left) = self.time_left().filter(|_| condition(self)) {
-            if !self.read_next() {
-                stream::wait(self.stream.descriptor(), left);
+        while let Some(&InFlight { api, correlation_id, timeout, .. }) =
+            self.in_flight.front().filter(|_| condition(self))
+        {
+            let left = timeout.saturating_sub(self.waits_since.elapsed());
+            let frame = match self.stream.is_readable(left) {
+                Ok(true) => self.stream.receive(),
+                Ok(false) if left.is_zero() => Err(io::ErrorKind::TimedOut.into()),
+                Ok(false) => continue,
+                Err(why) => Err(why),
+            };
+            let frame = frame.and_then(|frame| match frame.starts_with(&correlation_id.to_be_bytes()) {
+                true => Ok(frame),
+                false => Err(io::Error::new(io::ErrorKind::InvalidData, "it answers another request")),
+            });
+            if let Some(InFlight { slot, .. }) = self.in_flight.pop_front() {
+                slot.get_or_init(|| frame.map_err(|why| self.fail(api, why)));
             }
+            self.waits_since = Instant::now();
         }
-    }
-
-    /// How long the next response may still take. `None` if no request is in flight.
-    fn time_left(&self) -> Option<Duration> {
-        Some(self.in_flight.front()?.timeout.saturating_sub(self.waits_since.elapsed()))
-    }
-
-    /// Ends the first request in flight if its response is arriving or its time is over. Returns whether it did.
-    fn read_next(&mut self) -> bool {
-        let Some(left) = self.time_left() else { return false };
-        let frame = match self.stream.is_readable() {
-            Ok(true) => self.stream.receive(),
-            Ok(false) if left.is_zero() => Err(io::ErrorKind::TimedOut.into()),
-            Ok(false) => return false,
-            Err(why) => Err(why),
-        };
-        let Some(InFlight { api, correlation_id, slot, .. }) = self.in_flight.pop_front() else { return false };
-        let frame = frame.and_then(|frame| match frame.starts_with(&correlation_id.to_be_bytes()) {
-            true => Ok(frame),
-            false => Err(io::Error::new(io::ErrorKind::InvalidData, "it answers another request")),
-        });
-        slot.get_or_init(|| frame.map_err(|why| self.fail(api, why)));
-        self.waits_since = Instant::now();
-        true
     }
 
     /// Gives up the connection and all requests in flight.

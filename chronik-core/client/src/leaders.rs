@@ -2,6 +2,7 @@
 
 use crate::{Client, ClientError, Isolation, To, Topic, check};
 use chronik_core::ids::{LogId, TopicId};
+use chronik_core::metadata::Image;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use chronik_proto_kafka::api::metadata::{MetadataResponsePartition, MetadataResponseTopic};
@@ -64,6 +65,16 @@ pub fn partitions_in(name: &str, metadata: &MetadataResponseTopic) -> Vec<Led> {
     let mut partitions: Vec<Led> = metadata.partitions.iter().map(led).collect();
     partitions.sort_unstable_by_key(|led| led.id);
     partitions
+}
+
+/// All partitions in an image of the metadata, by topic.
+pub fn partitions_of(image: &Image) -> impl Iterator<Item = Led> {
+    image.topics().flat_map(|topic| {
+        (0..).zip(&topic.partitions).map(|(partition, state)| {
+            let (id, leader) = (LogId { topic: topic.id, partition }, state.leader.map_or(-1, |node| node.0));
+            Led { id, topic: topic.name.clone(), leader, epoch: state.leader_epoch.0 }
+        })
+    })
 }
 
 impl Client {

@@ -44,6 +44,7 @@ use security::Security;
 use stream::Sockets;
 
 use chronik_core::time::{Backoff, Timestamp};
+use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use chronik_proto_kafka::api::find_coordinator::FindCoordinatorRequest;
 use chronik_proto_kafka::api::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
@@ -174,12 +175,7 @@ impl Client {
         Ok(client)
     }
 
-    /// A client whose requests all go to this address, also if the broker advertises another one.
-    pub fn of_broker(address: &str, timeout: Duration) -> Result<Self, ClientError> {
-        Self::connect(address, timeout).map(Self::pinned)
-    }
-
-    /// Sends all requests to the bootstrap address, whatever their destination.
+    /// Sends all requests to the bootstrap address, whatever their destination and whatever the broker advertises.
     pub fn pinned(self) -> Self {
         Self { is_of_one_broker: true, ..self }
     }
@@ -382,6 +378,30 @@ impl Client {
             }
             Ok(Ok(topic))
         })?
+    }
+
+    /// Creates a topic. −1 partitions or replicas stand for the broker's default.
+    pub fn create_topic(
+        &mut self,
+        role: Role<'_>,
+        name: &str,
+        (num_partitions, replication_factor): (i32, i16),
+        configs: Vec<(String, String)>,
+    ) -> Result<(), ClientError> {
+        let config =
+            |(name, value): (String, String)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) };
+        let configs = configs.into_iter().map(config).collect();
+        let topic =
+            CreatableTopic { name: name.into(), num_partitions, replication_factor, configs, ..Default::default() };
+        let request = CreateTopicsRequest {
+            topics: vec![topic],
+            timeout_ms: fetcher::millis(self.timeout),
+            validate_only: false,
+        };
+        self.call(role, &request, |answer| {
+            let result = answer.topics.into_iter().next().unwrap_or_default();
+            check(result.error_code, result.error_message.as_ref(), || format!("creating topic {name}"))
+        })
     }
 
     /// The controller, or any broker if it is unknown, since brokers forward these requests.

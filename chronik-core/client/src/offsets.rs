@@ -5,12 +5,14 @@ use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use chronik_proto_kafka::api::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use chronik_proto_kafka::api::offset_fetch::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponsePartition,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The last version of both requests with topic names instead of ids.
-const BY_NAME: i16 = 9;
+pub const BY_NAME: i16 = 9;
 
 /// How far a group has come in a partition.
 #[derive(Clone, Copy, Debug)]
@@ -87,20 +89,20 @@ pub fn committed(client: &mut Client, group: &str) -> Result<BTreeMap<(String, i
         let answer = client.ask_waiting(to, &request, BY_NAME, Duration::ZERO)?;
         let doing = || format!("asking for the offsets of group {group}");
         check(answer.error_code, None, doing)?;
-        let mut offsets = BTreeMap::new();
-        for group in &answer.groups {
-            check(group.error_code, None, doing)?;
-            for topic in &group.topics {
-                let of_topic = topic.partitions.iter().filter(|at| at.committed_offset >= 0);
-                offsets.extend(of_topic.map(|at| ((topic.name.to_string(), at.partition_index), at.committed_offset)));
-            }
-        }
-        for topic in &answer.topics {
-            let of_topic = topic.partitions.iter().filter(|at| at.committed_offset >= 0);
-            offsets.extend(of_topic.map(|at| ((topic.name.to_string(), at.partition_index), at.committed_offset)));
-        }
-        Ok(offsets)
+        answer.groups.iter().try_for_each(|group| check(group.error_code, None, doing))?;
+        let of_groups = answer.groups.iter().flat_map(|group| &group.topics).map(|it| (&*it.name, &it.partitions));
+        let topics = of_groups.chain(answer.topics.iter().map(|it| (&*it.name, &it.partitions)));
+        Ok(topics.flat_map(|(topic, partitions)| offsets_in(topic, partitions)).collect())
     })
+}
+
+/// The committed offsets in a response about one topic.
+pub fn offsets_in(
+    topic: &str,
+    partitions: &[OffsetFetchResponsePartition],
+) -> impl Iterator<Item = ((String, i32), i64)> {
+    let committed = partitions.iter().filter(|at| at.committed_offset >= 0);
+    committed.map(move |at| ((topic.to_owned(), at.partition_index), at.committed_offset))
 }
 
 /// Who commits offsets.

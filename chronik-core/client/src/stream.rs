@@ -10,7 +10,6 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,20 +32,17 @@ pub trait Stream: Send {
     /// Sends a request, which begins with its length. Its response may take `timeout`.
     fn send(&mut self, request: &[Bytes], timeout: Duration) -> io::Result<()>;
 
-    /// Whether the next response has begun to arrive, or the stream has ended. It does not wait.
-    fn is_readable(&mut self) -> io::Result<bool>;
+    /// Whether the next response has begun to arrive, or the stream has ended. It may return early, for example at a signal.
+    fn is_readable(&mut self, within: Duration) -> io::Result<bool>;
 
     /// The next response, without its length.
     fn receive(&mut self) -> io::Result<Bytes>;
-
-    /// What becomes readable when a response arrives. `None` if `send` itself waits for the response.
-    fn descriptor(&self) -> Option<BorrowedFd<'_>>;
 }
 
-/// Waits until one of the descriptors is readable, the time has passed or a signal arrives. Returns whether one is readable.
-pub(super) fn wait<'d>(descriptors: impl IntoIterator<Item = BorrowedFd<'d>>, within: Duration) -> bool {
-    let mut all: Vec<_> = descriptors.into_iter().map(|one| PollFd::from_borrowed_fd(one, PollFlags::IN)).collect();
-    poll(&mut all, Timespec::try_from(within).ok().as_ref()).is_ok_and(|ready| ready > 0)
+/// Waits until the socket is readable, the time has passed or a signal arrives. Returns whether it is readable.
+fn wait(socket: &TcpStream, within: Duration) -> bool {
+    poll(&mut [PollFd::new(socket, PollFlags::IN)], Timespec::try_from(within).ok().as_ref())
+        .is_ok_and(|ready| ready > 0)
 }
 
 /// An encrypted connection that blocks.
@@ -110,15 +106,18 @@ impl Stream for Socket {
         out.flush()
     }
 
-    fn is_readable(&mut self) -> io::Result<bool> {
-        let Self::Encrypted(stream) = self else { return Ok(wait(self.descriptor(), Duration::ZERO)) };
+    fn is_readable(&mut self, mut within: Duration) -> io::Result<bool> {
+        let stream = match self {
+            Self::Plain(socket) => return Ok(wait(socket, within)),
+            Self::Encrypted(stream) => stream,
+        };
         // TLS has messages of its own, and it may have decrypted a response together with the one before it.
         loop {
             let state = stream.conn.process_new_packets().map_err(io::Error::other)?;
             if state.plaintext_bytes_to_read() > 0 || state.peer_has_closed() {
                 return Ok(true);
             }
-            if !wait([stream.sock.as_fd()], Duration::ZERO) {
+            if !wait(&stream.sock, std::mem::take(&mut within)) {
                 return Ok(false);
             }
             if stream.conn.read_tls(&mut stream.sock)? == 0 {
@@ -147,12 +146,5 @@ impl Stream for Socket {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         Ok(frame.into())
-    }
-
-    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
-        match self {
-            Self::Plain(socket) => Some(socket.as_fd()),
-            Self::Encrypted(stream) => Some(stream.sock.as_fd()),
-        }
     }
 }

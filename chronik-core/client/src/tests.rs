@@ -149,7 +149,7 @@ fn no_other_broker_answers_for_a_node_that_is_down() {
     let address = with_metadata(|_, _, _| MetadataResponse::default());
     let why = client(address).ask(To::Node(2), &MetadataRequest::default()).expect_err("it is not listed");
     assert!(why.is_transient() && why.to_string().contains("node 2 is down"), "{why}");
-    let mut of_one = Client::of_broker(&address.to_string(), TIMEOUT).expect("it listens");
+    let mut of_one = Client::connect(&address.to_string(), TIMEOUT).expect("it listens").pinned();
     of_one.ask(To::Node(2), &MetadataRequest::default()).expect("the caller has chosen the broker");
 }
 
@@ -261,7 +261,7 @@ fn a_connection_that_the_broker_has_closed_gets_no_request() {
     for _ in 0..2 {
         client.tell(To::Any, &MetadataRequest::default()).expect("sent");
         requests.recv_timeout(TIMEOUT).expect("it arrives");
-        assert!(stream::wait(client.connections.values().filter_map(|open| open.stream.descriptor()), TIMEOUT));
+        assert!(client.connections.values_mut().any(|open| open.stream.is_readable(TIMEOUT).expect("it ends")));
     }
 }
 

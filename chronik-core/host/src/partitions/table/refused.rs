@@ -20,11 +20,6 @@ impl PartitionTable {
         LogFacts { refused: refused.collect(), strays: strays.collect() }
     }
 
-    /// [`Self::describe_second_logs`] as JSON.
-    pub fn storage_report(&self, topic: TopicId) -> serde_json::Value {
-        serde_json::json!(self.describe_second_logs(topic))
-    }
-
     /// The report on the shadow or the move of a topic. Refused replicas are among its failures.
     pub fn describe_second_logs(&self, topic: TopicId) -> chronik_client::operations::reports::SecondLogs {
         let refused = self.refused(LogId { topic, partition: 0 }..=LogId { topic, partition: i32::MAX });

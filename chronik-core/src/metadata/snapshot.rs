@@ -164,7 +164,7 @@ pub(super) fn partition_record(topic: TopicId, partition: i32, state: &Partition
 }
 
 /// A record that sets a configuration, or removes it with `None`.
-pub(super) fn config_record(resource: &ConfigResource, name: &str, value: Option<String>) -> Record {
+pub fn config_record(resource: &ConfigResource, name: &str, value: Option<String>) -> Record {
     let (resource_type, resource_name) = match resource {
         ConfigResource::Topic(topic) => (RESOURCE_TOPIC, topic.clone()),
         ConfigResource::Broker(id) => (RESOURCE_BROKER, id.to_string()),

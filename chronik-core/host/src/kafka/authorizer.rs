@@ -8,10 +8,9 @@ use crate::identity::AuthenticationMethod;
 use crate::metadata::MetadataLog;
 use crate::runtime::watch;
 use chronik_config::Authorization;
-use chronik_core::metadata::apply::RESOURCE_BROKER;
 use chronik_core::metadata::controller::Decision;
-use chronik_core::metadata::records::ConfigRecord;
-use chronik_core::metadata::{ConfigResource, Image, Record};
+use chronik_core::metadata::snapshot::config_record;
+use chronik_core::metadata::{ConfigResource, Image};
 use chronik_core::security::acl::{Client, OperationSet, WithoutAcls};
 use chronik_core::security::{Operation, Principal, Resource, ResourceKind, SUPER_USERS};
 use std::collections::BTreeSet;
@@ -21,12 +20,8 @@ use std::sync::Arc;
 /// controller could acknowledge it, for example that there is no such ACL to delete, although its successor has created one.
 pub(super) fn with_a_record<R>(image: &Image, mut decision: Decision<R>) -> Decision<R> {
     if decision.records.is_empty() {
-        decision.records.push(Record::Config(ConfigRecord {
-            resource_type: RESOURCE_BROKER,
-            resource_name: String::new(),
-            name: SUPER_USERS.to_owned(),
-            value: image.overrides(&ConfigResource::AllBrokers).get(SUPER_USERS).cloned(),
-        }));
+        let value = image.overrides(&ConfigResource::AllBrokers).get(SUPER_USERS).cloned();
+        decision.records.push(config_record(&ConfigResource::AllBrokers, SUPER_USERS, value));
     }
     decision
 }

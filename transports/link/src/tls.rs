@@ -4,6 +4,33 @@
 //! ignored, since connections are made to a node and not to a host. Only TLS 1.3 is supported. The cryptography
 //! provider is *ring*, which needs only a C compiler to build.
 
+/// The methods of a verifier that check signatures, passed on to another verifier.
+macro_rules! signatures_by {
+    ($own:ident => $verifier:expr) => {
+        fn verify_tls12_signature(
+            &$own,
+            message: &[u8],
+            cert: &CertificateDer<'_>,
+            dss: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            $verifier.verify_tls12_signature(message, cert, dss)
+        }
+
+        fn verify_tls13_signature(
+            &$own,
+            message: &[u8],
+            cert: &CertificateDer<'_>,
+            dss: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            $verifier.verify_tls13_signature(message, cert, dss)
+        }
+
+        fn supported_verify_schemes(&$own) -> Vec<SignatureScheme> {
+            $verifier.supported_verify_schemes()
+        }
+    };
+}
+
 mod credentials;
 pub mod files;
 
@@ -195,25 +222,5 @@ impl ServerCertVerifier for AnyHost {
         }
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
-    }
+    signatures_by!(self => self.0);
 }

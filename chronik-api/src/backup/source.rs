@@ -11,7 +11,6 @@ use chronik_client::{Client, ClientError, Isolation, To, check};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::history::{History, Mark};
-use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
 use chronik_proto_kafka::api::chronik_backup::{ChronikBackupRequest, ChronikBackupResponse};
 use chronik_proto_kafka::api::fetch::PartitionData;
 use chronik_proto_kafka::{ErrorCode, Request};
@@ -43,15 +42,11 @@ fn ask_for_backup(
     to: To,
     request: &ChronikBackupRequest,
 ) -> Result<ChronikBackupResponse, ClientError> {
-    let mut answer = client.ask(to, request);
-    if matches!(answer, Err(ClientError::Closed { .. })) {
-        // The broker has stopped, or it does not know the request.
-        let versions = ApiVersionsRequest::default();
-        client.ask_waiting(to, &versions, 0, Duration::ZERO)?;
-        answer = client.ask(to, request);
-    }
-    let answer = answer.map_err(|why| match why {
-        ClientError::Closed { address, .. } => ClientError::NotServed { address, api: ChronikBackupRequest::NAME },
+    // The client has tried a second connection. If that was closed at this request, too, the broker does not know it.
+    let answer = client.ask(to, request).map_err(|why| match why {
+        ClientError::Closed { address, api } if api == ChronikBackupRequest::NAME => {
+            ClientError::NotServed { address, api }
+        }
         why => why,
     })?;
     let why = (ErrorCode(answer.error_code) == ErrorCode::CLUSTER_AUTHORIZATION_FAILED)

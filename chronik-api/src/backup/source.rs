@@ -3,7 +3,7 @@
 use super::BackupError;
 use super::manifest::Missing;
 use bytes::Bytes;
-use chronik_client::fetcher::{Fetcher, Position, not_now};
+use chronik_client::fetcher::{Fetcher, Position, millis, not_now};
 use chronik_client::leaders::{Led, by_leader, partitions_of};
 use chronik_client::operations::WhyUnreadable;
 use chronik_client::operations::reports::Unreadable;
@@ -57,7 +57,7 @@ fn ask_for_backup(
 
 /// Lets a node delay commits of transactions for this time. Zero ends the delay.
 pub fn hold_commits(client: &mut Client, node: i32, span: Duration) -> Result<(), ClientError> {
-    let hold_commits_ms = i32::try_from(span.as_millis()).unwrap_or(i32::MAX);
+    let hold_commits_ms = millis(span);
     ask_for_backup(client, To::Node(node), &ChronikBackupRequest { hold_commits_ms, ..Default::default() }).map(drop)
 }
 

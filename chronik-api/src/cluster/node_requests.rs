@@ -6,8 +6,9 @@
 
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::requests::{Answer, Request};
+use chronik_core::metadata::requests::Answer;
 use chronik_host::cluster::controller_client::ControllerClient;
+use chronik_host::cluster::forward::Peers;
 use chronik_host::cluster::node::Forwarded;
 use chronik_host::kafka::forwarded::Serve;
 use std::io;
@@ -24,14 +25,13 @@ pub struct NodeRequests {
 impl NodeRequests {
     /// Sends a request and returns its response, both without their length prefix.
     pub async fn ask(&self, node: NodeId, frame: Bytes, timeout: Duration) -> io::Result<Bytes> {
-        // A request without a listener is one of the node itself.
-        let listener = String::new();
-        if node == self.serve.broker.node {
-            let served = tokio::time::timeout(timeout, self.serve.serve(listener, None, frame));
+        let own = self.serve.broker.node;
+        if node == own {
+            // A request without a listener is one of the node itself.
+            let served = tokio::time::timeout(timeout, self.serve.serve(String::new(), None, frame));
             return served.await?.ok_or_else(|| io::Error::other("this broker cannot answer"));
         }
-        let Some(others) = &self.others else { return Err(io::ErrorKind::NotConnected.into()) };
-        match others.send_to(node, &Request::Forward { listener, frame, client: None }, timeout).await {
+        match (Peers { own, controller_client: self.others.clone() }).send(node, frame, timeout).await {
             Some(Answer::Forwarded { frame }) => Ok(frame),
             Some(Answer::Refused(why)) => Err(io::Error::other(why.to_string())),
             Some(_) => Err(io::ErrorKind::InvalidData.into()),

@@ -144,9 +144,8 @@ fn reset(client: &mut Client, group: &str, to: Position) -> Result<String, Clien
     let offsets = Offsets::of(groups::find(client, group)?.kind);
     let topics: BTreeSet<String> = offsets.read(client, group)?.into_keys().map(|(topic, _)| topic).collect();
     if topics.is_empty() {
-        let (doing, message) =
-            (format!("Group {group} was not reset"), Some(format!("it has no {} offsets", offsets.name())));
-        return Err(ClientError::Refused { doing, code: ErrorCode::GROUP_ID_NOT_FOUND, message });
+        let why = format!("it has no {} offsets", offsets.name());
+        return Err(ClientError::refused(format!("Group {group} was not reset"), ErrorCode::GROUP_ID_NOT_FOUND, why));
     }
     let (timestamp, place) = match to {
         Position::Start => (EARLIEST, "start"),

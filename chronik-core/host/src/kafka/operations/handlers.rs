@@ -33,7 +33,7 @@ impl Default for Operations {
         all.serve(|call, Rebalance { plan }| set(call, None, rebalancing::PLAN, plan));
         all.serve(remote);
         all.serve(why_unreadable);
-        all.serve(|call, DescribeLoad {}| async move { own_load(&call.broker) });
+        all.serve(own_load);
         all.serve(|call, DescribeShares {}| async move { Ok(shares::report(call.broker.shares.samples())) });
         all
     }
@@ -88,8 +88,8 @@ async fn why_unreadable(call: Call, request: WhyUnreadable) -> Outcome<Option<re
     Ok(found.map(|(why, end)| reports::Unreadable { why: why.to_string(), lost_until: end.map(|end| end.0) }))
 }
 
-fn own_load(broker: &Broker) -> Outcome<reports::Load> {
-    let balancing = broker.balancing.as_ref().ok_or_else(|| invalid("a single broker measures no load".into()))?;
+async fn own_load(call: Call, _: DescribeLoad) -> Outcome<reports::Load> {
+    let balancing = call.broker.balancing.as_ref().ok_or_else(|| invalid("a single broker measures no load".into()))?;
     Ok(load::report(balancing.own_load()))
 }
 

@@ -1,5 +1,5 @@
 //! Runs operations also on nodes of releases without ChronikOperation. These take commands as values of configurations, and
-//! return reports as JSON in DescribeConfigs. An operation that they lack needs only [`Client::operate`].
+//! return reports as JSON in DescribeConfigs. An operation that they lack needs only [`Client::operate_at`].
 
 use crate::configs::{self, Owner};
 use chronik_client::operations::{reports::Text, *};
@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 type Outcome<T> = Result<T, ClientError>;
 
-/// Like [`Client::operate`].
+/// Runs an operation on the controller or on any node. Tries for the time-out, because nodes may change or stop.
 pub fn operate<O: EarlierForm>(client: &mut Client, request: &O, doing: &str) -> Outcome<O::Report> {
     client.retry_at(O::PLACE, |client, to| operate_at(client, to, request, doing))
 }

@@ -135,11 +135,6 @@ pub fn unsupported(doing: &str) -> ClientError {
 }
 
 impl Client {
-    /// Runs an operation on the controller or on any node. Tries for the time-out, because nodes may change or stop.
-    pub fn operate<O: Operation>(&mut self, request: &O, doing: &str) -> Result<O::Report, ClientError> {
-        self.retry_at(O::PLACE, |client, to| client.operate_at(to, request, doing))
-    }
-
     /// Repeats `attempt` with the node for this place, as [`Client::retry_anywhere`] does.
     pub fn retry_at<T>(
         &mut self,

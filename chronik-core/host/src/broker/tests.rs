@@ -321,3 +321,15 @@ async fn a_replica_that_was_filled_again_wins_after_transient_failures_of_its_ma
     node.begin(&Arc::new(cluster.image.clone())).await;
     assert_eq!(end(&node), Some(Offset(1)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_missed_a_whole_move_serves_the_log_in_the_former_engine() {
+    let mut cluster = Cluster::new(&[2, 1]);
+    cluster.write("cold", 3, None).await;
+    let node = cluster.start().await;
+    assert_eq!(end(&node), None, "the topic has never moved");
+    stop(node).await;
+    let (name, value) = ("chronik.storage".into(), Some("segment".into()));
+    cluster.apply(vec![Record::Config(ConfigRecord { resource_type: 2, resource_name: "t".into(), name, value })]);
+    assert_eq!(end(&cluster.start().await), Some(Offset(3)));
+}

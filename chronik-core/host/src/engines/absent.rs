@@ -64,6 +64,16 @@ impl Engines {
         [STORAGE, MOVE].iter().any(|name| own.contains_key(*name)) && !is_volatile
     }
 
+    /// Whether the topic may have moved to its engine while this node was down, so that its log in the former engine has no mark.
+    /// Topics of a release in which they did not choose have no engine of their own, and no topic moves to a volatile one.
+    pub(super) fn may_have_moved(&self, id: LogId) -> bool {
+        let Some((_, image)) = self.metadata() else { return false };
+        image.topic_by_id(id.topic).is_some_and(|topic| {
+            image.overrides(&ConfigResource::Topic(topic.name.to_string())).contains_key(STORAGE)
+                && self.stored(&topic.config.storage).is_some_and(|it| it.survives != Survives::Nothing)
+        })
+    }
+
     /// Notes the replicas that this node had before its start. Call it before their logs are opened.
     pub fn expect_replicas(&self, node: NodeId, image: &Image) {
         for topic in image.topics() {

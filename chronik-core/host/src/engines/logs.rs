@@ -184,7 +184,7 @@ impl Engines {
             tracing::warn!(log = %id, "--serve-copy has no effect on this replica, which has its log: remove the option");
         }
         match serving.mark {
-            Mark::None if serving.named.engine != name && Some(serving.named.engine.as_str()) != other => {
+            Mark::None if ![Some(name), other].contains(&Some(&serving.named.engine)) && !self.may_have_moved(id) => {
                 return Err(LogError::Elsewhere { name: name.to_owned(), by: serving.named.engine });
             }
             Mark::None => return self.complete_replacement(id, &mut serving).await.map(|()| serving),

@@ -22,7 +22,7 @@ fn decode(content: io::Result<Vec<u8>>, from: &str) -> Result<Secret, BadSecurit
     security::password(&content, from)
 }
 
-/// Asks for the password of a login. In a script, nobody would see the question, so it fails there.
+/// Asks for the password of a login. Fails if standard error is no terminal, so that scripts do not wait.
 pub fn ask(user: &str, addresses: &str) -> Result<Secret, BadSecurity> {
     // Standard input may have the records for `produce`.
     let terminal = if io::stdin().is_terminal() { standard_input() } else { File::open("/dev/tty") };

@@ -49,7 +49,8 @@ pub trait Service: Send + Sync + 'static {
     /// Who may call a route.
     type Callers: Copy + Send + Sync;
 
-    /// Returns as whom the client may make this request. It has no body yet, and the identity of its connection.
+    /// Authorizes a request and returns the client's identity. The request has no body yet, and carries the identity of its
+    /// connection.
     fn admit(&self, callers: Self::Callers, request: &Request) -> impl Future<Output = Result<Identity, Error>> + Send;
 
     /// The response for an error of a request for this path.

@@ -55,6 +55,11 @@ pub fn frame<R: chronik_proto_kafka::Request>(request: &R, version: i16) -> Byte
     encode_request(request, version, 0, Some("chronik")).concat().split_off(4).into()
 }
 
+/// The message that carries an encoded request of this node.
+pub(crate) fn own_request(frame: Bytes) -> Request {
+    Request::Forward { listener: String::new(), frame, client: None }
+}
+
 /// Sends a request of this node to the controller.
 pub async fn call_controller<R: chronik_proto_kafka::Request>(
     controller_client: &ControllerClient,
@@ -77,8 +82,7 @@ pub struct Peers {
 impl Peers {
     /// Sends an encoded request once. `None` if there is no answer in time.
     pub async fn send(&self, node: NodeId, frame: Bytes, timeout: Duration) -> Option<requests::Answer> {
-        let request = Request::Forward { listener: String::new(), frame, client: None };
-        self.controller_client.as_ref()?.send_to(node, &request, timeout).await
+        self.controller_client.as_ref()?.send_to(node, &own_request(frame), timeout).await
     }
 
     /// The response of another broker; `None` if there is none in time.

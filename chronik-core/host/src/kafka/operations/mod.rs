@@ -16,7 +16,7 @@ use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_client::operations::{Operation, Place, Right};
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::requests::{Answer, Request as NodeRequest};
+use chronik_core::metadata::requests::Answer;
 use chronik_core::security::Resource;
 use chronik_proto_kafka::api::chronik_operation::{ChronikOperationRequest, ChronikOperationResponse};
 use chronik_proto_kafka::{Decoder, ErrorCode, Request, decode_request, decode_response};
@@ -124,7 +124,7 @@ pub(super) async fn ask<O: EarlierForm>(
     let client = &broker.cluster.as_ref().ok_or("this is a single broker")?.controller_client;
     let is_finalized = broker.metadata.image().has_operations();
     let frame = if is_finalized { forward::frame(&request.encode(), 0) } else { request.frame() };
-    let forward = NodeRequest::Forward { listener: String::new(), frame, client: None };
+    let forward = forward::own_request(frame);
     let answer = match node {
         Some(node) => client.send_to(node, &forward, timeout).await,
         None => Some(client.forward(&forward, timeout).await.map_err(|why| why.to_string())?),

@@ -209,8 +209,8 @@ section! {
         /// The size of each of the two journal files. The journal makes small writes to many logs durable with one
         /// sync. 0 disables it; otherwise at least 2 MiB.
         sync_journal_bytes: ByteSize = ByteSize::mib(16), 0..=ByteSize::MIB << 8;
-        /// Microseconds between two syncs of the journal if many logs share them: fewer syncs, each for more writes.
-        /// A single writer never waits. 0 disables it.
+        /// The longest time that a sync waits for more writes, in microseconds: if many logs share the journal, or if a log
+        /// has several batches in flight. A single batch in flight never waits. 0 disables it.
         sync_gather_us: u32 = 1_000, 0..=100_000;
     }
 }

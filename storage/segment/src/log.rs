@@ -21,6 +21,7 @@ mod free;
 mod in_files;
 mod lookup;
 mod order;
+mod pacing;
 mod preallocate;
 mod read;
 mod replace;
@@ -55,6 +56,7 @@ pub use dirty::Dirty;
 pub use draft::DRAFT_SUFFIX;
 pub use free::FREED_BYTES_MIN;
 pub use lookup::find_frame;
+use pacing::Pacing;
 use preallocate::Preallocation;
 pub use preallocate::{PreallocatedLogs, cut_file, write_zeros};
 pub use rewrite::Rewrites;
@@ -164,6 +166,7 @@ struct Syncs {
     dirty_names: bool,
     /// Bytes written since the last sync round began.
     dirty_bytes: u64,
+    pacing: Pacing,
     waiters: Vec<SyncWaiter>,
     /// The log is in the queue of the syncer, or in a round.
     is_scheduled: bool,

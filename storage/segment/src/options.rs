@@ -64,8 +64,8 @@ pub struct SyncPolicy {
     /// synced once for the preceding several hundred rounds. The files are created when several logs often wait at the
     /// same time, and are read at startup after a crash.
     pub journal_bytes: u64,
-    /// Minimum time between syncs of the journal that many logs share; zero for none. A log that is the only one to
-    /// write never waits.
+    /// Minimum time between syncs of the journal that many logs share; zero for none. It also limits how long a log
+    /// with several runs in flight waits for them. A single run never waits.
     pub gather_wait: Duration,
 }
 

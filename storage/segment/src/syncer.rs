@@ -12,7 +12,7 @@ use crate::disk::{Disk, Shortage};
 use crate::journal::PendingRound;
 use crate::log::SegmentLog;
 use crate::shared::Shared;
-use crate::threads::Lane;
+use crate::threads::{Job, Lane};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -41,6 +41,8 @@ struct Queue {
     /// A job is gathering, or a delayed gathering is scheduled.
     gathering: bool,
     running: usize,
+    /// Jobs of [`Syncer::set_timer`] that have not run.
+    timers: usize,
 }
 
 /// Next step of a job.
@@ -75,9 +77,24 @@ impl Syncer {
         if queue.running < self.threads_max {
             queue.running += 1;
             drop(queue);
-            let shared = shared.clone();
-            shared.clone().threads.run(Lane::Sync, Box::new(move || shared.syncer.work(&shared)));
+            Self::add_job(shared);
         }
+    }
+
+    fn add_job(shared: &Arc<Shared>) {
+        let own = shared.clone();
+        shared.threads.run(Lane::Sync, Box::new(move || own.syncer.work(&own)));
+    }
+
+    /// Runs `job` after `wait`, also if the syncer never runs out of work.
+    pub fn set_timer(&self, shared: &Arc<Shared>, wait: Duration, job: Job) {
+        self.queue().timers += 1;
+        let own = shared.clone();
+        let expire = move || {
+            own.syncer.queue().timers -= 1;
+            job();
+        };
+        shared.threads.run_after(wait, Lane::Sync, Box::new(expire));
     }
 
     fn work(&self, shared: &Arc<Shared>) {
@@ -87,6 +104,12 @@ impl Syncer {
                 Step::InPlace(gathered) => Self::sync_in_place(shared, gathered),
                 Step::Gather(logs) => self.gather(shared, logs),
                 Step::Alone(log) => Self::sync_in_place(shared, PendingRound::begin(log)),
+            }
+            let queue = self.queue();
+            // Threads check timers only between two jobs.
+            if queue.timers > 0 && !(queue.waiting.is_empty() && queue.in_place.is_empty()) {
+                drop(queue);
+                return Self::add_job(shared);
             }
         }
     }
@@ -127,7 +150,10 @@ impl Syncer {
     fn gather(&self, shared: &Arc<Shared>, logs: Vec<Arc<SegmentLog>>) {
         let (small, mut in_place): (Vec<_>, Vec<_>) =
             logs.into_iter().map(PendingRound::begin).partition(|gathered| gathered.round.is_small());
-        let outcomes = shared.journal.write(shared, small);
+        let mut outcomes = shared.journal.write(shared, small);
+        if outcomes.durable.len() > 1 {
+            outcomes.durable.iter_mut().for_each(|gathered| gathered.round.share());
+        }
         let many = outcomes.durable.len() >= WAIT_FROM_LOGS && !self.gather_wait.is_zero();
         outcomes.durable.into_iter().for_each(|PendingRound { log, round }| log.end_round(round, Ok(())));
         in_place.extend(outcomes.left);
@@ -182,7 +208,8 @@ impl Syncer {
     fn sync_all(shared: &Shared, gathered: Vec<PendingRound>) {
         gathered.iter().for_each(|gathered| gathered.log.begin_own_sync());
         let outcome = shared.disk.sync_filesystem().map_err(Arc::new);
-        for PendingRound { log, round } in gathered {
+        for PendingRound { log, mut round } in gathered {
+            round.share();
             log.end_round(round, outcome.clone());
         }
     }

@@ -31,6 +31,11 @@ pub trait Threads: Send + Sync {
 
     /// Runs a job after `wait`, as soon as a thread of the lane is free.
     fn run_after(&self, wait: Duration, lane: Lane, job: Job);
+
+    /// The time since a fixed moment. Without a clock, a log never delays a sync to wait for further runs.
+    fn now(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// Time after which a thread without work ends. It is long enough for steady traffic and short enough that an idle
@@ -96,6 +101,7 @@ pub struct ThreadPools {
     read: Arc<Pool>,
     sync: Arc<Pool>,
     work: Arc<Pool>,
+    started: Instant,
 }
 
 impl ThreadPools {
@@ -109,6 +115,7 @@ impl ThreadPools {
             read: Pool::new("wal-read", read_threads, starter.clone()),
             sync: Pool::new("wal-sync", sync_threads, starter.clone()),
             work: Pool::new("wal-work", WORK_THREADS, starter),
+            started: Instant::now(),
         }
     }
 
@@ -128,6 +135,10 @@ impl Threads for ThreadPools {
 
     fn run_after(&self, wait: Duration, lane: Lane, job: Job) {
         self.pool(lane).add(Some(Instant::now() + wait), job);
+    }
+
+    fn now(&self) -> Option<Duration> {
+        Some(self.started.elapsed())
     }
 }
 

@@ -20,12 +20,19 @@ struct Jobs {
     due: VecDeque<Job>,
     later: VecDeque<Job>,
     rng: Option<Rng>,
+    /// The time, and how much each reading advances it.
+    clock: Option<(Duration, Duration)>,
 }
 
 impl SimThreads {
     /// Runs the jobs in a random order.
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(Jobs { rng: Some(Rng(seed)), ..Jobs::default() })))
+    }
+
+    /// Starts a clock that each reading advances by `step`.
+    pub fn set_clock_step(&self, step: Duration) {
+        self.jobs().clock = Some((Duration::ZERO, step));
     }
 
     fn jobs(&self) -> MutexGuard<'_, Jobs> {
@@ -70,5 +77,12 @@ impl Threads for SimThreads {
 
     fn run_after(&self, _wait: Duration, _lane: Lane, job: Job) {
         self.jobs().later.push_back(job);
+    }
+
+    fn now(&self) -> Option<Duration> {
+        self.jobs().clock.as_mut().map(|(now, step)| {
+            *now += *step;
+            *now
+        })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A round writes the queued operations, records the written end and the files that were written, syncs these files,
 //! and then reports exactly this end as durable. Data that is written meanwhile belongs to the next round, which begins
-//! at once if a call waits for it.
+//! if a call waits for it, unless [`super::pacing`] delays it.
 
 use super::lookup::LookupError;
 use super::write::Outcomes;
@@ -19,6 +19,7 @@ use chronik_base::wal::{Cause, WalError};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
 
 /// One sync of one log. Keeps the affected files open.
 pub struct Round {
@@ -27,6 +28,8 @@ pub struct Round {
     names: bool,
     upto: Offset,
     era: u64,
+    /// When the round began, unless it shares its sync with other logs.
+    began: Option<Duration>,
 }
 
 impl Round {
@@ -46,6 +49,11 @@ impl Round {
 }
 
 impl Round {
+    /// Notes that other logs share the sync. The syncer paces such rounds together.
+    pub fn share(&mut self) {
+        self.began = None;
+    }
+
     /// Length of the ranges to sync.
     pub fn bytes(&self) -> u64 {
         self.dirty.iter().map(Dirty::bytes).sum()
@@ -93,8 +101,8 @@ impl SegmentLog {
         }
         inner.syncs.waiters.push(SyncWaiter { upto, done });
         // If a write waits for a missing resource, the round starts when the resource is available.
-        if !inner.syncs.is_scheduled && (!inner.writer.stalled || inner.offsets.written_end > inner.offsets.durable_end)
-        {
+        let may_advance = !inner.writer.stalled || inner.offsets.written_end > inner.offsets.durable_end;
+        if !inner.syncs.is_scheduled && may_advance && !inner.syncs.pacing.delays_round() {
             self.add_to_syncer(inner);
         }
         Started::Later
@@ -127,7 +135,7 @@ impl SegmentLog {
 
     /// Starts a round if there is a reason. Called by the writer and at the end of a round, which may both create one.
     pub(super) fn sync_if_due(&self, inner: MutexGuard<'_, Inner>) {
-        let wanted = !inner.syncs.waiters.is_empty() || inner.closing.has_begun;
+        let wanted = !inner.syncs.waiters.is_empty() && !inner.syncs.pacing.delays_round() || inner.closing.has_begun;
         let more = inner.offsets.written_end > inner.offsets.durable_end || inner.may_write();
         let due =
             wanted && more || inner.seal_pending || inner.syncs.dirty_bytes >= self.shared.options.checkpoint_bytes;
@@ -138,8 +146,10 @@ impl SegmentLog {
 
     pub fn begin_round(&self) -> Round {
         self.write_on_this_thread();
+        let began = self.shared.threads.now();
         let mut inner = self.inner();
         inner.seal_pending = false;
+        inner.syncs.pacing.begin_round();
         let dirty_bytes = std::mem::take(&mut inner.syncs.dirty_bytes);
         inner.writer.preallocation.note_round(dirty_bytes);
         Round {
@@ -148,12 +158,16 @@ impl SegmentLog {
             names: std::mem::take(&mut inner.syncs.dirty_names),
             upto: inner.offsets.written_end,
             era: inner.era,
+            began,
         }
     }
 
     pub fn end_round(&self, round: Round, outcome: Result<(), Arc<io::Error>>) {
         let mut outcomes = Outcomes::default();
+        let took = round.began.zip(self.shared.threads.now()).map(|(began, now)| now.saturating_sub(began));
+        let wait_max = took.unwrap_or_default().min(self.shared.options.sync.gather_wait);
         let mut inner = self.inner();
+        let wait = inner.syncs.pacing.end_round(wait_max);
         let fails = outcome.is_err();
         match outcome {
             Ok(()) if inner.failed.is_none() => {
@@ -173,6 +187,11 @@ impl SegmentLog {
             self.shared.count_failure();
         }
         outcomes.deliver();
+        if let Some(wait) = wait {
+            let log = self.me.clone();
+            let expire = move || log.upgrade().into_iter().for_each(|log| log.end_wait(wait));
+            self.shared.syncer.set_timer(&self.shared, wait_max, Box::new(expire));
+        }
         self.write_due_indexes();
         let mut inner = self.inner();
         inner.syncs.is_scheduled = false;
@@ -182,6 +201,13 @@ impl SegmentLog {
         // Closes files that are not used elsewhere, without holding the lock.
         drop(round);
         self.shared.waiting.files_closed(&self.shared);
+    }
+
+    fn end_wait(&self, wait: u64) {
+        let mut inner = self.inner();
+        if inner.syncs.pacing.expire(wait) {
+            self.sync_if_due(inner);
+        }
     }
 
     fn write_due_indexes(&self) {

@@ -227,6 +227,7 @@ impl SegmentLog {
                 }
                 inner.seal_pending |= runs.iter().any(|run| run.info.span.header == 0);
                 inner.count_written(written);
+                inner.syncs.pacing.wrote(runs.len());
                 write_back = inner.write_back_due(self.shared.options.write_back_bytes);
                 let written_end = runs.last().map_or(inner.offsets.written_end, |last| last.info.next_offset);
                 outcomes.appends.extend(runs.into_iter().map(|run| (run.done, Ok(Appended { written_end }))));

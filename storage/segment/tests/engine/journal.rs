@@ -69,6 +69,8 @@ fn open(engine: &SegmentEngine, threads: &SimThreads, partition: i32, mode: Open
 impl Simulation {
     fn new(disk: &SimDisk, seed: u64) -> Self {
         let threads = SimThreads::new(seed);
+        // Some seeds have slow syncs, after which logs wait for further runs.
+        threads.set_clock_step(std::time::Duration::from_millis(seed % 3));
         let engine = start_with(disk, &threads, SegmentOptions { table_from_bytes: 30, ..options_for(seed) });
         let log = |partition| Known {
             wal: open(&engine, &threads, partition, OpenMode::CreateNew),

@@ -11,6 +11,7 @@ mod freed;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod in_files;
 mod journal;
+mod pacing;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 mod portable;
 mod set_aside;

@@ -2,7 +2,7 @@
 
 use super::quorum_monitor::QuorumMonitor;
 use super::replication::Replication;
-use super::status::numbers;
+use super::status::{numbers, path};
 use chronik_client::status::{Link, Probe, Probes};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
@@ -150,6 +150,7 @@ impl ClusterLinks {
             peer: peer.node.to_string(),
             transport: peer.transport,
             is_encrypted: peer.is_encrypted,
+            path: peer.path.map(path),
             is_held_back: others
                 .iter()
                 .any(|it| it.plane == plane && it.nodes == (own.min(peer.node), own.max(peer.node))),

@@ -28,6 +28,10 @@ impl ReplicationChannel for Channel {
         let lanes = self.0.get().expect("there are lanes before there is a session");
         lanes.send(to, log, message);
     }
+
+    fn round_trip(&self, to: NodeId) -> Option<std::time::Duration> {
+        self.0.get()?.round_trip(to)
+    }
 }
 
 /// The listener of the replication plane, bound but not serving yet.

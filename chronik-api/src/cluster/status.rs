@@ -8,6 +8,7 @@ use chronik_core::metadata::raft::Member;
 use chronik_core::partition::follower::Phase;
 use chronik_host::kafka::broker::Broker;
 use chronik_link::handshake::PROTOCOL_REVISION;
+use chronik_link::path::PathSample;
 use chronik_link::session::PeerStatus;
 use serde_json::{Value, json};
 
@@ -137,7 +138,23 @@ fn is_former(members: &[(Member, bool)], member: &Member, is_voter: bool, regist
 fn peer(peer: PeerStatus) -> Peer {
     let PeerStatus { node, address, is_up: up, is_encrypted: encrypted, trouble, protocol_revision, .. } = peer;
     let (transport, round_trip_us) = (peer.transport.into(), peer.round_trip.map(|time| time.as_micros() as u64));
-    Peer { node: node.0, address, transport, encrypted, up, round_trip_us, trouble, protocol_revision }
+    Peer {
+        node: node.0,
+        address,
+        transport,
+        encrypted,
+        up,
+        round_trip_us,
+        trouble,
+        protocol_revision,
+        path: peer.path.map(path),
+    }
+}
+
+pub(super) fn path(sample: PathSample) -> report::Path {
+    let PathSample { round_trip, window_bytes, sent_packets, lost_packets, sent_bytes, retransmitted_bytes } = sample;
+    let round_trip_us = round_trip.as_micros() as u64;
+    report::Path { round_trip_us, window_bytes, sent_packets, lost_packets, sent_bytes, retransmitted_bytes }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Formats all metrics as text for Prometheus.
 
+mod links;
 mod remote;
 mod shares;
 
@@ -336,6 +337,7 @@ impl Scrape {
             ([("plane", link.plane), ("peer", link.peer.as_str()), ("transport", link.transport), ("tls", tls)], 1)
         });
         out.gauges("chronik_link", "1 for each connection to another node, with its transport", links)?;
+        links::encode(&cluster.links, out)?;
         let held_back = cluster.sessions_down.iter().map(|(plane, _)| {
             let links = cluster.links.iter().filter(|link| link.plane == *plane && link.is_held_back);
             ([("plane", *plane)], links.count())

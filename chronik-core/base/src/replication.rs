@@ -116,4 +116,10 @@ pub trait ReplicationChannel: Send + Sync {
     /// reports the end of the session. Progress and watermarks that were not sent yet are replaced by later ones.
     /// Credit bounds the records.
     fn send(&self, to: NodeId, log: LogId, message: Message);
+
+    /// The shortest round trip of the current session with the peer. If it is known, a leader may send more than its credit, to
+    /// fill a long path.
+    fn round_trip(&self, _to: NodeId) -> Option<std::time::Duration> {
+        None
+    }
 }

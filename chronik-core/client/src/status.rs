@@ -92,6 +92,18 @@ reports! {
         pub round_trip_us: Option<u64>,
         pub trouble: Option<String>,
         pub protocol_revision: Option<u32>,
+        pub path: Option<Path>,
+    }
+
+    /// What the transport reports about a session, in the direction to the peer.
+    #[derive(Copy, PartialEq, Eq)]
+    pub struct Path {
+        pub round_trip_us: u64,
+        pub window_bytes: u64,
+        pub sent_packets: u64,
+        pub lost_packets: u64,
+        pub sent_bytes: u64,
+        pub retransmitted_bytes: u64,
     }
 
     pub struct Link {

@@ -115,7 +115,8 @@ section! {
         advertise: Option<AdvertisedAddress> = None;
         /// The transport for records: "tcp", "grpc" or "quic". `chronik cluster transport` takes precedence.
         transport: Transport = Transport::Tcp;
-        /// Streams to each other node. Partitions are spread over them; one stream can use one core.
+        /// Streams to each other node. Partitions are spread over them; one stream can use one core. If two nodes differ,
+        /// the number of the one that dials applies.
         lanes: u32 = 2, 1..=64;
         /// A replica leaves the in-sync set if it lacks records for this time.
         replica_lag_max_ms: Millis = Millis::seconds(10), 100..=I32_MAX;
@@ -225,8 +226,9 @@ section! {
         /// Lets the operating system split large buffers into datagrams. Without it, each datagram costs a system
         /// call.
         segmentation_offload: bool = true;
-        /// The congestion control: "cubic", "new-reno" or "bbr". Only "bbr" keeps its throughput on a path with delay and loss.
-        congestion: Congestion = Congestion::Bbr;
+        /// The congestion control: "cubic", "new-reno" or "bbr". QUIC's "bbr" is experimental: it is faster on a path that loses packets at
+        /// random, but overloads a bottleneck.
+        congestion: Congestion = Congestion::Cubic;
         /// Bytes that may be in flight on one lane.
         stream_window_bytes: ByteSize = ByteSize::mib(16), ByteSize::KIB * 64..=ByteSize::GIB;
         /// Bytes that may be in flight on all lanes of a connection.

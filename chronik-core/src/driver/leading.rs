@@ -142,6 +142,13 @@ impl<K> PartitionDriver<K> {
         }
     }
 
+    /// See [`crate::replication::ReplicationChannel::round_trip`]. It applies until the follower attaches again.
+    pub fn set_round_trip(&mut self, follower: NodeId, round_trip: std::time::Duration) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.set_round_trip(follower, round_trip);
+        }
+    }
+
     pub(super) fn run_leader(&mut self, now: Now) -> bool {
         let mut busy = false;
         while let Role::Leader(leader) = &mut self.role

@@ -467,6 +467,11 @@ impl<K> Leader<K> {
         self.advance();
     }
 
+    /// See [`crate::replication::ReplicationChannel::round_trip`].
+    pub fn set_round_trip(&mut self, follower: NodeId, round_trip: std::time::Duration) {
+        self.replicas.set_round_trip(follower, round_trip);
+    }
+
     /// The session with a follower ended.
     pub fn session_down(&mut self, follower: NodeId) {
         self.replicas.session_down(follower);

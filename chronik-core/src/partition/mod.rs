@@ -21,6 +21,7 @@ pub mod flush;
 pub mod follower;
 pub mod in_sync;
 pub mod leader;
+mod overdraft;
 pub mod producers;
 pub mod recovery;
 pub mod replicas;

@@ -260,6 +260,7 @@ impl Replicas {
         if progress.epoch != self.epoch || !stream.answered(&progress) {
             return;
         }
+        stream.measure(now);
         replica.log_start = progress.log_start;
         replica.written_end = replica.written_end.max(progress.written_end);
         replica.durable_end = replica.durable_end.max(progress.durable_end.min(progress.written_end));
@@ -271,6 +272,13 @@ impl Replicas {
             replica.caught_up_at = replica.caught_up_at.max(then);
         }
         replica.reported = Some((now, leader_end));
+    }
+
+    /// See [`crate::replication::ReplicationChannel::round_trip`].
+    pub fn set_round_trip(&mut self, node: NodeId, round_trip: Duration) {
+        if let Some(stream) = self.followers.get_mut(&node).and_then(|replica| replica.stream.as_mut()) {
+            stream.set_round_trip(round_trip);
+        }
     }
 
     /// The session with a follower ended.

@@ -1,6 +1,6 @@
 //! The stream from a leader to one follower during a session: what is sent next, and when.
 //!
-//! The follower's credit limits the records. The log bounds (high watermark and log start) are sent with records, or
+//! The follower's credit, with an overdraft on long paths, limits the records. The log bounds (high watermark and log start) are sent with records, or
 //! separately if there are none.
 //!
 //! **Throttling.** A throttled follower receives log bounds but no records for a while. [`super::replicas`] decides
@@ -11,6 +11,7 @@
 //! meantime are sent when the follower has answered, when there are enough of them (`GATHER_BYTES`), or after
 //! `GATHER_MAX`.
 
+use super::overdraft::Overdraft;
 use crate::ids::Offset;
 use crate::replication::{Attach, Progress};
 use crate::time::Monotonic;
@@ -36,6 +37,7 @@ pub struct Stream {
     /// Since the follower attached: bytes that may be sent, and bytes that were sent.
     credit_bytes: u64,
     sent_bytes: u64,
+    overdraft: Overdraft,
     /// End offset of the records that the follower has reported.
     answered: Offset,
     /// Bytes that are still to be sent. A very large number if unknown.
@@ -57,6 +59,7 @@ impl Stream {
             next: attach.log_end,
             credit_bytes: attach.credit_bytes,
             sent_bytes: 0,
+            overdraft: Overdraft::new(now, attach.credit_bytes),
             answered: attach.log_end,
             unsent_bytes: if attach.log_end < leader_end { u64::MAX / 2 } else { 0 },
             records_sent_at: now,
@@ -74,6 +77,15 @@ impl Stream {
             self.answered = self.answered.max(progress.written_end);
         }
         is_possible
+    }
+
+    /// Adapts the overdraft after a progress report.
+    pub(super) fn measure(&mut self, now: Monotonic) {
+        self.overdraft.credited(now, self.credit_bytes);
+    }
+
+    pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
+        self.overdraft.set_round_trip(round_trip);
     }
 
     /// The leader's log has grown by this many bytes.
@@ -109,6 +121,7 @@ impl Stream {
     pub fn sent(&mut self, now: Monotonic, next: Offset, bytes: u64, source: Source) {
         self.next = self.next.max(next);
         self.sent_bytes += bytes;
+        self.overdraft.sent(now);
         self.unsent_bytes = if self.next < source.log_end { self.unsent_bytes.saturating_sub(bytes) } else { 0 };
         self.sent_bounds = source.bounds;
         if bytes == 0 {
@@ -122,6 +135,7 @@ impl Stream {
     /// A part of a file was sent. It has no bounds, and the next offset stays at the file's base.
     pub fn sent_file_part(&mut self, now: Monotonic, bytes: u64) {
         self.sent_bytes += bytes;
+        self.overdraft.sent(now);
         self.held_until = None;
         self.records_sent_at = now;
     }
@@ -141,7 +155,8 @@ impl Stream {
 
     /// Bytes of records that may be sent; zero if there are no records to send.
     fn credit_for(&self, leader_end: Offset) -> u64 {
-        if self.next < leader_end { self.credit_bytes.saturating_sub(self.sent_bytes) } else { 0 }
+        let allowed = self.credit_bytes.saturating_add(self.overdraft.bytes());
+        if self.next < leader_end { allowed.saturating_sub(self.sent_bytes) } else { 0 }
     }
 
     /// Until when small appends wait to be combined; `None` if they do not wait.

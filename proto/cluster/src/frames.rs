@@ -17,7 +17,7 @@
 /// The first frame of a lane, and its answer.
 pub const HELLO: u8 = 1;
 pub const WELCOME: u8 = 2;
-/// Checks whether the peer still answers.
+/// Checks whether the peer still answers. On other lanes than the first, a ping is only a sign of life and gets no pong.
 pub const PING: u8 = 3;
 pub const PONG: u8 = 4;
 /// The transports that a node accepts, and the state of its links.

@@ -4,7 +4,7 @@
 //! does not hold. An implementation runs a suite with one line in its own tests; see [`wal`] and, with the feature
 //! `link`, `link`.
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 #[cfg(feature = "link")]
 pub mod link;

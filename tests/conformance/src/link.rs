@@ -1,5 +1,5 @@
 //! The rules for transports between nodes, and for the Raft and replication planes on top of them. A transport's own tests
-//! create it and call [`plain`] and [`encrypted`].
+//! create it and call [`plain`], [`encrypted`] and [`on_bad_paths`].
 //!
 //! - `frames`: frames on a lane.
 //! - `strangers`: connections that must not get a lane.
@@ -8,11 +8,17 @@
 //! - `changes`: links that change their transport.
 //! - `members`: data directories and addresses on the Raft plane.
 //! - `raft`, `replication`: the messages of the two planes.
+//! - `checks`: what the check of all links reports.
+//! - `paths`: slow, lossy and blocked paths, which `network` makes.
 
 pub mod authority;
 mod changes;
+mod checks;
 mod frames;
 mod members;
+mod network;
+mod paths;
+mod platform;
 mod raft;
 mod renewal;
 mod replication;
@@ -67,6 +73,22 @@ pub async fn encrypted(make: Make, port: Port, or_plain: bool) {
     renewal::changes_the_authority_without_losing_a_connection(make).await;
 }
 
+/// Checks the rules for bad paths, with TLS. They need a network of their own, so this runs the calling test again in a new
+/// namespace: `test` is its full name. Says so and returns if the system does not allow that.
+///
+/// With `CHRONIK_TIMED` set, the transport must also fill a path of 100 Mbit/s. That needs an idle machine and an optimised build.
+pub async fn on_bad_paths(test: &str, make: Make, port: Port) {
+    let Some(network) = network::Network::enter(test) else { return };
+    let authority = Authority::new();
+    let node = Box::new(move |node| make(Some(authority.node(node))));
+    let setup = &Setup { node, strangers: Vec::new(), port, certified: true };
+    paths::a_name_is_reached_at_any_of_its_addresses(setup, &network).await;
+    paths::a_lane_that_loses_its_packets_is_replaced(setup, &network).await;
+    paths::a_slow_frame_is_no_silence(setup, &network).await;
+    paths::losses_are_repaired_and_reported(setup, &network).await;
+    paths::a_sender_slows_down_at_a_bottleneck(setup, &network).await;
+}
+
 struct Setup {
     /// Creates the transport of a node of the cluster.
     node: Box<dyn Fn(i32) -> Arc<dyn Link> + Send + Sync>,
@@ -97,6 +119,7 @@ async fn all(setup: &Setup) {
     sessions::are_refused_with_a_reason(setup).await;
     changes::of_the_transport_take_turns_and_need_a_probe(setup).await;
     changes::of_the_transport_do_not_follow_from_a_late_start(setup).await;
+    checks::report_the_round_trip_without_the_delays_of_the_handshakes(setup).await;
     members::have_one_data_directory(setup).await;
     members::have_one_process(setup).await;
     members::are_found_at_any_address(setup).await;
@@ -105,6 +128,7 @@ async fn all(setup: &Setup) {
     raft::drops_excess_messages_without_waiting(setup).await;
     raft::a_snapshot_does_not_delay_heartbeats(setup).await;
     replication::is_ordered_and_each_session_is_independent(setup).await;
+    replication::works_between_nodes_with_different_numbers_of_lanes(setup).await;
     replication::has_lanes_before_the_first_session(setup).await;
     replication::reads_while_its_sends_are_blocked(setup).await;
     replication::ends_the_session_when_too_much_waits(setup).await;

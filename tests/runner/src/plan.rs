@@ -170,7 +170,7 @@ pub const PARTS: &[Part] = &[
     Part { needs: &["debian"], together: true, ..real("packages", Full, 1, Tests(e2e!["packages::"])) },
     Part { needs: &["debian", "containers"], together: true, wrapper: Some("tests/e2e/with-image"), ..real("image", Full, 1, Tests(e2e!["image::"])) },
     Part { needs: &["java", "faust", "flink", "iceberg"], ..real("applications", Full, 1, Tests(e2e!["applications::"])) },
-    Part { needs: &["earlier_release"], ..real("upgrade", Full, 1, Tests(e2e!["upgrade::"])) },
+    Part { needs: &["earlier_release", "last_release"], ..real("upgrade", Full, 1, Tests(e2e!["upgrade::"])) },
 
     Part { load: PerProcessor(2), ..part("tools", Ci, Rest(TOOLS)) },
     // It needs the program `script`, which not all systems have.

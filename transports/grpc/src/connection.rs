@@ -3,6 +3,8 @@
 //! An accepted connection is closed if it has had no lane for some time. HTTP/2 keeps idle connections open without
 //! limit, so connections of other programs, and of refused peers that do not close them, would accumulate.
 
+use chronik_link::path::Path;
+use chronik_link::tcp::SocketPath;
 use chronik_link::tls::Certified;
 use std::io;
 use std::net::SocketAddr;
@@ -28,6 +30,7 @@ pub struct Remote {
     pub remote: SocketAddr,
     pub certified: Option<Certified>,
     pub lanes: Lanes,
+    pub path: Option<Arc<dyn Path>>,
 }
 
 /// Counts how many lanes a connection has had and how many have ended.
@@ -91,6 +94,8 @@ impl UnusedCheck {
 
 /// A byte stream for HTTP/2. Accepted connections close themselves when they are not used.
 pub struct Connection {
+    /// Dropped before the socket.
+    path: Option<SocketPath>,
     io: Box<dyn Io>,
     pub remote: SocketAddr,
     pub certified: Option<Certified>,
@@ -100,7 +105,7 @@ pub struct Connection {
 
 impl Connection {
     pub fn plain(stream: TcpStream, remote: SocketAddr) -> Self {
-        Self { io: Box::new(stream), remote, certified: None, unused_check: None }
+        Self { path: None, io: Box::new(stream), remote, certified: None, unused_check: None }
     }
 
     pub fn secure(
@@ -108,7 +113,12 @@ impl Connection {
         remote: SocketAddr,
         certified: Certified,
     ) -> Self {
-        Self { io: Box::new(stream), remote, certified: Some(certified), unused_check: None }
+        Self { path: None, io: Box::new(stream), remote, certified: Some(certified), unused_check: None }
+    }
+
+    /// Lets its lanes report the statistics of its socket.
+    pub fn observed(self, path: SocketPath) -> Self {
+        Self { path: Some(path), ..self }
     }
 
     /// Closes the connection when it is not used. Must be called inside a Tokio runtime.
@@ -119,7 +129,12 @@ impl Connection {
     /// The information for the connection's lanes.
     pub fn remote_end(&self) -> Remote {
         let lanes = self.unused_check.as_ref().map(|unused_check| unused_check.lanes.clone()).unwrap_or_default();
-        Remote { remote: self.remote, certified: self.certified.clone(), lanes }
+        Remote {
+            remote: self.remote,
+            certified: self.certified.clone(),
+            lanes,
+            path: self.path.as_ref().map(SocketPath::path),
+        }
     }
 }
 

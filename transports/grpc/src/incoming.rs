@@ -28,6 +28,7 @@ impl Protocol for Options {
 
     fn serve(&self, stream: Stream, remote: SocketAddr, lanes: &mpsc::Sender<Lane>) -> std::io::Result<()> {
         tcp::set_congestion(stream.socket(), self.congestion)?;
+        let path = tcp::SocketPath::of(stream.socket());
         let connection = match stream {
             Stream::Plain(stream) => Connection::plain(stream, remote),
             Stream::Secure(stream, certified) => Connection::secure(*stream, remote, certified),
@@ -38,7 +39,7 @@ impl Protocol for Options {
             .max_frame_size(self.frame_bytes)
             .max_send_buf_size(SEND_BYTES_MAX)
             .max_concurrent_streams(CALLS_MAX);
-        tokio::spawn(Service { http, lanes: lanes.clone() }.serve(connection.close_when_unused()));
+        tokio::spawn(Service { http, lanes: lanes.clone() }.serve(connection.observed(path).close_when_unused()));
         Ok(())
     }
 }
@@ -70,8 +71,7 @@ impl Service {
         }
         let ended = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
         let (sender, answers) = lane::outgoing(Some(ended));
-        let lane =
-            lane::lane(remote.remote, remote.certified.clone(), sender, request.into_body(), Some(remote.lanes.open()));
+        let lane = lane::lane(remote, sender, request.into_body(), Some(remote.lanes.open()));
         // The listener is closed, or too many lanes are waiting, which does not happen with normal peers.
         self.lanes.try_send(lane).map_err(|_| Status::unavailable("it is not accepted"))?;
         let mut response = http::Response::new(Either::Left(answers));

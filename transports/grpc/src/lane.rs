@@ -3,18 +3,17 @@
 //! **An empty message marks an orderly end.** The end of the HTTP/2 stream is not enough: a request that its client has
 //! abandoned, or one that is cut off after a message's length, may look like a normal end.
 
-use crate::connection::InUse;
+use crate::connection::{InUse, Remote};
 use crate::message::{MESSAGE_BYTES_MAX, Messages, Parts, Piece, parts_of};
 use async_trait::async_trait;
 use bytes::Bytes;
+use chronik_link::path::Path;
 use chronik_link::pieces::{Pieces, slices_of};
-use chronik_link::tls::Certified;
 use chronik_link::{Frame, Lane, LaneReceiver, LaneSender, LinkError};
 use http::HeaderMap;
 use hyper::body::Incoming;
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -72,22 +71,18 @@ impl http_body::Body for Outgoing {
 }
 
 /// `in_use` counts the lane on an accepted connection.
-pub fn lane(
-    remote: SocketAddr,
-    certified: Option<Certified>,
-    sending: Sending,
-    incoming: Incoming,
-    in_use: Option<InUse>,
-) -> Lane {
+pub fn lane(end: &Remote, sending: Sending, incoming: Incoming, in_use: Option<InUse>) -> Lane {
     let in_use = in_use.map(Arc::new);
     let receiver = Receiver { pieces: Pieces::new(Messages::new(incoming)), _in_use: in_use.clone() };
-    let sender = Sender { sending: Some(sending), _in_use: in_use };
+    let sender = Sender { sending: Some(sending), path: end.path.clone(), _in_use: in_use };
+    let (remote, certified) = (end.remote, end.certified.clone());
     Lane { transport: crate::NAME, remote, certified, sender: Box::new(sender), receiver: Box::new(receiver) }
 }
 
 struct Sender {
     /// `None` once the lane is finished.
     sending: Option<Sending>,
+    path: Option<Arc<dyn Path>>,
     _in_use: Option<Arc<InUse>>,
 }
 
@@ -106,6 +101,10 @@ impl LaneSender for Sender {
         if let Some(sending) = self.sending.take() {
             sending.finished.store(true, Ordering::Release);
         }
+    }
+
+    fn path(&self) -> Option<Arc<dyn Path>> {
+        self.path.clone()
     }
 }
 
@@ -177,7 +176,7 @@ mod tests {
     async fn the_end_message_is_sent_last_and_only_by_finish() {
         for finishes in [true, false] {
             let (sending, mut outgoing) = outgoing(None);
-            let mut sender = Sender { sending: Some(sending), _in_use: None };
+            let mut sender = Sender { sending: Some(sending), path: None, _in_use: None };
             // Fill the queue, since finishing must not need space in it.
             for number in 0..WAITING_MAX as u64 {
                 sender.send(&mut VecDeque::from([Frame::new(1, number)])).await.expect("there is room");

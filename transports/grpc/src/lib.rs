@@ -104,11 +104,14 @@ impl Link for GrpcLink {
     }
 
     async fn dial(&self, to: &Endpoint, _: LaneClass) -> Result<Lane, LinkError> {
-        let connection = match tcp::dial(to, &self.options, self.tls.as_ref(), self.options.congestion).await? {
+        let dialled = tcp::dial(to, &self.options, self.tls.as_ref(), self.options.congestion).await?;
+        let path = tcp::SocketPath::of(dialled.socket());
+        let connection = match dialled {
             Dialled::Plain(stream, remote) => Connection::plain(stream, remote),
             Dialled::Secure(stream, remote, certified) => Connection::secure(*stream, remote, certified),
         };
-        let (remote, certified) = (connection.remote, connection.certified.clone());
+        let connection = connection.observed(path);
+        let remote = connection.remote_end();
         let (mut caller, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
             .initial_stream_window_size(self.options.stream_window_bytes)
             .initial_connection_window_size(self.options.connection_window_bytes)
@@ -132,7 +135,7 @@ impl Link for GrpcLink {
         if answer.status() != http::StatusCode::OK {
             return Err(broken(format!("a call is answered with {}", answer.status())));
         }
-        Ok(lane::lane(remote, certified, sender, answer.into_body(), None))
+        Ok(lane::lane(&remote, sender, answer.into_body(), None))
     }
 
     fn credentials(&self) -> Option<&Credentials> {

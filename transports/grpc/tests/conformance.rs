@@ -19,3 +19,8 @@ async fn plain_grpc_passes_the_suite() {
 async fn grpc_with_tls_passes_the_suite() {
     link::encrypted(grpc, Port::Tcp, true).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn grpc_holds_on_bad_paths() {
+    link::on_bad_paths("grpc_holds_on_bad_paths", grpc, Port::Tcp).await;
+}

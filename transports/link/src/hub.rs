@@ -253,6 +253,7 @@ impl Hub {
             protocol_revision: Some(session.peer.protocol_revision),
             release: session.peer.release.clone(),
             commit: session.peer.commit.clone(),
+            path: session.path(),
         };
         let known = peers.dialled.iter().map(|(node, dialled)| {
             let configured = dialled.endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or ");
@@ -270,6 +271,7 @@ impl Hub {
                     protocol_revision: None,
                     release: String::new(),
                     commit: String::new(),
+                    path: None,
                 },
             }
         });

@@ -3,7 +3,8 @@
 //! - [`link`]: the trait that transports implement: lanes that carry frames. `tcp`, `grpc` and `quic` are separate crates.
 //! - [`pieces`]: frames over transports that deliver bytes in parts of arbitrary length.
 //! - [`tcp`]: dials TCP connections and sets their options. [`port`]: a TCP port that several transports share.
-//! - [`route`]: the MTU of the path to a peer.
+//! - [`addresses`]: dials a name that has several addresses.
+//! - [`route`]: the MTU of the path to a peer. [`path`]: the round trip, window and losses of a connection.
 //! - [`tls`]: certificates, and the node that a certificate belongs to.
 //! - [`handshake`]: identifies the nodes and checks that they may connect.
 //! - [`session`]: all lanes between two nodes, with time-outs and round-trip times.
@@ -12,13 +13,15 @@
 //!
 //! Everything else is shared, so a comparison of transports measures only their differences.
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
+pub mod addresses;
 pub mod commit;
 pub mod handshake;
 pub mod hub;
 pub mod lane;
 pub mod link;
+pub mod path;
 pub mod pieces;
 mod platform;
 pub mod port;

@@ -7,6 +7,7 @@
 //! limit is refused before memory is allocated for it. If a receiver does not read, the sender waits, and neither side buffers
 //! without limit. Invalid data sent to the port ends only the lane that it was sent on.
 
+use crate::path::Path;
 use crate::port::Protocol;
 use crate::tls::{Certified, Credentials, TLS_HANDSHAKE};
 use async_trait::async_trait;
@@ -165,6 +166,11 @@ pub trait LaneSender: Send {
 
     /// Signals the end of the stream to the peer.
     async fn finish(&mut self);
+
+    /// The connection below the lane. Without it, the link has no statistics, and only whole frames are signs of life.
+    fn path(&self) -> Option<Arc<dyn Path>> {
+        None
+    }
 }
 
 #[async_trait]

@@ -9,3 +9,15 @@ mod portable;
 pub use linux::*;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 pub use portable::*;
+
+/// What the kernel reports about a TCP connection. Segments without data do not count.
+#[derive(Clone, Copy, Debug)]
+pub struct TcpInfo {
+    pub round_trip: std::time::Duration,
+    pub window_bytes: u64,
+    pub received_segments: u32,
+    pub sent_segments: u32,
+    pub retransmitted_segments: u32,
+    pub sent_bytes: u64,
+    pub retransmitted_bytes: u64,
+}

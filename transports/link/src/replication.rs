@@ -20,6 +20,7 @@ use chronik_core::wal::FileInfo;
 pub use chronik_proto_cluster::frames::{ATTACH, ATTACHED, FILE_PART, PROGRESS, RECORDS};
 use chronik_proto_cluster::greeting::FILES_SINCE;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The settings of sessions on the replication plane.
 pub fn settings(lanes: u32) -> Settings {
@@ -94,6 +95,10 @@ impl ReplicationChannel for ReplicationLanes {
             tracing::warn!(node = to.0, "closing the connection to node {to}: {why}");
             session.end();
         }
+    }
+
+    fn round_trip(&self, to: NodeId) -> Option<Duration> {
+        self.hub.session(to)?.shortest_round_trip()
     }
 }
 

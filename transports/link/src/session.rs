@@ -1,14 +1,17 @@
 //! All lanes between two nodes.
 //!
 //! **A session consists of all of its lanes.** It begins when all lanes are connected. It ends when one of them fails,
-//! or when nothing was received for too long; the other lanes are then closed too. The end is reported only after the
+//! or when nothing was received on one for too long; the other lanes are then closed too. The end is reported only after the
 //! last frame was delivered. The next session has another number. [`crate::hub`] creates sessions.
 //!
 //! Frames are handled on the task that reads them, which avoids switching tasks.
 
+mod silence;
+
 use crate::handshake::{PING, PONG, Peer};
 use crate::lane::{Bound, Order, Outbox, SendError};
 use crate::link::{Frame, Lane, LaneReceiver, LinkError};
+use crate::path::{self, Path, PathSample};
 use crate::tls::Certified;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, NodeId};
@@ -25,7 +28,7 @@ use tokio::task::JoinSet;
 /// The settings of sessions.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// Number of lanes of each session.
+    /// Number of lanes of the sessions that this node dials.
     pub lanes: u32,
     /// Maximum length of a frame's body.
     pub frame_bytes_max: usize,
@@ -34,7 +37,8 @@ pub struct Settings {
     /// Time limit for dialling and the handshake.
     pub handshake_within: Duration,
     pub ping_every: Duration,
-    /// A session ends if nothing was received for this time, even if the connection seems to work.
+    /// A session ends if nothing was received for this time, even if the connection seems to work. A single lane may be
+    /// silent four times as long.
     pub silence_max: Duration,
 }
 
@@ -83,8 +87,12 @@ pub struct Session {
     end: Notify,
     over: AtomicBool,
     gone: Notify,
-    heard_ms: AtomicU64,
+    /// For each lane: its connection, and when its last frame was received.
+    paths: Vec<Option<Arc<dyn Path>>>,
+    heard_ms: Vec<AtomicU64>,
     round_trip_us: AtomicU64,
+    /// `u64::MAX` until one is measured.
+    shortest_round_trip_us: AtomicU64,
     began: Instant,
 }
 
@@ -99,13 +107,15 @@ impl Session {
             transport,
             announced: Mutex::default(),
             certified: lanes.iter().filter_map(|lane| lane.certified.clone()).collect(),
-            lanes: (0..settings.lanes).map(|_| Outbox::new(settings.bound, settings.frame_bytes_max)).collect(),
+            lanes: lanes.iter().map(|_| Outbox::new(settings.bound, settings.frame_bytes_max)).collect(),
             ended: AtomicBool::new(false),
             end: Notify::new(),
             over: AtomicBool::new(false),
             gone: Notify::new(),
-            heard_ms: AtomicU64::new(0),
+            paths: lanes.iter().map(|lane| lane.sender.path()).collect(),
+            heard_ms: lanes.iter().map(|_| AtomicU64::new(0)).collect(),
             round_trip_us: AtomicU64::new(0),
+            shortest_round_trip_us: AtomicU64::new(u64::MAX),
             began: Instant::now(),
         })
     }
@@ -139,6 +149,19 @@ impl Session {
             0 => None,
             us => Some(Duration::from_micros(us)),
         }
+    }
+
+    /// The shortest round-trip time of this session, which includes no queues.
+    pub fn shortest_round_trip(&self) -> Option<Duration> {
+        let us = self.shortest_round_trip_us.load(Ordering::Relaxed);
+        (us < u64::MAX).then(|| Duration::from_micros(us))
+    }
+
+    /// The statistics of all connections together.
+    pub fn path(&self) -> Option<PathSample> {
+        let total = path::total(&self.paths.iter().flatten().cloned().collect::<Vec<_>>())?;
+        // On an idle link, TCP's estimate includes delayed acknowledgements. On a busy one, pings wait behind frames.
+        Some(PathSample { round_trip: total.round_trip.min(self.round_trip().unwrap_or(Duration::MAX)), ..total })
     }
 
     fn elapsed_us(&self) -> u64 {
@@ -181,6 +204,8 @@ pub struct PeerStatus {
     pub release: String,
     /// The commit of its program. Empty in the same cases.
     pub commit: String,
+    /// `None` if there is no session, or if the transport reports nothing.
+    pub path: Option<PathSample>,
 }
 
 /// Takes the frames about transports, which are not for the [`Owner`]. Must not block.
@@ -216,7 +241,7 @@ pub(crate) async fn carry(
             Some(Err(panicked)) => format!("a bug: {panicked}"),
             _ => "the other node closed the connection".into(),
         },
-        silent = watch(session, settings) => silent,
+        silent = silence::watch(session, settings) => silent,
         () = session.end.notified() => "closed by this node".into(),
     };
     session.end();
@@ -228,22 +253,6 @@ pub(crate) async fn carry(
 pub(crate) fn mark_ended(session: &Session) {
     session.over.store(true, Ordering::Release);
     session.gone.notify_waiters();
-}
-
-/// Sends pings. Returns when nothing was received for too long.
-async fn watch(session: &Session, settings: &Settings) -> String {
-    let mut timer = tokio::time::interval(settings.ping_every);
-    timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        timer.tick().await;
-        let heard = Duration::from_millis(session.heard_ms.load(Ordering::Relaxed));
-        let silence = session.began.elapsed().saturating_sub(heard);
-        if silence > settings.silence_max {
-            return format!("nothing was received for {} ms", silence.as_millis());
-        }
-        // Not needed if the lane is full, since the peer then gets other frames.
-        let _ = session.send(0, Frame::new(PING, session.elapsed_us()), Order::Alone);
-    }
 }
 
 async fn receive_all(
@@ -259,12 +268,14 @@ async fn receive_all(
         if session.ended.load(Ordering::Acquire) {
             return Ok(());
         }
-        session.heard_ms.store(session.began.elapsed().as_millis() as u64, Ordering::Relaxed);
+        session.heard_ms[lane].store(session.began.elapsed().as_millis() as u64, Ordering::Relaxed);
         match frame.kind {
+            PING if lane > 0 => {}
             PING => drop(session.send(0, Frame::new(PONG, frame.number), Order::Alone)),
             PONG => {
                 let us = session.elapsed_us().saturating_sub(frame.number).max(1);
                 session.round_trip_us.store(us, Ordering::Relaxed);
+                session.shortest_round_trip_us.fetch_min(us, Ordering::Relaxed);
             }
             ANNOUNCEMENT | CHECK | CHECKED => about_transports(&session, frame),
             _ => owner.frame(&session, lane, frame),

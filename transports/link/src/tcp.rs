@@ -1,5 +1,10 @@
 //! Dials the TCP connections between nodes, and sets the socket options of all of them.
 
+mod path;
+
+pub use path::{REPORTS_PATHS, SocketPath};
+
+use crate::addresses::connect_to_any;
 use crate::link::{Congestion, Endpoint, LinkError};
 use crate::platform;
 use crate::port::{HTTP2_ALPN, Protocol};
@@ -14,19 +19,31 @@ use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-/// Idle time after which the kernel sends keep-alive probes. A session's pings use only its first lane, so other
-/// connections may be idle for long. A firewall may silently drop the state of idle connections, and TCP would notice
-/// the loss only after some 15 minutes of retries. The probes start before any common firewall's time-out.
+/// Idle time after which the kernel sends keep-alive probes. A session with an earlier release has pings only on its first lane,
+/// so other connections may be idle for long. A firewall may silently drop the state of idle connections. The probes start
+/// before any common firewall's time-out.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 /// Interval between probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of unanswered probes after which the connection is broken.
 const KEEPALIVE_PROBES: u32 = 3;
+/// A connection is broken if its data is not acknowledged for this time. The kernel sends no keep-alive probes then, and would
+/// retry for some 15 minutes.
+const UNACKNOWLEDGED_MAX: Duration = KEEPALIVE_IDLE.saturating_add(KEEPALIVE_INTERVAL.saturating_mul(KEEPALIVE_PROBES));
 
 /// A connection that was dialled, with its remote address.
 pub enum Dialled {
     Plain(TcpStream, SocketAddr),
     Secure(Box<TlsStream<TcpStream>>, SocketAddr, Certified),
+}
+
+impl Dialled {
+    pub fn socket(&self) -> &TcpStream {
+        match self {
+            Self::Plain(stream, _) => stream,
+            Self::Secure(stream, ..) => stream.get_ref().0,
+        }
+    }
 }
 
 /// Connects to a node. If TLS is optional and the node has none, connects again without it.
@@ -36,8 +53,13 @@ pub async fn dial(
     tls: Option<&Tls>,
     congestion: Option<Congestion>,
 ) -> Result<Dialled, LinkError> {
+    let attempt = |address: SocketAddr| {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+        protocol.prepare(&socket)?;
+        Ok(async move { socket.connect(address).await.map_err(LinkError::Unreachable) })
+    };
     let connect = || async {
-        let stream = connect_to_any(to, protocol).await.map_err(LinkError::Unreachable)?;
+        let stream = connect_to_any(to, attempt).await?;
         prepare(&stream).and_then(|()| set_congestion(&stream, congestion)).map_err(LinkError::Broken)?;
         stream.peer_addr().map(|remote| (stream, remote)).map_err(LinkError::Broken)
     };
@@ -61,23 +83,6 @@ pub async fn dial(
     connect().await.map(|(stream, remote)| Dialled::Plain(stream, remote))
 }
 
-/// A name may have several addresses, and each call uses the first one that answers.
-async fn connect_to_any(to: &Endpoint, protocol: &dyn Protocol) -> io::Result<TcpStream> {
-    let mut failed = io::Error::new(io::ErrorKind::NotFound, "its name has no address");
-    for address in tokio::net::lookup_host((to.host.as_str(), to.port)).await? {
-        let connected = async {
-            let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-            protocol.prepare(&socket)?;
-            socket.connect(address).await
-        };
-        match connected.await {
-            Ok(stream) => return Ok(stream),
-            Err(why) => failed = why,
-        }
-    }
-    Err(failed)
-}
-
 /// Sets the options of a new connection: small frames are sent immediately, and a lost peer is detected.
 pub fn prepare(connection: &impl AsFd) -> io::Result<()> {
     sockopt::set_tcp_nodelay(connection, true)?;
@@ -85,7 +90,7 @@ pub fn prepare(connection: &impl AsFd) -> io::Result<()> {
     sockopt::set_tcp_keepintvl(connection, KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepcnt(connection, KEEPALIVE_PROBES)?;
     sockopt::set_socket_keepalive(connection, true)?;
-    Ok(())
+    platform::limit_unacknowledged(connection, UNACKNOWLEDGED_MAX)
 }
 
 /// Sets the congestion control of what this end sends. `None` leaves that of the operating system.
@@ -118,6 +123,8 @@ mod tests {
         let silence = sockopt::tcp_keepidle(&connection)?
             + sockopt::tcp_keepintvl(&connection)? * sockopt::tcp_keepcnt(&connection)?;
         assert_eq!(silence, Duration::from_secs(25));
+        #[cfg(all(target_os = "linux", not(feature = "portable")))]
+        assert_eq!(sockopt::tcp_user_timeout(&connection)?, 25_000);
         Ok(())
     }
 

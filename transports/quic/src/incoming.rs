@@ -80,7 +80,7 @@ async fn serve(incoming: quinn::Incoming, server: quinn::ServerConfig, lanes: mp
         Err(_) => return,
     };
     // Keeps the connection open until its first lane. Afterwards only its lanes do.
-    let held = Arc::new(Held(connection.clone()));
+    let held = Held::new(connection.clone());
     let weak = Arc::downgrade(&held);
     let mut first = Some(held);
     loop {

@@ -4,6 +4,7 @@
 use crate::{Held, certified};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
+use chronik_link::path::Path;
 use chronik_link::pieces::{Pieces, Source, slices_of};
 use chronik_link::{Frame, Lane, LaneReceiver, LaneSender, LinkError};
 use quinn::{ReadError, RecvStream, SendStream, WriteError};
@@ -28,7 +29,7 @@ pub fn lane(held: Arc<Held>, send: SendStream, receive: RecvStream) -> Result<La
     let certified = certified(&held.0)?;
     let remote = held.0.remote_address();
     let receiver = Receiver(Pieces::new(Datagrams { stream: receive, _held: held.clone() }));
-    let sender = Sender { stream: send, _held: held };
+    let sender = Sender { stream: send, held };
     Ok(Lane {
         transport: crate::NAME,
         remote,
@@ -40,7 +41,7 @@ pub fn lane(held: Arc<Held>, send: SendStream, receive: RecvStream) -> Result<La
 
 struct Sender {
     stream: SendStream,
-    _held: Arc<Held>,
+    held: Arc<Held>,
 }
 
 #[async_trait]
@@ -60,6 +61,10 @@ impl LaneSender for Sender {
         if self.stream.finish().is_ok() {
             let _ = tokio::time::timeout(FINISH_WITHIN, self.stream.stopped()).await;
         }
+    }
+
+    fn path(&self) -> Option<Arc<dyn Path>> {
+        Some(self.held.1.clone())
     }
 }
 

@@ -3,6 +3,7 @@
 //! - [`socket`]: quinn's configuration and the UDP socket.
 //! - [`incoming`]: accepts lanes.
 //! - [`lane`]: a stream as a lane.
+//! - [`path`]: the statistics of a connection.
 //! - [`mtu`]: the initial size of datagrams.
 //!
 //! **Lanes to an endpoint share a connection as long as one of them exists.** The next lane after that creates a new
@@ -17,12 +18,15 @@
 mod incoming;
 mod lane;
 mod mtu;
+mod path;
 mod socket;
 
 use async_trait::async_trait;
+use chronik_link::addresses::connect_to_any;
 use chronik_link::tls::{self, Certified, Credentials, Tls};
 use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
 use incoming::QuicIncoming;
+use path::ConnectionPath;
 use quinn::Connection;
 use rustls::pki_types::CertificateDer;
 use std::collections::BTreeMap;
@@ -40,6 +44,7 @@ pub struct Options {
     pub mtu_bytes: u16,
     /// Whether several datagrams are passed to the kernel in one call.
     pub segmentation_offload: bool,
+    /// quinn's BBR is experimental: it does not slow down enough at a bottleneck.
     pub congestion: Congestion,
     /// Bytes that a peer may send on a lane before they are read.
     pub stream_window_bytes: u32,
@@ -56,7 +61,7 @@ impl Default for Options {
         Self {
             mtu_bytes: 6_000,
             segmentation_offload: true,
-            congestion: Congestion::Bbr,
+            congestion: Congestion::Cubic,
             stream_window_bytes: 16 << 20,
             connection_window_bytes: 64 << 20,
             initial_rtt_ms: 2,
@@ -79,7 +84,13 @@ pub enum SetupError {
 
 /// A connection that is closed when the last reference is dropped.
 #[derive(Debug)]
-struct Held(Connection);
+struct Held(Connection, Arc<ConnectionPath>);
+
+impl Held {
+    fn new(connection: Connection) -> Arc<Self> {
+        Arc::new_cyclic(|held| Self(connection, Arc::new(ConnectionPath(held.clone()))))
+    }
+}
 
 impl Drop for Held {
     fn drop(&mut self) {
@@ -100,6 +111,16 @@ pub struct QuicLink {
     /// The sockets for outgoing connections, by address family. Created on first use, inside the Tokio runtime.
     diallers: Mutex<BTreeMap<bool, quinn::Endpoint>>,
     connections: Mutex<BTreeMap<(String, u16), Arc<Place>>>,
+}
+
+/// Gives up the sockets for outgoing connections when an attempt fails or is abandoned. A firewall that drops the packets of one
+/// connection knows it by its ports, so the next attempt needs another port. Open connections keep their socket.
+struct ChangePorts<'a>(&'a QuicLink);
+
+impl Drop for ChangePorts<'_> {
+    fn drop(&mut self) {
+        self.0.diallers.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
 }
 
 impl QuicLink {
@@ -129,23 +150,19 @@ impl QuicLink {
     }
 
     async fn connect(&self, to: &Endpoint) -> Result<Connection, LinkError> {
-        let mut failed = None;
-        let found = tokio::net::lookup_host((to.host.as_str(), to.port)).await.map_err(LinkError::Unreachable)?;
-        for address in found {
-            let dialler = self.dialler(address.is_ipv6()).map_err(LinkError::Unreachable)?;
+        let attempt = |address: SocketAddr| {
+            let dialler = self.dialler(address.is_ipv6())?;
             // The host name does not matter; the certificate must name the right node.
             let name = if to.host.contains(':') { "chronik" } else { to.host.as_str() };
             let mut client = self.client.clone();
             client.transport_config(Arc::new(socket::transport(&self.options, address)));
-            let connecting = dialler
-                .connect_with(client, address, name)
-                .map_err(|why| LinkError::Unreachable(std::io::Error::other(why)))?;
-            match connecting.await {
-                Ok(connection) => return Ok(connection),
-                Err(why) => failed = Some(refused(why)),
-            }
-        }
-        Err(failed.unwrap_or_else(|| LinkError::Unreachable(std::io::ErrorKind::NotFound.into())))
+            let connecting = dialler.connect_with(client, address, name).map_err(std::io::Error::other)?;
+            Ok(async move { connecting.await.map_err(refused) })
+        };
+        let change_ports = ChangePorts(self);
+        let connection = connect_to_any(to, attempt).await?;
+        std::mem::forget(change_ports);
+        Ok(connection)
     }
 
     /// Returns the connection that other lanes to this endpoint use, or creates one.
@@ -164,7 +181,7 @@ impl QuicLink {
         if let Some(open) = open.filter(|open| open.0.close_reason().is_none()) {
             return Ok(open);
         }
-        let held = Arc::new(Held(self.connect(to).await?));
+        let held = Held::new(self.connect(to).await?);
         *place = Arc::downgrade(&held);
         Ok(held)
     }

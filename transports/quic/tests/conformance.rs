@@ -20,3 +20,8 @@ fn quic_needs_certificates() {
     let refused = QuicLink::new(None, Options::default()).err();
     assert_eq!(refused, Some(SetupError::NoTls));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quic_holds_on_bad_paths() {
+    link::on_bad_paths("quic_holds_on_bad_paths", quic, Port::Udp).await;
+}

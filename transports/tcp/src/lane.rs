@@ -3,12 +3,16 @@
 use async_trait::async_trait;
 use bytes::{Buf, Bytes, BytesMut};
 use chronik_link::link::{GREETING_BYTES_MAX, HEAD_BYTES};
+use chronik_link::path::Path;
 use chronik_link::pieces::slices_of;
+use chronik_link::tcp::SocketPath;
 use chronik_link::tls::{Certified, failure};
 use chronik_link::{Frame, Head, Lane, LaneReceiver, LaneSender, LinkError};
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
+use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -28,28 +32,38 @@ const READ_AFTER_LARGE_BYTES: usize = 4 << 10;
 const GATHER_SLICES_MAX: usize = 256;
 
 pub fn plain(stream: TcpStream, remote: SocketAddr) -> Lane {
+    let path = SocketPath::of(&stream);
     let (read, write) = stream.into_split();
-    lane(read, write, remote, None)
+    lane(read, write, remote, None, Some(path))
 }
 
 pub fn secure<S>(stream: S, remote: SocketAddr, certified: Certified) -> Lane
 where
-    S: AsyncRead + AsyncWrite + Send + 'static,
+    S: AsyncRead + AsyncWrite + AsRawFd + Send + 'static,
 {
+    let path = SocketPath::of(&stream);
     let (read, write) = tokio::io::split(stream);
-    lane(read, write, remote, Some(certified))
+    lane(read, write, remote, Some(certified), Some(path))
 }
 
-fn lane<R, W>(read: R, write: W, remote: SocketAddr, certified: Option<Certified>) -> Lane
+fn lane<R, W>(read: R, write: W, remote: SocketAddr, certified: Option<Certified>, path: Option<SocketPath>) -> Lane
 where
     R: AsyncRead + Unpin + Send + 'static,
     W: AsyncWrite + Unpin + Send + 'static,
 {
     let receiver = Receiver { read, buffer: BytesMut::new(), after_large: false, frame_bytes_max: GREETING_BYTES_MAX };
-    Lane { transport: crate::NAME, remote, certified, sender: Box::new(Sender { write }), receiver: Box::new(receiver) }
+    Lane {
+        transport: crate::NAME,
+        remote,
+        certified,
+        sender: Box::new(Sender { path, write }),
+        receiver: Box::new(receiver),
+    }
 }
 
 struct Sender<W> {
+    /// Dropped before the socket.
+    path: Option<SocketPath>,
     write: W,
 }
 
@@ -86,6 +100,10 @@ impl<W: AsyncWrite + Unpin + Send> LaneSender for Sender<W> {
     async fn finish(&mut self) {
         // If the peer does not get this, it notices that nothing arrives.
         let _ = self.write.shutdown().await;
+    }
+
+    fn path(&self) -> Option<Arc<dyn Path>> {
+        self.path.as_ref().map(SocketPath::path)
     }
 }
 
@@ -176,7 +194,7 @@ mod tests {
     fn pipe() -> (DuplexStream, Box<dyn LaneReceiver>) {
         let (pipe, end) = duplex(64 << 10);
         let (read, write) = tokio::io::split(end);
-        (pipe, lane(read, write, ([127, 0, 0, 1], 1).into(), None).receiver)
+        (pipe, lane(read, write, ([127, 0, 0, 1], 1).into(), None, None).receiver)
     }
 
     fn head(body_bytes: u32) -> [u8; HEAD_BYTES] {

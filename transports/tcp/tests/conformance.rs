@@ -19,3 +19,8 @@ async fn plain_tcp_passes_the_suite() {
 async fn tcp_with_tls_passes_the_suite() {
     link::encrypted(tcp, Port::Tcp, true).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tcp_holds_on_bad_paths() {
+    link::on_bad_paths("tcp_holds_on_bad_paths", tcp, Port::Tcp).await;
+}

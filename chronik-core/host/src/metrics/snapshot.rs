@@ -70,6 +70,7 @@ pub struct LinkSample {
     pub is_encrypted: bool,
     /// It cannot use the transport or the encryption that it should.
     pub is_held_back: bool,
+    pub path: Option<chronik_client::status::Path>,
 }
 
 /// A certificate of this process.

@@ -410,7 +410,14 @@ impl Partition {
             let bytes: usize = records.batches.iter().map(|batch| batch.header.size_bytes()).sum();
             self.uncheckpointed_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         }
-        self.change_at(now, |driver, now| driver.received(from, message, now));
+        let round_trip =
+            matches!(message, Message::Progress(_)).then(|| self.context.channel.round_trip(from)).flatten();
+        self.change_at(now, |driver, now| {
+            if let Some(round_trip) = round_trip {
+                driver.set_round_trip(from, round_trip);
+            }
+            driver.received(from, message, now);
+        });
         if brings_records {
             self.write();
             if self.ack_sampler.awaits_frame() {

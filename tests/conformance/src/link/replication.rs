@@ -67,7 +67,7 @@ pub async fn replica(setup: &Setup, node: i32, settings: Settings) -> Replica {
     Replica { lanes, events, at }
 }
 
-fn records_of(number: i64, value: &[u8]) -> Message {
+pub fn records_of(number: i64, value: &[u8]) -> Message {
     let mut builder = Builder::new(Timestamp(1));
     builder.push(&RecordOut { value: Some(value), ..RecordOut::default() });
     let mut batch = builder.build();
@@ -147,6 +147,23 @@ pub async fn is_ordered_and_each_session_is_independent(setup: &Setup) {
     one.lanes.send(NodeId(2), LOG, records(502));
     let all = again.events.until("records come", |all| all.len() > 1).await;
     assert_eq!(all[1], heard(records(502)), "no message of the old session");
+}
+
+pub async fn works_between_nodes_with_different_numbers_of_lanes(setup: &Setup) {
+    for (dialling, accepting) in [(3, 1), (2, 5)] {
+        let one = replica(setup, 1, with_long_time_out(settings(dialling))).await;
+        let two = replica(setup, 2, with_long_time_out(settings(accepting))).await;
+        one.lanes.set_peers(vec![two.at.clone()]);
+        for node in [&one, &two] {
+            node.events.until("a session", |all| !all.is_empty()).await;
+        }
+        for (from, to) in [(&one, &two), (&two, &one)] {
+            (0..6).for_each(|partition| from.lanes.send(to.at.node, LogId { partition, ..LOG }, progress(1)));
+            let is_message = |event: &&Event| matches!(event, Event::Message { .. });
+            to.events.until("a message of each partition", |all| all.iter().filter(is_message).count() == 6).await;
+        }
+        [one, two].iter().for_each(|node| node.lanes.stop());
+    }
 }
 
 /// Sends a request to its leader once when the session begins, like a follower.

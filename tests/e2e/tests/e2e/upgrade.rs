@@ -3,6 +3,7 @@
 //! `tests/run upgrade` builds the earlier release and runs this test.
 
 mod commands;
+mod transports;
 
 use chronik_e2e::broker::{binary, free_port};
 use chronik_e2e::client;

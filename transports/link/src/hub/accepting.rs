@@ -1,7 +1,7 @@
 //! Accepts peers that dial, with a separate task for each lane.
 
 use super::{Hub, probing};
-use crate::handshake::{self, HandshakeError, Peer, Place};
+use crate::handshake::{self, HandshakeError, Peer, Place, Plane};
 use crate::link::{Incoming, Lane};
 use crate::lock;
 use chronik_core::causes::with_causes;
@@ -17,6 +17,7 @@ const HANDSHAKES_MAX: usize = 64;
 /// The lanes of a session that is not complete yet.
 pub(super) struct IncompleteSession {
     peer: Peer,
+    lanes_wanted: u32,
     lanes: BTreeMap<u32, Lane>,
 }
 
@@ -68,9 +69,9 @@ impl Hub {
             let mut incomplete = lock(&self.incomplete);
             let one = incomplete.entry(key).or_insert_with(|| {
                 self.runtime.spawn(drop_incomplete(self.me.clone(), key, self.settings.handshake_within));
-                IncompleteSession { peer: peer.clone(), lanes: BTreeMap::new() }
+                IncompleteSession { peer: peer.clone(), lanes_wanted: place.lanes, lanes: BTreeMap::new() }
             });
-            if one.peer != peer {
+            if one.peer != peer || one.lanes_wanted != place.lanes {
                 return Err(HandshakeError::Refused("lanes of one session say different things".into()));
             }
             one.lanes.insert(place.lane, lane);
@@ -83,7 +84,8 @@ impl Hub {
     }
 
     fn check_session(&self, peer: &Peer, place: Place) -> Result<(), String> {
-        if place.lanes != self.settings.lanes {
+        // Each lane of Raft has its purpose. Those of replication are equal, so the node that dials chooses their number.
+        if self.own.plane == Plane::Raft && place.lanes != self.settings.lanes {
             let (theirs, ours) = (place.lanes, self.settings.lanes);
             let plane = self.own.plane.name();
             return Err(format!(

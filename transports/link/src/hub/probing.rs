@@ -1,4 +1,7 @@
 //! Tests a transport with a lane that belongs to no session: a handshake, a small ping and a large one.
+//!
+//! In a check all nodes test all transports at once, and their handshakes delay each other. So a check goes on with small pings,
+//! and reports the shortest round trip.
 
 use super::{Hub, random};
 use crate::handshake::{self, HandshakeError, PING, PONG, Place};
@@ -10,7 +13,7 @@ use bytes::Bytes;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_proto_cluster::frames::{CHECK, CHECKED};
-use chronik_proto_cluster::greeting::TRANSPORTS_SINCE;
+use chronik_proto_cluster::greeting::{LANES_SINCE, TRANSPORTS_SINCE};
 use chronik_proto_cluster::transports::{Checked, Probed};
 use prost::Message;
 use std::collections::{BTreeMap, VecDeque};
@@ -22,11 +25,33 @@ use tokio::task::JoinSet;
 /// The bodies of the pings. The large one fills packets of any MTU, which some paths drop without a message.
 const PINGS: [&[u8]; 2] = [&[], &[0; 64 << 10]];
 
+/// The further pings of a check, and the pause before each.
+const MEASURING_PINGS: usize = 10;
+const MEASURING_PAUSE: Duration = Duration::from_millis(50);
+
 /// The result of a successful probe.
 pub(super) struct Proven {
     pub round_trip: Duration,
     pub mtu_bytes: Option<u32>,
     pub is_encrypted: bool,
+    /// The lane, if the peer answers further pings.
+    lane: Option<Lane>,
+}
+
+impl Proven {
+    /// Returns the shortest round trip that is found in this time.
+    async fn measure(self, time: Duration) -> Duration {
+        let Self { mut round_trip, lane: Some(mut lane), .. } = self else { return self.round_trip };
+        let pings = async {
+            for _ in 0..MEASURING_PINGS {
+                tokio::time::sleep(MEASURING_PAUSE).await;
+                let Ok(took) = ping(&mut lane, &[]).await else { return };
+                round_trip = round_trip.min(took);
+            }
+        };
+        let _ = tokio::time::timeout(time, pings).await;
+        round_trip
+    }
 }
 
 /// Checks of all links.
@@ -56,7 +81,7 @@ impl Checks {
 /// Sends the pings of a probe back.
 pub(super) async fn answer(mut lane: Lane) {
     lane.receiver.set_frame_bytes_max(PINGS[1].len());
-    for _ in PINGS {
+    for _ in 0..PINGS.len() + MEASURING_PINGS {
         let Ok(Some(ping)) = lane.receiver.receive().await else { return };
         if lane.sender.send(&mut VecDeque::from([Frame { kind: PONG, ..ping }])).await.is_err() {
             return;
@@ -94,7 +119,9 @@ impl Hub {
                     round_trip = round_trip.min(ping(&mut lane, body).await?);
                 }
             }
-            Ok(Proven { round_trip, mtu_bytes: route::mtu_bytes(lane.remote), is_encrypted: lane.certified.is_some() })
+            let (mtu_bytes, is_encrypted) = (route::mtu_bytes(lane.remote), lane.certified.is_some());
+            let lane = (peer.protocol_revision >= LANES_SINCE).then_some(lane);
+            Ok(Proven { round_trip, mtu_bytes, is_encrypted, lane })
         };
         let probed = self.in_time(probed).await;
         let port = format!("{} port {} of {}", if link.over_tcp().is_some() { "TCP" } else { "UDP" }, to.port, to.host);
@@ -117,18 +144,20 @@ impl Hub {
             probes.spawn(async move {
                 let probed =
                     Probed { from: hub.own.node.0, to: to.0, transport: link.name().into(), ..Probed::default() };
-                let session = hub.session(to);
+                let (session, began) = (hub.session(to), Instant::now());
                 let result = match (session.as_deref().and_then(|it| it.refuses(link.name())), hub.endpoint(to)) {
                     (Some(why), _) => Err(why),
                     (None, Some(at)) => hub.probe(&*link, &at).await,
                     (None, None) => Err(format!("node {to} has left the cluster")),
                 };
                 match result {
-                    Ok(Proven { round_trip, mtu_bytes, .. }) => Probed {
-                        round_trip_us: u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX),
-                        mtu_bytes: mtu_bytes.unwrap_or(0),
-                        ..probed
-                    },
+                    Ok(proven) => {
+                        let mtu_bytes = proven.mtu_bytes.unwrap_or(0);
+                        // The peer ends the probe at its limit for handshakes, and logs a warning.
+                        let left = (hub.settings.handshake_within * 2 / 3).saturating_sub(began.elapsed());
+                        let round_trip_us = u64::try_from(proven.measure(left).await.as_micros()).unwrap_or(u64::MAX);
+                        Probed { round_trip_us, mtu_bytes, ..probed }
+                    }
                     Err(failure) => Probed { failure, ..probed },
                 }
             });

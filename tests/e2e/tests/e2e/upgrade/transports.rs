@@ -1,0 +1,49 @@
+//! Nodes of the last release and of this one connect over each transport, in both directions.
+
+use chronik_e2e::broker::binary;
+use chronik_e2e::client;
+use chronik_e2e::cluster::Cluster;
+use chronik_e2e::workload::writer::Writer;
+use chronik_e2e::workload::{check, create_topic};
+use std::time::Duration;
+
+/// Longer than a lane of this release may be silent. The last release sends no pings on most lanes.
+const IDLE: Duration = Duration::from_secs(8);
+
+/// The node with the lower id dials a change of the transport. So the last release dials node 2, and node 2 dials it.
+#[test]
+#[ignore = "run by tests/run"]
+fn nodes_of_the_last_release_connect_over_each_transport() {
+    let mut cluster = Cluster::start_release(3, &client::cache().join("releases/last/chronik"));
+    create_topic(&cluster);
+    let restart_with = |cluster: &mut Cluster, setting| {
+        cluster.terminate(2);
+        cluster.set(2, setting);
+        cluster.restart(2);
+        cluster.wait("node 2 is back and in sync", Cluster::is_whole);
+    };
+    cluster.install(2, &binary());
+    restart_with(&mut cluster, "replication.lanes=2");
+    let writer = Writer::start_with_pause(&cluster, Duration::from_millis(10));
+    let (bootstrap, admin) = (cluster.bootstrap(), cluster.admin(2));
+    let succeeds = |words: &[&str]| cluster.wait(&format!("{words:?} succeeds"), |cluster| cluster.run(words).0);
+    succeeds(&["cluster", "check-links", "--admin", &admin]);
+    for name in ["quic", "grpc", "tcp"] {
+        succeeds(&["cluster", "transport", name, "--bootstrap", &bootstrap, "--admin", &admin]);
+        let knows = |id| ["raft", "replication"].iter().all(|plane| cluster.transports(id, plane) == [name; 3]);
+        cluster.wait(&format!("all links use {name}"), |cluster| cluster.ids().all(knows) && cluster.is_whole());
+        writer.goes_on(name);
+        // The statistics need nothing from the peer.
+        let series = format!(r#"chronik_link_sent_bytes_total{{plane="replication",peer="3",transport="{name}"}} "#);
+        cluster.wait("node 2 reports its links", |cluster| {
+            let sent = cluster.status(2).and_then(|it| it["replication_peers"][1]["path"]["sent_bytes"].as_u64());
+            sent > Some(0) && cluster.http(2, "/metrics").is_some_and(|metrics| metrics.contains(&series))
+        });
+    }
+    let written = writer.finish();
+    std::thread::sleep(IDLE);
+    assert!(!cluster.log(2).contains("was silent for"), "{}", cluster.log(2));
+    // The last release refuses another number of lanes, but this one accepts it.
+    restart_with(&mut cluster, "replication.lanes=3");
+    check(&cluster, &[written]);
+}

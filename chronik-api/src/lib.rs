@@ -9,6 +9,7 @@
 //! - [`upgrade`]: the releases of the nodes, and what is not finalized since when.
 //! - [`audit`]: writes the audit log. `backup`: creates, checks and restores backups.
 //! - [`readiness`]: whether the broker serves clients. [`service_manager`]: reports it to systemd or another service manager.
+//! - `health`: whether the cluster is healthy, and whether a node can stop.
 //! - [`jwks`]: reads the public keys of OAuth providers.
 //! - [`faults`]: faults on demand and copies, for tests in any language. [`testing`]: a broker inside a Rust test.
 //! - [`log_limit`]: limits the rate of repeated log lines. `platform`: the calls that only Linux has.
@@ -21,6 +22,7 @@ pub mod certificates;
 pub mod cli;
 pub mod cluster;
 pub mod faults;
+mod health;
 mod http;
 mod jwks;
 pub mod kafka;

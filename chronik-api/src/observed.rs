@@ -17,6 +17,7 @@ use chronik_host::kafka::own_requests::OwnRequests;
 use chronik_host::kafka::share_lag;
 use chronik_host::metrics::{MetricsSource, Snapshot};
 use serde_json::{Value, json};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 /// The data of `/readyz`, `/cluster` and `/metrics`, before and after the broker has started.
@@ -32,11 +33,17 @@ pub struct Observed {
     node_requests: OnceLock<Arc<NodeRequests>>,
     /// Set when the broker has started.
     broker: OnceLock<(Arc<Broker>, Option<ClusterLinks>)>,
+    /// See [`crate::health::awaited_after_start`].
+    pub(crate) was_in_sync: AtomicBool,
 }
 
 impl Observed {
     pub fn new(node: i32, quorum_monitor: Option<Arc<QuorumMonitor>>) -> Arc<Self> {
         Arc::new(Self { node, quorum_monitor, ..Self::default() })
+    }
+
+    pub(crate) fn node(&self) -> i32 {
+        self.node
     }
 
     pub fn set_certificates(&self, certificates: Certificates) {

@@ -34,6 +34,19 @@ pub enum HttpError {
     TimedOut(Duration),
 }
 
+impl HttpError {
+    /// Whether the server may just be stopped or busy.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            // TLS reports a refused certificate as invalid data.
+            Self::Connection(why) => why.kind() != io::ErrorKind::InvalidData,
+            Self::Http(why) => !why.is_parse(),
+            Self::TimedOut(_) => true,
+            Self::Url | Self::Token(_) | Self::Status(..) | Self::Body(..) => false,
+        }
+    }
+}
+
 /// A request for JSON.
 pub struct Get<'a> {
     pub url: &'a str,

@@ -19,6 +19,10 @@ pub enum Failure {
     Usage(String),
     /// Other errors, with a hint if possible.
     Failed(String),
+    /// The cluster does not answer now. Another attempt may succeed.
+    Unavailable(String),
+    /// The command has answered its question with no.
+    No,
     /// The reader of the output has exited (`chronik … | head`), which is not an error.
     OutputClosed,
 }
@@ -37,10 +41,19 @@ impl Failure {
         if failed.is_empty() { Ok(()) } else { Err(Self::failed(failed.join("\n"))) }
     }
 
+    /// Adds a line to the message.
+    pub fn with_hint(mut self, hint: &str) -> Self {
+        if let Self::Failed(what) | Self::Unavailable(what) = &mut self {
+            *what = format!("{what}\n  {hint}");
+        }
+        self
+    }
+
     /// The error message.
     pub fn text(&self) -> &str {
         match self {
-            Self::Usage(what) | Self::Failed(what) => what,
+            Self::Usage(what) | Self::Failed(what) | Self::Unavailable(what) => what,
+            Self::No => "the answer is no",
             Self::OutputClosed => "standard output was closed",
         }
     }
@@ -49,7 +62,8 @@ impl Failure {
     pub fn report(self) -> ExitCode {
         let (what, code) = match self {
             Self::Usage(what) => (what, 2),
-            Self::Failed(what) => (what, 1),
+            Self::Failed(what) | Self::Unavailable(what) => (what, 1),
+            Self::No => return ExitCode::from(3),
             Self::OutputClosed => return ExitCode::SUCCESS,
         };
         note(&format!("chronik: {what}"));
@@ -76,7 +90,8 @@ impl From<BadSecurity> for Failure {
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
-        Failure::failed(crate::hints::explained(&error))
+        let kind = if error.is_transient() { Self::Unavailable } else { Self::Failed };
+        kind(crate::hints::explained(&error))
     }
 }
 
@@ -224,7 +239,7 @@ mod tests {
     #[test]
     fn whoever_reaches_no_broker_is_told_what_to_do() {
         let why = ClientError::Unreachable { address: "a:1".into(), why: io::ErrorKind::ConnectionRefused.into() };
-        let Failure::Failed(said) = Failure::from(why) else { panic!("it is a failure") };
+        let Failure::Unavailable(said) = Failure::from(why) else { panic!("it is a failure") };
         assert!(said.contains("Start a broker with `chronik`"), "{said}");
     }
 

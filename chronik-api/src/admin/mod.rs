@@ -30,7 +30,7 @@ pub struct AdminState {
     scrape: tokio::sync::Mutex<()>,
     /// The status of the cluster.
     cluster: ClusterStatus,
-    /// For `/cluster/links`.
+    /// For `/cluster/links`, `/cluster/health` and `/readyz/replicas`.
     observed: Option<Arc<Observed>>,
     /// The web page.
     page: Option<Arc<Page>>,

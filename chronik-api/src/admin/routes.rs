@@ -1,6 +1,7 @@
 //! The routes of the admin endpoint.
 
 use super::{AdminState, MethodAndPath};
+use crate::health;
 use crate::http::router::{Request, Route, Service, Takes};
 use crate::http::{Answer, Error, Response, json, refuse, response, text};
 use crate::metrics::formats::Format;
@@ -15,8 +16,10 @@ chronik's admin endpoint:
 
   /healthz   200 while the process answers
   /readyz    200 once clients are served, else 503 and the reason
+  /readyz/replicas  the same, but after a start only once this node's replicas are in sync
   /metrics   for Prometheus
   /cluster   problems, nodes, Raft, partitions that are not fully in sync, as JSON
+  /cluster/health  200 if the cluster is healthy, or with ?can-stop=ID if that node can stop; else 503
   /cluster/links   tests all transports between all nodes
 ";
 
@@ -44,8 +47,10 @@ pub(super) fn all(allows_changes: bool) -> Vec<Route<AdminState>> {
     let mut routes = vec![
         Route::new(GET, "/healthz", Callers::Probes, |_, _| async { Ok(text(StatusCode::OK, "ok\n")) }),
         Route::new(GET, "/readyz", Callers::Probes, ready),
+        Route::new(GET, "/readyz/replicas", Callers::Probes, ready_and_in_sync),
         Route::new(GET, "/metrics", Callers::Scrapers, metrics),
         Route::new(GET, "/cluster", Callers::OwnSite, cluster),
+        Route::new(GET, "/cluster/health", Callers::OwnSite, cluster_health),
         Route::new(GET, "/cluster/links", Callers::OwnSite, links),
         Route::new(GET, "/page/*", Callers::OwnSite, page),
         Route::new(GET, "*", Callers::Operators, page),
@@ -88,6 +93,14 @@ async fn ready(state: Arc<AdminState>, _: Request) -> Answer {
     Ok(text(StatusCode::OK, format!("ready\n{}", notes.collect::<String>())))
 }
 
+async fn ready_and_in_sync(state: Arc<AdminState>, request: Request) -> Answer {
+    let answer = ready(state.clone(), request).await?;
+    match state.observed.as_deref().and_then(health::awaited_after_start) {
+        Some(why) => refuse(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}")),
+        None => Ok(answer),
+    }
+}
+
 async fn metrics(state: Arc<AdminState>, request: Request) -> Answer {
     let accepts: Vec<&str> = request.headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok()).collect();
     let format = Format::accepted(&accepts.join(","));
@@ -107,6 +120,21 @@ async fn cluster(state: Arc<AdminState>, _: Request) -> Answer {
         page.add_to_status(&mut status).await;
     }
     json(StatusCode::OK, format!("{status:#}"))
+}
+
+async fn cluster_health(state: Arc<AdminState>, request: Request) -> Answer {
+    // A misspelt parameter must not get the answer to another question.
+    let can_stop = request.uri.query().filter(|query| !query.is_empty()).map(|query| {
+        let node = query.strip_prefix("can-stop=").and_then(|node| node.parse().ok());
+        node.ok_or_else(|| {
+            Error(StatusCode::BAD_REQUEST, "the only parameter is can-stop=ID, with the id of one node".into())
+        })
+    });
+    let can_stop = can_stop.transpose()?;
+    let Some(observed) = &state.observed else { return refuse(StatusCode::NOT_FOUND, "there is no broker") };
+    let health = health::check(observed, &state.readiness, can_stop, &|_| true).await;
+    let status = if health.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    json(status, format!("{:#}", serde_json::json!(health)))
 }
 
 async fn links(state: Arc<AdminState>, _: Request) -> Answer {

@@ -7,6 +7,7 @@ use crate::cluster::node_requests::NodeRequests;
 use crate::config::{Config, Engine, Listener, reach};
 use crate::faults::copies::{self, Copies};
 use crate::faults::{self, Control};
+use crate::health;
 use crate::jwks;
 use crate::kafka::admission::Admission;
 use crate::kafka::listener::Shared;
@@ -56,6 +57,7 @@ pub async fn serve(
     monitoring.observed.upgrade.clone().follow(broker).await;
     monitoring.observed.set_broker(broker.clone(), membership.map(|membership| membership.links.clone()));
     monitoring.sampler.serve_operations(broker);
+    health::serve_operations(broker, &monitoring.sampler);
 
     let contexts = clients::contexts(&bound.listeners);
     let mut stops_early = false;
@@ -116,6 +118,7 @@ pub async fn serve(
         tokio::spawn(clients::watch_hosts(clients::tls_hosts(&listeners), cluster.obstacles.clone()));
     }
     serving.accepting = clients::accept(listeners, &contexts, &shared, broker, up.control.as_ref());
+    health::follow_start(broker, &monitoring.observed);
     serving.readiness.set_ready();
     bound.options.manager.ready();
     if membership.is_some() {

@@ -19,7 +19,7 @@ const SPARE: usize = 4;
 /// The ports of a process: for clients, administration, Raft and replication.
 struct Place([u16; 4], Option<Process>);
 
-struct Cluster {
+pub struct Cluster {
     /// Declared first, so that the processes end before their directory is removed.
     places: Vec<Place>,
     home: tempfile::TempDir,
@@ -27,7 +27,7 @@ struct Cluster {
 
 impl Cluster {
     /// Three nodes with the topic `t`, whose six partitions have three replicas.
-    fn start() -> Self {
+    pub fn start() -> Self {
         let places = (1..=SPARE).map(|_| Place([0; 4].map(|_| free_port().expect("a free port")), None)).collect();
         let mut cluster = Self { places, home: tempfile::tempdir().expect("a directory") };
         for node in 1..=3 {
@@ -43,7 +43,7 @@ impl Cluster {
         self.home.path().join(format!("{name}-{place}"))
     }
 
-    fn address(&self, place: usize, port: usize) -> String {
+    pub fn address(&self, place: usize, port: usize) -> String {
         format!("127.0.0.1:{}", self.places[place - 1].0[port])
     }
 
@@ -59,18 +59,18 @@ impl Cluster {
         fs::write(self.path("config", place), text).expect("it is written");
     }
 
-    fn launch(&mut self, place: usize, flags: &[&str]) {
+    pub fn launch(&mut self, place: usize, flags: &[&str]) {
         let mut command = Command::new(PROGRAM);
         command.args(["serve", "--config"]).arg(self.path("config", place)).args(flags);
         self.places[place - 1].1 =
             Some(Process::spawn_with_log(&mut command, &self.path("log", place)).expect("it starts"));
     }
 
-    fn process(&self, place: usize) -> &Process {
+    pub fn process(&self, place: usize) -> &Process {
         self.places[place - 1].1.as_ref().expect("it was started")
     }
 
-    fn stop(&self, place: usize) {
+    pub fn stop(&self, place: usize) {
         assert!(self.process(place).terminate(TIMEOUT).is_some(), "it stops");
     }
 
@@ -86,12 +86,12 @@ impl Cluster {
         fs::rename(self.path("snapshot", place), self.path("data", place)).expect("it exists");
     }
 
-    fn get(&self, place: usize, path: &str) -> String {
+    pub fn get(&self, place: usize, path: &str) -> String {
         let response = Request::get(path).timeout(Duration::from_secs(5)).send(self.address(place, 1));
         response.map(|response| response.body).unwrap_or_default()
     }
 
-    fn is_ready(&self, place: usize) -> bool {
+    pub fn is_ready(&self, place: usize) -> bool {
         is_ready(&self.address(place, 1))
     }
 
@@ -99,7 +99,7 @@ impl Cluster {
         read_log(&self.path("log", place), 1 << 20)
     }
 
-    fn wait(&self, what: &str, is_so: impl Fn(&Self) -> bool) {
+    pub fn wait(&self, what: &str, is_so: impl Fn(&Self) -> bool) {
         let end = Instant::now() + TIMEOUT;
         while !is_so(self) {
             let logs = || (1..=SPARE).map(|place| read_log(&self.path("log", place), 4_000)).collect::<Vec<_>>();
@@ -121,13 +121,13 @@ impl Cluster {
         });
     }
 
-    fn client(&self, words: &[&str], input: &str) -> String {
+    pub fn client(&self, words: &[&str], input: &str) -> String {
         let (is_done, text) = run(&[words, &["--bootstrap", &self.address(1, 0)]].concat(), input);
         assert!(is_done, "{words:?}: {text}");
         text
     }
 
-    fn write(&self, numbers: std::ops::Range<usize>) {
+    pub fn write(&self, numbers: std::ops::Range<usize>) {
         self.client(&["produce", "t", "-k", ":"], &numbers.map(|it| format!("{it}:{it}\n")).collect::<String>());
     }
 

@@ -20,6 +20,7 @@ mod descriptors;
 mod disks;
 mod everyday;
 mod groups_by_command;
+mod health;
 mod hidden_topics;
 mod hostile;
 mod large_groups;

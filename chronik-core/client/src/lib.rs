@@ -5,7 +5,7 @@
 //! - [`security`]: how to encrypt connections and log in.
 //! - [`groups`], [`offsets`], [`shares`]: the members and the offsets of groups.
 //! - [`producer`]: writes records. [`partitioner`]: the partitions of keys.
-//! - [`operations`]: the commands and reports for which Kafka has no API.
+//! - [`operations`]: the commands and reports for which Kafka has no API. [`health`]: the report on health.
 //! - [`leaders`]: the offsets of partitions. [`fetcher`]: their batches. [`records`]: the records in these. [`reader`]: follows
 //!   topics. [`member`]: shares their partitions in a consumer group. [`worker`]: shares their records in a share group.
 //! - [`compression`], [`scram`]: what clients and the broker both compute.
@@ -19,6 +19,7 @@ mod connection;
 mod error;
 pub mod fetcher;
 pub mod groups;
+pub mod health;
 pub mod leaders;
 pub mod member;
 pub mod offsets;

@@ -29,6 +29,9 @@ section! {
         replace_after_ms: Millis = Millis::seconds(300), 1_000..=I32_MAX;
         /// How often a broker sends a heartbeat to the controller.
         heartbeat_ms: Millis = Millis(250), 20..=60_000;
+        /// For how long a node must be active again before its partitions return to it. Raise it if clients need longer to
+        /// reach a node that has started, for example because DNS caches still have its former address.
+        leader_return_delay_ms: Millis = Millis::seconds(10), 0..=3_600_000;
         /// What the controller balances by itself. The configuration `chronik.rebalance` of all brokers takes precedence.
         rebalance: Rebalance = Rebalance::Leaders;
         /// How often the controller looks at the disks and the traffic of all nodes. The waiting times of the balancer are

@@ -22,6 +22,7 @@ pub mod dynamic_broker_config;
 pub mod engines;
 pub mod features;
 pub mod group_config;
+pub mod health;
 pub mod history;
 pub mod image;
 pub mod in_sync_changes;

@@ -131,7 +131,7 @@ pub const PARTS: &[Part] = &[
 
     real("clients", Ci, 2, Tests(e2e!["clients::", "clients_admin::", "metrics::"])),
     real("groups", Ci, 3, Tests(e2e!["clients_groups::"])),
-    real("cluster", Ci, 1, Tests(e2e!["cluster::", "kills::", "broken_disk::", "handing_over::"])),
+    real("cluster", Ci, 1, Tests(e2e!["cluster::", "kills::", "broken_disk::", "handing_over::", "restarts::"])),
     Part { variables: GRPC, ..real("cluster-grpc", Ci, 1, Again(FIRST_CLUSTER)) },
     Part { variables: QUIC, ..real("cluster-quic", Ci, 1, Again(FIRST_CLUSTER)) },
     real("transactions", Ci, 1, Tests(e2e!["transactions::"])),

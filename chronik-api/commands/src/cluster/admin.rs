@@ -2,6 +2,7 @@
 
 use crate::http::{Get, HttpError};
 use crate::output::Failure;
+use bytes::Bytes;
 use chronik_client::security;
 use chronik_core::causes::with_causes;
 use hyper::StatusCode;
@@ -24,13 +25,33 @@ pub(super) struct Endpoint {
 impl Endpoint {
     /// The node may work for `takes`, in addition to the time-out.
     pub fn get<T: DeserializeOwned>(&self, path: &str, takes: Duration) -> Result<T, Failure> {
-        self.fetch(path, self.timeout + takes).map_err(|why| {
+        let fetched = self.fetch(path, self.timeout + takes);
+        let is_transient = matches!(&fetched, Ok(Err(why)) if why.is_transient());
+        let prefix = self.prefix;
+        let answer = fetched.and_then(|response| match response {
+            Ok(body) => serde_json::from_slice(&body).map_err(|why| why.to_string()),
+            Err(HttpError::Status(StatusCode::UNAUTHORIZED, _)) => {
+                Err(format!("it needs a token: name the file with --{prefix}token-file (admin.token_file on the node)"))
+            }
+            Err(HttpError::Status(StatusCode::NOT_FOUND, _)) => {
+                Err(format!("it has no route {path}. It may be a node of an earlier release"))
+            }
+            Err(HttpError::Status(status, body)) => match serde_json::from_slice(&body) {
+                // A report that says no.
+                Ok(report) if status == StatusCode::SERVICE_UNAVAILABLE => Ok(report),
+                _ => Err(format!("{status}: {}", String::from_utf8_lossy(&body).trim())),
+            },
+            Err(why) => Err(with_causes(&why)),
+        });
+        answer.map_err(|why| {
             let hint = "Say where a node's admin port is with --admin HOST:PORT (admin.listen in its configuration).";
-            Failure::failed(format!("cannot ask {}: {why}\n  {hint}", self.address))
+            let kind = if is_transient { Failure::Unavailable } else { Failure::Failed };
+            kind(format!("cannot ask {}: {why}\n  {hint}", self.address))
         })
     }
 
-    fn fetch<T: DeserializeOwned>(&self, path: &str, timeout: Duration) -> Result<T, String> {
+    /// The outer error says why no request was sent.
+    fn fetch(&self, path: &str, timeout: Duration) -> Result<Result<Bytes, HttpError>, String> {
         let (prefix, address) = (self.prefix, self.address.trim_end_matches('/'));
         let (scheme, server) = address.split_once("://").unwrap_or(("http", address));
         let tls = match (scheme, self.ca.as_deref()) {
@@ -48,13 +69,6 @@ impl Endpoint {
         let url = format!("{scheme}://{server}{path}");
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|why| why.to_string())?;
-        match runtime.block_on(Get { url: &url, tls, token, timeout, bytes_max: ANSWER_BYTES_MAX }.send()) {
-            Ok(body) => serde_json::from_slice(&body).map_err(|why| why.to_string()),
-            Err(HttpError::Status(StatusCode::UNAUTHORIZED, _)) => {
-                Err(format!("it needs a token: name the file with --{prefix}token-file (admin.token_file on the node)"))
-            }
-            Err(HttpError::Status(status, body)) => Err(format!("{status}: {}", String::from_utf8_lossy(&body).trim())),
-            Err(why) => Err(with_causes(&why)),
-        }
+        Ok(runtime.block_on(Get { url: &url, tls, token, timeout, bytes_max: ANSWER_BYTES_MAX }.send()))
     }
 }

@@ -1,8 +1,9 @@
-//! `chronik cluster status|transport|check-links|drain|rebalance|upgrade|add-voter|remove-voter|unregister`.
+//! `chronik cluster status|health|transport|check-links|drain|rebalance|upgrade|add-voter|remove-voter|unregister`.
 
 mod admin;
 mod check_links;
 mod drain;
+mod health;
 mod rebalance;
 mod source;
 mod status;
@@ -17,6 +18,13 @@ use clap::Subcommand;
 pub enum ClusterCommand {
     /// Show nodes, voters, partitions that are not fully in sync, and problems, as one node sees them
     Status(Box<source::LookArgs>),
+    /// Say whether the cluster is healthy, or whether a node can stop; for scripts
+    ///
+    /// The cluster is healthy if it has a controller, all nodes answer and are connected, and all replicas are in sync, apart
+    /// from those that are being added. In doubt the answer is no.
+    ///
+    /// Exit codes: 0 yes, 3 no, 1 the cluster cannot be asked, 2 invalid arguments.
+    Health(Box<health::HealthArgs>),
     /// Show which transport each link between nodes uses, or change it while the cluster runs
     ///
     /// The links change one after the other. One that cannot change stays as it is. The change survives restarts, and takes
@@ -56,6 +64,7 @@ pub enum ClusterCommand {
 pub fn run(command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Status(args) => status::run(&args),
+        ClusterCommand::Health(args) => health::run(&args),
         ClusterCommand::Transport(args) => transport::run(&args),
         ClusterCommand::CheckLinks(args) => check_links::run(&args),
         ClusterCommand::Drain(args) => drain::run(&args),

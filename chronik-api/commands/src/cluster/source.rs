@@ -1,4 +1,4 @@
-//! Where `status`, `check-links`, `transport` and `upgrade` get the state of the cluster from: a listener for clients, or the
+//! Where `status`, `health`, `check-links`, `transport` and `upgrade` get the state of the cluster from: a listener for clients, or the
 //! admin port, which also answers while a node is not ready.
 //!
 //! **Invariant:** the token of the admin port goes only to the admin port, and a login only to listeners for clients.
@@ -89,12 +89,9 @@ impl SourceArgs {
                 note(&format!("{}\nThe admin port at {} is asked instead.", why.text(), admin.address));
                 None
             }
-            Err(Failure::Failed(why)) => {
-                return Err(Failure::failed(format!(
-                    "{why}\n  A node that is not ready answers at --admin HOST:PORT."
-                )));
+            connected => {
+                connected.map_err(|why| why.with_hint("A node that is not ready answers at --admin HOST:PORT."))?
             }
-            connected => connected?,
         };
         Ok(Source { args, admin, node: client.as_ref().map(|_| To::Any), client })
     }
@@ -145,6 +142,15 @@ impl Source<'_> {
         self.admin.get(path, O::TAKES)
     }
 
+    /// The client, and the node that gets its operations. `None` if the admin port is asked.
+    pub fn listener(&mut self) -> Option<(&mut Client, &mut To)> {
+        self.client.as_mut().zip(self.node.as_mut())
+    }
+
+    pub fn admin(&self) -> &Endpoint {
+        &self.admin
+    }
+
     /// A client of the cluster that `status` is of. Refuses another one.
     pub fn client(&mut self, status: &Status) -> Result<&mut Client, Failure> {
         let client = self.client.take().map_or_else(|| self.args.connect(), Ok)?;
@@ -162,7 +168,7 @@ impl Source<'_> {
 }
 
 /// During an upgrade, only some nodes have the operation. The first of them replaces `node`.
-fn operate<O: Operation>(
+pub(super) fn operate<O: Operation>(
     client: &mut Client,
     node: &mut To,
     request: &O,

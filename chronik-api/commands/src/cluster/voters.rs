@@ -24,14 +24,14 @@ pub struct VoterArgs {
 }
 
 /// The voters and observers of the metadata quorum.
-struct Quorum {
-    voters: Vec<ReplicaState>,
-    observers: Vec<ReplicaState>,
+pub(super) struct Quorum {
+    pub voters: Vec<ReplicaState>,
+    pub observers: Vec<ReplicaState>,
     nodes: Vec<Node>,
 }
 
 impl Quorum {
-    fn fetch(client: &mut Client) -> Result<Self, ClientError> {
+    pub fn fetch(client: &mut Client) -> Result<Self, ClientError> {
         let partitions = vec![PartitionData { partition_index: 0 }];
         let topic = TopicData { topic_name: CLUSTER_METADATA.into(), partitions };
         let request = DescribeQuorumRequest { topics: vec![topic] };

@@ -65,6 +65,10 @@ operations! {
     ClusterStatus {} => crate::status::Status, Any, [Cluster(Alter)];
     /// Lets the nodes test all transports to each other, like `/cluster/links`. It takes long if one is blocked.
     CheckLinks {} => Vec<crate::status::Probes>, Any, [Cluster(Alter)], takes 5;
+    /// Says whether the cluster is healthy, or whether a node can stop, like `/cluster/health`.
+    ClusterHealth { can_stop: Option<i32> } => crate::health::Health, Any, [Cluster(Describe)], takes 6;
+    /// Describes this node for [`ClusterHealth`].
+    DescribeHealth {} => crate::health::NodeHealth, Node, [Cluster(ClusterAction)];
     /// Describes this node's disk, and the sizes and the traffic of its replicas.
     DescribeLoad {} => Load, Node, [Cluster(ClusterAction)];
     /// Describes the work of share groups in the partitions that this node leads.

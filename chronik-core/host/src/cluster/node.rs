@@ -126,6 +126,7 @@ pub struct Parts {
     pub own: Member,
     pub settings: Settings,
     pub session: Duration,
+    pub leader_return_delay: Duration,
     pub coordinator_replicas: [CoordinatorReplicas; 3],
     pub disk: Arc<Disk>,
     pub recovered: Recovered,
@@ -167,6 +168,7 @@ type Persisting = Pin<Box<dyn Future<Output = Result<u64, DiskError>> + Send>>;
 pub struct Node {
     runtime: Runtime,
     session: Duration,
+    leader_return_delay: Duration,
     coordinator_replicas: [CoordinatorReplicas; 3],
     disk: Arc<Disk>,
     raft: MetadataRaft,
@@ -231,6 +233,7 @@ impl Node {
         let raft = MetadataRaft::open(now, parts.own, parts.settings, seed, parts.recovered, Default::default())?;
         let mut node = Self {
             session: parts.session,
+            leader_return_delay: parts.leader_return_delay,
             coordinator_replicas: parts.coordinator_replicas,
             disk: parts.disk,
             raft,

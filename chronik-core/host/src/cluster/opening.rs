@@ -158,6 +158,7 @@ pub fn open(
             own,
             settings: opening.settings,
             session: config.cluster.session_timeout_ms.duration(),
+            leader_return_delay: config.cluster.leader_return_delay_ms.duration(),
             coordinator_replicas: coordinator_replicas(&config),
             disk: disk.clone(),
             recovered,

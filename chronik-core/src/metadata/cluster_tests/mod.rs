@@ -4,6 +4,7 @@ mod accidents;
 mod balance;
 mod balance_fixture;
 mod brokers;
+mod health;
 mod in_sync;
 mod log_marks;
 mod moves;

@@ -200,8 +200,13 @@ fn should_lead(image: &Image, partition: &Partition, node: NodeId) -> bool {
 /// Returns the leadership of partitions to their preferred replicas if these are in sync and active, and their brokers
 /// have no obstacle, for at most `moves_max` partitions. Replies with the number of changes.
 pub fn balance_leaders(image: &Image, moves_max: usize) -> Decision<usize> {
+    return_leaders(image, &image.brokers().keys().copied().collect(), moves_max)
+}
+
+/// Like [`balance_leaders`], for the preferred replicas on these brokers.
+pub fn return_leaders(image: &Image, to: &BTreeSet<NodeId>, moves_max: usize) -> Decision<usize> {
     let not_preferred = |partition: &Partition| {
-        let preferred = partition.staying().next();
+        let preferred = partition.staying().next().filter(|node| to.contains(node));
         let can = |node: NodeId| partition.isr.contains(&node) && should_lead(image, partition, node);
         partition.leader.is_some() && partition.leader != preferred && preferred.is_some_and(can)
     };

@@ -21,6 +21,7 @@ mod draft;
 mod elect_leaders;
 mod first_user;
 mod lacking_leaders;
+mod leader_return;
 mod level;
 mod links;
 mod liveness;
@@ -49,7 +50,7 @@ pub use bootstrap::{
 };
 pub use brokers::{
     AdmitError, LEADER_MOVES_PER_ROUND, NotRegistered, admit_broker, balance_leaders, hand_over_leaders, only_copies,
-    registered_epoch, unregister_broker, update_broker_states,
+    registered_epoch, return_leaders, unregister_broker, update_broker_states,
 };
 pub use create_partitions::{CreatePartitionsError, MorePartitions, create_partitions};
 pub use create_topics::{CreateTopicError, CreatedTopic, NewTopic, create_topics};
@@ -60,6 +61,7 @@ pub use delete_topics::{DeleteTopicError, DeletedTopic, TopicRef, delete_topics}
 pub use elect_leaders::{ElectLeaderError, ElectionKind, elect_all_leaders, elect_leaders};
 pub use first_user::{FirstUser, add_first_user};
 pub use lacking_leaders::{can_replace_leader, replace_lacking_leaders};
+pub use leader_return::LeaderReturn;
 pub use level::{LevelTooLow, require_level};
 pub use liveness::{
     HEARTBEATS_PER_SESSION, Heartbeat, HeartbeatAnswer, HeartbeatError, Liveness, OFFLINE_LOGS_MAX, SESSION_DEFAULT,

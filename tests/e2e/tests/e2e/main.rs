@@ -32,6 +32,7 @@ mod packages;
 mod plugins;
 mod power_cuts;
 mod procedures;
+mod restarts;
 mod share_groups;
 mod strangers;
 mod streams;

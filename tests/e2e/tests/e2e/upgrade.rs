@@ -20,10 +20,10 @@ const CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 const FEATURES: &str = "org.apache.kafka.tools.FeatureCommand";
 
 fn replace(cluster: &mut Cluster, clients: &Clients, id: usize, program: &Path) {
-    cluster.terminate(id);
-    clients.go_on("with one node down");
-    cluster.install(id, program);
-    cluster.restart(id);
+    crate::restarts::restart(cluster, id, |cluster| {
+        clients.go_on("with one node down");
+        cluster.install(id, program);
+    });
     cluster.wait("the node is back and in sync", Cluster::is_whole);
     clients.go_on("with the other release");
 }

@@ -15,7 +15,7 @@ use crate::metadata::writer::{Command, DecisionProposal, Outcome, Proposal};
 use bytes::Bytes;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::Image;
-use chronik_core::metadata::controller::{self, Decision, FirstStart, HeartbeatAnswer, Liveness};
+use chronik_core::metadata::controller::{self, Decision, FirstStart, HeartbeatAnswer, LeaderReturn, Liveness};
 use chronik_core::metadata::obstacles::Obstacles;
 use chronik_core::metadata::raft::{Input, Mark, RaftError, RaftId, Role};
 use chronik_core::metadata::records::Facts;
@@ -30,8 +30,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How often partitions are returned to their preferred leaders.
-const BALANCE_EVERY: Duration = Duration::from_secs(10);
 /// Proposals that are combined into one entry.
 const PROPOSALS_PER_ENTRY: usize = 256;
 
@@ -49,7 +47,9 @@ pub(super) struct ControllerState {
     /// Decisions whose entries have not been applied yet, in log order.
     waiting: VecDeque<(Mark, Decided)>,
     liveness: Liveness,
-    balance_at: Monotonic,
+    leader_return: LeaderReturn,
+    /// This node stops, and has asked another voter to become the controller.
+    has_resigned: bool,
     pub(super) moves: MoveRounds,
     /// The obstacles of brokers have changed: partitions may have to move.
     hands_over: bool,
@@ -116,7 +116,8 @@ impl Node {
                 hands_over: !obstacles.is_empty(),
                 waiting: VecDeque::new(),
                 liveness: Liveness::new(now, self.session, &self.image, silent, obstacles.clone()),
-                balance_at: now + BALANCE_EVERY,
+                leader_return: LeaderReturn::new(self.leader_return_delay),
+                has_resigned: false,
                 moves: MoveRounds::default(),
                 is_new: self.image.topics_count() == 0,
             });
@@ -188,12 +189,9 @@ impl Node {
         state.hands_over = state.hands_over
             && !controller::hand_over_leaders(&state.image, controller::LEADER_MOVES_PER_ROUND).records.is_empty();
         let hands_over = state.hands_over;
-        let balance = state.balance_at <= now;
-        if balance {
-            state.balance_at = now + BALANCE_EVERY;
-        }
-        let balances = balance
-            && !controller::balance_leaders(&state.image, controller::LEADER_MOVES_PER_ROUND).records.is_empty();
+        let returns_to = state.leader_return.due(now, &state.image).filter(|to| {
+            !controller::return_leaders(&state.image, to, controller::LEADER_MOVES_PER_ROUND).records.is_empty()
+        });
         if !verdict.is_empty() {
             // The verdict may have been written already.
             let acts = !controller::update_broker_states(&state.image, &verdict).records.is_empty();
@@ -215,9 +213,10 @@ impl Node {
                 Decision::new(records, ())
             });
         }
-        if balances {
-            self.propose_internal("partitions led by their preferred replicas", |image| {
-                let Decision { records, .. } = controller::balance_leaders(image, controller::LEADER_MOVES_PER_ROUND);
+        if let Some(to) = returns_to {
+            self.propose_internal("partitions led by their preferred replicas", move |image| {
+                let Decision { records, .. } =
+                    controller::return_leaders(image, &to, controller::LEADER_MOVES_PER_ROUND);
                 Decision::new(records, ())
             });
         }
@@ -308,6 +307,7 @@ impl Node {
         match request {
             Request::Heartbeat(heartbeat) => {
                 let Some(state) = &mut self.controller else { return };
+                let stops = heartbeat.wants_shutdown && from == self.raft.own().node();
                 let answer = match state.liveness.heartbeat(now, from, heartbeat, &state.image) {
                     Ok(answer) => Answer::Heartbeat(answer),
                     Err(why) => Answer::Refused(why.into()),
@@ -316,6 +316,9 @@ impl Node {
                 // Changes of rights wait for this.
                 if self.status.borrow().applied_by_all != self.applied_by_all() {
                     self.publish();
+                }
+                if stops {
+                    self.resign();
                 }
             }
             Request::Register(_)
@@ -334,6 +337,19 @@ impl Node {
                 self.reply(reply, &Answer::Refused(RequestError::NotController { leader: None }));
             }
             Request::Forward { .. } => self.serve_forwarded(request, reply),
+        }
+    }
+
+    /// Lets another voter become the controller once the partitions of this stopping node have moved, so that the cluster needs
+    /// no election after the stop. It is tried once, since no change is accepted during the attempt.
+    fn resign(&mut self) {
+        let Some(state) = self.controller.as_mut().filter(|state| !state.has_resigned) else { return };
+        let has_moved = self.image.broker(self.raft.own().node()).is_some_and(|own| own.in_controlled_shutdown);
+        let successor = self.raft.successor().filter(|to| state.image.is_active(*to) && self.transport.is_up(*to));
+        if let Some(to) = successor.filter(|_| has_moved) {
+            state.has_resigned = true;
+            tracing::info!(node = to.0, "transferring leadership to node {to} before this node stops");
+            self.raft.handle(self.runtime.monotonic(), Input::TransferLeader { to });
         }
     }
 

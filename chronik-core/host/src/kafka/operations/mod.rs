@@ -3,7 +3,8 @@
 //! - `handlers`: the handlers of the host. The server adds its own with [`Operations::serve`].
 //! - `earlier`: the forms that operations had in earlier releases.
 //!
-//! Nodes send each other this API only when the feature `chronik.operations` is finalized.
+//! Nodes send each other this API only when the feature `chronik.operations` is finalized, or if the receiver has registered
+//! with it.
 
 pub(super) mod earlier;
 mod handlers;

@@ -1,5 +1,6 @@
 //! Starts a broker for a run, observes it through /proc, and stops it.
 
+use crate::comparison::Fact;
 use crate::machine::{Usage, about};
 use chronik_kit::broker::Process;
 use std::path::{Path, PathBuf};
@@ -58,6 +59,12 @@ pub fn directory(parent: Option<&Path>) -> Result<tempfile::TempDir, BrokerError
     directories.retain(|directory| directory.exists());
     directories.push(made.path().to_owned());
     Ok(made)
+}
+
+/// Where [`directory`] creates data directories, for a report.
+pub fn data_in(parent: Option<&Path>) -> Fact {
+    let place = parent.map_or_else(std::env::temp_dir, Path::to_owned);
+    Fact::new("data in", format!("{}, {}", place.display(), about::filesystem(&place)))
 }
 
 /// The brokers and the directories of this program, for [`end_all`].
@@ -146,7 +153,7 @@ impl Drop for Local {
     }
 }
 
-fn disk_bytes(directory: &Path) -> u64 {
+pub fn disk_bytes(directory: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     entries

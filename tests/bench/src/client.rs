@@ -103,22 +103,6 @@ pub fn producer<F: Fn(usize) + Send + Sync + 'static>(
     with_settings(bootstrap, producing, &[], heard)
 }
 
-/// A producer that refreshes a partition's leader without much delay, so that the broker's part is measured.
-pub fn eager_producer<F: Fn(usize) + Send + Sync + 'static>(
-    bootstrap: &str,
-    producing: Producing,
-    heard: F,
-) -> Result<BaseProducer<Deliveries<F>>, KafkaError> {
-    let settings = [
-        ("retry.backoff.ms", "5"),
-        ("retry.backoff.max.ms", "10"),
-        ("reconnect.backoff.ms", "5"),
-        ("reconnect.backoff.max.ms", "10"),
-        ("topic.metadata.refresh.fast.interval.ms", "10"),
-    ];
-    with_settings(bootstrap, producing, &settings, heard)
-}
-
 /// A producer with additional settings.
 pub fn with_settings<F: Fn(usize) + Send + Sync + 'static>(
     bootstrap: &str,

@@ -318,7 +318,7 @@ pub fn run(args: &LiveArgs) -> Result<(), BenchError> {
     let column = |figure: Figure| Column { title: figure.name.into(), case: CASE.into(), figure: figure.name.into() };
     let decision = Decision {
         columns: [THROUGHPUT, CPU, ACKNOWLEDGED, ROUND_TRIP, ROUND_TRIP_P99].map(column).into(),
-        encryption: Vec::new(),
+        ..Decision::default()
     };
     run.unless_stopped(|| cluster.wait_for_traffic())?;
     let undo = format!("chronik {}", cluster.words(earlier).join(" "));

@@ -66,7 +66,7 @@ use {compaction::CompactionArgs, compare::command::CompareArgs};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[derive(Parser)]
-#[command(name = "chronik-bench", about = "Benchmarks a Kafka-compatible broker through librdkafka")]
+#[command(name = "chronik-bench", about = "Compares transports, storage engines and Kafka-compatible brokers")]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -89,7 +89,7 @@ enum Command {
     Transports(Box<transports::TransportsArgs>),
     /// Compare two transports in a running cluster, under its own traffic.
     Live(Box<live::LiveArgs>),
-    /// Compare storage engines: appends, syncs and reads.
+    /// Compare storage engines: appends, syncs, reads, recovery and space.
     Storage(Box<storage::StorageArgs>),
     /// Compare chronik with other Kafka-compatible brokers.
     Compare(Box<CompareArgs>),
@@ -227,8 +227,9 @@ enum BenchError {
     Memory(std::io::Error),
     #[error("a prepared request failed: {0}")]
     Requests(std::io::Error),
-    #[error("{0} needs librdkafka, which this build lacks: build chronik-bench with `--features librdkafka`")]
-    NeedsLibrdkafka(&'static str),
+    #[cfg(not(feature = "librdkafka"))]
+    #[error("this command needs librdkafka, which this build lacks: build chronik-bench with `--features librdkafka`")]
+    NeedsLibrdkafka,
     #[cfg(feature = "librdkafka")]
     #[error("the client failed: {0}")]
     Client(#[from] rdkafka::error::KafkaError),
@@ -260,6 +261,8 @@ enum BenchError {
     Compare(#[from] compare::CompareError),
     #[error(transparent)]
     Transports(#[from] transports::TransportsError),
+    #[error("--durabilities and --broker-set topics.durability contradict each other: leave one out")]
+    DurabilityTwice,
     #[error("--engine-options is no JSON object")]
     NoObject,
     #[error("cannot listen for signals: {0}")]
@@ -341,7 +344,7 @@ fn main() -> ExitCode {
         | Command::Concurrent(_)
         | Command::Start(_)
         | Command::Compare(_)
-        | Command::Compaction(_) => Err(BenchError::NeedsLibrdkafka("this command")),
+        | Command::Compaction(_) => Err(BenchError::NeedsLibrdkafka),
         // The error was already reported to the main process.
         Command::CopyingServer => return requests::copy::run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
         Command::LinkEnd => return transports::end::run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),

@@ -70,6 +70,12 @@ impl Part {
         written.map_err(|source| BenchError::Part { name: self.name, doing: "tell it what to do", source })
     }
 
+    /// Ends the process with SIGKILL.
+    pub fn kill(mut self) {
+        // It fails only if the process has ended.
+        let _ = self.child.kill();
+    }
+
     pub fn pid(&self) -> u32 {
         self.child.id()
     }

@@ -12,7 +12,7 @@ use crate::comparison::options::{Comparing, Ending, Subject};
 use crate::load::number;
 use crate::machine::window::Window;
 use crate::requests::batches::PreparedBatch;
-use crate::requests::connection::Producer;
+use crate::requests::connection::{ACKS_ALL, Producer};
 use crate::requests::coordinator::{self, until_served};
 use crate::requests::exchange::{Exchange, invalid};
 use crate::requests::topics::{Cluster, Leader, Topic, check};
@@ -143,7 +143,7 @@ impl QueuesArgs {
             .for_each(|_| builder.push(&RecordOut { value: Some(&[7; RECORD_BYTES]), ..RecordOut::default() }));
         let batch = PreparedBatch { bytes: builder.build().to_payload().to_bytes(), records: BATCH_RECORDS.into() };
         for leader in &topic.leaders {
-            let mut producer = Producer::open(leader, None, &topic.name, &batch, 5)?;
+            let mut producer = Producer::open(leader, None, &topic.name, &batch, 5, ACKS_ALL)?;
             (0..self.batches()).try_for_each(|_| producer.proceed().map(drop))?;
             producer.finish()?;
         }

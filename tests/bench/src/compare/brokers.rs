@@ -46,14 +46,16 @@ pub struct BrokersArgs {
 /// The brokers of a comparison.
 pub struct Brokers {
     pub peers: Vec<Peer>,
-    /// Stops when dropped.
-    _own: Option<Local>,
+    /// They stop when they are dropped.
+    own: Vec<Local>,
+    durability: String,
 }
 
 impl Brokers {
     /// Their descriptions for the report.
     pub fn conditions(&self) -> Vec<Fact> {
-        self.peers.iter().map(|peer| Fact::new(peer.name.clone(), peer.words())).collect()
+        let peers = self.peers.iter().map(|peer| Fact::new(peer.name.clone(), peer.words()));
+        peers.chain([Fact::new("durability", &*self.durability)]).collect()
     }
 }
 
@@ -76,6 +78,22 @@ impl BrokersArgs {
         Self { broker_set: settings.into_iter().chain(self.broker_set.iter().cloned()).collect(), ..self.clone() }
     }
 
+    /// Starts a broker with each of these durabilities, and names it so.
+    pub fn start_with_durabilities(&self, durabilities: &[String], tls: Option<&Tls>) -> Result<Brokers, BenchError> {
+        if self.broker_set.iter().any(|setting| setting.starts_with("topics.durability=")) {
+            return Err(BenchError::DurabilityTwice);
+        }
+        let durability = "fsync: acknowledged when synced; replicated: acknowledged when written".to_owned();
+        let mut all = Brokers { peers: Vec::new(), own: Vec::new(), durability };
+        for name in durabilities {
+            let mut one = self.with_defaults([format!("topics.durability={name}")]).start(tls)?;
+            one.peers.iter_mut().for_each(|peer| peer.name.clone_from(name));
+            all.peers.append(&mut one.peers);
+            all.own.append(&mut one.own);
+        }
+        Ok(all)
+    }
+
     /// Checks the running brokers and starts this program's own. With `tls`, their listeners are encrypted.
     pub fn start(&self, tls: Option<&Tls>) -> Result<Brokers, BenchError> {
         let mut peers = self.running(tls)?;
@@ -90,15 +108,21 @@ impl BrokersArgs {
             Some(count) => separately(count.into(), start).map_err(CompareError::from)?,
             None => start(),
         }?;
+        let of_running = |peer: &Peer| match self.about.iter().find(|about| about.name == peer.name) {
+            Some(about) => format!("{}: as described ({})", peer.name, about.text),
+            None => format!("{}: unknown (--about)", peer.name),
+        };
+        let mut durabilities: Vec<String> = peers.iter().map(of_running).collect();
         if let Some(own) = &own {
             let (_, version) = crate::broker::binary(self.broker_binary.as_deref())?;
             let durability = self.broker_set.iter().rev().find_map(|set| set.strip_prefix("topics.durability="));
             let processors = self.broker_processors.map(|count| format!("{count} processor(s), ")).unwrap_or_default();
             let durability = durability.unwrap_or("fsync");
+            durabilities.push(format!("{OWN}: {durability}"));
             let about = format!("{version}, {processors}durability {durability}, {}", self.broker_set.join(" "));
             let about = about.trim_end_matches([' ', ',']).to_owned();
             peers.push(Peer::of_process(OWN, own.bootstrap(), own.admin(), own.pid(), about));
         }
-        Ok(Brokers { peers, _own: own })
+        Ok(Brokers { peers, own: own.into_iter().collect(), durability: durabilities.join("; ") })
     }
 }

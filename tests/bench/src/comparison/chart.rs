@@ -24,8 +24,21 @@ pub fn colour(candidate: usize) -> String {
     format!("c{}", candidate % COLOURS)
 }
 
+/// The value of the longest bar. The candidate `off_scale` may exceed the others by this factor; then its bar is cut.
+pub fn scale(case: &Case, figure: &str, off_scale: Option<&str>, length: fn(&Summary) -> f64) -> f64 {
+    const FACTOR: f64 = 1.3;
+    let longest = |is_off: bool| {
+        let candidates =
+            case.candidates.iter().filter(|candidate| (Some(candidate.name.as_str()) == off_scale) == is_off);
+        let figures = candidates.flat_map(|candidate| &candidate.figures).filter(|summary| summary.name == figure);
+        figures.map(length).fold(0.0, f64::max)
+    };
+    let (others, off) = (longest(false), longest(true));
+    if others > 0.0 { off.clamp(others, others * FACTOR) } else { off }
+}
+
 /// A bar for each candidate, from zero to the median, with the interval. Empty if the figure was not measured.
-pub fn bars(case: &Case, figure: &str) -> String {
+pub fn bars(case: &Case, figure: &str, off_scale: Option<&str>) -> String {
     let found: Vec<(usize, &str, &Summary)> = case
         .candidates
         .iter()
@@ -35,14 +48,13 @@ pub fn bars(case: &Case, figure: &str) -> String {
             Some((number, candidate.name.as_str(), summary))
         })
         .collect();
-    let top = |(_, _, summary): &(usize, &str, &Summary)| summary.interval.map_or(summary.median, |is| is.high);
-    let highest = found.iter().map(top).fold(0.0, f64::max);
+    let highest = scale(case, figure, off_scale, Summary::highest);
     let Some((_, _, first)) = found.first().filter(|_| highest > 0.0) else { return String::new() };
-    let x = |value: f64| LEFT + (WIDTH - LEFT - RIGHT) * value / highest;
+    let x = |value: f64| LEFT + (WIDTH - LEFT - RIGHT) * (value / highest).min(1.0);
     let missing: Vec<_> =
         case.candidates.iter().filter(|it| found.iter().all(|(_, name, _)| *name != it.name)).collect();
     let height = ROW * (found.len() + missing.len()) as f64 + 8.0;
-    let title = format!("{figure}, {} ({})", first.unit, first.better.words());
+    let title = format!("{figure}, {}{}", first.unit, first.better.remark(" (", ")"));
     let mut out = format!(
         "<figure><figcaption>{}</figcaption><svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"{}\">",
         escaped(&title),
@@ -65,7 +77,14 @@ pub fn bars(case: &Case, figure: &str) -> String {
             (end - LEFT).max(0.5),
         );
         let mut behind = end;
-        if let Some(interval) = summary.interval {
+        if summary.median > highest {
+            let _ = write!(
+                out,
+                "<path class=\"cut\" d=\"M{0:.1} {1:.1}l6 -18m4 18l6 -18\"></path>",
+                end - 34.0,
+                middle + 9.0
+            );
+        } else if let Some(interval) = summary.interval {
             let (low, high) = (x(interval.low), x(interval.high));
             behind = behind.max(high);
             let _ = write!(
@@ -169,7 +188,7 @@ pub fn distribution(case: &Case, name: &str) -> String {
             steps.iter().map(|(quantile, micros)| format!("{:.1},{:.1}", x(*quantile), y(*micros))).collect();
         let _ = write!(
             out,
-            "<g><title>{}</title><polyline class=\"line {}\" points=\"{}\"></polyline></g>",
+            "<g class=\"series\"><title>{}</title><polyline class=\"line {}\" points=\"{}\"></polyline></g>",
             escaped(name),
             colour(*number),
             points.join(" ")
@@ -260,7 +279,7 @@ pub fn stages(case: &Case) -> String {
     out
 }
 
-fn legend(names: &[(usize, &str)]) -> String {
+pub fn legend(names: &[(usize, &str)]) -> String {
     let one = |(number, name): &(usize, &str)| {
         format!("<li><span class=\"swatch {}\"></span>{}</li>", colour(*number), escaped(name))
     };
@@ -290,12 +309,24 @@ mod tests {
     #[test]
     fn bars_are_proportional_and_stay_within_the_chart() {
         let report = report();
-        let svg = bars(&report.cases[0], "throughput");
+        let svg = bars(&report.cases[0], "throughput", None);
         let widths = numbers(&svg, " width");
         assert_eq!(widths.len(), 2);
         assert!((widths[0] / widths[1] - 2.0).abs() < 0.01, "{widths:?}");
         assert!(widths.iter().all(|width| *width <= WIDTH - LEFT - RIGHT + 0.1));
-        assert!(bars(&report.cases[0], "nothing of the kind").is_empty());
+        assert!(bars(&report.cases[0], "nothing of the kind", None).is_empty());
+    }
+
+    #[test]
+    fn a_candidate_off_the_scale_does_not_shorten_the_other_bars() {
+        let mut case = report().cases.remove(0);
+        let figure = &mut case.candidates[0].figures[0];
+        (figure.median, figure.interval) = (1e9, None);
+        let (whole, cut) = (bars(&case, "throughput", None), bars(&case, "throughput", Some("a")));
+        assert!(numbers(&whole, " width")[1] < 1.0 && !whole.contains("class=\"cut\""));
+        let widths = numbers(&cut, " width");
+        assert!(widths[0] == WIDTH - LEFT - RIGHT && widths[1] > widths[0] / 3.0, "{widths:?}");
+        assert!(cut.contains("class=\"cut\"") && cut.contains(">1000000k<"), "{cut}");
     }
 
     #[test]

@@ -1,16 +1,22 @@
 //! The table at the beginning of a report: the few figures that decide between the candidates.
 
-use super::{Candidate, Case, Report, Summary, Verdict};
+use super::sweep::Sweep;
+use super::{Candidate, Case, Report, Summary, Verdict, chart};
 use crate::report::readable;
 use serde::{Deserialize, Serialize};
 
 /// Which figures decide.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Decision {
-    /// The first two are throughput and processor time.
+    /// With `encryption`, the first two are throughput and processor time.
     pub columns: Vec<Column>,
     /// Candidates that differ only in encryption: the one without it, and the one with it.
     pub encryption: Vec<(String, String)>,
+    /// A candidate whose bars are cut, because they would make all others too short.
+    #[serde(default)]
+    pub off_scale: Option<String>,
+    #[serde(default)]
+    pub sweep: Option<Sweep>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -25,6 +31,10 @@ pub struct Cell {
     pub text: String,
     /// How it compares with the reference, if the rounds can tell.
     pub verdict: Option<Verdict>,
+    /// The interval of the median, if there is one.
+    pub interval: Option<String>,
+    /// The length of its bar; 1 is the longest, and more is cut.
+    pub share: f64,
 }
 
 pub struct Table {
@@ -36,7 +46,11 @@ pub struct Table {
 }
 
 impl Column {
-    fn of<'a>(&self, report: &'a Report, candidate: &str) -> Option<(&'a Case, &'a Candidate, Option<&'a Summary>)> {
+    pub fn of<'a>(
+        &self,
+        report: &'a Report,
+        candidate: &str,
+    ) -> Option<(&'a Case, &'a Candidate, Option<&'a Summary>)> {
         let case = report.cases.iter().find(|case| case.name == self.case)?;
         let candidate = case.candidates.iter().find(|known| known.name == candidate)?;
         Some((case, candidate, candidate.figures.iter().find(|figure| figure.name == self.figure)))
@@ -49,7 +63,7 @@ pub fn table(report: &Report) -> Option<Table> {
     columns.first()?;
     let title = |column: &Column| {
         let figure = report.candidates.iter().find_map(|name| column.of(report, name)?.2);
-        (column.title.clone(), figure.map(|it| format!("{}, {}", it.unit, it.better.words())).unwrap_or_default())
+        (column.title.clone(), figure.map(|it| it.unit.clone() + &it.better.remark(", ", "")).unwrap_or_default())
     };
     let mut reasons: Vec<String> = Vec::new();
     let mut cell = |name: &str, column: &Column| match column.of(report, name) {
@@ -57,12 +71,19 @@ pub fn table(report: &Report) -> Option<Table> {
             let ratio = case.ratios.iter().find(|ratio| ratio.figure == column.figure && ratio.candidate == name);
             let verdict = ratio.map(|ratio| ratio.verdict).filter(|it| matches!(it, Verdict::Better | Verdict::Worse));
             let judged = verdict.map_or(String::new(), |verdict| format!(" ({})", verdict.words()));
-            Cell { text: readable(figure.median) + &judged, verdict }
+            let interval = figure.interval.map(|it| format!("{} to {}", readable(it.low), readable(it.high)));
+            let scale = chart::scale(case, &column.figure, report.decision.off_scale.as_deref(), |it| it.median);
+            let share = if scale > 0.0 { figure.median / scale } else { 0.0 };
+            Cell { text: readable(figure.median) + &judged, verdict, interval, share }
         }
         missing => {
             let why = missing.map_or("not measured", |(_, candidate, _)| candidate.why_missing());
-            reasons.push(format!("{name}, {}: {why}.", column.title));
-            Cell { text: format!("none [{}]", reasons.len()), verdict: None }
+            let reason = format!("{name}: {why}.");
+            let number = reasons.iter().position(|earlier| *earlier == reason).unwrap_or_else(|| {
+                reasons.push(reason);
+                reasons.len() - 1
+            });
+            Cell { text: format!("none [{}]", number + 1), verdict: None, interval: None, share: 0.0 }
         }
     };
     let row = |name: &String| (name.clone(), columns.iter().map(|column| cell(name, column)).collect());
@@ -76,7 +97,10 @@ pub fn table(report: &Report) -> Option<Table> {
             crate::stats::PAIRS_MIN
         ),
         false => {
-            format!("Medians. Better and worse refer to {}; the other differences may be chance.", report.reference)
+            format!(
+                "Medians of {} rounds. Better and worse refer to {}; the other differences may be chance.",
+                report.rounds, report.reference
+            )
         }
     });
     Some(Table { titles: columns.iter().map(title).collect(), rows, remarks })
@@ -110,7 +134,7 @@ mod tests {
         assert_eq!(titles[0], ("throughput".into(), "MB/s, higher is better".into()));
         let cells: Vec<&str> = rows[1].1.iter().map(|cell| cell.text.as_str()).collect();
         assert!(cells[0].ends_with("(worse)") && cells[2] == "none [1]", "{cells:?}");
-        assert_eq!(remarks[0], "[1] b, round trip p99: the generator lagged.");
+        assert_eq!(remarks[0], "[1] b: the generator lagged.");
         assert_eq!(
             remarks[1],
             "Cost of encryption: with TLS, a has 0.50 times the throughput at 2.00 times the processor time."

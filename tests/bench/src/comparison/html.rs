@@ -1,9 +1,9 @@
 //! A report as a self-contained HTML page: styles, charts and the script are embedded, and it makes no requests.
 
 use super::baseline::Changes;
-use super::{Case, Report, Verdict, ack_stages, chart, decision};
+use super::{Case, Report, Verdict, ack_stages, chart, decision, setting, sweep};
 use crate::report::readable;
-use crate::runner::Better;
+use crate::runner::{Better, LinkFigures};
 use std::fmt::Write;
 
 const STYLE: &str = include_str!("page.css");
@@ -18,13 +18,15 @@ pub fn page(report: &Report, changes: Option<&Changes>) -> String {
          </header><main>",
         escaped(&title),
     );
+    setting(&mut out, report);
     decide(&mut out, report);
+    curves(&mut out, report);
     if let Some(changes) = changes {
         changed(&mut out, changes);
     }
     contents(&mut out, report);
     for (number, case) in report.cases.iter().enumerate() {
-        section(&mut out, number, case, &report.reference);
+        section(&mut out, number, case, report);
     }
     conditions(&mut out, report);
     let _ = write!(out, "</main><script>{SCRIPT}</script></body></html>");
@@ -47,6 +49,20 @@ pub fn escaped(text: &str) -> String {
     out
 }
 
+fn setting(out: &mut String, report: &Report) {
+    let setting::Setting { facts, warning } = setting::of(report);
+    out.push_str("<dl class=\"setting\">");
+    facts.iter().for_each(|fact| _ = write!(out, "<dt>{}</dt><dd>{}</dd>", escaped(&fact.name), escaped(&fact.value)));
+    out.push_str("</dl>");
+    warning.iter().for_each(|warning| _ = write!(out, "<p class=\"warning\">{}</p>", escaped(warning)));
+}
+
+fn curves(out: &mut String, report: &Report) {
+    let Some(swept) = &report.decision.sweep else { return };
+    let charts: String = swept.curves.iter().map(|curve| sweep::chart(report, swept, curve)).collect();
+    let _ = write!(out, "<div class=\"curves\">{charts}</div>");
+}
+
 fn decide(out: &mut String, report: &Report) {
     let Some(decision::Table { titles, rows, remarks }) = decision::table(report) else { return };
     out.push_str("<div class=\"wide\"><table class=\"decision\"><thead><tr><th></th>");
@@ -57,12 +73,24 @@ fn decide(out: &mut String, report: &Report) {
     for (number, (name, cells)) in rows.iter().enumerate() {
         let _ = write!(out, "<tr><td><span class=\"swatch {}\"></span>{}</td>", chart::colour(number), escaped(name));
         for cell in cells {
-            let _ = write!(out, "<td class=\"{}\">{}</td>", cell.verdict.map_or("", class_of), escaped(&cell.text));
+            let (value, remark) = cell.text.split_once(' ').unwrap_or((&cell.text, ""));
+            let _ = write!(
+                out,
+                "<td><b>{}</b> <span class=\"{}\">{}</span><span class=\"swatch bar {}{}\" style=\"width: {:.0}%\"></span>\
+                 <small>{}</small></td>",
+                escaped(value),
+                cell.verdict.map_or("", class_of),
+                escaped(remark.trim_matches(['(', ')'])),
+                chart::colour(number),
+                if cell.share > 1.0 { " cut" } else { "" },
+                100.0 * cell.share.min(1.0),
+                escaped(cell.interval.as_deref().unwrap_or_default())
+            );
         }
         out.push_str("</tr>");
     }
     out.push_str("</tbody></table></div>");
-    remarks.iter().for_each(|remark| _ = write!(out, "<p>{}</p>", escaped(remark)));
+    remarks.iter().for_each(|remark| _ = write!(out, "<p class=\"remark\">{}</p>", escaped(remark)));
 }
 
 fn conditions(out: &mut String, report: &Report) {
@@ -86,7 +114,7 @@ fn contents(out: &mut String, report: &Report) {
     out.push_str("</ol></nav>");
 }
 
-fn section(out: &mut String, number: usize, case: &Case, reference: &str) {
+fn section(out: &mut String, number: usize, case: &Case, report: &Report) {
     let _ =
         write!(out, "<section id=\"case-{number}\"><h2>{}</h2><p>{}</p>", escaped(&case.name), escaped(&case.about));
     if case.made_again > 0 {
@@ -113,11 +141,12 @@ fn section(out: &mut String, number: usize, case: &Case, reference: &str) {
         out.push_str(&chart::distribution(case, name));
     }
     for figure in &figures {
-        out.push_str(&chart::bars(case, figure));
+        out.push_str(&chart::bars(case, figure, report.decision.off_scale.as_deref()));
     }
     out.push_str(&chart::stages(case));
     out.push_str("</div>");
-    table(out, case, reference);
+    links(out, case);
+    table(out, case, &report.reference);
     for candidate in &case.candidates {
         if let Some(why) = &candidate.missing_because {
             let _ = write!(
@@ -139,6 +168,27 @@ fn section(out: &mut String, number: usize, case: &Case, reference: &str) {
         }
     }
     out.push_str("</section>");
+}
+
+fn links(out: &mut String, case: &Case) {
+    if case.candidates.iter().all(|candidate| candidate.links.is_empty()) {
+        return;
+    }
+    let titles = LinkFigures::TITLES.map(|title| format!("<th>{title}</th>")).concat();
+    let _ =
+        write!(out, "<div class=\"wide\"><table><thead><tr><th>link</th><th>nodes</th>{titles}</tr></thead><tbody>");
+    for (number, candidate) in case.candidates.iter().enumerate() {
+        for link in &candidate.links {
+            let (colour, name) = (chart::colour(number), escaped(&candidate.name));
+            let values = link.values().map(|value| format!("<td>{}</td>", readable(value))).concat();
+            let _ = write!(
+                out,
+                "<tr><td><span class=\"swatch {colour}\"></span>{name}</td><td>{}</td>{values}</tr>",
+                escaped(&link.name)
+            );
+        }
+    }
+    out.push_str("</tbody></table></div>");
 }
 
 fn table(out: &mut String, case: &Case, reference: &str) {
@@ -287,6 +337,7 @@ pub(crate) mod tests {
                     .map(|figure| decision::Column { title: figure.into(), case: "bulk".into(), figure: figure.into() })
                     .into(),
                 encryption: vec![("a".into(), "b".into())],
+                ..Default::default()
             },
         }
     }

@@ -3,7 +3,7 @@
 //! - [`summary`]: computes medians, intervals and ratios from the rounds.
 //! - [`ack_stages`]: the stages of acknowledged records.
 //! - [`table`], [`html`] (with [`chart`]): human-readable output. `--json` writes the report itself.
-//! - [`decision`]: the table at the beginning. [`files`]: writes the files.
+//! - [`decision`]: the table at the beginning, with its [`setting`] and the curves of a [`sweep`]. [`files`]: writes the files.
 //! - [`baseline`]: changes since an earlier report. [`known`]: the results of a run that ends early.
 //! - [`options`]: the command-line options of all comparisons.
 
@@ -15,10 +15,12 @@ pub mod files;
 pub mod html;
 pub mod known;
 pub mod options;
+pub mod setting;
 pub mod summary;
+pub mod sweep;
 pub mod table;
 
-use crate::runner::Better;
+use crate::runner::{Better, LinkFigures};
 use crate::stats::Interval;
 use serde::{Deserialize, Serialize};
 
@@ -107,6 +109,9 @@ pub struct Candidate {
     /// do not contain them.
     #[serde(default)]
     pub stages: Vec<Stage>,
+    /// The medians of each link that has carried data.
+    #[serde(default)]
+    pub links: Vec<LinkFigures>,
 }
 
 impl Candidate {
@@ -140,6 +145,13 @@ pub struct Summary {
     pub interval: Option<Interval>,
     /// The value in each round; `None` if it does not count.
     pub values: Vec<Option<f64>>,
+}
+
+impl Summary {
+    /// The end of the interval, or the median without one.
+    pub fn highest(&self) -> f64 {
+        self.interval.map_or(self.median, |interval| interval.high)
+    }
 }
 
 /// A latency distribution over all rounds.

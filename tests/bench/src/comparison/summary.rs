@@ -3,7 +3,7 @@
 use super::ack_stages;
 use super::{Candidate, Case, Compared, Distribution, Fact, Summary, Verdict};
 use crate::ack_stages::Stages;
-use crate::runner::{Better, Observation, Outcome};
+use crate::runner::{Better, LinkFigures, Observation, Outcome};
 use crate::stats::{Latencies, median, median_interval, paired};
 use std::collections::BTreeSet;
 
@@ -79,8 +79,21 @@ fn candidate(name: &str, rounds: &[Observation]) -> Candidate {
         missing_because: rounds.iter().find_map(|shown| shown.missing.clone()),
         figures,
         stages: ack_stages::reported(&stages),
+        links: links(rounds),
         latencies: sums.into_iter().map(|(name, sum)| distribution(name, &sum)).collect(),
     }
+}
+
+fn links(rounds: &[Observation]) -> Vec<LinkFigures> {
+    let all = || rounds.iter().flat_map(|shown| &shown.links);
+    let medians = |name: &String| {
+        let of = |at: usize| {
+            median(&all().filter(|link| link.name == *name).map(|link| link.values()[at]).collect::<Vec<_>>())
+        };
+        let [round_trip_ms, window_kib, lost_percent, retransmitted_percent] = std::array::from_fn(of);
+        LinkFigures { name: name.clone(), round_trip_ms, window_kib, lost_percent, retransmitted_percent }
+    };
+    all().map(|link| &link.name).collect::<BTreeSet<_>>().into_iter().map(medians).collect()
 }
 
 fn distribution(name: &str, sum: &Latencies) -> Distribution {

@@ -1,14 +1,18 @@
 //! A report as a text table.
 
 use super::ack_stages::{MEANWHILE, REQUEST};
-use super::{Candidate, Case, Report, Stage, decision};
+use super::{Candidate, Case, Report, Stage, decision, setting};
 use crate::report::readable;
+use crate::runner::LinkFigures;
 use std::fmt::Write;
 
 /// The complete report as text.
 pub fn text(report: &Report) -> String {
     let mut out = String::new();
     let _ = writeln!(out, "{}: {}", report.benchmark, report.candidates.join(", "));
+    let setting::Setting { facts, warning } = setting::of(report);
+    facts.iter().for_each(|fact| _ = writeln!(out, "  {}: {}", fact.name, fact.value));
+    warning.iter().for_each(|warning| _ = writeln!(out, "  {warning}"));
     decide(&mut out, report);
     for case in &report.cases {
         table(&mut out, case, &report.reference);
@@ -86,6 +90,7 @@ fn table(out: &mut String, case: &Case, reference: &str) {
             format!("  {name:a$}  {median:>b$}  {interval:>c$}  {ratio}", a = widths[0], b = widths[1], c = widths[2]);
         let _ = writeln!(out, "{}", line.trim_end());
     }
+    links(out, case);
     stages(out, case);
     for candidate in &case.candidates {
         let facts: Vec<String> = candidate.facts.iter().map(|fact| format!("{}: {}", fact.name, fact.value)).collect();
@@ -102,6 +107,22 @@ fn table(out: &mut String, case: &Case, reference: &str) {
                 candidate.name, candidate.invalid_rounds, case.rounds
             );
         }
+    }
+}
+
+fn links(out: &mut String, case: &Case) {
+    let mut rows = vec![["link"].into_iter().chain(LinkFigures::TITLES).map(String::from).collect::<Vec<_>>()];
+    for candidate in &case.candidates {
+        let row = |link: &LinkFigures| {
+            [format!("{}, {}", candidate.name, link.name)]
+                .into_iter()
+                .chain(link.values().map(readable))
+                .collect::<Vec<_>>()
+        };
+        rows.extend(candidate.links.iter().map(row));
+    }
+    if rows.len() > 1 {
+        aligned(out, "  ", &rows);
     }
 }
 

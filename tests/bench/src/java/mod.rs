@@ -211,7 +211,7 @@ impl Turns<'_> {
                 figure: figure.name.into(),
             })
         });
-        let decision = Decision { columns: columns.collect(), encryption: Vec::new() };
+        let decision = Decision { columns: columns.collect(), ..Decision::default() };
         run.compare(subject, &decision, |group, candidate| Ok(vec![self.turn(works[group], candidate)?]))
     }
 

@@ -3,8 +3,6 @@
 #[cfg(feature = "librdkafka")]
 pub mod callers;
 #[cfg(feature = "librdkafka")]
-pub mod failover;
-#[cfg(feature = "librdkafka")]
 pub mod flow;
 #[cfg(feature = "librdkafka")]
 mod one_topic;
@@ -14,7 +12,7 @@ pub mod pace;
 pub mod steady;
 
 #[cfg(feature = "librdkafka")]
-pub use {flow::Flow, one_topic::OneTopic};
+pub use one_topic::OneTopic;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

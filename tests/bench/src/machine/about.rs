@@ -45,3 +45,26 @@ pub fn checksum(program: &Path) -> String {
 fn build() -> &'static str {
     if cfg!(debug_assertions) { ", unoptimised: its figures mean nothing" } else { "" }
 }
+
+/// The type of the directory's file system according to /proc/mounts.
+pub fn filesystem(directory: &Path) -> String {
+    let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
+    let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
+    let found = mounts.lines().filter_map(|line| {
+        let mut words = line.split_whitespace();
+        let (_, place, kind) = (words.next()?, words.next()?, words.next()?);
+        directory.starts_with(place).then(|| (place.len(), kind.to_owned()))
+    });
+    found.max().map_or_else(|| "of unknown kind".to_owned(), |(_, kind)| kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_system_is_that_of_the_innermost_mount() {
+        assert_eq!(filesystem(Path::new("/proc/self")), "proc");
+        assert_ne!(filesystem(&std::env::temp_dir()), "of unknown kind");
+    }
+}

@@ -1,20 +1,52 @@
-//! The delay and packet loss of a link, and the commands that configure them.
+//! The delay, packet loss and bottleneck of a link, and the commands that configure them.
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Ethernet's MTU, used on links with delay or loss, for every transport.
+/// Ethernet's MTU, used on all links but loopback, for every transport.
 pub(super) const MTU_BYTES: u32 = 1_500;
 /// Maximum number of packets in transit on a slow link: one second of a gigabit link at this MTU.
 pub(super) const PACKETS_MAX: u32 = 100_000;
 const DELAY_MAX: Duration = Duration::from_secs(10);
+/// The default queue holds one round trip, but at least this: senders and the relay do not run without pauses.
+const QUEUE_MIN: Duration = Duration::from_millis(10);
+const BITS_PER_SECOND: std::ops::RangeInclusive<f64> = 1e6..=1e10;
+/// What a link without a bottleneck is assumed to carry.
+const ASSUMED: Bandwidth = Bandwidth(1e9);
 
 /// The properties of the link between the ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Link {
     pub delay: Option<Delay>,
     pub loss: Option<Loss>,
+    pub bandwidth: Option<Bandwidth>,
+    /// The longest wait before the bottleneck.
+    pub queue: Option<Delay>,
+    /// Whether another TCP connection shares the bottleneck.
+    pub has_competitor: bool,
+}
+
+/// Bits per second in each direction, including the headers of IP.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Bandwidth(pub(super) f64);
+
+impl Bandwidth {
+    pub fn bytes_per_second(self) -> f64 {
+        self.0 / 8.0
+    }
+}
+
+impl FromStr for Bandwidth {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.trim_end_matches("/s").to_ascii_lowercase();
+        let of = |(unit, bits): (&str, f64)| Some(text.strip_suffix(unit)?.trim().parse::<f64>().ok()? * bits);
+        let bits =
+            [("mbit", 1e6), ("gbit", 1e9)].into_iter().find_map(of).filter(|bits| BITS_PER_SECOND.contains(bits));
+        bits.map(Self).ok_or_else(|| "a rate from 1Mbit to 10Gbit, like 100Mbit".to_owned())
+    }
 }
 
 /// The delay of each packet in each direction.
@@ -59,10 +91,16 @@ impl fmt::Display for Link {
         }
         write!(f, "MTU {MTU_BYTES}")?;
         if let Some(Delay(delay)) = self.delay {
-            write!(f, ", {} ms each way", delay.as_secs_f64() * 1e3)?;
+            write!(f, ", {} ms each way", delay.as_micros() as f64 / 1e3)?;
+        }
+        if let Some(Bandwidth(bits)) = self.bandwidth {
+            write!(f, ", {} Mbit/s with a queue of {} ms", bits / 1e6, self.queue_time().as_micros() as f64 / 1e3)?;
         }
         if let Some(Loss(percent)) = self.loss {
             write!(f, ", {percent} % of packets lost")?;
+        }
+        if self.has_competitor {
+            write!(f, ", a competing TCP flow ({})", super::competitor::congestion())?;
         }
         Ok(())
     }
@@ -70,7 +108,19 @@ impl fmt::Display for Link {
 
 impl Link {
     pub fn is_altered(&self) -> bool {
-        self.delay.is_some() || self.loss.is_some()
+        self.delay.is_some() || self.loss.is_some() || self.bandwidth.is_some()
+    }
+
+    /// The longest wait before the bottleneck; zero without one.
+    pub fn queue_time(&self) -> Duration {
+        let time = self.queue.map_or(self.round_trip().max(QUEUE_MIN), |Delay(time)| time);
+        if self.bandwidth.is_some() { time } else { Duration::ZERO }
+    }
+
+    /// The bytes in flight that fill the link and its queue.
+    pub fn capacity_bytes(&self) -> usize {
+        let seconds = (self.round_trip() + self.queue_time()).as_secs_f64();
+        (self.bandwidth.unwrap_or(ASSUMED).bytes_per_second() * seconds) as usize
     }
 
     pub fn round_trip(&self) -> Duration {
@@ -100,7 +150,7 @@ mod tests {
 
     #[test]
     fn options_are_passed_to_the_kernel() {
-        let link = Link { delay: "20ms".parse().ok(), loss: "0.1%".parse().ok() };
+        let link = Link { delay: "20ms".parse().ok(), loss: "0.1%".parse().ok(), ..Link::default() };
         assert!(link.script().ends_with("netem limit 100000 delay 20000us loss 0.1%"), "{}", link.script());
         assert_eq!(link.to_string(), "MTU 1500, 20 ms each way, 0.1 % of packets lost");
         assert_eq!(Link::default().script(), "ip link set lo up");
@@ -108,6 +158,10 @@ mod tests {
         assert_eq!("1.5s".parse::<Delay>(), Ok(Delay(Duration::from_millis(1_500))));
         for wrong in ["20", "-1ms", "0ms", "11s", "NaNms"] {
             assert!(wrong.parse::<Delay>().is_err(), "{wrong}");
+        }
+        assert_eq!(["100Mbit", "1gbit/s"].map(str::parse), [Ok(Bandwidth(1e8)), Ok(Bandwidth(1e9))]);
+        for wrong in ["100", "100MB", "0Mbit", "11Gbit"] {
+            assert!(wrong.parse::<Bandwidth>().is_err(), "{wrong}");
         }
         for wrong in ["0.1", "0%", "100%", "-1%", "x%"] {
             assert!(wrong.parse::<Loss>().is_err(), "{wrong}");

@@ -2,16 +2,21 @@
 //! process.
 //!
 //! No other program uses its loopback device, so the device's counters belong to this benchmark. The kernel (netem) can
-//! add delay and loss below TCP and UDP, the same for all transports. If the kernel has no netem, packets between nodes
-//! go through a TUN device whose other end is this program ([`relay`]). A relay of connections would not be sufficient:
-//! it transfers TCP's byte streams, in which no segment can be lost.
+//! add delay and loss below TCP and UDP, the same for all transports. For a bottleneck or a sweep, or if the kernel has no
+//! netem, packets between nodes go through a TUN device whose other end is this program ([`relay`]). A relay of connections would
+//! not be sufficient: it transfers TCP's byte streams, in which no segment can be lost.
 
+mod competitor;
 mod link;
+pub mod meter;
+mod options;
 mod relay;
 
-pub use link::{Delay, Link, Loss};
+pub use link::Link;
+pub use options::{PathArgs, Sweep};
 pub use relay::Disturbance;
 
+use competitor::Competitor;
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::fs::File;
@@ -32,7 +37,7 @@ const DEVICES: &str = "/dev/net/tun";
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
     #[error(
-        "--link-delay and --link-loss need a network of the run's own, which cannot be created here: {0}. It takes root or user \
+        "--path, --sweep and the options --link-… need a network of the run's own, which cannot be created here: {0}. It takes root or user \
          namespaces, and the programs unshare, ip and tc"
     )]
     NoNetwork(String),
@@ -41,7 +46,15 @@ pub enum NetworkError {
          which cannot be made here either: {1}. Nothing else delays and loses packets for TCP and QUIC alike, so they are refused"
     )]
     NoLink(String, std::io::Error),
-    #[error("the link cannot be created")]
+    #[error(
+        "a bottleneck or a sweep needs a TUN device, and {DEVICES} cannot be opened: {0}. Run as root, or load the module tun"
+    )]
+    NoDevice(std::io::Error),
+    #[error("{0} needs a bottleneck: add --link-bandwidth or --path")]
+    NoBottleneck(&'static str),
+    #[error("the competing flow cannot be started: {0}")]
+    Competitor(std::io::Error),
+    #[error("the link cannot be created: {0}")]
     Relay(#[source] std::io::Error),
     #[error("this program cannot start itself again: {0}")]
     SendNext(std::io::Error),
@@ -52,7 +65,7 @@ pub fn is_own() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
-fn is_relayed() -> bool {
+pub fn is_relayed() -> bool {
     std::env::var_os(INSIDE).is_some_and(|how| how == BY_RELAY)
 }
 
@@ -88,18 +101,21 @@ pub fn disturbable(link: Link, seed: u64) -> Result<Ends, String> {
     Ok(Ends::RELAYED)
 }
 
+/// Gives the link these properties for the next turn. Its competing flow ends when the result is dropped.
+pub fn prepare(link: Link) -> Result<Option<Competitor>, NetworkError> {
+    relay::state().link = link;
+    link.has_competitor.then(Competitor::start).transpose().map_err(NetworkError::Competitor)
+}
+
 /// How delay and loss are created, for the report.
 pub fn by() -> &'static str {
-    if is_relayed() {
-        "by a TUN device whose packets this program relays, between nodes only: its processor time is not the layers'"
-    } else {
-        "by netem, clients' packets too"
-    }
+    if is_relayed() { "by a TUN device, between nodes only" } else { "by netem, clients' packets too" }
 }
 
 /// Starts the program again in a separate network namespace, and does not return if this succeeds. If namespaces are
-/// not available, returns the reason; this is an error only if delay or loss was requested.
-pub fn enter(link: Link, seed: u64) -> Result<Option<String>, NetworkError> {
+/// not available, returns the reason; this is an error unless the link is loopback. `links` are those of all turns, at least one.
+pub fn enter(links: &[Link], seed: u64) -> Result<Option<String>, NetworkError> {
+    let link = links[0];
     if is_own() {
         if is_relayed() {
             relay::start(link, seed).map_err(NetworkError::Relay)?;
@@ -107,17 +123,22 @@ pub fn enter(link: Link, seed: u64) -> Result<Option<String>, NetworkError> {
         return Ok(None);
     }
     // Tested first, because the replacement of this process cannot be undone.
-    let (script, how) = match failure(command(&link.script()).arg("true")) {
-        None => (link.script(), BY_KERNEL),
-        Some(why) if !link.is_altered() => return Ok(Some(why)),
-        Some(no_netem) => {
-            let plain = Link::default().script();
-            if let Some(why) = failure(command(&plain).arg("true")) {
-                return Err(NetworkError::NoNetwork(why));
-            }
-            let devices = File::options().read(true).write(true).open(DEVICES);
-            devices.map_err(|no_devices| NetworkError::NoLink(no_netem, no_devices))?;
-            (plain, BY_RELAY)
+    let relayed = |no_device: &dyn Fn(std::io::Error) -> NetworkError| {
+        let plain = Link::default().script();
+        if let Some(why) = failure(command(&plain).arg("true")) {
+            return Err(NetworkError::NoNetwork(why));
+        }
+        File::options().read(true).write(true).open(DEVICES).map_err(no_device)?;
+        Ok((plain, BY_RELAY))
+    };
+    // The limit of netem counts delayed packets as queued, and loopback has one queue for both directions.
+    let (script, how) = if link.bandwidth.is_some() || links.len() > 1 {
+        relayed(&NetworkError::NoDevice)?
+    } else {
+        match failure(command(&link.script()).arg("true")) {
+            None => (link.script(), BY_KERNEL),
+            Some(why) if !link.is_altered() => return Ok(Some(why)),
+            Some(no_netem) => relayed(&|no_device| NetworkError::NoLink(no_netem.clone(), no_device))?,
         }
     };
     let own = std::env::current_exe().map_err(NetworkError::SendNext)?;

@@ -55,6 +55,7 @@ impl Producer {
         topic: &str,
         batch: &PreparedBatch,
         in_flight_max: usize,
+        acks: i16,
     ) -> io::Result<Self> {
         let partitions = &leader.partitions;
         let data = |&index| PartitionProduceData { index, records: Some(batch.bytes.clone().into()) };
@@ -64,7 +65,7 @@ impl Producer {
             ..Default::default()
         };
         let request = ProduceRequest {
-            acks: ACKS_ALL,
+            acks,
             timeout_ms: RESPONSE_WITHIN.as_millis() as i32,
             topic_data: vec![topic_data],
             ..Default::default()
@@ -81,11 +82,20 @@ impl Producer {
         if self.in_flight < self.in_flight_max { Ok(Done::default()) } else { self.receive() }
     }
 
-    fn receive(&mut self) -> io::Result<Done> {
+    /// The socket and the request, for a thread that sends while another one waits for each [`Self::response`].
+    pub fn sending_half(&self) -> io::Result<(std::net::TcpStream, Vec<u8>)> {
+        Ok((self.exchange.socket()?, self.request.clone()))
+    }
+
+    pub fn response(&mut self) -> io::Result<()> {
         self.exchange.receive::<ProduceRequest, ()>(PRODUCE_VERSION, |response| {
             let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
             partitions.try_for_each(|partition| check(partition.error_code, partition.index))
-        })?;
+        })
+    }
+
+    fn receive(&mut self) -> io::Result<Done> {
+        self.response()?;
         self.in_flight -= 1;
         Ok(self.each)
     }
@@ -105,6 +115,8 @@ pub struct Fetcher {
     request: FetchRequest,
     /// The content of encrypted responses, by their length.
     known: BTreeMap<usize, Content>,
+    /// Whether it begins again at the end of the log.
+    repeats: bool,
 }
 
 /// The content of a response.
@@ -137,7 +149,12 @@ impl Fetcher {
         };
         let request =
             FetchRequest { max_wait_ms: FETCH_WAIT_MS, min_bytes: 1, topics: vec![topic], ..Default::default() };
-        Ok(Self { exchange: Exchange::open(&leader.address, tls)?, request, known: BTreeMap::new() })
+        Ok(Self { exchange: Exchange::open(&leader.address, tls)?, request, known: BTreeMap::new(), repeats: true })
+    }
+
+    /// Makes it wait for new records at the end of the log.
+    pub fn following(self) -> Self {
+        Self { repeats: false, ..self }
     }
 
     /// Sends a request and reads the response.
@@ -148,7 +165,7 @@ impl Fetcher {
             && let Some(encrypted) = self.exchange.encrypted()
         {
             encrypted.skip(length)?;
-            known.advance(&mut self.request.topics[0].partitions);
+            known.advance(&mut self.request.topics[0].partitions, self.repeats);
             return Ok(known.done);
         }
         let wanted = &mut self.request.topics[0].partitions;
@@ -170,7 +187,7 @@ impl Fetcher {
             }
             Ok(content)
         })?;
-        content.advance(wanted);
+        content.advance(wanted, self.repeats);
         let done = content.done;
         if self.exchange.encrypted().is_some() {
             self.known.insert(length, content);
@@ -180,11 +197,11 @@ impl Fetcher {
 }
 
 impl Content {
-    /// Moves the offsets behind the records, and back to the beginning at the end of the log.
-    fn advance(&self, wanted: &mut [FetchPartition]) {
+    /// Moves the offsets behind the records, and with `repeats` back to the beginning at the end of the log.
+    fn advance(&self, wanted: &mut [FetchPartition], repeats: bool) {
         for (wanted, (records, high_watermark)) in wanted.iter_mut().zip(&self.partitions) {
             wanted.fetch_offset += records;
-            if wanted.fetch_offset >= *high_watermark {
+            if repeats && wanted.fetch_offset >= *high_watermark {
                 wanted.fetch_offset = 0;
             }
         }

@@ -112,6 +112,14 @@ impl Exchange {
         outcome
     }
 
+    /// The socket of a connection without TLS, for another thread that sends.
+    pub fn socket(&self) -> io::Result<TcpStream> {
+        match &self.stream {
+            Stream::Plain(socket) => socket.try_clone(),
+            Stream::Tls(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
     /// The encrypted connection, which can pass over responses without decrypting them.
     pub fn encrypted(&mut self) -> Option<&mut TlsStream> {
         match &mut self.stream {

@@ -40,6 +40,7 @@ pub struct Load<'a> {
     pub connections: usize,
     /// Maximum number of produce requests in flight per connection.
     pub in_flight: usize,
+    pub acks: i16,
 }
 
 /// The results of one turn.
@@ -73,7 +74,7 @@ fn failed(source: io::Error) -> BenchError {
 
 impl Load<'_> {
     fn producer(&self, leader: &Leader) -> io::Result<Producer> {
-        Producer::open(leader, self.tls, self.topic, self.batch, self.in_flight)
+        Producer::open(leader, self.tls, self.topic, self.batch, self.in_flight, self.acks)
     }
 
     /// Writes the records for fetches.
@@ -94,6 +95,18 @@ impl Load<'_> {
             let stored = (WARM_UP.as_secs_f64() + seconds) * STORED_PER_SECOND_MAX;
             memory::use_once(stored as u64)?;
         }
+        self.during(|done| {
+            sleep(WARM_UP);
+            let (window, before) = (Window::open(pids), done());
+            sleep(Duration::from_secs_f64(seconds));
+            let after = done();
+            let used = window.close();
+            Flow { done: Done { batches: after.batches - before.batches, bytes: after.bytes - before.bytes }, used }
+        })
+    }
+
+    /// Works while `look` runs. That gets a function for what was done so far.
+    pub fn during<T>(&self, look: impl FnOnce(&dyn Fn() -> Done) -> T) -> Result<T, BenchError> {
         let total = Total::default();
         std::thread::scope(|scope| {
             let total = &total;
@@ -109,11 +122,7 @@ impl Load<'_> {
                     })
                 })
                 .collect();
-            sleep(WARM_UP);
-            let (window, before) = (Window::open(pids), total.now());
-            sleep(Duration::from_secs_f64(seconds));
-            let after = total.now();
-            let used = window.close();
+            let seen = look(&|| total.now());
             total.ended.store(true, Ordering::Relaxed);
             for thread in threads {
                 match thread.join() {
@@ -121,8 +130,7 @@ impl Load<'_> {
                     Err(panic) => std::panic::resume_unwind(panic),
                 }
             }
-            let done = Done { batches: after.batches - before.batches, bytes: after.bytes - before.bytes };
-            Ok(Flow { done, used })
+            Ok(seen)
         })
     }
 

@@ -14,10 +14,10 @@ pub mod connection;
 pub mod coordinator;
 pub mod copy;
 pub mod exchange;
-mod load;
+pub mod load;
 pub mod tls;
 pub mod topics;
-mod work;
+pub mod work;
 
 use crate::compare::brokers::BrokersArgs;
 use crate::compare::peer::Peer;
@@ -31,6 +31,7 @@ use crate::runner::{CaseGroup, Figure, Observation};
 use crate::{BenchError, broker, memory};
 use batches::PreparedBatch;
 use clap::Args;
+use connection::ACKS_ALL;
 use load::{Flow, Load};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -79,6 +80,9 @@ pub struct RequestsArgs {
     /// broker.pem and broker.key; `tests/bench/kafka --tls` creates them. --against names encrypted listeners then.
     #[arg(long, value_name = "DIRECTORY")]
     tls: Option<PathBuf>,
+    /// Compare only these durabilities, each in a broker of its own; ratios refer to the first one.
+    #[arg(long, value_delimiter = ',', value_parser = ["fsync", "replicated"], conflicts_with = "against")]
+    durabilities: Vec<String>,
 }
 
 /// What is measured: a broker with its number, or the server that only copies.
@@ -99,7 +103,10 @@ pub fn run(args: &RequestsArgs) -> Result<(), BenchError> {
     let tls = args.tls.as_deref().map(Tls::read).transpose()?;
     let tls = tls.as_ref();
     let run = args.comparing.begin(Ending::AfterTheTurn)?;
-    let brokers = args.brokers.start(tls)?;
+    let brokers = match &args.durabilities[..] {
+        [] => args.brokers.start(tls),
+        durabilities => args.brokers.start_with_durabilities(durabilities, tls),
+    }?;
     let peers = &brokers.peers;
     let mut cases = Vec::new();
     for work in if args.comparing.quick { &args.cases[..args.cases.len().min(2)] } else { &args.cases } {
@@ -111,7 +118,7 @@ pub fn run(args: &RequestsArgs) -> Result<(), BenchError> {
         peers.iter().enumerate().map(|(id, peer)| Candidate::Broker(id, peer)).collect();
     let mut conditions = brokers.conditions();
     // The copying server does not encrypt and would share the processors of the clients.
-    if tls.is_none() && args.brokers.broker_processors.is_none() {
+    if tls.is_none() && args.brokers.broker_processors.is_none() && args.durabilities.is_empty() {
         candidates.insert(args.brokers.against.len().min(1), Candidate::Copy);
         conditions.push(Fact::new(
             COPY,
@@ -186,7 +193,16 @@ impl Candidate<'_> {
 impl Turns<'_> {
     fn load<'a>(&'a self, work: &'a Work, batch: &'a PreparedBatch, topic: &'a Topic) -> Load<'a> {
         let (connections, in_flight) = (self.args.connections.into(), self.args.in_flight.into());
-        Load { work, batch, topic: &topic.name, leaders: &topic.leaders, tls: self.tls, connections, in_flight }
+        Load {
+            work,
+            batch,
+            topic: &topic.name,
+            leaders: &topic.leaders,
+            tls: self.tls,
+            connections,
+            in_flight,
+            acks: ACKS_ALL,
+        }
     }
 
     fn topic(&self, cluster: Cluster<'_>, work: &Work) -> Result<Topic, BenchError> {

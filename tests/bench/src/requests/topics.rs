@@ -4,7 +4,7 @@ use super::exchange::{Exchange, invalid};
 use super::tls::Tls;
 use crate::load::NO_UNDO;
 use chronik_proto_kafka::ErrorCode;
-use chronik_proto_kafka::api::create_topics::{CreatableTopic, CreateTopicsRequest};
+use chronik_proto_kafka::api::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
 use chronik_proto_kafka::api::delete_topics::DeleteTopicsRequest;
 use chronik_proto_kafka::api::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -76,13 +76,27 @@ impl Cluster<'_> {
 
     /// Creates a topic, and waits until all partitions have a leader that accepts requests.
     pub fn create(&self, name: String, partitions: i32, replicas: i32) -> io::Result<Topic> {
+        let replication_factor = i16::try_from(replicas).map_err(invalid)?;
+        let topic = CreatableTopic { num_partitions: partitions, replication_factor, ..Default::default() };
+        self.create_like(name, topic, partitions)
+    }
+
+    /// Like [`Self::create`], with one partition on these nodes. The first one leads it.
+    pub fn create_on(&self, name: String, nodes: &[i32]) -> io::Result<Topic> {
+        let assignments = vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: nodes.to_vec() }];
+        let topic = CreatableTopic { num_partitions: -1, replication_factor: -1, assignments, ..Default::default() };
+        self.create_like(name, topic, 1)
+    }
+
+    /// The present leaders of a topic with this number of partitions.
+    pub fn leaders(&self, topic: &str, partitions: i32) -> io::Result<Vec<Leader>> {
+        leaders(&self.metadata(&mut self.connect()?, topic)?, partitions)
+            .ok_or_else(|| invalid("a partition has no leader"))
+    }
+
+    fn create_like(&self, name: String, topic: CreatableTopic, partitions: i32) -> io::Result<Topic> {
         let mut exchange = self.connect()?;
-        let topic = CreatableTopic {
-            name: name.as_str().into(),
-            num_partitions: partitions,
-            replication_factor: i16::try_from(replicas).map_err(invalid)?,
-            ..Default::default()
-        };
+        let topic = CreatableTopic { name: name.as_str().into(), ..topic };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
         exchange.ask(CREATE_VERSION, &request, |response| {
             response.topics.iter().try_for_each(|topic| check(topic.error_code))

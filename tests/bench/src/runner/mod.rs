@@ -22,11 +22,12 @@ pub enum Better {
 }
 
 impl Better {
-    pub fn words(self) -> &'static str {
+    /// The direction between two texts; nothing for a figure that is no goal.
+    pub fn remark(self, before: &str, after: &str) -> String {
         match self {
-            Better::Higher => "higher is better",
-            Better::Lower => "lower is better",
-            Better::Neither => "no goal",
+            Better::Higher => format!("{before}higher is better{after}"),
+            Better::Lower => format!("{before}lower is better{after}"),
+            Better::Neither => String::new(),
         }
     }
 }
@@ -53,6 +54,25 @@ impl Figure {
     }
 }
 
+/// One direction of a link between nodes, as its sender reports it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LinkFigures {
+    pub name: String,
+    pub round_trip_ms: f64,
+    pub window_kib: f64,
+    pub lost_percent: f64,
+    pub retransmitted_percent: f64,
+}
+
+impl LinkFigures {
+    /// The titles of [`Self::values`].
+    pub const TITLES: [&str; 4] = ["round trip, ms", "window, KiB", "packets lost, %", "bytes sent again, %"];
+
+    pub fn values(&self) -> [f64; 4] {
+        [self.round_trip_ms, self.window_kib, self.lost_percent, self.retransmitted_percent]
+    }
+}
+
 /// The results of a case in one turn.
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
@@ -63,6 +83,7 @@ pub struct Observation {
     pub facts: Vec<(&'static str, String)>,
     /// The stages of acknowledged records, including the warm-up, if the broker has these metrics.
     pub stages: Stages,
+    pub links: Vec<LinkFigures>,
     /// Why the latencies do not count, if so.
     pub invalid: Option<String>,
     /// Why figures are missing, if so.

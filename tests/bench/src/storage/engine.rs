@@ -1,14 +1,19 @@
 //! Runs a storage engine in a separate process.
 
+use super::cases::BATCH_BYTES;
+use super::logs::{Logs, random_bytes};
 use super::work::{Engine, Order, Seen, Work};
+use crate::machine::process::written_bytes;
 use crate::part::{self, PartMessage};
 use crate::stats::Latencies;
-use chronik_core::wal::{Survives, WalEngine};
+use chronik_core::wal::{OpenMode, Survives, WalEngine};
 use chronik_plugin_check::bench::Bench;
 use chronik_plugin_check::{Subject, whole};
 use chronik_storage_memory::MemoryEngine;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
+use futures::executor::block_on;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// Memory limit of the memory engine: twice the size at which the log is emptied.
@@ -22,10 +27,10 @@ const READABLE_BATCH_BYTES: usize = 64 << 10;
 pub fn run() -> Result<(), String> {
     let done = part::order().and_then(|order| measured(&order));
     match &done {
-        Ok(seen) => part::send(&PartMessage::Ended(seen.clone())),
+        Ok((seen, _still_open)) => part::send(&PartMessage::Ended(seen.clone())),
         Err(why) => part::send::<Seen>(&PartMessage::Failed(why.clone())),
     }
-    // The main process can read /proc until then.
+    // The main process can read /proc, or kill the open engine, until then.
     part::wait_for_end();
     done.map(drop)
 }
@@ -43,41 +48,131 @@ fn started(engine: &Engine, directory: &Path) -> Result<Box<dyn WalEngine>, Stri
     })
 }
 
-fn measured(order: &Order) -> Result<Seen, String> {
+/// An engine and its logs, which are not closed while this exists.
+type Open = (Option<Logs>, Box<dyn WalEngine>);
+
+fn measured(order: &Order) -> Result<(Seen, Open), String> {
+    let (random, written_before, began) = (random_bytes(), written_bytes(), Instant::now());
     let engine = started(&order.engine, &order.directory)?;
-    let survives = match engine.capabilities().survives {
+    let open = |count, mode| Logs::open(&*engine, count, mode, random);
+    let (seen, logs) = match order.work {
+        Work::Append { bytes } => {
+            (of_one_caller(&*engine, order, 0, |log| log.append(bytes).map(|()| bytes as u64))?, None)
+        }
+        Work::AppendAndSync { bytes } => {
+            let once = |log: &mut Bench| log.append(bytes).and_then(|()| log.sync()).map(|()| bytes as u64);
+            (of_one_caller(&*engine, order, 0, once)?, None)
+        }
+        Work::Read { bytes } => (of_one_caller(&*engine, order, READABLE_BYTES, |log| log.read(bytes))?, None),
+        Work::Callers { callers, logs, bytes, syncs } => {
+            let logs = open(logs, OpenMode::CreateNew)?;
+            (of_callers(order, callers, &|turn| logs.append(turn, bytes, syncs).map(|()| bytes as u64))?, Some(logs))
+        }
+        Work::Fill { logs, batches } => {
+            let logs = open(logs, OpenMode::CreateNew)?;
+            (0..batches / 2).try_for_each(|turn| logs.append(turn, BATCH_BYTES, false))?;
+            logs.sync()?;
+            (batches / 2..batches).try_for_each(|turn| logs.append(turn, BATCH_BYTES, false))?;
+            (Seen::default(), Some(logs))
+        }
+        Work::Recover { logs } => {
+            let logs = open(logs, OpenMode::Existing)?;
+            (Seen { count: logs.read_ends()?, seconds: began.elapsed().as_secs_f64(), ..Seen::default() }, Some(logs))
+        }
+        Work::Store { batches } => {
+            let logs = open(1, OpenMode::CreateNew)?;
+            (0..batches).try_for_each(|turn| logs.append(turn, BATCH_BYTES, true))?;
+            block_on(engine.close()).map_err(|why| whole(&why))?;
+            let written_bytes = written_bytes().saturating_sub(written_before);
+            (Seen { bytes: (batches * BATCH_BYTES) as u64, written_bytes, ..Seen::default() }, None)
+        }
+    };
+    let survives = engine.capabilities().survives;
+    let words = match survives {
         Survives::Nothing => "nothing",
         Survives::Process => "the end of the process",
         Survives::PowerLoss => "a power failure, once synced",
     };
-    let survives = survives.to_owned();
-    let mut bench = Bench::open(&*engine)?;
-    if let Work::Read { .. } = order.work {
-        for _ in 0..READABLE_BYTES / READABLE_BATCH_BYTES as u64 {
-            bench.append(READABLE_BATCH_BYTES)?;
-        }
-    }
-    let mut once = || match order.work {
-        Work::Append { bytes } => bench.append(bytes).map(|()| bytes as u64),
-        Work::AppendAndSync { bytes } => bench.append(bytes).and_then(|()| bench.sync()).map(|()| bytes as u64),
-        Work::Read { bytes } => bench.read(bytes),
-    };
-    let until = Instant::now() + Duration::from_secs_f64(order.warm_up_seconds);
-    while Instant::now() < until {
+    Ok((Seen { survives: words.to_owned(), is_volatile: survives == Survives::Nothing, ..seen }, (logs, engine)))
+}
+
+/// What a caller has done in the measurement.
+#[derive(Default)]
+struct Repeated {
+    seconds: f64,
+    bytes: u64,
+    latencies: Latencies,
+}
+
+/// Repeats an operation, which returns its bytes, from the warm-up until the end. The measurement begins at `begins`.
+fn repeat(
+    order: &Order,
+    begins: Instant,
+    tells: bool,
+    once: &mut dyn FnMut() -> Result<u64, String>,
+) -> Result<Repeated, String> {
+    while Instant::now() < begins {
         once()?;
     }
-    part::send::<Seen>(&PartMessage::Begun);
-    let mut latencies = Latencies::new();
-    let (mut count, mut bytes, began) = (0, 0, Instant::now());
+    if tells {
+        part::send::<Seen>(&PartMessage::Begun);
+    }
+    let (mut done, began) = (Repeated::default(), Instant::now());
     let mut last = began;
     while last.duration_since(began).as_secs_f64() < order.seconds {
-        bytes += once()?;
-        count += 1;
+        done.bytes += once()?;
         // The clock is read once per operation.
         let now = Instant::now();
-        latencies.record(now.duration_since(last));
+        done.latencies.record(now.duration_since(last));
         last = now;
     }
-    let seconds = began.elapsed().as_secs_f64();
-    Ok(Seen { seconds, count, bytes, latencies: latencies.counts(), survives })
+    Ok(Repeated { seconds: began.elapsed().as_secs_f64(), ..done })
+}
+
+fn after_warm_up(order: &Order) -> Instant {
+    Instant::now() + Duration::from_secs_f64(order.warm_up_seconds)
+}
+
+/// The sum of the callers, each of which has worked for about the same time.
+fn summed(callers: &[Repeated]) -> Seen {
+    let mut latencies = Latencies::new();
+    callers.iter().for_each(|caller| latencies.add(&caller.latencies));
+    Seen {
+        seconds: callers.iter().map(|caller| caller.seconds).sum::<f64>() / callers.len() as f64,
+        count: latencies.count(),
+        bytes: callers.iter().map(|caller| caller.bytes).sum(),
+        latencies: latencies.counts(),
+        ..Seen::default()
+    }
+}
+
+/// The log has `first_bytes` before the warm-up.
+fn of_one_caller(
+    engine: &dyn WalEngine,
+    order: &Order,
+    first_bytes: u64,
+    once: impl Fn(&mut Bench) -> Result<u64, String>,
+) -> Result<Seen, String> {
+    let mut log = Bench::open(engine)?;
+    (0..first_bytes / READABLE_BATCH_BYTES as u64).try_for_each(|_| log.append(READABLE_BATCH_BYTES))?;
+    Ok(summed(&[repeat(order, after_warm_up(order), true, &mut || once(&mut log))?]))
+}
+
+/// `once` gets a number that no other call gets.
+fn of_callers(
+    order: &Order,
+    callers: usize,
+    once: &(dyn Fn(usize) -> Result<u64, String> + Sync),
+) -> Result<Seen, String> {
+    let (begins, turns) = (after_warm_up(order), &AtomicUsize::new(0));
+    let done: Result<Vec<Repeated>, String> = std::thread::scope(|scope| {
+        let work =
+            |caller| move || repeat(order, begins, caller == 0, &mut || once(turns.fetch_add(1, Ordering::Relaxed)));
+        let threads: Vec<_> = (0..callers).map(|caller| scope.spawn(work(caller))).collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .collect()
+    });
+    Ok(summed(&done?))
 }

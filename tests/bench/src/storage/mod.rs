@@ -1,15 +1,18 @@
 //! `storage`: compares storage engines, including plug-ins. Each turn uses a new engine in an empty directory and a
 //! separate process.
 
+mod cases;
 pub mod engine;
+mod logs;
 mod work;
 
 use crate::comparison::Fact;
 use crate::comparison::decision::Decision;
 use crate::comparison::options::{Comparing, Ending, Subject};
+use crate::comparison::setting::SURVIVES;
 use crate::machine::Window;
 use crate::part::{PATIENCE, Part, PartMessage};
-use crate::runner::{CaseGroup, Figure, Observation};
+use crate::runner::{Figure, Observation};
 use crate::stats::Latencies;
 use crate::{BenchError, broker, memory};
 use clap::{Args, ValueEnum};
@@ -26,12 +29,15 @@ const CPU: Figure = Figure::lower("CPU", "s/GB");
 const CPU_SYNC: Figure = Figure::lower("CPU, per thousand", "s");
 const SWITCHES: Figure = Figure::lower("context switches, per operation", "1");
 const PEAK: Figure = Figure::lower("memory at its peak", "MB");
+const RECOVERY: Figure = Figure::lower("until all logs are readable", "ms");
+const WRITTEN: Figure = Figure::lower("bytes written", "per byte appended");
+const KEPT: Figure = Figure::lower("bytes kept", "per byte appended");
 
 const WARM_UP_SECONDS: f64 = 0.2;
-/// Sizes of batches: one small record, some, many, and the maximum of a busy producer.
-const APPEND_BYTES: [usize; 4] = [200, 4 << 10, 64 << 10, 1 << 20];
-/// Sizes of reads: those of a consumer, and of a large fetch.
-const READ_BYTES: [usize; 2] = [64 << 10, 1 << 20];
+/// Time limit for a work of a fixed size, also on a slow disk.
+const FIXED_WORK_WITHIN: Duration = Duration::from_secs(600);
+const VOLATILE: &str = "it keeps no records on a disk";
+const MEMORY: &str = "memory";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum BuiltIn {
@@ -56,34 +62,19 @@ pub struct StorageArgs {
     /// memory.
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
-}
-
-fn cases(quick: bool) -> Vec<(CaseGroup, Work)> {
-    let size = crate::transports::bytes;
-    let mut cases = Vec::new();
-    for bytes in APPEND_BYTES.into_iter().filter(|bytes| !quick || *bytes == 64 << 10) {
-        let about = format!("Batches of {}, one after the other, each waited for until it is written.", size(bytes));
-        cases.push((CaseGroup::of(format!("append {}", size(bytes)), about), Work::Append { bytes }));
-    }
-    for bytes in APPEND_BYTES.into_iter().filter(|bytes| !quick || *bytes == 4 << 10) {
-        let about = format!("A batch of {} and a sync, one after the other, each waited for.", size(bytes));
-        cases.push((CaseGroup::of(format!("append and sync {}", size(bytes)), about), Work::AppendAndSync { bytes }));
-    }
-    for bytes in READ_BYTES.into_iter().filter(|bytes| !quick || *bytes == 1 << 20) {
-        let about = format!(
-            "A log of 64 MiB, which has just been written, in reads of {} at most, again and again.",
-            size(bytes)
-        );
-        cases.push((CaseGroup::of(format!("read {}", size(bytes)), about), Work::Read { bytes }));
-    }
-    cases
+    /// Number of logs in the cases with many callers, and in the recovery.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=2_000))]
+    logs: u16,
+    /// Number of threads in the cases with many callers.
+    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(2..=1_000))]
+    callers: u16,
 }
 
 /// The engines by name, in the order of the command line.
 fn engines(args: &StorageArgs) -> Result<Vec<(String, Engine)>, BenchError> {
     let built_in = args.engines.iter().map(|engine| match engine {
         BuiltIn::Segment => ("segment".to_owned(), Engine::Segment),
-        BuiltIn::Memory => ("memory".to_owned(), Engine::Memory),
+        BuiltIn::Memory => (MEMORY.to_owned(), Engine::Memory),
     });
     let mut engines: Vec<_> = built_in.collect();
     for path in &args.plugin {
@@ -99,28 +90,30 @@ pub fn run(args: &StorageArgs) -> Result<(), BenchError> {
     if !serde_json::from_str::<serde_json::Value>(&args.engine_options).is_ok_and(|options| options.is_object()) {
         return Err(BenchError::NoObject);
     }
-    let (engines, cases) = (engines(args)?, cases(args.comparing.quick));
+    let (engines, cases) = (engines(args)?, cases::all(args.comparing.quick, args.logs.into(), args.callers.into()));
     let seconds = args.comparing.seconds();
-    let place = args.data_dir.clone().unwrap_or_else(std::env::temp_dir);
     let conditions = vec![
-        Fact::new("data in", format!("{}, {}", place.display(), filesystem(&place))),
+        broker::data_in(args.data_dir.as_deref()),
         Fact::new("durability", "depends on the engine, see what its records survive"),
         Fact::new("encryption", "none"),
     ];
     let subject = Subject {
         benchmark: "storage",
         candidates: engines.iter().map(|(name, _)| name.clone()).collect(),
-        groups: cases.iter().map(|(group, _)| group.clone()).collect(),
+        groups: cases.iter().map(|case| case.group.clone()).collect(),
         conditions,
-        notes: vec![
-            "One caller that waits for each operation (a closed loop): the latencies are those of a log without other writers."
-                .to_owned(),
-        ],
+        notes: vec!["Each caller waits for its operation before it begins the next one (a closed loop).".to_owned()],
     };
-    args.comparing.begin(Ending::AfterTheTurn)?.compare(subject, &Decision::default(), |group, candidate| {
+    let decision = Decision {
+        columns: cases.iter().flat_map(|case| case.columns.clone()).collect(),
+        // It neither copies nor writes.
+        off_scale: Some(MEMORY.to_owned()),
+        ..Decision::default()
+    };
+    args.comparing.begin(Ending::AfterTheTurn)?.compare(subject, &decision, |group, candidate| {
         memory::touch(0);
         let directory = broker::directory(args.data_dir.as_deref())?;
-        Ok(vec![turn(&engines[candidate].1, &directory.path().join("data"), cases[group].1, seconds)?])
+        Ok(vec![turn(&engines[candidate].1, &directory.path().join("data"), cases[group].work, seconds)?])
     })
 }
 
@@ -132,7 +125,51 @@ fn turn(engine: &Engine, directory: &Path, work: Work, seconds: f64) -> Result<O
         warm_up_seconds: WARM_UP_SECONDS,
         seconds,
     };
-    let mut part = Part::start("the engine", COMMAND, &order)?;
+    match work {
+        Work::Fill { logs, batches } => recovery(&order, logs, batches as u64),
+        Work::Store { .. } => space(&order),
+        _ => timed(&order),
+    }
+}
+
+/// Lets the engine's process do a work that ends by itself.
+fn completed(order: &Order) -> Result<(Seen, Part), BenchError> {
+    let mut part = Part::start("the engine", COMMAND, order)?;
+    let PartMessage::Ended(seen) = part.next_message(FIXED_WORK_WITHIN)? else {
+        return Err(part.failed("it has not ended"));
+    };
+    Ok((seen, part))
+}
+
+fn recovery(order: &Order, logs: usize, batches: u64) -> Result<Observation, BenchError> {
+    let (filled, part) = completed(order)?;
+    part.kill();
+    if filled.is_volatile {
+        return Ok(Observation::missing(VOLATILE));
+    }
+    let (seen, _) = completed(&Order { work: Work::Recover { logs }, ..order.clone() })?;
+    Ok(match batches.saturating_sub(seen.count) {
+        0 => Observation::default().figure(RECOVERY, seen.seconds * 1e3),
+        lost => Observation::missing(format!("it has lost {lost} of {batches} batches that were written")),
+    })
+}
+
+fn space(order: &Order) -> Result<Observation, BenchError> {
+    let (seen, _) = completed(order)?;
+    if seen.is_volatile {
+        return Ok(Observation::missing(VOLATILE));
+    }
+    let per_byte = |bytes: u64| bytes as f64 / seen.bytes as f64;
+    let shown = match seen.written_bytes {
+        0 => Observation::missing("the kernel counts no writes to this file system"),
+        written => Observation::default().figure(WRITTEN, per_byte(written)),
+    };
+    Ok(shown.figure(KEPT, per_byte(broker::disk_bytes(&order.directory))))
+}
+
+fn timed(order: &Order) -> Result<Observation, BenchError> {
+    let Order { work, seconds, .. } = *order;
+    let mut part = Part::start("the engine", COMMAND, order)?;
     let PartMessage::<Seen>::Begun = part.next_message(PATIENCE)? else { return Err(part.failed("it has not begun")) };
     let window = Window::open(&[part.pid()]);
     let ended = part.next_message(PATIENCE + Duration::from_secs_f64(seconds))?;
@@ -147,10 +184,10 @@ fn observed(seen: &Seen, work: Work, used: &crate::machine::window::Used) -> Obs
     let operations = rate * used.seconds;
     let shown = Observation::default();
     let mut shown = match work {
-        Work::AppendAndSync { .. } => {
+        Work::AppendAndSync { .. } | Work::Callers { syncs: true, .. } => {
             shown.figure(RATE, rate).figure_if_known(CPU_SYNC, spent.map(|spent| spent.cpu_seconds * 1e3 / operations))
         }
-        Work::Append { .. } | Work::Read { .. } => shown
+        _ => shown
             .figure(THROUGHPUT, megabytes_per_second)
             .figure(RATE, rate)
             .figure_if_known(CPU, spent.map(|spent| spent.cpu_seconds * 1e3 / (megabytes_per_second * used.seconds))),
@@ -160,35 +197,6 @@ fn observed(seen: &Seen, work: Work, used: &crate::machine::window::Used) -> Obs
         .figure_if_known(PEAK, spent.map(|spent| spent.peak_bytes as f64 / 1e6));
     shown = used.busy(shown);
     shown.latencies.push(("each", Latencies::from(seen.latencies.clone())));
-    shown.facts.push(("records survive", seen.survives.clone()));
+    shown.facts.push((SURVIVES, seen.survives.clone()));
     shown
-}
-
-/// The type of the directory's file system according to /proc/mounts.
-fn filesystem(directory: &Path) -> String {
-    let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
-    let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
-    let found = mounts.lines().filter_map(|line| {
-        let mut words = line.split_whitespace();
-        let (_, place, kind) = (words.next()?, words.next()?, words.next()?);
-        directory.starts_with(place).then(|| (place.len(), kind.to_owned()))
-    });
-    found.max().map_or_else(|| "of unknown kind".to_owned(), |(_, kind)| kind)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_file_system_is_that_of_the_innermost_mount() {
-        assert_eq!(filesystem(Path::new("/proc/self")), "proc");
-        assert_ne!(filesystem(&std::env::temp_dir()), "of unknown kind");
-    }
-
-    #[test]
-    fn a_quick_run_has_one_case_of_each_kind() {
-        assert_eq!(cases(true).len(), 3);
-        assert_eq!(cases(false).len(), 2 * APPEND_BYTES.len() + READ_BYTES.len());
-    }
 }

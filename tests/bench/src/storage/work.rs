@@ -25,12 +25,32 @@ pub enum Work {
     Read {
         bytes: usize,
     },
+    /// Several threads append to the logs in turn.
+    Callers {
+        callers: usize,
+        logs: usize,
+        bytes: usize,
+        syncs: bool,
+    },
+    /// Appends the batches, syncs the first half, and waits to be killed.
+    Fill {
+        logs: usize,
+        batches: usize,
+    },
+    /// Opens the logs of [`Work::Fill`]. The result counts their batches.
+    Recover {
+        logs: usize,
+    },
+    /// Appends and syncs each batch, and closes the engine.
+    Store {
+        batches: usize,
+    },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Order {
     pub engine: Engine,
-    /// An empty directory for this engine.
+    /// A directory for this engine. It is empty, except for a recovery.
     pub directory: PathBuf,
     pub work: Work,
     pub warm_up_seconds: f64,
@@ -45,4 +65,7 @@ pub struct Seen {
     pub latencies: Counts,
     /// What the engine's records survive, as text.
     pub survives: String,
+    pub is_volatile: bool,
+    /// What the process has written to disks.
+    pub written_bytes: u64,
 }

@@ -2,6 +2,7 @@
 
 use super::layer::Layer;
 use super::pair::{self, Turns};
+use super::selection::Kind;
 use super::work::{Bulk, Probes, Work};
 use crate::BenchError;
 use crate::network::Disturbance;
@@ -32,8 +33,13 @@ pub enum DisturbedCase {
 }
 
 impl DisturbedCase {
-    pub fn all(quick: bool) -> &'static [Self] {
-        if quick { &[Self::Outage] } else { &[Self::Outage, Self::BurstOfLoss, Self::SmallMtu] }
+    pub fn of(kind: Kind) -> Option<Self> {
+        match kind {
+            Kind::Outage => Some(Self::Outage),
+            Kind::BurstOfLoss => Some(Self::BurstOfLoss),
+            Kind::SmallMtu => Some(Self::SmallMtu),
+            _ => None,
+        }
     }
 
     pub fn group(self) -> CaseGroup {

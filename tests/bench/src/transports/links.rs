@@ -1,7 +1,10 @@
 //! The cases for links without a cluster, and the results of a turn.
 
 use super::pair::Measured;
+use super::paths::{self, Samples};
+use super::selection::Kind;
 use super::work::{Bulk, Carried, Probes, Work};
+use crate::network::Link;
 use crate::runner::{CaseGroup, Figure, Observation};
 use crate::stats::Latencies;
 
@@ -22,6 +25,7 @@ const PEAK: Figure = Figure::lower("memory at its peak, both ends", "MB");
 /// A case.
 #[derive(Clone, Debug)]
 pub struct LinkCase {
+    pub kind: Kind,
     pub name: String,
     pub about: String,
     pub work: Work,
@@ -50,7 +54,12 @@ pub fn cases(extent: &Extent) -> Vec<LinkCase> {
     let mut cases = Vec::new();
     let bulk = |frame_bytes, window, lanes| Bulk { frame_bytes, window, lanes };
     let mut add = |name: String, about: String, bulk: Option<Bulk>, probes: Option<Probes>| {
-        cases.push(LinkCase { name: format!("link: {name}"), about, work: Work { bulk, probes } });
+        let kind = match probes {
+            None => Kind::Bulk,
+            Some(Probes { frame_bytes: HEARTBEAT_BYTES, .. }) => Kind::Heartbeats,
+            Some(_) => Kind::RoundTrips,
+        };
+        cases.push(LinkCase { kind, name: format!("link: {name}"), about, work: Work { bulk, probes } });
     };
     let (sizes, windows, probe_sizes) = if extent.quick {
         (vec![APPEND_BYTES], vec![APPEND_WINDOW], &PROBE_BYTES[..1])
@@ -118,8 +127,8 @@ impl LinkCase {
     }
 
     /// The results of a turn. `own_network`: no other program uses the device that was counted.
-    pub fn observed(&self, measured: Measured, own_network: bool) -> Observation {
-        let Measured { seen, used, sockets } = measured;
+    pub fn observed(&self, measured: Measured, own_network: bool, link: Link) -> Observation {
+        let Measured { seen, used, sockets, traffic } = measured;
         let both = used.together();
         let mut shown = Observation::default();
         let (near, far) = (used.processes.first().copied().flatten(), used.processes.get(1).copied().flatten());
@@ -135,6 +144,9 @@ impl LinkCase {
                     .figure_if_known(CPU_SENDS, near.map(|near| near.cpu_seconds / gigabytes))
                     .figure_if_known(CPU_RECEIVES, far.map(|far| far.cpu_seconds / gigabytes))
                     .figure_if_known(SWITCHES, both.map(|both| both.context_switches as f64 / megabytes));
+                shown = traffic.add_to(shown, Some(seen.bytes as f64 / seen.seconds));
+                // The device carries a competing flow, too.
+                let own_network = own_network && !link.has_competitor;
                 match seen.carried.filter(|_| own_network) {
                     Some(Carried { bytes, packets, payload_bytes }) => {
                         let payload = payload_bytes as f64;
@@ -148,6 +160,8 @@ impl LinkCase {
                 }
             }
         }
+        let samples: Samples = seen.path.map(|sample| ((super::NEAR, super::FAR), sample)).into_iter().collect();
+        shown = paths::add_to(shown, &samples);
         if let Some(probes) = &self.work.probes {
             let lag = Latencies::from(seen.lag.clone());
             let answered = seen.probes - seen.unanswered;

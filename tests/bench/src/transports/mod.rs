@@ -3,13 +3,15 @@
 //! - [`layer`]: the candidates. [`links`] and [`disturbed`]: the cases for links.
 //! - [`pair`]: runs the two ends of a link as processes; [`end`], [`near`] and [`far`] are their code, and [`work`] defines their
 //!   messages.
-//! - [`cluster`]: three nodes of the broker with a client.
+//! - [`cluster`]: three nodes of the broker with a client. [`selection`]: which cases run.
+//! - [`paths`]: what transports report of their links. [`described`]: the first table and the conditions.
 //!
 //! Frames, lanes and queues are the broker's own code; only the transport differs. Encrypted transports are compared with
 //! encrypted ones. Ratios refer to the first candidate, TCP with TLS.
 
 pub mod certs;
 pub mod cluster;
+mod described;
 mod disturbed;
 pub mod end;
 mod far;
@@ -17,20 +19,21 @@ pub mod layer;
 mod links;
 mod near;
 pub mod pair;
+mod paths;
+mod selection;
 mod work;
 
-use crate::comparison::Fact;
-use crate::comparison::decision::{Column, Decision};
 use crate::comparison::options::{Comparing, Ending, Subject, distinct};
-use crate::network::{self, Delay, Link, Loss};
+use crate::network::{self, Link, PathArgs};
 use crate::runner::{CaseGroup, lag};
 use crate::{BenchError, broker, memory};
 use clap::{Args, ValueEnum};
 use disturbed::DisturbedCase;
-use layer::{Congestion, ETHERNET_MTU_BYTES, Layer};
+use layer::{Congestion, Layer};
 pub use links::bytes;
 use links::{Extent, LinkCase};
 use pair::Turns;
+use selection::{Circumstances, Kind};
 use work::FRAME_BYTES_MAX;
 
 /// The node ids in the ends' certificates.
@@ -75,6 +78,9 @@ pub struct TransportsArgs {
     congestion: Vec<Congestion>,
     #[arg(long, value_enum, ignore_case = true, default_value_t = Level::Both)]
     level: Level,
+    /// The cases to measure. [default: all of the level, fewer with --quick; with --sweep, partition, or bulk for links]
+    #[arg(long, value_enum, ignore_case = true, value_delimiter = ',')]
+    cases: Vec<Kind>,
     /// Sizes of bulk frames.
     #[arg(long, value_delimiter = ',', default_value = "1KiB,64KiB,1MiB", value_parser = size)]
     frame_bytes: Vec<usize>,
@@ -88,13 +94,8 @@ pub struct TransportsArgs {
     /// can keep the schedule; up to 100 with --quick]
     #[arg(long, value_parser = rate)]
     rate: Option<f64>,
-    /// Delay every packet between nodes in each direction, like 20ms. Uses the kernel's netem, which also affects the
-    /// clients' packets, or otherwise a network device of this program.
-    #[arg(long, value_name = "TIME")]
-    link_delay: Option<Delay>,
-    /// Lose this part of the packets, like 0.1%; by the same means.
-    #[arg(long, value_name = "PERCENT")]
-    link_loss: Option<Loss>,
+    #[command(flatten)]
+    path: PathArgs,
     #[command(flatten)]
     cluster: cluster::ClusterArgs,
 }
@@ -125,10 +126,14 @@ pub fn rate(text: &str) -> Result<f64, String> {
 #[derive(Debug, thiserror::Error)]
 pub enum TransportsError {
     #[error(
-        "{0} uses datagrams that are too large for Ethernet frames: leave it out of --layers where --link-delay or \
-         --link-loss is given"
+        "{0} uses datagrams that are too large for Ethernet frames: leave it out of --layers where the path is not \
+         loopback"
     )]
     TooLarge(Layer),
+    #[error("--cases {0} does not belong to this --level: leave one of them out")]
+    OtherLevel(String),
+    #[error("the chosen cases cannot be measured here: {0}")]
+    NoDisturbances(String),
     #[error(
         "the kernel does not offer the congestion control {0} to this process: load its module and add it to \
          net.ipv4.tcp_allowed_congestion_control, or choose another --congestion"
@@ -179,7 +184,7 @@ impl TransportsArgs {
         }
     }
 
-    fn cases(&self, per_second: f64) -> Result<Vec<LinkCase>, TransportsError> {
+    fn link_cases(&self, per_second: f64, kinds: &[Kind]) -> Result<Vec<LinkCase>, TransportsError> {
         for (&window, &size) in
             self.windows.iter().flat_map(|window| self.frame_bytes.iter().map(move |size| (window, size)))
         {
@@ -195,11 +200,12 @@ impl TransportsArgs {
             per_second,
             quick: self.comparing.quick,
         };
-        Ok(if self.level == Level::Cluster { Vec::new() } else { links::cases(&extent) })
+        Ok(links::cases(&extent).into_iter().filter(|case| kinds.contains(&case.kind)).collect())
     }
 }
 
 /// What one turn measures.
+#[derive(Clone, Copy)]
 enum Work<'a> {
     Link(&'a LinkCase),
     Disturbed(DisturbedCase, network::Ends),
@@ -218,140 +224,82 @@ impl Work<'_> {
     }
 }
 
+/// The time until the congestion control of a link has found its rate.
+fn settling_seconds(link: &Link) -> f64 {
+    WARM_UP_ROUND_TRIPS * link.round_trip().as_secs_f64()
+}
+
+/// The cases for each link. Those of a sweep have its values in their names.
+fn groups(works: &[Work<'_>], sweep: Option<&network::Sweep>) -> Vec<CaseGroup> {
+    let Some(sweep) = sweep else { return works.iter().map(Work::group).collect() };
+    let named = |work: &Work<'_>, value: &str| {
+        let mut group = work.group();
+        group.cases.iter_mut().for_each(|case| case.name += &format!(", {} {value}", sweep.property));
+        group
+    };
+    sweep.values().iter().flat_map(|value| works.iter().map(move |work| named(work, value))).collect()
+}
+
 pub fn run(args: &TransportsArgs) -> Result<(), BenchError> {
-    let (link, quick) = (Link { delay: args.link_delay, loss: args.link_loss }, args.comparing.quick);
-    let no_network = network::enter(link, args.comparing.drawn())?;
-    let settling = WARM_UP_ROUND_TRIPS * link.round_trip().as_secs_f64();
+    let (links, sweep, quick) = (args.path.links()?, args.path.sweep.as_ref(), args.comparing.quick);
+    let is_loopback = !links.iter().any(Link::is_altered);
+    let circumstances = Circumstances { level: args.level, is_quick: quick, is_loopback, is_sweep: sweep.is_some() };
+    let kinds = selection::kinds(&args.cases, circumstances)?;
+    let no_network = network::enter(&links, args.comparing.drawn())?;
+    let settling = links.iter().map(settling_seconds).fold(0.0, f64::max);
     let comparing =
         if quick { args.comparing.clone().or(1, SECONDS_QUICK.max(2.0 * settling)) } else { args.comparing.clone() };
     let run = comparing.begin(Ending::AtOnce)?;
     let rate = args.rate.unwrap_or_else(|| lag::rate_that_holds().min(if quick { RATE_QUICK_MAX } else { RATE_MAX }));
-    let (layers, cases) = (args.layers(link.is_altered())?, args.cases(rate)?);
+    let (layers, cases) = (args.layers(!is_loopback)?, args.link_cases(rate, &kinds)?);
     let place = broker::directory(None)?;
-    let turns = Turns {
-        certs: place.path(),
-        ends: network::ends(),
-        warm_up_seconds: WARM_UP_SECONDS + settling,
-        seconds: comparing.seconds(),
-    };
-    certs::make(turns.certs, &NODES)?;
-    let cluster = (args.level != Level::Link)
-        .then(|| cluster::Cases::new(&args.cluster, rate, turns.warm_up_seconds, turns.seconds, quick));
-    let cluster = cluster.transpose()?;
-    let label = |layer: &Layer| cluster.as_ref().map_or_else(|| Ok(layer.label()), |it| it.label(*layer, turns.certs));
+    let (certs, seconds) = (place.path(), comparing.seconds());
+    certs::make(certs, &NODES)?;
+    let has_cluster = kinds.iter().any(|kind| kind.is_of_cluster());
+    let cluster = has_cluster.then(|| cluster::Cases::new(&args.cluster, &kinds, rate, seconds, quick)).transpose()?;
+    let label = |layer: &Layer| cluster.as_ref().map_or_else(|| Ok(layer.label()), |it| it.label(*layer, certs));
     let labels = layers.iter().map(label).collect::<Result<Vec<_>, _>>()?;
     let names = distinct(layers.iter().zip(&labels).map(|(layer, label)| args.name(*layer, label)).collect());
 
-    let mut notes = notes(&layers, no_network);
-    let disturbable = network::disturbable(link, comparing.drawn());
-    let disturbable =
-        disturbable.inspect_err(|why| notes.push(format!("Outages and firewalls were not tried: {why}."))).ok();
-    let mut works: Vec<Work<'_>> = cases.iter().map(Work::Link).collect();
-    if let Some(ends) = disturbable.filter(|_| args.level != Level::Cluster) {
-        works.extend(DisturbedCase::all(quick).iter().map(|case| Work::Disturbed(*case, ends)));
+    let mut notes = described::notes(&layers, no_network);
+    let mut disturbable = None;
+    if kinds.iter().any(|kind| kind.is_disturbed()) {
+        match network::disturbable(links[0], comparing.drawn()) {
+            Ok(ends) => disturbable = Some(ends),
+            Err(why) if args.cases.is_empty() => notes.push(format!("Outages and firewalls were not tried: {why}.")),
+            Err(why) => return Err(TransportsError::NoDisturbances(why).into()),
+        }
     }
-    works.extend(cluster.iter().map(Work::Cluster));
-    works.extend(
-        cluster.as_ref().zip(disturbable).filter(|_| !quick).map(|(cluster, ends)| Work::Firewall(cluster, ends)),
-    );
-    let groups: Vec<CaseGroup> = works.iter().map(Work::group).collect();
-    let decision = decision(&groups, &layers, &labels, &names);
-    let conditions = conditions(&layers, link, rate, cluster.as_ref());
+    let mut works: Vec<Work<'_>> = cases.iter().map(Work::Link).collect();
+    works.extend(kinds.iter().filter_map(|kind| Some(Work::Disturbed(DisturbedCase::of(*kind)?, disturbable?))));
+    works.extend(cluster.iter().map(Work::Cluster).filter(|work| !work.group().cases.is_empty()));
+    let firewall = cluster.as_ref().zip(disturbable).filter(|_| kinds.contains(&Kind::Firewall));
+    works.extend(firewall.map(|(cluster, ends)| Work::Firewall(cluster, ends)));
+    let groups = groups(&works, sweep);
+    let decision = match sweep {
+        Some(sweep) => described::decision_of_sweep(&groups, links[0], sweep),
+        None => described::decision(&groups, links[0], &layers, &labels, &names),
+    };
+    let conditions = described::conditions(&layers, &links, rate, cluster.as_ref());
     let subject = Subject { benchmark: "transports", candidates: names, groups, conditions, notes };
     run.compare(subject, &decision, |group, candidate| {
         // The first candidate must not be slowed down by memory that a hypervisor has taken back.
         memory::touch(0);
-        let layer = layers[candidate];
-        Ok(match works[group] {
+        let (layer, link) = (layers[candidate], links[group / works.len()]);
+        let _competitor = network::prepare(link)?;
+        let warm_up_seconds = WARM_UP_SECONDS + settling_seconds(&link);
+        let turns = Turns { certs, ends: network::ends(), warm_up_seconds, seconds };
+        Ok(match works[group % works.len()] {
             Work::Link(case) => {
-                let mut shown = case.observed(pair::measure(layer, &case.work, turns, None)?, network::is_own());
+                let mut shown = case.observed(pair::measure(layer, &case.work, turns, None)?, network::is_own(), link);
                 shown.facts.extend(layer.datagrams().map(|words| ("datagrams", words)));
                 vec![shown]
             }
             Work::Disturbed(case, ends) => vec![case.turn(layer, Turns { ends, ..turns })?],
-            #[cfg(not(feature = "librdkafka"))]
-            Work::Cluster(_) | Work::Firewall(..) => return Err(cluster::NEEDS_LIBRDKAFKA),
-            #[cfg(feature = "librdkafka")]
-            Work::Cluster(cluster) => cluster.turn(layer, &labels[candidate], turns.certs)?,
-            #[cfg(feature = "librdkafka")]
-            Work::Firewall(cluster, ends) => vec![cluster.behind_firewall(layer, ends, turns.certs)?],
+            Work::Cluster(cluster) => cluster.turn(layer, &labels[candidate], certs, link, warm_up_seconds)?,
+            Work::Firewall(cluster, ends) => vec![cluster.behind_firewall(layer, ends, certs)?],
         })
     })
-}
-
-/// Each column is from the cluster if it was measured, and otherwise from a link.
-fn decision(groups: &[CaseGroup], layers: &[Layer], labels: &[String], names: &[String]) -> Decision {
-    let column = |(title, sources): (&str, &[(&str, &str)])| {
-        let cases = || groups.iter().flat_map(|group| &group.cases);
-        let found = sources.iter().find_map(|(part, figure)| {
-            let mut of_one_lane = cases().filter(|case| case.name.contains(part) && !case.name.ends_with("lanes"));
-            // The last one has the largest frames.
-            Some((of_one_lane.next_back()?, figure))
-        });
-        found.map(|(case, figure)| Column { title: title.into(), case: case.name.clone(), figure: (*figure).into() })
-    };
-    let columns: [(&str, &[(&str, &str)]); 6] = [
-        ("throughput", &[("produce, acks=all", cluster::THROUGHPUT.name), (" × ", links::THROUGHPUT.name)]),
-        ("processor time", &[("produce, acks=all", cluster::CPU.name), (" × ", links::CPU.name)]),
-        ("latency, p99", &[("latency, acks=all", "acknowledged p99"), ("round trips of 256 B", "round trip p99")]),
-        ("catch-up", &[("catch-up", cluster::CATCH_UP.name)]),
-        ("failover", &[("failover", cluster::FAILOVER.name)]),
-        ("recovery after an outage", &[("outage", disturbed::RECOVERY.name)]),
-    ];
-    // Candidates whose nodes use something else do not show the cost of encryption.
-    let all = || {
-        layers
-            .iter()
-            .zip(labels)
-            .zip(names)
-            .filter(|((layer, label), _)| layer.label() == **label)
-            .map(|((layer, _), name)| (*layer, name))
-    };
-    let encryption = all().filter(|(layer, _)| !layer.tls).filter_map(|(plain, name)| {
-        Some((name.clone(), all().find(|(layer, _)| *layer == Layer { tls: true, ..plain })?.1.clone()))
-    });
-    Decision { columns: columns.into_iter().filter_map(column).collect(), encryption: encryption.collect() }
-}
-
-fn conditions(layers: &[Layer], link: Link, rate: f64, cluster: Option<&cluster::Cases>) -> Vec<Fact> {
-    let mut congestions: Vec<&str> = layers.iter().filter_map(|layer| layer.congestion).map(Congestion::name).collect();
-    congestions.dedup();
-    let mut facts = vec![
-        Fact::new("encrypted", "quic, and names with +tls: TLS 1.3, certificates of both ends"),
-        Fact::new("link", if link.is_altered() { format!("{link}, {}", network::by()) } else { link.to_string() }),
-        Fact::new(
-            "lanes",
-            "tcp: a connection each; grpc: a call each, on a connection of its own; quic: a stream each of one connection",
-        ),
-        Fact::new("congestion control", format!("{}, for all transports", congestions.join(" and "))),
-        Fact::new("rate for latencies", format!("{rate} a second (--rate)")),
-    ];
-    facts.extend(cluster.into_iter().flat_map(cluster::Cases::conditions));
-    facts
-}
-
-fn notes(layers: &[Layer], no_network: Option<String>) -> Vec<String> {
-    let mut notes = vec![
-        format!(
-            "Compare encrypted transports with encrypted ones; QUIC is always encrypted. `quic` has datagrams of {ETHERNET_MTU_BYTES} bytes, \
-             which every Ethernet carries."
-        ),
-        "System calls are not counted, because the kernel reports those on sockets only to tracers.".to_owned(),
-    ];
-    for layer in layers.iter().filter(|layer| layer.needs_jumbo()) {
-        notes.push(format!("`{layer}` uses datagrams that only loopback and jumbo frames support."));
-    }
-    match no_network {
-        Some(why) => notes.push(format!(
-            "Bytes on the wire are unknown: there is no separate network, and other programs use this loopback too ({why})."
-        )),
-        None => notes.push(
-            "Bytes on the wire are those of the link's device, headers and acknowledgements included; what the kernel would cut \
-             into several packets counts as one."
-                .to_owned(),
-        ),
-    }
-    notes
 }
 
 #[cfg(test)]

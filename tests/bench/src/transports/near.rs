@@ -5,6 +5,7 @@
 
 use super::end::{Over, send};
 use super::far::words;
+use super::paths::Sample;
 use super::work::{ACKNOWLEDGED, ANSWER, BULK, Bulk, Carried, FRAME_BYTES_MAX, Near, Order, PROBE, Probes, Seen};
 use crate::load::{SENDER_NICE, raise_priority};
 use crate::machine::sockets;
@@ -14,6 +15,7 @@ use crate::stats::Latencies;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
 use chronik_link::lane::{Bound, Order as Place, Outbox};
+use chronik_link::path::{self, Path};
 use chronik_link::{Endpoint, Frame, Lane, LaneClass, Link};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -120,7 +122,7 @@ async fn measure(link: &dyn Link, addresses: Ends, near: Near) -> Result<(), Str
     let timetable = near.work.probes.map(|probes| Arc::new(timetable(&probes, &near)));
     let bulk_lanes = near.work.bulk.map_or(0, |bulk| bulk.lanes);
     let probes_on_bulk = near.work.probes.is_some_and(|probes| probes.on_bulk_lane) && bulk_lanes > 0;
-    let mut outbox_of_probes = None;
+    let (mut outbox_of_probes, mut paths) = (None, Vec::new());
     for lane in 0..bulk_lanes {
         let payload = near.work.bulk.map_or(0, |bulk| bulk.frame_bytes);
         let probes = timetable.clone().filter(|_| probes_on_bulk && lane == 0);
@@ -128,12 +130,12 @@ async fn measure(link: &dyn Link, addresses: Ends, near: Near) -> Result<(), Str
         if ends.probes.is_some() {
             outbox_of_probes = Some(ends.outbox.clone());
         }
-        start(dial(link, &to, LaneClass::Replication(lane)).await?, ends, counting.clone());
+        paths.extend(start(dial(link, &to, LaneClass::Replication(lane)).await?, ends, counting.clone()));
     }
     if timetable.is_some() && !probes_on_bulk {
         let ends = ends(None, 0, timetable.clone());
         outbox_of_probes = Some(ends.outbox.clone());
-        start(dial(link, &to, LaneClass::Control).await?, ends, counting.clone());
+        paths.extend(start(dial(link, &to, LaneClass::Control).await?, ends, counting.clone()));
     }
     let generator =
         timetable.clone().zip(near.work.probes).zip(outbox_of_probes).map(|((timetable, probes), outbox)| {
@@ -151,6 +153,8 @@ async fn measure(link: &dyn Link, addresses: Ends, near: Near) -> Result<(), Str
         why = failures.recv() => return failure(why),
     }
     send(&PartMessage::Begun);
+    let sample = || path::total(&paths).map(Sample::from);
+    let path_before = sample();
     let (began, frames, bytes) =
         (Instant::now(), counting.frames.load(Ordering::Relaxed), counting.bytes.load(Ordering::Relaxed));
     tokio::select! {
@@ -161,6 +165,7 @@ async fn measure(link: &dyn Link, addresses: Ends, near: Near) -> Result<(), Str
         seconds: began.elapsed().as_secs_f64(),
         frames: counting.frames.load(Ordering::Relaxed) - frames,
         bytes: counting.bytes.load(Ordering::Relaxed) - bytes,
+        path: sample().map(|sample| sample.since(path_before.as_ref())),
         ..Seen::default()
     };
     if let Some(timetable) = &timetable {
@@ -244,8 +249,9 @@ async fn dial(link: &dyn Link, to: &Endpoint, class: LaneClass) -> Result<Lane, 
 }
 
 /// Starts a lane: a task that sends, a task that receives, and the first window of frames.
-fn start(lane: Lane, ends: LaneEnds, counting: Arc<Counting>) {
+fn start(lane: Lane, ends: LaneEnds, counting: Arc<Counting>) -> Option<Arc<dyn Path>> {
     let Lane { mut sender, receiver, .. } = lane;
+    let path = sender.path();
     let (outbox, of_sending) = (ends.outbox.clone(), counting.clone());
     tokio::spawn(async move {
         if let Err(why) = outbox.send_all(&mut *sender).await {
@@ -260,6 +266,7 @@ fn start(lane: Lane, ends: LaneEnds, counting: Arc<Counting>) {
         let why = ends.receive(receiver, &counting).await;
         let _ = counting.failed.send(why);
     });
+    path
 }
 
 impl LaneEnds {

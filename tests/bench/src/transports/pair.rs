@@ -5,6 +5,7 @@ use super::work::{Near, Order, Seen, Work};
 use crate::BenchError;
 use crate::machine::sockets::Sockets;
 use crate::machine::window::{Used, Window};
+use crate::network::meter::{Meter, Traffic};
 use crate::network::{Disturbance, Ends};
 use crate::part::{PATIENCE, Part, PartMessage};
 use std::path::Path;
@@ -19,6 +20,7 @@ pub struct Measured {
     /// The dialling end first.
     pub used: Used,
     pub sockets: [Sockets; 2],
+    pub traffic: Traffic,
 }
 
 /// What all turns have in common.
@@ -48,17 +50,17 @@ pub fn measure(
     let PartMessage::<Seen>::Begun = near.next_message(PATIENCE + Duration::from_secs_f64(warm_up_seconds))? else {
         return Err(near.failed("it has not begun"));
     };
-    let window = Window::open(&[near.pid(), far.pid()]);
+    let (window, meter) = (Window::open(&[near.pid(), far.pid()]), Meter::open());
     if let Some((disturbance, time)) = disturbance {
         let _disturbed = disturbance.begin();
         std::thread::sleep(time);
     }
     let ended = near.next_message(PATIENCE + Duration::from_secs_f64(seconds))?;
-    let used = window.close();
+    let (traffic, used) = (meter.close(), window.close());
     let sockets = [Sockets::of(near.pid()), Sockets::of(far.pid())];
     let (PartMessage::Ended(seen), PartMessage::Ended(Seen { carried, .. })) = (ended, near.next_message(PATIENCE)?)
     else {
         return Err(near.failed("it has not ended"));
     };
-    Ok(Measured { seen: Seen { carried, ..seen }, used, sockets })
+    Ok(Measured { seen: Seen { carried, ..seen }, used, sockets, traffic })
 }

@@ -1,6 +1,7 @@
 //! The orders for the two ends of a link, and their results.
 
 use super::layer::Layer;
+use super::paths::Sample;
 use crate::network::Ends;
 use crate::stats::latencies::Counts;
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,8 @@ pub struct Seen {
     pub bytes: u64,
     pub probes: u64,
     pub unanswered: u64,
+    /// What the transport reports of all lanes, with the counts of the measurement.
+    pub path: Option<Sample>,
     /// Sent in a second message, when all frames have arrived.
     pub carried: Option<Carried>,
     pub round_trips: Counts,

@@ -29,6 +29,11 @@ fn names(of: &Value) -> BTreeSet<String> {
     all.map(|one| one["name"].as_str().expect("a name").to_owned()).collect()
 }
 
+/// The median of a candidate's figure.
+fn median(candidate: &Value, name: &str) -> Option<f64> {
+    candidate["figures"].as_array()?.iter().find(|figure| figure["name"] == name)?["median"].as_f64()
+}
+
 #[test]
 fn every_transport_is_measured_and_reported() {
     let report = report(&["transports", "--level", "link", "--layers", "tcp+tls,grpc,quic,tcp+tls"]);
@@ -54,6 +59,10 @@ fn every_transport_is_measured_and_reported() {
         let all = cases.iter().flat_map(|case| case["candidates"].as_array().expect("a list"));
         let mut own = all.filter(|candidate| candidate["name"] == name);
         assert!(own.any(|it| names(&it["figures"]).contains("throughput")), "{name} has carried nothing");
+        let bulk =
+            cases[0]["candidates"].as_array().expect("a list").iter().find(|it| it["name"] == name).expect("it ran");
+        let is_reported = bulk["links"][0]["name"] == "1 to 2" && median(bulk, "congestion window") > Some(0.0);
+        assert!(is_reported || bulk["missing_because"].is_string(), "{bulk}");
     }
     for case in cases {
         for candidate in case["candidates"].as_array().expect("a list") {
@@ -81,15 +90,23 @@ fn every_transport_is_measured_and_reported() {
 
 #[test]
 fn storage_engines_are_measured_in_separate_processes() {
-    let report = report(&["storage"]);
-    let cases = report["cases"].as_array().expect("a list");
-    assert_eq!(cases.len(), 3);
-    for case in cases {
+    let report = report(&["storage", "--logs", "8", "--callers", "4"]);
+    let [timed @ .., recovery, space] = &report["cases"].as_array().expect("a list")[..] else { panic!("{report}") };
+    assert_eq!(timed.len(), 4);
+    assert_eq!(timed[2]["name"], "append and sync, 4 callers, 8 logs");
+    for case in timed {
         assert_eq!(names(&case["candidates"]), BTreeSet::from(["memory".into(), "segment".into()]));
         for candidate in case["candidates"].as_array().expect("a list") {
             assert!(candidate["latencies"][0]["count"].as_u64() > Some(0), "{candidate}");
         }
     }
+    assert!(median(&recovery["candidates"][0], "until all logs are readable") > Some(0.0), "{recovery}");
+    let kept = median(&space["candidates"][0], "bytes kept");
+    assert!(kept.is_some_and(|kept| (1.0..2.0).contains(&kept)), "{space}");
+    for case in [recovery, space] {
+        assert_eq!(case["candidates"][1]["missing_because"], "it keeps no records on a disk");
+    }
+    assert_eq!(report["decision"]["columns"].as_array().map(Vec::len), Some(7));
 }
 
 #[test]
@@ -161,11 +178,14 @@ fn invalid_arguments_are_refused_before_the_measurement() {
         "leave it out of --layers",
     );
     refused(&["transports", "--level", "link", "--baseline", "/nowhere/old.json"], "/nowhere/old.json");
+    refused(&["transports", "--competing-flow"], "needs a bottleneck");
+    refused(&["transports", "--level", "link", "--cases", "failover"], "does not belong to this --level");
     refused(&["storage", "--plugin", "/nowhere/engine.so"], "/nowhere/engine.so");
     refused(&["storage", "--engine-options", "[]"], "no JSON object");
     refused(&["java", "--jars", "/nowhere/jars.txt"], "/nowhere/jars.txt");
     refused(&["java", "--jars", "Cargo.toml"], "has no kafka-tools jar");
     refused(&["broker", "--cases", "fetch:1KiB:brotli"], "no codec");
+    refused(&["broker", "--durabilities", "fsync", "--broker-set", "topics.durability=replicated"], "leave one out");
     refused(&["broker", "--only-against"], "--against");
     if cfg!(feature = "librdkafka") {
         refused(&["compare"], "--against");
@@ -174,7 +194,10 @@ fn invalid_arguments_are_refused_before_the_measurement() {
         for command in ["produce", "consume", "latency", "concurrent", "start", "compare", "compaction"] {
             refused(&[command, "--quick", "--rounds", "1"], "--features librdkafka");
         }
-        refused(&["transports", "--broker-binary", "true"], "without `--level link` needs librdkafka");
+        refused(
+            &["transports", "--quick", "--cases", "produce", "--broker-binary", "true"],
+            "the broker ended at once",
+        );
     }
 }
 
@@ -193,4 +216,36 @@ fn delay_and_loss_use_netem_or_a_relay_or_are_refused() {
         let said = said(&output);
         assert!(said.contains("TUN") || said.contains("a network of the run's own"), "{said}");
     }
+}
+
+#[test]
+fn a_sweep_gives_each_value_its_bottleneck_which_a_competing_flow_shares() {
+    let home = tempfile::tempdir().expect("a directory");
+    let html = home.path().join("report.html");
+    let words = "transports --level link --layers tcp,quic --link-delay 5ms --sweep bandwidth=4Mbit,8Mbit --competing-flow \
+                 --frame-bytes 1KiB --windows 64 --lanes 1 --rate 100 --rounds 1 --seconds 1.5 --steal-max 100 --json - --html";
+    let output = run(&words.split(' ').chain(html.to_str()).collect::<Vec<_>>());
+    if !output.status.success() {
+        let said = said(&output);
+        return assert!(said.contains("cannot be opened") || said.contains("a network of the run's own"), "{said}");
+    }
+    let report: Value = serde_json::from_slice(&output.stdout).expect("it is JSON");
+    let cases = report["cases"].as_array().expect("a list");
+    assert_eq!(
+        [&cases[0]["name"], &cases[1]["name"]],
+        ["link: 1 KiB × 64, bandwidth 4Mbit", "link: 1 KiB × 64, bandwidth 8Mbit"]
+    );
+    for (case, megabytes_per_second) in cases.iter().zip([0.5, 1.0]) {
+        let all = case["candidates"].as_array().expect("a list");
+        for candidate in all {
+            let of = |name: &str| median(candidate, name).unwrap_or_default();
+            // What was in flight when the measurement began counts, too.
+            assert!(of("throughput") + of("competing flow") < 2.0 * megabytes_per_second, "{candidate}");
+        }
+        for name in ["throughput", "competing flow", "wait in the queue of the path, mean"] {
+            assert!(all.iter().any(|candidate| median(candidate, name) > Some(0.0)), "{name}: {case}");
+        }
+    }
+    let page = std::fs::read_to_string(html).expect("it was written");
+    assert!(page.contains("<div class=\"curves\"><figure><figcaption>throughput, MB/s"), "{page}");
 }

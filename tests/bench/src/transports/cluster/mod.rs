@@ -1,12 +1,13 @@
 //! A client's view of a cluster of three nodes with a transport. A turn starts new nodes and runs all measurements on
 //! them, the failover last, because starting a cluster takes too long for each figure.
 
+mod client;
 mod nodes;
-#[cfg(feature = "librdkafka")]
 mod turns;
 
 use super::NODES;
 use super::layer::Layer;
+use super::selection::Kind;
 use crate::BenchError;
 use crate::broker::binary;
 use crate::comparison::Fact;
@@ -24,8 +25,6 @@ const PEAK: Figure = Figure::lower("memory at its peak, all brokers", "MB");
 pub const CATCH_UP: Figure = Figure::higher("catch-up", "MB/s");
 const BACK: Figure = Figure::lower("from its start until it is in sync", "ms");
 pub const FAILOVER: Figure = Figure::lower("until writable again", "ms");
-
-pub const NEEDS_LIBRDKAFKA: BenchError = BenchError::NeedsLibrdkafka("`transports` without `--level link`");
 
 /// Size of the records' payload.
 const SIZE: usize = 1024;
@@ -48,17 +47,27 @@ pub struct ClusterArgs {
     /// Megabytes that are written while a follower is stopped. [default: 64, and 16 with --quick]
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u64).range(1..=10_000))]
     catch_up_mb: Option<u64>,
+    /// Size of the batches that are written to the clusters.
+    #[arg(long, value_name = "SIZE", default_value = "64KiB", value_parser = batch_bytes)]
+    batch_bytes: usize,
+}
+
+fn batch_bytes(text: &str) -> Result<usize, String> {
+    let bytes = super::size(text).ok().filter(|bytes| (2 * SIZE..=1 << 20).contains(bytes));
+    bytes.ok_or_else(|| "a size from 2KiB to 1MiB, like 16KiB".to_owned())
 }
 
 /// The measurements and their parameters.
 pub struct Cases {
+    /// Those that share the nodes of a turn, in their order.
+    kinds: Vec<Kind>,
+    batch_bytes: usize,
     binary: PathBuf,
     version: String,
     settings: Vec<String>,
     data_dir: Option<PathBuf>,
     catch_up_mb: u64,
     per_second: f64,
-    warm_up_seconds: f64,
     seconds: f64,
 }
 
@@ -66,8 +75,8 @@ impl Cases {
     /// Checks that the broker exists, before anything is measured.
     pub fn new(
         args: &ClusterArgs,
+        kinds: &[Kind],
         per_second: f64,
-        warm_up_seconds: f64,
         seconds: f64,
         quick: bool,
     ) -> Result<Self, BenchError> {
@@ -75,33 +84,33 @@ impl Cases {
             return Err(super::TransportsError::CongestionBySetting(setting.clone()).into());
         }
         let (binary, version) = binary(args.broker_binary.as_deref())?;
-        if cfg!(not(feature = "librdkafka")) {
-            return Err(NEEDS_LIBRDKAFKA);
-        }
         Ok(Self {
+            kinds: kinds.iter().copied().filter(|kind| kind.is_of_cluster() && !kind.is_disturbed()).collect(),
+            batch_bytes: args.batch_bytes,
             binary,
             version,
             settings: args.broker_set.clone(),
             data_dir: args.data_dir.clone(),
             catch_up_mb: args.catch_up_mb.unwrap_or(if quick { 16 } else { 64 }),
             per_second: per_second.min(RATE_MAX),
-            warm_up_seconds,
             seconds,
         })
     }
 
     pub fn group(&self) -> CaseGroup {
-        let case = |name: &str, about: String| Case { name: format!("cluster: {name}"), about };
+        let batches = format!("Batches of {} with records of {SIZE} B", super::bytes(self.batch_bytes));
         let produced = |acks: &str| {
-            format!(
-                "One producer, batched records of {SIZE} B to {PARTITIONS} partitions of {REPLICAS} replicas on three nodes, acks={acks}."
-            )
+            format!("{batches} to {PARTITIONS} partitions of {REPLICAS} replicas on three nodes, acks={acks}.")
         };
-        CaseGroup {
-            cases: vec![
-                case("produce, acks=1", produced("1")),
-                case("produce, acks=all", produced("all")),
-                case(
+        let case = |kind: &Kind| {
+            let (name, about) = match kind {
+                Kind::ProduceAcks1 => ("produce, acks=1", produced("1")),
+                Kind::Produce => ("produce, acks=all", produced("all")),
+                Kind::Partition => (
+                    "one partition",
+                    format!("{batches} to one partition with one follower, acks=all. Each record crosses the path once."),
+                ),
+                Kind::Latency => (
                     "latency, acks=all",
                     format!(
                         "Single records of {SIZE} B at {} a second, to the acknowledgement by all and to a consumer; from when \
@@ -109,18 +118,20 @@ impl Cases {
                         self.per_second
                     ),
                 ),
-                case(
+                Kind::CatchUp => (
                     "catch-up",
                     format!("A follower is stopped, {} MB are written, and it is started again.", self.catch_up_mb),
                 ),
-                case(
+                _ => (
                     "failover",
                     "The leader of a partition is killed while a client writes to it with acks=all: from the kill until the \
                      first acknowledgement of a record that was sent after it."
                         .into(),
                 ),
-            ],
-        }
+            };
+            Case { name: format!("cluster: {name}"), about }
+        };
+        CaseGroup { cases: self.kinds.iter().map(case).collect() }
     }
 
     pub fn conditions(&self) -> Vec<Fact> {
@@ -132,7 +143,8 @@ impl Cases {
         let mut facts = vec![
             Fact::new("broker", self.version.clone()),
             Fact::new("durability", durability),
-            Fact::new("clients", "not encrypted"),
+            Fact::new("clients", "prepared requests, not encrypted"),
+            crate::broker::data_in(self.data_dir.as_deref()),
         ];
         if !self.settings.is_empty() {
             facts.push(Fact::new("broker settings", self.settings.join(" ")));

@@ -4,6 +4,7 @@ use crate::admin::get;
 use crate::broker::{self, BrokerError};
 use crate::network::Ends;
 use crate::transports::layer::{Layer, Transport, label};
+use crate::transports::paths::Samples;
 use chronik_kit::broker::Process;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -87,6 +88,8 @@ impl Nodes {
             format!("replication.listen={listen}:{}", node.replication),
             format!("replication.advertise={dial}:{}", node.replication),
             format!("cluster.voters={}", voters.join(",")),
+            // The client of the latencies has a request in flight for each record, also on a long path.
+            "limits.pending_requests_per_connection=10000".to_owned(),
         ];
         if !listen.is_loopback() && !self.layer.tls {
             // The network namespace belongs to this run.
@@ -139,6 +142,29 @@ impl Nodes {
 
     pub fn bootstrap(&self) -> String {
         self.nodes.iter().map(|node| format!("127.0.0.1:{}", node.kafka)).collect::<Vec<_>>().join(",")
+    }
+
+    /// The node that serves clients at this address.
+    pub fn id_of(&self, address: &str) -> Option<i32> {
+        self.nodes.iter().find(|node| address.ends_with(&format!(":{}", node.kafka))).map(|node| node.id)
+    }
+
+    /// What each node reports of its replication links. Older releases report nothing.
+    pub fn paths(&self) -> Samples {
+        let mut samples = Samples::new();
+        for node in &self.nodes {
+            let status = self.status(node).unwrap_or_default();
+            samples.extend(status["replication_peers"].as_array().into_iter().flatten().filter_map(|peer| {
+                let to = i32::try_from(peer["node"].as_i64()?).ok()?;
+                Some(((node.id, to), serde_json::from_value(peer["path"].clone()).ok()?))
+            }));
+        }
+        samples
+    }
+
+    pub fn is_in_sync(&self) -> bool {
+        let is_in_sync = |status: Value| status["not_in_sync"].as_array().is_some_and(Vec::is_empty);
+        self.nodes.iter().all(|node| self.status(node).is_some_and(is_in_sync))
     }
 
     pub fn pids(&self) -> Vec<u32> {

@@ -1,137 +1,196 @@
-//! The measurements on a cluster, with librdkafka as the client.
+//! The measurements on a cluster.
 
+use super::client::{Paced, until_writable_again};
 use super::{BACK, CATCH_UP, CPU, FAILOVER, PEAK, RECORDS, SWITCHES, THROUGHPUT};
-use super::{Cases, Layer, NODES, Nodes, PARTITIONS, REPLICAS, SIZE};
+use super::{Cases, Kind, Layer, NODES, Nodes, PARTITIONS, REPLICAS};
 use crate::BenchError;
 use crate::ack_stages::Stages;
-use crate::load::flow::Flowing;
-use crate::load::pace::Pacing;
-use crate::load::{Flow, OneTopic, failover};
-use crate::network::{self, Disturbance, Ends};
+use crate::machine::Window;
+use crate::network::meter::Meter;
+use crate::network::{self, Disturbance, Ends, Link};
+use crate::requests::batches::PreparedBatch;
+use crate::requests::connection::{ACKS_ALL, Producer};
+use crate::requests::load::Load;
+use crate::requests::topics::{Cluster, Topic};
+use crate::requests::work::{Direction, Work};
 use crate::runner::Observation;
+use crate::transports::paths;
+use chronik_core::batch::Compression;
+use std::io;
 use std::path::Path;
-use std::time::Instant;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+/// Requests in flight on a connection, as with an idempotent producer.
+const IN_FLIGHT: usize = 5;
+const CONNECTIONS_MAX: usize = 64;
+/// Node 1 dials node 2, so the records pass the bottleneck in the direction of the competing flow.
+const LEADER_AND_FOLLOWER: [i32; 2] = [1, 2];
+
+/// The nodes of one turn.
+struct Turn<'a> {
+    cases: &'a Cases,
+    nodes: Nodes,
+    bootstrap: String,
+    link: Link,
+    warm_up_seconds: f64,
+}
 
 impl Cases {
     pub fn behind_firewall(&self, layer: Layer, ends: Ends, certs: &Path) -> Result<Observation, BenchError> {
         let nodes = self.start(layer, ends, certs)?;
-        let topic = OneTopic::create(&nodes.bootstrap(), "bench-firewall".into(), 1, REPLICAS)?;
+        let bootstrap = nodes.bootstrap();
+        let topic = Cluster { bootstrap: &bootstrap, tls: None }.create("bench-firewall".into(), 1, REPLICAS);
         let mut blocked = None;
-        let took = failover::until_writable_again(&nodes.bootstrap(), &topic.name, || {
-            blocked = Some(Disturbance::NoUdp.begin());
-            Ok(())
-        })?;
-        Ok(Observation::default().figure(FAILOVER, took.as_secs_f64() * 1e3))
+        let block = || blocked = Some(Disturbance::NoUdp.begin());
+        let took = topic.and_then(|topic| until_writable_again(&bootstrap, &topic.name, block));
+        Ok(Observation::default().figure(FAILOVER, took.map_err(BenchError::Requests)?.as_secs_f64() * 1e3))
     }
 
     /// Runs all measurements on new nodes, whose links must have this label.
-    pub fn turn(&self, layer: Layer, label: &str, certs: &Path) -> Result<Vec<Observation>, BenchError> {
-        let mut nodes = self.start(layer, network::ends(), certs)?;
-        let produce = [self.produce(&nodes, "1")?, self.produce(&nodes, "all")?];
-        let latency = self.latency(&nodes)?;
-        // Nodes use another transport if theirs fails. Those of older releases cannot, and report no encryption.
-        let reported = nodes.links();
-        if reported != label && !reported.is_empty() {
-            return Ok(vec![
-                Observation::missing(format!("the nodes report {reported}, not {label}"));
-                self.group().cases.len()
-            ]);
+    pub fn turn(
+        &self,
+        layer: Layer,
+        label: &str,
+        certs: &Path,
+        link: Link,
+        warm_up_seconds: f64,
+    ) -> Result<Vec<Observation>, BenchError> {
+        let nodes = self.start(layer, network::ends(), certs)?;
+        let mut turn = Turn { cases: self, bootstrap: nodes.bootstrap(), nodes, link, warm_up_seconds };
+        let mut all = Vec::new();
+        for kind in &self.kinds {
+            // Nodes use another transport if theirs fails. Those of older releases cannot, and report no encryption.
+            let before = turn.nodes.links();
+            let shown = turn.measure(*kind);
+            let reported = if *kind < Kind::CatchUp { turn.nodes.links() } else { before };
+            all.push(match shown {
+                _ if reported != label && !reported.is_empty() => {
+                    Observation::missing(format!("the nodes report {reported}, not {label}"))
+                }
+                // On a bad path this is a result, and the other candidates are still of interest.
+                Err(BenchError::Requests(why)) if link.is_altered() => {
+                    Observation::missing(format!("a request failed: {why}"))
+                }
+                shown => shown?,
+            });
         }
-        let catch_up = self.catch_up(&mut nodes)?;
-        let failover = failed_over(&mut nodes)?;
-        Ok(produce.into_iter().chain([latency, catch_up, failover]).collect())
+        Ok(all)
+    }
+}
+
+impl Turn<'_> {
+    fn cluster(&self) -> Cluster<'_> {
+        Cluster { bootstrap: &self.bootstrap, tls: None }
     }
 
-    fn produce(&self, nodes: &Nodes, acks: &'static str) -> Result<Observation, BenchError> {
-        let (bootstrap, pids) = (nodes.bootstrap(), nodes.pids());
-        let topic = OneTopic::create(&bootstrap, format!("bench-produce-{acks}"), PARTITIONS, REPLICAS)?;
-        let flowing = Flowing {
-            bootstrap: &bootstrap,
-            topic: &topic.name,
-            partitions: PARTITIONS,
-            warm_up_seconds: self.warm_up_seconds,
-            seconds: self.seconds,
-            pids: &pids,
-        };
-        let (flow, stages) = Stages::during(&nodes.admins(), || flowing.produce(acks, SIZE))?;
-        topic.delete()?;
-        Ok(Observation { stages, ..observed(&flow) })
+    fn batch(&self) -> io::Result<PreparedBatch> {
+        PreparedBatch::new(self.cases.batch_bytes, Compression::None)
     }
 
-    fn latency(&self, nodes: &Nodes) -> Result<Observation, BenchError> {
-        let (bootstrap, pids) = (nodes.bootstrap(), nodes.pids());
-        let topic = OneTopic::create(&bootstrap, "bench-latency".into(), 1, REPLICAS)?;
-        let pacing = Pacing {
-            bootstrap: &bootstrap,
-            topic: &topic.name,
-            partitions: 1,
-            acks: "all",
-            linger_ms: "0",
-            size: SIZE,
-            per_second: self.per_second,
-            warm_up_seconds: self.warm_up_seconds,
-            seconds: self.seconds,
-            consumed: true,
-            pids: &pids,
+    fn measure(&mut self, kind: Kind) -> Result<Observation, BenchError> {
+        let name = format!("bench-{}", crate::load::number());
+        let topic = match kind {
+            Kind::Partition => self.cluster().create_on(name, &LEADER_AND_FOLLOWER),
+            Kind::Produce | Kind::ProduceAcks1 => self.cluster().create(name, PARTITIONS, REPLICAS),
+            _ => self.cluster().create(name, 1, REPLICAS),
         };
-        let (shown, stages) = Stages::during(&nodes.admins(), || pacing.observe())?;
-        topic.delete()?;
+        let topic = topic.map_err(BenchError::Requests)?;
+        let admins = self.nodes.admins();
+        let (shown, stages) = match kind {
+            // The nodes and their data are deleted next.
+            Kind::Failover => return self.fail_over(&topic).map_err(BenchError::Requests),
+            Kind::CatchUp => (self.catch_up(&topic)?, Stages::default()),
+            Kind::Latency => Stages::during(&admins, || self.latency(&topic)).map_err(BenchError::Requests)?,
+            _ => Stages::during(&admins, || self.produce(&topic, kind))?,
+        };
+        self.cluster().delete(topic).map_err(BenchError::Requests)?;
         Ok(Observation { stages, ..shown })
     }
 
-    fn catch_up(&self, nodes: &mut Nodes) -> Result<Observation, BenchError> {
-        let bootstrap = nodes.bootstrap();
-        let topic = OneTopic::create(&bootstrap, "bench-catch-up".into(), 1, REPLICAS)?;
-        let is_leader = |node: &i32| topic.leaders.contains(node);
-        let Some(follower) = NODES.into_iter().find(|node| !is_leader(node)) else {
-            return Err(BenchError::BrokerGone);
+    fn produce(&self, topic: &Topic, kind: Kind) -> Result<Observation, BenchError> {
+        let batch = self.batch().map_err(BenchError::Requests)?;
+        let partitions: usize = topic.leaders.iter().map(|leader| leader.partitions.len()).sum();
+        let work = Work {
+            direction: Direction::Produce,
+            batch_bytes: self.cases.batch_bytes,
+            partitions: partitions as u32,
+            codec: Compression::None,
         };
-        nodes.stop(follower);
-        nodes.until_missed(follower)?;
-        let bytes = self.catch_up_mb * 1_000_000;
-        let flowing = Flowing {
-            bootstrap: &bootstrap,
+        // The client must not be the limit: it has twice the bytes in flight that the path holds.
+        let connections = (2 * self.link.capacity_bytes()).div_ceil(partitions * batch.bytes.len() * IN_FLIGHT);
+        let load = Load {
+            work: &work,
+            batch: &batch,
             topic: &topic.name,
-            partitions: 1,
-            warm_up_seconds: 0.0,
-            seconds: 0.0,
-            pids: &[],
+            leaders: &topic.leaders,
+            tls: None,
+            connections: connections.clamp(1, CONNECTIONS_MAX),
+            in_flight: IN_FLIGHT,
+            acks: if kind == Kind::ProduceAcks1 { 1 } else { ACKS_ALL },
         };
-        flowing.fill(SIZE, bytes / SIZE as u64)?;
+        load.during(|done| {
+            sleep(Duration::from_secs_f64(self.warm_up_seconds));
+            let paths_before = self.nodes.paths();
+            let (window, meter, before) = (Window::open(&self.nodes.pids()), Meter::open(), done());
+            sleep(Duration::from_secs_f64(self.cases.seconds));
+            let (after, traffic, used) = (done(), meter.close(), window.close());
+            let mut samples = self.nodes.paths();
+            samples.iter_mut().for_each(|(link, sample)| *sample = sample.since(paths_before.get(link)));
+            let (bytes, batches) = ((after.bytes - before.bytes) as f64, (after.batches - before.batches) as f64);
+            if after.bytes == before.bytes {
+                return Observation::missing(format!(
+                    "no record was acknowledged in {:.1} s: give more --seconds",
+                    used.seconds
+                ));
+            }
+            if load.acks == ACKS_ALL && !self.nodes.is_in_sync() {
+                return Observation::missing("a follower was not in sync, so acknowledgements did not wait for it");
+            }
+            let together = used.together();
+            let shown = Observation::default()
+                .figure(THROUGHPUT, bytes / 1e6 / used.seconds)
+                .figure(RECORDS, batches * batch.records as f64 / used.seconds)
+                .figure_if_known(CPU, together.map(|spent| spent.cpu_seconds * 1e9 / bytes))
+                .figure_if_known(SWITCHES, together.map(|spent| spent.context_switches as f64 * 1e6 / bytes))
+                .figure_if_known(PEAK, together.map(|spent| spent.peak_bytes as f64 / 1e6));
+            let shown = traffic.add_to(shown, (kind == Kind::Partition).then_some(bytes / used.seconds));
+            used.busy(paths::add_to(shown, &samples))
+        })
+    }
+
+    fn latency(&self, topic: &Topic) -> io::Result<Observation> {
+        let Cases { per_second, seconds, .. } = *self.cases;
+        let (leader, pids, warm_up_seconds) = (&topic.leaders[0], &self.nodes.pids(), self.warm_up_seconds);
+        Paced { leader, topic: &topic.name, per_second, warm_up_seconds, seconds, pids }.observe()
+    }
+
+    /// Writes at least this many bytes, and returns how many.
+    fn fill(&self, topic: &Topic, bytes: u64) -> io::Result<u64> {
+        let batch = self.batch()?;
+        let count = bytes.div_ceil(batch.bytes.len() as u64);
+        let mut producer = Producer::open(&topic.leaders[0], None, &topic.name, &batch, IN_FLIGHT, ACKS_ALL)?;
+        (0..count).try_for_each(|_| producer.proceed().map(drop))?;
+        producer.finish().map(|()| count * batch.bytes.len() as u64)
+    }
+
+    fn catch_up(&mut self, topic: &Topic) -> Result<Observation, BenchError> {
+        let leader = self.nodes.id_of(&topic.leaders[0].address);
+        let follower = NODES.into_iter().find(|node| Some(*node) != leader).ok_or(BenchError::BrokerGone)?;
+        self.nodes.stop(follower);
+        self.nodes.until_missed(follower)?;
+        let filled = self.fill(topic, self.cases.catch_up_mb * 1_000_000);
         let began = Instant::now();
-        nodes.spawn(follower)?;
-        nodes.until_whole()?;
-        let took = began.elapsed().as_secs_f64();
-        topic.delete()?;
+        self.nodes.spawn(follower)?;
+        self.nodes.until_whole()?;
+        let (took, bytes) = (began.elapsed().as_secs_f64(), filled.map_err(BenchError::Requests)?);
         Ok(Observation::default().figure(CATCH_UP, bytes as f64 / 1e6 / took).figure(BACK, took * 1e3))
     }
-}
 
-fn failed_over(nodes: &mut Nodes) -> Result<Observation, BenchError> {
-    let bootstrap = nodes.bootstrap();
-    let topic = OneTopic::create(&bootstrap, "bench-failover".into(), 1, REPLICAS)?;
-    let took = failover::until_writable_again(&bootstrap, &topic.name, || {
-        topic.leaders.iter().for_each(|leader| nodes.kill(*leader));
-        Ok(())
-    })?;
-    // The nodes and their data are deleted next, so their state does not matter.
-    Ok(Observation::default().figure(FAILOVER, took.as_secs_f64() * 1e3))
-}
-
-fn observed(flow: &Flow) -> Observation {
-    if flow.bytes == 0 {
-        return Observation::missing(format!(
-            "no record was acknowledged in {:.1} s: give more --seconds",
-            flow.used.seconds
-        ));
+    fn fail_over(&mut self, topic: &Topic) -> io::Result<Observation> {
+        let leader = self.nodes.id_of(&topic.leaders[0].address);
+        let leader = leader.ok_or_else(|| io::Error::other("the leader has an address of none of the nodes"))?;
+        let took = until_writable_again(&self.bootstrap, &topic.name, || self.nodes.kill(leader))?;
+        Ok(Observation::default().figure(FAILOVER, took.as_secs_f64() * 1e3))
     }
-    let together = flow.used.together();
-    let (megabytes, gigabytes) = (flow.bytes as f64 / 1e6, flow.bytes as f64 / 1e9);
-    let shown = Observation::default()
-        .figure(THROUGHPUT, flow.megabytes_per_second())
-        .figure(RECORDS, flow.records_per_second())
-        .figure_if_known(CPU, together.map(|spent| spent.cpu_seconds / gigabytes))
-        .figure_if_known(SWITCHES, together.map(|spent| spent.context_switches as f64 / megabytes))
-        .figure_if_known(PEAK, together.map(|spent| spent.peak_bytes as f64 / 1e6));
-    flow.used.busy(shown)
 }

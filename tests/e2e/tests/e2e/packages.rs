@@ -35,6 +35,8 @@ fn packages(version: &str) -> PathBuf {
 fn build(version: &str, output: &Path) {
     let mut build = Command::new(source("build"));
     build.arg("--binary").arg(binary()).arg("--output").arg(output).args(["--version", version]);
+    let tests = std::env::current_exe().expect("a running program has a path");
+    build.arg("--bench-binary").arg(tests.parent().expect("a directory").with_file_name("chronik-bench"));
     succeeds(build.env("SOURCE_DATE_EPOCH", "1700000000"));
 }
 
@@ -150,6 +152,8 @@ fn a_package_keeps_configuration_data_and_a_running_broker() {
     assert!(!system.path("/etc/systemd/system/multi-user.target.wants/chronik.service").exists(), "it is not enabled");
     assert_eq!(system.access(CONFIGURATION), ("root".into(), "chronik".into(), 0o640));
     assert_eq!(system.access(DATA), ("chronik".into(), "chronik".into(), 0o750));
+
+    assert!(system.run(&["chronik", "bench", "--help"]).contains("Compare storage engines"));
 
     let mut configuration = system.read(CONFIGURATION);
     configuration.push_str("\n[groups]\nmax_groups = 77\n");

@@ -7,7 +7,7 @@
 //!   for browsers. `status`: what both know of the whole cluster. `http`: connections and routes.
 //! - [`tls`]: TLS for clients. [`certificates`]: reloads all certificates, and warns before they expire.
 //! - [`upgrade`]: the releases of the nodes, and what is not finalized since when.
-//! - [`audit`]: writes the audit log. `backup`: creates, checks and restores backups.
+//! - [`audit`]: writes the audit log. `backup`: creates, checks and restores backups. `bundle`: a node's part of a bug report.
 //! - [`readiness`]: whether the broker serves clients. [`service_manager`]: reports it to systemd or another service manager.
 //! - `health`: whether the cluster is healthy, and whether a node can stop.
 //! - [`jwks`]: reads the public keys of OAuth providers.
@@ -18,6 +18,7 @@ pub mod admin;
 pub mod assemble;
 pub mod audit;
 mod backup;
+mod bundle;
 pub mod certificates;
 pub mod cli;
 pub mod cluster;

@@ -78,6 +78,10 @@ forms! {
     DescribeMoves => |_, node| node.report(Owner::AllBrokers, moves::REPORT);
     ProposeRebalance => |_, node| node.report(Owner::AllBrokers, PROPOSAL);
     Rebalance => |it, node| node.set(Owner::AllBrokers, PLAN, it.plan.as_deref(), false);
+    CancelDrain => |it, node| {
+        let change = (moves::DRAIN, configs::Operation::Subtract(&it.node.to_string()));
+        configs::alter(node.client, node.to, &[Owner::AllBrokers], &[change], false, node.doing)
+    };
     DescribeSecondLogs => |it, node| node.report(Owner::Topic(&it.topic), second_engine::REPORT);
     CompactTopic => |it, node| node.set(Owner::Topic(&it.topic), COMPACT_REQUEST, Some(&now().0.to_string()), false);
     RestartShadow => |it, node| {

@@ -3,6 +3,7 @@
 
 mod change;
 mod engines;
+mod reduce;
 mod replicas;
 mod undo;
 
@@ -86,10 +87,10 @@ pub enum TopicCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Add replicas to topics while clients use them
+    /// Add replicas to topics while clients use them, or remove some with --reduce
     ///
     /// Prints a plan, and then the progress. The cluster continues if the command is interrupted. Partitions that have more
-    /// replicas keep them, and min.insync.replicas does not change.
+    /// replicas keep them unless --reduce is given, and min.insync.replicas does not change.
     Replicas(replicas::ReplicasArgs),
     /// Delete the oldest records of a topic now
     DeleteRecords(change::DeleteRecordsArgs),

@@ -7,6 +7,7 @@
 pub mod access;
 mod routes;
 
+use crate::bundle::Bundle;
 use crate::config::ClientAuth;
 use crate::http::router::Router;
 use crate::http::server;
@@ -32,6 +33,8 @@ pub struct AdminState {
     cluster: ClusterStatus,
     /// For `/cluster/links`, `/cluster/health` and `/readyz/replicas`.
     observed: Option<Arc<Observed>>,
+    /// For `/bundle`.
+    bundle: Option<Arc<Bundle>>,
     /// The web page.
     page: Option<Arc<Page>>,
 }
@@ -47,6 +50,7 @@ impl AdminState {
             scrape: tokio::sync::Mutex::new(()),
             cluster: Box::new(|| serde_json::Value::Null),
             observed: None,
+            bundle: None,
             page: None,
         }
     }
@@ -54,6 +58,10 @@ impl AdminState {
     /// Serves this page to browsers at `/`.
     pub fn with_page(self, page: Option<Arc<Page>>) -> Self {
         Self { page, ..self }
+    }
+
+    pub(crate) fn with_bundle(self, bundle: Arc<Bundle>) -> Self {
+        Self { bundle: Some(bundle), ..self }
     }
 
     /// Sets the content of `/cluster`.

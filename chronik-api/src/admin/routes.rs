@@ -21,6 +21,7 @@ chronik's admin endpoint:
   /cluster   problems, nodes, Raft, partitions that are not fully in sync, as JSON
   /cluster/health  200 if the cluster is healthy, or with ?can-stop=ID if that node can stop; else 503
   /cluster/links   tests all transports between all nodes
+  /bundle    a node's part of `chronik cluster bundle`
 ";
 
 const NO_ACCESS: &str = "\
@@ -52,6 +53,8 @@ pub(super) fn all(allows_changes: bool) -> Vec<Route<AdminState>> {
         Route::new(GET, "/cluster", Callers::OwnSite, cluster),
         Route::new(GET, "/cluster/health", Callers::OwnSite, cluster_health),
         Route::new(GET, "/cluster/links", Callers::OwnSite, links),
+        Route::new(GET, "/bundle", Callers::OwnSite, bundle),
+        Route::new(GET, "/bundle/*", Callers::OwnSite, bundle),
         Route::new(GET, "/page/*", Callers::OwnSite, page),
         Route::new(GET, "*", Callers::Operators, page),
     ];
@@ -141,6 +144,15 @@ async fn links(state: Arc<AdminState>, _: Request) -> Answer {
     match state.observed.as_ref().and_then(|observed| observed.links()) {
         Some(links) => json(StatusCode::OK, format!("{:#}", links.check().await)),
         None => refuse(StatusCode::SERVICE_UNAVAILABLE, "this broker is alone, or has not joined its cluster yet"),
+    }
+}
+
+/// The files of this node, or of the one whose id follows in the path.
+async fn bundle(state: Arc<AdminState>, request: Request) -> Answer {
+    let Some(bundle) = state.bundle.clone() else { return refuse(StatusCode::NOT_FOUND, "there is no such page") };
+    match request.rest.map(|id| id.parse()).transpose() {
+        Ok(node) => json(StatusCode::OK, serde_json::json!(bundle.files(node).await)),
+        Err(_) => refuse(StatusCode::BAD_REQUEST, "write /bundle, or /bundle/ID with the id of a node"),
     }
 }
 

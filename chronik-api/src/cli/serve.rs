@@ -4,6 +4,7 @@ use super::reload::Reload;
 use super::signals::{Asked, HangUp, HangUps};
 use super::{ServeArgs, greeting};
 use crate::assemble::descriptors;
+use crate::bundle::recent_lines::RecentLines;
 use crate::cluster::StartOptions;
 use crate::config::{self, Config, Log, LogFormat};
 use crate::log_limit::LogLimit;
@@ -129,13 +130,13 @@ fn log_to_standard_error(log: &Log, limit: &LogLimit) -> Result<(), Failure> {
             let subscriber = subscriber.with_filter_reloading();
             let levels = subscriber.reload_handle();
             log_levels::init(&log.level, move |filter| levels.reload(filter).map_err(|why| why.to_string()));
-            subscriber.finish().with(limit.clone()).try_init()
+            subscriber.finish().with(limit.clone()).with(RecentLines).try_init()
         }
         LogFormat::Json => {
             let subscriber = subscriber.json().flatten_event(true).with_filter_reloading();
             let levels = subscriber.reload_handle();
             log_levels::init(&log.level, move |filter| levels.reload(filter).map_err(|why| why.to_string()));
-            subscriber.finish().with(limit.clone()).try_init()
+            subscriber.finish().with(limit.clone()).with(RecentLines).try_init()
         }
     };
     set.map_err(|why| Failure::failed(format!("cannot set up logging: {why}")))

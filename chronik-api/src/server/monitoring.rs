@@ -5,6 +5,7 @@ use super::ServeError;
 use super::clients::BoundListener;
 use crate::admin::access::Access;
 use crate::admin::{self, Admin, AdminState};
+use crate::bundle::Bundle;
 use crate::cluster::StartOptions;
 use crate::cluster::quorum_monitor::QuorumMonitor;
 use crate::config::Config;
@@ -37,6 +38,7 @@ pub struct Monitoring {
     pub address: Option<SocketAddr>,
     /// That of the page, if there is one.
     pub(super) sampler: Arc<Sampler>,
+    pub(super) bundle: Arc<Bundle>,
     page: Option<Arc<Page>>,
     task: Option<JoinHandle<()>>,
 }
@@ -79,11 +81,14 @@ impl Monitoring {
             let command = "chronik cluster status".to_owned();
             Sampler::new((config, options), observed.clone(), readiness.clone(), metrics.clone(), command)
         });
+        let names = Names { api: api_name, error: |code| ErrorCode(code).to_string() };
+        let exposition = || Exposition::new(metrics.clone(), observed.clone(), names);
+        let bundle = Bundle::new(config, sampler.clone(), exposition());
         let task = admin.map(|admin| {
-            let names = Names { api: api_name, error: |code| ErrorCode(code).to_string() };
-            let exposition = Exposition::new(metrics.clone(), observed.clone(), names);
-            let state =
-                AdminState::new(readiness.clone(), exposition, access).with_links(observed.clone()).with_cluster({
+            let state = AdminState::new(readiness.clone(), exposition(), access)
+                .with_bundle(bundle.clone())
+                .with_links(observed.clone())
+                .with_cluster({
                     let observed = observed.clone();
                     move || observed.status()
                 });
@@ -91,7 +96,7 @@ impl Monitoring {
                 admin.serve(Arc::new(state.with_page(page.clone())), async move { stopped(&mut stopping).await }),
             )
         });
-        Ok(Self { observed, readiness, credentials, quorum_monitor, address, sampler, page, task })
+        Ok(Self { observed, readiness, credentials, quorum_monitor, address, sampler, bundle, page, task })
     }
 
     /// See [`Page::open_key`].

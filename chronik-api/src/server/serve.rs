@@ -58,6 +58,7 @@ pub async fn serve(
     monitoring.observed.set_broker(broker.clone(), membership.map(|membership| membership.links.clone()));
     monitoring.sampler.serve_operations(broker);
     health::serve_operations(broker, &monitoring.sampler);
+    monitoring.bundle.serve_operation(broker);
 
     let contexts = clients::contexts(&bound.listeners);
     let mut stops_early = false;
@@ -122,6 +123,12 @@ pub async fn serve(
     serving.readiness.set_ready();
     bound.options.manager.ready();
     if membership.is_some() {
+        if broker.metadata.image().is_drained(broker.node) {
+            let node = broker.node;
+            tracing::warn!(
+                "this node is drained and gets no replicas: `chronik cluster drain {node} --cancel` ends that"
+            );
+        }
         tokio::spawn(notice_removal(broker.clone(), serving.readiness.clone()));
     }
     match faults {

@@ -30,6 +30,7 @@ mod sasl;
 mod sections;
 mod setting;
 mod share_groups;
+pub mod shareable;
 mod sources;
 mod storage;
 #[cfg(test)]

@@ -330,6 +330,7 @@ impl Begun {
             tasks.push(runtime.spawn_abortable(expiry::run(broker.clone())));
             if let Some(balancing) = balancing {
                 balancing.source.get_or_init(|| Arc::<Broker>::downgrade(&broker));
+                tasks.push(runtime.spawn_abortable(balancing.clone().measure_rooms()));
                 tasks.push(runtime.spawn_abortable(balancing.run()));
             }
             let (wants_shutdown, wanted) = watch::channel(false);

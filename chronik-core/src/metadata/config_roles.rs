@@ -1,6 +1,6 @@
 //! What a configuration is for. That decides whether it is listed, replaced and restored.
 
-use super::moves::MOVE_RATE_NEEDED;
+use super::moves::{DEPARTED, MOVE_RATE_NEEDED};
 use super::rebalancing::DONE;
 use super::{dynamic_broker_config, topic_config};
 
@@ -23,7 +23,7 @@ impl Role {
     /// The role of a configuration of topics, groups or brokers.
     pub fn of(name: &str) -> Self {
         // Only the controller sets these, so no table has them.
-        if name == MOVE_RATE_NEEDED || name.starts_with(DONE) {
+        if name == MOVE_RATE_NEEDED || name == DEPARTED || name.starts_with(DONE) {
             return Self::Private;
         }
         let of_topics = topic_config::definition(name).map(|def| def.role);

@@ -13,7 +13,7 @@
 //! default.
 
 use super::config_roles::Role;
-use super::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE};
+use super::moves::{DEFAULT_REPLICAS, DISK_PERCENT, DRAIN, MOVE_RATE};
 use super::rebalancing::{MODE, MODES, PLAN};
 use super::topic_config::{InvalidConfig, Kind, Valid, Value, parse};
 use super::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT};
@@ -75,6 +75,15 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
         valid: Valid::NodeIds,
         documentation: "The nodes that the controller empties, and removes from the cluster when they have stopped. \
                         `chronik cluster drain` sets it. For all brokers only.",
+    },
+    DynamicBrokerConfigDef {
+        name: DISK_PERCENT,
+        role: Role::KeptSetting,
+        kind: Kind::Int,
+        default: "85",
+        valid: Valid::Between(1, 100),
+        documentation: "How full the copies of `chronik cluster drain`, `chronik cluster rebalance` and `chronik topic \
+                        replicas` may make a disk, in percent. 100 means no limit. For all brokers only.",
     },
     DynamicBrokerConfigDef {
         name: MOVE_RATE,

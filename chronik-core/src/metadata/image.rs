@@ -310,6 +310,8 @@ pub struct Image {
     pub(super) former_directories: Unrecorded<BTreeMap<NodeId, [u8; 16]>>,
     /// Only set in the controller's image.
     pub(super) obstacles: Unrecorded<Obstacles>,
+    /// Likewise.
+    pub(super) rooms: Unrecorded<Option<Arc<super::rooms::Rooms>>>,
     /// This map has the only reference to each topic, so that a topic can be changed in place while it is being
     /// created.
     pub(super) topics: Arc<BTreeMap<TopicId, Arc<Topic>>>,
@@ -343,6 +345,7 @@ impl Image {
             brokers: Arc::default(),
             former_directories: Unrecorded::default(),
             obstacles: Unrecorded::default(),
+            rooms: Unrecorded::default(),
             topics: Arc::default(),
             topic_ids: Arc::default(),
             configs: Arc::default(),

@@ -36,6 +36,7 @@ pub mod rebalancing;
 pub mod records;
 pub mod remote;
 pub mod requests;
+pub mod rooms;
 pub mod second_engine;
 pub mod snapshot;
 pub mod starts;

@@ -3,11 +3,13 @@
 //! | Configuration | Of | Meaning |
 //! |---|---|---|
 //! | [`DRAIN`] | all brokers | The nodes to empty. The controller removes a node from the list when it has left the cluster. |
+//! | [`DEPARTED`] | all brokers | The data directories of drained nodes that have left. A node that returns with its directory is drained again. |
 //! | [`REPLICAS`] | a topic | The number of replicas to reach. The controller removes it when all partitions have them. |
 //! | [`super::rebalancing::PLAN`] | all brokers | The steps of a rebalance. The controller removes it when they are done. |
 //! | [`super::rebalancing::DONE`] | all brokers | The steps of recent rebalances, whose partitions rest. |
 //! | [`MOVE_RATE`] | all brokers | The limit for the copies. |
 //! | [`MOVE_RATE_NEEDED`] | all brokers | A higher limit, which only the controller sets, while producers are too fast for the other. |
+//! | [`DISK_PERCENT`] | all brokers | How full the copies may make a disk ([`super::rooms`]). |
 //!
 //! These and the partitions are the whole state, so a new controller continues where the last one has stopped. Earlier
 //! releases store configurations that they do not know, and ignore them.
@@ -17,9 +19,11 @@ use super::image::{ConfigResource, Image, Partition, Topic};
 use super::rebalancing;
 use super::topic_config::split_list;
 use crate::ids::NodeId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub const DRAIN: &str = "chronik.drain";
+pub const DEPARTED: &str = "chronik.drain.departed";
+pub const DISK_PERCENT: &str = "chronik.move.disk.percent";
 pub const REPLICAS: &str = "chronik.replicas";
 pub const MOVE_RATE: &str = "chronik.move.rate";
 pub const MOVE_RATE_NEEDED: &str = "chronik.move.rate.needed";
@@ -43,6 +47,21 @@ impl Image {
 
     pub fn is_drained(&self, node: NodeId) -> bool {
         self.drained.contains(&node)
+    }
+
+    /// The drained nodes that have left the cluster, with their data directories.
+    pub fn departed(&self) -> BTreeMap<NodeId, [u8; 16]> {
+        self.departures().into_iter().collect()
+    }
+
+    /// The value of [`DEPARTED`], the oldest first. Each item is `NODE:DIRECTORY`, with hexadecimal digits for the directory.
+    pub(super) fn departures(&self) -> Vec<(NodeId, [u8; 16])> {
+        let parse = |item: &String| {
+            let (node, directory) = item.split_once(':')?;
+            Some((NodeId(node.parse().ok()?), u128::from_str_radix(directory, 16).ok()?.to_be_bytes()))
+        };
+        let text = self.overrides(&ConfigResource::AllBrokers).get(DEPARTED);
+        split_list(text.map_or("", String::as_str)).iter().filter_map(parse).collect()
     }
 
     /// The registered brokers that are not drained.

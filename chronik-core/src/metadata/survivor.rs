@@ -7,15 +7,16 @@ use super::backup::{EPOCHS_SKIPPED, PRODUCER_IDS_SKIPPED};
 use super::controller::{self, Registration};
 use super::history::{branch, finalize_marks};
 use super::image::{ConfigResource, Image, Partition};
-use super::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE_NEEDED, REPLICAS};
+use super::moves::{DEFAULT_REPLICAS, DEPARTED, DRAIN, MOVE_RATE_NEEDED, REPLICAS};
 use super::rebalancing::PLAN;
 use super::records::{BrokerUnregisteredRecord, ProducerIdsRecord, Record};
 use super::snapshot::{config_record, partition_record};
 use crate::ids::{LeaderEpoch, NodeId};
 
 /// Configurations of procedures that need the lost nodes.
-const CONFIGS_REMOVED: [&str; 7] = [
+const CONFIGS_REMOVED: [&str; 8] = [
     DRAIN,
+    DEPARTED,
     PLAN,
     MOVE_RATE_NEEDED,
     DEFAULT_REPLICAS,

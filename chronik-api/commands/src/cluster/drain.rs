@@ -1,9 +1,11 @@
 //! `chronik cluster drain`: empties a node.
 
 use crate::configs::{self, Operation, Owner};
+use crate::earlier;
 use crate::moves::{Left, Look, MoveArgs, NOT_COUNTED, PartitionState, Progress, conclude, follow, warn_of_room};
 use crate::output::{self, Failure, about, counted, size};
 use chronik_client::Client;
+use chronik_client::operations::CancelDrain;
 use chronik_core::metadata::moves::{DRAIN, MOVE_RATE};
 use clap::Args;
 use serde_json::json;
@@ -13,6 +15,9 @@ pub struct DrainArgs {
     /// The node's id
     #[arg(value_parser = clap::value_parser!(i32).range(0..))]
     node: i32,
+    /// Change nothing; fail unless the node may be removed: it is drained and empty, or not in the cluster
+    #[arg(long, conflicts_with_all = ["rate", "dry_run", "no_wait", "cancel"])]
+    check: bool,
     #[command(flatten)]
     moves: MoveArgs,
 }
@@ -21,24 +26,17 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
     let (node, moves) = (args.node, &args.moves);
     let mut client = moves.client.connect()?;
     let look = Look::take(&mut client)?;
-    let (id, rate) = (node.to_string(), moves.rate.map(|rate| rate.to_string()));
-    let mut request = |changes: &[(&str, Operation<'_>)], doing: &str| {
-        configs::alter_at_controller(&mut client, &[Owner::AllBrokers], changes, moves.dry_run, doing)
-    };
-    if moves.cancel {
-        if !look.moves.drained.contains(&node) {
-            return Err(Failure::failed(format!("node {node} is not being drained: there is nothing to take back")));
-        }
-        request(&[(DRAIN, Operation::Subtract(&id))], "taking the drain back")?;
-        let mut text = format!("Node {node} is no longer drained. Replicas that have moved stay where they are.");
-        if !look.moves.voters.contains(&node) {
-            text.push_str(&format!(" It has no vote; `chronik cluster add-voter {node}` gives it one."));
-        }
-        return conclude(&moves.client, json!({ "node": node, "plan": null }), "cancelled", &text);
+    if args.check {
+        return check(&mut client, &look, node, moves);
     }
+    if moves.cancel {
+        return cancel(&mut client, &look, node, moves);
+    }
+    let (id, rate) = (node.to_string(), moves.rate.map(|rate| rate.to_string()));
     let set_rate = rate.iter().map(|rate| (MOVE_RATE, Operation::Set(rate)));
     let changes: Vec<_> = set_rate.chain([(DRAIN, Operation::Append(&id))]).collect();
-    request(&changes, &format!("draining node {node}"))?;
+    let doing = format!("draining node {node}");
+    configs::alter_at_controller(&mut client, &[Owner::AllBrokers], &changes, moves.dry_run, &doing)?;
     let (left, rate) = (left(&mut client, &look, node), moves.rate.unwrap_or(look.moves.rate));
     if !moves.client.json {
         output::line(&format!(
@@ -50,7 +48,7 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
             about(left.time(rate))
         ))?;
     }
-    warn_of_room(left);
+    warn_of_room(left, &look);
     if look.may_lack_topics(&mut client) {
         output::note(&format!("Warning: node {node} may have more replicas. {NOT_COUNTED}"));
     } else if let hidden @ 1.. = left.replicas.saturating_sub(listed(&look, node)) {
@@ -81,6 +79,50 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
         true => end("empty", &format!("Node {node} is empty. Stop it: it then leaves the cluster.")),
         false => end("removed", &format!("Node {node} is empty and has left the cluster.")),
     }
+}
+
+fn cancel(client: &mut Client, look: &Look, node: i32, args: &MoveArgs) -> Result<(), Failure> {
+    let has_left = look.moves.departed.contains(&node) && !look.moves.nodes.contains(&node);
+    if !look.moves.drained.contains(&node) && !has_left {
+        return Err(Failure::failed(format!("node {node} is not being drained: there is nothing to take back")));
+    }
+    earlier::operate(client, &CancelDrain { node }, "taking the drain back")?;
+    let mut text = format!(
+        "Node {node} is no longer drained. Replicas that have moved stay where they are; `chronik cluster rebalance` gives \
+         it others."
+    );
+    if has_left {
+        text.push_str(" It has left the cluster, and joins again when it starts.");
+    }
+    if !look.moves.voters.contains(&node) {
+        text.push_str(&format!(" It has no vote; `chronik cluster add-voter {node}` gives it one."));
+    }
+    conclude(&args.client, json!({ "node": node, "plan": null }), "cancelled", &text)
+}
+
+/// Fails unless the cluster needs nothing of the node, and gives it nothing.
+fn check(client: &mut Client, look: &Look, node: i32, args: &MoveArgs) -> Result<(), Failure> {
+    let (is_registered, is_drained) = (look.moves.nodes.contains(&node), look.moves.drained.contains(&node));
+    let replicas = left(client, look, node).replicas;
+    let remedy = match is_drained {
+        true => format!("`chronik cluster drain {node}` shows the progress of its drain."),
+        false => format!("Run `chronik cluster drain {node}` first."),
+    };
+    let why = if replicas > 0 {
+        format!("it has {}. {remedy}", counted(replicas, "replica"))
+    } else if look.moves.voters.contains(&node) {
+        format!("it has a vote. {remedy}")
+    } else if is_registered && !is_drained {
+        format!("it is not drained, so new topics may use it. {remedy}")
+    } else if look.may_lack_topics(client) {
+        format!("it may have replicas. {NOT_COUNTED}")
+    } else {
+        let (state, why) =
+            if is_registered { ("empty", "drained and empty") } else { ("removed", "not in the cluster") };
+        let text = format!("Node {node} may be removed: it is {why}.");
+        return conclude(&args.client, json!({ "node": node, "plan": null }), state, &text);
+    };
+    Err(Failure::failed(format!("node {node} must not be removed: {why}")))
 }
 
 fn left(client: &mut Client, look: &Look, node: i32) -> Left {

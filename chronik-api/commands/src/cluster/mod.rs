@@ -1,6 +1,7 @@
 //! `chronik cluster status|health|transport|check-links|drain|rebalance|upgrade|add-voter|remove-voter|unregister`.
 
 mod admin;
+mod bundle;
 mod check_links;
 mod drain;
 mod health;
@@ -35,16 +36,19 @@ pub enum ClusterCommand {
     /// Empty a node, also one that is down: move its leaders, then its replicas, then its vote
     ///
     /// Each replica goes to a running node in the rack with the fewest replicas of its partition. If the number of voters is odd,
-    /// a node without a vote takes the vote over. The empty node leaves the cluster when it has stopped.
+    /// a node without a vote takes the vote over. The empty node leaves the cluster when it has stopped. If it starts again
+    /// with the same data directory, it is still drained, until --cancel. No copy fills a disk beyond 85 %
+    /// (chronik.move.disk.percent).
     ///
     /// The cluster continues if the command is interrupted; run it again to watch. It fails after 10 s without progress if it
     /// knows the cause, and otherwise after 2 minutes. It needs the rights to describe and alter the cluster and its
     /// configurations. It also waits for topics that the user may not describe.
     Drain(Box<drain::DrainArgs>),
-    /// Show a plan that balances racks, disks and the traffic of leaders, or execute it
+    /// Show a plan that balances racks, disks, the numbers of replicas and the traffic of leaders, or execute it
     ///
-    /// The plan spreads each partition over the racks, brings the disks within 5 points of each other, and changes leaders if
-    /// a node has 1.25 times the mean traffic. It changes each partition at most once, and fills no disk beyond 75 %.
+    /// The plan spreads each partition over the racks, brings the disks within 5 points of each other, gives all nodes the same
+    /// number of replicas as far as the disks allow, and changes leaders if a node has 1.25 times the mean traffic. It changes each
+    /// partition at most once, and fills no disk beyond 75 %.
     ///
     /// The cluster continues if the command is interrupted; run it again with --execute to watch. It needs the same rights as
     /// `chronik cluster drain`. `chronik broker configure chronik.rebalance=auto` makes the cluster do this by itself.
@@ -53,6 +57,11 @@ pub enum ClusterCommand {
     ///
     /// Until an upgrade is finalized, the nodes use only what the earlier release knows, and each can return to it.
     Upgrade(Box<upgrade::UpgradeArgs>),
+    /// Write one archive for a bug report: versions, status, configurations, metrics and recent log lines of all nodes
+    ///
+    /// It has no records and no secrets, but names of hosts, topics, groups and users. The node that is asked collects the parts
+    /// of the others, also without a controller. A login needs Alter on the cluster, and Describe on all topics and groups.
+    Bundle(Box<bundle::BundleArgs>),
     /// Give a node a vote on the metadata
     AddVoter(voters::VoterArgs),
     /// Take a node's vote on the metadata away; the node stays in the cluster
@@ -70,6 +79,7 @@ pub fn run(command: ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Drain(args) => drain::run(&args),
         ClusterCommand::Rebalance(args) => rebalance::run(&args),
         ClusterCommand::Upgrade(args) => upgrade::run(&args),
+        ClusterCommand::Bundle(args) => bundle::run(&args),
         ClusterCommand::AddVoter(args) => voters::add(&args),
         ClusterCommand::RemoveVoter(args) => voters::remove(&args),
         ClusterCommand::Unregister(args) => voters::unregister(&args),

@@ -2,7 +2,7 @@
 
 use crate::configs::{self, Operation, Owner};
 use crate::moves::{Left, Look, PartitionState, Progress, conclude, follow};
-use crate::output::{Failure, Table, about, counted, printable, size};
+use crate::output::{Failure, Table, about, counted, or_dash, printable, size};
 use crate::{ClientArgs, earlier};
 use chronik_client::Client;
 use chronik_client::operations::{ProposeRebalance, Rebalance, reports::Proposal};
@@ -145,10 +145,12 @@ fn print_proposal(Proposal { nodes, steps, advice, .. }: &Proposal, copies: Left
     let mut out = io::stdout().lock();
     let per_second = |bytes| format!("{}/s", size(bytes));
     let percent = |value: Option<f64>| value.map_or("-".to_owned(), |percent| format!("{percent:.1} %"));
-    let mut table = Table::new(&["#NODE", "#DISK", "#AFTERWARDS", "#TRAFFIC", "#AFTERWARDS"]);
+    let mut table =
+        Table::new(&["#NODE", "#DISK", "#AFTERWARDS", "#REPLICAS", "#AFTERWARDS", "#TRAFFIC", "#AFTERWARDS"]);
     for it in nodes {
-        let [before, after] = [&it.before, &it.after].map(|it| (percent(it.disk_percent), per_second(it.traffic)));
-        table.row([&it.node, &before.0, &after.0, &before.1, &after.1]);
+        let [before, after] =
+            [&it.before, &it.after].map(|it| (percent(it.disk_percent), or_dash(it.replicas), per_second(it.traffic)));
+        table.row([&it.node, &before.0, &after.0, &before.1, &after.1, &before.2, &after.2]);
     }
     table.print(&mut out)?;
     if !steps.is_empty() {

@@ -151,6 +151,12 @@ impl Source<'_> {
         &self.admin
     }
 
+    /// Another admin port, with the same token and authority.
+    pub fn admin_at(&self, address: &str) -> Endpoint {
+        let Endpoint { token_file, ca, timeout, prefix, .. } = &self.admin;
+        Endpoint { address: address.into(), token_file: token_file.clone(), ca: ca.clone(), timeout: *timeout, prefix }
+    }
+
     /// A client of the cluster that `status` is of. Refuses another one.
     pub fn client(&mut self, status: &Status) -> Result<&mut Client, Failure> {
         let client = self.client.take().map_or_else(|| self.args.connect(), Ok)?;

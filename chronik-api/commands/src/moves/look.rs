@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The time that a replica takes besides its bytes: the controller begins a few moves per node in each round.
 const SECONDS_PER_REPLICA: f64 = 0.05;
-/// Copies should not fill a disk beyond this, so that room remains for new records.
-pub(super) const FILLED_PERCENT_MAX: u64 = 85;
+/// Copies should not fill a disk beyond this, if the controller's release has no limit of its own.
+const FILLED_PERCENT_MAX: u64 = 85;
 
 pub struct PartitionState {
     pub topic: Str,
@@ -45,7 +45,7 @@ pub struct Left {
     pub bytes: u64,
     /// The number of nodes that send, or that receive, whichever is lower.
     pub lanes: usize,
-    /// The bytes that the receiving nodes can take together, up to [`FILLED_PERCENT_MAX`]. `None` if that is not known.
+    /// The bytes that the receiving nodes can take together, up to their limit. `None` if that is not known.
     pub room: Option<u64>,
 }
 
@@ -54,7 +54,7 @@ pub struct Left {
 struct Disks {
     /// The bytes of each replica, by topic, partition and node.
     sizes: BTreeMap<(Str, i32, i32), u64>,
-    /// The bytes up to [`FILLED_PERCENT_MAX`], for each node that has a device.
+    /// The bytes up to the limit, for each node that has a device.
     rooms: BTreeMap<i32, u64>,
 }
 
@@ -102,6 +102,11 @@ impl Look {
             }));
         }
         Ok(Self { moves, running: metadata.brokers.iter().map(|broker| broker.node_id).collect(), partitions })
+    }
+
+    /// How full copies may make a disk.
+    pub(super) fn disk_percent(&self) -> u64 {
+        self.moves.disk_percent.unwrap_or(FILLED_PERCENT_MAX)
     }
 
     /// Whether there may be partitions that this look neither lists nor counts.
@@ -159,7 +164,9 @@ impl Look {
             let topics = topics.into_iter().map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
             let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
             let Ok(answer) = client.ask(To::Node(node), &request) else { continue };
-            disks.rooms.extend(answer.results.first().and_then(room).map(|room| (node, room)));
+            disks
+                .rooms
+                .extend(answer.results.first().and_then(|it| room(it, self.disk_percent())).map(|room| (node, room)));
             for topic in answer.results.into_iter().flat_map(|directory| directory.topics) {
                 for log in &topic.partitions {
                     let bytes = u64::try_from(log.partition_size).unwrap_or(0);
@@ -171,7 +178,7 @@ impl Look {
     }
 }
 
-fn room(directory: &DescribeLogDirsResult) -> Option<u64> {
+fn room(directory: &DescribeLogDirsResult, percent: u64) -> Option<u64> {
     let (total, free) = (u64::try_from(directory.total_bytes).ok()?, u64::try_from(directory.usable_bytes).ok()?);
-    Some(free.saturating_sub(total / 100 * (100 - FILLED_PERCENT_MAX)))
+    Some(free.saturating_sub(total / 100 * 100u64.saturating_sub(percent)))
 }

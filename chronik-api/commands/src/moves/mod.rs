@@ -54,15 +54,19 @@ pub struct Progress {
     pub note: String,
 }
 
-/// Warns if the copies of a plan do not fit. It is no error: the copies wait at a full disk, and retention may make room.
-pub fn warn_of_room(left: Left) {
+/// Warns if the copies of a plan do not fit. It is no error: the copies wait at the limit, and retention may make room.
+pub fn warn_of_room(left: Left, look: &Look) {
     let Some(room) = left.room.filter(|room| *room < left.bytes) else { return };
+    let effect = match look.moves.disk_percent {
+        Some(..100) => "Copies wait at that limit, unless they are very small.",
+        _ => "A full disk refuses writes.",
+    };
     output::note(&format!(
-        "Warning: the copies need {}, but the receiving nodes have only {} until their disks are {} % full. A full disk \
-         refuses writes. Add a node or make room; --cancel stops the copies.",
+        "Warning: the copies need {}, but the receiving nodes have only {} until their disks are {} % full. {effect} \
+         Add a node or make room; --cancel stops the copies.",
         size(left.bytes),
         size(room),
-        look::FILLED_PERCENT_MAX
+        look.disk_percent()
     ));
 }
 

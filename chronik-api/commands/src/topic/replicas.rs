@@ -1,5 +1,6 @@
-//! `chronik topic replicas`: adds replicas to topics.
+//! `chronik topic replicas`: adds replicas to topics, or removes some.
 
+use super::reduce::Reduction;
 use crate::configs::{self, Operation, Owner};
 use crate::moves::{Left, Look, MoveArgs, NOT_COUNTED, PartitionState, Progress, conclude, follow, warn_of_room};
 use crate::output::{self, Failure, Table, about, counted, size};
@@ -22,6 +23,9 @@ pub struct ReplicasArgs {
     /// All topics, also the internal ones. New topics get the number, too
     #[arg(long)]
     all: bool,
+    /// Also remove replicas, so that each partition has exactly the number. It keeps those in sync, and at least min.insync.replicas
+    #[arg(long, conflicts_with = "cancel")]
+    reduce: bool,
     #[command(flatten)]
     moves: MoveArgs,
 }
@@ -80,11 +84,12 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
             counted(hidden, "partition")
         )));
     }
+    let reduction = args.reduce.then(|| Reduction::plan(&mut client, &look, &names, wanted)).transpose()?;
     let (number, rate) = (wanted.to_string(), moves.rate.map(|rate| rate.to_string()));
     let doing = format!("asking for {wanted} replicas");
     // The default comes first, so that no topic is created between the plan and it.
     let mut changes: Vec<_> = rate.iter().map(|rate| (MOVE_RATE, Operation::Set(rate))).collect();
-    if args.all && look.moves.default_replicas <= wanted {
+    if args.all && (args.reduce || look.moves.default_replicas <= wanted) {
         changes.push((DEFAULT_REPLICAS, Operation::Set(&number)));
     }
     if !changes.is_empty() {
@@ -96,22 +101,27 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
     let changes = [(REPLICAS, Operation::Set(&number))];
     configs::alter_at_controller(&mut client, &owners, &changes, true, &doing)?;
     let rate = moves.rate.unwrap_or(look.moves.rate);
-    let of_new = args.all.then(|| look.moves.default_replicas.max(wanted));
+    let of_new = args.all.then(|| if args.reduce { wanted } else { look.moves.default_replicas.max(wanted) });
     if !moves.client.json {
+        reduction.iter().try_for_each(Reduction::print)?;
         print_plan(left, &topics, rate, of_new)?;
     }
-    warn_of_room(left);
+    warn_of_room(left, &look);
     if args.all && look.may_lack_topics(&mut client) {
         output::note(&format!("Warning: more topics may lack replicas. {NOT_COUNTED}"));
     }
     let topic =
         |(name, left): (&Str, &Left)| json!({ "topic": &**name, "replicas": left.replicas, "bytes": left.bytes });
     let listed: Vec<Value> = topics.iter().map(topic).collect();
-    let result = json!({ "replicas": wanted, "new_topics": of_new, "plan": left.to_json(rate), "topics": listed });
+    let mut result = json!({ "replicas": wanted, "new_topics": of_new, "plan": left.to_json(rate), "topics": listed });
+    if let Some(reduction) = &reduction {
+        result["removed"] = reduction.to_json();
+    }
     let end = |state, text: &str| conclude(&moves.client, result, state, text);
     if moves.dry_run {
         return end("planned", "Nothing was changed, because of --dry-run.");
     }
+    reduction.iter().try_for_each(|reduction| reduction.execute(&mut client))?;
     configs::alter_at_controller(&mut client, &owners, &changes, false, &doing)?;
     if moves.no_wait && left.replicas > 0 {
         return end("copying", "The cluster adds the replicas. Run the command again to watch it.");
@@ -136,7 +146,8 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
             return Err(why.into());
         }
     }
-    end("done", &format!("Each partition has at least {}.", counted(wanted, "replica")))
+    let at_least = if reduction.is_some_and(|reduction| reduction.is_exact()) { "" } else { "at least " };
+    end("done", &format!("Each partition has {at_least}{}.", counted(wanted, "replica")))
 }
 
 /// The number of partitions with fewer replicas than `wanted`.

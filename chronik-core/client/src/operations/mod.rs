@@ -57,6 +57,10 @@ operations! {
     ProposeRebalance {} => Proposal, Controller, [Cluster(DescribeConfigs)];
     /// Begins the plan of a [`Proposal`]. Without a plan, stops the running rebalance.
     Rebalance { plan: Option<String> } => (), Controller, [Cluster(AlterConfigs), Cluster(Alter)];
+    /// Takes a drain back, also one whose node has left the cluster.
+    CancelDrain { node: i32 } => (), Controller, [Cluster(AlterConfigs), Cluster(Alter)];
+    /// Removes the replicas of a topic above this number. With `is_for_all`, an internal topic keeps those that it needs.
+    ReduceReplicas { topic: String, replicas: usize, is_for_all: bool, dry_run: bool } => Reduced, Controller, [Cluster(Alter), Topic(AlterConfigs, topic)];
     /// Describes the tiered storage of this node, and of the partitions that it leads.
     DescribeRemote {} => Remote, Node, [Cluster(DescribeConfigs)];
     /// Asks the leader why the object store does not return a record. `None` if it does, or if the record is not read from there.
@@ -69,6 +73,8 @@ operations! {
     ClusterHealth { can_stop: Option<i32> } => crate::health::Health, Any, [Cluster(Describe)], takes 6;
     /// Describes this node for [`ClusterHealth`].
     DescribeHealth {} => crate::health::NodeHealth, Node, [Cluster(ClusterAction)];
+    /// Describes a node for a bug report, like `/bundle`: the one that is asked, or another one. The crate `chronik` has the handler.
+    DescribeNode { node: Option<i32> } => NodeFiles, Any, [Cluster(Alter)], takes 20;
     /// Describes this node's disk, and the sizes and the traffic of its replicas.
     DescribeLoad {} => Load, Node, [Cluster(ClusterAction)];
     /// Describes the work of share groups in the partitions that this node leads.

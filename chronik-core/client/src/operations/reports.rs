@@ -94,11 +94,17 @@ reports! {
         /// The registered nodes.
         pub nodes: BTreeSet<i32>,
         pub drained: BTreeSet<i32>,
+        /// The drained nodes that have left the cluster. They are drained again if they return.
+        pub departed: BTreeSet<i32>,
         pub voters: BTreeSet<i32>,
         /// The number of topics that wait for more replicas.
         pub growing_topics: usize,
         pub default_replicas: usize,
+        /// The `min.insync.replicas` of new topics.
+        pub default_in_sync_min: usize,
         pub rate: u64,
+        /// How full copies may make a disk. `None` if the controller runs an earlier release, which has no limit.
+        pub disk_percent: Option<u64>,
         pub rebalance: Option<RunningRebalance>,
         /// `None` if the controller runs an earlier release.
         pub counts: Option<Counts>,
@@ -134,7 +140,7 @@ reports! {
 
     pub struct ProposedNode { pub node: i32, pub before: Usage, pub after: Usage }
 
-    pub struct Usage { pub disk_percent: Option<f64>, pub traffic: u64 }
+    pub struct Usage { pub disk_percent: Option<f64>, pub traffic: u64, pub replicas: Option<usize> }
 
     pub struct ProposedStep {
         /// `None` if the user may not describe its configurations.
@@ -147,6 +153,20 @@ reports! {
         pub bytes: u64,
         pub traffic: u64,
         pub reason: String,
+    }
+
+    /// The replicas that a topic had too many. With `continues`, another request must remove the rest.
+    pub struct Reduced { pub surplus: usize, pub continues: bool, pub note: Option<String> }
+
+    /// A node's part of a bundle.
+    pub struct NodeFiles {
+        pub node: i32,
+        /// The other nodes that it knows of.
+        pub others: BTreeSet<i32>,
+        /// Why the node that was asked cannot get the files of this one.
+        pub missing: Option<String>,
+        /// The texts by their names, each compressed with gzip and in Base64. They travel beside the heartbeats between nodes.
+        pub files: BTreeMap<String, String>,
     }
 
     pub struct Remote { pub node: RemoteNode, pub partitions: Vec<RemotePartition> }

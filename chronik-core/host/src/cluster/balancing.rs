@@ -1,4 +1,4 @@
-//! Collects the loads of all nodes, and starts the rebalances that [`Balancer`] decides.
+//! Collects the loads of all nodes, starts the rebalances that [`Balancer`] decides, and measures the [`Rooms`] for copies.
 //!
 //! The controller asks for the loads when it needs them, so no plan is based on an old report. Plans are computed outside the
 //! thread of the Raft group.
@@ -14,6 +14,7 @@ use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::balance::{self, Action, Balancer, Load, Loads, Proposal};
 use chronik_core::metadata::controller::{Decision, NoRebalance, check_rebalance};
 use chronik_core::metadata::rebalancing::Mode;
+use chronik_core::metadata::rooms::Rooms;
 use chronik_core::metadata::{Change, Delta, Image};
 use futures_util::{StreamExt, stream};
 use std::convert::Infallible;
@@ -24,6 +25,10 @@ use std::time::Duration;
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The nodes that are asked at a time, so that their reports do not delay Raft's messages.
 const ASKED_MAX: usize = 8;
+/// How often the disks are measured while replicas are copied.
+const ROOMS_EVERY: Duration = Duration::from_secs(5);
+/// How often a node checks meanwhile whether it is the controller, and whether other nodes are active.
+const ROOMS_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// Asks nodes for their loads.
 #[async_trait]
@@ -74,6 +79,10 @@ impl MetadataListener for Memory {
     }
 }
 
+fn active_nodes(image: &Image) -> Vec<NodeId> {
+    image.brokers().keys().copied().filter(|node| image.is_active(*node)).collect()
+}
+
 impl Balancing {
     pub fn new(
         config: &Config,
@@ -119,8 +128,7 @@ impl Balancing {
 
     /// The loads of the active nodes that answer.
     async fn loads(&self) -> Loads {
-        let image = self.metadata.image();
-        let nodes: Vec<NodeId> = image.brokers().keys().copied().filter(|node| image.is_active(*node)).collect();
+        let nodes = active_nodes(&self.metadata.image());
         let ask =
             |node: NodeId| async move { Some((node, self.source.get()?.upgrade()?.load(node, LOAD_TIMEOUT).await?)) };
         stream::iter(nodes).map(ask).buffered(ASKED_MAX).filter_map(std::future::ready).collect().await
@@ -140,10 +148,36 @@ impl Balancing {
         let (loads, image) = (self.loads().await, self.image());
         check_rebalance(&image).and_then(|()| balance::check_loads(&image, &loads))?;
         let propose = move || {
-            let proposal = balance::propose(&image, &loads, &balance::ON_REQUEST);
+            let proposal = balance::propose_on_request(&image, &loads);
             (image, proposal)
         };
         Ok(self.runtime.blocking(propose).await)
+    }
+
+    /// Measures the disks while this node is the controller and replicas are copied on request.
+    pub async fn measure_rooms(self: Arc<Self>) {
+        let mut images = self.metadata.subscribe();
+        while images.wait_for(|image| image.needs_rooms()).await.is_ok() {
+            let (mut due, mut measured) = (self.runtime.monotonic(), Vec::new());
+            while self.controller_client.is_controller() && self.metadata.image().needs_rooms() {
+                let image = self.metadata.image();
+                let nodes = active_nodes(&image);
+                if nodes != measured || self.runtime.monotonic() >= due {
+                    let mut loads = self.loads().await;
+                    // A node without an answer gets no limit, since its release may report no load.
+                    if loads.len() < nodes.len() {
+                        self.runtime.sleep(ROOMS_CHECK_EVERY).await;
+                        loads.extend(self.loads().await);
+                    }
+                    let rooms = Arc::new(Rooms::new(&image, &loads));
+                    *lock(&self.controller_client.rooms) = rooms;
+                    (due, measured) = (self.runtime.monotonic() + ROOMS_EVERY, nodes);
+                }
+                self.runtime.sleep(ROOMS_CHECK_EVERY).await;
+            }
+            *lock(&self.controller_client.rooms) = Arc::default();
+            self.runtime.sleep(ROOMS_CHECK_EVERY).await;
+        }
     }
 
     /// Samples the traffic once per interval, and balances while this node is the controller.

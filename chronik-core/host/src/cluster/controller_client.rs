@@ -15,6 +15,7 @@ use chronik_core::metadata::controller::{Heartbeat, HeartbeatAnswer};
 use chronik_core::metadata::obstacles::Obstacles;
 use chronik_core::metadata::raft::Role;
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
+use chronik_core::metadata::rooms::Rooms;
 use chronik_core::raft_transport::Message;
 use chronik_proto_cluster::frames::ASK_CONTROLLER;
 use chronik_proto_cluster::greeting::{CLIENTS_SINCE, OBSTACLES_SINCE};
@@ -65,6 +66,8 @@ pub struct ControllerClient {
     next: AtomicU64,
     /// The obstacles of all brokers, from the controller's last answer to a heartbeat.
     obstacles: Mutex<Arc<Obstacles>>,
+    /// See [`Self::rooms`].
+    pub(super) rooms: Mutex<Arc<Rooms>>,
     /// The state of this node's metadata log, for its heartbeats.
     pub(super) unwritable: Mutex<Option<Unwritable>>,
 }
@@ -88,6 +91,7 @@ impl ControllerClient {
             pending: Mutex::default(),
             next: AtomicU64::new(first + 1),
             obstacles: Mutex::default(),
+            rooms: Mutex::default(),
             unwritable: Mutex::default(),
         })
     }
@@ -120,6 +124,11 @@ impl ControllerClient {
     /// Why brokers should not lead partitions, as far as this node knows from the controller.
     pub fn obstacles(&self) -> Arc<Obstacles> {
         lock(&self.obstacles).clone()
+    }
+
+    /// The last measurement of the disks, if this node is the controller and copies need one. Otherwise it is empty.
+    pub fn rooms(&self) -> Arc<Rooms> {
+        lock(&self.rooms).clone()
     }
 
     /// Completes the request with this number.

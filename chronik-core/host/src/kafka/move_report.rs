@@ -17,6 +17,7 @@ pub async fn moves(call: Call, _: DescribeMoves) -> Outcome<Moves> {
     let (mut image, mut voters) = (Image::clone(&call.broker.metadata.image()), BTreeSet::new());
     if let Some(cluster) = &call.broker.cluster {
         image.set_obstacles(cluster.controller_client.obstacles());
+        image.set_rooms(cluster.controller_client.rooms());
         let status = cluster.status.borrow();
         voters.extend(status.members.iter().filter(|(_, votes)| *votes).map(|(member, _)| member.node()));
     }
@@ -26,6 +27,9 @@ pub async fn moves(call: Call, _: DescribeMoves) -> Outcome<Moves> {
     Ok(Moves {
         nodes: image.brokers().keys().map(|node| node.0).collect(),
         drained: image.drained().iter().map(|node| node.0).collect(),
+        departed: image.departed().keys().map(|node| node.0).collect(),
+        disk_percent: Some(image.disk_percent()),
+        default_in_sync_min: image.effective_config(&Default::default()).min_insync_replicas,
         voters: voters.iter().map(|node| node.0).collect(),
         growing_topics: image.topics().filter(|topic| topic.config.replicas.is_some()).count(),
         default_replicas: usize::try_from(image.default_replication_factor()).unwrap_or(0),
@@ -63,10 +67,22 @@ pub async fn proposal(call: Call, _: ProposeRebalance) -> Outcome<Proposal> {
         Ok(proposed) => proposed,
         Err(why) => return refused(&why.to_string()),
     };
-    let usage = |share: &Share| Usage { disk_percent: share.device.map(|it| it.percent()), traffic: share.traffic };
-    let nodes = proposal.nodes.iter();
-    let nodes =
-        nodes.map(|(node, [before, after])| ProposedNode { node: node.0, before: usage(before), after: usage(after) });
+    let usage = |share: &Share, replicas| Usage {
+        disk_percent: share.device.map(|it| it.percent()),
+        traffic: share.traffic,
+        replicas: Some(replicas),
+    };
+    let (replicas, copies) = (counts(&call, &image).replicas, || proposal.steps.iter().filter(|it| it.step.is_copy()));
+    let nodes = proposal.nodes.iter().map(|(node, [before, after])| {
+        let has = replicas.get(&node.0).copied().unwrap_or(0);
+        let gets = copies().filter(|it| it.step.target() == *node).count();
+        let gives = copies().filter(|it| it.from == *node).count();
+        ProposedNode {
+            node: node.0,
+            before: usage(before, has),
+            after: usage(after, (has + gets).saturating_sub(gives)),
+        }
+    });
     let is_shown = |name: &String| call.shows(Operation::DescribeConfigs, Resource::Topic(name));
     let steps = proposal.steps.iter().map(|proposed| ProposedStep {
         topic: image.topic_by_id(proposed.log.topic).map(|topic| topic.name.to_string()).filter(is_shown),

@@ -4,6 +4,8 @@ mod accidents;
 mod balance;
 mod balance_fixture;
 mod brokers;
+mod counts;
+mod disk_limit;
 mod health;
 mod in_sync;
 mod log_marks;
@@ -11,6 +13,8 @@ mod moves;
 mod obstacles;
 mod placement;
 mod random_moves;
+mod reduce;
+mod returning;
 mod simulation;
 pub(crate) mod undo;
 

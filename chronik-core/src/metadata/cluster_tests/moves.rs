@@ -1,6 +1,6 @@
 //! Drains, and topics that get more replicas: a test for each rule.
 
-use super::super::moves::{DEFAULT_REPLICAS, DRAIN, MOVE_RATE, REPLICAS};
+use super::super::moves::{DEFAULT_REPLICAS, DEPARTED, DRAIN, MOVE_RATE, REPLICAS};
 use super::super::obstacles::{Obstacle, Obstacles};
 use super::super::{ConfigResource, names};
 use super::*;
@@ -96,7 +96,7 @@ fn a_drain_moves_leaders_then_replicas_then_the_vote() {
     assert_eq!(remove_drained(&cluster.image, &voters), None, "the node votes");
     assert_eq!(cluster.carry_out(remove_drained(&cluster.image, &ids(&[2, 3, 4])).expect("it leaves")), NodeId(1));
     assert!(cluster.image.broker(NodeId(1)).is_none() && cluster.image.drained().is_empty());
-    assert!(cluster.image.overrides(&ConfigResource::AllBrokers).is_empty());
+    assert_eq!(Vec::from_iter(cluster.image.overrides(&ConfigResource::AllBrokers).keys()), [DEPARTED]);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 use super::bootstrap::{Registration, levels, registration_record};
 use super::draft::Draft;
+use super::moves::continue_drain;
 use super::partition_state::{Lead, Loss};
 use super::{Decision, liveness::Verdict};
 use crate::ids::{LogId, NodeId, Offset};
@@ -67,6 +68,7 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
     }
     let mut draft = Draft::new(image);
     draft.push(Record::RegisterBroker(RegisterBrokerRecord { fenced: true, ..registration_record(registration) }));
+    continue_drain(image, node, registration.directory_id, &mut draft);
     for log in draft.partitions_on(&BTreeSet::from([node])) {
         // Without syncs on all replicas, a process that was not shut down cleanly may have lost acknowledged records.
         let unsynced = !registration.clean && is_unsynced(draft.image(), log);

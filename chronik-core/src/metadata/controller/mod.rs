@@ -68,8 +68,9 @@ pub use liveness::{
     Verdict,
 };
 pub use moves::{
-    CoordinatorReplicas, MOVES_IN_MAX, MOVES_MAX, MOVES_OUT_MAX, NoRebalance, Planned, VoteMove, check_rebalance,
-    hindrances, next_vote_move, plan_moves, remove_drained,
+    CoordinatorReplicas, MOVES_IN_MAX, MOVES_MAX, MOVES_OUT_MAX, NoRebalance, Planned, Reduced, Reduction, VoteMove,
+    cancel_drain, check_rebalance, hindrances, next_vote_move, plan_moves, reduce_replicas, remove_drained,
+    remove_stopped,
 };
 pub use placement::{BadAssignment, BadReplication};
 pub use reassign::{ReassignError, ReassignReply, Reassigning, Reassignment, reassign_partitions, reassignments};

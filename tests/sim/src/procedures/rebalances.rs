@@ -8,6 +8,7 @@ use crate::rt::SIMULATION;
 use crate::simulation::Simulation;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::Image;
+use chronik_core::metadata::moves::DISK_PERCENT;
 use chronik_core::metadata::rebalancing::{MODE, Mode, Step};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -40,6 +41,12 @@ impl Simulation {
             self.wait_up_to(Duration::from_secs(3)).await;
             self.note("node added", spare);
             self.bring_in(spare);
+        }
+        // The small disk is at the limit if it has all partitions, which drains and growth may need.
+        let needs_all = self.scenario.procedures.drains || self.scenario.procedures.grows;
+        while needs_all && self.image().is_none_or(|image| image.disk_percent() < 100) {
+            self.configure(None, DISK_PERCENT, Some("100".into()));
+            self.wait_up_to(LOOK_EVERY).await;
         }
         while self.image().is_none_or(|image| image.rebalance_mode() != Some(Mode::Auto)) {
             self.configure(None, MODE, Some(Mode::Auto.name().into()));

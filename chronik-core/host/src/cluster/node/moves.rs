@@ -41,7 +41,7 @@ impl MoveRounds {
         }
         if planned.cuts_rebalance {
             tracing::warn!(
-                "the rebalance ends early: other moves have begun, or a node that was to get replicas is full or gone"
+                "the rebalance ends early: other moves have begun, or a node that was to get replicas is too full or gone"
             );
         }
         if planned.ends_rebalance {
@@ -58,7 +58,11 @@ impl Node {
     pub(super) fn move_replicas(&mut self) {
         let now = self.now();
         let Some(state) = &mut self.controller else { return };
-        let position = state.image.position();
+        let (position, rooms) = (state.image.position(), self.controller_client.rooms());
+        if state.image.rooms().is_none_or(|known| !Arc::ptr_eq(known, &rooms)) {
+            state.image.set_rooms(rooms);
+            state.moves.wake();
+        }
         if now < state.moves.not_before || state.moves.idle_at == Some(position) {
             return;
         }
@@ -88,13 +92,15 @@ impl Node {
         }
         let voting = || membership.members.iter().filter(|member| membership.configuration.is_voter(member.id()));
         let voters: BTreeSet<NodeId> = voting().map(|member| member.node()).collect();
-        if let Some(Decision { records, reply: node }) = controller::remove_drained(image, &voters) {
+        let is_connected = |node| self.transport.is_up(node);
+        if let Some(Decision { records, reply: node }) = controller::remove_stopped(image, &voters, &is_connected) {
             tracing::info!(node = node.0, "node {node} is drained and has stopped: it leaves the cluster");
             self.propose_internal("a drained node that leaves", |_| Decision::new(records, ()));
             return true;
         }
         let (node, directory, votes) = match controller::next_vote_move(image, &voters) {
-            None => return false,
+            // The end of a connection does not change the metadata.
+            None => return controller::remove_drained(image, &voters).is_some(),
             Some(VoteMove::Give(node)) => (node, image.broker(node).map(|broker| broker.directory_id), true),
             Some(VoteMove::Take(node)) => {
                 (node, voting().find(|member| member.node() == node).map(|member| *member.directory_id()), false)

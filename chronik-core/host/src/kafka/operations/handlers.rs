@@ -1,6 +1,6 @@
 //! The handlers of the host's operations. The larger ones are in [`move_report`] and [`undo`].
 
-use super::{Operations, Outcome, ask, invalid};
+use super::{Operations, Outcome, ask, invalid, moves};
 use crate::cluster::balancing::LoadSource;
 use crate::cluster::load;
 use crate::error_codes::with_message;
@@ -31,6 +31,8 @@ impl Default for Operations {
         all.serve(move_report::moves);
         all.serve(move_report::proposal);
         all.serve(|call, Rebalance { plan }| set(call, None, rebalancing::PLAN, plan));
+        all.serve(moves::cancel_drain);
+        all.serve(moves::reduce_replicas);
         all.serve(remote);
         all.serve(why_unreadable);
         all.serve(own_load);

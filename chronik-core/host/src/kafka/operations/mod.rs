@@ -8,6 +8,7 @@
 
 pub(super) mod earlier;
 mod handlers;
+mod moves;
 
 use super::broker::Broker;
 use super::handler::{Call, Handler, Reply};

@@ -38,6 +38,12 @@ pub fn rows() -> Vec<Row> {
         needing(&[(DescribeConfigs, Cluster)], DescribeMoves {}, done),
         needing(&[(DescribeConfigs, Cluster)], ProposeRebalance {}, done),
         needing(&[(AlterConfigs, Cluster), (Alter, Cluster)], Rebalance { plan: None }, done),
+        needing(&[(AlterConfigs, Cluster), (Alter, Cluster)], CancelDrain { node: 9 }, done),
+        needing(
+            &[(Alter, Cluster), (AlterConfigs, T)],
+            ReduceReplicas { topic: topic(), replicas: 1, is_for_all: false, dry_run: false },
+            done,
+        ),
         needing(&[(DescribeConfigs, Cluster)], DescribeRemote {}, done),
         needing(&[(ClusterAction, Cluster)], WhyUnreadable { topic_id: id.0, partition: 0, offset: 0 }, done),
         needing(&[(ClusterAction, Cluster)], DescribeLoad {}, invalid),

@@ -18,20 +18,20 @@ const FILL_MAX: f64 = 75.0;
 /// The difference between the fullest and the emptiest disk that a plan reaches, in points.
 pub(super) const SPREAD_GOAL: u64 = 5;
 /// The goal with a margin, because the files of a copy differ a little in size from the original's.
-const BAND: f64 = SPREAD_GOAL as f64 - 0.25;
+pub(super) const BAND: f64 = SPREAD_GOAL as f64 - 0.25;
 /// A step may pass the edge of the band by so many points. That saves a series of ever smaller steps.
 const OVERSHOOT: f64 = 0.25;
 /// Nothing moves between disks that are closer than this, in points, unless one is full.
 const GAP_MIN: f64 = 1.0;
 /// Replicas below this percentage of their disk stay: moving them changes nothing.
-const REPLICA_MIN: f64 = 0.001;
+pub(super) const REPLICA_MIN: f64 = 0.001;
 
 impl Device {
     pub fn percent(self) -> f64 {
         100.0 * self.used as f64 / self.total.max(1) as f64
     }
 
-    fn bytes(self, points: f64) -> f64 {
+    pub(super) fn bytes(self, points: f64) -> f64 {
         points * self.total as f64 / 100.0
     }
 }
@@ -44,7 +44,7 @@ fn by_fill(model: &Model<'_>) -> Vec<(usize, Device)> {
 }
 
 /// The bytes that a node may still receive.
-fn room(model: &Model<'_>, node: usize) -> f64 {
+pub(super) fn room(model: &Model<'_>, node: usize) -> f64 {
     let node = &model.nodes[node];
     node.device.filter(|_| node.can_receive).map_or(-1.0, |device| device.bytes(FILL_MAX) - node.peak as f64)
 }

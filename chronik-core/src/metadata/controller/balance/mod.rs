@@ -1,4 +1,4 @@
-//! Plans moves that balance the racks, the disks and the traffic of leaders, in this order.
+//! Plans moves that balance the racks, the disks, the numbers of replicas and the traffic of leaders, in this order.
 //!
 //! [`propose`] is a function of the metadata and of each node's [`Load`]. It changes each partition at most once, and none
 //! that an earlier plan has changed in the same way and that still rests ([`Image::resting`]).
@@ -6,9 +6,10 @@
 //! `cluster.rebalance`. All its waiting times are multiples of `cluster.rebalance_interval_ms`, so tests shorten that key.
 //!
 //! - [`model`]: the cluster as the planned steps leave it.
-//! - [`disks`]: copies, for racks and disks. [`leaders`]: changes of preferred leaders, which copy nothing.
+//! - [`disks`]: copies, for racks and disks. [`counts`]: for the numbers of replicas. [`leaders`]: changes of preferred leaders, which copy nothing.
 //! - [`schedule`]: the [`Balancer`].
 
+mod counts;
 mod disks;
 mod leaders;
 mod model;
@@ -72,6 +73,7 @@ pub enum Reason {
     FullDisk,
     Disks,
     Traffic,
+    Counts,
 }
 
 impl Reason {
@@ -81,6 +83,7 @@ impl Reason {
             Reason::FullDisk => "full disk",
             Reason::Disks => "disks",
             Reason::Traffic => "traffic",
+            Reason::Counts => "counts",
         }
     }
 }
@@ -139,6 +142,15 @@ pub fn check_loads(image: &Image, loads: &Loads) -> Result<(), NoRebalance> {
 
 /// Proposes steps for a cluster in which no replicas move.
 pub fn propose(image: &Image, loads: &Loads, scope: &Scope) -> Proposal {
+    propose_with(image, loads, scope, false)
+}
+
+/// Proposes steps for an operator. Only these level the numbers of replicas, too.
+pub fn propose_on_request(image: &Image, loads: &Loads) -> Proposal {
+    propose_with(image, loads, &ON_REQUEST, true)
+}
+
+fn propose_with(image: &Image, loads: &Loads, scope: &Scope, levels_counts: bool) -> Proposal {
     let mut model = Model::new(image, loads);
     let (before, mut advice) = (model.shares(), Vec::new());
     let is_skewed = |model: &Model<'_>| scope.traffic_above.is_some_and(|above| leaders::is_skewed(model, above));
@@ -146,7 +158,8 @@ pub fn propose(image: &Image, loads: &Loads, scope: &Scope) -> Proposal {
     if let Some(spread_above) = scope.spread_above {
         disks::spread_over_racks(&mut model);
         disks::level(&mut model, spread_above);
-        advice.extend(disks::advice(&model));
+        let of_counts = if levels_counts { counts::level(&mut model) } else { None };
+        advice.extend(disks::advice(&model).into_iter().chain(of_counts));
     }
     if is_skewed(&model) {
         leaders::level(&mut model);

@@ -25,7 +25,7 @@ pub(super) struct Part<'a> {
     pub log: LogId,
     pub topic: &'a str,
     pub state: &'a Partition,
-    /// The nodes of its replicas, the preferred leader first.
+    /// The nodes of its replicas after a planned copy, the preferred leader first.
     pub nodes: Vec<usize>,
     /// The size of its largest replica.
     pub bytes: u64,
@@ -138,6 +138,7 @@ impl<'a> Model<'a> {
         target.peak = target.peak.saturating_add(bytes);
         let step = Step::Copy { from: self.nodes[from].id, to: self.nodes[to].id };
         self.add(part, [from, to], step, bytes, reason);
+        self.parts[part].nodes.iter_mut().filter(|node| **node == from).for_each(|node| *node = to);
     }
 
     /// Plans another preferred leader.

@@ -149,9 +149,20 @@ pub fn start_plan(image: &Image, plan: &Plan) -> Decision<bool> {
 
 /// Ends the plan early if producers have filled a disk that is to receive replicas.
 fn spare_full_targets(image: &Image, loads: &Loads) -> Option<Action> {
-    let is_full = |node: &NodeId| loads.get(node).and_then(|load| load.device).is_some_and(|it| it.percent() > FULL);
     let waiting = image.rebalancing().steps(image).filter(|(_, step, state)| step.is_copy() && step.is_waiting(state));
-    let node = waiting.map(|(_, step, _)| step.target()).find(is_full)?;
+    let mut sizes: BTreeMap<_, _> = waiting.map(|(log, step, _)| (log, (step.target(), 0))).collect();
+    for replica in loads.values().flat_map(|load| &load.replicas) {
+        sizes.entry(replica.log).and_modify(|(_, bytes)| *bytes = replica.bytes.max(*bytes));
+    }
+    let is_full = |node: &NodeId| {
+        let coming =
+            || sizes.values().filter(|(to, _)| to == node).map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
+        loads
+            .get(node)
+            .and_then(|load| load.device)
+            .is_some_and(|it| it.percent() > FULL && !it.is_negligible(coming()))
+    };
+    let node = sizes.values().map(|(to, _)| *to).find(is_full)?;
     let why =
         format!("the rebalance ends early: the disk of node {node}, which was to receive replicas, is above {FULL} %");
     Some(Action::Adjust(vec![plan_record(&without_waiting(image.rebalancing(), image))], why))

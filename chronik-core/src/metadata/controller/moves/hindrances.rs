@@ -6,7 +6,9 @@ use super::rebalance::{NoRebalance, check_undisturbed};
 use super::{Need, is_on_drained};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::image::{Image, Partition};
+use crate::metadata::moves::DISK_PERCENT;
 use crate::metadata::obstacles::link;
+use crate::metadata::rooms::Fit;
 use crate::problems::words::{have, named, nodes};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 enum Cause {
     NoLeader,
     NoTarget,
+    /// The disks of all targets would pass their limit.
+    NoRoom,
     TargetDown,
     TargetFull,
     TargetFailed,
@@ -43,7 +47,7 @@ pub fn hindrances(image: &Image, voters: &BTreeSet<NodeId>) -> Vec<String> {
             }
         }
     }
-    let texts = found.iter().map(|(cause, (partitions, nodes))| describe(*cause, partitions, nodes));
+    let texts = found.iter().map(|(cause, (partitions, nodes))| describe(image, *cause, partitions, nodes));
     texts.chain(of_vote(image, voters)).chain(of_rebalance(image)).collect()
 }
 
@@ -74,7 +78,12 @@ fn cause(
     };
     if has_need {
         let unable = || image.staying_brokers().filter(|node| !partition.staying().any(|it| it == *node)).collect();
-        return (planner.targets_for(partition) == 0).then(|| (Cause::NoTarget, unable()));
+        let targets = planner.targets_for(log, partition);
+        if targets.is_empty() {
+            return Some((Cause::NoTarget, unable()));
+        }
+        let is_full = targets.iter().all(|(_, fit)| *fit == Fit::No);
+        return is_full.then(|| (Cause::NoRoom, targets.iter().map(|(node, _)| *node).collect()));
     }
     if incomplete(partition).next().is_none() {
         let missing = partition.staying().filter(|node| !partition.isr.contains(node));
@@ -92,7 +101,7 @@ fn cause(
     })
 }
 
-fn describe(cause: Cause, partitions: &[String], culprits: &BTreeSet<NodeId>) -> String {
+fn describe(image: &Image, cause: Cause, partitions: &[String], culprits: &BTreeSet<NodeId>) -> String {
     let (named, nodes) = (named(partitions), nodes(culprits));
     match cause {
         Cause::NoLeader => format!(
@@ -106,6 +115,11 @@ fn describe(cause: Cause, partitions: &[String], culprits: &BTreeSet<NodeId>) ->
         Cause::NoTarget => format!(
             "{named} cannot get another replica: all nodes without one are down or full. Start {nodes} or make room \
              there, or add a node."
+        ),
+        Cause::NoRoom => format!(
+            "{named} cannot get another replica: it would fill the disk of {nodes} beyond {} %. Make room there, add a \
+             node, or raise the limit with `chronik broker configure {DISK_PERCENT}=PERCENT`.",
+            image.disk_percent()
         ),
         Cause::TargetDown => format!("{named} cannot be copied to a node that is down. Start or drain {nodes}."),
         Cause::TargetFull => format!("{named} cannot be copied to a full disk. Make room on {nodes}."),

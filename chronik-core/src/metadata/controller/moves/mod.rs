@@ -11,14 +11,17 @@ mod hindrances;
 mod leaving;
 mod planner;
 mod rebalance;
+mod reduce;
 mod requests;
 
 pub use hindrances::hindrances;
-pub use leaving::{VoteMove, next_vote_move, remove_drained};
+pub(super) use leaving::continue_drain;
+pub use leaving::{VoteMove, cancel_drain, next_vote_move, remove_drained, remove_stopped};
 pub(super) use planner::can_receive;
 pub use planner::{MOVES_IN_MAX, MOVES_MAX, MOVES_OUT_MAX};
 pub use rebalance::{NoRebalance, check_rebalance};
 pub(super) use rebalance::{plan_record, without_waiting};
+pub use reduce::{Reduced, Reduction, reduce_replicas};
 pub(super) use requests::{cancel_withdrawn, check_cluster_change, check_replicas};
 
 use super::draft::Draft;
@@ -108,8 +111,9 @@ pub fn plan_moves(image: &Image, coordinators: &[CoordinatorReplicas]) -> Decisi
         if planner.is_exhausted() {
             break;
         }
-        let Some(target) = planner.replace(topic, partition, &need.leaving, need.missing) else { continue };
-        if draft.update_from(LogId { topic: topic.id, partition: number }, target, None, Lead::Keep) {
+        let log = LogId { topic: topic.id, partition: number };
+        let Some(target) = planner.replace(log, topic, partition, &need.leaving, need.missing) else { continue };
+        if draft.update_from(log, target, None, Lead::Keep) {
             planned.moves += 1;
             planned.topics.insert(topic.name.clone());
         }

@@ -11,11 +11,13 @@
 //!
 //! **Limits.** The limits include reassignments that an operator has started. They exclude reassignments whose target is down
 //! or full, or that have no leader, so that such a node does not stop the moves between the others.
+//! A broker whose disk would pass its limit is no target ([`crate::metadata::rooms`]).
 
 use super::super::reassign::moving;
-use crate::ids::{NodeId, TopicId};
+use crate::ids::{LogId, NodeId, TopicId};
 use crate::metadata::image::{Image, Partition, Topic};
 use crate::metadata::obstacles::Obstacle;
+use crate::metadata::rooms::{Budget, Fit};
 use std::collections::BTreeMap;
 
 /// Maximum number of replicas that a broker receives at a time.
@@ -34,6 +36,7 @@ pub(super) struct Planner<'a> {
     image: &'a Image,
     /// The brokers that can receive replicas, with their racks.
     targets: BTreeMap<NodeId, Option<&'a str>>,
+    budget: Option<Budget<'a>>,
     moves: usize,
     incoming: Counts,
     outgoing: Counts,
@@ -99,6 +102,7 @@ impl<'a> Planner<'a> {
         let mut planner = Self {
             image,
             targets: targets.map(|node| (node, rack(image, node))).collect(),
+            budget: Budget::new(image),
             moves: 0,
             incoming: Counts::new(),
             outgoing: Counts::new(),
@@ -126,15 +130,24 @@ impl<'a> Planner<'a> {
         self.moves >= MOVES_MAX || self.busy_targets >= BUSY_TARGETS_PER_ROUND
     }
 
-    /// The number of brokers that could get a replica of the partition, or keep one that a running move would remove.
-    pub fn targets_for(&self, partition: &Partition) -> usize {
-        self.targets.len() - partition.staying().filter(|node| self.targets.contains_key(node)).count()
+    /// Whether the disk of a broker has room for a copy.
+    pub fn fit(&self, log: LogId, node: NodeId) -> Fit {
+        self.budget.as_ref().map_or(Fit::Yes, |budget| budget.fit(log, node))
+    }
+
+    /// The brokers that could get a replica of the partition if their disks have room, or keep one that a running move would
+    /// remove.
+    pub fn targets_for(&self, log: LogId, partition: &Partition) -> Vec<(NodeId, Fit)> {
+        let free = self.targets.keys().copied().filter(|node| !partition.staying().any(|it| it == *node));
+        free.map(|node| (node, if partition.removing.contains(&node) { Fit::Yes } else { self.fit(log, node) }))
+            .collect()
     }
 
     /// The state in which the partition begins to move a replica to a given broker. `None` if it cannot begin now.
-    pub fn move_replica(&mut self, partition: &Partition, from: NodeId, to: NodeId) -> Option<Partition> {
+    pub fn move_replica(&mut self, log: LogId, partition: &Partition, from: NodeId, to: NodeId) -> Option<Partition> {
         let leader = partition.leader.filter(|leader| of(&self.outgoing, *leader) < MOVES_OUT_MAX)?;
-        if self.moves >= MOVES_MAX || !self.targets.contains_key(&to) || of(&self.incoming, to) >= MOVES_IN_MAX {
+        let is_target = self.targets.contains_key(&to) && self.fit(log, to) == Fit::Yes;
+        if self.moves >= MOVES_MAX || !is_target || of(&self.incoming, to) >= MOVES_IN_MAX {
             return None;
         }
         let goal = partition.staying().map(|node| if node == from { to } else { node });
@@ -142,6 +155,7 @@ impl<'a> Planner<'a> {
         self.moves += 1;
         add(&mut self.outgoing, leader);
         add(&mut self.incoming, to);
+        self.budget.iter_mut().for_each(|budget| budget.take(log, to));
         Some(target)
     }
 
@@ -151,6 +165,7 @@ impl<'a> Planner<'a> {
     /// A new replica takes the place of the one that it replaces, so that the preferred leaders stay evenly spread.
     pub fn replace(
         &mut self,
+        log: LogId,
         topic: &Topic,
         partition: &Partition,
         leaving: &[NodeId],
@@ -158,8 +173,13 @@ impl<'a> Planner<'a> {
     ) -> Option<Partition> {
         let (image, leader) = (self.image, partition.leader?);
         let is_counted = self.is_copying(partition);
-        let needed = self.targets_for(partition).min(leaving.len() + more);
-        if needed == 0 || !is_counted && of(&self.outgoing, leader) >= MOVES_OUT_MAX {
+        if !is_counted && of(&self.outgoing, leader) >= MOVES_OUT_MAX {
+            return None;
+        }
+        let mut free = self.targets_for(log, partition);
+        free.retain(|(_, fit)| *fit != Fit::No);
+        let needed = free.len().min(leaving.len() + more);
+        if needed == 0 || free.iter().any(|(_, fit)| *fit == Fit::NotMeasured) {
             return None;
         }
         let all = || image.topics().map(|topic| &**topic);
@@ -169,7 +189,8 @@ impl<'a> Planner<'a> {
         let mut racks: Vec<Option<&str>> = kept.map(|node| rack(image, node)).collect();
         let mut chosen: Vec<NodeId> = Vec::new();
         while chosen.len() < needed {
-            let is_free = |id: &NodeId| !partition.staying().any(|node| node == *id) && !chosen.contains(id);
+            let is_free =
+                |id: &NodeId| free.binary_search_by_key(id, |(node, _)| *node).is_ok() && !chosen.contains(id);
             let (node, rack) = self.targets.iter().filter(|(id, _)| is_free(id)).min_by_key(|(node, rack)| {
                 let (in_rack, needs_copy) =
                     (racks.iter().filter(|has| has == rack), !partition.removing.contains(node));
@@ -195,6 +216,9 @@ impl<'a> Planner<'a> {
         for node in chosen {
             for counts in [&mut *total, &mut *of_topic, &mut self.incoming] {
                 add(counts, node);
+            }
+            if !partition.removing.contains(&node) {
+                self.budget.iter_mut().for_each(|budget| budget.take(log, node));
             }
         }
         if !is_counted {

@@ -1,7 +1,7 @@
 //! Carries out the plan of a rebalance ([`crate::metadata::rebalancing`]).
 //!
 //! A plan waits while a node is down or the releases differ. It ends early if other moves begin, or if a disk that is to
-//! receive replicas is full: the sizes on which it was based no longer hold then. Its running copies finish, except those
+//! receive replicas is full or would pass its limit: the sizes on which it was based no longer hold then. Its running copies finish, except those
 //! to a full disk.
 
 use super::super::Decision;
@@ -14,6 +14,7 @@ use crate::ids::{LogId, NodeId};
 use crate::metadata::image::{ConfigResource, Image, Partition};
 use crate::metadata::rebalancing::{DONE, DONE_MAX, PLAN, Plan, Step};
 use crate::metadata::records::Record;
+use crate::metadata::rooms::Fit;
 use crate::metadata::snapshot::config_record;
 use crate::problems::words::nodes;
 use std::collections::BTreeSet;
@@ -21,7 +22,7 @@ use std::collections::BTreeSet;
 /// Why no step of a rebalance begins now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoRebalance {
-    #[error("the cluster drains {}. Wait until it has left the cluster", nodes(.0))]
+    #[error("the cluster drains {}. Stop it when it is empty, or take that back with `chronik cluster drain ID --cancel`", nodes(.0))]
     Draining(BTreeSet<NodeId>),
     #[error("other replicas are being moved or added. Wait until that has finished")]
     Reassigning,
@@ -107,8 +108,10 @@ pub(super) fn continue_plan(image: &Image) -> Decision<Planned> {
         step.is_copy() && is_full || image.broker(step.target()).is_none()
     };
     let verdict = check_undisturbed(image);
+    let mut planner = Planner::new(image);
     let is_outdated = matches!(verdict, Err(NoRebalance::Draining(_) | NoRebalance::Reassigning))
-        || steps(Step::is_running).chain(steps(Step::is_waiting)).any(|(_, step, _)| is_lost(step));
+        || steps(Step::is_running).chain(steps(Step::is_waiting)).any(|(_, step, _)| is_lost(step))
+        || steps(Step::is_waiting).any(|(log, step, _)| step.is_copy() && planner.fit(log, step.target()) == Fit::No);
     let waits = steps(Step::is_waiting).next().is_some();
     if !waits && steps(Step::is_running).next().is_none() {
         draft.push(plan_record(&Plan::default()));
@@ -127,10 +130,9 @@ pub(super) fn continue_plan(image: &Image) -> Decision<Planned> {
             planned.cuts_rebalance = true;
         }
     } else if waits && verdict.is_ok() {
-        let mut planner = Planner::new(image);
         for (log, step, state) in steps(Step::is_waiting) {
             let (target, lead) = match step {
-                Step::Copy { from, to } => (planner.move_replica(state, from, to), Lead::Keep),
+                Step::Copy { from, to } => (planner.move_replica(log, state, from, to), Lead::Keep),
                 Step::Lead { to } => {
                     let others = state.replicas.iter().copied().filter(|node| *node != to);
                     (moving(state, [to].into_iter().chain(others).collect()).ok(), Lead::Prefer)

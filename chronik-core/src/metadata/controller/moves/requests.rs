@@ -91,7 +91,8 @@ fn refusal(image: &Image, node: NodeId, drained: &BTreeSet<NodeId>, default: usi
             count => format!(" In total, {} topics have more than {remaining}.", count + 1),
         };
         return Some(format!(
-            "topic {} has {} replicas, and {remain}.{others} Add a node first",
+            "topic {} has {} replicas, and {remain}.{others} Add a node first, or remove replicas with `chronik topic \
+             replicas --reduce`",
             widest.name,
             needs(widest)
         ));

@@ -1,0 +1,96 @@
+//! The part of `chronik topic replicas --reduce` that removes replicas. All topics are checked before the first one changes.
+
+use crate::moves::Look;
+use crate::output::{self, Failure, counted, printable};
+use chronik_client::Client;
+use chronik_client::operations::{Operation, ReduceReplicas, reports::Reduced};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) struct Reduction {
+    replicas: usize,
+    is_for_all: bool,
+    /// What the controller would do with each topic that has too many replicas.
+    topics: BTreeMap<String, Reduced>,
+}
+
+impl Reduction {
+    /// Checks the named topics, or all if there are no names. Changes nothing.
+    pub fn plan(client: &mut Client, look: &Look, names: &BTreeSet<&str>, replicas: usize) -> Result<Self, Failure> {
+        let mut reduction = Self { replicas, is_for_all: names.is_empty(), topics: BTreeMap::new() };
+        let mut names = names.clone();
+        if reduction.is_for_all {
+            check_all(look, replicas)?;
+            names.extend(look.partitions.iter().filter(|it| it.replicas.len() > replicas).map(|it| &*it.topic));
+        }
+        for name in names {
+            let reduced = reduction.ask(client, name, true)?;
+            if reduced.surplus > 0 || reduced.note.is_some() {
+                reduction.topics.insert(name.to_owned(), reduced);
+            }
+        }
+        Ok(reduction)
+    }
+
+    fn ask(&self, client: &mut Client, topic: &str, dry_run: bool) -> Result<Reduced, Failure> {
+        let request =
+            ReduceReplicas { topic: topic.into(), replicas: self.replicas, is_for_all: self.is_for_all, dry_run };
+        let doing = format!("removing replicas of {topic}");
+        Ok(client.retry_at(ReduceReplicas::PLACE, |client, to| client.operate_at(to, &request, &doing))?)
+    }
+
+    pub fn execute(&self, client: &mut Client) -> Result<(), Failure> {
+        for (topic, _) in self.changed() {
+            while self.ask(client, topic, false)?.continues {}
+        }
+        Ok(())
+    }
+
+    fn changed(&self) -> impl Iterator<Item = (&String, usize)> {
+        self.topics.iter().map(|(topic, reduced)| (topic, reduced.surplus)).filter(|(_, surplus)| *surplus > 0)
+    }
+
+    fn notes(&self) -> impl Iterator<Item = &String> {
+        self.topics.values().filter_map(|reduced| reduced.note.as_ref())
+    }
+
+    /// Whether no topic keeps more replicas.
+    pub fn is_exact(&self) -> bool {
+        self.notes().next().is_none()
+    }
+
+    pub fn print(&self) -> Result<(), Failure> {
+        let replicas = counted(self.changed().map(|(_, surplus)| surplus).sum(), "replica");
+        output::line(&format!("{replicas} to remove, of {}.", counted(self.changed().count(), "topic")))?;
+        self.notes().try_for_each(|note| output::line(&format!("The internal {}.", printable(note))))
+    }
+
+    pub fn to_json(&self) -> Value {
+        let topic =
+            |(topic, it): (&String, &Reduced)| json!({ "topic": topic, "replicas": it.surplus, "note": it.note });
+        self.topics.iter().map(topic).collect()
+    }
+}
+
+/// Refuses a request for all topics that would miss some, or that new topics cannot follow.
+fn check_all(look: &Look, replicas: usize) -> Result<(), Failure> {
+    let Some(counts) = look.moves.counts.as_ref().filter(|_| look.moves.disk_percent.is_some()) else {
+        return Err(chronik_client::operations::unsupported("removing replicas").into());
+    };
+    if let hidden @ 1.. =
+        counts.hidden_partitions.range(replicas + 1..).map(|(_, partitions)| partitions).sum::<usize>()
+    {
+        return Err(Failure::failed(format!(
+            "nothing was changed: topics that this user may not describe have {} with more than {replicas} replicas. Repeat \
+             the command with the right to alter the configurations of all topics, or name the topics",
+            counted(hidden, "partition")
+        )));
+    }
+    match look.moves.default_in_sync_min {
+        least if least > replicas => Err(Failure::failed(format!(
+            "nothing was changed: new topics cannot have fewer replicas than min.insync.replicas, which is {least}. Lower \
+             that first with `chronik broker configure min.insync.replicas={replicas}`, or name the topics"
+        ))),
+        _ => Ok(()),
+    }
+}

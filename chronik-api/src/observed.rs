@@ -7,6 +7,7 @@ use crate::cluster::node_requests::NodeRequests;
 use crate::cluster::quorum_monitor::QuorumMonitor;
 use crate::cluster::status;
 use crate::readiness::Readiness;
+use crate::status::moves::Moves;
 use crate::upgrade::Upgrade;
 use async_trait::async_trait;
 use chronik_client::status::Status;
@@ -19,6 +20,7 @@ use chronik_host::metrics::{MetricsSource, Snapshot};
 use serde_json::{Value, json};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 /// The data of `/readyz`, `/cluster` and `/metrics`, before and after the broker has started.
 #[derive(Default)]
@@ -146,6 +148,10 @@ impl MetricsSource for Observed {
             let own = OwnRequests::new(broker.clone(), listener.clone());
             snapshot.share_lags = share_lag::collect(&own, &snapshot.groups).await;
         }
+        let image = broker.metadata.image();
+        snapshot.moves = Moves::of(broker, &image, self.quorum().as_ref()).sample();
+        let age = |taken: Timestamp| Duration::from_millis(u64::try_from(now.0.saturating_sub(taken.0)).unwrap_or(0));
+        snapshot.backup_age = image.last_backup().map(age);
         Snapshot { cluster, certificates, unfinalized_seconds, ..snapshot }
     }
 }

@@ -33,3 +33,19 @@ nodeSelector: {}
 tolerations: []
 imagePullSecrets: []
 podAnnotations: {}
+
+# For the Prometheus Operator and Grafana's sidecar.
+monitoring:
+  serviceMonitor: false
+  # A PrometheusRule with files/alerts.yml, for this release only.
+  rules: false
+  # A ConfigMap with files/dashboard.json. One release is enough: the dashboard shows all clusters.
+  dashboard: false
+  # Labels of these three, such as those by which your Prometheus selects them.
+  labels: {}
+  # The label `job` of the metrics. Empty: NAMESPACE/RELEASE.
+  job: ""
+  # Further fields of the ServiceMonitor's endpoint, such as interval, scheme or tlsConfig.
+  endpoint: {}
+  # Names of alerts to leave out.
+  withoutAlerts: []

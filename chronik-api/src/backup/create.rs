@@ -9,9 +9,10 @@ use super::manifest::{LogCopy, Manifest, Missing, Stored};
 use super::source::{self, View};
 use super::store::{self, Store};
 use super::{BackupError, Progress, Report, origin, states};
-use chronik_client::Client;
 use chronik_client::fetcher::{Position, not_now};
 use chronik_client::leaders::{Led, by_leader};
+use chronik_client::operations::{Operation, RecordBackup};
+use chronik_client::{Client, ClientError};
 use chronik_core::crc32c::crc32c;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;
@@ -65,6 +66,16 @@ pub fn create(
     // This also frees the space of a failed run.
     let removed = store.remove_unused();
     created.and_then(|created| removed.map(|()| created))
+}
+
+/// Tells the cluster that this backup is complete, for its metric. Controllers of earlier releases do not keep that.
+pub fn record(client: &mut Client, manifest: &Manifest) -> Result<(), ClientError> {
+    let recorded = client.retry_at(RecordBackup::PLACE, |client, to| {
+        let age_ms = Clock::start().wall().0.saturating_sub(manifest.taken_ms).max(0);
+        let request = RecordBackup { age_ms: u32::try_from(age_ms).unwrap_or(u32::MAX) };
+        client.operate_at(to, &request, "storing the time of the backup in the cluster")
+    });
+    recorded.or_else(|why| if why.code() == Some(ErrorCode::UNSUPPORTED_VERSION) { Ok(()) } else { Err(why) })
 }
 
 /// Decides whether a failure ends the run. It counts failures instead of time, since an attempt may copy for hours.

@@ -9,7 +9,7 @@ use crate::backup::{BackupError, Progress};
 use chronik_client::ClientError;
 use chronik_commands::ClientArgs;
 use chronik_commands::hints::explained;
-use chronik_commands::output::{Failure, Table, counted, date, print_json, printable, size};
+use chronik_commands::output::{Failure, Table, counted, date, note, print_json, printable, size};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ConfigResource;
 use chronik_core::metadata::names::is_internal;
@@ -170,7 +170,8 @@ pub(super) fn left_out(configs: &[(ConfigResource, String)]) -> Vec<String> {
 }
 
 fn create(directory: &Path, keep: Option<usize>, args: &ClientArgs) -> Result<(), Failure> {
-    let created = create::create(&mut args.connect()?, directory, keep, &mut reporter("copied", None));
+    let mut client = args.connect()?;
+    let created = create::create(&mut client, directory, keep, &mut reporter("copied", None));
     let Created { manifest, written_bytes, kept } = created.map_err(|why| {
         let hint = match &why {
             BackupError::Client(why) if why.is_transient() => "Run the command again, or with a longer --timeout.",
@@ -185,6 +186,12 @@ fn create(directory: &Path, keep: Option<usize>, args: &ClientArgs) -> Result<()
             Failure::from(why).text()
         ))
     })?;
+    if manifest.missing().is_empty()
+        && let Err(why) = create::record(&mut client, &manifest)
+    {
+        let why = explained(&why);
+        note(&format!("Warning: the backup is complete, but chronik_backup_age_seconds does not show it: {why}"));
+    }
     let (text, mut json) = summary(&manifest);
     let printed = (|| {
         if args.json {

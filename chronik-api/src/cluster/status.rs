@@ -135,7 +135,7 @@ fn is_former(members: &[(Member, bool)], member: &Member, is_voter: bool, regist
     })
 }
 
-fn peer(peer: PeerStatus) -> Peer {
+pub(crate) fn peer(peer: PeerStatus) -> Peer {
     let PeerStatus { node, address, is_up: up, is_encrypted: encrypted, trouble, protocol_revision, .. } = peer;
     let (transport, round_trip_us) = (peer.transport.into(), peer.round_trip.map(|time| time.as_micros() as u64));
     Peer {

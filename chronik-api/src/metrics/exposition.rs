@@ -1,6 +1,7 @@
 //! Formats all metrics as text for Prometheus.
 
 mod links;
+mod procedures;
 mod remote;
 mod shares;
 
@@ -103,6 +104,7 @@ impl Collector for Scrape {
         self.cluster(&mut families)?;
         self.certificates(&mut families)?;
         self.groups(&mut families)?;
+        procedures::encode(&self.snapshot, &mut families)?;
         remote::encode(&self.snapshot.remote, &mut families)?;
         shares::encode(&self.snapshot.shares, &mut families)?;
         shares::encode_lags(&self.snapshot.share_lags, &mut families)?;

@@ -1,6 +1,7 @@
 //! The web page at `/` of the admin endpoint, and its data below `/page/`.
 //!
-//! - [`overview`]: the JSON data of all views except the records, from the samples of `crate::status`.
+//! - [`overview`]: the JSON data of all views except the records, from the samples of `crate::status`. [`moves`]: its part on
+//!   drains, rebalances and other moves.
 //! - [`records`]: the newest records of a topic. [`changes`]: what the page can change on a broker for development.
 //! - [`guard`]: access control. [`key`]: the key for records. [`cache`]: keeps responses.
 //! - [`document`]: the HTML document. Its HTML, CSS and JavaScript are in `web`.
@@ -13,6 +14,7 @@ mod changes;
 mod document;
 pub mod guard;
 pub mod key;
+mod moves;
 mod overview;
 mod records;
 
@@ -103,9 +105,9 @@ impl Page {
         self.guard.origins.check(headers).map_err(|Error(_, why)| why)
     }
 
-    /// Records the lag of all groups until it is cancelled.
+    /// Records the lag of all groups, and the starts of drains, until it is cancelled.
     pub async fn record_lag(self: Arc<Self>) {
-        self.sampler.record_lag().await;
+        tokio::join!(self.sampler.record_lag(), self.sampler.drain_starts.record(&self.sampler.observed));
     }
 
     /// Responds to browsers at `/` and to requests for data. `None` for all other requests.

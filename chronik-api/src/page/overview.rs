@@ -1,18 +1,23 @@
 //! The JSON data of all views of the page except the records.
 
-use super::Page;
-use crate::cluster::status::numbers;
+use super::{Page, moves};
+use crate::cluster::status::{numbers, peer};
 use crate::status::Recent;
 use crate::status::cluster_snapshot::{BrokerData, ClusterSnapshot, Log};
 use crate::status::history::{History, SAMPLE_EVERY};
+use crate::status::moves::Moves;
 use crate::status::shares::{GROUPS_MAX, Shares, by_lag, group_summary};
 use chronik_client::offsets::Progress;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{ConfigResource, Topic};
+use chronik_core::problems::Quorum;
 use chronik_core::remote::Pointer;
 use chronik_host::kafka::broker::Broker;
+use chronik_host::kafka::undo;
 use chronik_host::runtime::lock;
 use serde_json::{Value, json};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The maximum number of topics in a response, in the order of their names. More would be megabytes every two seconds.
@@ -20,6 +25,8 @@ use std::sync::Arc;
 const TOPICS_MAX: usize = 1_000;
 /// The maximum number of partitions in the list of those that are not in sync.
 const NOT_IN_SYNC_MAX: usize = 25;
+/// The maximum number of deleted topics in a response, the newest first.
+const DELETED_MAX: usize = 100;
 /// The maximum number of groups in a response that have a chart of their lag …
 const DRAWN_GROUPS_MAX: usize = 100;
 /// … and the number of points in this chart.
@@ -89,8 +96,9 @@ impl Page {
     pub(super) async fn state(&self, broker: &Arc<Broker>) -> Value {
         let (observed, recent) = (&self.sampler.observed, self.sampler.samples(broker).await);
         let (snapshot, history) = (&recent.now.cluster, lock(&self.sampler.history));
+        let quorum = observed.quorum();
         // `None` without a controller. The metadata about fenced brokers and in-sync replicas may then be out of date.
-        let controller = observed.quorum().map_or(Some(broker.node), |quorum| quorum.controller);
+        let controller = quorum.as_ref().map_or(Some(broker.node), |quorum| quorum.controller);
         let not_ready = self.sampler.readiness.get().is_err().then_some(broker.node);
         let image = &snapshot.image;
         let (lags, shares) = (by_lag(snapshot), Shares::of(snapshot));
@@ -104,6 +112,21 @@ impl Page {
             shown["history"] = drawn.into();
             shown
         });
+        let mut replicas = BTreeMap::<NodeId, usize>::new();
+        let all = image.topics().flat_map(|topic| &topic.partitions).flat_map(|partition| &partition.replicas);
+        all.for_each(|node| *replicas.entry(*node).or_default() += 1);
+        let nodes = snapshot.nodes.keys().map(|id| {
+            let replicas = replicas.get(id).copied().unwrap_or(0);
+            node(snapshot, *id, replicas, quorum.as_ref(), not_ready)
+        });
+        let peers = observed.links().map(|links| {
+            let [raft, replication] = [links.raft.status(), links.replication.status()]
+                .map(|peers| Vec::from_iter(peers.into_iter().filter(|it| image.broker(it.node).is_some()).map(peer)));
+            json!({ "raft": raft, "replication": replication })
+        });
+        let mut deleted = undo::restorable(broker, image);
+        deleted.sort_by_key(|kept| Reverse(kept.since_ms));
+        let moves = Moves::of(broker, image, quorum.as_ref());
         json!({
             "now": broker.runtime.wall().0,
             "node": broker.node.0,
@@ -111,8 +134,13 @@ impl Page {
             "version": env!("CARGO_PKG_VERSION"),
             "cluster_id": image.cluster_id(),
             "problems": self.sampler.problems(broker, image, snapshot, &history),
-            "nodes": snapshot.nodes.keys().map(|id| node(snapshot, *id, controller, not_ready)).collect::<Vec<_>>(),
+            "nodes": nodes.collect::<Vec<_>>(),
             "links": observed.links().map(|links| links.listed(image)),
+            "peers": peers,
+            "moves": moves::to_json(&moves, snapshot, &self.sampler.drain_starts),
+            "last_backup": image.last_backup().map(|taken| taken.0),
+            "deleted": deleted.iter().take(DELETED_MAX).collect::<Vec<_>>(),
+            "deleted_count": deleted.len(),
             "upgrade": observed.upgrade.status(broker, observed.links()),
             "partitions": image.partitions_count(),
             "in_sync_known": controller.is_some(),
@@ -128,8 +156,15 @@ impl Page {
     }
 }
 
-/// `not_ready` is this broker, if it is not ready.
-fn node(snapshot: &ClusterSnapshot, id: NodeId, controller: Option<NodeId>, not_ready: Option<NodeId>) -> Value {
+/// `quorum` is `None` for a single broker. `not_ready` is this broker, if it is not ready.
+fn node(
+    snapshot: &ClusterSnapshot,
+    id: NodeId,
+    replicas: usize,
+    quorum: Option<&Quorum>,
+    not_ready: Option<NodeId>,
+) -> Value {
+    let controller = quorum.map_or(Some(id), |quorum| quorum.controller);
     let (Some(node), Some(known)) = (snapshot.nodes.get(&id), snapshot.image.broker(id)) else { return Value::Null };
     let state = match &node.data {
         _ if not_ready == Some(id) => "not ready",
@@ -145,7 +180,10 @@ fn node(snapshot: &ClusterSnapshot, id: NodeId, controller: Option<NodeId>, not_
         "state": state,
         "why": node.data.as_ref().err(),
         "controller": controller == Some(id),
+        "votes": quorum.map(|quorum| quorum.voters.contains(&id)),
+        "drained": snapshot.image.is_drained(id),
         "rack": known.rack,
+        "replicas": replicas,
         "leads": data.map(|data| data.logs.len()),
         "device_bytes": data.and_then(|data| data.device).map(|(total, _)| total),
         "free_bytes": data.and_then(|data| data.device).map(|(_, free)| free),
@@ -208,6 +246,7 @@ pub(super) fn topic(recent: &Recent, name: &str) -> Option<Value> {
             "partition": partition,
             "leader": facts.leader.map(|leader| leader.0),
             "replicas": numbers(&facts.replicas),
+            "adding": numbers(&facts.adding),
             "in_sync": numbers(&facts.isr),
             "start": log.map(|log| log.start),
             "end": log.map(|log| log.end),

@@ -4,11 +4,13 @@
 //! over the Kafka protocol. Only the values of share groups, which that protocol lacks, always pass between the nodes.
 
 use super::brokers::Brokers;
+use super::moves::storage_moves;
 use crate::config::ListenAddress;
 use chronik_client::leaders::{Led, partitions_of};
 use chronik_client::offsets::{BY_NAME, Offsets, Progress, ProgressByPartition, offsets_in};
+use chronik_client::operations::{DescribeSecondLogs, reports::SecondLogs};
 use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, To, check};
-use chronik_core::ids::{LogId, NodeId};
+use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::{self, Image};
 use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::operations::share_samples;
@@ -64,6 +66,10 @@ impl Group {
 pub struct BrokerData {
     /// The logs of the partitions that it leads.
     pub logs: BTreeMap<LogId, Log>,
+    /// The bytes of the replicas that are being copied to it.
+    pub copied: BTreeMap<LogId, i64>,
+    /// Its part of the moves to another storage engine, if it has told it.
+    pub storage_moves: BTreeMap<TopicId, SecondLogs>,
     /// The groups that it coordinates.
     pub groups: Vec<Group>,
     /// The values of share groups in the partitions that it leads, if it has told them.
@@ -149,6 +155,24 @@ impl ClusterSnapshot {
         brokers.retain(&self.nodes.values().map(|node| node.address.clone()).collect::<Vec<_>>());
     }
 
+    /// Adds the progress of the moves to another storage engine. The requests of `brokers` pass between the nodes.
+    pub async fn add_storage_moves(&mut self, broker: &Broker, brokers: &Brokers) {
+        let topics = Vec::from_iter(storage_moves(&self.image).map(|(topic, _)| (topic.id, topic.name.to_string())));
+        let mut requests = Vec::new();
+        for (&id, Node { address, data }) in self.nodes.iter_mut().filter(|_| !topics.is_empty()) {
+            let Ok(data) = data else { continue };
+            if id == broker.node {
+                let own = topics.iter().map(|(topic, _)| (*topic, broker.partitions.describe_second_logs(*topic)));
+                data.storage_moves = own.collect();
+            } else if self.image.has_operations() {
+                let topics = topics.clone();
+                let reports = brokers.ask(id, address, TIMEOUT, move |client| second_logs(client, topics));
+                requests.push(async move { data.storage_moves = reports.await.unwrap_or_default() });
+            }
+        }
+        join_all(requests).await;
+    }
+
     /// A snapshot without the data of the other brokers.
     pub fn of_this_broker(broker: &Broker, listener: &str) -> Self {
         let image = broker.metadata.image();
@@ -200,6 +224,10 @@ pub fn address(broker: &metadata::Broker, listener: &str) -> String {
     ListenAddress { host: found.host.clone(), port: found.port }.to_string()
 }
 
+fn is_copied_to(image: &Image, id: LogId, node: NodeId) -> bool {
+    image.partition(id.topic, id.partition).is_some_and(|partition| partition.adding.contains(&node))
+}
+
 fn data_of_this_broker(broker: &Broker) -> BrokerData {
     let led = broker.partitions.all().into_iter().filter_map(|partition| {
         let status = partition.status();
@@ -217,9 +245,13 @@ fn data_of_this_broker(broker: &Broker) -> BrokerData {
             .map(|at| ((at.topic, at.partition), Progress::committed(at.committed)))
             .collect(),
     });
+    let image = broker.metadata.image();
+    let incoming = broker.partitions.all().into_iter().filter(|it| is_copied_to(&image, it.id(), broker.node));
     let usage = broker.partitions.engines().usage();
     BrokerData {
         logs: led.collect(),
+        copied: incoming.map(|it| (it.id(), i64::try_from(it.log_state().bytes).unwrap_or(i64::MAX))).collect(),
+        storage_moves: BTreeMap::new(),
         groups: groups.collect(),
         shares: None,
         device: usage.device_total_bytes.zip(usage.device_free_bytes),
@@ -243,6 +275,9 @@ fn fetch_data(client: &mut Client, image: &Image, node: NodeId) -> Result<Broker
                 let id = LogId { topic: known.id, partition: partition.partition_index };
                 if let Some(log) = data.logs.get_mut(&id) {
                     log.bytes = partition.partition_size;
+                }
+                if is_copied_to(image, id, node) {
+                    data.copied.insert(id, partition.partition_size);
                 }
             }
         }
@@ -301,6 +336,22 @@ fn start_offsets(
     for group in groups {
         match chronik_client::shares::starts(client, To::Any, &group) {
             Ok(starts) => drop(all.insert(group, starts)),
+            Err(why) if why.code().is_some() => {}
+            Err(why) => return Err(why),
+        }
+    }
+    Ok(all)
+}
+
+/// The second logs of these topics. Topics that return an error are omitted, for example after their deletion.
+fn second_logs(
+    client: &mut Client,
+    topics: Vec<(TopicId, String)>,
+) -> Result<BTreeMap<TopicId, SecondLogs>, ClientError> {
+    let mut all = BTreeMap::new();
+    for (id, topic) in topics {
+        match client.operate_at(To::Any, &DescribeSecondLogs { topic }, "asking for the storage of a topic") {
+            Ok(report) => drop(all.insert(id, report)),
             Err(why) if why.code().is_some() => {}
             Err(why) => return Err(why),
         }

@@ -2,12 +2,14 @@
 //!
 //! - [`cluster_snapshot`]: the state of all brokers; [`brokers`]: the connections to them. [`shares`]: the sums of share groups.
 //! - [`problems`]: what problems are found from. [`history`]: the lag of groups since this process started.
+//! - [`moves`]: what is left of drains, rebalances and requests for more replicas.
 //! - [`acks`]: the time that acknowledgements spend in each stage. [`operations`]: the status for commands that log in.
 
 pub mod acks;
 pub mod brokers;
 pub mod cluster_snapshot;
 pub mod history;
+pub mod moves;
 mod operations;
 pub mod problems;
 pub mod shares;
@@ -24,6 +26,7 @@ use chronik_host::metrics::Metrics;
 use chronik_host::runtime::lock;
 use cluster_snapshot::{ClusterSnapshot, Lag};
 use history::History;
+use moves::DrainStarts;
 use serde_json::Value;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -69,10 +72,11 @@ pub struct Sampler {
     /// Locked while a sample is taken.
     sampling: tokio::sync::Mutex<()>,
     pub history: Mutex<History>,
+    pub drain_starts: DrainStarts,
     pub brokers: Brokers,
     /// Separate connections for records, so that a long search does not delay the overview.
     pub readers: Brokers,
-    /// For the offsets of share groups.
+    /// For the offsets of share groups, and for moves to another storage engine.
     coordinators: Brokers,
 }
 
@@ -99,6 +103,7 @@ impl Sampler {
             samples: Mutex::default(),
             sampling: tokio::sync::Mutex::default(),
             history: Mutex::default(),
+            drain_starts: DrainStarts::default(),
         })
     }
 
@@ -153,6 +158,7 @@ impl Sampler {
         let mut cluster = ClusterSnapshot::take(broker, &self.brokers, &self.listener).await;
         if self.observed.node_requests().is_some() {
             cluster.add_shares(broker, &self.coordinators).await;
+            cluster.add_storage_moves(broker, &self.coordinators).await;
         }
         let transport = self.observed.links().map(|links| links.replication_transport(broker));
         let now = Arc::new(Sample { cluster, stages: Stages::now(&self.metrics.ack_stages, transport) });

@@ -66,6 +66,10 @@ fn the_links_of_the_packaged_manual_work() {
     assert!(page("securing.md").contains("](transports.md#switch-tls-on)"));
     assert!(page("storage.md").contains("](plugins.md)") && page("plugins.md").contains("](chronik_plugin.h)"));
     assert!(page("plugins.md").contains("simulator (`tests/sim/README.md` in the source)"));
+    for name in ["alerts.yml", "dashboard.json", "service-monitor.yml"] {
+        assert_eq!(page(name), packaging(&format!("helm/files/{name}")));
+        assert!(page("monitoring.md").contains(&format!("]({name})")), "{name}");
+    }
     // Released packages and their configuration files name these.
     assert!(page("operations.md").starts_with("# Operations") && page("cluster.md").starts_with("# Clusters"));
 }

@@ -147,10 +147,13 @@ fn the_rights_of_every_api_are_documented() {
 #[test]
 fn alert_rules_match_problems() {
     // They are about something that no running node can show: that it does not run, and events in the past or their absence.
-    const WITHOUT_PROBLEM: [&str; 6] = [
+    // The page shows backups and blocked moves in sections of their own.
+    const WITHOUT_PROBLEM: [&str; 8] = [
+        "ChronikBackupOld",
         "ChronikDeadLettersLost",
         "ChronikDeadLettersWait",
         "ChronikDown",
+        "ChronikMovesBlocked",
         "ChronikQueueStandsStill",
         "ChronikTransactionalIdsRefused",
         "ChronikUncleanElection",

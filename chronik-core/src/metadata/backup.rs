@@ -5,7 +5,7 @@
 
 use super::apply::{ApplyError, Delta};
 use super::config_roles::Role;
-use super::controller::{self, Registration};
+use super::controller::{self, Decision, Registration};
 use super::history::{History, finalize_marks};
 use super::image::{ClusterDefaults, ConfigResource, Image, Partition, Topic};
 use super::names::{self, TRANSACTION_STATE};
@@ -25,6 +25,10 @@ use std::collections::BTreeMap;
 pub const EPOCHS_SKIPPED: i32 = 10_000;
 /// Likewise, producers may have ids from after the backup. No other producer must get them.
 pub const PRODUCER_IDS_SKIPPED: i64 = 1 << 32;
+
+/// The configuration of all brokers that has the time of the last complete backup, in milliseconds since 1970. Only
+/// [`record_backup`] sets it. No backup contains it, or each one would differ from the one before.
+pub(super) const LAST_BACKUP: &str = "chronik.backup.last.ms";
 
 const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
 
@@ -73,6 +77,11 @@ pub fn is_backed_up(topic: &str) -> bool {
     topic != TRANSACTION_STATE
 }
 
+/// Stores the moment whose state a complete backup has.
+pub fn record_backup(taken: Timestamp) -> Decision<()> {
+    Decision::new(vec![config_record(&ConfigResource::AllBrokers, LAST_BACKUP, Some(taken.0.to_string()))], ())
+}
+
 fn applied(records: impl IntoIterator<Item = Record>) -> Result<Image, ApplyError> {
     let mut image = Image::empty(ClusterDefaults::default());
     for (offset, record) in (0..).zip(records) {
@@ -82,6 +91,11 @@ fn applied(records: impl IntoIterator<Item = Record>) -> Result<Image, ApplyErro
 }
 
 impl Image {
+    /// The moment of the last complete backup. `None` if the cluster knows of none.
+    pub fn last_backup(&self) -> Option<Timestamp> {
+        self.overrides(&ConfigResource::AllBrokers).get(LAST_BACKUP)?.parse().ok().map(Timestamp)
+    }
+
     /// The metadata for a backup. It contains the hashes of passwords and the secret of the delegation tokens.
     pub fn to_backup(&self) -> Vec<u8> {
         Facts { term: 0, records: [self.first_records(), self.topic_records()].concat() }.to_bytes()
@@ -117,7 +131,8 @@ impl Image {
                 .extend((0..).zip(&topic.partitions).map(|(number, state)| partition_record(topic.id, number, state)));
         }
         for (resource, values) in self.configs.iter() {
-            records.extend(values.iter().map(|(name, value)| config_record(resource, name, Some(value.clone()))));
+            let values = values.iter().filter(|(name, _)| *name != LAST_BACKUP);
+            records.extend(values.map(|(name, value)| config_record(resource, name, Some(value.clone()))));
         }
         // A restored broker with another configuration file would otherwise delete records that this cluster keeps.
         for def in RETENTION.into_iter().chain(["cleanup.policy"]).filter_map(topic_config::definition) {
@@ -258,6 +273,7 @@ mod tests {
     use crate::ids::TopicId;
     use crate::metadata::controller::FirstStart;
     use crate::metadata::engines::STORAGE;
+    use crate::metadata::image::Position;
     use crate::metadata::moves::{DEFAULT_REPLICAS, DRAIN};
     use crate::metadata::records::METADATA_VERSION_LATEST;
 
@@ -333,6 +349,17 @@ mod tests {
             assert_eq!(copy.history(), restored.history());
             assert_eq!(copy.restored(&BROKER).expect("consistent").image.history(), first.history());
         }
+    }
+
+    #[test]
+    fn the_time_of_a_backup_is_private_and_in_no_backup() {
+        let mut image = backup();
+        let (before, records) = (image.to_backup(), record_backup(Timestamp(1_234)).records);
+        assert_eq!(image.last_backup(), None);
+        let Position { next, epoch } = image.position();
+        image.apply_entry(next, epoch, &records, &mut Delta::default()).expect("consistent");
+        assert_eq!((image.last_backup(), Role::of(LAST_BACKUP)), (Some(Timestamp(1_234)), Role::Private));
+        assert_eq!(image.to_backup(), before);
     }
 
     #[test]

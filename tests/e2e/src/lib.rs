@@ -5,7 +5,7 @@
 //! - [`cluster`]: several brokers, each of which can be killed, paused and stopped.
 //! - [`connect`]: a worker of Kafka Connect.
 //! - [`corpus`]: a large text for the main job.
-//! - [`alerts`]: the alert rules of the manual.
+//! - [`prometheus`]: a Prometheus with the alert rules.
 //! - [`debian`]: a Debian system in a directory, for tests of packages.
 //! - [`dev`]: a cluster of `chronik dev`. [`http`]: requests for faults and copies.
 //! - [`disk`]: a disk for a node, on which a power cut can be simulated.
@@ -19,7 +19,6 @@
 //! The tests in `tests/` are marked `ignore`, because they need the built broker and the prepared clients. `tests/run`
 //! builds and prepares both.
 
-pub mod alerts;
 pub mod broker;
 pub mod client;
 pub mod cluster;
@@ -30,6 +29,7 @@ pub mod debian;
 pub mod dev;
 pub mod disk;
 pub mod http;
+pub mod prometheus;
 #[cfg(feature = "librdkafka")]
 pub mod queue;
 pub mod relay;

@@ -17,6 +17,7 @@ pub const OPTIMISED: &[&str] =
 pub const FIXED_SEEDS: &[(&str, &str)] = &[("PROPTEST_RNG_SEED", "1")];
 
 const CLIENTS: &[&str] = &["kcat", "python", "node", "go", "java"];
+const WITH_PROMETHEUS: &[&str] = &["kcat", "python", "node", "go", "java", "prometheus"];
 const GRPC: &[(&str, &str)] = &[("CHRONIK_CLUSTER_TRANSPORT", "grpc")];
 const QUIC: &[(&str, &str)] = &[("CHRONIK_CLUSTER_TRANSPORT", "quic")];
 const KAFKA: &[(&str, &str)] = &[("CHRONIK_TEST_KAFKA", "1")];
@@ -135,7 +136,7 @@ pub const PARTS: &[Part] = &[
     Part { variables: GRPC, ..real("cluster-grpc", Ci, 1, Again(FIRST_CLUSTER)) },
     Part { variables: QUIC, ..real("cluster-quic", Ci, 1, Again(FIRST_CLUSTER)) },
     real("transactions", Ci, 1, Tests(e2e!["transactions::"])),
-    real("mistakes", Ci, 3, Tests(e2e!["mistakes::"])),
+    Part { clients: WITH_PROMETHEUS, ..real("mistakes", Ci, 3, Tests(e2e!["mistakes::"])) },
     real("logins", Ci, 1, Tests(e2e!["clients_sasl::"])),
     real("tls", Full, 1, Tests(e2e!["clients_tls::"])),
     real("chaos", Full, 1, Tests(CHAOS)),
@@ -156,15 +157,16 @@ pub const PARTS: &[Part] = &[
         "chronik records_by_command::",
     ])) },
     real("cluster-admin", Full, 1, Tests(e2e!["cluster_admin::"])),
-    real("changing-transports", Full, 2, Tests(e2e!["changing_transports::"])),
+    Part { clients: WITH_PROMETHEUS, ..real("changing-transports", Full, 2, Tests(e2e!["changing_transports::"])) },
     real("engines", Full, 1, Tests(e2e!["changing_engines::", "plugins::"])),
     real("compaction", Full, 2, Tests(e2e!["compaction::"])),
-    real("disks", Full, 2, Tests(e2e!["full_disk::", "power_cuts::"])),
+    Part { clients: WITH_PROMETHEUS, ..real("disks", Full, 2, Tests(e2e!["full_disk::", "power_cuts::"])) },
     real("faults-on-demand", Full, 2, Tests(e2e!["clients_faults::"])),
     real("procedures", Full, 2, Tests(e2e!["procedures::"])),
     real("backup", Full, 2, Tests(e2e!["backup::"])),
     Part { needs: &["seaweedfs"], ..real("tiers", Full, 2, Tests(e2e!["tiers::"])) },
     real("main-job", Full, 1, Tests(e2e!["main_job::"])),
+    Part { needs: &["prometheus", "helm"], ..real("monitoring", Full, 1, Tests(e2e!["monitoring::"])) },
     Part { needs: &["node", "browser"], ..real("browser", Full, 1, Tests(e2e!["browser::"])) },
     Part { needs: &["helm"], ..real("chart", Full, 2, Tests(e2e!["chart::"])) },
     Part { needs: &["debian"], together: true, ..real("packages", Full, 1, Tests(e2e!["packages::"])) },

@@ -66,11 +66,12 @@ function morph(old, now) {
 // The sort column of each table, by its caption, and whether the order is descending.
 const sorting = {}
 let redraw = () => {}
+const SHORT_ROWS_MAX = 12
 
 // A table. A column has a name and `cell(row)`. Optional: `number` (aligned to the right), `wide` (hidden on phones),
 // and `value(row)` (the column can be sorted). With `titled`, the caption repeats the heading above the table, so it is
-// only for screen readers.
-function table(caption, columns, rows, { key, none = 'None.', titled = false } = {}) {
+// only for screen readers. With `short`, a table with many rows scrolls, so that what follows it stays near.
+function table(caption, columns, rows, { key, none = 'None.', titled = false, short = false } = {}) {
   if (!rows.length) return el('p', { class: 'quiet' }, withCode(none))
   const by = sorting[caption]
   const sorted = by && columns.find(column => column.name === by.name)
@@ -90,7 +91,8 @@ function table(caption, columns, rows, { key, none = 'None.', titled = false } =
   const line = row => el('tr', { 'data-key': key?.(row) },
     columns.map((column, place) =>
       el(place ? 'td' : 'th', { class: kind(column), scope: place ? null : 'row' }, column.cell(row))))
-  return el('div', { class: 'scroll' },
+  const scrolls = short && rows.length > SHORT_ROWS_MAX
+  return el('div', scrolls ? { class: 'scroll short', tabindex: 0, role: 'region', 'aria-label': caption } : { class: 'scroll' },
     el('table', null, el('caption', titled ? { class: 'visually-hidden' } : null, caption), el('thead', null, el('tr', null, head)), el('tbody', null, rows.map(line))))
 }
 

@@ -1,4 +1,4 @@
-// The overview: problems, nodes, and the busiest topics and groups. Also the view of latencies.
+// The overview: problems, nodes, links, and the busiest topics and groups. Also the view of latencies.
 
 const STATES = {
   serves: ['good', 'serves'],
@@ -28,22 +28,52 @@ const disk = node => {
   return `${bytes(node.free_bytes)} of ${bytes(node.device_bytes)}`
 }
 
+const role = node => (node.votes === null ? 'single broker' : node.controller ? 'controller, voter' : node.votes ? 'voter' : 'no vote')
+
 const nodes = state => table('Nodes', [
   { name: 'Node', cell: node => [String(node.node), node.node === state.node && el('span', { class: 'quiet' }, ' (this one)')] },
-  { name: 'State', cell: node => mark(...(STATES[node.state] ?? ['none', node.state])) },
-  { name: 'Role', wide: true, cell: node => (node.controller ? 'controller' : '') },
+  { name: 'State', cell: node => [mark(...(STATES[node.state] ?? ['none', node.state])), node.drained && [' ', mark('none', node.replicas ? 'draining' : 'drained')]] },
+  { name: 'Role', wide: true, cell: role },
   { name: 'Address', wide: true, cell: node => untrusted(node.address) },
   { name: 'Rack', wide: true, cell: node => (node.rack ? untrusted(node.rack) : '–') },
-  { name: 'Leads', number: true, cell: node => number(node.leads) },
+  { name: 'Replicas', number: true, cell: node => number(node.replicas) },
+  { name: 'Leads', number: true, wide: true, cell: node => number(node.leads) },
   { name: 'Disk free', number: true, cell: disk },
 ], state.nodes, { key: node => node.node, titled: true })
 
-const links = state => state.links?.length > 0 && el('details', null,
-  el('summary', null, `Links between the nodes: ${[...new Set(state.links.map(it => it.transport))].join(', ')}`),
+const transport = it => `${it.transport}, ${it.encrypted ? 'with' : 'without'} TLS`
+
+// That of the transport, as in the metrics. Where the system does not report it, that of a ping.
+function roundTrip(peer) {
+  const microseconds = peer?.up ? peer.path?.round_trip_us ?? peer.round_trip_us : null
+  return milliseconds(microseconds === null ? null : microseconds / 1000)
+}
+
+// The two columns of a plane. A row has the links of both planes to one node.
+const planeColumns = (name, plane, wide) => [
+  { name, wide, cell: ({ [plane]: it }) => (it?.up ? transport(it) : mark('bad', 'not connected')) },
+  { name: 'Round trip', wide, cell: ({ [plane]: it }) => roundTrip(it) },
+]
+
+function ownLinks(state) {
+  const to = (plane, node) => state.peers[plane].find(peer => peer.node === node)
+  const others = state.nodes.filter(({ node }) => node !== state.node)
+  return table(`From node ${state.node}; the other nodes show their own round trips`, [
+    { name: 'To node', cell: row => String(row.node) },
+    ...planeColumns('Replication', 'replication', false),
+    ...planeColumns('Raft', 'raft', true),
+  ], others.map(({ node }) => ({ node, raft: to('raft', node), replication: to('replication', node) })), { key: row => row.node })
+}
+
+const links = state => state.peers && state.nodes.length > 1 && el('section', { 'data-key': 'links' },
+  el('h2', null, 'Links'), ownLinks(state), allLinks(state))
+
+const allLinks = state => state.links.length > 0 && el('details', null,
+  el('summary', null, `Links between all nodes: ${[...new Set(state.links.map(it => it.transport))].join(', ')}`),
   table('Links', [
     { name: 'Nodes', cell: it => it.nodes.join(' and ') },
     { name: 'Plane', cell: it => it.plane },
-    { name: 'Transport', cell: it => `${it.transport}, ${it.encrypted ? 'with' : 'without'} TLS` },
+    { name: 'Transport', cell: transport },
     { name: 'Note', wide: true, cell: it => (it.why ? untrusted(it.why) : it.wanted === it.transport ? '' : `changes to ${it.wanted}`) },
   ], state.links, { key: it => `${it.plane} ${it.nodes}`, titled: true }))
 
@@ -83,14 +113,19 @@ function overview(state) {
     problems(state),
     el('h2', null, 'Nodes'),
     nodes(state),
+    behind(state),
+    moves(state),
     links(state),
     upgrade(state),
-    behind(state),
     el('div', { class: 'two' },
       el('section', null, el('h2', null, 'Busiest topics'), topicsTable('Writes are records per second', busiest, true)),
       el('section', null, el('h2', null, 'Groups with the greatest lag'), groupsTable(state, 'Records that are still to be read', state.groups.slice(0, 5)))),
     el('h2', null, 'Latency'),
     el('p', null, slowest(state), ' ', el('a', { href: '#/latency' }, 'All stages')),
+    el('h2', null, 'Backup and undo'),
+    el('p', null,
+      state.last_backup === null ? 'The cluster knows of no backup.' : `The last backup is from ${dateAndMinute(state.last_backup)}.`, ' ',
+      state.deleted_count > 0 && el('a', { href: '#/topics' }, `${several(state.deleted_count, 'deletion')} can be undone.`)),
   ]
 }
 

@@ -38,6 +38,8 @@ function dateAndTime(time) {
   return `${day} ${two(date.getHours())}:${two(date.getMinutes())}:${two(date.getSeconds())}.${String(date.getMilliseconds()).padStart(3, '0')}`
 }
 
+const dateAndMinute = time => dateAndTime(time).replace(/:\d\d\.\d+$/, '')
+
 const shortened = (text, length = 200) => (text.length > length ? `${text.slice(0, length)}…` : text)
 
 // Indents JSON. Tokens stay unchanged, since parsing would round large numbers.

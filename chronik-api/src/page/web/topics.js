@@ -1,6 +1,7 @@
-// The list of topics, and the details of one topic with its records.
+// The lists of topics and of deleted ones, and the details of one topic with its records.
 
 let filter = ''
+const isWanted = name => name.toLowerCase().includes(filter.toLowerCase())
 
 const TOPIC = { name: 'Topic', value: topic => topic.topic, cell: topic => link(topic.topic, 'topic', topic.topic) }
 const SIZE = { name: 'Size', number: true, value: topic => topic.bytes, cell: topic => `${topic.missing ? '≥ ' : ''}${bytes(topic.bytes)}` }
@@ -19,10 +20,27 @@ const topicsTable = (caption, topics, isShort) =>
   table(caption, isShort ? [TOPIC, SIZE, WRITES] : [TOPIC, ...MORE, ...sizes(SIZE, topics), WRITES, BYTES], topics,
     { key: topic => topic.topic, none: filter && !isShort ? 'No topic has such a name.' : 'There are no topics yet. `chronik topic create NAME` makes one.' })
 
+function deleted(state) {
+  const found = state.deleted.filter(kept => isWanted(kept.topic))
+  // Without an id, the command restores the newest entry of a name.
+  const isNewest = kept => state.deleted.find(other => other.topic === kept.topic) === kept
+  const left = state.deleted_count - state.deleted.length
+  return (found.length > 0 || left > 0) && el('section', { 'data-key': 'deleted' },
+    el('h2', null, 'Deleted topics'),
+    left > 0 && el('p', null, withCode(`${several(left, 'older deletion')} are not listed. \`chronik topic list --deleted\` shows all.`)),
+    table('They are erased earlier if a disk needs the room', [
+      { name: 'Topic', cell: kept => [untrusted(kept.topic), kept.kept === 'records' && el('div', { class: 'note' }, 'only the records that a lower retention has removed')] },
+      { name: 'Partitions', number: true, wide: true, cell: kept => number(kept.partitions) },
+      { name: 'Deleted', wide: true, cell: kept => dateAndMinute(kept.since_ms) },
+      { name: 'Kept until', cell: kept => dateAndMinute(kept.until_ms) },
+      { name: 'Restore it', wide: true, cell: kept => command(`chronik topic restore ${kept.topic}${isNewest(kept) ? '' : ` --id=${kept.id}`}`) },
+    ], found, { key: kept => kept.id }))
+}
+
 function topics(state) {
   const heading = el('h1', { tabindex: -1 }, 'Topics')
   if (state.starting) return [heading, problems(state)]
-  const found = state.topics.filter(topic => topic.topic.toLowerCase().includes(filter.toLowerCase()))
+  const found = state.topics.filter(topic => isWanted(topic.topic))
   const left = state.topics_count - state.topics.length
   const filterTopics = event => {
     filter = event.target.value
@@ -40,6 +58,7 @@ function topics(state) {
       el('label', null, 'Filter by name', el('input', { type: 'search', value: filter, oninput: filterTopics, autocomplete: 'off' }))),
     left > 0 && el('p', null, withCode(`${several(left, 'topic')} are not listed. Type a whole name and press Enter to open one; \`chronik topic list\` shows all names.`)),
     topicsTable('Sizes are those of one replica; writes are records per second', found),
+    deleted(state),
     createTopic(state),
   ]
 }
@@ -154,6 +173,15 @@ function records(detail) {
       query.text ? 'Search in older records' : 'Show older records')))
 }
 
+// A replica that is still being copied is not missed.
+function inSync({ in_sync: ids, replicas, adding }) {
+  const complete = replicas.filter(node => !adding.includes(node))
+  return [
+    complete.every(node => ids.includes(node)) ? ids.join(', ') : mark('warn', `${ids.join(', ') || 'none'} of ${complete.join(', ')}`),
+    adding.length > 0 && [' ', mark('none', `copying to ${adding.join(', ')}`)],
+  ]
+}
+
 function topic(state, detail) {
   const { summary, partitions, configs, groups: readers } = detail
   const settings = Object.entries(configs)
@@ -163,18 +191,18 @@ function topic(state, detail) {
       ['Partitions', number(summary.partitions)], ['Replicas', number(summary.replicas)], ['Records', number(summary.records)],
       ...sizes(SIZE, [summary]).map(size => [size.name, size.cell(summary)]), ['Writes', perSecond(summary.records_per_second)],
     ]),
-    changeTopic(state, detail),
-    records(detail),
     el('h2', null, 'Partitions'),
     table('Offsets, and the nodes that have the replicas', [
       { name: 'Partition', value: at => at.partition, cell: at => String(at.partition) },
       { name: 'Leader', number: true, cell: at => at.leader === null ? mark('bad', 'none') : String(at.leader) },
-      { name: 'In sync', cell: at => at.in_sync.length < at.replicas.length ? mark('warn', `${at.in_sync.join(', ') || 'none'} of ${at.replicas.join(', ')}`) : at.in_sync.join(', ') },
+      { name: 'In sync', cell: inSync },
       { name: 'Start', number: true, wide: true, cell: at => number(at.start) },
       { name: 'End', number: true, value: at => at.end, cell: at => number(at.end) },
       ...sizes({ name: 'Size', number: true, wide: true, value: at => at.bytes, cell: at => bytes(at.bytes) }, partitions),
       { name: 'Writes', number: true, wide: true, value: at => at.records_per_second, cell: at => perSecond(at.records_per_second) },
-    ], partitions, { key: at => at.partition }),
+    ], partitions, { key: at => at.partition, short: true }),
+    changeTopic(state, detail),
+    records(detail),
     el('h2', null, 'Groups that read it'),
     groupsTable(state, 'Lag in this topic', readers, true),
     el('h2', null, 'Configuration'),

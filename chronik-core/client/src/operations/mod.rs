@@ -63,6 +63,8 @@ operations! {
     ReduceReplicas { topic: String, replicas: usize, is_for_all: bool, dry_run: bool } => Reduced, Controller, [Cluster(Alter), Topic(AlterConfigs, topic)];
     /// Describes the tiered storage of this node, and of the partitions that it leads.
     DescribeRemote {} => Remote, Node, [Cluster(DescribeConfigs)];
+    /// Stores that a backup is complete, and how old its state is. The age does not depend on the client's clock.
+    RecordBackup { age_ms: u32 } => (), Controller, [Cluster(Alter)];
     /// Asks the leader why the object store does not return a record. `None` if it does, or if the record is not read from there.
     WhyUnreadable { topic_id: [u8; 16], partition: i32, offset: i64 } => Option<Unreadable>, Node, [Cluster(ClusterAction)];
     /// Describes the cluster as one node sees it, like `/cluster`. The crate `chronik` has the handler.

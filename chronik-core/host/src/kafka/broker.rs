@@ -197,6 +197,8 @@ impl Broker {
             cluster: None,
             certificates: Vec::new(),
             unfinalized_seconds: 0,
+            moves: Default::default(),
+            backup_age: None,
         }
     }
 }

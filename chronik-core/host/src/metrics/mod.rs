@@ -16,5 +16,5 @@ pub use counting::{ApiMetrics, Count, Gauge, Latency, Metrics, ThrottleCounts, T
 pub use remote::{RemoteFailure, RemotePartition, RemoteRequests, RemoteSample};
 pub use snapshot::{
     CertificateSample, ClusterSample, CompactionObstacle, CompactionSample, GroupSample, LinkSample, MetricsSource,
-    PartitionLag, PartitionSample, ShareLags, ShareSample, Snapshot, ThrottleSample, TransactionSample,
+    MovesSample, PartitionLag, PartitionSample, ShareLags, ShareSample, Snapshot, ThrottleSample, TransactionSample,
 };

@@ -36,6 +36,23 @@ pub struct Snapshot {
     pub certificates: Vec<CertificateSample>,
     /// How long this node has supported levels of features that are not finalized.
     pub unfinalized_seconds: i64,
+    pub moves: MovesSample,
+    /// `None` if the cluster knows of no backup.
+    pub backup_age: Option<Duration>,
+}
+
+/// What is left of the moves of replicas in the whole cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MovesSample {
+    pub brokers_drained: usize,
+    pub drain_replicas_left: usize,
+    pub rebalance_steps_left: usize,
+    /// The replicas that topics have requested and do not have yet.
+    pub growth_replicas_left: usize,
+    /// The partitions that are being reassigned, for any reason.
+    pub partitions_moving: usize,
+    /// The number of causes that stop moves.
+    pub hindrances: usize,
 }
 
 /// The cluster, as this node sees it.

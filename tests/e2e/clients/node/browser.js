@@ -171,6 +171,70 @@ const SCENARIOS = {
     }
   },
 
+  // A cluster of four nodes, of which the last has no vote. `orders` has 70 MB, `payments` has moved to another storage engine,
+  // `drafts` was deleted, and there is a backup.
+  async moves(browser) {
+    const chronik = (...words) => execFileSync(process.env.CHRONIK_BIN, [...words, '--bootstrap', bootstrap])
+    const row = (page, table, name) => page.getByRole('table', { name: table }).getByRole('row', { name })
+    const page = await open(browser, DESKTOP)
+    await page.goto(url)
+    await row(page, 'Nodes', /controller, voter/).waitFor()
+    const replicas = Number(await row(page, 'Nodes', /^4 serves no vote/).getByRole('cell').nth(4).innerText())
+    for (const node of [2, 3, 4]) {
+      await row(page, /^From node 1/, new RegExp(`^${node}( (tcp|grpc|quic), with TLS [\\d.,]+ ms){2}$`)).waitFor()
+    }
+    await row(page, 'Running moves', /Storage of payments from segment to fjall.*--confirm.* 100% 0 of 3 replicas/).waitFor()
+    await see(page, 'The last backup is from')
+
+    // The copies of `orders` take minutes at this rate.
+    chronik('cluster', 'drain', '4', '--rate', '100KiB', '--no-wait')
+    await row(page, 'Nodes', /^4 serves draining/).waitFor()
+    await row(page, 'Running moves', new RegExp(`^Drain of node 4 .*[1-9]\\d% [3-9] of ${replicas} replicas [\\d.]+ MiB`)).waitFor()
+    await row(page, /being copied/, /^orders-\d .* [1-9]\d?% node 4 node [123] [\d.]+ MiB/).first().waitFor()
+    await checkPage(page, 'overview')
+    const folder = process.env.CHRONIK_PAGE_PICTURES
+    if (folder) {
+      await page.setViewportSize({ width: 1000, height: 900 })
+      await page.waitForTimeout(20000)
+      const { y, height } = await page.locator('[data-key=links]').boundingBox()
+      await page.screenshot({ path: path.join(folder, 'moves-manual.png'), fullPage: true, clip: { x: 0, y: 0, width: 1000, height: y + height + 16 } })
+    }
+
+    for (const [name, options] of Object.entries({ dark: { ...DESKTOP, colorScheme: 'dark' }, phone: PHONE })) {
+      const page = await open(browser, options)
+      await page.goto(url)
+      await row(page, 'Running moves', /^Drain of node 4/).waitFor()
+      await checkPage(page, `${name}: overview`)
+      await picture(page, `${name}-overview`)
+      await page.getByRole('link', { name: '1 deletion can be undone.' }).click()
+      await page.getByRole('heading', { name: 'Deleted topics' }).waitFor()
+      await page.getByRole('rowheader', { name: 'drafts' }).waitFor()
+      await checkPage(page, `${name}: topics`)
+      await picture(page, `${name}-topics`)
+      await page.getByRole('link', { name: 'orders' }).click()
+      await see(page, /copying to [123]/)
+      assert.deepEqual((await page.locator('h2').allInnerTexts()).slice(0, 2), ['Partitions', 'Newest records'])
+      await checkPage(page, `${name}: topic`)
+      await picture(page, `${name}-topic`)
+      await page.context().close()
+    }
+
+    // Many partitions do not push the records off the screen.
+    await page.goto(url.replace(/#.*/, '#/topic/clicks'))
+    assert.ok((await page.getByRole('heading', { name: 'Newest records' }).boundingBox()).y < 700)
+    // The command that the page shows restores the topic.
+    await page.getByRole('link', { name: 'Topics' }).click()
+    chronik(...(await page.locator('[data-key=deleted] code').innerText()).split(' ').slice(1))
+    await page.getByRole('link', { name: 'drafts' }).waitFor()
+    await page.getByRole('heading', { name: 'Deleted topics' }).waitFor({ state: 'detached' })
+    await page.getByRole('link', { name: 'Overview' }).click()
+    chronik('cluster', 'drain', '4', '--cancel')
+    chronik('topic', 'replicas', 'orders', '4', '--no-wait')
+    await row(page, 'Running moves', /^More replicas for orders .* [1-4] of 16 replicas/).waitFor()
+    assert.equal(await row(page, 'Running moves', /^Drain/).count(), 0)
+    await checkPage(page, 'the end')
+  },
+
   // A cluster of three nodes. Node 3 was killed.
   async broken(browser) {
     for (const [name, options] of Object.entries({ desktop: DESKTOP, phone: PHONE })) {
@@ -181,6 +245,7 @@ const SCENARIOS = {
       await first.getByText('Partition only-on-3-0 has no leader').waitFor()
       await first.getByText('Start node 3').waitFor()
       await page.getByRole('row', { name: /^3 down/ }).waitFor()
+      await page.getByRole('row', { name: /^3 not connected/ }).waitFor()
       await see(page, /Node 3 at 127\.0\.0\.1:\d+ is down/)
       assert.match(await page.title(), /problem/)
       // The other topics are still shown.

@@ -1,8 +1,9 @@
-//! Tests of the web page in Chromium: on desktop and phone, in light and dark mode, with mouse and keyboard, and with a
-//! node down. The steps and checks are in `clients/node/browser.js`.
+//! Tests of the web page in Chromium: on desktop and phone, in light and dark mode, with mouse and keyboard, with a
+//! node down, and with moves. The steps and checks are in `clients/node/browser.js`.
 
+use crate::changing_engines::fjall_plugin;
 use chronik_e2e::broker::{Broker, binary};
-use chronik_e2e::client::{cache, is_missing, run, sources};
+use chronik_e2e::client::{cache, chronik, is_missing, run, sources};
 use chronik_e2e::cluster::Cluster;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
@@ -115,4 +116,33 @@ fn a_node_that_is_down_is_reported_and_the_others_are_shown() {
     write(&cluster.bootstrap(), "everywhere", "key", &[b"still here"]);
     cluster.kill(3);
     run_scenario("broken", || cluster.log(1), &cluster.bootstrap_of(1));
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn moves_links_and_deleted_topics_are_shown() {
+    if is_missing("browser") {
+        return;
+    }
+    let mut cluster = Cluster::start(3, &[&fjall_plugin()]);
+    let added = cluster.add(&[&fjall_plugin()]);
+    cluster.start_node(added, &[]);
+    cluster.wait("node 4 serves", |cluster| cluster.is_ready(added));
+    let bootstrap = cluster.bootstrap();
+    let command = |words: &str, input: &str| chronik(&bootstrap, &words.split(' ').collect::<Vec<_>>(), input);
+    // The test does not control how full the machine's disk is.
+    command("broker configure chronik.move.disk.percent=100", "");
+    for (topic, partitions, replicas) in [("orders", 4, 3), ("clicks", 16, 2), ("payments", 1, 3), ("drafts", 2, 1)] {
+        command(&format!("topic create {topic} --partitions {partitions} --replication-factor {replicas}"), "");
+    }
+    for partition in 0..4 {
+        let records = format!("{}\n", "x".repeat(9_999)).repeat(1_000 + 500 * partition);
+        command(&format!("produce orders --partition {partition}"), &records);
+    }
+    command("produce payments", "paid\n");
+    command("topic move-storage payments fjall --without-shadow", "");
+    command("topic delete drafts", "");
+    command(&format!("backup create {}", cluster.home().join("backup").display()), "");
+    // The scenario drains node 4. Each node has three replicas of `orders`.
+    run_scenario("moves", || cluster.log(1), &bootstrap);
 }

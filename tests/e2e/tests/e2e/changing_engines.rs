@@ -16,11 +16,16 @@ use std::time::{Duration, Instant};
 const LARGE: &str = "large";
 const RECORD_BYTES: usize = 10_000;
 
-fn start() -> Cluster {
+/// The setting for the plug-in.
+pub fn fjall_plugin() -> String {
     let test = std::env::current_exe().expect("a test has a file");
     let library = test.with_file_name(format!("libchronik_plugin_fjall{}", std::env::consts::DLL_SUFFIX));
     let library = std::env::var_os("CHRONIK_FJALL").map_or(library, Into::into);
-    Cluster::start(3, &[&format!("storage.plugins=[{{ name = \"fjall\", path = {library:?} }}]")])
+    format!("storage.plugins=[{{ name = \"fjall\", path = {library:?} }}]")
+}
+
+fn start() -> Cluster {
+    Cluster::start(3, &[&fjall_plugin()])
 }
 
 fn topic(cluster: &Cluster, words: &str) -> (bool, String) {

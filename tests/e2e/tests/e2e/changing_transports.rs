@@ -3,9 +3,9 @@
 //!
 //! With `CHRONIK_TIMED` set, no partition may pause for 500 ms during a change. That needs an idle machine.
 
-use chronik_e2e::alerts;
 use chronik_e2e::broker::binary;
 use chronik_e2e::cluster::Cluster;
+use chronik_e2e::prometheus::Prometheus;
 use chronik_e2e::workload::replicas::replicas_are_the_same;
 use chronik_e2e::workload::writer::Writer;
 use chronik_e2e::workload::{check, create_topic};
@@ -158,10 +158,9 @@ fn links_stay_on_tcp_if_udp_is_blocked() {
     until(&cluster, status, |_, said| {
         said.contains("The replication link between nodes 1 and 2 uses tcp instead of quic")
     });
-    cluster.wait("an alert is pending", |cluster| {
-        let alerts = alerts::pending(&cluster.http(3, "/metrics").unwrap_or_default());
-        alerts.iter().any(|alert| alert.contains("ChronikLinkOnOtherTransport"))
-    });
+    if let Some(prometheus) = Prometheus::start(&[cluster.admin(3)]) {
+        prometheus.wait_for_alerts(&["ChronikLinkOnOtherTransport"]);
+    }
     let check_links = || cluster.run(&["cluster", "check-links", "--admin", &cluster.admin(1)]);
     until(&cluster, check_links, |ok, said| {
         !ok && said.matches("FAILS").count() == 12

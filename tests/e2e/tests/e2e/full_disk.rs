@@ -323,8 +323,9 @@ fn a_cluster_node_continues_while_another_process_fills_its_disk() {
     let ready = cluster.http(2, "/readyz").unwrap_or_default();
     assert!(ready.contains(&format!("{} is full", data.display())) && ready.contains("Make room"), "{ready}");
     assert!(cluster.log(2).contains("there is no room for records"), "the log names the cause");
-    let alerts = chronik_e2e::alerts::pending(&cluster.http(2, "/metrics").unwrap_or_default());
-    assert!(alerts.iter().any(|alert| alert.contains("ChronikDiskFull")), "{alerts:?}");
+    if let Some(prometheus) = chronik_e2e::prometheus::Prometheus::start(&[cluster.admin(2)]) {
+        prometheus.wait_for_alerts(&["ChronikDiskFull"]);
+    }
     // More metadata than fits without the reserve.
     let admin: AdminClient<DefaultClientContext> = workload::client(&cluster).create().expect("a client");
     for round in 0..20 {

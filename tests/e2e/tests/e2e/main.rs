@@ -28,6 +28,7 @@ mod kills;
 mod main_job;
 mod metrics;
 mod mistakes;
+mod monitoring;
 mod packages;
 mod plugins;
 mod power_cuts;

@@ -1,8 +1,8 @@
 //! Common mistakes of operators. The cluster keeps its members, and the log of the misconfigured node names the
 //! mistake.
 
-use chronik_e2e::alerts;
 use chronik_e2e::cluster::Cluster;
+use chronik_e2e::prometheus::Prometheus;
 use chronik_e2e::workload::create_topic;
 use std::fs;
 
@@ -95,9 +95,10 @@ fn a_node_reports_a_lost_majority_and_recovers() {
         [metric(&cluster, "chronik_controller_known"), metric(&cluster, "chronik_voters_to_spare")],
         [Some(1); 2]
     );
-    let pending = |cluster: &Cluster| alerts::pending(&cluster.http(3, "/metrics").unwrap_or_default());
-    // The free space is that of the machine, which the test does not control.
-    cluster.wait("no alert is pending", |cluster| pending(cluster).iter().all(|it| *it == "ChronikDiskNearlyFull"));
+    let prometheus = Prometheus::start(&[cluster.admin(3)]);
+    if let Some(prometheus) = &prometheus {
+        prometheus.wait_for_no_alert();
+    }
     cluster.kill(1);
     cluster.kill(2);
     cluster.wait("node 3 is not ready", |cluster| !cluster.is_ready(3));
@@ -105,9 +106,9 @@ fn a_node_reports_a_lost_majority_and_recovers() {
     assert!(ready.contains("no majority: 1 of 3 voters reachable"), "{ready}");
     assert_eq!(metric(&cluster, "chronik_controller_known"), Some(0));
     assert_eq!(metric(&cluster, "chronik_voters_reachable"), Some(1));
-    let reasons = pending(&cluster);
-    for alert in ["ChronikNoController", "ChronikNotReady", "ChronikNoVoterToSpare", "ChronikNodesNotConnected"] {
-        assert!(reasons.contains(alert), "{alert} is not among {reasons:?}");
+    if let Some(prometheus) = prometheus {
+        let alerts = ["ChronikNoController", "ChronikNotReady", "ChronikNoVoterToSpare", "ChronikNodesNotConnected"];
+        prometheus.wait_for_alerts(&alerts);
     }
     let (ok, status) = cluster.run(&["cluster", "status", "--admin", &cluster.admin(3)]);
     assert!(ok && status.contains("no majority") && !status.contains("serves"), "{status}");

@@ -3,7 +3,7 @@
 use super::{Operations, Outcome, ask, invalid, moves};
 use crate::cluster::balancing::LoadSource;
 use crate::cluster::load;
-use crate::error_codes::with_message;
+use crate::error_codes::{KafkaError, with_message};
 use crate::kafka::broker::Broker;
 use crate::kafka::handler::Call;
 use crate::kafka::handlers::alter_configs;
@@ -16,8 +16,10 @@ use chronik_core::metadata::apply::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use chronik_core::metadata::controller::{self, AlterOp, AlterResource, ResourceAlteration, balance};
 use chronik_core::metadata::second_engine::{SHADOW, SecondEngine};
 use chronik_core::metadata::topic_config::COMPACT_REQUEST;
-use chronik_core::metadata::{Topic, rebalancing};
+use chronik_core::metadata::{Topic, backup, rebalancing};
+use chronik_core::time::Timestamp;
 use chronik_proto_kafka::ErrorCode;
+use std::convert::Infallible;
 use std::time::Duration;
 
 impl Default for Operations {
@@ -34,6 +36,7 @@ impl Default for Operations {
         all.serve(moves::cancel_drain);
         all.serve(moves::reduce_replicas);
         all.serve(remote);
+        all.serve(record_backup);
         all.serve(why_unreadable);
         all.serve(own_load);
         all.serve(|call, DescribeShares {}| async move { Ok(shares::report(call.broker.shares.samples())) });
@@ -80,6 +83,12 @@ pub(super) async fn second_logs(call: Call, request: DescribeSecondLogs) -> Outc
 
 pub(super) async fn remote(call: Call, _: DescribeRemote) -> Outcome<reports::Remote> {
     Ok(call.broker.remote.report())
+}
+
+async fn record_backup(call: Call, RecordBackup { age_ms }: RecordBackup) -> Outcome<()> {
+    let taken = Timestamp(call.broker.runtime.wall().0.saturating_sub(age_ms.into()));
+    let recorded = call.broker.metadata.propose_infallible::<_, Infallible>(move |_| backup::record_backup(taken));
+    recorded.await.map_err(|why| why.code_and_message())
 }
 
 async fn why_unreadable(call: Call, request: WhyUnreadable) -> Outcome<Option<reports::Unreadable>> {

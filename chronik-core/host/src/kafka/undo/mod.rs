@@ -33,8 +33,14 @@ pub(super) async fn list_kept(call: Call, _: ListKept) -> Outcome<Vec<Kept>> {
 }
 
 pub(super) fn kept(call: &Call, image: &Image) -> Vec<Kept> {
-    let shown = image.restorable().filter(|kept| call.shows(Operation::Describe, Resource::Topic(&kept.topic.name)));
-    let all = shown.filter(|kept| !is_gone(&call.broker, kept)).map(|kept| Kept {
+    let mut all = restorable(&call.broker, image);
+    all.retain(|kept| call.shows(Operation::Describe, Resource::Topic(&kept.topic)));
+    all
+}
+
+/// What can be restored of all topics.
+pub fn restorable(broker: &Broker, image: &Image) -> Vec<Kept> {
+    let all = image.restorable().filter(|kept| !is_gone(broker, kept)).map(|kept| Kept {
         topic: kept.topic.name.to_string(),
         id: resolve::uuid(kept.topic.id).to_string(),
         key: Text(kept.topic.id),

@@ -45,6 +45,7 @@ pub fn rows() -> Vec<Row> {
             done,
         ),
         needing(&[(DescribeConfigs, Cluster)], DescribeRemote {}, done),
+        needing(&[(Alter, Cluster)], RecordBackup { age_ms: 0 }, done),
         needing(&[(ClusterAction, Cluster)], WhyUnreadable { topic_id: id.0, partition: 0, offset: 0 }, done),
         needing(&[(ClusterAction, Cluster)], DescribeLoad {}, invalid),
         needing(&[(ClusterAction, Cluster)], DescribeShares {}, done),

@@ -1,0 +1,226 @@
+# Alert rules for Prometheus: name this file in `rule_files`. Each alert names the page or command to go on with.
+groups:
+  - name: chronik
+    rules:
+      - alert: ChronikDown
+        # Change the name of the job if yours is another one.
+        expr: up{job="chronik"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer Prometheus: it is down, or its admin endpoint cannot be reached"
+          action: "start it, or read its log; `chronik cluster status --admin` of another node shows the cluster"
+      - alert: ChronikPartitionsWithoutLeader
+        expr: chronik_partitions_without_leader > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions have no leader: nobody can write to or read from them"
+          action: "`chronik cluster status` names the partitions and the nodes to start"
+      - alert: ChronikNoController
+        expr: chronik_controller_known == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} hears no controller: no topic, configuration or leader changes"
+          action: "`chronik cluster status` names the voters that are missing"
+      - alert: ChronikPartitionsUnwritable
+        expr: chronik_under_min_isr_partitions > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} refuses acks=all for {{ $value }} partitions: too few replicas are in sync"
+          action: "`chronik cluster status` lists the partitions and their replicas"
+      - alert: ChronikLogsFailed
+        expr: chronik_offline_partitions > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} logs have failed on {{ $labels.instance }}"
+          action: "the broker's log names them and the reason; look at the disk"
+      - alert: ChronikStrayLogs
+        expr: chronik_stray_logs > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps {{ $value }} logs that the metadata does not name"
+          action: "the broker's log names them and the reason; see the manual's page on recovery"
+      - alert: ChronikUncleanElection
+        expr: increase(chronik_unclean_leader_elections_total[10m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions have lost records: no replica with all of them was left"
+          action: "the log of {{ $labels.instance }} names the partitions, with `unclean election`"
+      - alert: ChronikNotReady
+        expr: chronik_ready == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not serve clients"
+          action: "/readyz says why"
+      - alert: ChronikDiskNearlyFull
+        expr: chronik_storage_device_free_bytes / chronik_storage_device_bytes < 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "less than a tenth of the disk of {{ $labels.instance }} is free"
+          action: "shorten the retention of large topics (with a remote tier: local.retention.bytes), or delete topics: writes are refused when the disk is full"
+      - alert: ChronikDiskFull
+        expr: chronik_leadership_obstacle{reason="no_room"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "the disk of {{ $labels.instance }} is full: other brokers take over its partitions, and its replicas fall behind"
+          action: "add space, shorten the retention of large topics (with a remote tier: local.retention.bytes), or delete topics; `chronik cluster status` names the disk"
+      - alert: ChronikReplicationCut
+        expr: chronik_leadership_obstacle{reason="replication_links"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} runs, but most brokers have no replication connection to it"
+          action: "check the network and firewalls for the port of replication.listen (UDP with QUIC); `chronik cluster status` names the links"
+      - alert: ChronikCertificateForOtherHost
+        expr: chronik_leadership_obstacle{reason="certificate"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "a certificate of {{ $labels.instance }} is not valid for the name that a listener advertises: clients refuse it"
+          action: "install a certificate for that name; `chronik cluster status` names both"
+      - alert: ChronikBrokerFenced
+        expr: chronik_brokers_fenced > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} brokers lead nothing, because the controller does not hear them"
+          action: "start them, or read their logs"
+      - alert: ChronikNoVoterToSpare
+        expr: chronik_voters_to_spare == 0 and chronik_voters_reachable < chronik_voters
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} reaches just a majority of the voters: if one more fails, the cluster decides nothing"
+          action: "start the missing voter, or add one with `chronik cluster add-voter`"
+      - alert: ChronikNodesNotConnected
+        expr: chronik_sessions_down > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no {{ $labels.plane }} connection to {{ $value }} nodes"
+          action: "`chronik cluster status` shows the reason under TROUBLE"
+      - alert: ChronikLinkOnOtherTransport
+        expr: chronik_links_on_other_transport > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} {{ $labels.plane }} links of {{ $labels.instance }} cannot use the transport that they should"
+          action: "`chronik cluster transport` shows the reason, and `chronik cluster check-links` tests all transports"
+      - alert: ChronikReplicasBehind
+        expr: chronik_under_replicated_partitions > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} partitions led by {{ $labels.instance }} have replicas that are not in sync"
+          action: "`chronik cluster status` lists them"
+      - alert: ChronikFewDescriptorsLeft
+        # Other programs have these metrics, too.
+        expr: process_open_fds / process_max_fds > 0.8 and chronik_ready
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has most of its file descriptors open"
+          action: "raise the hard limit (LimitNOFILE=)"
+      - alert: ChronikCertificateExpires
+        expr: chronik_certificate_days_left < 30
+        labels: { severity: warning }
+        annotations:
+          summary: "the certificate in tls.{{ $labels.file }} of {{ $labels.instance }}{{ with $labels.listener }}, listener {{ . }},{{ end }} expires in {{ $value }} days"
+          action: "renew it, see the manual's page on security for listeners, and on clusters for connections between nodes"
+      - alert: ChronikUpgradeNotFinalized
+        expr: chronik_upgrade_unfinalized_seconds > 604800
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has run for more than a week with features that are not finalized, so clients cannot use them"
+          action: "`chronik cluster upgrade` shows them, and finalizes them with --finalize"
+      - alert: ChronikCompactionBlocked
+        expr: chronik_compaction_blocked > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "partition {{ $labels.partition }} of {{ $labels.topic }} is not compacted on {{ $labels.instance }} ({{ $labels.reason }}), and grows"
+          action: "the broker's log names the cause; see the manual's page on compaction"
+      - alert: ChronikCompactionLate
+        expr: chronik_compaction_due_seconds > 3600
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "partition {{ $labels.partition }} of {{ $labels.topic }} has waited for its compaction on {{ $labels.instance }} for {{ $value }} seconds"
+          action: "raise limits.compaction_bytes_per_second, or look at the load of the disk; see the manual's page on compaction"
+      - alert: ChronikRemoteFails
+        expr: chronik_remote_failing_seconds > 60
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "tiered storage has failed on {{ $labels.instance }} for {{ $value }} seconds: consumers of old records wait, and the disk fills"
+          action: "`chronik remote status` shows the cause; see the manual's page on tiered storage"
+      - alert: ChronikUploadsLate
+        expr: chronik_remote_copy_lag_seconds > 900
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "segments on {{ $labels.instance }} have waited {{ $value }} seconds for their upload"
+          action: "raise remote.upload_bytes_per_second or remote.memory_bytes, or check the network to the object store"
+      - alert: ChronikTransactionStaysOpen
+        # The default of transactions.max_timeout_ms: if you have changed that, change this number, too.
+        expr: chronik_open_transaction_age_max_seconds > 900
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "a transaction has been open for {{ $value }} seconds: consumers of committed records stand still in its partitions"
+          action: "`chronik transaction list` shows it; see the manual's page on troubleshooting"
+      - alert: ChronikTransactionalIdsRefused
+        expr: increase(chronik_transactional_ids_refused_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "producers with new transactional ids wait: {{ $labels.instance }} coordinates as many as transactions.max_ids allows"
+          action: "raise transactions.max_ids, or lower transactions.id_expiration_ms"
+      - alert: ChronikDeadLettersLost
+        # The second part is for a series that is above 0 from its first scrape.
+        expr: >
+          increase(chronik_share_records_total{event="dead_letter_lost"}[10m]) > 0
+          or (chronik_share_records_total{event="dead_letter_lost"} > 0 unless chronik_share_records_total offset 10m)
+        labels: { severity: critical }
+        annotations:
+          summary: "failed records of {{ $labels.topic }} in share group {{ $labels.group }} have no dead letter, or one without their value"
+          action: "the log of {{ $labels.instance }} names the offsets and the reason; see the manual's page on queues"
+      - alert: ChronikDeadLettersWait
+        expr: >
+          chronik_share_dead_letters_waiting > 0
+          unless ignoring (event) increase(chronik_share_records_total{event="dead_letter_written"}[5m]) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} dead letters of share group {{ $labels.group }} cannot be written: its partitions of {{ $labels.topic }} will stand still"
+          action: "the log of {{ $labels.instance }} names the reason; `chronik cluster status` shows whether the dead-letter topic can be written to"
+      - alert: ChronikQueueStandsStill
+        # For a group whose workers run only at certain times, exclude it by its label or raise `for`.
+        expr: >
+          chronik_share_lag > 0
+          and changes(chronik_share_start_offset[5m]) == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} records wait for share group {{ $labels.group }} in partition {{ $labels.partition }} of {{ $labels.topic }}, and the oldest one does not get finished"
+          action: "`chronik group describe {{ $labels.group }}` shows whether the group has workers; see the manual's page on queues"
+      - alert: ChronikMovesBlocked
+        # The nodes report on the whole cluster, so one alert is enough.
+        expr: max without (instance, pod) (chronik_moves_blocked) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "a drain, a rebalance or a request for more replicas cannot continue"
+          action: "the page of the controller in a browser names the cause and the remedy, under Moves"
+      - alert: ChronikBackupOld
+        # 26 hours, for daily backups. Change the number for another schedule. The rule is silent until the first backup.
+        expr: min without (instance, pod) (chronik_backup_age_seconds) > 93600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the last complete backup is {{ $value | humanizeDuration }} old"
+          action: "read the output of the job that makes the backups; see the manual's page on backups"

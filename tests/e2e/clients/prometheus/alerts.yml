@@ -1,0 +1,147 @@
+# Cases for `promtool test rules`. Each series has one sample a minute.
+rule_files: [../../../../chronik-api/packaging/helm/files/alerts.yml]
+tests:
+  - name: all causes last for half an hour
+    interval: 1m
+    input_series:
+      - { series: 'up{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_partitions_without_leader{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_controller_known{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_under_min_isr_partitions{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_offline_partitions{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_stray_logs{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_unclean_leader_elections_total{job="chronik",instance="a"}', values: 0+1x30 }
+      - { series: 'chronik_ready{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_storage_device_free_bytes{job="chronik",instance="a"}', values: 9+0x30 }
+      - { series: 'chronik_storage_device_bytes{job="chronik",instance="a"}', values: 100+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="no_room"}', values: 1+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="replication_links"}', values: 1+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="certificate"}', values: 1+0x30 }
+      - { series: 'chronik_brokers_fenced{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_voters_to_spare{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_voters_reachable{job="chronik",instance="a"}', values: 2+0x30 }
+      - { series: 'chronik_voters{job="chronik",instance="a"}', values: 3+0x30 }
+      - { series: 'chronik_sessions_down{job="chronik",instance="a",plane="raft"}', values: 1+0x30 }
+      - { series: 'chronik_links_on_other_transport{job="chronik",instance="a",plane="raft"}', values: 1+0x30 }
+      - { series: 'chronik_under_replicated_partitions{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'process_open_fds{job="chronik",instance="a"}', values: 81+0x30 }
+      - { series: 'process_max_fds{job="chronik",instance="a"}', values: 100+0x30 }
+      - { series: 'chronik_certificate_days_left{job="chronik",instance="a",file="cert"}', values: 29+0x30 }
+      - { series: 'chronik_upgrade_unfinalized_seconds{job="chronik",instance="a"}', values: 604801+0x30 }
+      - { series: 'chronik_compaction_blocked{job="chronik",instance="a",topic="t"}', values: 1+0x30 }
+      - { series: 'chronik_compaction_due_seconds{job="chronik",instance="a",topic="t"}', values: 3601+0x30 }
+      - { series: 'chronik_remote_failing_seconds{job="chronik",instance="a"}', values: 61+0x30 }
+      - { series: 'chronik_remote_copy_lag_seconds{job="chronik",instance="a"}', values: 901+0x30 }
+      - { series: 'chronik_open_transaction_age_max_seconds{job="chronik",instance="a"}', values: 901+0x30 }
+      - { series: 'chronik_transactional_ids_refused_total{job="chronik",instance="a"}', values: 0+1x30 }
+      - { series: 'chronik_share_records_total{job="chronik",instance="a",group="g",event="dead_letter_lost"}', values: 0+1x30 }
+      - { series: 'chronik_share_dead_letters_waiting{job="chronik",instance="a",group="g"}', values: 1+0x30 }
+      - { series: 'chronik_share_records_total{job="chronik",instance="a",group="g",event="dead_letter_written"}', values: 5+0x30 }
+      - { series: 'chronik_share_lag{job="chronik",instance="a",group="g"}', values: 1+0x30 }
+      - { series: 'chronik_share_start_offset{job="chronik",instance="a",group="g"}', values: 5+0x30 }
+      - { series: 'chronik_moves_blocked{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_backup_age_seconds{job="chronik",instance="a"}', values: 93601+0x30 }
+      # Another node reports the same about the cluster, which gives no second alert.
+      - { series: 'chronik_moves_blocked{job="chronik",instance="b"}', values: 1+0x30 }
+      - { series: 'chronik_backup_age_seconds{job="chronik",instance="b"}', values: 93601+0x30 }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="ChronikDown"}', value: 1 }
+          - { labels: '{alertname="ChronikPartitionsWithoutLeader"}', value: 1 }
+          - { labels: '{alertname="ChronikNoController"}', value: 1 }
+          - { labels: '{alertname="ChronikPartitionsUnwritable"}', value: 1 }
+          - { labels: '{alertname="ChronikLogsFailed"}', value: 1 }
+          - { labels: '{alertname="ChronikStrayLogs"}', value: 1 }
+          - { labels: '{alertname="ChronikUncleanElection"}', value: 1 }
+          - { labels: '{alertname="ChronikNotReady"}', value: 1 }
+          - { labels: '{alertname="ChronikDiskNearlyFull"}', value: 1 }
+          - { labels: '{alertname="ChronikDiskFull"}', value: 1 }
+          - { labels: '{alertname="ChronikReplicationCut"}', value: 1 }
+          - { labels: '{alertname="ChronikCertificateForOtherHost"}', value: 1 }
+          - { labels: '{alertname="ChronikBrokerFenced"}', value: 1 }
+          - { labels: '{alertname="ChronikNoVoterToSpare"}', value: 1 }
+          - { labels: '{alertname="ChronikNodesNotConnected"}', value: 1 }
+          - { labels: '{alertname="ChronikLinkOnOtherTransport"}', value: 1 }
+          - { labels: '{alertname="ChronikReplicasBehind"}', value: 1 }
+          - { labels: '{alertname="ChronikFewDescriptorsLeft"}', value: 1 }
+          - { labels: '{alertname="ChronikCertificateExpires"}', value: 1 }
+          - { labels: '{alertname="ChronikUpgradeNotFinalized"}', value: 1 }
+          - { labels: '{alertname="ChronikCompactionBlocked"}', value: 1 }
+          - { labels: '{alertname="ChronikCompactionLate"}', value: 1 }
+          - { labels: '{alertname="ChronikRemoteFails"}', value: 1 }
+          - { labels: '{alertname="ChronikUploadsLate"}', value: 1 }
+          - { labels: '{alertname="ChronikTransactionStaysOpen"}', value: 1 }
+          - { labels: '{alertname="ChronikTransactionalIdsRefused"}', value: 1 }
+          - { labels: '{alertname="ChronikDeadLettersLost"}', value: 1 }
+          - { labels: '{alertname="ChronikDeadLettersWait"}', value: 1 }
+          - { labels: '{alertname="ChronikQueueStandsStill"}', value: 1 }
+          - { labels: '{alertname="ChronikMovesBlocked"}', value: 1 }
+          - { labels: '{alertname="ChronikBackupOld"}', value: 1 }
+
+  - name: values at their limits, old events, a single voter, and queues that advance
+    interval: 1m
+    input_series:
+      - { series: 'up{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_partitions_without_leader{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_controller_known{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_under_min_isr_partitions{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_offline_partitions{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_stray_logs{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_unclean_leader_elections_total{job="chronik",instance="a"}', values: 3+0x30 }
+      - { series: 'chronik_ready{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_storage_device_free_bytes{job="chronik",instance="a"}', values: 10+0x30 }
+      - { series: 'chronik_storage_device_bytes{job="chronik",instance="a"}', values: 100+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="no_room"}', values: 0+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="replication_links"}', values: 0+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="certificate"}', values: 0+0x30 }
+      - { series: 'chronik_brokers_fenced{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_voters_to_spare{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_voters_reachable{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_voters{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_sessions_down{job="chronik",instance="a",plane="raft"}', values: 0+0x30 }
+      - { series: 'chronik_links_on_other_transport{job="chronik",instance="a",plane="raft"}', values: 0+0x30 }
+      - { series: 'chronik_under_replicated_partitions{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'process_open_fds{job="chronik",instance="a"}', values: 80+0x30 }
+      - { series: 'process_max_fds{job="chronik",instance="a"}', values: 100+0x30 }
+      - { series: 'chronik_certificate_days_left{job="chronik",instance="a",file="cert"}', values: 30+0x30 }
+      - { series: 'chronik_upgrade_unfinalized_seconds{job="chronik",instance="a"}', values: 604800+0x30 }
+      - { series: 'chronik_compaction_due_seconds{job="chronik",instance="a",topic="t"}', values: 3600+0x30 }
+      - { series: 'chronik_remote_failing_seconds{job="chronik",instance="a"}', values: 60+0x30 }
+      - { series: 'chronik_remote_copy_lag_seconds{job="chronik",instance="a"}', values: 900+0x30 }
+      - { series: 'chronik_open_transaction_age_max_seconds{job="chronik",instance="a"}', values: 900+0x30 }
+      - { series: 'chronik_transactional_ids_refused_total{job="chronik",instance="a"}', values: 3+0x30 }
+      - { series: 'chronik_share_records_total{job="chronik",instance="a",group="g",event="dead_letter_lost"}', values: 3+0x30 }
+      - { series: 'chronik_share_dead_letters_waiting{job="chronik",instance="a",group="g"}', values: 1+0x30 }
+      - { series: 'chronik_share_records_total{job="chronik",instance="a",group="g",event="dead_letter_written"}', values: 0+1x30 }
+      - { series: 'chronik_share_lag{job="chronik",instance="a",group="g"}', values: 1+0x30 }
+      - { series: 'chronik_share_start_offset{job="chronik",instance="a",group="g"}', values: 0+1x30 }
+      - { series: 'chronik_moves_blocked{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_backup_age_seconds{job="chronik",instance="a"}', values: 93600+0x30 }
+      # Other programs are not reported.
+      - { series: 'up{job="other",instance="a"}', values: 0+0x30 }
+      - { series: 'process_open_fds{job="other",instance="a"}', values: 99+0x30 }
+      - { series: 'process_max_fds{job="other",instance="a"}', values: 100+0x30 }
+      # A node with old metadata does not know the last backup.
+      - { series: 'chronik_backup_age_seconds{job="chronik",instance="b"}', values: 999999+0x30 }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: []
+
+  - name: a restart of three minutes blocks moves, and a lost dead letter is in the first sample of its series
+    interval: 1m
+    input_series:
+      - { series: 'chronik_moves_blocked{job="chronik",instance="a"}', values: 1+0x3 0+0x26 }
+      - { series: 'chronik_brokers_fenced{job="chronik",instance="a"}', values: 1+0x3 0+0x26 }
+      - { series: 'chronik_under_replicated_partitions{job="chronik",instance="a"}', values: 1+0x3 0+0x26 }
+      - { series: 'chronik_share_records_total{job="chronik",instance="a",group="g",event="dead_letter_lost"}', values: 1+0x30 }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="ChronikDeadLettersLost"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: []

@@ -114,6 +114,14 @@ fn a_login_or_a_profile_suffices_and_shows_only_what_the_user_may_describe() {
     let text = by("ops", "cluster status --json").ok().out;
     assert!(!text.contains("secret") && text.contains("Its details need the right Describe"), "{text}");
     assert_eq!(parsed(&text)["not_in_sync"][0]["topic"], "(hidden)");
+    // Describe suffices for the health, and a hidden topic counts.
+    for (user, named) in [("admin", "secret-"), ("reader", "(hidden)-")] {
+        let said = by(user, "cluster health --can-stop 2");
+        assert!(
+            !said.is_ok && said.out.contains(named) && said.out.contains("secret") == (user == "admin"),
+            "{said:?}"
+        );
+    }
 }
 
 #[test]

@@ -22,6 +22,7 @@ mod config;
 mod dev;
 mod dump;
 pub mod greeting;
+mod options_file;
 mod plugin;
 mod reload;
 mod remote;
@@ -32,6 +33,7 @@ use crate::config::Sources;
 use crate::config::kafka_variables::Container;
 use chronik_commands::output::Failure;
 use chronik_commands::{acl, broker, consume, group, produce, quota, topic, transaction, user, with_commit};
+use chronik_proto_kafka::Uuid;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -145,6 +147,14 @@ struct ServeArgs {
     /// the only copy are lost
     #[arg(long)]
     replace: bool,
+    /// If the data directory has this id, first do what `chronik cluster recover --confirm` does. That changes the id, so later
+    /// starts are as usual. Without an id, show what the node has, and exit
+    #[arg(long, value_name = "DIRECTORY_ID", require_equals = true)]
+    recover: Option<Option<Uuid>>,
+    /// Read further options from this file, one in each line, like --set=node.rack=a. ${NAME} is the value of an environment
+    /// variable, and $$ is $
+    #[arg(long, value_name = "FILE")]
+    options_file: Option<PathBuf>,
     /// Serve the copy that a move of this topic has left, because the storage engine with its records is gone. Records that
     /// the copy lacks are lost
     #[arg(long, value_name = "TOPIC")]
@@ -189,11 +199,25 @@ impl Cli {
     /// config print`.
     fn read<Word: Into<OsString> + Clone>(words: impl IntoIterator<Item = Word>) -> Result<Self, clap::Error> {
         let mut grammar = Self::command();
-        let matches = grammar.try_get_matches_from_mut(words)?;
+        let mut words: Vec<OsString> = words.into_iter().map(Into::into).collect();
+        let mut matches = grammar.try_get_matches_from_mut(&words)?;
+        if let Ok(Some(file)) = innermost(&matches).try_get_one::<PathBuf>("options_file") {
+            words.extend(options_file::read(file).map_err(|wrong| grammar.error(ErrorKind::InvalidValue, wrong))?);
+            matches = grammar.try_get_matches_from_mut(&words)?;
+        }
         let mut cli = Self::from_arg_matches(&matches).map_err(|wrong| wrong.format(&mut grammar))?;
         let Some(command) = &mut cli.command else { return Ok(cli) };
         check_lengths(innermost(&matches)).map_err(|wrong| grammar.error(ErrorKind::InvalidValue, wrong))?;
-        let only_behind = ["kafka_variables", "faults", "copy_ports", "development", "serve_copy", "delete_log"];
+        let only_behind = [
+            "kafka_variables",
+            "faults",
+            "copy_ports",
+            "development",
+            "serve_copy",
+            "delete_log",
+            "recover",
+            "options_file",
+        ];
         if let Some(option) = only_behind.into_iter().find(|option| is_typed(&matches, option)) {
             let wrong = format!("write --{} behind the command", option.replace('_', "-"));
             return Err(grammar.error(ErrorKind::ArgumentConflict, wrong));

@@ -32,6 +32,11 @@ pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
     let limit = LogLimit::default();
     log_to_standard_error(&config.log, &limit)?;
     raise_file_limit(&config);
+    if let Some(directory) = args.recover
+        && !super::cluster::recover::before_start(&config, directory)?
+    {
+        return Ok(());
+    }
     if let Some(warning) = loaded.memory.and_then(|memory| config::memory_warning(&config, memory)) {
         tracing::warn!("{warning}");
     }

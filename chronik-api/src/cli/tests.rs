@@ -25,6 +25,20 @@ fn the_default_command_is_serve() {
 }
 
 #[test]
+fn the_options_in_a_file_follow_those_of_the_command_line() {
+    let home = tempfile::tempdir().expect("a directory");
+    let file = home.path().join("options");
+    let line = format!("chronik serve --options-file {} --set a=1", file.display());
+    assert!(parse(&line).expect_err("it is missing").to_string().contains("--options-file"));
+    std::fs::write(&file, "--replace\n--set=a=2\n--recover=-AAAAAAAAAAAAAAAAAAAAA\n").expect("written");
+    let Some(Command::Serve(args)) = parse(&line).expect("valid").command else { panic!("it is serve") };
+    assert!(args.replace && matches!(args.recover, Some(Some(_))));
+    assert_eq!(args.config.set, ["a=1", "a=2"]);
+    std::fs::write(&file, format!("--options-file={}", file.display())).expect("written");
+    assert_eq!(parse(&line).expect_err("it names itself").kind(), ErrorKind::ArgumentConflict);
+}
+
+#[test]
 fn options_of_the_broker_may_precede_the_command() {
     let source = |line: &str| match parse(line).expect(line).command {
         Some(Command::Serve(args)) => (args.config, args.bootstrap),

@@ -40,7 +40,7 @@ impl Origins {
             (true, _, false) => "Web pages may not use this broker. Send the request without an Origin header.".into(),
             (false, _, true) => format!(
                 "{} Open the page by the broker's IP address, by localhost, by the machine's host name, or by a name in \
-                 admin.listen or kafka.advertise.",
+                 admin.hosts, admin.listen or kafka.advertise.",
                 unknown()
             ),
             (false, _, false) => format!("{} Use localhost, an IP address, or the name that it advertises.", unknown()),

@@ -41,6 +41,7 @@ pub(crate) struct Guard {
 impl Guard {
     pub fn new(config: &Config) -> Self {
         let mut names = vec![config.admin.listen.host.clone(), crate::config::host_name()];
+        names.extend(config.admin.hosts.0.iter().map(|host| host.trim_end_matches('.').to_owned()));
         for listener in config.listeners() {
             names.push(listener.listen.host);
             names.extend(listener.advertise.map(|advertised| advertised.host));
@@ -148,6 +149,7 @@ mod tests {
         let mut config = Config::default();
         config.admin.records = records;
         config.kafka.advertise = Some("Broker-1.example.com:9092".parse().expect("an address"));
+        config.admin.hosts.0.push("Proxy.example.com.".into());
         Guard::new(&config)
     }
 
@@ -156,7 +158,7 @@ mod tests {
         let guard = guard(AdminRecords::Local);
         let accepted =
             ["localhost:9644", "LOCALHOST", "127.0.0.1:9644", "10.1.2.3", "[::1]:9644", "broker-1.example.com:9644"];
-        for host in accepted {
+        for host in accepted.into_iter().chain(["proxy.example.com"]) {
             assert_eq!(guard.origins.check(&headers(&[("host", host)])), Ok(()), "{host}");
         }
         for host in ["evil.example:9644", "localhost.evil.example", "127.0.0.1.evil.example", "", "[evil.example]", "?"]

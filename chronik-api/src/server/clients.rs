@@ -46,13 +46,6 @@ pub struct BoundListener {
 /// find no room try again only after a second. Linux allows 4096 by default (net.core.somaxconn).
 const BACKLOG: i32 = 4_096;
 
-/// The listeners, each with its section of the configuration.
-pub fn with_sections(config: &Config) -> impl Iterator<Item = (String, Listener)> {
-    let is_list = !config.kafka.listeners.is_empty();
-    let section = move |index| if is_list { format!("kafka.listeners[{index}]") } else { "kafka".to_owned() };
-    config.listeners().into_iter().enumerate().map(move |(index, listener)| (section(index), listener))
-}
-
 /// Reads the certificates of a listener.
 pub fn credentials(listener: &Listener, section: &str) -> Result<Option<ServerCredentials>, ServeError> {
     let section = format!("{section}.tls");
@@ -63,7 +56,7 @@ pub fn credentials(listener: &Listener, section: &str) -> Result<Option<ServerCr
 /// Binds all listeners. Connections wait in the queues of the sockets.
 pub async fn bind(config: &Config) -> Result<Vec<BoundListener>, ServeError> {
     let mut listeners = Vec::new();
-    for (section, config) in with_sections(config) {
+    for (section, config) in config.listeners_with_sections() {
         let credentials = credentials(&config, &section)?;
         let bind = TcpListener::bind(config.listen.pair()).await;
         let (address, socket) = bind

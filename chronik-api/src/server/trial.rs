@@ -103,7 +103,7 @@ impl Trial {
     }
 
     async fn listeners(&mut self, config: &Config) {
-        for (section, listener) in clients::with_sections(config) {
+        for (section, listener) in config.listeners_with_sections() {
             match clients::credentials(&listener, &section) {
                 Ok(None) => {}
                 Ok(Some(credentials)) => {

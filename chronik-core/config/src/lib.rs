@@ -18,6 +18,7 @@ pub mod jaas;
 mod kafka_names;
 pub mod kafka_variables;
 mod later;
+mod listeners;
 mod memory;
 pub mod memory_limit;
 mod platform;
@@ -218,15 +219,6 @@ impl Config {
     /// Whether the broker uses `node.data_dir`. One that is alone and keeps its topics in memory does not.
     pub fn has_data_dir(&self) -> bool {
         self.storage.engine != Engine::Memory || self.is_cluster()
-    }
-
-    /// The Kafka listeners, from either way of configuring them. Never empty.
-    pub fn listeners(&self) -> Vec<Listener> {
-        if self.kafka.listeners.is_empty() {
-            let Kafka { listen, advertise, tls, sasl, .. } = self.kafka.clone();
-            return vec![Listener { name: "kafka".into(), listen, advertise, tls, sasl, ..Listener::default() }];
-        }
-        self.kafka.listeners.clone()
     }
 
     /// Checks a configuration that was filled in code, like [`load`] does.

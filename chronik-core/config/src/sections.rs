@@ -7,11 +7,11 @@ use super::cluster::{Cluster, Raft, Replication};
 use super::consumer_groups::ConsumerGroups;
 use super::delegation_tokens::DelegationTokens;
 use super::remote::Remote;
-use super::sasl::Sasl;
+use super::sasl::{Names, Sasl};
 use super::setting::{I32_MAX, I64_MAX, choice, section};
 use super::share_groups::{ShareGroups, StreamsGroups};
 use super::storage::Storage;
-use super::tls::ServerTls;
+use super::tls::{HostCertificate, ServerTls};
 use super::topics_at_start::TopicsAtStart;
 use super::units::{ByteSize, Millis, Minutes};
 use std::path::PathBuf;
@@ -81,8 +81,24 @@ section! {
         tls: ServerTls = ServerTls::default();
         /// SASL for clients.
         sasl: Sasl = Sasl::default();
+        /// The name of the listener at `listen`. With a name, it exists in addition to `[[kafka.listeners]]`.
+        name: Option<String> = None;
+        /// A second listener with the same TLS and SASL.
+        external: External = External::default();
         /// Several listeners, each with its own advertised address, instead of the keys above.
         listeners: Vec<Listener> = Vec::new();
+    }
+}
+
+section! {
+    /// The listener "external", for clients that reach the broker at another address.
+    pub struct External {
+        /// The address of a second listener, "external". It has the settings of `kafka.tls` and `kafka.sasl`.
+        listen: Option<ListenAddress> = None;
+        /// The address that this listener's clients connect to, if it differs from the one listened on.
+        advertise: Option<AdvertisedAddress> = None;
+        /// A certificate instead of those in `kafka.tls`.
+        tls: HostCertificate = HostCertificate::default();
     }
 }
 
@@ -134,6 +150,8 @@ section! {
         enabled: bool = true;
         /// The address to listen on. Port 0 takes a free port.
         listen: ListenAddress = ListenAddress { host: "127.0.0.1".into(), port: 9644 };
+        /// Further host names under which the page and `/cluster` answer, for example that of a proxy.
+        hosts: Names = Names::default();
         /// The maximum number of connections. The endpoint is for a scraper, probes and operators.
         connections: u32 = 64, 1..=I32_MAX;
         /// Who can see records on the web page: "local" (browsers on this machine that were opened by the link that the

@@ -166,6 +166,45 @@ fn planned_features_are_refused_with_an_explanation() {
 }
 
 #[test]
+fn the_external_listener_is_protected_like_the_first_one() {
+    let first =
+        "[kafka]\ntls = { cert = 'c', key = 'k', client_auth = 'required', ca = 'a' }\nsasl.mechanisms = ['PLAIN']\n";
+    let listeners =
+        |more: &str| load_text("f", &format!("{first}{more}"), &Sources::default()).expect(more).config.listeners();
+    let [own, external] = &listeners("external = { listen = '0.0.0.0:1', advertise = 'far:2' }")[..] else {
+        panic!("two")
+    };
+    assert_eq!((&*external.name, &external.tls, &external.sasl), ("external", &own.tls, &own.sasl));
+    assert_eq!(external.advertise, "far:2".parse().ok());
+    let tls = listeners("external = { listen = '0.0.0.0:1', tls = { cert = 'd', key = 'l' } }").remove(1).tls;
+    assert_eq!((tls.cert, tls.key, tls.client_auth), (Some("d".into()), Some("l".into()), ClientAuth::Required));
+
+    let external = "kafka.external.listen = '0.0.0.0:1'\n";
+    assert_eq!(keys("kafka.external.advertise = 'far'"), ["kafka.external.listen"]);
+    assert_eq!(keys(&format!("{external}kafka.external.tls.cert = 'c'")), ["kafka.external.tls.key"]);
+    assert_eq!(keys(&format!("{external}kafka.tls.cert = 'c'")), ["kafka.tls.key"]);
+    assert_eq!(keys(&format!("{external}kafka.sasl.mechanisms = ['PLAIN']")), ["kafka.sasl.mechanisms"]);
+}
+
+#[test]
+fn a_named_listener_exists_beside_the_list() {
+    let rest = "kafka.external.listen = '0.0.0.0:1'\n[[kafka.listeners]]\nname = 'third'\nlisten = '0.0.0.0:2'\n";
+    let config = load_text("f", &format!("kafka.name = 'first'\n{rest}"), &Sources::default()).expect("valid").config;
+    let all = config.listeners_with_sections();
+    let names: Vec<_> = all.iter().map(|(at, listener)| (&**at, &*listener.name)).collect();
+    assert_eq!(names, [("kafka", "first"), ("kafka.external", "external"), ("kafka.listeners[0]", "third")]);
+    assert_eq!(keys(rest), ["kafka.external"]);
+    assert_eq!(keys(&format!("kafka.name = 'third'\n{rest}")), ["kafka.listeners[0].name"]);
+}
+
+#[test]
+fn the_hosts_of_the_page_are_names() {
+    for wrong in ["https://a.example", "a.example:443", "*.example"] {
+        assert_eq!(keys(&format!("admin.hosts = ['b.example', '{wrong}']")), ["admin.hosts"]);
+    }
+}
+
+#[test]
 fn incomplete_settings_for_tls_are_refused() {
     assert_eq!(keys("[kafka.tls]\ncert = 'c'\nclient_auth = 'required'\n"), ["kafka.tls.key", "kafka.tls.ca"]);
     assert_eq!(keys("[kafka.tls]\ncert = 'c'\nkey = 'k'\nca = 'a'\n"), ["kafka.tls.client_auth"]);

@@ -1,6 +1,7 @@
 //! Checks combinations of keys whose values are valid on their own.
 
 use super::address;
+use super::listeners::EXTERNAL;
 use super::problem::Problem;
 use super::{
     ClientAuth, Config, ConfiguredPlugin, Durability, Engine, Listener, OAuthBearer, Sasl, SaslMechanism, Secret,
@@ -68,18 +69,24 @@ impl Config {
     }
 
     fn listener_conflicts(&self, is_set: &dyn Fn(&str) -> bool, found: &mut Vec<Conflict>) {
-        let listed = !self.kafka.listeners.is_empty();
+        let listed = !self.kafka.has_own_listener();
+        let has_external = self.kafka.external != super::External::default();
         let short_is_default = self.kafka.listen == super::Kafka::default().listen && self.kafka.advertise.is_none();
         for (key, is_used) in [
             ("kafka.listen", is_set("kafka.listen") && !short_is_default),
             ("kafka.advertise", is_set("kafka.advertise") && !short_is_default),
             ("kafka.tls", self.kafka.tls != ServerTls::default()),
             ("kafka.sasl", self.kafka.sasl != Sasl::default()),
+            (EXTERNAL, has_external),
         ] {
             if listed && is_used {
                 let what = "cannot be used together with [[kafka.listeners]]";
-                found.push(Conflict::new(&[key, "kafka.listeners"], what, "Move it into a listener of the list."));
+                let suggestion = "Move it into a listener of the list, or set kafka.name to have both.";
+                found.push(Conflict::new(&[key, "kafka.listeners"], what, suggestion));
             }
+        }
+        if has_external && !listed && self.kafka.external.listen.is_none() {
+            found.push(Conflict::missing("kafka.external.listen", "Say where to listen, like \"0.0.0.0:9095\"."));
         }
         let has_scram = |listener: &Listener| {
             [SaslMechanism::ScramSha256, SaslMechanism::ScramSha512].into_iter().any(|known| listener.sasl.has(known))
@@ -104,17 +111,27 @@ impl Config {
                 found.push(Conflict::new(&[key, "admin.token_file"], what, "Set admin.token_file, too."));
             }
         }
+        for host in &self.admin.hosts.0 {
+            if !host.parse::<super::AdvertisedAddress>().is_ok_and(|address| address.port.is_none()) {
+                let suggestion = "Write whole names without a scheme or a port, like \"chronik.example.org\".";
+                found.push(Conflict::new(&["admin.hosts"], format!("has {host:?}, which is no host name"), suggestion));
+            }
+        }
         if self.admin.enabled {
             ports.insert(self.admin.listen.to_string(), "admin.listen".to_owned());
         }
-        for (index, listener) in self.listeners().iter().enumerate() {
-            let at = if listed { format!("kafka.listeners[{index}]") } else { "kafka".to_owned() };
-            self.check_listener(&at, listener, found);
-            if listed && listener.name.is_empty() {
+        let before = found.len();
+        for (at, listener) in &self.listeners_with_sections() {
+            // It would repeat the mistakes of the listener whose settings it has.
+            if at != EXTERNAL || found.len() == before {
+                self.check_listener(at, listener, found);
+            }
+            if listener.name.is_empty() {
                 found.push(Conflict::missing(&format!("{at}.name"), "Give the listener a name, like \"internal\"."));
             } else if !names.insert(listener.name.clone()) {
                 let what = format!("names a second listener {:?}", listener.name);
-                found.push(Conflict::new(&[&format!("{at}.name")], what, "Give each listener a name of its own."));
+                let named = if at == EXTERNAL { "kafka" } else { at };
+                found.push(Conflict::new(&[&format!("{named}.name")], what, "Give each listener a name of its own."));
             }
             let key = format!("{at}.listen");
             if listener.listen.port != 0
@@ -140,7 +157,7 @@ impl Config {
             ));
         }
         check_tls(&format!("{at}.tls"), &listener.tls, found);
-        check_sasl(&format!("{at}.sasl"), listener, found);
+        check_sasl(&format!("{}.sasl", if at == EXTERNAL { "kafka" } else { at }), listener, found);
     }
 
     fn topic_conflicts(&self, found: &mut Vec<Conflict>) {
@@ -290,15 +307,11 @@ impl Config {
                 "Set cluster.tls.cert, key and ca; `chronik cluster certs DIRECTORY` makes them for a try.",
             ));
         }
-        let at = |index| match self.kafka.listeners.is_empty() {
-            true => "kafka.sasl.mechanisms".to_owned(),
-            false => format!("kafka.listeners[{index}].sasl.mechanisms"),
-        };
-        if let Some(index) = self.listeners().iter().position(|listener| listener.sasl.is_on())
+        if let Some((at, _)) = self.listeners_with_sections().into_iter().find(|(_, listener)| listener.sasl.is_on())
             && tls.files().is_none()
         {
             found.push(Conflict::new(
-                &[&at(index), "cluster.tls"],
+                &[&format!("{at}.sasl.mechanisms"), "cluster.tls"],
                 "asks clients who they are, but nodes do not prove to each other who they are: anyone could pose as a node and act as \
                  any user",
                 "Set cluster.tls.cert, key and ca; `chronik cluster certs DIRECTORY` makes them for a try.",

@@ -1,7 +1,7 @@
 //! `chronik cluster`: the commands that work on files. Those that talk to a cluster are in [`chronik_commands::cluster`].
 
 pub(super) mod certs;
-mod recover;
+pub(super) mod recover;
 
 use chronik_commands::cluster;
 use chronik_commands::output::Failure;

@@ -1,14 +1,15 @@
-//! `chronik cluster recover`.
+//! `chronik cluster recover` and `chronik serve --recover`.
 
 use crate::assemble::Purpose;
-use crate::cli::ConfigArgs;
 use crate::cli::broker_user::become_owner;
-use crate::cluster::recovery::StoppedNode;
+use crate::cli::{ConfigArgs, runtime};
+use crate::cluster::recovery::{RecoverError, StoppedNode};
 use crate::config::Config;
 use chronik_commands::output::{Failure, Table, print_json};
 use chronik_core::causes::with_causes;
 use chronik_core::metadata::backup::{EPOCHS_SKIPPED, PRODUCER_IDS_SKIPPED};
 use chronik_core::metadata::survivor::Holding;
+use chronik_host::cluster::recovery::RecoveryError;
 use chronik_proto_kafka::Uuid;
 use clap::Args;
 use serde_json::{Value, json};
@@ -39,15 +40,37 @@ pub(super) fn run(args: RecoverArgs) -> Result<(), Failure> {
     let config = args.source.clone().load()?.config;
     // The broker must be able to use the new files.
     become_owner(&config.node.data_dir).map_err(|why| failed(&config, &why))?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|why| failed(&config, &why))?.block_on(recover(&config, &args))
+    runtime()?.block_on(recover(&config, args.confirm, args.json))
+}
+
+/// `chronik serve --recover`. The option may stay in a command line: it acts only on the directory with this id. Returns
+/// whether the broker starts.
+pub(in crate::cli) fn before_start(config: &Config, confirm: Option<Uuid>) -> Result<bool, Failure> {
+    let runtime = runtime()?;
+    if let Some(confirmed) = confirm {
+        let directory = match runtime.block_on(StoppedNode::open(config, Purpose::Trial)) {
+            Ok(stopped) => Some(Uuid(stopped.remains.directory_id)),
+            Err(RecoverError::Recovery(RecoveryError::Blank)) => None,
+            Err(why) => return Err(failed(config, &why)),
+        };
+        if directory != confirm {
+            let has = directory.map_or("no metadata of a cluster".into(), |id| format!("the id {id}"));
+            tracing::warn!(
+                "--recover={confirmed} changes nothing, since the data directory has {has}: the node was recovered already, or \
+                 the id is wrong. Remove the option, or correct it"
+            );
+            return Ok(true);
+        }
+    }
+    runtime.block_on(recover(config, confirm, false))?;
+    Ok(confirm.is_some())
 }
 
 fn failed(config: &Config, why: &dyn Error) -> Failure {
     Failure::failed(format!("cannot recover {}: {}", config.node.data_dir.display(), with_causes(why)))
 }
 
-async fn recover(config: &Config, args: &RecoverArgs) -> Result<(), Failure> {
+async fn recover(config: &Config, confirm: Option<Uuid>, json: bool) -> Result<(), Failure> {
     let stopped = StoppedNode::open(config, Purpose::Trial).await.map_err(|why| failed(config, &why))?;
     let running = stopped.running_nodes().await.map_err(|why| failed(config, &why))?;
     let (image, node) = (&stopped.remains.image, config.node.id);
@@ -58,7 +81,7 @@ async fn recover(config: &Config, args: &RecoverArgs) -> Result<(), Failure> {
          compare what they have with `chronik cluster recover`.",
         running.iter().map(i32::to_string).collect::<Vec<_>>().join(", ")
     );
-    if let Some(confirmed) = args.confirm {
+    if let Some(confirmed) = confirm {
         if confirmed != directory {
             return Err(Failure::failed(format!(
                 "the data directory of node {node} has the id {directory}, not {confirmed}: it was recovered already, or is that \
@@ -72,7 +95,7 @@ async fn recover(config: &Config, args: &RecoverArgs) -> Result<(), Failure> {
         writable.recover().await.map_err(|why| failed(config, &why))?;
     }
     let (out, last_entry) = (&mut io::stdout(), image.position().next.0 - 1);
-    if args.json {
+    if json {
         let topic = |it: &TopicPlan| json!({"name": it.name, "complete": it.complete, "behind": it.behind, "absent": it.absent});
         let json = json!({
             "cluster_id": image.cluster_id(),
@@ -82,14 +105,14 @@ async fn recover(config: &Config, args: &RecoverArgs) -> Result<(), Failure> {
             "metadata_offset": last_entry,
             "topics": topics.iter().map(topic).collect::<Value>(),
             "running_nodes": running,
-            "recovered": args.confirm.is_some(),
+            "recovered": confirm.is_some(),
         });
         return Ok(print_json(out, &json)?);
     }
     let (cluster, term) = (image.cluster_id(), image.position().epoch);
     writeln!(out, "Node {node} has the metadata of cluster {cluster} up to term {term}, offset {last_entry}.\n")?;
     print_plan(out, &topics)?;
-    Ok(match args.confirm {
+    Ok(match confirm {
         Some(_) => writeln!(
             out,
             "Node {node} is now a cluster of one. Start it. Start the other nodes with empty data directories; the first two get \

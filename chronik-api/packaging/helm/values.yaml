@@ -1,7 +1,7 @@
-# Your build of the container image, with its tag.
+# Your build of the container image, with its tag. It must be of the chart's release, or a later one.
 image: ""
 
-# Install with 1, 3 or 5; these nodes vote. README.md says how to add more.
+# Install with 1, 3 or more. The first five nodes vote.
 nodes: 3
 # With one node: run it as a cluster of one, so that it can get more nodes. This cannot be undone.
 grow: false
@@ -12,27 +12,142 @@ secrets:
   nodes: ""
   # tls.crt and tls.key. With it, clients must use TLS.
   tls: ""
+  # tls.crt and tls.key for clients outside, if they need another certificate, or only they use TLS.
+  externalTls: ""
   # user.json of `chronik user create --super --verifier`. With it, clients must log in and need ACLs.
   firstUser: ""
   # token. With it, the admin port needs this token, except for the probes.
   adminToken: ""
+  # credentials: the file that remote.credentials_file describes.
+  remote: ""
+  # client.properties of a super user, for the chart's jobs. Its other files are in /etc/chronik/client.
+  client: ""
 
-# Further configuration, as TOML. The keys that the chart sets take precedence.
+# Further configuration, as TOML. $(NODE_ID) is the id of each node. The keys that the chart sets take precedence, except for
+# topics.default_replication_factor, topics.min_insync_replicas and cluster.leader_return_delay_ms.
 config: ""
 
+# Kubernetes does not let these change after the installation.
 storage:
   size: 100Gi
   # Empty: the default class.
   className: ""
 
-# Time between the readiness of a restarted pod and the restart of the next one. Its replicas catch up meanwhile.
-minReadySeconds: 30
+# A Service for each node, and one to start with, for clients outside Kubernetes.
+external:
+  # NodePort or LoadBalancer. Empty: none.
+  type: ""
+  # The name that clients connect to, like kafka-$(NODE_ID).example.org. Empty, with NodePort: the address of the pod's machine.
+  host: ""
+  # With NodePort: the port to start with. Node N has this port plus N.
+  nodePort: 30090
+  # With LoadBalancer: the port of all Services, their class, and the networks that may connect.
+  port: 9095
+  loadBalancerClass: ""
+  sourceRanges: []
+  # With Local, the brokers see the addresses of clients, and a node's port is open only on the machine of its pod.
+  trafficPolicy: Cluster
+  # Of the Service of each node, with $(NODE_ID), and of the Service to start with.
+  annotations: {}
+  bootstrapAnnotations: {}
+  # Set it if `config` asks for logins or certificates, or if everyone who reaches the ports may use all topics.
+  allowWithoutFirstUser: false
+
+# An Ingress for the page.
+ingress:
+  # Empty: none.
+  host: ""
+  className: ""
+  tlsSecret: ""
+  annotations: {}
+  # Set it if the Ingress asks for a login, or if everyone who reaches it may see the page.
+  allowWithoutToken: false
+# Further names under which the page answers, such as that of your own proxy.
+adminHosts: []
+
+# [IPv6], [IPv4, IPv6] or [IPv6, IPv4]. Empty: the brokers listen on IPv4.
+ipFamilies: []
 clusterDomain: cluster.local
+
+# The label of the pod that has its rack. Kubernetes 1.35 and later copies topology.kubernetes.io/zone from the machine.
+rackLabel: ""
+# Settings of single nodes: rack, externalHost and externalAnnotations. A node takes a new rack or host at its next start.
+#   "1": { rack: eu-west-1a, externalHost: 203.0.113.1 }
+perNode: {}
+
+# One pod for each machine: preferred, required or none.
+antiAffinity: preferred
+# Whether a pod waits if it cannot be spread evenly over the zones.
+requireZoneSpread: false
+
+# Tiered storage. `config` takes the other keys of [remote].
+remote:
+  url: ""
+  region: ""
+  endpoint: ""
+  account: ""
+  # Take the credentials from the service account, instead of secrets.remote.
+  workloadIdentity: false
+
+serviceAccount:
+  create: false
+  # Empty: the name of the release if it is created, and otherwise the default account.
+  name: ""
+  annotations: {}
+
+# Storage plug-ins, with name, path, and optionally image, sha256, options and required.
+#   - { name: fjall, image: REGISTRY/fjall:TAG, path: /libchronik_plugin_fjall.so }
+plugins: []
+
+# A CronJob that runs `chronik backup create`.
+backup:
+  # Like "0 3 * * *". Empty: none.
+  schedule: ""
+  suspend: false
+  # The number of earlier states.
+  keep: 7
+  # The directory in the volume. A restored or recovered cluster needs a new one.
+  directory: chronik
+  # An existing PersistentVolumeClaim. Empty: the chart creates one with this size and class, and never deletes it.
+  claim: ""
+  size: 100Gi
+  className: ""
+
+# The node that starts with --replace. 0: none.
+replace: 0
+# After the volumes of most voters were lost. README.md has the steps.
+recover:
+  # Pods that start show what their volumes have, and exit.
+  inspect: false
+  # This node becomes a cluster of one, if its data directory has this id.
+  node: 0
+  directoryId: ""
+
+# Time from when the replicas of a restarted pod are in sync to the restart of the next one. Clients learn its new address meanwhile.
+minReadySeconds: 60
+
+# Of the brokers' pods.
 resources: {}
+env: []
+envFrom: []
+volumes: []
+volumeMounts: []
+initContainers: []
+affinity: {}
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+# Of all pods.
 nodeSelector: {}
 tolerations: []
 imagePullSecrets: []
-podAnnotations: {}
+# Of the containers of jobs, and of those that copy plug-ins.
+jobResources: {}
+# Of all objects. The labels are also those of all pods.
+labels: {}
+annotations: {}
+# Of the Service that clients in Kubernetes start with.
+serviceAnnotations: {}
 
 # For the Prometheus Operator and Grafana's sidecar.
 monitoring:

@@ -59,7 +59,7 @@ pub fn partition_of(value: u64) -> i32 {
 }
 
 /// For each partition, the longest time since `from` without one of these events.
-fn gaps(from: Instant, mut events: Vec<(Instant, i32)>) -> BTreeMap<i32, Duration> {
+pub fn gaps(from: Instant, mut events: Vec<(Instant, i32)>) -> BTreeMap<i32, Duration> {
     events.retain(|(at, _)| *at >= from);
     events.sort_unstable();
     let mut last: BTreeMap<i32, (Instant, Duration)> =
@@ -104,8 +104,7 @@ pub fn leaders(cluster: &Cluster) -> BTreeMap<i32, usize> {
 }
 
 /// Reads all records. Returns the offsets and values by partition.
-fn read_all(cluster: &Cluster) -> BTreeMap<i32, Vec<(i64, String)>> {
-    let mut config = client(cluster);
+fn read_all(mut config: ClientConfig) -> BTreeMap<i32, Vec<(i64, String)>> {
     config.set("group.id", "reader").set("enable.auto.commit", "false").set("enable.partition.eof", "true");
     let consumer: BaseConsumer = config.create().expect("a consumer");
     let mut all = TopicPartitionList::new();
@@ -133,7 +132,12 @@ fn read_all(cluster: &Cluster) -> BTreeMap<i32, Vec<(i64, String)>> {
 
 /// Performs the checks in the description of this module. `writers` must be all writers of the topic.
 pub fn check(cluster: &Cluster, writers: &[Written]) {
-    let read = read_all(cluster);
+    check_with_config(client(cluster), writers);
+}
+
+/// The same for the cluster that this configuration names.
+pub fn check_with_config(config: ClientConfig, writers: &[Written]) {
+    let read = read_all(config);
     let mut places: BTreeMap<(&str, u64), Vec<Place>> = BTreeMap::new();
     for (partition, records) in &read {
         let mut last: BTreeMap<(&str, u64), u64> = BTreeMap::new();

@@ -1,6 +1,23 @@
+{{/*
+`helm upgrade --reuse-values` does not read values.yaml. So all templates work without the values that the first chart lacked,
+and repeat their defaults.
+*/}}
+
+{{/* The labels that select the brokers. They must never change. */}}
 {{- define "chronik.labels" -}}
 app.kubernetes.io/name: chronik
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* An object's metadata, from a list of the context, the name, and optionally further labels and annotations. */}}
+{{- define "chronik.metadata" -}}
+{{- $top := first . }}
+{{- $more := concat . (list dict dict) -}}
+name: {{ index . 1 | quote }}
+labels: {{ toJson (merge (include "chronik.labels" $top | fromYaml) (index $more 2 | default dict) ($top.Values.labels | default dict)) }}
+{{- with merge (dict) (index $more 3 | default dict) ($top.Values.annotations | default dict) }}
+annotations: {{ toJson . }}
+{{- end }}
 {{- end }}
 
 {{/* The host name of a node, from a list of the context and the node's id. */}}
@@ -9,48 +26,137 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{ $top.Release.Name }}-{{ last . }}.{{ $top.Release.Name }}-nodes.{{ $top.Release.Namespace }}.svc.{{ $top.Values.clusterDomain }}
 {{- end }}
 
-{{/* The arguments of a pod, as JSON. Kubernetes replaces $(NODE_ID). */}}
-{{- define "chronik.args" -}}
-{{- $nodes := int .Values.nodes }}
-{{- $secrets := .Values.secrets }}
-{{- $host := include "chronik.host" (list . "$(NODE_ID)") }}
-{{- $args := list "serve" "--config=/etc/chronik/config/chronik.toml" }}
-{{- $keys := dict "node.id" "$(NODE_ID)" "node.data_dir" "/var/lib/chronik/data" "admin.listen" "0.0.0.0:9644" }}
-{{- $keys = merge $keys (dict "kafka.listen" "0.0.0.0:9092" "kafka.advertise" (print $host ":9092")) }}
-
-{{- if eq $nodes 2 }}
-  {{- fail "nodes is 2, and two nodes have no majority when one fails: set 1, or 3 and more" }}
-{{- end }}
-{{- if or (gt $nodes 1) .Values.grow }}
-  {{- if not $secrets.nodes }}
-    {{- fail "secrets.nodes is empty, and the nodes of a cluster need certificates: create the Secret as the chart's README.md shows" }}
-  {{- end }}
-  {{- $voters := list }}
-  {{- range $id := untilStep 1 (int (add1 (min $nodes 5))) 1 }}
-    {{- $voters = append $voters (printf "%d@%s:9093" $id (include "chronik.host" (list $ $id))) }}
-  {{- end }}
-  {{- $keys = merge $keys (dict "cluster.voters" (toJson $voters) "cluster.tls.ca" "/etc/chronik/nodes/ca.pem") }}
-  {{- $keys = merge $keys (dict "cluster.tls.cert" "/etc/chronik/nodes/node-$(NODE_ID).pem" "cluster.tls.key" "/etc/chronik/nodes/node-$(NODE_ID).key") }}
-  {{- $keys = merge $keys (dict "raft.listen" "0.0.0.0:9093" "raft.advertise" (print $host ":9093")) }}
-  {{- $keys = merge $keys (dict "replication.listen" "0.0.0.0:9094" "replication.advertise" (print $host ":9094")) }}
-  {{- /* It has no effect where a cluster exists. Only the nodes in cluster.voters accept it. */}}
-  {{- if le $nodes 5 }}
-    {{- $args = append $args "--bootstrap" }}
-  {{- end }}
-{{- end }}
-{{- if $secrets.tls }}
-  {{- $keys = merge $keys (dict "kafka.tls.cert" "/etc/chronik/tls/tls.crt" "kafka.tls.key" "/etc/chronik/tls/tls.key") }}
-{{- end }}
-{{- if $secrets.firstUser }}
-  {{- $keys = merge $keys (dict "kafka.sasl.mechanisms" (toJson (list "SCRAM-SHA-512")) "authorization.enabled" "true") }}
-  {{- $args = append $args "--first-user=/etc/chronik/firstUser/user.json" }}
-{{- end }}
-{{- if $secrets.adminToken }}
-  {{- $keys = merge $keys (dict "admin.token_file" "/etc/chronik/adminToken/token") }}
+{{/* The host to listen on. */}}
+{{- define "chronik.any" -}}
+{{ ternary "[::]" "0.0.0.0" (has "IPv6" (.Values.ipFamilies | default list)) }}
 {{- end }}
 
-{{- range $key, $value := $keys }}
-  {{- $args = append $args (printf "--set=%s=%s" $key $value) }}
+{{/* The fields of a Service for its kinds of addresses. */}}
+{{- define "chronik.families" -}}
+{{- with .Values.ipFamilies -}}
+ipFamilies: {{ toJson . }}
+ipFamilyPolicy: {{ ternary "SingleStack" "RequireDualStack" (eq (len .) 1) }}
 {{- end }}
-{{- toJson $args }}
+{{- end }}
+
+{{/* Not empty if the nodes form a cluster. */}}
+{{- define "chronik.isCluster" -}}
+{{ if or (gt (int .Values.nodes) 1) .Values.grow }}true{{ end }}
+{{- end }}
+
+{{/* The StatefulSet in Kubernetes, as JSON. It is empty before the installation, and for tools that only render the chart. */}}
+{{- define "chronik.installed" -}}
+{{ toJson (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name) }}
+{{- end }}
+
+{{/* Not empty if the release was installed with three replicas as its default. The StatefulSet keeps that for upgrades. */}}
+{{- define "chronik.isReplicated" -}}
+{{- $kept := dig "metadata" "annotations" "chronik/replicated" "" (include "chronik.installed" . | fromJson) }}
+{{- if or $kept (and .Release.IsInstall (ge (int .Values.nodes) 3)) }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if `config` or `env` has a key, from a list of the context and a pattern for the key's last part. */}}
+{{- define "chronik.isConfigured" -}}
+{{- $text := (first .).Values.config }}
+{{- range (first .).Values.env }}
+  {{- $text = printf "%s\n%s = %s" $text (lower .name | replace "__" ".") (.value | default "") }}
+{{- end }}
+{{- if regexMatch (print `(?m)^[^#\n]*\b` (last .) `\b`) $text }}true{{ end }}
+{{- end }}
+
+{{/* The address of a node for clients outside, from a list of the context and the node's id. */}}
+{{- define "chronik.externalAddress" -}}
+{{- $top := first . }}
+{{- $id := toString (last .) }}
+{{- $external := $top.Values.external }}
+{{- $host := dig $id "externalHost" "" ($top.Values.perNode | default dict) | default $external.host | default "" | replace "$(NODE_ID)" $id }}
+{{- if not $host }}
+  {{- if eq $external.type "LoadBalancer" }}
+    {{- fail (printf "node %s has no name for clients outside: set external.host, like kafka-$(NODE_ID).example.org, or perNode.%s.externalHost" $id $id) }}
+  {{- else if or $top.Values.secrets.tls $top.Values.secrets.externalTls }}
+    {{- fail (printf "with TLS, node %s needs a name that is in its certificate: set external.host or perNode.%s.externalHost" $id $id) }}
+  {{- end }}
+  {{- $host = ternary "[${HOST_IP}]" "${HOST_IP}" (eq (first ($top.Values.ipFamilies | default (list "IPv4"))) "IPv6") }}
+{{- end }}
+{{- $host }}:{{ include "chronik.externalPort" . }}
+{{- end }}
+
+{{/* Its port. The id 0 is the Service for all nodes. */}}
+{{- define "chronik.externalPort" -}}
+{{- $external := (first .).Values.external }}
+{{- if eq $external.type "NodePort" }}{{ add ($external.nodePort | default 30090) (last .) }}{{ else }}{{ int ($external.port | default 9095) }}{{ end }}
+{{- end }}
+
+{{/* The fields that the pods of brokers and of jobs have in common. */}}
+{{- define "chronik.pod" -}}
+# chronik would read variables like CHRONIK_PORT as unknown keys of its configuration.
+enableServiceLinks: false
+automountServiceAccountToken: false
+securityContext:
+  runAsNonRoot: true
+  fsGroup: 990
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+imagePullSecrets: {{ toJson (.Values.imagePullSecrets | default list) }}
+nodeSelector: {{ toJson (.Values.nodeSelector | default dict) }}
+tolerations: {{ toJson (.Values.tolerations | default list) }}
+{{- end }}
+
+{{/* The fields that their containers have in common. */}}
+{{- define "chronik.container" -}}
+image: {{ required "image is empty: build the container image, push it to your registry, and set its name" .Values.image | quote }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+{{- end }}
+
+{{/* The name of the brokers' service account. Empty for the default of the namespace. */}}
+{{- define "chronik.serviceAccount" -}}
+{{- with .Values.serviceAccount }}{{ .name | default (ternary $.Release.Name "" (.create | default false)) }}{{ end }}
+{{- end }}
+
+{{/*
+The pod of a job that runs commands against the cluster, from a dictionary: the context `top`, `purpose` for errors, the arguments of each
+container in `commands`, and optionally the `claim` of a volume for /backups.
+*/}}
+{{- define "chronik.job" -}}
+{{- $top := .top }}
+{{- $secrets := $top.Values.secrets }}
+{{- if and (or $secrets.tls $secrets.firstUser) (not $secrets.client) }}
+  {{- fail (printf "%s needs secrets.client, because clients use TLS or log in: create the Secret as the chart's README.md shows" .purpose) }}
+{{- end }}
+{{- /* Unlike the name of the Service, the names of the nodes must be in their certificates. */}}
+{{- $brokers := list }}
+{{- range untilStep 1 (int (add1 (min $top.Values.nodes 3))) 1 }}
+  {{- $brokers = append $brokers (print (include "chronik.host" (list $top .)) ":9092") }}
+{{- end }}
+{{- $options := list (print "--bootstrap=" (join "," $brokers)) "--timeout=60s" }}
+{{- $mounts := list }}
+{{- $volumes := list }}
+{{- with $secrets.client }}
+  {{- $options = append $options "--command-config=/etc/chronik/client/client.properties" }}
+  {{- $mounts = append $mounts (dict "name" "client" "mountPath" "/etc/chronik/client" "readOnly" true) }}
+  {{- $volumes = append $volumes (dict "name" "client" "secret" (dict "secretName" . "defaultMode" 0440)) }}
+{{- end }}
+{{- with .claim }}
+  {{- $mounts = append $mounts (dict "name" "backups" "mountPath" "/backups") }}
+  {{- $volumes = append $volumes (dict "name" "backups" "persistentVolumeClaim" (dict "claimName" .)) }}
+{{- end -}}
+metadata:
+  # With the labels of the brokers, their Services and their disruption budget would select this pod.
+  labels: {{ toJson (merge (dict "app.kubernetes.io/name" "chronik-job" "app.kubernetes.io/instance" $top.Release.Name) ($top.Values.labels | default dict)) }}
+spec:
+  {{- include "chronik.pod" $top | nindent 2 }}
+  restartPolicy: Never
+  containers:
+    {{- range $name, $args := .commands }}
+    - name: {{ $name }}
+      {{- include "chronik.container" $top | nindent 6 }}
+      args: {{ toJson (concat $args $options) }}
+      resources: {{ toJson ($top.Values.jobResources | default dict) }}
+      volumeMounts: {{ toJson $mounts }}
+    {{- end }}
+  volumes: {{ toJson $volumes }}
 {{- end }}

@@ -1,7 +1,11 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "chronik.labels" . | nindent 4 }}
+  {{- include "chronik.metadata" (list . .Release.Name) | nindent 2 }}
 data:
+  # For pods of the first chart that restart during an upgrade.
   chronik.toml: {{ toJson .Values.config }}
+  {{- range $id := untilStep 1 (int (add1 .Values.nodes)) 1 }}
+  node-{{ $id }}.toml: {{ toJson (replace "$(NODE_ID)" (toString $id) $.Values.config) }}
+  node-{{ $id }}.options: {{ toJson (include "chronik.options" (list $ $id)) }}
+  {{- end }}

@@ -2,8 +2,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "chronik.labels" . | nindent 4 }}
+  {{- include "chronik.metadata" (list . .Release.Name) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:

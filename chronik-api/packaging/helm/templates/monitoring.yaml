@@ -17,8 +17,7 @@
 apiVersion: {{ $monitor.apiVersion }}
 kind: {{ $monitor.kind }}
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{ toJson $labels }}
+  {{- include "chronik.metadata" (list . .Release.Name $labels) | nindent 2 }}
 spec:
   selector:
     matchLabels: {{- include "chronik.labels" . | nindent 6 }}
@@ -50,8 +49,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{ toJson $labels }}
+  {{- include "chronik.metadata" (list . .Release.Name $labels) | nindent 2 }}
 spec: {{- toYaml (dict "groups" (list (set $group "rules" $rules))) | nindent 2 }}
 {{- end }}
 
@@ -60,9 +58,8 @@ spec: {{- toYaml (dict "groups" (list (set $group "rules" $rules))) | nindent 2 
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-dashboard
   # Grafana's sidecar looks for grafana_dashboard.
-  labels: {{ toJson (merge (dict) $labels (dict "grafana_dashboard" "1")) }}
+  {{- include "chronik.metadata" (list . (print .Release.Name "-dashboard") (merge (dict) $labels (dict "grafana_dashboard" "1"))) | nindent 2 }}
 data:
   chronik.json: |
     {{- .Files.Get "files/dashboard.json" | trim | nindent 4 }}

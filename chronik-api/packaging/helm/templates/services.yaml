@@ -2,9 +2,9 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "chronik.labels" . | nindent 4 }}
+  {{- include "chronik.metadata" (list . .Release.Name dict .Values.serviceAnnotations) | nindent 2 }}
 spec:
+  {{- include "chronik.families" . | nindent 2 }}
   selector: {{- include "chronik.labels" . | nindent 4 }}
   ports:
     - { name: kafka, port: 9092 }
@@ -13,12 +13,25 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-nodes
-  labels: {{- include "chronik.labels" . | nindent 4 }}
+  {{- include "chronik.metadata" (list . (print .Release.Name "-nodes")) | nindent 2 }}
 spec:
+  {{- include "chronik.families" . | nindent 2 }}
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {{- include "chronik.labels" . | nindent 4 }}
   ports:
     - { name: kafka, port: 9092 }
     - { name: admin, port: 9644 }
+---
+# The page. It also says why no node is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "chronik.metadata" (list . (print .Release.Name "-admin")) | nindent 2 }}
+spec:
+  {{- include "chronik.families" . | nindent 2 }}
+  publishNotReadyAddresses: true
+  sessionAffinity: ClientIP
+  selector: {{- include "chronik.labels" . | nindent 4 }}
+  ports:
+    - { name: http, port: 9644 }

@@ -1,8 +1,13 @@
+{{- include "chronik.checks" . }}
+{{- $selector := include "chronik.labels" . | fromYaml }}
+{{- $copied := list }}
+{{- range .Values.plugins }}{{ if .image }}{{ $copied = append $copied . }}{{ end }}{{ end }}
+{{- $secrets := omit .Values.secrets "client" }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "chronik.labels" . | nindent 4 }}
+  {{- $kept := ternary dict (dict "chronik/replicated" "true") (empty (include "chronik.isReplicated" .)) }}
+  {{- include "chronik.metadata" (list . .Release.Name dict $kept) | nindent 2 }}
 spec:
   replicas: {{ .Values.nodes }}
   # The index of a pod is the id of its node.
@@ -12,70 +17,114 @@ spec:
   podManagementPolicy: Parallel
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
-    matchLabels: {{- include "chronik.labels" . | nindent 6 }}
+    matchLabels: {{ toJson $selector }}
   template:
     metadata:
-      labels: {{- include "chronik.labels" . | nindent 8 }}
-      annotations: {{ toJson (merge (dict "checksum/config" (sha256sum .Values.config)) .Values.podAnnotations) }}
+      {{- $labels := merge (dict) $selector (.Values.podLabels | default dict) (.Values.labels | default dict) }}
+      {{- if and (.Values.remote).workloadIdentity (hasPrefix "az:" (.Values.remote).url) }}
+        {{- $_ := set $labels "azure.workload.identity/use" "true" }}
+      {{- end }}
+      labels: {{ toJson $labels }}
+      {{- /* What the ConfigMap has for all nodes. The settings of single nodes restart no pod. */}}
+      {{- $common := list .Values.config }}
+      {{- if (.Values.external).type }}
+        {{- $common = concat $common (list (.Values.external.host | default "") (include "chronik.externalPort" (list . 1))) }}
+      {{- end }}
+      annotations: {{ toJson (merge (dict "checksum/config" (sha256sum (join "\n" $common))) (.Values.podAnnotations | default dict)) }}
     spec:
-      # chronik would read variables like CHRONIK_PORT as unknown keys of its configuration.
-      enableServiceLinks: false
-      automountServiceAccountToken: false
+      {{- include "chronik.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: 120
-      securityContext:
-        runAsNonRoot: true
-        fsGroup: 990
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
-      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
+      {{- with include "chronik.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- $affinity := deepCopy (.Values.affinity | default dict) }}
+      {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
+      {{- $mode := .Values.antiAffinity | default "preferred" }}
+      {{- if ne $mode "none" }}
+        {{- $field := print $mode "DuringSchedulingIgnoredDuringExecution" }}
+        {{- $term := ternary $apart (dict "weight" 100 "podAffinityTerm" $apart) (eq $mode "required") }}
+        {{- $terms := $affinity.podAntiAffinity | default dict }}
+        {{- $_ := set $affinity "podAntiAffinity" (set $terms $field (append (get $terms $field | default list) $term)) }}
+      {{- end }}
+      affinity: {{ toJson $affinity }}
       topologySpreadConstraints:
-        {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
-        - topologyKey: {{ . }}
+        {{- range $key, $isRequired := dict "kubernetes.io/hostname" false "topology.kubernetes.io/zone" .Values.requireZoneSpread }}
+        - topologyKey: {{ $key }}
           maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: {{ ternary "ScheduleAnyway" "DoNotSchedule" (empty $isRequired) }}
           labelSelector:
-            matchLabels: {{- include "chronik.labels" $ | nindent 14 }}
+            matchLabels: {{ toJson $selector }}
         {{- end }}
+      {{- if or $copied .Values.initContainers }}
+      initContainers:
+        {{- range $copied }}
+        # The broker refuses a library in a directory that others may write to, such as the top of this volume.
+        - name: plugin-{{ .name }}
+          image: {{ quote .image }}
+          command: [sh, -c, 'install -d -m 755 "$1" && install -m 555 "$0" "$1/plugin.so"', {{ quote .path }}, /plugins/{{ .name }}]
+          resources: {{ toJson ($.Values.jobResources | default dict) }}
+          securityContext: {{ toJson (set (include "chronik.container" $ | fromYaml).securityContext "runAsUser" 990) }}
+          volumeMounts:
+            - { name: plugins, mountPath: /plugins }
+        {{- end }}
+        {{- range .Values.initContainers }}
+        - {{ toJson . }}
+        {{- end }}
+      {{- end }}
       containers:
         - name: chronik
-          image: {{ required "image is empty: build the container image, push it to your registry, and set its name" .Values.image | quote }}
+          {{- include "chronik.container" . | nindent 10 }}
           args: {{ include "chronik.args" . }}
-          env:
-            - name: NODE_ID
-              valueFrom:
-                fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+          env: {{ include "chronik.env" . }}
+          {{- with .Values.envFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: admin, containerPort: 9644 }
+            {{- if (.Values.external).type }}
+            - { name: external, containerPort: 9095 }
+            {{- end }}
           livenessProbe:
             httpGet: { path: /healthz, port: admin }
             timeoutSeconds: 5
             failureThreshold: 6
+          # An update restarts the next pod only when the replicas of this one are in sync.
           readinessProbe:
-            httpGet: { path: /readyz, port: admin }
+            httpGet: { path: /readyz/replicas, port: admin }
             periodSeconds: 2
             timeoutSeconds: 2
           resources: {{ toJson .Values.resources }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/chronik }
             - { name: config, mountPath: /etc/chronik/config, readOnly: true }
-            {{- range $kind, $secret := .Values.secrets }}{{ if $secret }}
+            {{- range $kind, $secret := $secrets }}{{ if $secret }}
             - { name: {{ lower $kind }}, mountPath: /etc/chronik/{{ $kind }}, readOnly: true }
             {{- end }}{{ end }}
+            {{- if $copied }}
+            - { name: plugins, mountPath: /plugins, readOnly: true }
+            {{- end }}
+            {{- range .Values.volumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         - name: config
           configMap: { name: {{ .Release.Name }} }
-        {{- range $kind, $secret := .Values.secrets }}{{ if $secret }}
+        {{- range $kind, $secret := $secrets }}{{ if $secret }}
         - name: {{ lower $kind }}
           # Mode 0440.
           secret: { secretName: {{ quote $secret }}, defaultMode: 288 }
         {{- end }}{{ end }}
+        {{- if $copied }}
+        - { name: plugins, emptyDir: {} }
+        {{- end }}
+        {{- range .Values.volumes }}
+        - {{ toJson . }}
+        {{- end }}
+  # Kubernetes refuses any change here, also of labels.
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

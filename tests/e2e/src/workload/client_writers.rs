@@ -21,17 +21,22 @@ pub struct ClientWriter {
 ///
 /// Each pauses this long after ten values.
 pub fn start(cluster: &Cluster, pause: Duration) -> Vec<ClientWriter> {
+    // The same timeout as for the other clients: a paused node does not respond.
+    start_at(&cluster.bootstrap(), &NAMES, pause, "10000")
+}
+
+/// The same for some programs. The request timeout is that of Java.
+pub fn start_at(bootstrap: &str, names: &[&'static str], pause: Duration, timeout_ms: &str) -> Vec<ClientWriter> {
     let (keys, partitions, pause) = (KEYS.to_string(), PARTITIONS.to_string(), pause.as_millis().to_string());
     let begin = |name: &'static str| {
         let mut options =
             vec![("topic", TOPIC), ("name", name), ("keys", &keys), ("partitions", &partitions), ("pause-ms", &pause)];
         if name == "java" {
-            // The same timeout as for the other clients: a paused node does not respond.
-            options.extend([("idempotent", "true"), ("request-timeout-ms", "10000")]);
+            options.extend([("idempotent", "true"), ("request-timeout-ms", timeout_ms)]);
         }
-        Some(ClientWriter { name, running: client::client(name)?.start("sequence", &cluster.bootstrap(), &options) })
+        Some(ClientWriter { name, running: client::client(name)?.start("sequence", bootstrap, &options) })
     };
-    let writers: Vec<ClientWriter> = NAMES.into_iter().filter_map(begin).collect();
+    let writers: Vec<ClientWriter> = names.iter().copied().filter_map(begin).collect();
     for writer in &writers {
         writer.running.wait_for("an acknowledgement from every partition", |events| {
             let acknowledged = events.iter().filter(|event| event["event"] == "acknowledged");

@@ -4,7 +4,7 @@ use super::{Acknowledged, KEYS, PARTITIONS, Place, TOPIC, Written, client, parti
 use crate::cluster::{Cluster, TIMEOUT};
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
-use rdkafka::{ClientContext, Message};
+use rdkafka::{ClientConfig, ClientContext, Message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -74,8 +74,12 @@ impl Writer {
     /// Starts a writer that pauses this long after each round over all keys. This limits the number of values in long
     /// tests, because each value is checked at the end.
     pub fn start_with_pause(cluster: &Cluster, pause: Duration) -> Self {
+        Self::start_with_config(client(cluster), pause)
+    }
+
+    /// The same with other addresses and time-outs.
+    pub fn start_with_config(mut config: ClientConfig, pause: Duration) -> Self {
         let deliveries = DeliveryLog::default();
-        let mut config = client(cluster);
         config.set("enable.idempotence", "true").set("acks", "all");
         config.set("message.timeout.ms", TIMEOUT.as_millis().to_string());
         config.set("linger.ms", "2").set("retry.backoff.ms", "50").set("debug", "eos");

@@ -1,0 +1,74 @@
+{{/* Refuses values that do not fit together, or do not fit the installed release. */}}
+{{- define "chronik.checks" -}}
+{{- $nodes := int .Values.nodes }}
+{{- $secrets := .Values.secrets }}
+{{- $isCluster := include "chronik.isCluster" . }}
+{{- if eq $nodes 2 }}
+  {{- fail "nodes is 2, and two nodes have no majority when one fails: set 1, or 3 and more" }}
+{{- end }}
+{{- if and $isCluster (not $secrets.nodes) }}
+  {{- fail "secrets.nodes is empty, and the nodes of a cluster need certificates: create the Secret as the chart's README.md shows" }}
+{{- end }}
+{{- with (include "chronik.installed" . | fromJson).spec }}
+  {{- $wasCluster := contains "--set=raft.listen=" (toJson .template) }}
+  {{- if and (not $wasCluster) (gt $nodes 1) }}
+    {{- fail "the installed broker runs alone, and cannot get more nodes yet: first upgrade with nodes=1 and grow=true" }}
+  {{- else if and $wasCluster (not $isCluster) }}
+    {{- fail "the installed nodes form a cluster, and cannot run alone again: for a cluster of one, set grow=true" }}
+  {{- end }}
+{{- end }}
+
+{{- $recover := .Values.recover | default dict }}
+{{- range $name, $id := dict "replace" .Values.replace "recover.node" $recover.node }}
+  {{- if gt (int $id) $nodes }}{{ fail (printf "%s is %d, and the last node is %d" $name (int $id) $nodes) }}{{ end }}
+{{- end }}
+{{- if and (not $isCluster) (or .Values.replace $recover.node $recover.inspect) }}
+  {{- fail "replace and recover are for clusters, and this broker runs alone: restore a backup instead" }}
+{{- end }}
+{{- if ne (empty $recover.node) (empty $recover.directoryId) }}
+  {{- fail "recover.node and recover.directoryId are only valid together: recover.inspect=true shows the id of each node's directory" }}
+{{- end }}
+
+{{- $external := .Values.external | default dict }}
+{{- if $external.type }}
+  {{- if not (or $secrets.firstUser $external.allowWithoutFirstUser) }}
+    {{- fail "external.type is set without secrets.firstUser, so everyone who reaches the ports could read and write all topics: set the Secret, or external.allowWithoutFirstUser=true" }}
+  {{- end }}
+  {{- $addresses := list }}
+  {{- range $id := untilStep 1 (int (add1 $nodes)) 1 }}
+    {{- $addresses = append $addresses (include "chronik.externalAddress" (list $ $id)) }}
+  {{- end }}
+  {{- if ne (len (uniq $addresses)) $nodes }}
+    {{- fail (printf "several nodes have the same address for clients outside (%s): write $(NODE_ID) into external.host" (join ", " $addresses)) }}
+  {{- end }}
+  {{- if and (eq $external.type "NodePort") (or $external.loadBalancerClass $external.sourceRanges) }}
+    {{- fail "external.loadBalancerClass and external.sourceRanges have no effect with external.type=NodePort: remove them" }}
+  {{- end }}
+{{- else if or $secrets.externalTls $external.host }}
+  {{- fail "secrets.externalTls and external.host have no effect without external.type: set NodePort or LoadBalancer" }}
+{{- end }}
+{{- if and (.Values.ingress).host (not (or $secrets.adminToken .Values.ingress.allowWithoutToken)) }}
+  {{- fail "ingress.host is set without secrets.adminToken, so everyone who reaches it could see all topics and groups: set the Secret, or ingress.allowWithoutToken=true" }}
+{{- end }}
+
+{{- $remote := .Values.remote | default dict }}
+{{- if $remote.url }}
+  {{- if and $secrets.remote $remote.workloadIdentity }}
+    {{- fail "secrets.remote and remote.workloadIdentity are both set: choose one of them" }}
+  {{- end }}
+  {{- if not (or $secrets.remote $remote.workloadIdentity (hasPrefix "file:" $remote.url) (include "chronik.isConfigured" (list . "credentials(_file)?"))) }}
+    {{- fail "remote.url is set without credentials: set secrets.remote, or remote.workloadIdentity=true" }}
+  {{- end }}
+{{- else if or $secrets.remote (compact (values $remote)) }}
+  {{- fail "secrets.remote and the values in remote have no effect without remote.url: name the bucket" }}
+{{- end }}
+{{- if and $remote.workloadIdentity (not (include "chronik.serviceAccount" .)) }}
+  {{- fail "remote.workloadIdentity needs a service account: set serviceAccount.create=true, or serviceAccount.name" }}
+{{- end }}
+{{- if and (.Values.serviceAccount).annotations (not .Values.serviceAccount.create) }}
+  {{- fail "serviceAccount.annotations have no effect on an existing account: set serviceAccount.create=true" }}
+{{- end }}
+{{- if and .Values.plugins (include "chronik.isConfigured" (list . `(storage\.plugins|plugins\s*=\s*\[\s*\{\s*\w+)`)) }}
+  {{- fail "plugins would replace [[storage.plugins]] in config: name all plug-ins in one of them" }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,18 @@
+{{- /* An upgrade that removes nodes first checks that they are drained. If this job fails, Helm changes nothing. */}}
+{{- $installed := dig "spec" "replicas" 0 (include "chronik.installed" . | fromJson) }}
+{{- $commands := dict }}
+{{- range untilStep (int (add1 .Values.nodes)) (int (add1 $installed)) 1 }}
+  {{- $_ := set $commands (printf "node-%d" .) (list "cluster" "drain" (toString .) "--check") }}
+{{- end }}
+{{- if $commands }}
+{{- $hook := dict "helm.sh/hook" "pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "chronik.metadata" (list . (print .Release.Name "-check-drained") dict $hook) | nindent 2 }}
+spec:
+  backoffLimit: 0
+  activeDeadlineSeconds: 240
+  template:
+    {{- include "chronik.job" (dict "top" . "purpose" "the check that removed nodes are drained" "commands" $commands) | nindent 4 }}
+{{- end }}

@@ -1,0 +1,231 @@
+//! Tests of the manifests.
+
+use super::release::{Chart, Manifests, NAME, file, is_unprepared, items};
+use super::{CLUSTER, SECURE};
+use serde_json::{Value, json};
+
+fn all_values() -> String {
+    format!("grow=false\n--values={}", file("all-values.yaml").display())
+}
+
+fn variable<'a>(manifests: &'a Manifests, name: &str) -> Option<&'a str> {
+    items(&manifests.broker()["env"]).iter().find(|variable| variable["name"] == name)?["value"].as_str()
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
+fn the_manifests_match_the_schemas_of_kubernetes() {
+    if is_unprepared() {
+        return;
+    }
+    let mut chart = Chart::new();
+    chart.versions = &["1.28", "1.37"];
+    let node_ports = format!("{CLUSTER},{SECURE},external.type=NodePort,external.host=a");
+    for (values, has_budget) in [("nodes=1", false), (&*node_ports, true), (&*all_values(), true)] {
+        Chart::lint(values);
+        assert_eq!(chart.install(values).find("PodDisruptionBudget", NAME).is_some(), has_budget);
+    }
+    let smaller = chart.upgrade(&chart.install(&all_values()), &node_ports);
+    let check = &smaller.get("Job", "c-check-drained")["spec"]["template"];
+    let checked: Vec<_> = items(&check["spec"]["containers"]).iter().map(|container| &container["args"][2]).collect();
+    assert_eq!(checked, ["4", "5", "6"]);
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
+fn values_reach_their_places() {
+    if is_unprepared() {
+        return;
+    }
+    let chart = Chart::new();
+    let all = chart.install(&all_values());
+    let (pod, broker) = (all.pod(), all.broker());
+    for object in &all.0 {
+        assert_eq!(
+            (&object["metadata"]["labels"]["team"], &object["metadata"]["annotations"]["owner"]),
+            (&json!("data"), &json!("data"))
+        );
+    }
+    let service = all.get("Service", "c-2-external");
+    let job = &all.get("CronJob", "c-backup")["spec"]["jobTemplate"]["spec"]["template"];
+    let apart = &pod["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+    for (found, expected) in [
+        (
+            &service["metadata"]["annotations"],
+            json!({"hostname": "kafka-2.example.org", "kind": "own", "owner": "data"}),
+        ),
+        (&service["spec"]["ports"], json!([{"name": "kafka", "port": 443, "targetPort": 9095}])),
+        (&service["spec"]["ipFamilyPolicy"], json!("RequireDualStack")),
+        (&service["spec"]["publishNotReadyAddresses"], json!(true)),
+        (
+            &all.get("Ingress", NAME)["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"]["name"],
+            json!("c-admin"),
+        ),
+        (&all.get("ServiceAccount", NAME)["metadata"]["annotations"]["azure.workload.identity/client-id"], json!("id")),
+        (&pod["spec"]["serviceAccountName"], json!(NAME)),
+        (&pod["metadata"]["labels"]["azure.workload.identity/use"], json!("true")),
+        (&pod["metadata"]["labels"]["app.kubernetes.io/name"], json!("chronik")),
+        (&pod["metadata"]["labels"]["pod"], json!("label")),
+        (&apart[0]["topologyKey"], json!("own")),
+        (&apart[1]["topologyKey"], json!("kubernetes.io/hostname")),
+        (&pod["spec"]["topologySpreadConstraints"][1]["whenUnsatisfiable"], json!("DoNotSchedule")),
+        (&pod["spec"]["initContainers"][1]["name"], json!("own")),
+        (&broker["envFrom"][0]["secretRef"]["name"], json!("variables")),
+        (&job["metadata"]["labels"]["app.kubernetes.io/name"], json!("chronik-job")),
+        (&job["spec"]["containers"][0]["args"][3], json!("--keep=0")),
+    ] {
+        assert_eq!(*found, expected);
+    }
+    let names = |list: &Value| items(list).iter().map(|item| item["name"].clone()).collect::<Vec<_>>();
+    let volumes = names(&pod["spec"]["volumes"]);
+    assert!(volumes.contains(&json!("audit")) && !volumes.contains(&json!("client")));
+    assert_eq!(names(&broker["volumeMounts"])[1..], volumes);
+    assert_eq!(variable(&all, "A"), Some("b"));
+
+    let external = "--set=kafka.external.advertise";
+    assert_eq!(
+        all.options(2)[1..],
+        ["--bootstrap", "--set=node.rack=b", &format!("{external}=[2001:db8::2]:443"), "--recover"]
+    );
+    assert_eq!(
+        all.options(6)[1..],
+        ["--set=node.rack=${RACK_LABEL}", &format!("{external}=kafka-6.example.org:443"), "--recover"]
+    );
+    let with = |option: &str| {
+        (1..=6).filter(|node| all.options(*node).iter().any(|it| it.starts_with(option))).collect::<Vec<_>>()
+    };
+    assert_eq!((with("--replace"), with("--recover=")), (vec![3], vec![1]));
+
+    for (url, credentials) in [("s3://a", "environment"), ("gs://a", "instance"), ("az://a", "environment")] {
+        let manifests =
+            chart.install(&format!("nodes=1,remote.url={url},remote.workloadIdentity=true,serviceAccount.name=own"));
+        assert_eq!(variable(&manifests, "CHRONIK_REMOTE__CREDENTIALS"), Some(credentials));
+        assert_eq!(manifests.pod()["spec"]["serviceAccountName"], "own");
+    }
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
+fn wrong_values_are_refused() {
+    if is_unprepared() {
+        return;
+    }
+    let chart = Chart::new();
+    let outside = "secrets.firstUser=a,external.type";
+    for (values, reason) in [
+        ("nodes=2", "no majority"),
+        ("secrets.nodes=", "secrets.nodes is"),
+        ("image=", "image is"),
+        ("node=1", "node"),
+        ("external.type=NodePort", "everyone who reaches the ports"),
+        ("external.host=a", "without external.type"),
+        (&*format!("{outside}=LoadBalancer"), "node 1 has no name"),
+        (&*format!("{outside}=LoadBalancer,external.host=a"), "the same address"),
+        (&*format!("{outside}=NodePort,secrets.tls=a"), "in its certificate"),
+        (&*format!("{outside}=NodePort,external.host=a:1"), "host"),
+        ("ingress.host=a", "without secrets.adminToken"),
+        ("remote.url=s3://a", "without credentials"),
+        ("secrets.remote=a", "without remote.url"),
+        ("remote.url=s3://a,remote.workloadIdentity=true", "needs a service account"),
+        ("backup.schedule=@daily,secrets.firstUser=a", "needs secrets.client"),
+        ("plugins[0].name=a,plugins[0].path=/a,config=[[storage.plugins]]", "would replace"),
+        ("replace=4", "the last node is 3"),
+        ("nodes=1,replace=1", "runs alone"),
+        ("recover.node=1", "only valid together"),
+        ("recover.directoryId=AAAAAAAAAAAAAAAAAAAAAA", "only valid together"),
+    ] {
+        let why = chart.render(&Manifests::default(), &format!("{CLUSTER},{values}")).expect_err(values);
+        assert!(why.contains(reason), "{values}: {why}");
+    }
+    for (from, to) in [("nodes=1", CLUSTER), (CLUSTER, "nodes=1")] {
+        assert!(chart.render(&chart.install(from), to).expect_err(to).contains("grow=true"));
+    }
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
+fn only_new_clusters_get_three_replicas() {
+    if is_unprepared() {
+        return;
+    }
+    let chart = Chart::new();
+    let replicas = |manifests: &Manifests| {
+        ["topics.default_replication_factor", "topics.min_insync_replicas"]
+            .map(|key| manifests.key(key).unwrap_or("-"))
+            .concat()
+    };
+    let new = chart.install(CLUSTER);
+    assert_eq!(replicas(&new), "32");
+    assert_eq!(chart.upgrade(&chart.upgrade(&new, CLUSTER), CLUSTER), new);
+    let grown = chart.upgrade(&chart.install(&format!("{CLUSTER},nodes=1,grow=true")), CLUSTER);
+    assert_eq!(replicas(&chart.upgrade(&grown, CLUSTER)), "--");
+    for (values, expected) in [
+        ("config=topics.default_replication_factor = 1", "--"),
+        ("config=topics.default_replication_factor = 12", "-2"),
+        ("config=topics.min_insync_replicas = 1", "3-"),
+        ("config=transactions.state_min_insync_replicas = 1 # min_insync_replicas", "32"),
+        ("env[0].name=CHRONIK_TOPICS__DEFAULT_REPLICATION_FACTOR\n--set-string=env[0].value=2", "--"),
+    ] {
+        assert_eq!(replicas(&chart.install(&format!("{CLUSTER},{values}"))), expected, "{values}");
+    }
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
+fn a_release_of_the_first_chart_can_be_upgraded() {
+    if is_unprepared() {
+        return;
+    }
+    // What the first chart has in the fields that Kubernetes does not let change.
+    let fixed = json!({
+        "serviceName": "c-nodes",
+        "podManagementPolicy": "Parallel",
+        "selector": {"matchLabels": {"app.kubernetes.io/name": "chronik", "app.kubernetes.io/instance": NAME}},
+        "volumeClaimTemplates": [{
+            "metadata": {"name": "data"},
+            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "100Gi"}}},
+        }],
+    });
+    let spec =
+        json!({"replicas": 3, "template": {"spec": {"containers": [{"args": ["--set=raft.listen=0.0.0.0:9093"]}]}}});
+    let installed = Manifests(vec![json!({"kind": "StatefulSet", "metadata": {"name": NAME}, "spec": spec})]);
+    let some = format!(
+        "{CLUSTER},secrets.firstUser=a,secrets.client=b,backup.schedule=@daily,external.host=a$(NODE_ID),external.type"
+    );
+    let (chart, reusing) = (Chart::new(), Chart::with_first_values());
+    for values in [CLUSTER.to_owned(), format!("{some}=NodePort"), format!("{some}=LoadBalancer"), all_values()] {
+        let upgraded = chart.upgrade(&installed, &values);
+        assert_eq!(reusing.upgrade(&installed, &format!("minReadySeconds=60,{values}")), upgraded);
+        let mut spec = upgraded.get("StatefulSet", NAME)["spec"].as_object().expect("fields").clone();
+        spec.retain(|field, _| !["replicas", "ordinals", "template", "minReadySeconds"].contains(&field.as_str()));
+        assert_eq!(Value::Object(spec), fixed);
+        assert_eq!(
+            upgraded.key("topics.default_replication_factor").or(upgraded.key("topics.min_insync_replicas")),
+            None
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
+fn pods_restart_only_for_settings_of_all_nodes() {
+    if is_unprepared() {
+        return;
+    }
+    let (chart, values) = (Chart::new(), format!("{CLUSTER},secrets.firstUser=a,external.type=NodePort"));
+    let installed = chart.install(&values);
+    for (change, restarts) in [
+        ("nodes=7,perNode.7.rack=a,perNode.7.externalHost=b", false),
+        ("replace=2,recover.inspect=true,recover.node=1,recover.directoryId=AAAAAAAAAAAAAAAAAAAAAA", false),
+        ("config=log.level = 'debug'", true),
+        ("external.host=a", true),
+        ("external.nodePort=31000", true),
+        ("rackLabel=a", true),
+    ] {
+        assert_eq!(
+            chart.upgrade(&installed, &format!("{values},{change}")).pod() != installed.pod(),
+            restarts,
+            "{change}"
+        );
+    }
+}

@@ -2,6 +2,7 @@
 
 pub mod descriptors;
 pub mod engines;
+pub mod isolated;
 pub mod owners;
 pub mod plugin;
 pub mod remote;

@@ -10,6 +10,7 @@
 //! - [`audit`]: writes the audit log. `backup`: creates, checks and restores backups. `bundle`: a node's part of a bug report.
 //! - [`readiness`]: whether the broker serves clients. [`service_manager`]: reports it to systemd or another service manager.
 //! - `health`: whether the cluster is healthy, and whether a node can stop.
+//! - [`isolation`]: storage engines in processes of their own. [`shadow`]: the stores of shadows.
 //! - [`jwks`]: reads the public keys of OAuth providers.
 //! - [`faults`]: faults on demand and copies, for tests in any language. [`testing`]: a broker inside a Rust test.
 //! - [`log_limit`]: limits the rate of repeated log lines. `platform`: the calls that only Linux has.
@@ -25,6 +26,7 @@ pub mod cluster;
 pub mod faults;
 mod health;
 mod http;
+pub mod isolation;
 mod jwks;
 pub mod kafka;
 pub mod log_limit;

@@ -4,8 +4,9 @@
 //! `storage.engine = "memory"`, which has only `memory`: its metadata does not survive a restart, so logs in other
 //! engines could not be found again.
 
+use super::isolated::{ONLY_FOR_SHADOWS, Plugins};
 use super::{LOGS_DIRECTORY, Purpose, StorageError, owners, plugin, segment_engine, segment_options};
-use crate::config::{Config, ConfiguredPlugin, Durability, Engine, PluginOptions};
+use crate::config::{Config, ConfiguredPlugin, Durability, Engine, Isolation, PluginOptions};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::TopicId;
 use chronik_core::wal::{Survives, WalEngine};
@@ -26,6 +27,16 @@ pub async fn start_for(config: &Config, purpose: Purpose) -> Result<Engines, Sto
 
 /// Like [`start_for`], with this engine as "memory".
 pub async fn start_with(config: &Config, purpose: Purpose, memory: Arc<MemoryEngine>) -> Result<Engines, StorageError> {
+    start_all(&Plugins::new(config, None), purpose, memory).await
+}
+
+/// Like [`start_with`], for the configuration of these plug-ins.
+pub(crate) async fn start_all(
+    plugins: &Plugins,
+    purpose: Purpose,
+    memory: Arc<MemoryEngine>,
+) -> Result<Engines, StorageError> {
+    let config = &plugins.config;
     let storage = &config.storage;
     if storage.engine == Engine::Memory && !config.is_cluster() {
         let engines = Engines::only(Engine::Memory.word(), memory);
@@ -37,7 +48,7 @@ pub async fn start_with(config: &Config, purpose: Purpose, memory: Arc<MemoryEng
     engines.set_default(storage.engine.word());
     engines.add(Engine::Memory.word(), Engine::Memory.word().to_owned(), memory);
     let started = match purpose {
-        Purpose::Serve => start_plugins(&mut engines, config).await,
+        Purpose::Serve => start_plugins(&mut engines, plugins).await,
         Purpose::Trial => try_plugins(&mut engines, config).await,
     };
     if let Err(why) = started.and_then(|()| check_defaults(&engines, config)) {
@@ -71,11 +82,11 @@ pub async fn start_one(
     })
 }
 
-/// The plug-ins that this process loads. The others are added as unusable.
+/// The plug-ins that serve topics. The others are added as unusable.
 fn loaded_plugins(engines: &mut Engines, config: &Config) -> Vec<ConfiguredPlugin> {
     let for_shadows: Vec<_> = config.storage.plugins.iter().filter(|it| it.shadow_only).map(|it| &it.name).collect();
     for name in &for_shadows {
-        engines.add_unusable(name, "it has shadow_only = true in [[storage.plugins]]".into());
+        engines.add_unusable(name, ONLY_FOR_SHADOWS.into());
     }
     let is_loaded = |plugin: &ConfiguredPlugin| for_shadows.iter().all(|name| *name != plugin.engine.word());
     config.storage.configured_plugins().into_iter().filter(is_loaded).collect()
@@ -94,10 +105,15 @@ async fn try_plugins(engines: &mut Engines, config: &Config) -> Result<(), Stora
     Ok(())
 }
 
-async fn start_plugins(engines: &mut Engines, config: &Config) -> Result<(), StorageError> {
-    for ConfiguredPlugin { engine: name, options, .. } in loaded_plugins(engines, config) {
-        let word = name.word();
-        let started = match plugin::start_as_owner(config, &name, &options).await {
+async fn start_plugins(engines: &mut Engines, plugins: &Plugins) -> Result<(), StorageError> {
+    let config = &plugins.config;
+    for configured in loaded_plugins(engines, config) {
+        let (word, options) = (configured.engine.word(), &configured.options);
+        let started = match options.isolation {
+            Isolation::None => plugin::start_in_broker(config, &configured.engine, options).await,
+            Isolation::Process => plugins.start(engines, &configured).await,
+        };
+        let started = match started {
             // List the logs now, so that a log of this plug-in is not created again in another engine.
             Ok(started) => match started.engine.list().await {
                 Ok(logs) => Ok((started, logs)),

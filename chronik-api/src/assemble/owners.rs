@@ -59,7 +59,7 @@ impl Owner {
 }
 
 /// Refuses another plug-in than the one that has written the engine's directory. It is only loaded for that, not started.
-pub(super) async fn check_plugin(
+pub(crate) async fn check_plugin(
     config: &Config,
     name: &Engine,
     given: &PluginOptions,
@@ -93,26 +93,31 @@ pub(super) fn note_plugin(config: &Config, name: &Engine, plugin: &str) {
 /// Records the cluster of the plug-ins' directories. An engine with the logs of another cluster is not used.
 pub fn check_cluster(config: &Config, engines: &Engines, cluster: &str) {
     for name in config.storage.configured_plugins().into_iter().map(|plugin| plugin.engine) {
-        let directory = plugin::directory(config, &name);
-        let is_used = !cluster.is_empty() && engines.stored(name.word()).is_some();
-        let Some(owner) = Owner::read(&directory).ok().flatten().filter(|_| is_used) else { continue };
-        match owner.cluster {
-            Some(known) if known == cluster => {}
-            Some(other) if engines.has_found_logs_in(name.word()) => {
-                let why = format!(
-                    "{} has logs of cluster {other}, and this is cluster {cluster}. Move that directory away, or start the \
-                     broker with the metadata of cluster {other}",
-                    directory.display()
-                );
-                tracing::error!(
-                    engine = name.word(),
-                    "a storage plug-in is not used, and its topics are offline: {why}"
-                );
-                engines.refuse(name.word(), why);
-            }
-            _ => Owner { cluster: Some(cluster.to_owned()), ..owner }.write(&directory),
+        if engines.stored(name.word()).is_some()
+            && let Err(why) = claim(config, &name, cluster, engines.has_found_logs_in(name.word()))
+        {
+            tracing::error!(engine = name.word(), "a storage plug-in is not used, and its topics are offline: {why}");
+            engines.refuse(name.word(), why);
         }
     }
+}
+
+/// Records the cluster of an engine that has started, unless it has logs of another one.
+pub(super) fn claim(config: &Config, name: &Engine, cluster: &str, has_logs: bool) -> Result<(), String> {
+    let directory = plugin::directory(config, name);
+    let Some(owner) = Owner::read(&directory).ok().flatten().filter(|_| !cluster.is_empty()) else { return Ok(()) };
+    match owner.cluster {
+        Some(known) if known == cluster => {}
+        Some(other) if has_logs => {
+            return Err(format!(
+                "{} has logs of cluster {other}, and this is cluster {cluster}. Move that directory away, or start the broker \
+                 with the metadata of cluster {other}",
+                directory.display()
+            ));
+        }
+        _ => Owner { cluster: Some(cluster.to_owned()), ..owner }.write(&directory),
+    }
+    Ok(())
 }
 
 /// Notes the engines that have files in the data directory, and cannot be used or are not configured.

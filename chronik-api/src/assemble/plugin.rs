@@ -7,14 +7,18 @@ use crate::config::{Config, Engine, PluginOptions as Given};
 use chronik_core::batch::batches;
 use chronik_core::ids::Offset;
 use chronik_core::wal::{Chunk, EngineError, WalEngine};
-use chronik_plugin_host::{PluginEngine, PluginInfo, PluginOptions, StartError};
+use chronik_plugin_host::{PluginEngine, PluginInfo, PluginOptions, StartError, Verify};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The directory of the plug-in of `storage.plugin` in the data directory.
 pub(super) const PLUGIN_DIRECTORY: &str = "plugin";
 /// The directory of the plug-ins of `storage.plugins`, each in a subdirectory with its name.
 pub(super) const PLUGINS_DIRECTORY: &str = "plugins";
+
+/// The broker does not end for a shorter call, whatever `call_timeout_ms` is: a thread may wait this long for a processor.
+const STUCK_AFTER_MIN: Duration = Duration::from_secs(5);
 
 /// Why a plug-in cannot be started.
 #[derive(Debug, thiserror::Error)]
@@ -25,6 +29,9 @@ pub enum PluginStartError {
     Configuration(String),
     #[error("{0}")]
     Owner(String),
+    /// What the process of an isolated plug-in has reported.
+    #[error("{0}")]
+    Process(String),
     #[error("the logs that are there cannot be listed")]
     List(#[from] EngineError),
 }
@@ -44,7 +51,7 @@ impl Started {
 }
 
 /// The directory of the engine with this name.
-pub(super) fn directory(config: &Config, name: &Engine) -> PathBuf {
+pub(crate) fn directory(config: &Config, name: &Engine) -> PathBuf {
     match name {
         Engine::Named(name) => config.node.data_dir.join(PLUGINS_DIRECTORY).join(name),
         _ => config.node.data_dir.join(PLUGIN_DIRECTORY),
@@ -53,20 +60,42 @@ pub(super) fn directory(config: &Config, name: &Engine) -> PathBuf {
 
 /// Starts the engine with this name.
 pub async fn start(config: &Config, name: &Engine, given: &Given) -> Result<Started, PluginStartError> {
-    run(config, name, given, PluginEngine::start).await.map(Started::of)
+    run(config, name, given, Some(verifier()), PluginEngine::start).await.map(Started::of)
 }
 
-/// Like [`start`], for the directory of a broker, which names its plug-in.
-pub(super) async fn start_as_owner(config: &Config, name: &Engine, given: &Given) -> Result<Started, PluginStartError> {
+/// Starts a plug-in in the broker's process. A call that never returns from it holds the lock of its partition, for which the
+/// threads of all topics would soon wait. So the broker ends then, as after a crash.
+pub(super) async fn start_in_broker(
+    config: &Config,
+    name: &Engine,
+    given: &Given,
+) -> Result<Started, PluginStartError> {
+    chronik_plugin_host::watch_calls(STUCK_AFTER_MIN..=Duration::MAX, |what| {
+        tracing::error!(
+            "{what}. The broker ends, because the call blocks other topics. Set isolation = \"process\" for the plug-in, so \
+             that only its own process is restarted"
+        );
+        crate::platform::exit_at_once()
+    });
+    start_as_owner(config, name, given, Some(verifier())).await
+}
+
+/// Like [`start`], for the directory of a broker, which names its plug-in. Without `verify`, the caller checks the records.
+pub(crate) async fn start_as_owner(
+    config: &Config,
+    name: &Engine,
+    given: &Given,
+    verify: Option<Verify>,
+) -> Result<Started, PluginStartError> {
     owners::check_plugin(config, name, given).await?;
-    let engine = run(config, name, given, PluginEngine::start).await?;
+    let engine = run(config, name, given, verify, PluginEngine::start).await?;
     owners::note_plugin(config, name, &engine.info().name);
     Ok(Started::of(engine))
 }
 
 /// Loads the plug-in and checks it, without starting its engine.
 pub async fn inspect(config: &Config, name: &Engine, given: &Given) -> Result<PluginInfo, PluginStartError> {
-    run(config, name, given, PluginEngine::inspect).await
+    run(config, name, given, None, PluginEngine::inspect).await
 }
 
 /// Calls `act` with the options of the plug-in, on a thread that may block.
@@ -74,6 +103,7 @@ async fn run<T: Send + 'static>(
     config: &Config,
     name: &Engine,
     given: &Given,
+    verify: Option<Verify>,
     act: fn(PluginOptions) -> Result<T, StartError>,
 ) -> Result<T, PluginStartError> {
     let directory = std::path::absolute(directory(config, name))
@@ -86,11 +116,15 @@ async fn run<T: Send + 'static>(
         sha256: given.pin().map_err(PluginStartError::Configuration)?,
         lifecycle_timeout: given.lifecycle_timeout_ms.duration(),
         call_timeout: given.call_timeout_ms.duration(),
-        verify: Some(Arc::new(verify)),
+        verify,
         ..PluginOptions::new(path, directory)
     };
     let done = tokio::task::spawn_blocking(move || act(options)).await;
     Ok(done.map_err(|error| PluginStartError::Configuration(error.to_string()))??)
+}
+
+pub(super) fn verifier() -> Verify {
+    Arc::new(verify)
 }
 
 /// Checks that a chunk consists of whole batches with correct checksums, and that they hold every offset from `from` up

@@ -1,16 +1,21 @@
 //! Reads the configuration again while the broker runs, and applies what can be applied.
 
 use super::ConfigArgs;
+use crate::assemble::isolated::Plugins;
 use crate::cluster::StartOptions;
 use crate::config::{self, Config, Loaded};
 use chronik_core::causes::with_causes;
 use chronik_host::log_levels;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::runtime::Handle;
 
 /// The key that is applied.
 const LOG_LEVEL: &str = "log.level";
 /// The keys that are applied if the node has started without them.
 const NODE_TLS: &str = "cluster.tls.";
+/// The beginning of the keys of storage plug-ins.
+const PLUGINS: &str = "storage.plugin";
 
 /// What the broker runs with, and where that came from.
 pub(super) struct Reload {
@@ -75,7 +80,12 @@ impl Reload {
             let of_tls = wanted.iter().filter(|(key, _)| key.starts_with(NODE_TLS));
             self.running.extend(of_tls.map(|(key, value)| (key.clone(), value.clone())));
         }
-        let others = changed(&self.running, &wanted);
+        let mut others = changed(&self.running, &wanted);
+        let reload = |plugins: &Arc<Plugins>| Handle::current().block_on(plugins.reload(&loaded.config));
+        if let Some(unapplied) = self.options.plugins.get().and_then(reload) {
+            others.retain(|key| !key.starts_with(PLUGINS));
+            others.extend(unapplied);
+        }
         match others.is_empty() {
             true => tracing::info!("SIGHUP: the configuration was read again"),
             false => tracing::warn!(

@@ -122,6 +122,13 @@ fn describe(error: &dyn std::error::Error) -> Failure {
     Failure::failed(with_causes(error) + hint)
 }
 
+/// For a process that the broker has started, with the broker's settings.
+pub(crate) fn start_log(log: &Log) -> LogLimit {
+    let limit = LogLimit::default();
+    let _the_broker_has_checked_them = log_to_standard_error(log, &limit).is_err();
+    limit
+}
+
 fn log_to_standard_error(log: &Log, limit: &LogLimit) -> Result<(), Failure> {
     let filter = log_levels::filter(&log.level).map_err(|why| Failure::usage(format!("log.level: {why}")))?;
     // Errors of writing to standard error are ignored: reporting them there would end the broker.

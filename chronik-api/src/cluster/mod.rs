@@ -83,8 +83,10 @@ pub struct StartOptions {
     /// `--development`: the page may change topics and groups.
     pub development: bool,
     pub manager: ServiceManager,
-    /// The executable `chronik`, which runs the engines of shadows.
+    /// The executable `chronik`, which runs the engines of shadows and of isolated plug-ins.
     pub program: Option<std::path::PathBuf>,
+    /// Set at the start to the storage plug-ins, so that a reload of the configuration can add and upgrade them.
+    pub plugins: Arc<OnceLock<Arc<assemble::isolated::Plugins>>>,
     /// Set at the start to the certificates, so that a reload of the configuration can read them again.
     pub certificates: Arc<OnceLock<Certificates>>,
     /// Those between nodes, which a reload of the configuration may add.

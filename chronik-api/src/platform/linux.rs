@@ -44,6 +44,11 @@ pub fn lower_thread_priority(by: i32) {
     let _may_be_refused = rustix::process::nice(by);
 }
 
+/// The kernel kills this process when the thread that has started it ends.
+pub fn end_with_parent() -> io::Result<()> {
+    Ok(rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?)
+}
+
 pub fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(name)
 }

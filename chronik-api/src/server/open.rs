@@ -5,6 +5,7 @@ use super::bind::Bound;
 use super::clients::{self, BoundListener};
 use crate::assemble::Purpose;
 use crate::assemble::engines::{self, Engines};
+use crate::assemble::isolated::Plugins;
 use crate::certificates::Certificates;
 use crate::cluster::links::ClusterLinks;
 use crate::cluster::quorum_monitor::QuorumMonitor;
@@ -57,7 +58,8 @@ pub async fn open(
     bound: &Bound,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Opened>, ServeError> {
-    let (engines, defaults, growth) = open_engines(config, bound).await?;
+    let plugins = Arc::new(Plugins::new(config, bound.options.program.clone()));
+    let (engines, defaults, growth) = open_engines(&plugins, bound).await?;
     let remote_store = crate::assemble::remote::store(config, Purpose::Serve)?;
     bound.options.node_certificates.load(config)?;
     watch_certificates(config, bound);
@@ -123,6 +125,8 @@ pub async fn open(
         let _ = close(&metadata, &begun.partitions, joined.map(|joined| joined.cluster), true).await;
         return Err(why.into());
     }
+    plugins.serve(begun.partitions.engines(), metadata.image().cluster_id());
+    bound.options.plugins.get_or_init(|| plugins);
     let admission = Admission::new(clients::admission(config));
     let altered = Arc::new(AlteredLimits { node: NodeId(config.node.id), admission: admission.clone() });
     metadata.listen(altered).await.ok_or(StartError::MetadataStopped)?;
@@ -141,10 +145,11 @@ pub async fn open(
 
 /// Starts the storage engines, and checks that the data directory fits the configuration.
 async fn open_engines(
-    config: &Config,
+    plugins: &Arc<Plugins>,
     bound: &Bound,
 ) -> Result<(Arc<Engines>, ClusterDefaults, Option<Growth>), ServeError> {
-    let mut engines = engines::start_with(config, Purpose::Serve, bound.memory.clone()).await?;
+    let config = &plugins.config;
+    let mut engines = engines::start_all(plugins, Purpose::Serve, bound.memory.clone()).await?;
     let defaults = metadata::settings::cluster_defaults(config, &engines);
     let growth = directory::check(config, &engines, &defaults, Purpose::Serve).await;
     if growth.is_err() {
@@ -154,7 +159,7 @@ async fn open_engines(
     let growth = growth?;
     engines.orders = bound.options.orders.clone();
     if let Some(program) = &bound.options.program {
-        engines.shadows = Some(Box::new(ShadowProcesses::new(program.clone(), config)));
+        engines.shadows = Some(Box::new(ShadowProcesses::with(program.clone(), plugins.clone())));
     }
     Ok((Arc::new(engines), defaults, growth))
 }

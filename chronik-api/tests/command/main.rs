@@ -24,6 +24,7 @@ mod groups_by_command;
 mod health;
 mod hidden_topics;
 mod hostile;
+mod isolation;
 mod large_groups;
 mod mistakes;
 mod packaging;

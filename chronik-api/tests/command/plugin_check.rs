@@ -67,6 +67,14 @@ fn with_verdict(reported: &Value, verdict: &str) -> Vec<(String, String)> {
     wanted.map(|rule| (rule["rule"].as_str().unwrap_or("").into(), rule["why"].as_str().unwrap_or("").into())).collect()
 }
 
+/// The settings of topics that the engine allows.
+fn allowed(reported: &Value) -> Vec<&str> {
+    let all = reported["engine"]["allows"].as_object().expect("an object");
+    let mut allowed: Vec<_> = all.iter().filter(|(_, is)| **is == true).map(|(setting, _)| setting.as_str()).collect();
+    allowed.sort_unstable();
+    allowed
+}
+
 static WRONG: LazyLock<(TempDir, PathBuf)> = LazyLock::new(|| {
     let place = place();
     let library = place.path().join("kit.so");
@@ -89,6 +97,7 @@ fn a_project_begun_in_c_builds_and_passes_all_rules() {
     assert_eq!(with_verdict(&reported, "broken"), []);
     assert_eq!(code, Some(0));
     assert_eq!(reported["engine"]["name"], "mine");
+    assert_eq!(allowed(&reported), ["chronik.durability=fsync"]);
     assert!(with_verdict(&reported, "kept").len() + UNCHECKED.len() > 65, "{reported:#}");
     assert!(reported["not_checked"].as_array().is_some_and(|not| !not.is_empty()));
 
@@ -146,6 +155,7 @@ fn the_engine_with_an_embedded_database_passes_all_rules() {
 #[test]
 fn the_built_in_engine_passes_all_rules_as_a_plugin() {
     let (code, reported) = check(&example("segment"), "{}", &[]);
+    assert_eq!(allowed(&reported)[1..], ["cleanup.policy=compact", "remote.storage.enable=true", "retention.bytes"]);
     assert_eq!(with_verdict(&reported, "broken"), []);
     assert_eq!((code, &reported["engine"]["survives"]), (Some(0), &Value::from("power loss")));
 }

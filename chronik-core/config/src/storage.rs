@@ -77,6 +77,14 @@ section! {
     }
 }
 
+choice! {
+    /// Where the code of a plug-in runs.
+    pub enum Isolation {
+        None = "none",
+        Process = "process",
+    }
+}
+
 section! {
     /// A storage engine in a shared library. It is native code with all rights of the broker's process.
     pub struct PluginOptions {
@@ -90,6 +98,9 @@ section! {
         /// Whether the broker refuses to start if the plug-in cannot be used. If false, it starts, and the partitions
         /// in the plug-in are offline.
         required: bool = true;
+        /// "none": the plug-in runs in the broker's process, which ends if the plug-in crashes or blocks. "process": it runs
+        /// in a process of its own, which is restarted then. A reload adds or upgrades such a plug-in.
+        isolation: Isolation = Isolation::None;
         /// The time limit for starting the engine, and for opening and closing a log.
         lifecycle_timeout_ms: Millis = Millis(60_000), 100..=3_600_000;
         /// The time limit for every other call. A log whose call takes longer is taken out of service.
@@ -111,6 +122,9 @@ section! {
         sha256: Option<String> = None;
         /// Whether the broker refuses to start if the plug-in cannot be used.
         required: bool = true;
+        /// "none": the plug-in runs in the broker's process, which ends if the plug-in crashes or blocks. "process": it runs
+        /// in a process of its own, which is restarted then. A reload adds or upgrades such a plug-in.
+        isolation: Isolation = Isolation::None;
         /// Whether the plug-in is only for `chronik topic shadow`. The broker's own process then never loads it.
         shadow_only: bool = false;
         /// The time limit for starting the engine, and for opening and closing a log.
@@ -136,12 +150,29 @@ impl Storage {
             ConfiguredPlugin { at: "storage.plugin".into(), engine: Engine::Plugin, options: self.plugin.clone() };
         let single = (self.plugin.path.is_some() || self.engine == Engine::Plugin).then_some(single);
         let named = self.plugins.iter().enumerate().map(|(index, plugin)| {
-            let NamedPlugin { name, path, options, sha256, required, lifecycle_timeout_ms, call_timeout_ms, .. } =
-                plugin.clone();
+            let NamedPlugin {
+                name,
+                path,
+                options,
+                sha256,
+                required,
+                isolation,
+                lifecycle_timeout_ms,
+                call_timeout_ms,
+                ..
+            } = plugin.clone();
             ConfiguredPlugin {
                 at: format!("storage.plugins[{index}]"),
                 engine: Engine::Named(name),
-                options: PluginOptions { path, options, sha256, required, lifecycle_timeout_ms, call_timeout_ms },
+                options: PluginOptions {
+                    path,
+                    options,
+                    sha256,
+                    required,
+                    isolation,
+                    lifecycle_timeout_ms,
+                    call_timeout_ms,
+                },
             }
         });
         single.into_iter().chain(named).collect()

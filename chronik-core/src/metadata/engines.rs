@@ -10,7 +10,8 @@
 
 use super::topic_config::{InvalidConfig, REMOTE_ENABLE, TopicConfigDef, definition};
 use crate::wal::Survives;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
 
 /// The topic configuration with the name of the storage engine.
 pub const STORAGE: &str = "chronik.storage";
@@ -29,6 +30,42 @@ pub struct EngineTraits {
     pub replaces_segments: bool,
 }
 
+/// What a reload of the configuration has added for engines. The list only grows, and its clones share it. So it reaches the
+/// defaults of all images, which are not replicated, and readers need no lock.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Added<T>(Arc<OnceLock<(String, T, Added<T>)>>);
+
+impl<T> Default for Added<T> {
+    fn default() -> Self {
+        Self(Arc::default())
+    }
+}
+
+impl<T> Clone for Added<T> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<T> Added<T> {
+    pub fn push(&self, name: &str, value: T) {
+        let (mut entry, mut rest) = ((name.to_owned(), value, Self::default()), self);
+        while let Err(refused) = rest.0.set(entry) {
+            (entry, rest) = (refused, &rest.0.wait().2);
+        }
+    }
+
+    /// The oldest entry comes first.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &T)> {
+        std::iter::successors(self.0.get(), |(_, _, rest)| rest.0.get()).map(|(name, value, _)| (name.as_str(), value))
+    }
+
+    /// The newest entry with this name.
+    pub fn get(&self, name: &str) -> Option<&T> {
+        self.iter().fold(None, |found, (known, value)| if known == name { Some(value) } else { found })
+    }
+}
+
 /// All configured engines, by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageEngines {
@@ -36,6 +73,8 @@ pub struct StorageEngines {
     default: String,
     /// Engines that cannot be used have the reason.
     configured: BTreeMap<String, Result<EngineTraits, String>>,
+    /// Has priority over `configured`.
+    added: Added<Result<EngineTraits, String>>,
 }
 
 impl Default for StorageEngines {
@@ -53,7 +92,16 @@ impl Default for StorageEngines {
 
 impl StorageEngines {
     pub fn new(default: impl Into<String>, configured: BTreeMap<String, Result<EngineTraits, String>>) -> Self {
-        Self { default: default.into(), configured }
+        Self { default: default.into(), configured, added: Added::default() }
+    }
+
+    /// Also has the engines that are added to this list, now or later.
+    pub fn with_added(self, added: Added<Result<EngineTraits, String>>) -> Self {
+        Self { added, ..self }
+    }
+
+    fn get(&self, name: &str) -> Option<&Result<EngineTraits, String>> {
+        self.added.get(name).or_else(|| self.configured.get(name))
     }
 
     /// The engine of topics whose creator does not choose one.
@@ -63,12 +111,13 @@ impl StorageEngines {
 
     /// The capabilities of an engine, if it is configured and can be used.
     pub fn traits(&self, name: &str) -> Option<&EngineTraits> {
-        self.configured.get(name)?.as_ref().ok()
+        self.get(name)?.as_ref().ok()
     }
 
     /// The names of all configured engines, in order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.configured.keys().map(String::as_str)
+        let added = self.added.iter().map(|(name, _)| name);
+        self.configured.keys().map(String::as_str).chain(added).collect::<BTreeSet<_>>().into_iter()
     }
 
     /// The engine of a new topic whose creator does not choose one. If the default engine does not support compaction,
@@ -80,7 +129,7 @@ impl StorageEngines {
 
     /// Checks that a topic can be created in this engine.
     pub(super) fn check_is_there(&self, name: &str) -> Result<(), InvalidConfig> {
-        match self.configured.get(name) {
+        match self.get(name) {
             Some(Err(why)) => Err(InvalidConfig::Conflict(format!("{STORAGE}={name} cannot be used now: {why}"))),
             _ => self.check_is_configured(name),
         }
@@ -88,7 +137,7 @@ impl StorageEngines {
 
     /// Checks that the configuration names this engine. The broker may be unable to use it.
     pub(super) fn check_is_configured(&self, name: &str) -> Result<(), InvalidConfig> {
-        if self.configured.contains_key(name) {
+        if self.get(name).is_some() {
             return Ok(());
         }
         let names: Vec<_> = self.names().collect();
@@ -185,6 +234,18 @@ mod tests {
         assert!(why.contains("its file is not there"), "{why}");
         let why = engines().check_is_there("plane").expect_err("the engine is not configured").to_string();
         assert!(why.contains("which has gone, memory, older, plain, segment"), "{why}");
+    }
+
+    #[test]
+    fn an_added_engine_reaches_earlier_clones_and_replaces_the_configured_one() {
+        let added = Added::default();
+        let earlier = engines().with_added(added.clone());
+        for (name, like) in [("gone", "older"), ("new", "plain"), ("gone", "segment")] {
+            added.push(name, Ok(earlier.traits(like).expect("it is configured").clone()));
+        }
+        assert_eq!((earlier.check_is_there("gone"), earlier.check_is_there("new")), (Ok(()), Ok(())));
+        assert_eq!(earlier.traits("gone"), earlier.traits("segment"));
+        assert_eq!(earlier.names().collect::<Vec<_>>(), ["gone", "memory", "new", "older", "plain", "segment"]);
     }
 
     #[test]

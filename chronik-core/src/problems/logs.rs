@@ -1,7 +1,11 @@
-//! The logs of this node that it does not serve.
+//! The logs that nodes do not serve.
 
 use super::words::have;
 use super::{Facts, Kind, Problem};
+use crate::ids::NodeId;
+use crate::metadata::Broker;
+use crate::metadata::engines::BUILT_IN;
+use std::collections::BTreeMap;
 
 /// Logs, each with its name and the reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -10,10 +14,59 @@ pub struct LogFacts {
     pub refused: Vec<(String, String)>,
     /// Logs that the metadata does not name, by their ids.
     pub strays: Vec<(String, String)>,
+    pub plugins: Vec<MissingPlugin>,
+}
+
+/// A storage plug-in that replicas of this node need.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingPlugin {
+    pub name: String,
+    pub why: String,
+    /// Its process has ended, and the node starts it again.
+    pub is_restarting: bool,
+    /// The replicas, as in `orders-3`.
+    pub partitions: Vec<String>,
+}
+
+/// The logs that a node has reported as offline.
+pub(super) fn find_offline(facts: &Facts<'_>, node: NodeId, broker: &Broker, found: &mut Vec<Problem>) {
+    let mut counts = BTreeMap::<Option<&str>, usize>::new();
+    for log in &broker.offline {
+        let engine = facts.image.topic_by_id(log.topic).map(|topic| topic.config.storage.as_str());
+        *counts.entry(engine.filter(|engine| ![BUILT_IN, "memory"].contains(engine))).or_default() += 1;
+    }
+    for (plugin, count) in counts {
+        let (what, todo) = match plugin {
+            None => (
+                format!("{count} logs have failed on node {node}."),
+                "Look at its disk. The log of the node names the partitions and the reason. They are reopened automatically \
+                 when the disk accepts writes.",
+            ),
+            Some(name) if node == facts.node && facts.logs.plugins.iter().any(|plugin| plugin.name == name) => continue,
+            Some(name) => (
+                format!("{count} logs in the storage plug-in {name} are offline on node {node}."),
+                "The plug-in may be missing there, or it has failed. The status and the log of that node give the reason.",
+            ),
+        };
+        found.push(Problem::new(Kind::LogsFailed, true, what, todo));
+    }
 }
 
 pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
-    let (node, LogFacts { refused, strays }) = (facts.node, &facts.logs);
+    let (node, LogFacts { refused, strays, plugins }) = (facts.node, &facts.logs);
+    for MissingPlugin { name, why, is_restarting, partitions } in plugins {
+        let (state, todo) = match is_restarting {
+            true => ("does not run", "The node starts it again. The node's log has the messages of the plug-in."),
+            false => (
+                "is missing",
+                "Configure the plug-in in [[storage.plugins]], and restart the node. With isolation = \"process\", a reload is \
+                 enough. If the plug-in will not return, see the manual's page on recovery.",
+            ),
+        };
+        let what =
+            format!("The storage plug-in {name} {state} on node {node}. {} no log there: {why}.", have(partitions));
+        found.push(Problem::new(Kind::LogsFailed, true, what, todo));
+    }
     if let Some((_, why)) = refused.first() {
         let names: Vec<String> = refused.iter().map(|(name, _)| name.clone()).collect();
         let what = format!("{} no usable log on node {node}: {why}.", have(&names));

@@ -14,7 +14,7 @@ mod transports;
 mod upgrade;
 pub(crate) mod words;
 
-pub use logs::LogFacts;
+pub use logs::{LogFacts, MissingPlugin};
 pub use remote::{REMOTE_FAILING_MAX, RemoteFacts, UPLOAD_LAG_MAX};
 pub use transports::OtherTransport;
 pub use upgrade::{UNFINALIZED_MAX, upgrade_summary};
@@ -376,12 +376,7 @@ fn brokers(facts: &Facts<'_>, down: &BTreeSet<NodeId>, found: &mut Vec<Problem>)
                         address that it advertises (kafka.advertise).";
             found.push(Problem::new(Kind::NodeSilent, false, what, todo));
         }
-        if !broker.offline.is_empty() {
-            let what = format!("{} logs have failed on node {id}.", broker.offline.len());
-            let todo = "Look at its disk. The log of the node names the partitions and the reason. They are reopened \
-                        automatically when the disk accepts writes.";
-            found.push(Problem::new(Kind::LogsFailed, true, what, todo));
-        }
+        logs::find_offline(facts, *id, broker, found);
     }
     for Unconnected { node, plane, transport, address, why } in &facts.unconnected {
         if down.contains(node) {

@@ -92,7 +92,10 @@ fn a_healthy_cluster_has_no_problem() {
 fn logs_that_are_not_served_are_reported_with_the_reason() {
     let image = image(&[], &[]);
     let one = |name: &str| vec![(name.to_owned(), "it belongs to node 2".to_owned())];
-    let found = find(&Facts { logs: LogFacts { refused: one("t-0"), strays: one("07-0") }, ..healthy(&image) });
+    let found = find(&Facts {
+        logs: LogFacts { refused: one("t-0"), strays: one("07-0"), plugins: Vec::new() },
+        ..healthy(&image)
+    });
     let [refused @ Problem { kind: Kind::LogsFailed, .. }, stray] = &found[..] else { panic!("{found:?}") };
     assert_eq!(refused.what, "Partition t-0 has no usable log on node 1: it belongs to node 2.");
     assert!(stray.kind == Kind::StrayLogs && !stray.urgent && stray.what.contains("the log 07-0"), "{stray:?}");

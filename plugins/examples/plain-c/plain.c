@@ -5,6 +5,9 @@
  *   NAME.GENERATION.log  frames, one per run: a header with a CRC-32C, then the bytes; between them notes (see below)
  *   NAME.damaged.*       files as above that log_set_aside moved away; only the last ones are kept, and never read
  *
+ * The engine has no segments. So its topics cannot use retention.bytes and tiered storage, which need CK_CAP_SEGMENTS, or
+ * compaction, which also needs CK_CAP_REPLACE.
+ *
  * Invariants:
  *   - append writes the run before it returns, so written_end equals end, except after a reset that is not committed yet.
  *   - All calls that wait for the disk are jobs of the writer thread, which runs them in order. So changes take effect in

@@ -12,6 +12,7 @@ use crate::log::Request;
 use crate::minor::HostMinor;
 use crate::plugin::{Functions, PluginInfo};
 use crate::reaper;
+use crate::stuck::{Function, Watched};
 use async_trait::async_trait;
 use chronik_base::ids::{LogId, Offset};
 use chronik_base::wal::{Capabilities, Cause, Chunk, EngineError, OpenOptions, Usage, Wal, WalEngine};
@@ -30,6 +31,7 @@ pub(crate) struct EngineContext {
     /// The plug-in's name and version, for messages.
     pub label: String,
     pub functions: Functions,
+    pub watched: Watched,
     /// Memory that the plug-in keeps allocated for buffers that are not released yet.
     pub retained_bytes: Arc<AtomicU64>,
     pub verify: Option<Verify>,
@@ -135,8 +137,9 @@ impl WalEngine for PluginEngine {
             device_free_bytes: 0,
         };
         if let Some(engine) = *handle {
+            let EngineContext { watched, functions, .. } = &*self.shared.engine_context;
             // SAFETY: the engine is not closed while the lock is held.
-            unsafe { (self.shared.engine_context.functions.engine_usage)(engine.0, &raw mut given) };
+            watched.call(Function::Usage, || unsafe { (functions.engine_usage)(engine.0, &raw mut given) });
         }
         Usage {
             logs: given.logs,

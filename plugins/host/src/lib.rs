@@ -6,6 +6,7 @@
 //! * An unusable function table is refused before any of its functions is called ([`plugin`]).
 //! * If a plug-in breaks the contract for a log, that log is taken out of service with the reason, and the broker continues
 //!   ([`log`]).
+//! * A call that never returns is reported to the program ([`stuck`]).
 //!
 //! Invariants:
 //! * Contexts are numbers and not pointers, so a completion that comes twice, late or never cannot access freed memory
@@ -31,6 +32,7 @@ mod reaper;
 mod recorded;
 mod slab;
 mod slots;
+mod stuck;
 mod validate;
 
 pub use chronik_plugin_abi::{CAP_REPLACE, CAP_SET_ASIDE};
@@ -42,3 +44,4 @@ pub use minor::HostMinor;
 pub use platform::is_library;
 pub use plugin::{NotUsable, PluginInfo};
 pub use recorded::{interrupted_calls, record_calls};
+pub use stuck::watch_calls;

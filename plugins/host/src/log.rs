@@ -23,6 +23,7 @@ use crate::numbers;
 use crate::plugin::{Append, Functions, WriteQueued};
 use crate::reaper;
 use crate::slots::{self, FreeSlot, Lookup};
+use crate::stuck::{Function, Watched};
 use crate::validate;
 use chronik_base::ids::{LogId, Offset};
 use chronik_base::payload::Payload;
@@ -79,6 +80,7 @@ pub(crate) struct Log {
     distrusted: AtomicBool,
     /// Whether appends pass [`ck_append_args::kept`](abi::ck_append_args::kept).
     keeps_appends: bool,
+    watched: Watched,
     append_args_size: u32,
     failed: OnceLock<Cause>,
     context: u64,
@@ -122,6 +124,7 @@ impl Log {
             write_queued: engine_context.functions.write_queued,
             writes_until_release: engine_context.writes_until_release,
             keeps_appends: engine_context.keeps_appends,
+            watched: engine_context.watched,
             append_args_size: engine_context.minor.append_args_size(),
             engine_context,
             id: opened.id,
@@ -297,7 +300,8 @@ impl Log {
         let context = FreeSlot::take().start(op);
         let mut result = ck_result::empty();
         // SAFETY: the handle is not released while `self` exists, and no other call runs now or later.
-        let status = unsafe { (self.functions().log_close)(self.handle, context, &raw mut result) };
+        let close = || unsafe { (self.functions().log_close)(self.handle, context, &raw mut result) };
+        let status = self.watched.call(Function::Close, close);
         if status != abi::PENDING {
             result.status = status;
             match slots::take(context) {
@@ -326,7 +330,7 @@ impl Log {
             max_timestamp: abi::NONE,
         };
         // SAFETY: the handle is not released while `self` exists, and `log_state` may be called until then.
-        unsafe { (self.functions().log_state)(self.handle, &raw mut given) };
+        self.watched.call(Function::State, || unsafe { (self.functions().log_state)(self.handle, &raw mut given) });
         let undisturbed = self.changes.load(Ordering::Acquire) == changes;
         match validate::state(&given, self.highest(), if undisturbed { at_least } else { UNKNOWN }) {
             Ok(state) => {

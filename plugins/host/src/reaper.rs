@@ -5,6 +5,7 @@
 
 use crate::numbers;
 use crate::slots;
+use crate::stuck::{Function, Watched};
 use std::cell::Cell;
 use std::ffi::c_void;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,7 +36,7 @@ unsafe impl Send for Task {}
 impl Task {
     fn hand_back(self) {
         // SAFETY: guaranteed by the caller of `hand_back`; the task is consumed, so this runs once.
-        unsafe { (self.release)(self.token) }
+        Watched::ANY.call(Function::Release, || unsafe { (self.release)(self.token) });
     }
 }
 

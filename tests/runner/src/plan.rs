@@ -128,6 +128,18 @@ pub const PARTS: &[Part] = &[
     Part { optimised: true, load: PerProcessor(1), ..long("sequences", Ci, Tests(&["chronik accidents::sequences::fixed"])) },
     Part { optimised: true, load: PerProcessor(1), ..long("random-sequences", Full, Tests(&["chronik accidents::sequences::drawn"])) },
     part("backup-accidents", Ci, Tests(&["chronik accidents::backups::"])),
+    // Each of their many calls waits for another process.
+    Part { load: PerProcessor(1), ..part("isolated-engines", Ci, Tests(&[
+        "chronik isolation::conformance::in_c::",
+        "chronik isolation::conformance::with_segments::c15",
+        "chronik isolation::conformance::with_segments::g0",
+        "chronik isolation::conformance::with_segments::s07",
+    ])) },
+    part("isolated-plugins", Ci, Tests(&[
+        "chronik isolation::faults::",
+        "chronik isolation::kills::",
+        "chronik isolation::reloads::",
+    ])),
     part("store-accidents", Ci, Tests(&["chronik stores::"])),
 
     real("clients", Ci, 2, Tests(e2e!["clients::", "clients_admin::", "metrics::"])),

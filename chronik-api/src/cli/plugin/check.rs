@@ -8,6 +8,7 @@ use chronik_commands::output::{self, Failure, Table, printable};
 use chronik_core::wal::Survives;
 use chronik_plugin_check::trial::{self, Introduced, Verdict};
 use chronik_plugin_check::{Again, NOT_CHECKED, Rule, Subject, bench, judge, writer};
+use chronik_plugin_host::CAP_REPLACE;
 use clap::Args;
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -119,6 +120,16 @@ fn survives(is: Survives) -> &'static str {
     }
 }
 
+/// The settings of topics that need a capability: each with that capability, and whether the engine has it.
+fn features(is: &Introduced) -> [(&'static str, &'static str, bool); 4] {
+    [
+        ("chronik.durability=fsync", "CK_SURVIVES_POWER_LOSS", is.survives == Survives::PowerLoss),
+        ("retention.bytes", "CK_CAP_SEGMENTS", is.segments),
+        ("remote.storage.enable=true", "CK_CAP_SEGMENTS", is.segments),
+        ("cleanup.policy=compact", "CK_CAP_REPLACE", is.segments && is.info.capabilities & CAP_REPLACE != 0),
+    ]
+}
+
 fn word(verdict: &Verdict) -> &'static str {
     match verdict {
         Verdict::Kept => "kept",
@@ -142,6 +153,7 @@ fn as_json(Checked { subject, introduced, results, measured, .. }: &Checked) -> 
         })
     });
     let engine = introduced.as_ref().map(|is| {
+        let allows = features(is).map(|(setting, _, is_allowed)| (setting.to_owned(), Value::from(is_allowed)));
         json!({
             "name": is.info.name,
             "version": is.info.version,
@@ -149,6 +161,7 @@ fn as_json(Checked { subject, introduced, results, measured, .. }: &Checked) -> 
             "survives": survives(is.survives),
             "segments": is.segments,
             "run_bytes_max": is.run_bytes_max,
+            "allows": Value::Object(allows.into_iter().collect()),
         })
     });
     let bench = measured.as_ref().map(|all| {
@@ -179,6 +192,12 @@ fn print(Checked { subject, introduced, results, broken, measured }: &Checked) -
         let (name, version) = (printable(&is.info.name), printable(&is.info.version));
         let (major, minor) = (is.info.abi_major, is.info.abi_minor);
         writeln!(out, "{name} {version}, interface {major}.{minor}, survives: {}\n", survives(is.survives))?;
+        let mut table = Table::new(&["SETTING OF A TOPIC", "ALLOWED", "NEEDS"]);
+        for (setting, needs, is_allowed) in features(is) {
+            table.row([&setting, &if is_allowed { "yes" } else { "no" }, &needs]);
+        }
+        table.print(out)?;
+        writeln!(out)?;
     }
     let mut table = Table::new(&["RULE", "VERDICT", "WHAT MUST HOLD"]);
     for (rule, verdict) in results {

@@ -12,16 +12,23 @@ pub(in crate::cli) enum PluginCommand {
     New(new::NewArgs),
     /// Check a storage plug-in against the storage contract, and compare its speed with the built-in engines
     Check(check::CheckArgs),
-    /// The process of a shadow, which the broker starts.
-    #[command(hide = true)]
-    ShadowProcess,
+    /// The process of a shadow or of an isolated plug-in, which the broker starts.
+    #[command(hide = true, alias = "shadow-process")]
+    Process {
+        /// Names the engine in the list of processes.
+        engine: Option<String>,
+    },
 }
 
 pub(super) fn run(command: PluginCommand) -> Result<(), Failure> {
     match command {
         PluginCommand::New(args) => new::run(&args),
         PluginCommand::Check(args) => check::run(args),
-        // A plug-in may prevent a normal shutdown, and the broker has left.
-        PluginCommand::ShadowProcess => std::process::exit(crate::shadow::child::run().map_or(1, |()| 0)),
+        PluginCommand::Process { engine } => crate::isolation::child::run().map_err(|why| {
+            Failure::failed(format!(
+                "the process of the storage engine {} cannot run: {why}",
+                engine.unwrap_or_default()
+            ))
+        }),
     }
 }

@@ -94,7 +94,9 @@ fn in_c(name: &str) -> Vec<(String, String)> {
          \t$(CC) -std=c11 -Wall -Wextra $(CFLAGS) -fPIC -shared -fvisibility=hidden -o $@ {name}.c -pthread\n\
          \t@# A broker loads nothing that others may change.\n\tchmod go-w $@ .\n"
     );
-    let about = "One C file on files: begin with the comment at its head; the contract is `chronik_plugin.h`.";
+    let about = "One C file on files: begin with the comment at its head; the contract is `chronik_plugin.h`.\n\n\
+                 The engine has no segments. So its topics cannot use `retention.bytes` and tiered storage, which need \
+                 `CK_CAP_SEGMENTS`, or compaction, which also needs `CK_CAP_REPLACE`.";
     vec![
         (format!("{name}.c"), PLAIN_C.replace(PLAIN_C_NAME, &named)),
         ("chronik_plugin.h".to_owned(), HEADER.to_owned()),
@@ -146,8 +148,9 @@ fn in_rust(name: &str, sdk: Option<&Path>) -> Result<Vec<(String, String)>, Fail
             .replace("chronik_base::", "chronik_plugin_sdk::")
             .replace("use bytes::", "use chronik_plugin_sdk::bytes::")
     };
-    let about =
-        "In Rust, in memory: begin with `src/lib.rs`; the contract is what `wal::Wal` and `wal::WalEngine` say.";
+    let about = "In Rust, in memory: begin with `src/lib.rs`; the contract is what `wal::Wal` and `wal::WalEngine` say.\n\n\
+         Its topics can use `retention.bytes` and tiered storage, which need `SEGMENTS`, and compaction, which also needs \
+         `REPLACES_SEGMENTS`. They cannot use `chronik.durability=fsync`.";
     let mut files = vec![
         ("Cargo.toml".to_owned(), manifest),
         ("Makefile".to_owned(), makefile),

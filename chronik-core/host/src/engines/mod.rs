@@ -8,9 +8,11 @@
 //! - [`paired_log`], [`pairing`]: a log that passes its changes to a second engine.
 //! - [`mark`]: which of a replica's logs has its records.
 //! - [`absent`]: replicas whose records may be in an engine that this process lacks.
+//! - [`later`]: engines that are added, and processes of engines that end, while the broker runs.
 //! - [`owner`], [`strays`]: whether a log belongs to a replica, and what becomes of the others.
 
 mod absent;
+mod later;
 mod logs;
 mod mark;
 mod owner;
@@ -19,13 +21,14 @@ pub mod pairing;
 mod strays;
 
 pub use absent::Orders;
+pub use later::{Changes, Processes};
 pub use logs::Unsynced;
 
 use crate::observer::LogObserver;
 use crate::runtime::lock;
 use async_trait::async_trait;
 use chronik_core::ids::{LogId, TopicId};
-use chronik_core::metadata::engines::{EngineTraits, StorageEngines};
+use chronik_core::metadata::engines::{Added, EngineTraits, StorageEngines};
 use chronik_core::metadata::log_marks::Stray;
 use chronik_core::metadata::second_engine::Shadow;
 use chronik_core::wal::{EngineError, Survives, Usage, WalEngine};
@@ -105,6 +108,10 @@ struct Configured {
 pub struct Engines {
     default: String,
     configured: BTreeMap<String, Configured>,
+    /// Has priority over `configured`.
+    added: Added<Configured>,
+    added_traits: Added<Result<EngineTraits, String>>,
+    pub processes: Arc<Processes>,
     metadata: Arc<dyn WalEngine>,
     replicas: Mutex<BTreeMap<LogId, Arc<logs::Replica>>>,
     /// The format that the logs of replicas may use.
@@ -144,6 +151,20 @@ impl Configured {
             replaces_segments,
         }
     }
+
+    fn unusable(name: &str, why: String) -> Self {
+        let stored = Stored { engine: name.to_owned(), survives: Survives::Nothing };
+        Self { engine: Err(why), refused: OnceLock::new(), stored, segments: false, replaces_segments: false }
+    }
+
+    fn traits(&self) -> Result<EngineTraits, String> {
+        self.engine.as_ref().map_err(String::clone).map(|_| EngineTraits {
+            label: self.stored.engine.clone(),
+            survives: self.stored.survives,
+            segments: self.segments,
+            replaces_segments: self.replaces_segments,
+        })
+    }
 }
 
 impl Engines {
@@ -153,6 +174,9 @@ impl Engines {
         Self {
             default: name.to_owned(),
             configured,
+            added: Added::default(),
+            added_traits: Added::default(),
+            processes: Arc::default(),
             metadata: engine,
             replicas: Mutex::default(),
             format: AtomicI16::new(0),
@@ -176,20 +200,22 @@ impl Engines {
 
     /// Adds an engine that cannot be used, with the reason. Its topics are offline.
     pub fn add_unusable(&mut self, name: &str, why: String) {
-        let stored = Stored { engine: name.to_owned(), survives: Survives::Nothing };
-        let unusable = Configured {
-            engine: Err(why),
-            refused: OnceLock::new(),
-            stored,
-            segments: false,
-            replaces_segments: false,
-        };
-        self.configured.insert(name.to_owned(), unusable);
+        self.configured.insert(name.to_owned(), Configured::unusable(name, why));
+    }
+
+    fn get(&self, name: &str) -> Option<&Configured> {
+        self.added.get(name).or_else(|| self.configured.get(name))
+    }
+
+    fn all(&self) -> BTreeMap<&str, &Configured> {
+        let mut all: BTreeMap<_, _> = self.configured.iter().map(|(name, it)| (name.as_str(), it)).collect();
+        all.extend(self.added.iter());
+        all
     }
 
     /// Opens and deletes no logs in an engine that has started, for this reason. Call it before any log is opened.
     pub fn refuse(&self, name: &str, why: String) {
-        self.configured.get(name).into_iter().for_each(|configured| drop(configured.refused.set(why.clone())));
+        self.get(name).into_iter().for_each(|configured| drop(configured.refused.set(why.clone())));
         lock(&self.replicas).values().for_each(|replica| lock(&replica.kept_by).retain(|engine| engine != name));
         self.set_absent(name);
     }
@@ -213,45 +239,36 @@ impl Engines {
 
     /// The default engine's description and whether it keeps segments; `None` if it cannot be used.
     pub fn usable_default(&self) -> Option<(&Stored, bool)> {
-        let default = self.configured.get(&self.default).filter(|configured| configured.engine.is_ok())?;
+        let default = self.get(&self.default).filter(|configured| configured.engine.is_ok())?;
         Some((&default.stored, default.segments))
     }
 
     /// The storage of topics that do not name an engine.
     pub fn default_stored(&self) -> Stored {
         let unknown = || Stored { engine: self.default.clone(), survives: Survives::Nothing };
-        self.configured.get(&self.default).map_or_else(unknown, |configured| configured.stored.clone())
+        self.get(&self.default).map_or_else(unknown, |configured| configured.stored.clone())
     }
 
     /// The storage of a named engine; `None` if it does not exist or cannot be used.
     pub fn stored(&self, name: &str) -> Option<&Stored> {
-        self.configured.get(name).filter(|configured| configured.engine.is_ok()).map(|configured| &configured.stored)
+        self.get(name).filter(|configured| configured.engine.is_ok()).map(|configured| &configured.stored)
     }
 
     /// The names of all engines, the default one first.
     pub fn names(&self) -> Vec<&str> {
-        let others = self.configured.keys().map(String::as_str).filter(|name| *name != self.default);
+        let others = self.all().into_keys().filter(|name| *name != self.default);
         std::iter::once(self.default.as_str()).chain(others).collect()
     }
 
     /// Whether logs in this engine can be compacted.
     pub fn replaces_segments(&self, name: &str) -> bool {
-        self.configured.get(name).is_some_and(|configured| configured.replaces_segments)
+        self.get(name).is_some_and(|configured| configured.replaces_segments)
     }
 
     /// The properties of the engines that the controller's decisions need.
     pub fn traits(&self) -> StorageEngines {
-        let of = |configured: &Configured| match &configured.engine {
-            Ok(_) => Ok(EngineTraits {
-                label: configured.stored.engine.clone(),
-                survives: configured.stored.survives,
-                segments: configured.segments,
-                replaces_segments: configured.replaces_segments,
-            }),
-            Err(why) => Err(why.clone()),
-        };
-        let configured = self.configured.iter().map(|(name, configured)| (name.clone(), of(configured))).collect();
-        StorageEngines::new(self.default.clone(), configured)
+        let configured = self.configured.iter().map(|(name, configured)| (name.clone(), configured.traits())).collect();
+        StorageEngines::new(self.default.clone(), configured).with_added(self.added_traits.clone())
     }
 
     /// The engine for the metadata of a single broker.
@@ -260,7 +277,7 @@ impl Engines {
     }
 
     fn engine(&self, name: &str) -> Result<&Arc<dyn WalEngine>, LogError> {
-        match self.configured.get(name).map(|configured| (&configured.engine, configured.refused.get())) {
+        match self.get(name).map(|configured| (&configured.engine, configured.refused.get())) {
             Some((Ok(engine), None)) => Ok(engine),
             Some((Err(why), _) | (_, Some(why))) => Err(LogError::Unusable { name: name.to_owned(), why: why.clone() }),
             None => Err(LogError::NotConfigured { name: name.to_owned(), has: self.names().join(", ") }),
@@ -268,7 +285,7 @@ impl Engines {
     }
 
     fn usable(&self) -> impl Iterator<Item = &Arc<dyn WalEngine>> {
-        self.configured.values().filter_map(|configured| configured.engine.as_ref().ok())
+        self.all().into_values().filter_map(|configured| configured.engine.as_ref().ok())
     }
 
     /// The total usage of all engines. The device is that of the default engine, or else of the built-in one.

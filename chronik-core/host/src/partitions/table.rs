@@ -274,8 +274,9 @@ impl PartitionTable {
                 waiting.clear();
             }
             while opening.len() < OPENING_MAX
-                && let Some((wanted, how)) = waiting.pop()
+                && let Some((mut wanted, how)) = waiting.pop()
             {
+                wanted.may_create &= !self.may_hide_loss(&wanted);
                 let (id, engines) = (wanted.id, self.engines.clone());
                 if let Opening::Replace = how {
                     self.remove(id);
@@ -295,7 +296,7 @@ impl PartitionTable {
                 None => return failures,
                 Some(Ok((id, Ok(opened)))) => self.add_opened(id, opened),
                 Some(Ok((id, Err(missing @ OpenError::Missing { .. }))))
-                    if self.get(id.topic, id.partition).is_none() =>
+                    if self.get(id.topic, id.partition).is_none() && !lock(&self.retries).awaits_engine(id) =>
                 {
                     tracing::warn!("{missing}");
                     lock(&self.missing).insert(id);

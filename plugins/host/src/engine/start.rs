@@ -7,6 +7,7 @@ use crate::load::{self, NotLoaded};
 use crate::minor::{HostMinor, WithNewFields};
 use crate::plugin::{NotUsable, Plugin, PluginInfo};
 use crate::reaper;
+use crate::stuck::Watched;
 use crate::validate;
 use chronik_base::wal::{Capabilities, Survives};
 use chronik_plugin_abi as abi;
@@ -166,6 +167,7 @@ impl PluginEngine {
         }
         tracing::info!(plugin = %label, abi_minor = plugin.info.abi_minor, ?survives, "a storage plug-in has started");
         let engine_context = Arc::new(EngineContext {
+            watched: Watched::new(&label, options.call_timeout, options.lifecycle_timeout),
             label,
             functions: plugin.functions,
             retained_bytes: Arc::default(),

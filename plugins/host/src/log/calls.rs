@@ -8,6 +8,7 @@ use crate::kept::Kept;
 use crate::minor::WithNewFields;
 use crate::plugin::Functions;
 use crate::slots::{self, Call, FreeSlot, Lookup};
+use crate::stuck::Function;
 use crate::validate;
 use bytes::Bytes;
 use chronik_base::ids::Offset;
@@ -91,7 +92,10 @@ impl PluginLog {
     ) -> Started<Result<T, WalError>> {
         let context = free_slot.start(Op::begin(LogRef::new(&self.0), request, waiter, None));
         let mut result = ck_result::empty();
-        let status = make(self.0.functions(), self.0.handle, context, &raw mut result);
+        let status = self
+            .0
+            .watched
+            .call(request.function(), || make(self.0.functions(), self.0.handle, context, &raw mut result));
         if status == abi::PENDING {
             return Started::Later;
         }
@@ -219,13 +223,15 @@ impl Wal for PluginLog {
         let context = free_slot.start(Op::begin(log_ref, Request::Append { next_offset }, Waiter::Append(done), kept));
         let mut result = ck_result::empty();
         log.appending.store(true, Ordering::Release);
-        let status = if args.struct_size as usize > size_of::<ck_append_args>() {
-            self.append_as_later(&args, context, &mut result)
-        } else {
-            // SAFETY: the handle is not released during the call; the slot holds the arguments' memory until the append
-            // completes.
-            unsafe { (log.append)(log.handle, &raw const args, context, &raw mut result) }
-        };
+        let status = log.watched.call(Function::Append, || {
+            if args.struct_size as usize > size_of::<ck_append_args>() {
+                self.append_as_later(&args, context, &mut result)
+            } else {
+                // SAFETY: the handle is not released during the call; the slot holds the arguments' memory until the append
+                // completes.
+                unsafe { (log.append)(log.handle, &raw const args, context, &raw mut result) }
+            }
+        });
         if !log.append_returned(status == abi::BUSY) {
             cold_path();
             log.distrust("said `ready` without having said BUSY");
@@ -403,7 +409,8 @@ impl Segmented for PluginLog {
         loop {
             let mut given = vec![empty; room];
             // SAFETY: the handle is not released during the call, and `into` has the capacity that we pass.
-            let count = unsafe { segments(self.0.handle, given.as_mut_ptr(), room as u64) };
+            let list = || unsafe { segments(self.0.handle, given.as_mut_ptr(), room as u64) };
+            let count = self.0.watched.call(Function::Segments, list);
             let Some(count) = usize::try_from(count).ok().filter(|&count| count <= SEGMENTS_MAX) else {
                 self.0.distrust("says that a log has millions of segments");
                 return Vec::new();
@@ -419,14 +426,14 @@ impl Segmented for PluginLog {
     fn roll(&self) {
         if let (Some(roll), Ok(_active_call)) = (self.0.functions().roll, self.enter_for(true)) {
             // SAFETY: the handle is not released during the call.
-            unsafe { roll(self.0.handle) };
+            self.0.watched.call(Function::Segments, || unsafe { roll(self.0.handle) });
         }
     }
 
     fn set_segment_bytes(&self, segment_bytes: u64) {
         if let (Some(set), Ok(_active_call)) = (self.0.functions().set_segment_bytes, self.enter_for(true)) {
             // SAFETY: the handle is not released during the call.
-            unsafe { set(self.0.handle, segment_bytes) };
+            self.0.watched.call(Function::Segments, || unsafe { set(self.0.handle, segment_bytes) });
         }
     }
 

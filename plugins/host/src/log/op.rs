@@ -6,6 +6,7 @@ use super::{Closing, Log, LogRef};
 use crate::kept::Kept;
 use crate::reaper;
 use crate::slots::Call;
+use crate::stuck::Function;
 use crate::validate;
 use bytes::Bytes;
 use chronik_base::ids::Offset;
@@ -30,17 +31,21 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    pub fn name(self) -> &'static str {
+    pub fn function(self) -> Function {
         match self {
-            Request::Append { .. } => "append",
-            Request::Sync { .. } => "sync",
-            Request::Read(_) => "read",
-            Request::Truncate => "truncate or reset",
-            Request::Find => "offset_for_timestamp",
-            Request::Put => "meta_put",
-            Request::Get => "meta_get",
-            Request::Close => "log_close",
+            Request::Append { .. } => Function::Append,
+            Request::Sync { .. } => Function::Sync,
+            Request::Read(_) => Function::Read,
+            Request::Truncate => Function::Truncate,
+            Request::Find => Function::Find,
+            Request::Put => Function::Put,
+            Request::Get => Function::Get,
+            Request::Close => Function::Close,
         }
+    }
+
+    pub fn name(self) -> &'static str {
+        self.function().name()
     }
 }
 

@@ -3,7 +3,8 @@
 use super::{Assignment, PartitionTable};
 use crate::runtime::lock;
 use chronik_core::ids::{LogId, TopicId};
-use chronik_core::problems::LogFacts;
+use chronik_core::problems::{LogFacts, MissingPlugin};
+use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
 impl PartitionTable {
@@ -15,9 +16,23 @@ impl PartitionTable {
     }
 
     pub fn facts(&self) -> LogFacts {
-        let refused = self.refused(..).into_iter().map(|(it, why)| (format!("{}-{}", it.topic, it.id.partition), why));
+        let name = |replica: &Assignment| format!("{}-{}", replica.topic, replica.id.partition);
+        let (mut plugins, mut refused) = (BTreeMap::new(), Vec::new());
+        let mut add = |replica: &Assignment, why: String, is_restarting: bool| {
+            let plugin = || MissingPlugin { name: replica.storage.clone(), why, is_restarting, partitions: Vec::new() };
+            plugins.entry(replica.storage.clone()).or_insert_with(plugin).partitions.push(name(replica));
+        };
+        for (replica, why) in self.refused(..) {
+            match self.engines.is_missing(&replica.storage) {
+                true => add(&replica, why, false),
+                false => refused.push((name(&replica), why)),
+            }
+        }
+        for replica in self.offline().into_iter().filter_map(|id| lock(&self.wanted).get(&id).cloned()) {
+            self.engines.processes.ended(&replica.storage).into_iter().for_each(|why| add(&replica, why, true));
+        }
         let strays = self.engines.strays().into_iter().map(|(id, why)| (id.to_string(), why.to_string()));
-        LogFacts { refused: refused.collect(), strays: strays.collect() }
+        LogFacts { refused, strays: strays.collect(), plugins: plugins.into_values().collect() }
     }
 
     /// The report on the shadow or the move of a topic. Refused replicas are among its failures.

@@ -15,12 +15,12 @@ use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::causes::with_causes;
 use chronik_core::driver::reopening::{ConfirmedState, Others, Resumed};
-use chronik_core::ids::{LeaderEpoch, LogId};
+use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::controller;
 use chronik_core::partition::checkpoint::META_KEY;
 use chronik_core::pending::Pending;
 use chronik_core::time::{Backoff, Monotonic, Timestamp};
-use chronik_core::wal::{EngineError, Wal, WalError};
+use chronik_core::wal::{EngineError, Survives, Wal, WalError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::error::Error;
@@ -40,6 +40,8 @@ pub struct Retries {
     at: BTreeMap<LogId, (Monotonic, Backoff)>,
     /// Logs that were reopened without records that other replicas rely on.
     lacking: BTreeSet<LogId>,
+    /// Logs whose engine was missing at the start, with its name. The registration has not reported whether they are lost.
+    unreported: BTreeMap<LogId, String>,
 }
 
 impl Retries {
@@ -56,6 +58,11 @@ impl Retries {
     pub fn forget(&mut self, id: LogId) {
         self.at.remove(&id);
         self.lacking.remove(&id);
+        self.unreported.remove(&id);
+    }
+
+    pub(super) fn awaits_engine(&self, id: LogId) -> bool {
+        self.unreported.contains_key(&id)
     }
 }
 
@@ -68,8 +75,15 @@ pub struct Reopen {
 
 impl Reopen {
     /// Opens the log and determines how the replica continues.
-    pub(super) async fn open(self, engines: &Engines, wanted: Assignment, now: Timestamp) -> Result<Opened, OpenError> {
-        let existing = Assignment { may_create: false, ..wanted.clone() };
+    pub(super) async fn open(
+        mut self,
+        engines: &Engines,
+        wanted: Assignment,
+        now: Timestamp,
+    ) -> Result<Opened, OpenError> {
+        // Such an engine has no logs after its process has ended.
+        let is_volatile = engines.stored(&wanted.storage).is_some_and(|it| it.survives == Survives::Nothing);
+        let existing = Assignment { may_create: wanted.may_create && is_volatile, ..wanted.clone() };
         let mut opened = open_existing(engines, existing.clone(), now).await?;
         if Arc::ptr_eq(&opened.log, &self.log) {
             // The log works, and only its replica had stopped using it. Close the log first, so that pending operations
@@ -78,6 +92,10 @@ impl Reopen {
             opened = open_existing(engines, existing, now).await?;
         }
         let (topic, index, end) = (wanted.topic.clone(), wanted.id.partition, opened.recovered.log.end);
+        if is_volatile && end == Offset::ZERO {
+            // A new leader may hold committed records above its own high watermark.
+            self.promised.end = self.promised.end.max(self.log.state().written_end);
+        }
         let promised = self.promised.end;
         let resumed = self.promised.resume(opened.recovered, wanted.role_change.clone(), self.others);
         let Some(Resumed { recovered, first, offline_until, lost_from }) = resumed else {
@@ -96,7 +114,8 @@ impl Reopen {
                 partition = index,
                 log_end = end.0,
                 promised_end = promised.0,
-                "the log is open again without records that were acknowledged: the disk has lost them"
+                "the log is open again without records that were acknowledged: {} has lost them",
+                if is_volatile { "its storage engine" } else { "the disk" }
             ),
         }
         let wanted = Assignment { role_change: first, ..wanted };
@@ -125,10 +144,46 @@ impl PartitionTable {
             Some(open) if failure.is_damage() && !matches!(failure, OpenError::Lost { .. }) => open.set_damaged(),
             Some(_) => {}
         }
+        let is_at_start = lock(&self.wanted).get(&id).is_some_and(|wanted| !wanted.may_create);
         let mut retries = lock(&self.retries);
+        if let OpenError::Engine { source, .. } = failure
+            && let LogError::NotConfigured { name, .. } | LogError::Unusable { name, .. } = source
+            && is_at_start
+        {
+            retries.unreported.insert(id, name.clone());
+        }
         match failure {
             OpenError::Lost { .. } => drop(retries.lacking.insert(id)),
             _ => retries.delay(id, self.context.runtime.monotonic()),
+        }
+    }
+
+    /// Whether other replicas would take a new, empty log for one that has all records. Its engine was added after the start.
+    pub(super) fn may_hide_loss(&self, wanted: &Assignment) -> bool {
+        let is_unreported = lock(&self.retries).unreported.get(&wanted.id) == Some(&wanted.storage);
+        is_unreported && !wanted.is_only_copy && !self.is_replaced(wanted)
+    }
+
+    /// Lets replicas notice that the process of their engine has ended, and retries at once the logs of engines that are back.
+    async fn follow_engines(&self) {
+        let changes = self.engines.take_changes();
+        if changes.restarted.is_empty() && !changes.has_new_engine {
+            return;
+        }
+        // Logs that are being opened may belong to the process that has ended.
+        let _guard = self.assigning.lock().await;
+        for Assignment { id, storage, .. } in self.assigned(|_| true) {
+            let engine = self.engines.paired_log(id).map_or(storage, |log| log.serving().engine);
+            let has_restarted = changes.restarted.contains(&engine);
+            if has_restarted || changes.has_new_engine {
+                lock(&self.retries).at.remove(&id);
+            }
+            if changes.has_new_engine {
+                lock(&self.unopened).entry(id).and_modify(|is_permanent| *is_permanent = None);
+            }
+            if let Some(partition) = self.get(id.topic, id.partition).filter(|it| has_restarted && !it.has_failed()) {
+                self.runtime().spawn(async move { partition.check_log().await });
+            }
         }
     }
 
@@ -188,6 +243,7 @@ pub async fn run(table: Arc<PartitionTable>, alone: Option<MetadataLog>) {
     let mut epochs_at = runtime.monotonic();
     loop {
         runtime.sleep(CHECK_INTERVAL).await;
+        table.follow_engines().await;
         let (tried, failures) = table.reopen().await;
         if let Some(first) = failures.first() {
             tracing::warn!(

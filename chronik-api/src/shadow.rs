@@ -1,29 +1,24 @@
 //! Runs the storage engine of a shadow in a process of its own, so that it cannot harm the broker.
 //!
 //! There is one process per topic. Its files are in `shadows/` of the data directory, which is emptied at each start.
-//!
-//! - [`process`]: the process, as an engine for the broker.
-//! - [`child`]: what runs in it.
-//! - [`wire`]: the messages between them.
+//! [`crate::isolation`] runs the process.
 
-pub mod child;
-mod process;
-mod wire;
+pub use crate::isolation::child;
 
-use crate::config::Config;
+use crate::assemble::isolated::Plugins;
+use crate::config::{Config, ConfiguredPlugin, Engine, PluginOptions};
+use crate::isolation::{Failure, Process, Setup};
 use async_trait::async_trait;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::second_engine::Shadow;
 use chronik_core::wal::WalEngine;
 use chronik_host::engines::{ShadowStore, Shadows};
 use chronik_host::runtime::lock;
-use process::Process;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
-use wire::{PluginSetup, Setup};
 
 /// The directory of all shadows in the data directory.
 const DIRECTORY: &str = "shadows";
@@ -35,7 +30,7 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(10);
 /// Starts the processes of shadows.
 pub struct ShadowProcesses {
     program: PathBuf,
-    config: Config,
+    plugins: Arc<Plugins>,
     stores: Mutex<BTreeMap<(TopicId, String), Weak<Store>>>,
     /// Makes the directory of each store unique, since that of an earlier one may still be being deleted.
     count: AtomicU64,
@@ -44,11 +39,17 @@ pub struct ShadowProcesses {
 impl ShadowProcesses {
     /// `program` is this executable. Deletes the files of earlier shadows.
     pub fn new(program: PathBuf, config: &Config) -> Self {
+        Self::with(program, Arc::new(Plugins::new(config, None)))
+    }
+
+    /// Like [`Self::new`], for plug-ins that a reload may change.
+    pub(crate) fn with(program: PathBuf, plugins: Arc<Plugins>) -> Self {
+        let config = &plugins.config;
         // A single broker in memory does not own the data directory, and has no engine that uses it.
         if config.has_data_dir() {
             remove(&config.node.data_dir.join(DIRECTORY));
         }
-        Self { program, config: config.clone(), stores: Mutex::default(), count: AtomicU64::new(0) }
+        Self { program, plugins, stores: Mutex::default(), count: AtomicU64::new(0) }
     }
 }
 
@@ -74,15 +75,10 @@ impl Shadows for ShadowProcesses {
         let known = stores.entry(key).or_default();
         Ok(known.upgrade().unwrap_or_else(|| {
             let name = format!("{engine}-{}", self.count.fetch_add(1, Ordering::Relaxed));
-            let storage = &self.config.storage;
-            let plugin = storage.configured_plugins().into_iter().find(|plugin| plugin.engine.word() == engine);
-            let setup = Setup {
-                engine: engine.to_owned(),
-                directory: self.config.node.data_dir.join(DIRECTORY).join(name),
-                memory_bytes: storage.memory.bytes.0,
-                plugin: plugin.map(|plugin| PluginSetup::of(plugin.options)),
-            };
-            let store = Arc::new(Store { program: self.program.clone(), setup, last: Default::default() });
+            let directory = self.plugins.config.node.data_dir.join(DIRECTORY).join(name);
+            let (program, plugins) = (self.program.clone(), self.plugins.clone());
+            let store =
+                Arc::new(Store { program, plugins, engine: engine.to_owned(), directory, last: Default::default() });
             *known = Arc::downgrade(&store);
             store
         }))
@@ -95,9 +91,24 @@ type Started = Result<Weak<Process>, String>;
 /// The files of one shadow, and the process that uses them.
 struct Store {
     program: PathBuf,
-    setup: Setup,
+    plugins: Arc<Plugins>,
+    engine: String,
+    directory: PathBuf,
     /// The number of the last command, and the process since then.
     last: tokio::sync::Mutex<Option<(u32, Started)>>,
+}
+
+impl Store {
+    /// With the plug-in's settings since the last reload.
+    fn setup(&self) -> Setup {
+        let built_in = || ConfiguredPlugin {
+            at: String::new(),
+            engine: Engine::Named(self.engine.clone()),
+            options: PluginOptions::default(),
+        };
+        let engine = self.plugins.configured(&self.engine).unwrap_or_else(built_in);
+        Setup::of_shadow(&self.plugins.config, &engine, self.directory.clone())
+    }
 }
 
 #[async_trait]
@@ -110,14 +121,18 @@ impl ShadowStore for Store {
             match process.clone().map(|process| process.upgrade()) {
                 Ok(Some(process)) if command == *number => return Ok(process),
                 Err(why) if command == *number => return Err(why),
-                Ok(Some(process)) => stopped = process.stop((!shadow.kills).then_some(CLOSE_WITHIN)).await,
+                Ok(Some(process)) => {
+                    stopped = process.stop((!shadow.kills).then_some(CLOSE_WITHIN), Failure::closed()).await
+                }
                 Ok(None) | Err(_) => {}
             }
         }
         // This stays if the caller stops waiting.
         *last = Some((command, Err("its engine has not started in time".into())));
         let started = match stopped {
-            Ok(()) => Process::start(&self.program, self.setup.clone()).await,
+            Ok(()) => Process::start(&self.program, self.setup(), None)
+                .await
+                .map_err(|why| format!("its engine has not started: {why}")),
             Err(why) => Err(why),
         };
         *last = Some((command, started.as_ref().map(Arc::downgrade).map_err(String::clone)));
@@ -127,7 +142,7 @@ impl ShadowStore for Store {
 
 impl Drop for Store {
     fn drop(&mut self) {
-        let (directory, process) = (self.setup.directory.clone(), self.last.get_mut().take());
+        let (directory, process) = (self.directory.clone(), self.last.get_mut().take());
         process.and_then(|(_, process)| process.ok()?.upgrade()).into_iter().for_each(|process| process.kill());
         // Without a thread, the files stay until the next start.
         let _ = std::thread::Builder::new().name("shadow-remove".into()).spawn(move || remove(&directory));

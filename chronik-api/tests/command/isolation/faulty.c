@@ -1,0 +1,39 @@
+/* The plain C example. Files in the working directory make its appends fail. With VOLATILE, it forgets its logs at each start. */
+#define chronik_plugin_v1 plain_entry
+#include "plain.c"
+#undef chronik_plugin_v1
+
+static int32_t faulty_start(const ck_start_args *args, ck_engine_info *info, ck_result *result) {
+    /* This must not disturb the messages to the broker. */
+    puts("the engine starts");
+    fflush(stdout);
+    if (!access("decline", F_OK) && VERSION > 1) return say_why(result, "this version declines", 0), CK_INVALID;
+#ifdef VOLATILE
+    char path[4096];
+    snprintf(path, sizeof path, "%.*s", (int)args->directory.len, (const char *)args->directory.at);
+    DIR *directory = opendir(path);
+    for (struct dirent *entry; (entry = readdir(directory));) unlinkat(dirfd(directory), entry->d_name, 0);
+    closedir(directory);
+#endif
+    int status = engine_start(args, info, result);
+#ifdef VOLATILE
+    info->survives = CK_SURVIVES_NOTHING;
+#endif
+    return status;
+}
+
+static int32_t faulty_append(void *log, const ck_append_args *args, uint64_t context, ck_result *result) {
+    if (!unlink("block")) for (;;) pause();
+    if (!unlink("full-once")) return CK_FULL;
+    return append(log, args, context, result);
+}
+
+CK_EXPORT const ck_plugin *chronik_plugin_v1(const ck_host *of) {
+    static const uint8_t version = '0' + VERSION;
+    static ck_plugin faulty;
+    faulty = *plain_entry(of);
+    faulty.version = (ck_slice){&version, 1};
+    faulty.engine_start = faulty_start;
+    faulty.append = faulty_append;
+    return &faulty;
+}

@@ -1,0 +1,97 @@
+//! A reload of the configuration adds and upgrades isolated plug-ins.
+
+use super::nodes::{ISOLATED, Nodes};
+use crate::executable::TIMEOUT;
+use rustix::process::Signal;
+use std::fs;
+
+/// Waits for one more line with this text in the node's log.
+fn reload(nodes: &Nodes, node: usize, text: &str) {
+    let count = || nodes.log(node).matches(text).count();
+    let before = count();
+    nodes.process(node).signal(Signal::HUP);
+    nodes.wait(text, || count() > before);
+}
+
+#[test]
+fn a_plugin_is_added_and_upgraded() {
+    let mut nodes = Nodes::new(1);
+    nodes.configure("", None);
+    nodes.start_all();
+    let library = nodes.compile(&["-DVERSION=1"]);
+    nodes.configure("", Some((&library, "")));
+    reload(&nodes, 1, "restart the broker to apply the new values of storage.plugins[0]");
+    nodes.configure("", Some((&library, ISOLATED)));
+    reload(&nodes, 1, "a storage plug-in was added");
+    nodes.run("topic create p --config chronik.storage=cold", "");
+    nodes.run("produce p", "1\n");
+
+    let first = nodes.plugin(1);
+    reload(&nodes, 1, "the configuration was read again\n");
+    nodes.configure("", Some((&library, &format!("{ISOLATED}\nsha256 = '{}'", "0".repeat(64)))));
+    reload(&nodes, 1, "has SHA-256");
+    assert_eq!(nodes.plugin(1), first, "neither reload has stopped the process");
+
+    let second = library.with_file_name("second.so");
+    super::nodes::compile(library.parent().expect("a directory"), "second.so", &["-DVERSION=2"]);
+    nodes.configure("", Some((&second, ISOLATED)));
+    fs::write(nodes.path(1, "decline"), "").expect("written");
+    reload(&nodes, 1, "this version declines");
+    nodes.run("produce p", "2\n");
+    fs::remove_file(nodes.path(1, "decline")).expect("removed");
+
+    nodes.configure("", Some((&library, ISOLATED)));
+    nodes.compile(&["-DVERSION=3"]);
+    reload(&nodes, 1, "a storage plug-in was upgraded engine=\"cold\" plugin=\"plain-c 3\"");
+    nodes.run("produce p", "3\n");
+    assert_eq!(nodes.records("p"), "1\n2\n3\n");
+}
+
+#[test]
+fn the_status_names_a_missing_plugin_until_it_is_added() {
+    let mut nodes = Nodes::with_topics(1, &["-DVERSION=1"], ISOLATED);
+    nodes.run("produce p", "kept\n");
+    assert!(nodes.process(1).terminate(TIMEOUT).is_some());
+    nodes.configure("", None);
+    nodes.start_all();
+    let problem = "The storage plug-in cold is missing on node 1. Partition p-0 has no log there";
+    nodes.wait(problem, || nodes.status(1).contains(problem));
+    nodes.configure("", Some((&nodes.compile(&["-DVERSION=1"]), ISOLATED)));
+    reload(&nodes, 1, "a storage plug-in was added");
+    assert_eq!(nodes.records("p"), "kept\n");
+    nodes.wait("the problem has gone", || !nodes.status(1).contains(problem));
+}
+
+#[tokio::test]
+async fn an_added_plugin_whose_logs_are_gone_does_not_lead_with_empty_ones() {
+    let mut nodes = Nodes::with_topics(3, &["-DVERSION=1"], ISOLATED);
+    nodes.run("produce p", "kept\n");
+    nodes.settled("p").await;
+    // All stay in the in-sync set, or eligible.
+    nodes.ids().for_each(|node| nodes.process(node).kill());
+    nodes.wait("the plug-ins end", || nodes.ids().all(|node| nodes.plugin(node).is_none()));
+    fs::remove_dir_all(nodes.path(1, "data/plugins")).expect("removed");
+    nodes.configure("", None);
+    nodes.start_all();
+    nodes.configure("", Some((&nodes.compile(&["-DVERSION=1"]), ISOLATED)));
+    reload(&nodes, 1, "a storage plug-in was added");
+    nodes.wait_for_log(1, "is assigned to this broker, but its log is missing");
+    for node in [2, 3] {
+        reload(&nodes, node, "a storage plug-in was added");
+    }
+    nodes.settled("p").await;
+    assert_eq!(nodes.records("p"), "kept\n");
+}
+
+#[test]
+fn an_engine_that_forgets_its_logs_is_not_upgraded_and_continues_empty_after_a_kill() {
+    let nodes = Nodes::with_topics(1, &["-DVERSION=1", "-DVOLATILE"], ISOLATED);
+    nodes.run("produce p", "before\n");
+    nodes.compile(&["-DVERSION=2", "-DVOLATILE"]);
+    reload(&nodes, 1, "its records would be lost");
+    assert_eq!(nodes.records("p"), "before\n");
+    nodes.signal_plugin(1, Signal::KILL);
+    nodes.wait_for_log(1, "its storage engine has lost them");
+    nodes.run("produce p", "after\n");
+    assert_eq!(nodes.records("p"), "after\n");
+}

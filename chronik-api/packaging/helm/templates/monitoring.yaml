@@ -1,7 +1,7 @@
 {{- /* The sources are in files/. Values that an earlier release has stored lack `monitoring`. */}}
 {{- $values := .Values.monitoring | default dict }}
 {{- $job := $values.job | default (printf "%s/%s" .Release.Namespace .Release.Name) }}
-{{- $labels := merge (include "chronik.labels" . | fromYaml) ($values.labels | default dict) }}
+{{- $labels := $values.labels | default dict }}
 
 {{- if $values.serviceMonitor }}
 {{- $monitor := .Files.Get "files/service-monitor.yml" | fromYaml }}

@@ -276,7 +276,7 @@ impl Replicas {
 
     /// See [`crate::replication::ReplicationChannel::round_trip`].
     pub fn set_round_trip(&mut self, node: NodeId, round_trip: Duration) {
-        if let Some(stream) = self.followers.get_mut(&node).and_then(|replica| replica.stream.as_mut()) {
+        if let Some(stream) = self.stream_mut(node) {
             stream.set_round_trip(round_trip);
         }
     }

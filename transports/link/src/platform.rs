@@ -18,6 +18,8 @@ pub struct TcpInfo {
     pub received_segments: u32,
     pub sent_segments: u32,
     pub retransmitted_segments: u32,
+    /// Segments that the peer has received twice (RFC 2883).
+    pub duplicate_segments: u32,
     pub sent_bytes: u64,
     pub retransmitted_bytes: u64,
 }

@@ -253,6 +253,21 @@ fn a_follower_joins_only_after_reaching_the_epoch_start() {
 }
 
 #[test]
+fn a_distant_follower_that_writes_fast_gets_more_than_its_credit() {
+    const MIB: u64 = 1 << 20;
+    let bounds = LogBounds { high_watermark: Offset(12), log_start: Offset(0) };
+    let allowed = |round_trip_ms| {
+        let mut replicas = replicas(&[ME, B], 1);
+        replicas.attach(at(0), B, Attach { credit_bytes: 4 * MIB, ..attach(15, Some(4)) }, log(&epochs()));
+        replicas.set_round_trip(B, Duration::from_millis(round_trip_ms));
+        replicas.sent(at(0), B, Offset(17), 20 * MIB, source(20, bounds));
+        replicas.progress(at(200), B, Progress { credit_bytes: 24 * MIB, ..progress(17, 17) }, Offset(20));
+        replicas.due(at(200), B, source(20, bounds)).map(|due| due.bytes_max)
+    };
+    assert_eq!([1, 40].map(allowed), [Some(4 * MIB), Some(8 * MIB)]);
+}
+
+#[test]
 fn credit_limits_records_but_not_news() {
     let epochs = epochs();
     let mut replicas = replicas(&[ME, B], 1);

@@ -125,6 +125,12 @@ pub async fn losses_are_repaired_and_reported(setup: &Setup, network: &Network) 
     const BYTES: u64 = 1_500_000;
     let shape = Shape { round_trip: ROUND_TRIP, loses_one_of: Some(100), ..Shape::default() };
     let nodes = Nodes::connect(setup, network, shape, with_long_time_out(settings(2))).await;
+    let measured = async {
+        while nodes.one.lanes.round_trip(NodeId(2)).is_none() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    within_limit("the answer to a ping", measured).await;
     nodes.transfer(1, BYTES as usize).await;
     let path = nodes.one.lanes.status()[0].path.expect("the transport reports its path");
     let (packets, dropped) = counts(network);

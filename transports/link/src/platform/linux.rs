@@ -21,7 +21,7 @@ pub fn limit_unacknowledged(connection: &impl AsFd, time: Duration) -> io::Resul
 }
 
 /// The length of `struct tcp_info` in Linux 4.19. Later kernels only append fields. The C libraries declare different parts of it.
-const TCP_INFO_BYTES: usize = 216;
+const TCP_INFO_BYTES: usize = 224;
 
 /// `None` with an older kernel.
 #[allow(unsafe_code)]
@@ -36,13 +36,14 @@ pub fn tcp_info(socket: RawFd) -> Option<TcpInfo> {
     let long = |at: usize| Some(u64::from_ne_bytes(*info.get(at..)?.first_chunk()?));
     // The offsets in `linux/tcp.h`.
     let (snd_mss, rtt, snd_cwnd, total_retrans) = (16, 68, 80, 100);
-    let (data_segs_in, data_segs_out, bytes_sent, bytes_retrans) = (152, 156, 200, 208);
+    let (data_segs_in, data_segs_out, bytes_sent, bytes_retrans, dsack_dups) = (152, 156, 200, 208, 216);
     Some(TcpInfo {
         round_trip: Duration::from_micros(short(rtt)?.into()),
         window_bytes: u64::from(short(snd_cwnd)?) * u64::from(short(snd_mss)?),
         received_segments: short(data_segs_in)?,
         sent_segments: short(data_segs_out)?,
         retransmitted_segments: short(total_retrans)?,
+        duplicate_segments: short(dsack_dups)?,
         sent_bytes: long(bytes_sent)?,
         retransmitted_bytes: long(bytes_retrans)?,
     })

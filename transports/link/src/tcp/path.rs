@@ -17,16 +17,18 @@ pub struct SocketPath(Arc<Observed>);
 #[derive(Debug)]
 struct Observed(Mutex<Option<Socket>>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Socket {
     descriptor: RawFd,
     sent_packets: u64,
+    retransmitted_packets: u64,
+    duplicate_packets: u64,
     lost_packets: u64,
 }
 
 impl SocketPath {
     pub fn of(socket: &impl AsRawFd) -> Self {
-        let socket = Socket { descriptor: socket.as_raw_fd(), sent_packets: 0, lost_packets: 0 };
+        let socket = Socket { descriptor: socket.as_raw_fd(), ..Socket::default() };
         Self(Arc::new(Observed(Mutex::new(Some(socket)))))
     }
 
@@ -46,13 +48,23 @@ fn continued(total: u64, now: u32) -> u64 {
     total + u64::from(now.wrapping_sub(total as u32))
 }
 
+impl Socket {
+    /// TCP also sends a packet again if its acknowledgement is only late, which is common on an idle link. The peer then reports a
+    /// duplicate, and that packet was not lost.
+    fn count(&mut self, sent: u32, retransmitted: u32, duplicates: u32) {
+        self.sent_packets = continued(self.sent_packets, sent);
+        self.retransmitted_packets = continued(self.retransmitted_packets, retransmitted);
+        self.duplicate_packets = continued(self.duplicate_packets, duplicates);
+        self.lost_packets = self.lost_packets.max(self.retransmitted_packets.saturating_sub(self.duplicate_packets));
+    }
+}
+
 impl Observed {
     fn read(&self) -> Option<(TcpInfo, PathSample)> {
         let mut socket = lock(&self.0);
         let socket = socket.as_mut()?;
         let info = platform::tcp_info(socket.descriptor)?;
-        socket.sent_packets = continued(socket.sent_packets, info.sent_segments);
-        socket.lost_packets = continued(socket.lost_packets, info.retransmitted_segments);
+        socket.count(info.sent_segments, info.retransmitted_segments, info.duplicate_segments);
         let TcpInfo { round_trip, window_bytes, sent_bytes, retransmitted_bytes, .. } = info;
         let Socket { sent_packets, lost_packets, .. } = *socket;
         Some((
@@ -83,6 +95,16 @@ mod tests {
     fn a_counter_continues_beyond_32_bits() {
         assert_eq!(continued(u64::from(u32::MAX) - 1, 3), (1 << 32) + 3);
         assert_eq!(continued((1 << 32) + 3, 3), (1 << 32) + 3);
+    }
+
+    #[test]
+    fn duplicates_are_no_losses_and_the_count_never_falls() {
+        let mut socket = Socket::default();
+        let lost = [(2, 2), (3, 2), (3, 3), (6, 3)].map(|(retransmitted, duplicates)| {
+            socket.count(100, retransmitted, duplicates);
+            socket.lost_packets
+        });
+        assert_eq!(lost, [0, 1, 1, 3]);
     }
 
     #[test]

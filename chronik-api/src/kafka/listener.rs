@@ -163,7 +163,8 @@ fn serve<D: Dispatch>(
             }
         };
         let Shared { limits, memory, metrics, mut shutdown, .. } = shared;
-        let ended = connection::serve(stream, dispatch, limits, memory, &metrics, stopped(&mut shutdown)).await;
+        let serving = connection::serve(stream, dispatch, limits, memory, &metrics, stopped(&mut shutdown));
+        let ended = chronik_link::in_place::scope(serving).await;
         metrics.connections.add(-1);
         drop(place);
         match &ended {

@@ -21,10 +21,43 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     digest.finalize() as u32
 }
 
-/// The checksum of two byte sequences, one after the other, from their own checksums. Takes some microseconds, whatever
-/// their lengths.
+/// The checksum of two byte sequences, one after the other, from their own checksums. Takes one multiplication for each byte
+/// of the length that is not zero. The library's function for this builds matrices at each call, which takes longer than the
+/// checksum of a large batch.
 pub fn crc32c_join(front: u32, back: u32, back_bytes: usize) -> u32 {
-    crc_fast::checksum_combine(CrcAlgorithm::Crc32Iscsi, front.into(), back.into(), back_bytes as u64) as u32
+    let digits = (back_bytes as u64).to_le_bytes().into_iter().zip(&SHIFTS).filter(|(digit, _)| *digit > 0);
+    digits.fold(front, |crc, (digit, shifts)| multiply(crc, shifts[usize::from(digit)])) ^ back
+}
+
+/// The polynomial without its highest term. As in checksums, the highest bit is the coefficient of x^0.
+const POLYNOMIAL: u32 = 0x82f6_3b78;
+
+/// `SHIFTS[place][digit]` is x^(8 * digit * 256^place): the factor that moves a checksum past that many bytes.
+static SHIFTS: [[u32; 256]; 8] = {
+    const ONE: u32 = 1 << 31;
+    let mut shifts = [[ONE; 256]; 8];
+    let (mut place, mut step) = (0, ONE >> 8);
+    while place < 8 {
+        let mut digit = 1;
+        while digit < 256 {
+            shifts[place][digit] = multiply(shifts[place][digit - 1], step);
+            digit += 1;
+        }
+        step = multiply(shifts[place][255], step);
+        place += 1;
+    }
+    shifts
+};
+
+/// The product of two polynomials modulo [`POLYNOMIAL`].
+const fn multiply(mut factor: u32, other: u32) -> u32 {
+    let (mut product, mut bit) = (0, 32);
+    while bit > 0 {
+        bit -= 1;
+        product ^= factor & ((other >> bit) & 1).wrapping_neg();
+        factor = (factor >> 1) ^ (POLYNOMIAL & (factor & 1).wrapping_neg());
+    }
+    product
 }
 
 #[cfg(test)]
@@ -40,6 +73,15 @@ mod tests {
             [(&[0; 32], 0x8a91_36aa), (&[0xff; 32], 0x62a8_ab43), (&up, 0x46dd_794e), (&down, 0x113f_db5c)];
         for (bytes, crc) in examples {
             assert_eq!(crc32c(bytes), crc, "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn joins_like_the_library_for_any_length() {
+        let (front, back) = (0x1234_5678, 0x9abc_def0);
+        for bytes in (0..usize::BITS).flat_map(|bit| [1 << bit, usize::MAX >> bit]) {
+            let joined = crc_fast::checksum_combine(CrcAlgorithm::Crc32Iscsi, front.into(), back.into(), bytes as u64);
+            assert_eq!(u64::from(crc32c_join(front, back, bytes)), joined, "{bytes} bytes");
         }
     }
 

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 pub const HEAD_BYTES_MAX: usize = 63;
 
 /// From this length on, joining checksums takes less time than computing one.
-const JOINED_BYTES_MIN: usize = 128 << 10;
+const JOINED_BYTES_MIN: usize = 2 << 10;
 
 /// Shared slices. Usually there is one: the body of a batch.
 pub type SharedBytes = SmallVec<[Bytes; 1]>;

@@ -44,6 +44,9 @@ pub struct SegmentOptions {
     /// Smallest sealed segment that is sent to another replica as a file. The stream pauses after each file for three syncs and a
     /// round trip, which takes about as long as the transfer of some MiB.
     pub transfer_from_bytes: u64,
+    /// A segment is sent as a file only if its runs are smaller than this. Its last run stands for all. A file saves the work for
+    /// each run, which is too little with larger ones to make up for the pause.
+    pub transfer_runs_below_bytes: u64,
     /// Threads for reads that wait for the device.
     pub read_threads: usize,
     /// Whether data that is verified and still in memory may be sent from its file without reading and checking it
@@ -96,6 +99,7 @@ impl Default for SegmentOptions {
             format: 1,
             table_from_bytes: 8 << 10,
             transfer_from_bytes: 32 * MIB,
+            transfer_runs_below_bytes: 8 << 10,
             read_threads: 4,
             send_from_files: true,
             sync: SyncPolicy::default(),

@@ -325,6 +325,7 @@ impl Scenario {
         scenario.node.engine.table_from_bytes = rng.pick(&[u32::MAX, 1, 150]).copied().unwrap_or(1);
         // With the first value, followers receive only batches; with the last, they also receive the larger segments as files.
         scenario.node.engine.transfer_from_bytes = rng.pick(&[u64::MAX, 1, 1, 1_000]).copied().unwrap_or(1);
+        scenario.node.engine.transfer_runs_below_bytes = u64::MAX;
         scenario.procedures = Procedures::of(&mut rng);
         scenario.accidents = Accidents::of(&mut rng.clone().fork().fork().fork());
         scenario

@@ -3,15 +3,16 @@
 use crate::connection::{Connection, Remote};
 use crate::lane::{self, Outgoing};
 use crate::message::Parts;
-use crate::{CONTENT_TYPE, Options, PATH, SEND_BYTES_MAX};
+use crate::{CONTENT_TYPE, Executor, Options, PATH, SEND_BYTES_MAX};
 use chronik_link::port::{Protocol, Stream};
-use chronik_link::{Lane, tcp};
+use chronik_link::tls::EncryptedStream;
+use chronik_link::{Lane, in_place, tcp};
 use http::{HeaderMap, HeaderValue, header};
 use http_body_util::{Either, Empty};
 use hyper::body::Incoming as Body;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use std::convert::Infallible;
 use std::future::ready;
 use std::net::SocketAddr;
@@ -31,22 +32,25 @@ impl Protocol for Options {
         let path = tcp::SocketPath::of(stream.socket());
         let connection = match stream {
             Stream::Plain(stream) => Connection::plain(stream, remote),
-            Stream::Secure(stream, certified) => Connection::secure(*stream, remote, certified),
+            Stream::Secure(stream, certified) => {
+                Connection::secure(EncryptedStream::new(stream.into_inner()), remote, certified)
+            }
         };
-        let mut http = http2::Builder::new(TokioExecutor::new());
+        let mut http = http2::Builder::new(Executor);
         http.initial_stream_window_size(self.stream_window_bytes)
             .initial_connection_window_size(self.connection_window_bytes)
             .max_frame_size(self.frame_bytes)
             .max_send_buf_size(SEND_BYTES_MAX)
             .max_concurrent_streams(CALLS_MAX);
-        tokio::spawn(Service { http, lanes: lanes.clone() }.serve(connection.observed(path).close_when_unused()));
+        let service = Service { http, lanes: lanes.clone() };
+        tokio::spawn(in_place::sender(service.serve(connection.observed(path).close_when_unused())));
         Ok(())
     }
 }
 
 /// The only gRPC service.
 struct Service {
-    http: http2::Builder<TokioExecutor>,
+    http: http2::Builder<Executor>,
     lanes: mpsc::Sender<Lane>,
 }
 

@@ -17,13 +17,14 @@ mod lane;
 mod message;
 
 use async_trait::async_trait;
+use chronik_link::in_place;
 use chronik_link::port::{self, Port, Protocol};
 use chronik_link::tcp::{self, Dialled};
-use chronik_link::tls::{Credentials, Tls};
+use chronik_link::tls::{Credentials, EncryptedStream, Tls};
 use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
 use connection::Connection;
 use http::header;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use message::broken;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -74,6 +75,16 @@ impl Default for Options {
     }
 }
 
+/// Runs hyper's tasks: that of a connection, and the one that passes it the messages of a call.
+#[derive(Clone, Copy)]
+struct Executor;
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
+    fn execute(&self, task: F) {
+        tokio::spawn(in_place::sender(task));
+    }
+}
+
 /// The gRPC transport.
 pub struct GrpcLink {
     tls: Option<Tls>,
@@ -108,11 +119,13 @@ impl Link for GrpcLink {
         let path = tcp::SocketPath::of(dialled.socket());
         let connection = match dialled {
             Dialled::Plain(stream, remote) => Connection::plain(stream, remote),
-            Dialled::Secure(stream, remote, certified) => Connection::secure(*stream, remote, certified),
+            Dialled::Secure(stream, remote, certified) => {
+                Connection::secure(EncryptedStream::new(stream.into_inner()), remote, certified)
+            }
         };
         let connection = connection.observed(path);
         let remote = connection.remote_end();
-        let (mut caller, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
+        let (mut caller, connection) = hyper::client::conn::http2::Builder::new(Executor)
             .initial_stream_window_size(self.options.stream_window_bytes)
             .initial_connection_window_size(self.options.connection_window_bytes)
             .max_frame_size(self.options.frame_bytes)

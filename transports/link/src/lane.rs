@@ -12,11 +12,11 @@
 //! the lane, the fewer frames, and no record is delayed to wait for others.
 
 use crate::link::{Frame, LaneSender, LinkError};
-use crate::lock;
+use crate::{in_place, lock};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hash;
-use std::sync::Mutex;
-use tokio::sync::Notify;
+use std::sync::{Mutex, MutexGuard};
+use std::task::{Poll, Waker};
 
 /// Maximum number of frames passed to the transport in one call.
 const GATHER_FRAMES: usize = 64;
@@ -25,6 +25,9 @@ const GATHER_FRAMES: usize = 64;
 const JOINED_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of parts of a combined frame, so that a transport can send it with one call.
 const JOINED_PARTS_MAX: usize = 512;
+
+/// From this many waiting bytes on, another thread may send them while the caller continues; see [`in_place`].
+const PARALLEL_BYTES_MIN: usize = 128 << 10;
 
 /// The limits of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,8 +64,6 @@ pub enum SendError {
 #[derive(Debug)]
 pub struct Outbox<S> {
     queue: Mutex<Queue<S>>,
-    /// Notified when there is a frame to send, or when the queue is closed.
-    changed: Notify,
     bound: Bound,
     frame_bytes_max: usize,
 }
@@ -78,6 +79,8 @@ struct Queue<S> {
     last: HashMap<S, u64>,
     bytes: usize,
     closed: bool,
+    /// Set while the sending task waits for frames. Every frame wakes it, since a thread that has woken it before may be blocked.
+    idle: Option<Waker>,
 }
 
 #[derive(Debug)]
@@ -96,8 +99,9 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
             last: HashMap::new(),
             bytes: 0,
             closed: false,
+            idle: None,
         };
-        Self { queue: Mutex::new(queue), changed: Notify::new(), bound, frame_bytes_max }
+        Self { queue: Mutex::new(queue), bound, frame_bytes_max }
     }
 
     /// Adds a frame. A refused frame changes nothing. Once the queue is closed, frames are dropped.
@@ -113,8 +117,10 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
         let frame = match order {
             Order::Joined(stream, kind) => match queue.join(frame, bytes, stream, kind, self.bound.bytes) {
                 Some(frame) => frame,
-                // The sending task was already notified of the frame that this one was added to.
-                None => return Ok(()),
+                None => {
+                    wake_sender(queue);
+                    return Ok(());
+                }
             },
             _ => frame,
         };
@@ -156,8 +162,7 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
         }
         queue.bytes = before + bytes;
         queue.waiting.insert(number, Waiting { frame, bytes, order });
-        drop(queue);
-        self.changed.notify_one();
+        wake_sender(queue);
         Ok(())
     }
 
@@ -169,8 +174,7 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
         queue.latest.clear();
         queue.last.clear();
         queue.bytes = 0;
-        drop(queue);
-        self.changed.notify_one();
+        wake_sender(queue);
     }
 
     /// Takes some of the waiting frames. Returns false once closed.
@@ -199,12 +203,33 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
         let mut frames = VecDeque::new();
         while self.take(&mut frames) {
             if frames.is_empty() {
-                self.changed.notified().await;
+                self.changed().await;
             } else {
                 lane.send(&mut frames).await?;
             }
         }
         Ok(())
+    }
+
+    /// Waits until there is a frame to send, or the queue is closed.
+    async fn changed(&self) {
+        std::future::poll_fn(|cx| {
+            let mut queue = lock(&self.queue);
+            queue.idle = (queue.waiting.is_empty() && !queue.closed).then(|| cx.waker().clone());
+            if queue.idle.is_some() { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
+    }
+}
+
+/// Unlocks the queue, and wakes the sending task if it waits for frames.
+fn wake_sender<S>(queue: MutexGuard<'_, Queue<S>>) {
+    let (idle, bytes) = (queue.idle.clone(), queue.bytes);
+    drop(queue);
+    match idle {
+        Some(waker) if bytes >= PARALLEL_BYTES_MIN => in_place::wake_in_parallel(&waker),
+        Some(waker) => waker.wake(),
+        None => {}
     }
 }
 

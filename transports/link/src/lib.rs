@@ -8,6 +8,7 @@
 //! - [`tls`]: certificates, and the node that a certificate belongs to.
 //! - [`handshake`]: identifies the nodes and checks that they may connect.
 //! - [`session`]: all lanes between two nodes, with time-outs and round-trip times.
+//! - [`in_place`]: runs the tasks that send on the thread that has woken them.
 //! - [`hub`]: the sessions of a plane: dials peers, accepts them, and changes the transports of links.
 //! - [`raft`], [`replication`]: the Raft messages and the replication messages, over sessions.
 //!
@@ -19,6 +20,7 @@ pub mod addresses;
 pub mod commit;
 pub mod handshake;
 pub mod hub;
+pub mod in_place;
 pub mod lane;
 pub mod link;
 pub mod path;

@@ -29,6 +29,11 @@ pub fn slices_of(frames: &mut VecDeque<Frame>) -> Vec<Bytes> {
 pub trait Source: Send {
     /// Returns the next part, which is not empty, or `None` at the end.
     async fn next(&mut self) -> Result<Option<Bytes>, LinkError>;
+
+    /// Returns the next part if it is known without waiting. This saves the future of [`Source::next`] for short parts.
+    fn buffered(&mut self) -> Option<Bytes> {
+        None
+    }
 }
 
 /// Decodes frames from parts.
@@ -86,7 +91,8 @@ impl<S: Source> Pieces<S> {
                 return Err(LinkError::Ended);
             }
             let taken = self.received.len().min(wanted - body.len());
-            body.extend_from_slice(&self.received.split_to(taken));
+            body.extend_from_slice(&self.received[..taken]);
+            self.received.advance(taken);
         }
         Ok(body.freeze())
     }
@@ -94,6 +100,10 @@ impl<S: Source> Pieces<S> {
     /// Makes sure that there are bytes to process. Returns false at the end.
     async fn has_some(&mut self) -> Result<bool, LinkError> {
         while self.received.is_empty() {
+            if let Some(piece) = self.source.buffered() {
+                self.received = piece;
+                continue;
+            }
             match self.source.next().await? {
                 Some(piece) => self.received = piece,
                 None => return Ok(false),

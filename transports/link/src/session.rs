@@ -9,6 +9,7 @@
 mod silence;
 
 use crate::handshake::{PING, PONG, Peer};
+use crate::in_place;
 use crate::lane::{Bound, Order, Outbox, SendError};
 use crate::link::{Frame, Lane, LaneReceiver, LinkError};
 use crate::path::{self, Path, PathSample};
@@ -222,9 +223,10 @@ pub(crate) async fn carry(
     let mut tasks = JoinSet::new();
     for (number, Lane { mut sender, receiver, .. }) in lanes.into_iter().enumerate() {
         let (of, owner) = (session.clone(), owner.clone());
-        tasks.spawn(receive_all(of, owner, about_transports.clone(), number, receiver, settings.frame_bytes_max));
+        let receiving = receive_all(of, owner, about_transports.clone(), number, receiver, settings.frame_bytes_max);
+        tasks.spawn(in_place::scope(receiving));
         let of = session.clone();
-        tasks.spawn(async move {
+        tasks.spawn(in_place::sender(async move {
             let sent = match of.lanes.get(number) {
                 Some(outbox) => outbox.send_all(&mut *sender).await,
                 None => Ok(()),
@@ -233,7 +235,7 @@ pub(crate) async fn carry(
                 sender.finish().await;
             }
             sent
-        });
+        }));
     }
     let why = tokio::select! {
         ended = tasks.join_next() => match ended {

@@ -33,8 +33,10 @@ macro_rules! signatures_by {
 
 mod credentials;
 pub mod files;
+mod stream;
 
 pub use credentials::{Certified, Credentials};
+pub use stream::EncryptedStream;
 
 use crate::link::LinkError;
 use chronik_core::ids::NodeId;

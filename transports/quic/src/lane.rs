@@ -9,11 +9,12 @@ use chronik_link::pieces::{Pieces, Source, slices_of};
 use chronik_link::{Frame, Lane, LaneReceiver, LaneSender, LinkError};
 use quinn::{ReadError, RecvStream, SendStream, WriteError};
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of bytes read from a stream at once.
-const CHUNK_BYTES: usize = 256 << 10;
+/// Maximum number of parts read from a stream at once, usually one for each datagram. Each read locks the connection.
+const READ_PARTS: usize = 64;
 /// Slices shorter than this are copied together.
 ///
 /// For each datagram, quinn searches the data to send from the first slice that is not acknowledged. With frames of 1
@@ -28,7 +29,8 @@ const FINISH_WITHIN: Duration = Duration::from_secs(1);
 pub fn lane(held: Arc<Held>, send: SendStream, receive: RecvStream) -> Result<Lane, LinkError> {
     let certified = certified(&held.0)?;
     let remote = held.0.remote_address();
-    let receiver = Receiver(Pieces::new(Datagrams { stream: receive, _held: held.clone() }));
+    let parts = vec![Bytes::new(); READ_PARTS];
+    let receiver = Receiver(Pieces::new(Datagrams { stream: receive, parts, unread: 0..0, _held: held.clone() }));
     let sender = Sender { stream: send, held };
     Ok(Lane {
         transport: crate::NAME,
@@ -106,18 +108,28 @@ impl LaneReceiver for Receiver {
 
 struct Datagrams {
     stream: RecvStream,
+    /// The result of the last read, and the places of the parts that are not taken yet.
+    parts: Vec<Bytes>,
+    unread: Range<usize>,
     _held: Arc<Held>,
 }
 
 #[async_trait]
 impl Source for Datagrams {
     async fn next(&mut self) -> Result<Option<Bytes>, LinkError> {
-        let chunk = self.stream.read_chunk(CHUNK_BYTES, true).await.map_err(|why| match why {
-            // The peer has closed the lane.
-            ReadError::Reset(_) => LinkError::Ended,
-            _ => broken(why),
-        })?;
-        Ok(chunk.map(|chunk| chunk.bytes))
+        if self.unread.is_empty() {
+            let read = self.stream.read_chunks(&mut self.parts).await.map_err(|why| match why {
+                // The peer has closed the lane.
+                ReadError::Reset(_) => LinkError::Ended,
+                _ => broken(why),
+            })?;
+            self.unread = 0..read.unwrap_or(0);
+        }
+        Ok(self.buffered())
+    }
+
+    fn buffered(&mut self) -> Option<Bytes> {
+        self.unread.next().map(|place| std::mem::take(&mut self.parts[place]))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Transport over QUIC (RFC 9000): one stream per lane, always encrypted.
 //!
 //! - [`socket`]: quinn's configuration and the UDP socket.
+//! - [`runtime`]: runs quinn's tasks, and combines their datagrams.
 //! - [`incoming`]: accepts lanes.
 //! - [`lane`]: a stream as a lane.
 //! - [`path`]: the statistics of a connection.
@@ -19,6 +20,7 @@ mod incoming;
 mod lane;
 mod mtu;
 mod path;
+mod runtime;
 mod socket;
 
 use async_trait::async_trait;

@@ -81,7 +81,7 @@ pub fn endpoint(
     let mut config = EndpointConfig::default();
     let largest = config.max_udp_payload_size(options.mtu_bytes.max(DATAGRAM_BYTES));
     largest.map_err(std::io::Error::other)?;
-    quinn::Endpoint::new(config, server, socket, Arc::new(quinn::TokioRuntime))
+    crate::runtime::endpoint(config, server, socket)
 }
 
 /// Sets the size of a buffer, or a smaller one if it exceeds the system's limit. Linux lowers it itself, but macOS refuses it.

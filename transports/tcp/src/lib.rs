@@ -11,7 +11,7 @@ mod lane;
 use async_trait::async_trait;
 use chronik_link::port::{self, Port, Protocol, Stream};
 use chronik_link::tcp::{self, Dialled};
-use chronik_link::tls::{Credentials, Tls};
+use chronik_link::tls::{Credentials, EncryptedStream, Tls};
 use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -60,7 +60,9 @@ impl Protocol for Options {
         tcp::set_congestion(stream.socket(), self.congestion)?;
         let lane = match stream {
             Stream::Plain(stream) => lane::plain(stream, remote),
-            Stream::Secure(stream, certified) => lane::secure(*stream, remote, certified),
+            Stream::Secure(stream, certified) => {
+                lane::secure(EncryptedStream::new(stream.into_inner()), remote, certified)
+            }
         };
         lanes.try_send(lane).map_err(|_| std::io::Error::other("too many connections wait to be accepted"))
     }
@@ -79,7 +81,9 @@ impl Link for TcpLink {
     async fn dial(&self, to: &Endpoint, _: LaneClass) -> Result<Lane, LinkError> {
         Ok(match tcp::dial(to, &self.options, self.tls.as_ref(), self.options.congestion).await? {
             Dialled::Plain(stream, remote) => lane::plain(stream, remote),
-            Dialled::Secure(stream, remote, certified) => lane::secure(*stream, remote, certified),
+            Dialled::Secure(stream, remote, certified) => {
+                lane::secure(EncryptedStream::new(stream.into_inner()), remote, certified)
+            }
         })
     }
 

@@ -13,7 +13,12 @@ const ALONE: Facts<'static> = Facts { epoch: 0, leader: 1, in_sync: &[1], in_syn
 async fn behind(home: &std::path::Path, shared: i32) -> Cluster {
     let mut cluster = Cluster::new(2);
     for node in [1, 2] {
-        let options = SegmentOptions { transfer_from_bytes: 1, format: 2, ..SegmentOptions::default() };
+        let options = SegmentOptions {
+            transfer_from_bytes: 1,
+            transfer_runs_below_bytes: u64::MAX,
+            format: 2,
+            ..SegmentOptions::default()
+        };
         let engine = SegmentEngine::start(home.join(node.to_string()), options).expect("starts");
         cluster.start(node, Arc::new(engine));
     }

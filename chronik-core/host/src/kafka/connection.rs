@@ -15,6 +15,7 @@ use super::requests::{PendingLimits, Requests};
 use super::stream::ClientStream;
 use crate::metrics::Metrics;
 use crate::partitions::ack_latency::{AckSample, Arrival};
+use crate::partitions::gathering;
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::sasl::newcomers::Newcomer;
 use futures_util::future::BoxFuture;
@@ -102,7 +103,8 @@ fn boxed_run<'a>(
     metrics: &'a Metrics,
     shutdown: Pin<&'a mut (dyn Future<Output = ()> + Send)>,
 ) -> BoxFuture<'a, Ended> {
-    Box::pin(run(stream, dispatch, limits, memory, metrics, shutdown))
+    let mut run = Box::pin(run(stream, dispatch, limits, memory, metrics, shutdown));
+    Box::pin(std::future::poll_fn(move |cx| gathering::during(|| run.as_mut().poll(cx))))
 }
 
 async fn run(

@@ -3,6 +3,7 @@
 //! - [`ack_latency`]: measures the stages of acknowledged requests.
 //! - [`partition`]: one replica: its lock, log completions and waiting requests.
 //! - [`table`]: all replicas by log id. Opens them, assigns their roles and deletes them as the metadata specifies.
+//! - `gathering`: one write for the batches of several requests.
 //! - [`recovery`]: recovers a log.
 //! - [`second_logs`]: shadows, and moves to another storage engine.
 //! - [`throttle`]: limits the rate of replicas that catch up.
@@ -14,6 +15,7 @@ pub mod ack_latency;
 pub mod compaction;
 #[cfg(test)]
 pub(crate) mod failing;
+pub(crate) mod gathering;
 pub mod maintenance;
 pub mod partition;
 pub mod recovery;

@@ -4,7 +4,7 @@ use super::failing::FailingEngine;
 use super::partition::PartitionContext;
 use super::table::Assignment;
 use super::throttle::Throttling;
-use super::{NoPeers, Partition, PartitionTable, maintenance};
+use super::{NoPeers, Partition, PartitionTable, gathering, maintenance};
 use crate::engines::Engines;
 use crate::metrics::Metrics;
 use crate::runtime::Runtime;
@@ -22,6 +22,7 @@ use chronik_core::partition::retention::{Retention, Rolling};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{OpenMode, OpenOptions, WalEngine, WalError};
 use chronik_storage_memory::MemoryEngine;
+use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -337,4 +338,21 @@ async fn log_start_is_correct_after_a_partly_failed_trim() {
     assert!(matches!(trimmed, Err(WalError::Full)), "{trimmed:?}");
     // Reads from the start, such as those of the group coordinator, must find records there.
     assert_eq!(partition.status().log_start, Offset(1));
+}
+
+#[tokio::test]
+async fn gathered_writes_wait_for_the_end_of_the_poll_or_for_enough_bytes() {
+    let (clock, home) = (Clock::start(), tempfile::tempdir().expect("a directory"));
+    let engine = SegmentEngine::start(home.path().join("logs"), SegmentOptions::default()).expect("it starts");
+    let (_table, partition) = assigned(Arc::new(engine), clock).await;
+    let written_after_append = |bytes| {
+        let mut builder = Builder::new(clock.wall());
+        builder.push(&RecordOut { value: Some(b"v"), ..RecordOut::default() });
+        partition.append(CheckedBatch::trusted(builder.build()), Acks::All, clock.now()).expect("appended");
+        gathering::write_soon(partition.clone(), bytes);
+        partition.log_state().written_end.0
+    };
+    assert_eq!(written_after_append(1), 1, "outside of a poll");
+    assert_eq!(gathering::during(|| [1, 1, 1 << 20, 1].map(written_after_append)), [1, 1, 4, 4]);
+    assert_eq!(partition.status().high_watermark, Offset(5));
 }

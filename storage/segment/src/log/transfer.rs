@@ -42,8 +42,12 @@ impl SegmentLog {
         let from = from.max(inner.offsets.start);
         let later = inner.segments.range(inner.segments.partition_point(|segment| segment.file.base < from)..);
         let mut complete = later.take_while(|segment| segment.sealed && segment.end <= inner.offsets.written_end);
-        let Segment { file, end, boundary, .. } =
-            complete.find(|segment| segment.boundary.data >= self.shared.options.transfer_from_bytes)?;
+        let options = &self.shared.options;
+        // If the last header is in a table, the distance includes the other runs of its extent. Only large runs begin one.
+        let Segment { file, end, boundary, .. } = complete.find(|Segment { boundary, last_position, .. }| {
+            boundary.data >= options.transfer_from_bytes
+                && boundary.data.saturating_sub(*last_position) < options.transfer_runs_below_bytes
+        })?;
         let info = FileInfo { base: file.base, end: *end, bytes: boundary.data };
         Some(Box::new(Outgoing { log: self.arc()?, file: file.clone(), info }))
     }

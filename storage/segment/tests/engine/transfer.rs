@@ -10,7 +10,13 @@ use chronik_kit::disk::SimDisk;
 use chronik_storage_segment::SegmentOptions;
 
 fn open(disk: &SimDisk, format: i16) -> Option<Bench> {
-    let options = SegmentOptions { format, table_from_bytes: 200, transfer_from_bytes: 1, ..options() };
+    let options = SegmentOptions {
+        format,
+        table_from_bytes: 200,
+        transfer_from_bytes: 1,
+        transfer_runs_below_bytes: u64::MAX,
+        ..options()
+    };
     Bench::open_with(disk, 1, options).ok()
 }
 
@@ -137,4 +143,21 @@ fn only_whole_sealed_segments_are_sent() {
     bench.truncate_prefix(second.base.0 + 1).expect("the disk works");
     assert!(bench.threads.drive(Pending::start(|done| file.read(0..10, done))).is_err());
     assert_eq!(segmented(&bench).sealed_file(Offset(0)).map(|file| file.info().base), Some(second.end));
+}
+
+#[test]
+fn only_segments_of_small_runs_are_offered_as_files() {
+    for format in [1, 2] {
+        let options = SegmentOptions { format, transfer_from_bytes: 1, ..options() };
+        let bench = Bench::open_with(&SimDisk::with_holes(), 1, options).expect("an empty disk is usable");
+        segmented(&bench).set_segment_bytes(1 << 20);
+        for (base, bytes) in (0..).zip([16_000, 16_000, 4_000, 4_000, 16_000, 16_000]) {
+            bench.append(run_of(base, 1, 0, 1, bytes)).expect("the disk works");
+            if base % 2 == 1 {
+                segmented(&bench).roll();
+            }
+        }
+        let offered = |from| segmented(&bench).sealed_file(Offset(from)).map(|file| file.info().base);
+        assert_eq!([0, 4].map(offered), [Some(Offset(2)), None], "format {format}");
+    }
 }

@@ -17,7 +17,8 @@ async fn open(engine: &dyn WalEngine) -> NamedLog {
 async fn a_second_log_never_lacks_a_received_file() {
     for commits_first in [true, false] {
         let home = tempfile::tempdir().expect("a directory");
-        let options = SegmentOptions { transfer_from_bytes: 1, ..SegmentOptions::default() };
+        let options =
+            SegmentOptions { transfer_from_bytes: 1, transfer_runs_below_bytes: u64::MAX, ..SegmentOptions::default() };
         let engines =
             ["a", "b"].map(|name| SegmentEngine::start(home.path().join(name), options.clone()).expect("starts"));
         let sender = open(&engines[0]).await.log;

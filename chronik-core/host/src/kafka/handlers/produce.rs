@@ -21,9 +21,9 @@ use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::recode::{self, AT_ONCE_BYTES, BatchCheck, BatchRequirements, Recode};
 use crate::kafka::{first_batches, nodes, resolve};
-use crate::partitions::Partition;
 use crate::partitions::ack_latency::AckSampleSlot;
 use crate::partitions::partition::{AckReceiver, AppendOptions};
+use crate::partitions::{Partition, gathering};
 use chronik_core::batch::{CheckedBatch, Header, Rejection, Rules};
 use chronik_core::driver::{AppendError, Found};
 use chronik_core::metadata::{Topic, TopicConfig};
@@ -314,15 +314,16 @@ fn append(
         Some(transaction) => transaction.line_up(entries),
         None => entries,
     };
-    let mut appended: Vec<Arc<Partition>> = Vec::with_capacity(entries.len());
+    let mut appended: Vec<(Arc<Partition>, usize)> = Vec::with_capacity(entries.len());
     let entries = entries
         .into_iter()
         .map(|Entry { topic, index, slot }| {
             let slot = match slot {
                 Slot::Ready(partition, batch) => {
+                    let bytes = batch.header().size_bytes();
                     let stored = append_one(broker, &partition, measured, batch, acks.into(), now);
                     if stored.is_ok() {
-                        appended.push(partition);
+                        appended.push((partition, bytes));
                     }
                     Slot::Done(stored)
                 }
@@ -331,8 +332,13 @@ fn append(
             Entry { topic, index, slot }
         })
         .collect();
-    for partition in appended {
-        partition.write();
+    for (partition, bytes) in appended {
+        // Without followers to wait for, the write may complete the request, and the response needs no future.
+        if acks == Acks::All && partition.with_leader(|leader| leader.replicas().in_sync().len() > 1) == Some(true) {
+            gathering::write_soon(partition, bytes);
+        } else {
+            partition.write();
+        }
     }
     entries
 }

@@ -205,7 +205,7 @@ fn the_chart_has_the_rules_the_dashboard_and_the_service_monitor() {
     let relabelings = &endpoint["relabelings"];
     assert_eq!(json!([relabelings[0]["regex"], relabelings[2]["replacement"]]), json!(["one-nodes", "ns/one"]));
     let service = document(values, "clusterIP: None").expect("the headless Service");
-    assert!(service.contains("name: one-nodes\n") && service.contains("name: admin"), "{service}");
+    assert!(service.contains("name: \"one-nodes\"") && service.contains("name: admin"), "{service}");
 
     let values = "monitoring.rules=true,monitoring.serviceMonitor=true,monitoring.withoutAlerts={ChronikBackupOld}";
     let rule = document(values, "kind: PrometheusRule").expect("a PrometheusRule");

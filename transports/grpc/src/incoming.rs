@@ -32,9 +32,7 @@ impl Protocol for Options {
         let path = tcp::SocketPath::of(stream.socket());
         let connection = match stream {
             Stream::Plain(stream) => Connection::plain(stream, remote),
-            Stream::Secure(stream, certified) => {
-                Connection::secure(EncryptedStream::new(stream.into_inner()), remote, certified)
-            }
+            Stream::Secure(stream, certified) => Connection::secure(EncryptedStream::new(*stream), remote, certified),
         };
         let mut http = http2::Builder::new(Executor);
         http.initial_stream_window_size(self.stream_window_bytes)

@@ -120,7 +120,7 @@ impl Link for GrpcLink {
         let connection = match dialled {
             Dialled::Plain(stream, remote) => Connection::plain(stream, remote),
             Dialled::Secure(stream, remote, certified) => {
-                Connection::secure(EncryptedStream::new(stream.into_inner()), remote, certified)
+                Connection::secure(EncryptedStream::new(*stream), remote, certified)
             }
         };
         let connection = connection.observed(path);

@@ -60,9 +60,7 @@ impl Protocol for Options {
         tcp::set_congestion(stream.socket(), self.congestion)?;
         let lane = match stream {
             Stream::Plain(stream) => lane::plain(stream, remote),
-            Stream::Secure(stream, certified) => {
-                lane::secure(EncryptedStream::new(stream.into_inner()), remote, certified)
-            }
+            Stream::Secure(stream, certified) => lane::secure(EncryptedStream::new(*stream), remote, certified),
         };
         lanes.try_send(lane).map_err(|_| std::io::Error::other("too many connections wait to be accepted"))
     }
@@ -82,7 +80,7 @@ impl Link for TcpLink {
         Ok(match tcp::dial(to, &self.options, self.tls.as_ref(), self.options.congestion).await? {
             Dialled::Plain(stream, remote) => lane::plain(stream, remote),
             Dialled::Secure(stream, remote, certified) => {
-                lane::secure(EncryptedStream::new(stream.into_inner()), remote, certified)
+                lane::secure(EncryptedStream::new(*stream), remote, certified)
             }
         })
     }

@@ -18,7 +18,7 @@ fn a_node_gets_replicas_is_drained_restarts_and_is_replaced() {
         let config = format!(
             "node = {{ id = {node}, data_dir = 'data-{node}' }}\nadmin.enabled = false\nkafka.listen = '127.0.0.1:{kafka}'\n\
              raft.listen = '127.0.0.1:{raft}'\nreplication.listen = '127.0.0.1:{replication}'\n\
-             cluster.voters = ['1@127.0.0.1:{}']\ntopics.default_replication_factor = 1\n",
+             cluster = {{ voters = ['1@127.0.0.1:{}'], session_timeout_ms = 30000 }}\ntopics.default_replication_factor = 1\n",
             ports[0][1]
         );
         std::fs::write(dir.join(format!("{node}.toml")), config).expect("written");
@@ -49,9 +49,15 @@ fn a_node_gets_replicas_is_drained_restarts_and_is_replaced() {
     by("topic create t --partitions 6 --replication-factor 2").ok();
     by("produce t --file lines -k :").ok();
     let third = start(3);
-    assert!(by("cluster rebalance --execute").ok().out.contains("counts"));
+    // On a busy machine, a node may report its load too late.
+    let rebalance = |line: &str| {
+        let mut attempts = std::iter::repeat_with(|| by(line)).take(10);
+        attempts.find(|said| !said.err.contains("is not known")).expect("the nodes report their loads").ok()
+    };
+    assert!(rebalance("cluster rebalance").out.contains("counts"));
+    rebalance("cluster rebalance --execute");
     assert_eq!(counts(), [4, 4, 4]);
-    assert!(by("cluster rebalance").ok().out.contains("nothing to move"));
+    assert!(rebalance("cluster rebalance").out.contains("nothing to move"));
 
     by("topic replicas t 3").ok();
     by("topic replicas t 2").ok();

@@ -35,7 +35,7 @@ fn decide(out: &mut String, report: &Report) {
     let Some(decision::Table { titles, rows, remarks }) = decision::table(report) else { return };
     let names = std::iter::once(String::new()).chain(rows.iter().map(|(name, _)| name.clone())).collect();
     let line = |(at, (title, unit)): (usize, &(String, String))| {
-        std::iter::once(format!("{title} ({unit})"))
+        std::iter::once(if unit.is_empty() { title.clone() } else { format!("{title} ({unit})") })
             .chain(rows.iter().map(|(_, cells)| cells[at].text.clone()))
             .collect()
     };

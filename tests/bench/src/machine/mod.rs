@@ -1,6 +1,7 @@
 //! Information from the kernel about the machine and its processes.
 
 pub mod about;
+pub mod disk;
 pub mod listeners;
 pub mod memory;
 pub mod process;

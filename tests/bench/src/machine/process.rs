@@ -47,12 +47,6 @@ impl Usage {
     }
 }
 
-/// The bytes that this process has caused to be written to disks. Zero if the kernel does not count them.
-pub fn written_bytes() -> u64 {
-    let io = read("/proc/self/io");
-    number_after(&io, "write_bytes:").saturating_sub(number_after(&io, "cancelled_write_bytes:"))
-}
-
 /// User and system time, including ended threads.
 fn ticks(stat: &str) -> f64 {
     // The program's name may contain any characters, including spaces and brackets. After its last bracket there are

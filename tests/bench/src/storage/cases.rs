@@ -74,8 +74,8 @@ pub fn all(is_quick: bool, logs: usize, callers: usize) -> Vec<Case> {
     let work = Work::Fill { logs, batches: recovered_bytes / BATCH_BYTES };
     add("recovery after a kill".into(), about, work, &[("", RECOVERY)], true);
     let about = format!(
-        "{} of random bytes are appended to one log in batches of {}, each is synced, and the engine is closed. The kernel counts \
-         the bytes that the process writes, without the file system's journal. The blocks of all files count as kept.",
+        "{} of random bytes are appended to one log in batches of {}, each is synced, and the engine is closed. All that the disk \
+         writes meanwhile counts, also for the file system's journal and for other processes. The blocks of all files count as kept.",
         size(stored_bytes),
         size(BATCH_BYTES)
     );

@@ -3,7 +3,6 @@
 use super::cases::BATCH_BYTES;
 use super::logs::{Logs, random_bytes};
 use super::work::{Engine, Order, Seen, Work};
-use crate::machine::process::written_bytes;
 use crate::part::{self, PartMessage};
 use crate::stats::Latencies;
 use chronik_core::wal::{OpenMode, Survives, WalEngine};
@@ -52,7 +51,7 @@ fn started(engine: &Engine, directory: &Path) -> Result<Box<dyn WalEngine>, Stri
 type Open = (Option<Logs>, Box<dyn WalEngine>);
 
 fn measured(order: &Order) -> Result<(Seen, Open), String> {
-    let (random, written_before, began) = (random_bytes(), written_bytes(), Instant::now());
+    let (random, began) = (random_bytes(), Instant::now());
     let engine = started(&order.engine, &order.directory)?;
     let open = |count, mode| Logs::open(&*engine, count, mode, random);
     let (seen, logs) = match order.work {
@@ -83,8 +82,7 @@ fn measured(order: &Order) -> Result<(Seen, Open), String> {
             let logs = open(1, OpenMode::CreateNew)?;
             (0..batches).try_for_each(|turn| logs.append(turn, BATCH_BYTES, true))?;
             block_on(engine.close()).map_err(|why| whole(&why))?;
-            let written_bytes = written_bytes().saturating_sub(written_before);
-            (Seen { bytes: (batches * BATCH_BYTES) as u64, written_bytes, ..Seen::default() }, None)
+            (Seen { bytes: (batches * BATCH_BYTES) as u64, ..Seen::default() }, None)
         }
     };
     let survives = engine.capabilities().survives;

@@ -10,7 +10,7 @@ use crate::comparison::Fact;
 use crate::comparison::decision::Decision;
 use crate::comparison::options::{Comparing, Ending, Subject};
 use crate::comparison::setting::SURVIVES;
-use crate::machine::Window;
+use crate::machine::{Window, disk};
 use crate::part::{PATIENCE, Part, PartMessage};
 use crate::runner::{Figure, Observation};
 use crate::stats::Latencies;
@@ -155,12 +155,15 @@ fn recovery(order: &Order, logs: usize, batches: u64) -> Result<Observation, Ben
 }
 
 fn space(order: &Order) -> Result<Observation, BenchError> {
+    // The engine creates its directory.
+    let written_bytes = || order.directory.parent().map_or(0, disk::written_bytes);
+    let before = written_bytes();
     let (seen, _) = completed(order)?;
     if seen.is_volatile {
         return Ok(Observation::missing(VOLATILE));
     }
     let per_byte = |bytes: u64| bytes as f64 / seen.bytes as f64;
-    let shown = match seen.written_bytes {
+    let shown = match written_bytes().saturating_sub(before) {
         0 => Observation::missing("the kernel counts no writes to this file system"),
         written => Observation::default().figure(WRITTEN, per_byte(written)),
     };

@@ -66,6 +66,4 @@ pub struct Seen {
     /// What the engine's records survive, as text.
     pub survives: String,
     pub is_volatile: bool,
-    /// What the process has written to disks.
-    pub written_bytes: u64,
 }

@@ -75,7 +75,9 @@ impl Secrets {
         while let Some(at) = text[from..].find(start).map(|at| from + at) {
             let same = text[at..].chars().zip(secret.chars()).take_while(|(one, other)| one == other);
             from = at + same.map(|(one, _)| one.len_utf8()).sum::<usize>();
-            if !text[from..].starts_with(char::is_alphanumeric) && !self.shown.contains(&text[at..from]) {
+            // The first item of a list is an ordinary word, or a secret of its own.
+            let is_item = secret[from - at..].starts_with(',');
+            if !is_item && !text[from..].starts_with(char::is_alphanumeric) && !self.shown.contains(&text[at..from]) {
                 text.replace_range(at..from, HIDDEN);
                 from = at + HIDDEN.len();
             }

@@ -82,7 +82,10 @@ fn repeated_rebalances_come_to_an_end() {
             world.add(&(0..15).map(&mut partition).collect::<Vec<_>>());
         }
         world.foreign.extend((1..=5).map(|node| (NodeId(node), rng.below(1 + seed % 3 * 10 * POINT))));
-        let plans: Vec<usize> = (0..5).map(|_| world.rebalance().steps.len()).collect();
-        assert!(plans[0] > 0 && plans[4] == 0, "seed {seed}: {plans:?}");
+        // A plan moves one replica of each partition, so several may be needed. Steps that reverse each other would never end.
+        let steps = std::iter::repeat_with(|| world.rebalance().steps.len()).take_while(|steps| *steps > 0);
+        let plans: Vec<usize> = steps.take(20).collect();
+        println!("seed {seed}: {plans:?}");
+        assert!((1..20).contains(&plans.len()), "seed {seed}: {plans:?}");
     }
 }

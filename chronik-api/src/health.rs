@@ -12,8 +12,9 @@ use chronik_core::ids::NodeId;
 use chronik_core::metadata::features::OPERATIONS;
 use chronik_core::metadata::health::{self, NodeAnswer, Reason, Survey, Voter};
 use chronik_core::metadata::names::CLUSTER_METADATA;
+use chronik_core::metadata::requests::Answer;
 use chronik_core::security::{self, Resource};
-use chronik_host::cluster::forward::Peers;
+use chronik_host::cluster::forward::{self, Peers};
 use chronik_host::error_codes::with_message;
 use chronik_host::kafka::broker::Broker;
 use chronik_proto_kafka::ErrorCode;
@@ -68,7 +69,7 @@ pub fn check<'a>(
         let peers = Peers { own: broker.node, controller_client };
         let mut asked = Vec::new();
         for other in broker.metadata.image().brokers().values().filter(|other| other.id != broker.node) {
-            asked.push(ask(&peers, other.id, other.features.contains_key(OPERATIONS)));
+            asked.push(ask(broker, &peers, other.id, other.features.contains_key(OPERATIONS)));
         }
         let mut reports: BTreeMap<NodeId, NodeHealth> = join_all(asked).await.into_iter().flatten().collect();
         reports.insert(broker.node, own_health(broker, readiness));
@@ -102,10 +103,13 @@ fn own_health(broker: &Broker, readiness: &Readiness) -> NodeHealth {
 }
 
 /// `None` if the node does not answer. A node of an earlier release only shows that it runs and is registered.
-async fn ask(peers: &Peers, node: NodeId, has_operations: bool) -> Option<(NodeId, NodeHealth)> {
+async fn ask(broker: &Broker, peers: &Peers, node: NodeId, has_operations: bool) -> Option<(NodeId, NodeHealth)> {
     if !has_operations {
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-        return peers.call(node, &request, METADATA_VERSION, STEP_TIMEOUT).await.map(|_| (node, NodeHealth::default()));
+        let answer = peers.send(node, forward::frame(&request, METADATA_VERSION), STEP_TIMEOUT).await?;
+        // In the first release, only the controller serves such requests. The other nodes refuse them.
+        let runs = matches!(answer, Answer::Forwarded { .. }) || broker.partitions.session(node).is_some();
+        return runs.then(|| (node, NodeHealth::default()));
     }
     let response = peers.call(node, &DescribeHealth {}.encode(), 0, STEP_TIMEOUT).await?;
     Some((node, DescribeHealth::decode(&response, DescribeHealth::NAME).ok()?))

@@ -81,7 +81,12 @@ fn a_node_that_hangs_or_is_down_forbids_the_stop_of_another() {
 
     // A node without a majority has old metadata.
     [2, 3].into_iter().for_each(|node| cluster.process(node).kill());
-    expect(&format!("{admin} --can-stop 3"), 3, "reaches no controller");
+    // If it is the controller, it resigns only after an election timeout. The answer is no from the start.
+    cluster.wait("the node says that it has no controller", |_| {
+        let (code, said) = health(&format!("{admin} --can-stop 3"));
+        assert_eq!(code, 3, "{said}");
+        said.contains("reaches no controller")
+    });
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Keeps the recent log lines of this process for a bundle, within [`BYTES_MAX`].
 //!
-//! Only chronik's own lines of the levels info, warn and error are kept. Debug lines may describe requests, and nobody knows
-//! what libraries and plug-ins write.
+//! Only chronik's own lines of the levels info, warn and error are kept. Debug lines may describe requests, and the lines
+//! of libraries and plug-ins may contain secrets.
 
 use chronik_commands::output::rfc3339;
 use chronik_host::runtime::lock;

@@ -1,7 +1,7 @@
 //! Sends answers to the broker, together with the states of their logs.
 //!
-//! An engine completes calls in callbacks, in which nobody may call it. So answers are collected. The thread that reads the
-//! requests sends those that it has caused itself, before it waits for more. Another thread sends the rest, and signs of life.
+//! An engine completes calls in callbacks, which must not call the engine. So answers are collected. The thread that reads the
+//! requests sends the answers of its own callbacks before it waits for more. Another thread sends the rest, and heartbeats.
 //!
 //! Invariant: the state of a log is read after its calls have completed, and is sent before their answers.
 

@@ -4,8 +4,12 @@ use crate::disks::Cluster;
 use crate::executable::Broker;
 use chronik_kit::http::Request;
 use chronik_kit::ports::free_port;
+use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
+use chronik_proto_kafka::{ErrorCode, decode_response, encode_request};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 fn command(line: &str) -> Command {
@@ -87,6 +91,21 @@ fn a_node_that_hangs_or_is_down_forbids_the_stop_of_another() {
         assert_eq!(code, 3, "{said}");
         said.contains("reaches no controller")
     });
+}
+
+#[test]
+fn a_node_without_a_controller_tells_a_new_producer_to_retry() {
+    let cluster = Cluster::start();
+    [2, 3].into_iter().for_each(|node| cluster.process(node).kill());
+    let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+    let mut stream = TcpStream::connect(cluster.address(1, 0)).expect("it listens");
+    stream.write_all(&encode_request(&request, 5, 1, None).concat()).expect("it reads");
+    let mut length = [0; 4];
+    stream.read_exact(&mut length).expect("it answers");
+    let mut body = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut body).expect("it answers");
+    let (_, response) = decode_response::<InitProducerIdRequest>(body.into(), 5).expect("a response");
+    assert_eq!(ErrorCode(response.error_code), ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
 }
 
 #[test]

@@ -32,11 +32,14 @@ pub async fn fresh_producer_id(
     if !shard.read(|coordinator| is_needed(coordinator.get(id))) {
         return Ok(None);
     }
-    match call.broker.producer_ids.next().await {
-        Ok(id) => Ok(Some(id)),
-        Err(cause) => {
-            tracing::warn!(%cause, "no producer id can be given out");
-            Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
-        }
-    }
+    next_producer_id(call).await.map(Some)
+}
+
+/// An unused producer id. The error is Kafka's: after COORDINATOR_NOT_AVAILABLE, Java's idempotent producer looks for a
+/// coordinator that it does not have, and throws.
+pub(crate) async fn next_producer_id(call: &Call) -> Result<ProducerId, ErrorCode> {
+    call.broker.producer_ids.next().await.map_err(|cause| {
+        tracing::warn!(%cause, "no producer id can be given out");
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+    })
 }

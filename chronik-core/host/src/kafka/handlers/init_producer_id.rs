@@ -8,7 +8,7 @@ pub use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::limits::with_warning;
-use crate::kafka::transactional::{check_id, fenced_code, fresh_producer_id, identity};
+use crate::kafka::transactional::{check_id, fenced_code, fresh_producer_id, identity, next_producer_id};
 use crate::transactions::ask;
 use chronik_core::security::{Operation, Resource, ResourceKind};
 use chronik_core::txn::{Identity, Transaction};
@@ -38,12 +38,9 @@ impl Handler for InitProducerIdRequest {
             return Reply::Now(refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
         }
         Reply::later(async move {
-            match call.broker.producer_ids.next().await {
+            match next_producer_id(&call).await {
                 Ok(id) => InitProducerIdResponse { producer_id: id.0, producer_epoch: 0, ..Default::default() },
-                Err(cause) => {
-                    tracing::warn!(%cause, "no producer id can be given out");
-                    refused(ErrorCode::COORDINATOR_NOT_AVAILABLE)
-                }
+                Err(code) => refused(code),
             }
         })
     }

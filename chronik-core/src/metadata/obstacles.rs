@@ -8,6 +8,7 @@
 //! broker knows.
 
 use crate::ids::NodeId;
+use crate::partition::in_sync::{InSyncCause, InSyncMove};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A reason that a broker has found itself.
@@ -86,6 +87,15 @@ impl Obstacles {
         });
         full.map(|(node, _)| *node).chain(cut).filter(|node| *node != leader).collect()
     }
+
+    /// Corrects the cause of a move. A leader assumes that a hindered follower with a stream has no room, but a link can
+    /// return before its report does.
+    pub fn explain(&self, moved: &mut InSyncMove) {
+        let is_full = self.brokers.get(&moved.node).is_some_and(|obstacles| obstacles.contains_key(&Obstacle::NoRoom));
+        if moved.cause == InSyncCause::NoRoom && !is_full {
+            moved.cause = InSyncCause::Unreachable;
+        }
+    }
 }
 
 /// The pair of two nodes, as in [`Obstacles::cut_links`].
@@ -129,6 +139,12 @@ mod tests {
         let hindered = |leader| obstacles.hindered_followers(NodeId(leader)).into_iter().map(|node| node.0);
         assert!(hindered(1).eq([2, 5]));
         assert!(hindered(3).eq([1, 4, 5]));
+        let causes = [2, 5].map(|node| {
+            let mut moved = InSyncMove { node: NodeId(node), joins: false, cause: InSyncCause::NoRoom };
+            obstacles.explain(&mut moved);
+            moved.cause
+        });
+        assert_eq!(causes, [InSyncCause::Unreachable, InSyncCause::NoRoom]);
     }
 
     #[test]

@@ -46,7 +46,8 @@ pub async fn run(
     loop {
         partitions.runtime().sleep(CHECK_INTERVAL).await;
         let mut requested: BTreeMap<LogId, InSyncRequest> = BTreeMap::new();
-        let hindered = controller_client.obstacles().hindered_followers(node);
+        let obstacles = controller_client.obstacles();
+        let hindered = obstacles.hindered_followers(node);
         let image = metadata.image();
         // Determined here, because `may_join` runs under the lock of a partition.
         let is_current = |broker: &Broker| partitions.session(broker.id).is_none_or(|epoch| epoch == broker.epoch);
@@ -59,7 +60,8 @@ pub async fn run(
             }
             let log = partition.id();
             let may_join = |follower| eligible.get(&follower).is_some_and(|broker| broker.serves(log));
-            if let Some(in_sync_request) = partition.next_in_sync_request(&hindered, may_join) {
+            if let Some(mut in_sync_request) = partition.next_in_sync_request(&hindered, may_join) {
+                in_sync_request.moves.iter_mut().for_each(|moved| obstacles.explain(moved));
                 requested.insert(log, in_sync_request);
             }
             let epoch = partition.epoch_of_lacking_leader();

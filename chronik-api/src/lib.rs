@@ -2,7 +2,7 @@
 //!
 //! - [`config`], [`cli`]: configuration and command line. [`assemble`], [`server`]: creation, start and shutdown of all
 //!   parts.
-//! - [`kafka`]: the Kafka listener. [`cluster`]: connections to other nodes.
+//! - [`kafka`]: the Kafka listener. [`cluster`]: connections to other nodes. `registry`: the schema registry's listener.
 //! - [`admin`], [`metrics`], [`observed`]: health, status and metrics over HTTP. [`page`]: a status page
 //!   for browsers. `status`: what both know of the whole cluster. `http`: connections and routes.
 //! - [`tls`]: TLS for clients. [`certificates`]: reloads all certificates, and warns before they expire.
@@ -35,6 +35,7 @@ pub mod observed;
 pub mod page;
 mod platform;
 pub mod readiness;
+mod registry;
 pub mod server;
 pub mod service_manager;
 pub mod shadow;

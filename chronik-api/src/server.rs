@@ -88,6 +88,8 @@ pub struct Up {
     pub listeners: Vec<(Listener, SocketAddr, Advertised)>,
     /// `None` if it is disabled.
     pub admin: Option<SocketAddr>,
+    /// The address of the schema registry; `None` if it is off.
+    pub registry: Option<SocketAddr>,
     /// The part of the web page's address that contains the key for records; `None` if browsers need no key.
     pub page_key: Option<String>,
     /// The storage engines.

@@ -23,7 +23,7 @@
 //! as an assertion does.
 
 use crate::cluster::StartOptions;
-use crate::config::{Config, Durability, Engine, Millis};
+use crate::config::{Config, Durability, Engine, ListenAddress, Millis};
 use crate::faults::copies::{Copy, Wanted};
 use crate::faults::{self, Control};
 use crate::server;
@@ -37,6 +37,8 @@ use tokio::time::Instant;
 /// A broker on a free port of 127.0.0.1, with its data in memory. It stops when it is dropped.
 pub struct Broker {
     bootstrap: String,
+    /// The URL of the schema registry, if it is on.
+    registry: Option<String>,
     control: Arc<Control>,
     /// `None` for the original.
     copy: Option<Arc<Copy>>,
@@ -60,6 +62,19 @@ impl Broker {
     #[track_caller]
     pub fn start() -> Self {
         Self::start_with(|_| {})
+    }
+
+    /// Like [`Broker::start`], with the schema registry on a free port. Copies have their own, with the schemas of this one.
+    ///
+    /// ```
+    /// # use chronik_api as chronik;
+    /// let broker = chronik::testing::Broker::start_with_registry();
+    /// // Give this URL to any serializer, as `schema.registry.url`.
+    /// assert!(broker.registry().starts_with("http://127.0.0.1:"));
+    /// ```
+    #[track_caller]
+    pub fn start_with_registry() -> Self {
+        Self::start_with(|config| config.registry.listen = Some(ListenAddress { host: "127.0.0.1".into(), port: 0 }))
     }
 
     /// Like [`Broker::start`], with other settings.
@@ -95,25 +110,33 @@ impl Broker {
         let serve = move || {
             let served = server::threads(&config).map_err(server::ServeError::Thread).and_then(|runtime| {
                 let options = StartOptions { faults: Some(faults::Options::default()), ..StartOptions::default() };
-                let announce = |_: &Config, up: &server::Up| {
+                let announce = |config: &Config, up: &server::Up| {
+                    let has_tls = config.registry_listener().is_some_and(|listener| listener.tls.is_on());
+                    let registry = up.registry.map(|at| format!("{}://{at}", if has_tls { "https" } else { "http" }));
                     let bootstrap = up.listeners.first().map(|(_, _, advertised)| advertised.to_string());
                     // The receiver waits for this.
-                    let _ = started.send(Ok((bootstrap.zip(up.control.clone()), Handle::current())));
+                    let _ = started.send(Ok((bootstrap.zip(up.control.clone()), registry, Handle::current())));
                 };
                 runtime.block_on(server::run(config, options, async { drop(stopped.await) }, announce))
             });
             let _ = served.map_err(|why| started.send(Err(with_causes(&why))));
         };
         let thread = std::thread::Builder::new().name("chronik".into()).spawn(serve).map_err(|why| why.to_string())?;
-        let (up, runtime) = result.recv().map_err(|_| "its thread has ended")??;
+        let (up, registry, runtime) = result.recv().map_err(|_| "its thread has ended")??;
         let (bootstrap, control) = up.ok_or("it has no listener")?;
         let original = Arc::new(Original { runtime, thread: Some((stop, thread)) });
-        Ok(Self { bootstrap, control, copy: None, original })
+        Ok(Self { bootstrap, registry, control, copy: None, original })
     }
 
     /// The address for clients, like `127.0.0.1:40123`. It also serves `/faults` over HTTP.
     pub fn bootstrap(&self) -> &str {
         &self.bootstrap
+    }
+
+    /// The URL of the schema registry, like `http://127.0.0.1:40124`.
+    #[track_caller]
+    pub fn registry(&self) -> &str {
+        self.registry.as_deref().expect("this broker has no schema registry: start it with Broker::start_with_registry")
     }
 
     /// Adds a rule for faults, written as for `POST /faults`.
@@ -140,7 +163,7 @@ impl Broker {
         self.control.rules().remove(None, Instant::now());
     }
 
-    /// Starts another broker with the present topics, records and committed offsets of this one, which must not be a copy.
+    /// Starts another broker with the present topics, records, schemas and committed offsets of this one, which must not be a copy.
     #[track_caller]
     pub fn copy(&self) -> Self {
         let control = self.control.clone();
@@ -151,6 +174,7 @@ impl Broker {
         match started {
             Some(Ok(copy)) => Self {
                 bootstrap: copy.bootstrap.clone(),
+                registry: copy.registry.clone(),
                 control: copy.control.clone(),
                 copy: Some(copy),
                 original: self.original.clone(),

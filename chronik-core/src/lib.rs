@@ -23,6 +23,7 @@
 //! - [`coordinator`]: what all coordinators have in common. [`record_fields`]: the encoding of their records.
 //! - [`group`]: the coordinator of consumer groups.
 //! - [`txn`]: the coordinator of transactions.
+//! - [`schemas`]: the state of the schema registry.
 
 #![forbid(unsafe_code)]
 
@@ -40,6 +41,7 @@ pub mod remote;
 #[cfg(test)]
 mod rng;
 pub mod room;
+pub mod schemas;
 pub mod security;
 pub mod share;
 pub mod throttle;

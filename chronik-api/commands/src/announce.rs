@@ -19,12 +19,17 @@ impl DryRun {
     pub fn announce(self, client: &mut Client, what: &str) -> Result<(), Failure> {
         let id = client.retry_anywhere(|client| client.metadata(Some(&[]), false))?.cluster_id;
         let cluster = format!("Cluster {} at {}", id.as_deref().unwrap_or("without an id"), client.bootstrapped_at());
+        self.announce_at(&cluster, what);
+        Ok(())
+    }
+
+    /// Like [`DryRun::announce`], for any place.
+    pub fn announce_at(self, place: &str, what: &str) {
         let line = match self.is_on {
-            true => format!("{cluster}: would {what}. Nothing is changed, because of --dry-run."),
-            false => format!("{cluster}: about to {what}."),
+            true => format!("{place}: would {what}. Nothing is changed, because of --dry-run."),
+            false => format!("{place}: about to {what}."),
         };
         output::note(&printable(&line));
-        Ok(())
     }
 
     /// With `--json`, prints this object or list of objects, each with the field `dry_run`.

@@ -1,8 +1,10 @@
-//! The HTTP client, for the admin port and for the keys of OAuth providers. Each request has a connection of its own.
+//! The HTTP client, for the admin port, schema registries and the keys of OAuth providers.
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::client::conn::http1::SendRequest;
 use hyper::header::{ACCEPT, AUTHORIZATION, HOST, USER_AGENT};
+use hyper::http::request::Builder;
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
@@ -13,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +50,7 @@ impl HttpError {
     }
 }
 
-/// A request for JSON.
+/// A request for JSON, on a connection of its own.
 pub struct Get<'a> {
     pub url: &'a str,
     /// For `https://`.
@@ -66,32 +69,57 @@ impl Get<'_> {
 
     async fn exchange(&self) -> Result<Bytes, HttpError> {
         let uri: Uri = self.url.parse().map_err(|_| HttpError::Url)?;
-        let server = uri.authority().filter(|server| !server.as_str().contains('@')).ok_or(HttpError::Url)?;
-        let host = server.host().trim_matches(['[', ']']);
-        let mut request = Request::get(uri.path_and_query().map_or("/", |path| path.as_str()))
-            .header(HOST, server.as_str())
-            .header(ACCEPT, "application/json")
-            .header(USER_AGENT, concat!("chronik/", env!("CARGO_PKG_VERSION")));
+        let mut request = Request::get(uri.path_and_query().map_or("/", |path| path.as_str()));
         if let Some(token) = self.token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
-        let port = server.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
+        let mut connection = Connection::open(&uri, self.tls.clone(), self.timeout).await?;
+        connection.send(request, Bytes::new(), self.bytes_max).await
+    }
+}
+
+/// A connection for one request after the other. The caller limits the time.
+pub(crate) struct Connection {
+    /// The value of the header Host.
+    server: String,
+    sender: SendRequest<Full<Bytes>>,
+    /// Responses report its errors. Dropping the set ends the connection.
+    _running: JoinSet<hyper::Result<()>>,
+}
+
+impl Connection {
+    /// Connects to the server of a URL.
+    pub async fn open(uri: &Uri, tls: Option<Arc<ClientConfig>>, timeout: Duration) -> Result<Self, HttpError> {
+        let server = uri.authority().filter(|server| !server.as_str().contains('@')).ok_or(HttpError::Url)?;
+        let host = server.host().trim_matches(['[', ']']);
+        let port = server.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
         let addresses: Vec<SocketAddr> = tokio::net::lookup_host((host, port)).await?.collect();
-        let socket = connect(&addresses, self.timeout).await?;
-        let stream: Box<dyn Stream> = match self.tls.clone() {
+        let socket = connect(&addresses, timeout).await?;
+        socket.set_nodelay(true)?;
+        let stream: Box<dyn Stream> = match tls {
             Some(tls) => {
                 let name = ServerName::try_from(host.to_owned()).map_err(|_| HttpError::Url)?;
                 Box::new(TlsConnector::from(tls).connect(name, socket).await?)
             }
             None => Box::new(socket),
         };
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        // The response reports its errors. Dropping the set ends the connection.
-        let mut running = tokio::task::JoinSet::new();
+        let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let mut running = JoinSet::new();
         running.spawn(connection);
-        let (head, body) = sender.send_request(request.body(Empty::<Bytes>::new())?).await?.into_parts();
-        let body = Limited::new(body, self.bytes_max).collect().await;
-        let body = body.map_err(|why| HttpError::Body(self.bytes_max, why.to_string()))?.to_bytes();
+        Ok(Self { server: server.as_str().to_owned(), sender, _running: running })
+    }
+
+    /// Asks for JSON. Returns the body of a response with status 200.
+    pub async fn send(&mut self, head: Builder, body: Bytes, bytes_max: usize) -> Result<Bytes, HttpError> {
+        let request = head
+            .header(HOST, &self.server)
+            .header(ACCEPT, "application/json")
+            .header(USER_AGENT, concat!("chronik/", env!("CARGO_PKG_VERSION")))
+            .body(Full::new(body))?;
+        self.sender.ready().await?;
+        let (head, body) = self.sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, bytes_max).collect().await;
+        let body = body.map_err(|why| HttpError::Body(bytes_max, why.to_string()))?.to_bytes();
         if head.status == StatusCode::OK { Ok(body) } else { Err(HttpError::Status(head.status, body)) }
     }
 }

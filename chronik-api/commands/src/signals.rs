@@ -1,5 +1,8 @@
 //! The signals that ask a process to stop.
 
+use crate::output::Failure;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
@@ -43,4 +46,26 @@ impl Asked {
             }
         }
     }
+}
+
+/// Becomes true at the first signal, so that a command can end in order. The second signal ends the process
+/// immediately.
+pub(crate) fn stop_when_asked() -> Result<Arc<AtomicBool>, Failure> {
+    let stop = Arc::new(AtomicBool::new(false));
+    let seen = stop.clone();
+    let failed = |why: std::io::Error| Failure::failed(format!("cannot listen for signals: {why}"));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let mut asked = {
+        let _entered = runtime.enter();
+        Asked::listen().map_err(failed)?
+    };
+    std::thread::spawn(move || {
+        runtime.block_on(async move {
+            asked.once().await;
+            seen.store(true, Ordering::Relaxed);
+            let (_, code) = asked.again().await;
+            std::process::exit(code);
+        });
+    });
+    Ok(stop)
 }

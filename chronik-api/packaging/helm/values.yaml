@@ -53,6 +53,12 @@ external:
   # Set it if `config` asks for logins or certificates, or if everyone who reaches the ports may use all topics.
   allowWithoutFirstUser: false
 
+# The schema registry, on port 8081 of the Service that clients in Kubernetes start with. It has their TLS and their login.
+registry:
+  enabled: false
+  # Further names under which a registry without TLS and login answers, such as that of your own proxy.
+  hosts: []
+
 # An Ingress for the page.
 ingress:
   # Empty: none.

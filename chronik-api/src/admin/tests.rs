@@ -191,7 +191,7 @@ async fn a_route_gets_the_identity_and_a_checked_body_and_may_stream() {
         let frames = parts.map(|part| Ok::<_, std::io::Error>(hyper::body::Frame::data(part)));
         Ok(Response::new(http_body_util::StreamBody::new(futures_util::stream::iter(frames))))
     });
-    let routes = vec![echo.takes(Takes { media_types: &["a/b", "c/d"], bytes_max: 3 })];
+    let routes = vec![echo.takes(Takes { media_types: &["a/b", "c/d"], bytes_max: 3, ..Takes::JSON })];
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let (address, router) =
         (listener.local_addr().expect("bound"), Arc::new(Router { service: Arc::new(Echo), routes }));

@@ -28,6 +28,7 @@ use std::time::Duration;
 const CONCURRENT: usize = 8;
 /// The folders of a store in which a cluster is looked for.
 const FOLDERS_MAX: usize = 100;
+const SCHEMAS_LOST: &str = "the schemas of the registry, which an earlier state may have (`chronik remote states`)";
 
 /// The objects of a cluster, with the last metadata that it has uploaded.
 pub struct Bucket {
@@ -215,6 +216,10 @@ impl Bucket {
             let damage = if_intact(self.objects.restored_offsets(partition, &self.image).await)?.err();
             contents.damage.extend(damage.filter(|why| !why.is_missing()).map(|why| why.to_string()));
         }
+        if only.is_none() && self.image.schemas_log().is_some() {
+            let damage = if_intact(self.objects.restored_schemas().await)?.err();
+            contents.damage.extend(damage.map(|why| format!("{SCHEMAS_LOST}: {why}")));
+        }
         Ok(contents)
     }
 
@@ -304,6 +309,13 @@ impl Bucket {
                 Err(why) => contents.damage.push(format!("the offsets of some groups: {why}")),
             }
         }
+        let (schemas_log, mut schemas) = (restored.image.schemas_log(), Vec::new());
+        if schemas_log.is_some() {
+            match if_intact(self.objects.restored_schemas().await)? {
+                Ok(batches) => schemas = batches,
+                Err(why) => contents.damage.push(format!("{SCHEMAS_LOST}: {why}")),
+            }
+        }
         let write = async {
             for topic in restored.image.topics().chain(restored.image.kept_topics()) {
                 for (partition, _) in (0..).zip(&topic.partitions) {
@@ -312,6 +324,9 @@ impl Bucket {
                     for batch in
                         offsets.get(&partition).filter(|_| *topic.name == *CONSUMER_OFFSETS).into_iter().flatten()
                     {
+                        log.append(batch).await?;
+                    }
+                    for batch in schemas.iter().filter(|_| schemas_log == Some(id)) {
                         log.append(batch).await?;
                     }
                     log.finish().await?;

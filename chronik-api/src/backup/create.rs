@@ -17,7 +17,6 @@ use chronik_core::crc32c::crc32c;
 use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;
 use chronik_core::metadata::history::History;
-use chronik_core::metadata::names::is_internal;
 use chronik_host::runtime::clock::Clock;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -261,7 +260,7 @@ impl Run<'_> {
                     }
                     // The coordinators delete records that they have written again, perhaps after the cut. What retention
                     // deletes is not missed.
-                    let lacks_state = taken.met_compaction || (taken.met_deletion && is_internal(&partition.topic));
+                    let lacks_state = taken.met_compaction || (taken.met_deletion && copy.log.is_internal());
                     if lacks_state || (!copy.log.parts.is_empty() && copy.log.end() > end) {
                         disturbed = Some(partition.clone());
                     }

@@ -9,6 +9,8 @@
 //! **Groups.** The ends of their topics are read first. So no group has an offset beyond the end of its partition, or has
 //! passed records whose results the backup lacks.
 //!
+//! **Schemas.** The end of their topic is read last. So the backup has the schema of each of its records.
+//!
 //! **Metadata.** It is read before and after the ends, and must have the same partitions and leaders both times.
 
 use super::BackupError;
@@ -19,7 +21,7 @@ use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, check, pr
 use chronik_core::batch::{Batch, Records};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::backup::is_backed_up;
-use chronik_core::metadata::names::{TRANSACTION_STATE, is_internal};
+use chronik_core::metadata::names::{SCHEMAS, TRANSACTION_STATE, is_internal};
 use chronik_core::txn::{State, records};
 use chronik_host::kafka::commit_hold::HOLD_MAX;
 use chronik_proto_kafka::ErrorCode;
@@ -29,6 +31,12 @@ use std::time::{Duration, Instant};
 /// How long commits are delayed in the hope that those under way end. They usually take milliseconds.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
+/// The topics whose ends are read together, in this order.
+const ORDER: [fn(&str) -> bool; 3] = [
+    |topic| is_backed_up(topic) && is_internal(topic),
+    |topic| !is_internal(topic) && topic != SCHEMAS,
+    |topic| topic == SCHEMAS,
+];
 
 /// The offsets of all partitions of a backup, and their metadata.
 pub struct Cut {
@@ -95,8 +103,10 @@ fn ends_between_commits(client: &mut Client, view: &View, commits: &mut Commits<
             std::thread::sleep(LOOK_EVERY);
             continue;
         }
-        let mut all = source::offsets(client, &view.of(|topic| is_backed_up(topic) && is_internal(topic)), LATEST)?;
-        all.extend(source::offsets(client, &view.of(|topic| !is_internal(topic)), LATEST)?);
+        let mut all = Offsets::new();
+        for is_due in ORDER {
+            all.extend(source::offsets(client, &view.of(is_due), LATEST)?);
+        }
         ends = Some(all);
     }
 }
@@ -164,5 +174,18 @@ impl<'a> Commits<'a> {
             }
         }
         Ok(has_commits)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_core::metadata::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
+
+    #[test]
+    fn the_ends_of_groups_are_read_before_those_of_records_and_that_of_schemas_after_them() {
+        let turns = |topic| (0..ORDER.len()).filter(|turn| ORDER[*turn](topic)).collect::<Vec<_>>();
+        let topics = [TRANSACTION_STATE, CONSUMER_OFFSETS, SHARE_GROUP_STATE, "_schemas", SCHEMAS];
+        assert_eq!(topics.map(turns), [vec![], vec![0], vec![0], vec![1], vec![2]]);
     }
 }

@@ -5,6 +5,7 @@ use super::states::Earlier;
 use chronik_core::crc32c::crc32c;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::history::Mark;
+use chronik_core::metadata::names;
 use serde::{Deserialize, Serialize};
 
 /// The beginning of the first line, before the number of the format.
@@ -99,6 +100,11 @@ pub enum NotAManifest {
 impl LogCopy {
     pub fn id(&self) -> LogId {
         LogId { topic: self.topic_id, partition: self.partition }
+    }
+
+    /// Whether it has the state of coordinators or of the schema registry.
+    pub fn is_internal(&self) -> bool {
+        names::is_internal(&self.topic) || names::is_registry(&self.topic, self.topic_id)
     }
 
     pub fn end(&self) -> i64 {

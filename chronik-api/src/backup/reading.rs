@@ -41,6 +41,8 @@ pub struct RestoredBroker {
     pub configs_left_out: Vec<(ConfigResource, String)>,
     /// The topics with records that are older than their retention.
     pub expired: BTreeSet<String>,
+    /// The ids that the schema registry skips in each context.
+    pub schema_ids_skipped: i32,
 }
 
 fn open(directory: &Path) -> Result<(Store, Manifest), BackupError> {
@@ -163,6 +165,7 @@ impl Backup {
         let Restored { image, left_out } = self.image.restored(&broker).map_err(NotABackup::from)?;
         let cluster_id = image.cluster_id().to_owned();
         let mut done = RestoredBroker { cluster_id, configs_left_out: left_out, ..RestoredBroker::default() };
+        done.schema_ids_skipped = image.schema_ids_skipped() - self.image.schema_ids_skipped();
         let now = Clock::start().wall();
         let (mut bytes, mut partitions_left) = (0, self.manifest.logs.len());
         for log in &self.manifest.logs {

@@ -6,7 +6,6 @@ use super::BackupError;
 use super::manifest::{LogCopy, Manifest, Stored};
 use super::store::{self, Store};
 use chronik_core::crc32c::crc32c;
-use chronik_core::metadata::names::is_internal;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,7 +61,7 @@ fn dropped(previous: &Manifest, next: &Manifest) -> BTreeSet<String> {
             log.parts.is_empty() || (later.start <= log.start && later.parts.starts_with(&log.parts))
         })
     };
-    previous.logs.iter().filter(|log| !is_internal(&log.topic) && !is_kept(log)).map(|log| log.topic.clone()).collect()
+    previous.logs.iter().filter(|log| !log.is_internal() && !is_kept(log)).map(|log| log.topic.clone()).collect()
 }
 
 /// Leaves `keep` states, among them the latest. Those whose records are all in the next state go first, and then the oldest.

@@ -12,7 +12,6 @@ use chronik_commands::hints::explained;
 use chronik_commands::output::{Failure, Table, counted, date, note, print_json, printable, size};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ConfigResource;
-use chronik_core::metadata::names::is_internal;
 use clap::Subcommand;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -30,7 +29,7 @@ const REPAIR_STORE: &str = "All other records can be restored. Put the objects b
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {
-    /// Copy topics, configurations, users, rights and the offsets of groups to a directory, while the cluster runs
+    /// Copy topics, schemas, configurations, users, rights and the offsets of groups to a directory, while the cluster runs
     ///
     /// A backup that the directory already has is brought up to date: only new records are copied, and deleted topics and
     /// records are removed from it. Its previous state is kept, and can be restored: see `chronik backup list`.
@@ -132,7 +131,7 @@ pub(super) fn reporter(done: &'static str, total_bytes: Option<u64>) -> impl FnM
 
 /// What a backup contains, as a sentence and as JSON.
 fn summary(manifest: &Manifest) -> (String, Value) {
-    let logs = || manifest.logs.iter().filter(|log| !is_internal(&log.topic));
+    let logs = || manifest.logs.iter().filter(|log| !log.is_internal());
     let (topics, partitions) = (logs().map(|log| log.topic_id).collect::<BTreeSet<_>>().len(), logs().count());
     let (bytes, taken) = (size(manifest.bytes()), date(manifest.taken_ms));
     let text = format!("{}, {}, {bytes}, as of {taken}", counted(topics, "topic"), counted(partitions, "partition"));
@@ -167,6 +166,11 @@ pub(super) fn left_out(configs: &[(ConfigResource, String)]) -> Vec<String> {
         ConfigResource::AllBrokers => format!("{name} of all brokers"),
     });
     named.collect()
+}
+
+/// What a restore or a recovery says about the ids of schemas.
+pub(super) fn skipped_schema_ids(count: i32) -> String {
+    format!("The schema registry skips {count} ids in every context, so that no new schema gets the id of a lost one.")
 }
 
 fn create(directory: &Path, keep: Option<usize>, args: &ClientArgs) -> Result<(), Failure> {
@@ -267,7 +271,7 @@ fn restore(directory: &Path, state: Option<u64>, target: &Target, as_json: bool)
     let restored =
         runtime()?.block_on(backup.restore(target, &mut reporter("restored", Some(backup.manifest.bytes()))));
     let data = target.data_directory.display();
-    let RestoredBroker { cluster_id, abort_markers, configs_left_out, expired } = restored.map_err(|why| match &why {
+    let restored = restored.map_err(|why| match &why {
         BackupError::Damaged { path, .. } | BackupError::Io { path, .. } if path.starts_with(directory) => {
             Failure::failed(format!(
                 "{why}\n  No broker starts from {data} until a restore to it has finished. Restore another copy of the backup. \
@@ -276,12 +280,14 @@ fn restore(directory: &Path, state: Option<u64>, target: &Target, as_json: bool)
         }
         _ => why.into(),
     })?;
+    let RestoredBroker { cluster_id, abort_markers, configs_left_out, expired, schema_ids_skipped } = restored;
     let (left_out, expired): (Vec<String>, Vec<String>) = (left_out(&configs_left_out), expired.into_iter().collect());
     let (text, mut json) = summary(&backup.manifest);
     let mut out = io::stdout();
     if as_json {
         (json["new_cluster_id"], json["abort_markers"]) = (cluster_id.into(), abort_markers.into());
         (json["configs_left_out"], json["topics_with_expired_records"]) = (left_out.into(), expired.into());
+        json["schema_ids_skipped"] = schema_ids_skipped.into();
         return Ok(print_json(&mut out, &json)?);
     }
     writeln!(out, "Restored {text}.")?;
@@ -291,6 +297,7 @@ fn restore(directory: &Path, state: Option<u64>, target: &Target, as_json: bool)
     if abort_markers > 0 {
         writeln!(out, "Transactions that were open are aborted, with {}.", counted(abort_markers, "marker"))?;
     }
+    writeln!(out, "{}", skipped_schema_ids(schema_ids_skipped))?;
     if !left_out.is_empty() {
         writeln!(out, "{LEFT_OUT}: {}.", some_of(&left_out, ", "))?;
     }

@@ -41,6 +41,11 @@ fn greeting(config: &Config, up: &Up) -> String {
         };
         line(&name, shown);
     }
+    if let Some((bound, listener)) = up.registry.zip(config.registry_listener()) {
+        let scheme = if listener.tls.is_on() { "https" } else { "http" };
+        let login = if listener.sasl.is_on() { "  (with a login, as for Kafka)" } else { "" };
+        line("registry", format!("{scheme}://{bound}{login}"));
+    }
     match &config.storage.engine {
         Engine::Segment | Engine::Plugin | Engine::Named(_) => {
             let path = &config.node.data_dir;
@@ -142,6 +147,7 @@ mod tests {
         Up {
             listeners: vec![(listener, bound, advertised)],
             admin: Some(([127, 0, 0, 1], 9644).into()),
+            registry: None,
             page_key: None,
             engines,
             control: None,
@@ -162,6 +168,13 @@ mod tests {
             assert!(text.contains(part), "{part} in {text}");
         }
         assert!(text.contains("chronik consume hello --from-beginning\n"), "{text}");
+        let mut with_registry = config.clone();
+        with_registry.registry.listen = "127.0.0.1:0".parse().ok();
+        let up = Up { registry: Some(([127, 0, 0, 1], 8081).into()), ..started(&config, 9092) };
+        assert!(
+            greeting(&with_registry, &up).contains("  registry    http://127.0.0.1:8081\n")
+                && !text.contains("registry")
+        );
         let with_key = Up { page_key: Some("#key=0123".into()), ..started(&config, 9092) };
         assert!(greeting(&config, &with_key).contains("  http://127.0.0.1:9644/#key=0123  "));
     }

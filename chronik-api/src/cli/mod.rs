@@ -80,6 +80,9 @@ enum Command {
     /// List, describe and abort transactions
     #[command(subcommand)]
     Transaction(transaction::TransactionCommand),
+    /// Register, check and delete schemas, and move them between registries
+    #[command(subcommand)]
+    Schema(chronik_commands::schema::SchemaCommand),
     /// Limit what clients use
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
@@ -337,6 +340,7 @@ pub fn main() -> ExitCode {
         Command::Topic(command) => topic::run(command),
         Command::Group(command) => group::run(command),
         Command::Transaction(command) => transaction::run(command),
+        Command::Schema(command) => chronik_commands::schema::run(command),
         Command::Quota(command) => quota::run(command),
         Command::User(command) => user::run(command),
         Command::Acl(command) => acl::run(command),

@@ -2,7 +2,7 @@
 
 mod adopt;
 
-use super::backup::{LEFT_OUT, left_out, reporter, some_of};
+use super::backup::{LEFT_OUT, left_out, reporter, skipped_schema_ids, some_of};
 use super::{ConfigArgs, runtime};
 use crate::backup::BackupError;
 use crate::backup::bucket::{self, Bucket, Contents, Role};
@@ -53,9 +53,9 @@ pub(super) enum RemoteCommand {
     },
     /// Write the data directory of a single broker from the object store, after all disks of a cluster were lost
     ///
-    /// The broker gets the topics, configurations, users, rights and offsets of groups, and reads the uploaded records from the
-    /// store. Records that were not uploaded are lost. It uses node.id and node.data_dir of the configuration, and can then grow
-    /// into a cluster.
+    /// The broker gets the topics, schemas, configurations, users, rights and offsets of groups, and reads the uploaded records
+    /// from the store. Records that were not uploaded are lost. It uses node.id and node.data_dir of the configuration, and can
+    /// then grow into a cluster.
     Restore {
         /// Confirm that the old cluster is not used any more. The restored broker takes the store from it
         #[arg(long)]
@@ -295,7 +295,9 @@ async fn restore(role: Role, state: Option<Earlier>, keeps_all_records: bool, ar
     let empty = image.topics().filter(|topic| !topic.internal && topic.config.tiering.is_none());
     let (empty, configs) = (empty.map(|topic| topic.name.to_string()).collect::<Vec<_>>(), left_out(&configs));
     let ((text, mut json), mut out) = (summary(&bucket, &contents), io::stdout());
+    let schema_ids_skipped = image.schema_ids_skipped() - bucket.image.schema_ids_skipped();
     if args.json {
+        json["schema_ids_skipped"] = schema_ids_skipped.into();
         (json["empty_topics"], json["configs_left_out"]) = (empty.into(), configs.into());
         (json["deleted_topics"], json["deleted_topics_lost"]) = (deleted.into(), lost.into());
         (json["generation"], json["read_only"]) = (image.history().generation.into(), (role == Role::Reader).into());
@@ -314,6 +316,7 @@ async fn restore(role: Role, state: Option<Earlier>, keeps_all_records: bool, ar
             writeln!(out, "{what}: {}.", some_of(names, "; "))?;
         }
     }
+    writeln!(out, "{}", skipped_schema_ids(schema_ids_skipped))?;
     match role {
         Role::Owner => writeln!(out, "The broker owns the store now. The old cluster can no longer upload to it.")?,
         Role::Reader => {

@@ -5,7 +5,7 @@
 
 use super::{Control, Options, Refusal, effects};
 use crate::cluster::StartOptions;
-use crate::config::{AdvertisedAddress, Config, Kafka, ListenAddress, Millis};
+use crate::config::{AdvertisedAddress, Config, Kafka, ListenAddress, Millis, Registry};
 use crate::kafka::listener::stopped;
 use crate::server::{self, ServeError};
 use chronik_core::causes::with_causes;
@@ -51,6 +51,8 @@ pub struct Wanted {
     /// The address for clients, if the port is published under another number.
     pub advertise: Option<String>,
     pub idle_ms: Option<u64>,
+    /// Whether the copy has a port for the schema registry. By default it has one if the original has.
+    pub registry: Option<bool>,
 }
 
 /// A running copy.
@@ -58,6 +60,8 @@ pub struct Copy {
     pub id: u64,
     pub bootstrap: String,
     pub port: u16,
+    /// The URL of its schema registry, if it is on.
+    pub registry: Option<String>,
     pub control: Arc<Control>,
     stop: Arc<Notify>,
     /// Its sender is dropped when the copy has ended.
@@ -66,7 +70,11 @@ pub struct Copy {
 
 impl Copy {
     pub fn listed(&self) -> Value {
-        json!({ "id": self.id, "bootstrap": self.bootstrap, "port": self.port })
+        let mut listed = json!({ "id": self.id, "bootstrap": self.bootstrap, "port": self.port });
+        if let Some(url) = &self.registry {
+            listed["registry"] = url.as_str().into();
+        }
+        listed
     }
 
     /// Returns when the port is free.
@@ -116,6 +124,15 @@ impl Copies {
         let place = self.places.clone().try_acquire_owned().map_err(too_many)?;
         let mut config = self.original.config.clone();
         let listen = ListenAddress { host: listener.config.listen.host.clone(), port: 0 };
+        let has_registry = wanted.registry.unwrap_or(config.registry.listen.is_some());
+        // The registry takes the ports from the other end, since the copy tries the first one for Kafka.
+        let mut registry_ports = self.ports_to_try(id, None)?;
+        registry_ports.retain(|port| has_registry && Some(*port) != wanted.port);
+        if has_registry && registry_ports.is_empty() {
+            return Err(Refusal::Impossible("a copy with a registry needs two ports of --copy-ports".into()));
+        }
+        // It is as open as the copy's only listener.
+        config.registry = Registry { listen: None, listener: None, tls: Default::default(), ..config.registry };
         config.kafka = Kafka { listen, advertise: Some(advertise), ..Kafka::default() };
         config.admin.enabled = false;
         config.audit = Default::default();
@@ -124,7 +141,7 @@ impl Copies {
         config.limits.shutdown_ms = Millis(0);
         let idle = wanted.idle_ms.map_or(IDLE, Duration::from_millis);
         let (started, result) = oneshot::channel();
-        tokio::spawn(self.clone().run(Start { id, config, ports, idle, started, _place: place }));
+        tokio::spawn(self.clone().run(Start { id, config, ports, registry_ports, idle, started, _place: place }));
         let copy = result.await.map_err(|_| Refusal::Impossible("the broker is stopping".into()))??;
         remove_members(copy.control.broker()).await;
         Ok(copy)
@@ -148,7 +165,7 @@ impl Copies {
     /// Runs a copy until it ends. The box ends the recursion of types: a broker contains this future.
     fn run(self: Arc<Self>, start: Start) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(async move {
-            let Start { id, mut config, ports, idle, started, _place } = start;
+            let Start { id, mut config, ports, mut registry_ports, idle, started, _place } = start;
             // With checkpoints, the copy need not read its logs. Without one, its start only takes longer.
             for partition in self.original.partitions.all().iter().filter(|it| it.uncheckpointed_bytes() > 0) {
                 let _ = partition.save_checkpoint().await;
@@ -156,8 +173,12 @@ impl Copies {
             let shared = Shared { engine: Arc::new(self.shared.engine.copy()), ..self.shared.clone() };
             let (stop, (_ending, ended)) = (Arc::new(Notify::new()), watch::channel(()));
             let (mut started, mut failure, broker) = (Some(started), None, OnceLock::new());
-            for port in ports {
+            let mut ports = ports.into_iter().peekable();
+            while let Some(&port) = ports.peek() {
+                let registry_port = registry_ports.last().copied();
                 config.kafka.listen.port = port;
+                config.registry.listen =
+                    registry_port.map(|port| ListenAddress { port, ..config.kafka.listen.clone() });
                 let faults = Some(Options { copy_ports: None, shared: Some(shared.clone()) });
                 let mut stopping = self.stopping.clone();
                 let shutdown = async {
@@ -174,8 +195,10 @@ impl Copies {
                     };
                     broker.get_or_init(|| control.broker().clone());
                     let (bootstrap, port) = (advertised.to_string(), bound.port());
-                    let copy =
-                        Arc::new(Copy { id, bootstrap, port, control, stop: stop.clone(), ended: ended.clone() });
+                    let host = bootstrap.rsplit_once(':').map_or("", |(host, _)| host);
+                    let registry = up.registry.map(|bound| format!("http://{host}:{}", bound.port()));
+                    let (stop, ended) = (stop.clone(), ended.clone());
+                    let copy = Arc::new(Copy { id, bootstrap, port, registry, control, stop, ended });
                     lock(&self.running).insert(id, copy.clone());
                     // If the test has gone, the copy ends when it has been idle.
                     let _ = started.take().map(|started| started.send(Ok(copy)));
@@ -184,7 +207,10 @@ impl Copies {
                     server::run(config.clone(), StartOptions { faults, ..Default::default() }, shutdown, announce)
                         .await
                         .err();
-                if !matches!(failure, Some(ServeError::Listen { .. })) {
+                let Some(ServeError::Listen { address, .. }) = &failure else { break };
+                if registry_port.is_none_or(|port| !address.ends_with(&format!(":{port}"))) {
+                    ports.next();
+                } else if registry_ports.pop().is_some() && registry_ports.is_empty() {
                     break;
                 }
             }
@@ -212,6 +238,8 @@ struct Start {
     config: Config,
     /// The first free one is used.
     ports: Vec<u16>,
+    /// The last free one is used. Empty without a registry.
+    registry_ports: Vec<u16>,
     idle: Duration,
     started: oneshot::Sender<Result<Arc<Copy>, Refusal>>,
     _place: OwnedSemaphorePermit,
@@ -222,8 +250,10 @@ async fn without_clients(broker: &OnceLock<Arc<Broker>>, idle: Duration) {
     let (mut since, mut accepted) = (Instant::now(), 0);
     loop {
         tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
-        let Some(metrics) = broker.get().map(|broker| &broker.metrics) else { continue };
-        let accepted_before = std::mem::replace(&mut accepted, metrics.connections_accepted.get());
+        let Some(Broker { metrics, schemas, .. }) = broker.get().map(|broker| &**broker) else { continue };
+        // A request to the registry counts like a new connection.
+        let visits = metrics.connections_accepted.get() + schemas.sample().requests;
+        let accepted_before = std::mem::replace(&mut accepted, visits);
         if metrics.connections.get() > 0 || accepted != accepted_before {
             since = Instant::now();
         } else if since.elapsed() >= idle {

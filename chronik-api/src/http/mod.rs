@@ -1,9 +1,11 @@
-//! HTTP/1 with limits, for the admin endpoint, its page, and the routes of a broker for tests.
+//! HTTP/1 with limits, for the admin endpoint, its page, the schema registry, and the routes of a broker for tests.
 //!
-//! [`server`] accepts connections. [`router`] finds the route of a request, admits the client and reads the body. [`origin`]
-//! refuses other web sites.
+//! [`server`] accepts connections. [`router`] finds the route of a request by its [`path`], admits the client and reads the
+//! [`body`]. [`origin`] refuses other web sites.
 
+pub mod body;
 pub mod origin;
+pub mod path;
 pub mod router;
 pub mod server;
 

@@ -1,23 +1,23 @@
 //! A table of routes. Before a handler runs, its client is admitted and its body is read, in this order.
 
-use super::{Answer, Error, JSON, Response, refuse};
+pub use super::body::Takes;
+
+use super::{Answer, Error, Response, path};
 use bytes::Bytes;
 use chronik_host::identity::Identity;
+use chronik_host::kafka::authentication::http::LastLogin;
+use chronik_host::runtime::memory_budget::MemoryBudget;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
+use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body, Incoming};
-use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
+use hyper::header::{ALLOW, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{HeaderMap, Method, StatusCode, Uri};
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The timeout for a request's body.
-const BODY_WITHIN: Duration = Duration::from_secs(10);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// A response whose body is complete or a stream.
@@ -41,6 +41,10 @@ pub struct Request {
     pub visitor: Visitor,
     /// The part of the path that the route's `*` stands for.
     pub rest: Option<String>,
+    /// The decoded segments of the path that the route's `{}` stand for.
+    pub parameters: Vec<String>,
+    /// That of the connection.
+    pub last_login: Arc<LastLogin>,
     pub body: Bytes,
 }
 
@@ -60,31 +64,15 @@ pub trait Service: Send + Sync + 'static {
     fn path(uri: &Uri) -> &str {
         uri.path()
     }
-}
 
-/// The body that a route takes.
-#[derive(Clone, Copy)]
-pub struct Takes {
-    pub media_types: &'static [&'static str],
-    pub bytes_max: usize,
-}
+    /// The budget for the bodies of requests. Without one, the number of connections bounds their memory.
+    fn memory(&self) -> Option<&MemoryBudget> {
+        None
+    }
 
-impl Takes {
-    /// Forms and scripts of other web sites cannot declare a body as JSON. The size is the default maximum of a record.
-    pub const JSON: Self = Self { media_types: &[JSON], bytes_max: 1 << 20 };
-
-    pub async fn read(self, headers: &HeaderMap, body: Incoming) -> Result<Bytes, Error> {
-        let Self { media_types, bytes_max } = self;
-        let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()?.split(';').next()).unwrap_or_default();
-        if !media_types.iter().any(|known| known.eq_ignore_ascii_case(kind.trim())) {
-            let why = format!("the request needs the header Content-Type: {}", media_types.join(" or "));
-            return refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, why);
-        }
-        let Ok(Ok(body)) = tokio::time::timeout(BODY_WITHIN, Limited::new(body, bytes_max).collect()).await else {
-            let why = format!("the body must have at most {bytes_max} bytes, and arrive within {BODY_WITHIN:?}");
-            return refuse(StatusCode::BAD_REQUEST, why);
-        };
-        Ok(body.to_bytes())
+    /// The maximum number of connections from one address.
+    fn connections_of_address_max(&self) -> usize {
+        usize::MAX
     }
 }
 
@@ -97,7 +85,7 @@ pub struct Route<S: Service> {
 }
 
 impl<S: Service> Route<S> {
-    /// Without `methods`, it is for all methods. A `*` at the end of `path` stands for any text.
+    /// Without `methods`, it is for all methods. `path` is a pattern of [`path`].
     pub fn new<
         B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
         F: Future<Output = Answer<B>> + Send + 'static,
@@ -105,7 +93,7 @@ impl<S: Service> Route<S> {
         methods: &'static [&'static str],
         path: &'static str,
         callers: S::Callers,
-        handler: fn(Arc<S>, Request) -> F,
+        handler: impl Fn(Arc<S>, Request) -> F + Send + Sync + 'static,
     ) -> Self {
         let handler: Handler<S> = Box::new(move |service, request| handler(service, request).map_ok(boxed).boxed());
         Self { methods, path, callers, takes: None, handler }
@@ -116,7 +104,7 @@ impl<S: Service> Route<S> {
     }
 
     pub fn is_for(&self, path: &str) -> bool {
-        self.path.strip_suffix('*').map_or(path == self.path, |start| path.starts_with(start))
+        path::matches(self.path, path)
     }
 }
 
@@ -146,7 +134,12 @@ impl<S: Service> Router<S> {
         })
     }
 
-    pub async fn respond(&self, request: hyper::Request<Incoming>, visitor: Visitor) -> AnyResponse {
+    pub async fn respond(
+        &self,
+        request: hyper::Request<Incoming>,
+        visitor: Visitor,
+        last_login: Arc<LastLogin>,
+    ) -> AnyResponse {
         let (head, body) = request.into_parts();
         let path = S::path(&head.uri);
         let route = match self.find(head.method.as_str(), path) {
@@ -155,11 +148,13 @@ impl<S: Service> Router<S> {
         };
         let rest = route.path.strip_suffix('*').map(|start| path[start.len()..].to_owned());
         let (method, uri, headers) = (head.method, head.uri.clone(), head.headers);
-        let mut request = Request { method, uri, headers, visitor, rest, body: Bytes::new() };
+        let mut request =
+            Request { method, uri, headers, visitor, rest, parameters: Vec::new(), last_login, body: Bytes::new() };
         let answer = async {
             request.visitor.identity = self.service.admit(route.callers, &request).await?;
+            request.parameters = path::parameters(route.path, path)?;
             if let Some(takes) = route.takes {
-                request.body = takes.read(&request.headers, body).await?;
+                request.body = takes.read_with(&request.headers, body, self.service.memory()).await?;
             }
             (route.handler)(self.service.clone(), request).await
         };

@@ -8,8 +8,11 @@ use crate::tls::expect_tls;
 use crate::tls::refused::Refused;
 use chronik_commands::http::Stream;
 use chronik_host::identity::Identity;
+use chronik_host::kafka::authentication::http::LastLogin;
 use futures_util::FutureExt;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use std::collections::HashMap;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,6 +53,8 @@ pub async fn accept(
 ) {
     let (stop, stopping) = watch::channel(false);
     let (mut shutdown, mut tasks) = (pin!(shutdown), tokio::task::JoinSet::new());
+    // Each task holds a clone of the entry of its client's address.
+    let mut by_address: HashMap<IpAddr, Arc<()>> = HashMap::new();
     loop {
         let accepted = tokio::select! {
             biased;
@@ -58,10 +63,21 @@ pub async fn accept(
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            // Connections above the limit are closed without a response. Scrapers retry, and a queue would need another limit.
-            Ok(_) if tasks.len() >= connections_max => {}
-            Ok((socket, _)) => {
-                tasks.spawn(serve(name, socket, credentials.clone(), router.clone(), stopping.clone()));
+            Ok((socket, peer)) => {
+                if by_address.len() > 2 * tasks.len() {
+                    by_address.retain(|_, place| Arc::strong_count(place) > 1);
+                }
+                let place = by_address.entry(peer.ip()).or_default();
+                let of_address = Arc::strong_count(place) - 1;
+                // Connections above a limit are closed without a response. Clients retry, and a queue would need another limit.
+                if tasks.len() >= connections_max || of_address >= router.service.connections_of_address_max() {
+                    let (client, open) = (peer.ip(), tasks.len());
+                    tracing::warn!(target: LOGGER, %client, open, of_address, "{name} has too many connections, and closes a new one");
+                    continue;
+                }
+                let place = place.clone();
+                let connection = serve(name, socket, credentials.clone(), router.clone(), stopping.clone());
+                tasks.spawn(connection.map(move |()| drop(place)));
             }
             Err(why) => {
                 // The most likely cause is a lack of file descriptors. An immediate retry would spin.
@@ -86,6 +102,8 @@ pub async fn serve(
 ) {
     let Ok(peer) = socket.peer_addr() else { return };
     let own = socket.local_addr().ok().map(|own| own.ip());
+    // Without it, the end of a response may wait for the client's acknowledgement.
+    let _ = socket.set_nodelay(true);
     let handshake = async {
         let Some(credentials) = credentials else {
             return Ok((Box::new(socket) as Box<dyn Stream>, Identity::anonymous()));
@@ -114,7 +132,8 @@ pub async fn serve(
         Err(why) => return tracing::debug!(target: LOGGER, %peer, reason = %why, "a client of {name} began no TLS"),
     };
     let visitor = Visitor { peer, own, identity };
-    let respond = |request| router.respond(request, visitor.clone()).never_error().boxed();
+    let last_login = Arc::new(LastLogin::default());
+    let respond = |request| router.respond(request, visitor.clone(), last_login.clone()).never_error().boxed();
     let mut http = hyper::server::conn::http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(HEAD_WITHIN)

@@ -108,6 +108,7 @@ impl Collector for Scrape {
         remote::encode(&self.snapshot.remote, &mut families)?;
         shares::encode(&self.snapshot.shares, &mut families)?;
         shares::encode_lags(&self.snapshot.share_lags, &mut families)?;
+        self.registry(&mut families)?;
         self.transactions(&mut families)
     }
 }
@@ -209,7 +210,22 @@ impl Scrape {
         ];
         totals.into_iter().try_for_each(|(name, help, value)| {
             out.counters(name, help, topics.iter().map(|(name, topic)| ([("topic", name.as_str())], value(topic))))
-        })
+        })?;
+        let (mut records, mut refused) = (Vec::new(), Vec::new());
+        for (name, topic) in &topics {
+            let (name, counts) = (("topic", name.as_str()), &topic.validation);
+            let results = [("valid", &counts.valid), ("invalid", &counts.invalid), ("unchecked", &counts.unchecked)];
+            if results.iter().any(|(_, count)| count.get() > 0) {
+                records.extend(results.map(|(result, count)| ([name, ("result", result)], count.get())));
+                refused.push(([name], counts.refused_batches.get()));
+            }
+        }
+        out.counters("chronik_schema_validation_records", "Records of topics that validate schemas", records)?;
+        out.counters(
+            "chronik_schema_validation_refused_batches",
+            "Batches with invalid records that were refused",
+            refused,
+        )
     }
 
     fn storage(&self, out: &mut Families<'_>) -> fmt::Result {
@@ -385,6 +401,15 @@ impl Scrape {
         ];
         let omitted = out.lags(gauges, groups.iter().map(|group| (&group.group, &group.partitions)))?;
         out.gauge("chronik_group_partitions_omitted", "Group partitions too many to be shown one by one", omitted)
+    }
+
+    fn registry(&self, out: &mut Families<'_>) -> fmt::Result {
+        let sample = self.snapshot.registry;
+        out.gauge("chronik_schema_subjects", "Subjects of the registry, on its leader", sample.size.subjects as i64)?;
+        out.gauge("chronik_schema_versions", "Their versions", sample.size.versions as i64)?;
+        out.gauge("chronik_schema_stored_bytes", "What counts for the registry's limit", sample.size.bytes as i64)?;
+        out.counter("chronik_schema_requests", "Requests to the registry from clients of this node", sample.requests)?;
+        out.counter("chronik_schema_requests_unavailable", "Those that no leader has answered", sample.unavailable)
     }
 
     fn transactions(&self, out: &mut Families<'_>) -> fmt::Result {

@@ -7,7 +7,7 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 const HTML: &str = include_str!("web/page.html");
 const STYLE: &str = include_str!("web/page.css");
 /// They are concatenated to one script, in this order.
-const SCRIPTS: [&str; 8] = [
+const SCRIPTS: [&str; 9] = [
     include_str!("web/text.js"),
     include_str!("web/elements.js"),
     include_str!("web/overview.js"),
@@ -15,6 +15,7 @@ const SCRIPTS: [&str; 8] = [
     include_str!("web/changes.js"),
     include_str!("web/topics.js"),
     include_str!("web/groups.js"),
+    include_str!("web/schemas.js"),
     include_str!("web/main.js"),
 ];
 

@@ -32,6 +32,8 @@ pub(crate) struct Guard {
     records: AdminRecords,
     /// Clients have only the rights that ACLs give them.
     has_authorization: bool,
+    /// A Kafka listener asks for a login.
+    has_logins: bool,
     /// Every client has proved who it is.
     is_restricted: bool,
     /// Set when the broker has started.
@@ -55,6 +57,7 @@ impl Guard {
             origins: Origins::new(names, true),
             records: config.admin.records,
             has_authorization: config.authorization.enabled,
+            has_logins: config.listeners().iter().any(|it| it.sasl.is_on() || it.tls.client_auth != ClientAuth::None),
             is_restricted: config.admin.token_file.is_some() || config.admin.tls.client_auth != ClientAuth::None,
             key: OnceLock::new(),
         }
@@ -104,6 +107,23 @@ impl Guard {
                 .into());
         }
         self.check_key(headers, "see records")
+    }
+
+    /// Checks that the client may ask the schema registry. Where its clients need no login, everyone may, as for the names of
+    /// topics. Otherwise the client has proved who it is, or may see records.
+    pub fn check_schemas(&self, headers: &HeaderMap, visitor: &Visitor) -> Result<(), Error> {
+        let has_proved =
+            matches!(visitor.identity.method, AuthenticationMethod::Token | AuthenticationMethod::Certificate);
+        if has_proved
+            || !(self.has_authorization || self.has_logins)
+            || self.check_records(headers, visitor, || false).is_ok()
+        {
+            return Ok(());
+        }
+        let why = "Clients of this broker log in or need rights, so schemas are shown only to those who may see records here, or \
+                   who open this page with the token of the admin endpoint (admin.token_file) or with a certificate \
+                   (admin.tls.client_auth). `chronik schema list` prints them.";
+        refuse(StatusCode::FORBIDDEN, why)
     }
 
     /// Checks that the client may change topics and groups.
@@ -222,6 +242,23 @@ mod tests {
         assert_eq!(all.open_key(|| panic!("it needs no key")), None);
         assert_eq!(all.check_records(&direct, &elsewhere, || false), Ok(()));
         assert!(guard(AdminRecords::Off).check_records(&with_key(&[]), &here, || true).is_err());
+    }
+
+    #[test]
+    fn schemas_need_a_proof_where_clients_log_in() {
+        use AuthenticationMethod::{Certificate, None as Anonymous, Token};
+        let direct = headers(&[("host", "localhost")]);
+        let shows =
+            |guard: &Guard, method| guard.check_schemas(&direct, &visitor("10.0.0.6", "10.0.0.5", method)).is_ok();
+        assert!(shows(&guard(AdminRecords::Off), Anonymous));
+        for (has_logins, has_authorization, records, to_anyone) in [
+            (true, false, AdminRecords::Local, false),
+            (true, false, AdminRecords::All, true),
+            (false, true, AdminRecords::All, false),
+        ] {
+            let guard = Guard { has_logins, has_authorization, ..guard(records) };
+            assert_eq!([Anonymous, Certificate, Token].map(|method| shows(&guard, method)), [to_anyone, true, true]);
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! - [`overview`]: the JSON data of all views except the records, from the samples of `crate::status`. [`moves`]: its part on
 //!   drains, rebalances and other moves.
 //! - [`records`]: the newest records of a topic. [`changes`]: what the page can change on a broker for development.
+//! - [`schemas`]: subjects and the validation of topics. [`decoding`]: keys and values that have a schema.
 //! - [`guard`]: access control. [`key`]: the key for records. [`cache`]: keeps responses.
 //! - [`document`]: the HTML document. Its HTML, CSS and JavaScript are in `web`.
 //!
@@ -11,12 +12,14 @@
 
 mod cache;
 mod changes;
+mod decoding;
 mod document;
 pub mod guard;
 pub mod key;
 mod moves;
 mod overview;
 mod records;
+mod schemas;
 
 use crate::cluster::StartOptions;
 use crate::config::{Config, Listener};
@@ -25,6 +28,7 @@ use crate::observed::Observed;
 use crate::readiness::Readiness;
 use crate::status::{CACHE_FOR, Sampler, cluster_snapshot};
 use cache::ResponseCache;
+use chronik_client::schemas::subject;
 use chronik_client::{To, groups};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
@@ -36,12 +40,14 @@ use chronik_host::metrics::Metrics;
 use chronik_host::runtime::lock;
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::fetch::FetchRequest;
+use decoding::Decoding;
 use futures_util::future::join_all;
 use guard::{Guard, Visitor};
 use hyper::header::ACCEPT;
 use hyper::{HeaderMap, StatusCode, Uri};
 use key::PageKey;
-use records::Filter;
+use records::{Filter, Reading};
+use schemas::Registry;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -136,12 +142,20 @@ impl Page {
         if what == "records" {
             self.check_records(broker, headers, visitor, name).or_else(|why| refuse(StatusCode::FORBIDDEN, why))?;
         }
+        if what.starts_with("subject") {
+            self.guard.check_schemas(headers, visitor)?;
+        }
         let key = uri.path_and_query().map_or(what, |asked| asked.as_str());
+        // What the registry answers depends on the visitor's rights.
+        let (registry, own_key) = (Registry::new(broker, visitor), format!("{key} {:?}", visitor.identity));
+        let version = asked.get("version").map(String::as_str);
         match what {
             "state" => self.cache.get(key, async { found(self.state(broker).await) }).await,
             "topic" => self.cache.get(key, self.topic(broker, name)).await,
             "group" => self.cache.get(key, self.group(broker, name)).await,
-            "records" => self.cache.get(key, self.records(broker, name, &asked)).await,
+            "records" => self.cache.get(&own_key, self.records(broker, &registry, name, &asked)).await,
+            "subjects" => self.cache.get(&own_key, registry.subjects()).await,
+            "subject" => self.cache.get(&own_key, registry.subject(name, version)).await,
             _ => refuse(
                 StatusCode::NOT_FOUND,
                 "There is no such data. Reload the page: the broker may be another version.",
@@ -186,7 +200,10 @@ impl Page {
     }
 
     async fn topic(&self, broker: &Arc<Broker>, name: &str) -> Answer {
-        overview::topic(&self.sampler.samples(broker).await, name).map_or_else(|| no_topic(name), found)
+        let Some(mut shown) = overview::topic(&self.sampler.samples(broker).await, name) else { return no_topic(name) };
+        shown["validation"] =
+            json!(broker.metadata.image().topic(name).map(|topic| schemas::validation(broker, topic)));
+        found(shown)
     }
 
     async fn group(&self, broker: &Arc<Broker>, name: &str) -> Answer {
@@ -223,7 +240,13 @@ impl Page {
         found(group)
     }
 
-    async fn records(&self, broker: &Arc<Broker>, name: &str, asked: &BTreeMap<String, String>) -> Answer {
+    async fn records(
+        &self,
+        broker: &Arc<Broker>,
+        registry: &Registry,
+        name: &str,
+        asked: &BTreeMap<String, String>,
+    ) -> Answer {
         let image = broker.metadata.image();
         let Some(topic) = image.topic(name) else { return no_topic(name) };
         let number = |key: &str| asked.get(key).filter(|text| !text.is_empty()).map(|text| text.parse::<i64>());
@@ -267,13 +290,22 @@ impl Page {
             ));
         }
         let filter = Filter { text: asked.get("text").cloned().unwrap_or_default(), until_ms };
+        // Without a registry, and in internal topics, no bytes are a schema id.
+        let context = topic.config.schemas.as_ref().map_or("", |rules| &rules.context);
+        let decoded = (image.registry_topic().is_some() && !topic.internal)
+            .then(|| (registry.clone(), subject::join(context, name)));
         let mut readings = Vec::new();
         for (leader, leaders) in leaders {
             let Some(address) = self.address(broker, &image, leader) else { continue };
             let of_leader =
                 chronik_client::Topic { name: name.to_owned(), id: chronik_proto_kafka::Uuid(topic.id.0), leaders };
-            let (filter, before) = (filter.clone(), before.clone());
-            let read = move |client: &mut chronik_client::Client| records::read(client, &of_leader, &before, &filter);
+            let (filter, before, decoded) = (filter.clone(), before.clone(), decoded.clone());
+            let read = move |client: &mut chronik_client::Client| {
+                let mut reading =
+                    Reading::new(&filter, decoded.map(|(registry, topic)| Decoding::new(registry, topic)));
+                let read = records::read(client, &of_leader, &before, &filter, &mut reading)?;
+                Ok((read, reading.hindrance()))
+            };
             readings.push(async move {
                 let read = self.sampler.readers.ask(leader, &address, RECORDS_TIMEOUT, read).await;
                 read.map_err(|why| format!("Node {leader} at {address} was not read: {why}"))
@@ -282,7 +314,10 @@ impl Page {
         let mut reads = Vec::new();
         for read in join_all(readings).await {
             match read {
-                Ok(read) => reads.extend(read),
+                Ok((read, hindrance)) => {
+                    reads.extend(read);
+                    missing.extend(hindrance);
+                }
                 Err(why) => missing.push(why),
             }
         }

@@ -4,10 +4,12 @@
 //! bytes and a search needs few requests. Bytes and time are limited. The response contains the offsets where reading
 //! stopped, and the next request continues there.
 
+use super::decoding::Decoding;
 use chronik_client::compression::records::StampedRecord;
 use chronik_client::fetcher::{Fetcher, Position, batches};
 use chronik_client::leaders::Led;
 use chronik_client::records::Unread;
+use chronik_client::schemas::decoder::{Decoded, Part};
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, Topic, check};
 use chronik_core::batch::Record;
 use chronik_proto_kafka::{ErrorCode, Records};
@@ -45,6 +47,48 @@ pub(super) struct Filter {
     pub until_ms: Option<i64>,
 }
 
+/// How the records of one broker are searched and shown.
+pub(super) struct Reading {
+    /// The text of the filter in lower case.
+    needle: String,
+    decoding: Option<Decoding>,
+}
+
+impl Reading {
+    pub fn new(filter: &Filter, decoding: Option<Decoding>) -> Self {
+        Self { needle: filter.text.to_lowercase(), decoding }
+    }
+
+    /// Why records with a schema may be shown and searched as bytes.
+    pub fn hindrance(&self) -> Option<String> {
+        Some(format!("Some records were not decoded. {}", self.decoding.as_ref()?.hindrance.as_ref()?))
+    }
+
+    /// The record as JSON, if it contains the text in a header, or in its key or value as they are stored or decoded.
+    fn show(&mut self, record: &Record<'_>) -> Option<Value> {
+        let decode = |part| (part, self.decoding.as_mut().map_or(Decoded::Plain, |it| it.decode(record, part)));
+        let decoded = [Part::Key, Part::Value].map(decode);
+        let has_text = |(_, it): &(Part, Decoded)| matches!(it, Decoded::Json { json, .. } if contains(json.as_bytes(), &self.needle));
+        if !matches(record, &self.needle) && !decoded.iter().any(has_text) {
+            return None;
+        }
+        let mut shown = record_json(record);
+        for (part, decoded) in decoded {
+            match decoded {
+                Decoded::Plain => {}
+                Decoded::Json { id, json, origin } => {
+                    let (subject, version) = origin.version.as_ref().map(|it| (&it.subject, it.version)).unzip();
+                    let schema = json!({ "id": id.to_string(), "subject": subject, "version": version });
+                    let text = &json[..json.floor_char_boundary(TEXT_BYTES_MAX)];
+                    shown[part.name()] = json!({ "text": text, "bytes": json.len(), "schema": schema });
+                }
+                Decoded::Failed { why, .. } => shown[part.name()]["undecoded"] = why.into(),
+            }
+        }
+        Some(shown)
+    }
+}
+
 /// One record as JSON.
 #[derive(Clone, Debug)]
 pub(super) struct FoundRecord {
@@ -74,6 +118,7 @@ pub(super) fn read(
     topic: &Topic,
     before: &BTreeMap<i32, i64>,
     filter: &Filter,
+    reading: &mut Reading,
 ) -> Result<Vec<PartitionRecords>, ClientError> {
     let (starts, mut ends) = (client.offsets(topic, EARLIEST)?, client.offsets(topic, LATEST)?);
     if let Some(until_ms) = filter.until_ms {
@@ -81,7 +126,6 @@ pub(super) fn read(
         let found = client.offsets(topic, until_ms)?;
         ends.extend(found.into_iter().filter(|(_, offset)| *offset >= 0));
     }
-    let needle = filter.text.to_lowercase();
     let deadline = Instant::now() + READ_FOR;
     let bytes_max = READ_BYTES_MAX / ends.len().max(1);
     let mut all = Vec::new();
@@ -89,20 +133,19 @@ pub(super) fn read(
         let end = before.get(&partition).map_or(end, |before| end.min(*before));
         let start = starts.get(&partition).copied().unwrap_or(0);
         let mut records = PartitionRecords { partition, start, from: end, ..PartitionRecords::default() };
-        records.read_backwards(client, led, &needle, bytes_max, deadline)?;
+        records.read_backwards(client, led, reading, bytes_max, deadline)?;
         all.push(records);
     }
     Ok(all)
 }
 
 impl PartitionRecords {
-    /// Finds the newest records before `from` that contain `needle`, which must be in lower case. Moves `from` back over the
-    /// records that were read.
+    /// Finds the newest records before `from` that match the search. Moves `from` back over the records that were read.
     fn read_backwards(
         &mut self,
         client: &mut Client,
         led: &Led,
-        needle: &str,
+        reading: &mut Reading,
         bytes_max: usize,
         deadline: Instant,
     ) -> Result<(), ClientError> {
@@ -122,7 +165,7 @@ impl PartitionRecords {
             check(data.error_code, None, || format!("reading {led}"))?;
             let records = data.records.unwrap_or_default();
             bytes += records.len();
-            let Some(mut window) = self.window(&records, begin, needle) else {
+            let Some(mut window) = self.window(&records, begin, reading) else {
                 // The response does not reach the end of the window, so its newest records are missing. Retry with a
                 // smaller window.
                 width = (width / 8).max(1);
@@ -137,13 +180,13 @@ impl PartitionRecords {
     }
 
     /// The last matching records from `begin` up to `from` that there is room for; `None` if `records` ends before `from`.
-    fn window(&mut self, records: &Records, begin: i64, needle: &str) -> Option<Window> {
+    fn window(&mut self, records: &Records, begin: i64, reading: &mut Reading) -> Option<Window> {
         let (mut window, mut read, mut unreadable) = (Window::default(), 0, Vec::new());
         let (partition, end, room) = (self.partition, self.from, SHOWN_MAX - self.found.len());
         let mut take = |&StampedRecord { offset, timestamp_ms, ref record }: &StampedRecord<'_>| {
             read += 1;
-            if matches(record, needle) {
-                window.found.push_back(FoundRecord { offset, timestamp_ms, shown: record_json(record) });
+            if let Some(shown) = reading.show(record) {
+                window.found.push_back(FoundRecord { offset, timestamp_ms, shown });
                 if window.found.len() > room {
                     window.found.pop_front();
                     window.is_cut = true;
@@ -180,12 +223,17 @@ struct Window {
     is_cut: bool,
 }
 
-/// Whether a key, value or header contains `needle`, which must be in lower case.
-fn matches(record: &Record<'_>, needle: &str) -> bool {
-    let contains = |bytes: &[u8]| match needle.is_ascii() {
+/// Whether the bytes contain `needle`, which must be in lower case and not empty.
+fn contains(bytes: &[u8], needle: &str) -> bool {
+    match needle.is_ascii() {
         true => bytes.windows(needle.len()).any(|part| part.eq_ignore_ascii_case(needle.as_bytes())),
         false => String::from_utf8_lossy(bytes).to_lowercase().contains(needle),
-    };
+    }
+}
+
+/// Whether a key, value or header contains `needle`, which must be in lower case.
+fn matches(record: &Record<'_>, needle: &str) -> bool {
+    let contains = |bytes: &[u8]| contains(bytes, needle);
     needle.is_empty()
         || [record.key, record.value].into_iter().flatten().any(contains)
         || record.headers().any(|header| contains(header.key) || header.value.is_some_and(contains))

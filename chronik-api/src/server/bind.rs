@@ -6,6 +6,7 @@ use super::monitoring::Monitoring;
 use crate::audit::Audit;
 use crate::cluster::StartOptions;
 use crate::config::Config;
+use crate::registry;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::Runtime;
 use chronik_host::runtime::clock::Clock;
@@ -22,6 +23,8 @@ pub struct Bound {
     pub options: StartOptions,
     /// Empty once the broker accepts connections.
     pub listeners: Vec<BoundListener>,
+    /// `None` if the schema registry is off, and once it answers.
+    pub registry: Option<registry::Bound>,
     pub metrics: Arc<Metrics>,
     pub audit: Audit,
     pub monitoring: Monitoring,
@@ -40,12 +43,13 @@ pub async fn bind(config: &Config, options: StartOptions) -> Result<Bound, Serve
     };
     let (stop, stopping) = watch::channel(false);
     let listeners = clients::bind(config).await?;
+    let registry = clients::bind_registry(config, &listeners, stopping.clone()).await?;
     let metrics = Arc::new(Metrics::default());
     let audit = Audit::open(&config.audit, config.node.id, clock, metrics.clone())?;
     let parts = (metrics.clone(), audit.log.clone());
     let monitoring = Monitoring::start(config, &options, clock, &listeners, parts, stopping).await?;
     tokio::spawn(options.manager.clone().follow(monitoring.readiness.clone()));
-    Ok(Bound { clock, runtime, memory, options, listeners, metrics, audit, monitoring, stop })
+    Ok(Bound { clock, runtime, memory, options, listeners, registry, metrics, audit, monitoring, stop })
 }
 
 impl Bound {

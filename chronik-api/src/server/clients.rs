@@ -2,11 +2,12 @@
 
 use super::ServeError;
 use crate::config::reach::{self, Advertised};
-use crate::config::{Config, Listener};
+use crate::config::{Config, ListenAddress, Listener};
 use crate::faults::dispatch::WithFaults;
 use crate::faults::{Control, routes};
 use crate::kafka::admission::{self, ListenerAdmission};
 use crate::kafka::listener::{self, Shared};
+use crate::registry;
 use crate::tls::Acceptor;
 use crate::tls::credentials::ServerCredentials;
 use crate::tls::handshakes::{Handshakes, UNFINISHED_MAX};
@@ -25,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// The maximum number of elements per partition: a request may contain every partition with its topic and its replica …
@@ -58,22 +60,41 @@ pub async fn bind(config: &Config) -> Result<Vec<BoundListener>, ServeError> {
     let mut listeners = Vec::new();
     for (section, config) in config.listeners_with_sections() {
         let credentials = credentials(&config, &section)?;
-        let bind = TcpListener::bind(config.listen.pair()).await;
-        let (address, socket) = bind
-            .and_then(|socket| {
-                // Again, since Tokio's queue has room for 128.
-                rustix::net::listen(&socket, BACKLOG)?;
-                Ok((socket.local_addr()?, socket))
-            })
-            .map_err(|source| ServeError::Listen {
-                name: format!("listener {}", config.name),
-                address: format!("{}:{}", config.listen.host, config.listen.port),
-                source,
-            })?;
+        let (address, socket) = listen(format!("listener {}", config.name), &config.listen).await?;
         let advertised = reach::advertised(&config, address);
         listeners.push(BoundListener { config, address, advertised, credentials, socket });
     }
     Ok(listeners)
+}
+
+/// `name` is for the error.
+async fn listen(name: String, at: &ListenAddress) -> Result<(SocketAddr, TcpListener), ServeError> {
+    let bind = TcpListener::bind(at.pair()).await;
+    bind.and_then(|socket| {
+        // Again, since Tokio's queue has room for 128.
+        rustix::net::listen(&socket, BACKLOG)?;
+        Ok((socket.local_addr()?, socket))
+    })
+    .map_err(|source| ServeError::Listen { name, address: format!("{}:{}", at.host, at.port), source })
+}
+
+/// Reads the certificates of `registry.tls`. `None` if the registry has none of its own.
+pub fn registry_credentials(config: &Config) -> Result<Option<ServerCredentials>, ServeError> {
+    let own = config.registry_listener().filter(|_| config.registry.tls.cert.is_some());
+    own.map_or(Ok(None), |own| credentials(&Listener { name: registry::NAME.into(), ..own }, "registry"))
+}
+
+/// Binds the listener of the schema registry. `None` if it is off.
+pub async fn bind_registry(
+    config: &Config,
+    listeners: &[BoundListener],
+    stopping: watch::Receiver<bool>,
+) -> Result<Option<registry::Bound>, ServeError> {
+    let Some(own) = config.registry_listener() else { return Ok(None) };
+    let shared = || listeners.iter().find(|listener| listener.config.name == own.name)?.credentials.clone();
+    let credentials = registry_credentials(config)?.or_else(shared);
+    let socket = listen("the schema registry (registry.listen)".into(), &own.listen).await?;
+    Ok(Some(registry::Bound::new(config, own, socket, credentials, stopping)))
 }
 
 impl BoundListener {

@@ -167,6 +167,7 @@ async fn open_engines(
 /// Reads all certificates again when they change.
 fn watch_certificates(config: &Config, bound: &Bound) {
     let of_listeners = bound.listeners.iter().map(|listener| &listener.credentials);
+    let of_listeners = of_listeners.chain(bound.registry.iter().map(|registry| &registry.own_credentials));
     let for_clients = of_listeners.chain([&bound.monitoring.credentials]).flatten().map(ServerCredentials::renewable);
     let has_node_certificates = config.is_cluster() || config.cluster.tls.files().is_some();
     let for_nodes = has_node_certificates.then(|| bound.options.node_certificates.renewable());

@@ -111,6 +111,7 @@ pub async fn serve(
     let up = Up {
         listeners: listeners.iter().map(|it| (it.config.clone(), it.address, it.advertised.clone())).collect(),
         admin: monitoring.address,
+        registry: bound.registry.as_ref().map(|registry| registry.address),
         page_key: monitoring.open_page_key(config),
         engines: broker.partitions.engines().clone(),
         control,
@@ -119,6 +120,7 @@ pub async fn serve(
         tokio::spawn(clients::watch_hosts(clients::tls_hosts(&listeners), cluster.obstacles.clone()));
     }
     serving.accepting = clients::accept(listeners, &contexts, &shared, broker, up.control.as_ref());
+    serving.accepting.extend(bound.registry.take().map(|registry| registry.serve(broker.clone())));
     health::follow_start(broker, &monitoring.observed);
     serving.readiness.set_ready();
     bound.options.manager.ready();

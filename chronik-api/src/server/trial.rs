@@ -59,6 +59,7 @@ pub async fn run(config: &Config) -> Vec<Finding> {
     let mut trial = Trial { is_in_use: assemble::is_in_use(config), ..Trial::default() };
     trial.listeners(config).await;
     trial.admin_endpoint(config).await;
+    trial.registry(config).await;
     trial.nodes(config).await;
     trial.remote(config).await;
     if let Err(why) = Audit::check(&config.audit) {
@@ -143,6 +144,15 @@ impl Trial {
         if config.admin.enabled {
             self.address("admin.listen", &config.admin.listen, Transport::Tcp).await;
         }
+    }
+
+    async fn registry(&mut self, config: &Config) {
+        let Some(listen) = &config.registry.listen else { return };
+        match clients::registry_credentials(config) {
+            Ok(credentials) => self.certificates.extend(credentials.map(|credentials| credentials.renewable())),
+            Err(why) => self.unusable("registry.tls", why.source().unwrap_or(&why)),
+        }
+        self.address("registry.listen", listen, Transport::Tcp).await;
     }
 
     /// The connections to other nodes.

@@ -34,6 +34,8 @@ pub struct Running {
     pub addresses: Vec<SocketAddr>,
     /// The admin address; `None` unless it is enabled.
     pub admin: Option<SocketAddr>,
+    /// The address of the schema registry; `None` unless it is on.
+    pub registry: Option<SocketAddr>,
     /// The part of the web page's address that contains the key for records.
     pub page_key: Option<String>,
     stop: oneshot::Sender<()>,
@@ -82,13 +84,13 @@ pub async fn try_run_with(config: Config, options: StartOptions) -> Result<Runni
         };
         server::run(config, options, stopped, |_, now| {
             let addresses: Vec<_> = now.listeners.iter().map(|(_, bound, _)| *bound).collect();
-            let _ = up.send((addresses, now.admin, now.page_key.clone()));
+            let _ = up.send((addresses, now.admin, now.registry, now.page_key.clone()));
         })
         .await
     });
     match address.await {
-        Ok((addresses, admin, page_key)) => {
-            Ok(Running { address: addresses[0], addresses, admin, page_key, stop, task })
+        Ok((addresses, admin, registry, page_key)) => {
+            Ok(Running { address: addresses[0], addresses, admin, registry, page_key, stop, task })
         }
         Err(_) => Err(task.await.expect("it does not panic").expect_err("it has not served")),
     }
@@ -102,7 +104,7 @@ impl Running {
             drop((stopped.await, held));
             Ok(())
         });
-        Self { address, addresses: vec![address], admin: None, page_key: None, stop, task }
+        Self { address, addresses: vec![address], admin: None, registry: None, page_key: None, stop, task }
     }
 
     /// All metrics, as they are exposed.

@@ -59,6 +59,42 @@ fn the_page_of_a_secure_trial_cluster_shows_records() {
 }
 
 #[test]
+fn one_option_gives_each_node_the_registry() {
+    let dir = directory();
+    let trial = Trial::start(dir.path(), "3", &["--registry"]);
+    std::fs::write(dir.path().join("a.avsc"), "\"int\"").expect("written");
+    out(dir.path(), &["schema", "register", "a", "a.avsc", "--bootstrap", &trial.after("bootstrap ")]);
+    let urls = trial.after("registry ");
+    let found = urls.split(',').map(|url| out(dir.path(), &["schema", "get", "a", "--registry", url]));
+    assert_eq!(found.collect::<Vec<_>>(), ["\"int\"\n"; 3]);
+}
+
+#[test]
+fn the_registry_of_a_secure_trial_cluster_has_its_users_and_rights() {
+    let dir = directory();
+    let trial = Trial::start(dir.path(), "1", &["--secure", "--registry"]);
+    std::fs::write(dir.path().join("a.avsc"), "\"int\"").expect("written");
+    let url = trial.after("registry ");
+    assert!(trial.after("schemas ").ends_with(&format!("{url}/subjects")));
+    let login = "--ca trial/certs/ca.pem --user app --password-file trial/app.password";
+    for (subject, options, code, part) in [
+        ("app-a-value", login, 0, "registered"),
+        ("other-value", login, 1, "needs the right"),
+        ("app-a-value", "--ca trial/certs/ca.pem", 1, "--registry-user"),
+    ] {
+        let mut register = chronik(dir.path(), &["schema", "register", subject, "a.avsc", "--registry", &url]);
+        let output = register.args(options.split(' ')).output().expect("it runs");
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.code() == Some(code) && said.contains(part), "{subject} {options}: {said}");
+    }
+    let mut without_login = chronik(dir.path(), &["schema", "list", "--ca", "trial/certs/ca.pem", "--bootstrap"]);
+    let why = without_login.arg(trial.after("bootstrap ")).output().expect("it runs").stderr;
+    assert!(String::from_utf8_lossy(&why).contains("may expect a login"), "{}", String::from_utf8_lossy(&why));
+    let listed = out(dir.path(), &["schema", "list", "--command-config", "trial/app.properties"]);
+    assert!(listed.contains("app-a-value"), "{listed}");
+}
+
+#[test]
 fn a_tls_client_on_a_plaintext_port_of_a_node_is_named_in_the_log() {
     for transport in ["tcp", "grpc"] {
         let dir = directory();

@@ -178,3 +178,22 @@ fn a_volume_that_began_with_users_can_be_used_without() {
     let _open = image.start(&format!("{with_volume} KAFKA_LISTENERS=PLAINTEXT://$A"));
     assert!(image.has_faults());
 }
+
+#[test]
+fn one_variable_switches_the_registry_on_also_with_a_login() {
+    let (image, with_login) = (Image::new(), "KAFKA_CLIENT_USERS=a KAFKA_CLIENT_PASSWORDS=b KAFKA_LISTENERS=SASL_");
+    let register = "echo b >password; echo '\"int\"' | chronik schema register s - --registry $B";
+    let open = image.start("CHRONIK_REGISTRY__LISTEN=$B KAFKA_LISTENERS=PLAINTEXT://$A");
+    image.check(&[(register, 0, "registered, id 1")]);
+    drop(open);
+    let variables = format!("{with_login}PLAINTEXT://$A");
+    let _secured = image.start(&format!("CHRONIK_REGISTRY__LISTEN=$B {variables}"));
+    // In a container the registry listens on all addresses.
+    let check =
+        format!("CHRONIK_REGISTRY__LISTEN=0.0.0.0:${{B#*:}} {variables} chronik config print --kafka-variables");
+    image.check(&[
+        (register, 1, "--registry-user"),
+        (&format!("{register} --user a --password-file password"), 0, "registered, id 1"),
+        (&format!("{check} --config {IMAGE}/chronik.toml"), 0, "0.0.0.0"),
+    ]);
+}

@@ -33,7 +33,9 @@ mod private_state;
 mod produced;
 mod profiles;
 mod records_by_command;
+mod registry_listener;
 mod replicas_by_command;
+mod schema_commands;
 mod secure_commands;
 mod shadows;
 mod share_limits;
@@ -43,6 +45,7 @@ mod dev;
 #[cfg(target_os = "linux")]
 mod image_tools;
 mod many_commits;
+mod many_schemas;
 #[cfg(target_os = "linux")]
 mod signals;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]

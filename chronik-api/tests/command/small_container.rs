@@ -17,18 +17,18 @@ const ROUNDS: usize = 4;
 const BATCH_BYTES: usize = 4 << 20;
 
 /// A child of the control group of this process.
-struct Group(PathBuf);
+pub struct Group(pub PathBuf);
 
 impl Group {
     /// `None` if this machine or this user cannot create one.
-    fn new() -> Option<Self> {
+    pub fn named(name: &str) -> Option<Self> {
         let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
         let of = |kind: &str| groups.lines().find_map(|line| line.split_once(kind).map(|(_, path)| path.to_owned()));
         let (parent, limit) = match of(":memory:") {
             Some(path) => (format!("/sys/fs/cgroup/memory{path}"), "memory.limit_in_bytes"),
             None => (format!("/sys/fs/cgroup{}", of("0::")?), "memory.max"),
         };
-        let group = Self(PathBuf::from(parent).join(format!("chronik-test-{}", std::process::id())));
+        let group = Self(PathBuf::from(parent).join(format!("chronik-test-{name}-{}", std::process::id())));
         fs::create_dir(&group.0).ok()?;
         fs::write(group.0.join(limit), LIMIT_BYTES.to_string()).ok()?;
         Some(group)
@@ -55,7 +55,7 @@ fn batch() -> Bytes {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_requests_of_many_clients_do_not_exceed_the_limit_of_the_container() {
-    let Some(group) = Group::new() else {
+    let Some(group) = Group::named("records") else {
         eprintln!("NOT RUN: no control group with a memory limit can be created here");
         return;
     };

@@ -150,6 +150,7 @@ async fn a_partition_recovers_from_a_sync_that_failed_on_a_full_disk() {
         groups: OnceLock::new(),
         transactions: OnceLock::new(),
         share_states: OnceLock::new(),
+        schemas: OnceLock::new(),
     };
     metadata.listen(Arc::new(follow)).await.expect("it listens");
     let topic = TopicId([7; 16]);

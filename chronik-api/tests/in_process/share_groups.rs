@@ -277,6 +277,28 @@ async fn read_committed_omits_open_and_aborted_transactions() {
 }
 
 #[tokio::test]
+async fn dead_letters_are_not_validated_against_schemas() {
+    let broker = broker::start(|config| {
+        small(config);
+        crate::validation::with_registry(config);
+    })
+    .await;
+    let dead_letters =
+        [("errors.deadletterqueue.topic.name", "dlq.t"), ("errors.deadletterqueue.copy.record.enable", "true")];
+    let (mut client, topic) = prepare(&broker, &[EARLIEST, dead_letters[0], dead_letters[1]]).await;
+    let configs = [("errors.deadletterqueue.group.enable", "true"), (crate::validation::VALUES, "full")];
+    client.create_topic("dlq.t", 1, &configs).await;
+    let of_client = client.produce("dlq.t", -1, sealed(batch(&["no schema"]))).await;
+    assert_eq!(ErrorCode(of_client.error_code), ErrorCode::INVALID_RECORD);
+    client.produce("t", -1, sealed(batch(&["no schema"]))).await;
+    let mut worker = Worker::new(&broker, topic, "a").await;
+    worker.fetch().await;
+    assert_eq!(worker.acknowledge(0, &[REJECT]).await, ErrorCode::NONE);
+    until_start(&mut client, 1).await;
+    assert_eq!(letters(&mut client).await, ["t|0|0|queue|1|Offset rejected by client.|no schema"]);
+}
+
+#[tokio::test]
 async fn failed_records_get_dead_letters_if_the_topic_takes_them() {
     warnings();
     let broker = broker::start(small).await;

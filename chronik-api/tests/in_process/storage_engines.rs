@@ -79,6 +79,7 @@ async fn logs_in_memory_are_reported_as_lost_at_every_start() {
         groups: OnceLock::new(),
         transactions: OnceLock::new(),
         share_states: OnceLock::new(),
+        schemas: OnceLock::new(),
     };
     let id = |name: &str| LogId { topic: image.topic(name).expect("there").id, partition: 0 };
     let lost = follow.open_without_role(&image).await;

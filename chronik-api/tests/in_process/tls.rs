@@ -1,5 +1,7 @@
 //! Tests of TLS for clients, with a broker in this process.
 
+mod registry;
+
 use crate::broker::{NAMED_FETCH, NAMED_PRODUCE, Running, batch, produce_to, start, until};
 use chronik_api::config::{
     AdminRecords, ClientAuth, Config, HostCertificate, Millis, PrincipalRules, Principals, ServerTls, TlsVersion,

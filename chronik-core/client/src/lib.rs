@@ -8,6 +8,7 @@
 //! - [`operations`]: the commands and reports for which Kafka has no API. [`health`]: the report on health.
 //! - [`leaders`]: the offsets of partitions. [`fetcher`]: their batches. [`records`]: the records in these. [`reader`]: follows
 //!   topics. [`member`]: shares their partitions in a consumer group. [`worker`]: shares their records in a share group.
+//! - [`schemas`]: the requests of the schema registry.
 //! - [`compression`], [`scram`]: what clients and the broker both compute.
 //!
 //! It first requests each broker's versions (KIP-35), learns the leaders from metadata, sends each request to the right
@@ -29,6 +30,7 @@ pub mod producer;
 pub mod reader;
 pub mod records;
 mod sasl;
+pub mod schemas;
 pub mod scram;
 pub mod security;
 pub mod shares;

@@ -6,6 +6,7 @@ use super::authorization::Authorization;
 use super::cluster::{Cluster, Raft, Replication};
 use super::consumer_groups::ConsumerGroups;
 use super::delegation_tokens::DelegationTokens;
+use super::registry::Registry;
 use super::remote::Remote;
 use super::sasl::{Names, Sasl};
 use super::setting::{I32_MAX, I64_MAX, choice, section};
@@ -25,6 +26,8 @@ section! {
         kafka: Kafka = Kafka::default();
         /// Health and metrics over HTTP.
         admin: Admin = Admin::default();
+        /// The schema registry.
+        registry: Registry = Registry::default();
         /// A cluster of several nodes.
         cluster: Cluster = Cluster::default();
         /// The connections between nodes for metadata.

@@ -11,7 +11,7 @@ pub const HIDDEN: &str = "(hidden)";
 /// How the descriptions of types begin whose values are shown: choices, lists of them, paths and addresses.
 const TYPES: [&str; 4] = ["\"", "a list of \"", "a path", "an address like"];
 /// How the keys end whose texts are shown.
-const TEXTS: [&str; 17] = [
+const TEXTS: [&str; 18] = [
     "audit.except_users",
     "audit.topic",
     "authorization.super_users",
@@ -23,6 +23,7 @@ const TEXTS: [&str; 17] = [
     "oauthbearer.scope",
     "oauthbearer.scope_claim",
     "oauthbearer.user_claim",
+    "registry.listener",
     "remote.region",
     "storage.engine",
     "tls.principal_mapping_rules",

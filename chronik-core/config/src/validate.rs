@@ -45,6 +45,7 @@ impl Config {
         self.topic_conflicts(&mut found);
         self.limit_conflicts(&mut found);
         self.audit_conflicts(&mut found);
+        self.registry_conflicts(&mut found);
         self.remote.conflicts(&mut found);
         for why in level_mistakes(&self.log.level) {
             found.push(Conflict::new(

@@ -7,6 +7,7 @@ use crate::partitions::PartitionTable;
 use crate::partitions::compaction::Compactions;
 use crate::partitions::maintenance::Rules;
 use crate::partitions::table::Assignment;
+use crate::schemas::Registry;
 use crate::share_states::ShareStates;
 use crate::transactions::Transactions;
 use async_trait::async_trait;
@@ -15,7 +16,6 @@ use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
 use chronik_core::metadata::controller::Lost;
 use chronik_core::metadata::dynamic_broker_config::DynamicBrokerConfig;
 use chronik_core::metadata::features::LOG_FORMAT;
-use chronik_core::metadata::names;
 use chronik_core::metadata::undo::Undo;
 use chronik_core::metadata::{Change, Delta, Image, Topic};
 use chronik_core::partition::leader::Durability;
@@ -39,6 +39,7 @@ pub struct ReplicaManager {
     pub groups: OnceLock<Arc<Groups>>,
     pub transactions: OnceLock<Arc<Transactions>>,
     pub share_states: OnceLock<Arc<ShareStates>>,
+    pub schemas: OnceLock<Arc<Registry>>,
 }
 
 /// How long a single broker waits for all its logs before it serves those that are checked. Most starts take less, and their
@@ -47,7 +48,7 @@ const SERVE_AFTER: Duration = Duration::from_millis(500);
 
 /// Whether the leaders of the topic's partitions are coordinators.
 fn has_coordinators(topic: &Topic) -> bool {
-    names::is_internal(&topic.name)
+    topic.internal
 }
 
 fn logs(topic: &Topic) -> impl Iterator<Item = LogId> {
@@ -225,6 +226,9 @@ impl ReplicaManager {
         }
         if let Some(share_states) = self.share_states.get() {
             share_states.coordinators.update(image.clone());
+        }
+        if let Some(schemas) = self.schemas.get() {
+            schemas.coordinators.update(image.clone());
         }
     }
 

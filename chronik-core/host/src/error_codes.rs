@@ -91,6 +91,7 @@ impl KafkaError for DeleteTopicError {
         match self {
             DeleteTopicError::UnknownName => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             DeleteTopicError::UnknownId => ErrorCode::UNKNOWN_TOPIC_ID,
+            DeleteTopicError::Registry => ErrorCode::POLICY_VIOLATION,
             DeleteTopicError::NameAndId | DeleteTopicError::NeitherNameNorId | DeleteTopicError::Duplicate => {
                 ErrorCode::INVALID_REQUEST
             }
@@ -103,7 +104,7 @@ impl KafkaError for UndoError {
     fn code(&self) -> ErrorCode {
         match self {
             UndoError::NotKept(_) => ErrorCode::RESOURCE_NOT_FOUND,
-            UndoError::NameTaken(_) => ErrorCode::TOPIC_ALREADY_EXISTS,
+            UndoError::NameTaken(_) | UndoError::NameOfRegistry(_) => ErrorCode::TOPIC_ALREADY_EXISTS,
             UndoError::Collides { .. } => ErrorCode::INVALID_TOPIC_EXCEPTION,
             UndoError::TooManyPartitions(_) => ErrorCode::POLICY_VIOLATION,
             UndoError::WouldLose { .. } | UndoError::NoReplicas(_) => ErrorCode::INVALID_REPLICA_ASSIGNMENT,

@@ -12,8 +12,9 @@
 //! 6. [`error_codes`]: Kafka's error codes for errors. [`restore`]: writes a broker's data from a backup.
 //! 7. [`partitions`]: the replicas on this broker.
 //! 8. [`cluster`]: the Raft group of the metadata, the controller, and requests to it. [`sasl`]: authentication of clients.
-//! 9. [`coordinators`]: runs the coordinators of groups, transactions and share partitions.
-//! 10. [`groups`]: groups of all types. [`share_states`]: the stored states of share partitions.
+//! 9. [`coordinators`]: runs the coordinators of groups, transactions, share partitions and schemas.
+//! 10. [`groups`]: groups of all types. [`share_states`]: the stored states of share partitions. [`schemas`]: the schema
+//!     registry.
 //! 11. [`transactions`]: the transactions of producers. [`remote`]: older records in an object store.
 //! 12. [`broker`]: applies the metadata to partitions and coordinators.
 //! 13. [`kafka`]: the requests of clients, with one handler per API.
@@ -40,6 +41,7 @@ pub mod remote;
 pub mod restore;
 pub mod runtime;
 pub mod sasl;
+pub mod schemas;
 pub mod share_states;
 pub mod start;
 pub mod transactions;

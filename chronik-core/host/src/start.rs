@@ -3,6 +3,8 @@
 //! [`begin`] opens the logs and registers this process. Then the caller connects the broker to other nodes, and
 //! [`Begun::finish`] starts everything else. Only then may clients be served.
 
+mod lost_schemas;
+
 use crate::audit::AuditLog;
 use crate::broker::ReplicaManager;
 use crate::cluster::balancing::Balancing;
@@ -31,6 +33,7 @@ use crate::remote::Remote;
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::runtime::{Runtime, TaskHandle, watch};
 use crate::sasl::Authentication;
+use crate::schemas::Registry;
 use crate::share_states::ShareStates;
 use crate::transactions::Transactions;
 use chronik_config::{Config, Engine};
@@ -91,6 +94,8 @@ pub enum StartError {
     Registration(#[from] RegistrationError),
     #[error("the metadata log has stopped")]
     MetadataStopped,
+    #[error("the log of the schema registry has lost records, and that cannot be written to the metadata: {0}")]
+    LostSchemas(String),
 }
 
 /// A registered broker whose replicas have their roles.
@@ -154,6 +159,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             groups: OnceLock::new(),
             transactions: OnceLock::new(),
             share_states: OnceLock::new(),
+            schemas: OnceLock::new(),
         });
         let mut broker_epoch = None;
         let mut handles = None;
@@ -187,7 +193,16 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             }
             handles = Some(cluster.handles);
         }
+        let own_schemas = metadata.image().schemas_log().filter(|_| replicas.is_alone);
+        if let Some(log) = own_schemas
+            && lost_schemas::is_missing(partitions.engines(), log).await
+        {
+            lost_schemas::skip_ids(&metadata).await.map_err(StartError::LostSchemas)?;
+        }
         metadata.listen(replicas.clone()).await.ok_or(StartError::MetadataStopped)?;
+        if own_schemas.is_some_and(|log| partitions.damaged().contains(&log)) {
+            lost_schemas::skip_ids(&metadata).await.map_err(StartError::LostSchemas)?;
+        }
         let cluster = handles;
         let controller_client = cluster.as_ref().map(|cluster| cluster.controller_client.clone());
         let remote = Remote::new(&config, remote_store, metadata.clone(), controller_client, partitions.clone());
@@ -243,16 +258,19 @@ impl Begun {
             };
             let groups = Groups::start(&config, context.clone(), partitions.clone(), coordinator_snapshots);
             let share_states = ShareStates::start(&config, context.clone(), partitions.clone(), coordinator_snapshots);
+            let schemas = Registry::start(&config, context.clone(), partitions.clone(), coordinator_snapshots);
             let transactions =
                 Transactions::start(&config, context, partitions.clone(), groups.clone(), coordinator_snapshots);
             // This is the only place that sets them.
             let _ = replicas.groups.set(groups.clone());
             let _ = replicas.transactions.set(transactions.clone());
             let _ = replicas.share_states.set(share_states.clone());
+            let _ = replicas.schemas.set(schemas.clone());
             // Apply changes of their topics that happened before.
             groups.update_shards(metadata.image());
             transactions.update_shards(metadata.image());
             share_states.coordinators.update(metadata.image());
+            schemas.coordinators.update(metadata.image());
             let limits = &config.limits;
             let sessions = FetchSessions::new(
                 limits.fetch_sessions as usize,
@@ -276,6 +294,7 @@ impl Begun {
                 runtime: runtime.clone(),
                 producer_ids,
                 first_batches: Default::default(),
+                counting_asks: Default::default(),
                 creation,
                 cluster,
                 balancing: balancing.clone(),
@@ -288,6 +307,7 @@ impl Begun {
                 commit_hold: Default::default(),
                 operations: Default::default(),
                 share_states: share_states.clone(),
+                schemas,
                 shares: Shares::new(&config.groups.share, metadata.clone()),
                 sessions,
                 metrics: metrics.clone(),
@@ -415,6 +435,7 @@ impl Running {
         Box::pin(async move {
             self.tasks.iter().for_each(TaskHandle::abort);
             self.broker.shares.stop();
+            self.broker.schemas.coordinators.stop().await;
             self.broker.share_states.coordinators.stop().await;
             self.broker.transactions.stop().await;
             self.broker.groups.stop().await;

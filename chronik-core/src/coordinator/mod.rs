@@ -6,8 +6,8 @@
 //! 3. The driver reports in the same order which records were stored ([`StateMachine::committed`]). Only then do they
 //!    take effect, and only then are the replies emitted that depend on them.
 //!
-//! There are three kinds: groups ([`crate::group`]), transactions ([`crate::txn`]) and the states of share partitions
-//! ([`crate::share`]). They share their [`journal`] of pending writes, the [`snapshot`]s that compact their logs, and their [`timers`].
+//! There are four kinds: groups ([`crate::group`]), transactions ([`crate::txn`]), the states of share partitions
+//! ([`crate::share`]) and the schema registry ([`crate::schemas`]). They share their [`journal`] of pending writes, the [`snapshot`]s that compact their logs, and their [`timers`].
 
 pub mod journal;
 pub mod snapshot;
@@ -41,6 +41,9 @@ pub enum NotARecord {
     Length,
     #[error("version {0} of the record is not known")]
     Version(i16),
+    /// Unlike [`NotARecord::Version`], it must not be skipped.
+    #[error("a later release has written the record: run that release")]
+    Later,
 }
 
 /// The transaction of records that a coordinator writes for a producer.

@@ -6,12 +6,14 @@
 use super::apply::{ApplyError, Delta};
 use super::config_roles::Role;
 use super::controller::{self, Decision, Registration};
+use super::engines::STORAGE;
 use super::history::{History, finalize_marks};
 use super::image::{ClusterDefaults, ConfigResource, Image, Partition, Topic};
-use super::names::{self, TRANSACTION_STATE};
+use super::names::{self, SCHEMAS, TRANSACTION_STATE};
 use super::ownership::Ownership;
 use super::records::{ClusterRecord, Facts, METADATA_VERSION, NotARecord, ProducerIdsRecord, Record};
 use super::remote::pointer_record;
+use super::schema_ids;
 use super::snapshot::{config_record, partition_record, push_topic, topic_record};
 use super::topic_config::{self, REMOTE_ENABLE, table_default};
 use super::undo::{Hidden, Lowered, Marks, Undo};
@@ -190,6 +192,7 @@ impl Image {
         let cluster_id = store.map_or(names::cluster_id_text(broker.cluster_id), |_| self.cluster_id.to_string());
         let mut records = vec![Record::Cluster(ClusterRecord { cluster_id })];
         records.extend(self.settings_and_access(self.next_producer_id.saturating_add(PRODUCER_IDS_SKIPPED)));
+        records.push(schema_ids::after_restore(self, broker.cluster_id));
         if let Some(FromStore { history, ownership, .. }) = store {
             records.extend(finalize_marks(self));
             records.extend([history.to_record(), ownership.to_record()]);
@@ -202,6 +205,8 @@ impl Image {
             for (name, value) in values {
                 let is_left_out = match (resource, Role::of(name)) {
                     (_, Role::Private) => continue,
+                    // No operator has chosen the engine of the registry.
+                    (ConfigResource::Topic(topic), _) if name == STORAGE && topic == SCHEMAS => continue,
                     (ConfigResource::Topic(_), _) if name == REMOTE_ENABLE => store.is_none(),
                     (ConfigResource::Broker(id), _) => *id != node,
                     (_, role) => !role.is_restored(),
@@ -272,7 +277,6 @@ mod tests {
     use super::*;
     use crate::ids::TopicId;
     use crate::metadata::controller::FirstStart;
-    use crate::metadata::engines::STORAGE;
     use crate::metadata::image::Position;
     use crate::metadata::moves::{DEFAULT_REPLICAS, DRAIN};
     use crate::metadata::records::METADATA_VERSION_LATEST;
@@ -360,6 +364,20 @@ mod tests {
         image.apply_entry(next, epoch, &records, &mut Delta::default()).expect("consistent");
         assert_eq!((image.last_backup(), Role::of(LAST_BACKUP)), (Some(Timestamp(1_234)), Role::Private));
         assert_eq!(image.to_backup(), before);
+    }
+
+    #[test]
+    fn restores_skip_different_numbers_of_schema_ids_and_add_them_up() {
+        let restore = |image: &Image, id: u8| {
+            let backup = Image::from_backup(&image.to_backup()).expect("it is read");
+            backup.restored(&NewBroker { cluster_id: [id; 16], ..BROKER }).expect("consistent").image
+        };
+        let [first, again] = [0, 9].map(|id| restore(&backup(), id));
+        let skipped = again.schema_ids_skipped();
+        assert_eq!(first.schema_ids_skipped(), schema_ids::SCHEMA_IDS_SKIPPED);
+        assert!(skipped > schema_ids::SCHEMA_IDS_SKIPPED && skipped <= schema_ids::SCHEMA_IDS_SKIPPED_MAX);
+        assert_eq!(restore(&again, 0).schema_ids_skipped(), skipped + schema_ids::SCHEMA_IDS_SKIPPED);
+        assert_eq!(Role::of(schema_ids::SKIPPED), Role::Private);
     }
 
     #[test]

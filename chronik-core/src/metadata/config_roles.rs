@@ -3,6 +3,7 @@
 use super::backup::LAST_BACKUP;
 use super::moves::{DEPARTED, MOVE_RATE_NEEDED};
 use super::rebalancing::DONE;
+use super::schema_ids::SKIPPED;
 use super::{dynamic_broker_config, topic_config};
 
 /// What a configuration is for.
@@ -24,7 +25,7 @@ impl Role {
     /// The role of a configuration of topics, groups or brokers.
     pub fn of(name: &str) -> Self {
         // Only the controller sets these, so no table has them.
-        if [MOVE_RATE_NEEDED, DEPARTED, LAST_BACKUP].contains(&name) || name.starts_with(DONE) {
+        if [MOVE_RATE_NEEDED, DEPARTED, LAST_BACKUP, SKIPPED].contains(&name) || name.starts_with(DONE) {
             return Self::Private;
         }
         let of_topics = topic_config::definition(name).map(|def| def.role);

@@ -5,11 +5,12 @@ mod configs;
 mod credentials;
 mod quotas;
 mod random;
+mod registry;
 mod remote;
 
 use super::controller::*;
 use super::features::LOG_FORMAT;
-use super::features::OPERATIONS;
+use super::features::{OPERATIONS, SCHEMAS};
 use super::history::MARKS;
 use super::image::{ClusterDefaults, Image, Listener};
 use super::names::BadTopicName;
@@ -42,7 +43,7 @@ impl Cluster {
     fn with_format_1(brokers: &[i32]) -> Self {
         Self::starting_with(
             brokers,
-            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE, MARKS, OPERATIONS].contains(&&*it.name)),
+            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE, MARKS, OPERATIONS, SCHEMAS].contains(&&*it.name)),
         )
     }
 
@@ -130,7 +131,7 @@ fn bootstrapping_happens_only_once() {
     let again = bootstrap(&cluster.image, FirstStart { cluster_id: [1; 16] });
     assert_eq!(again.records, []);
     cluster.start_broker(1);
-    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(11)));
+    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(12)));
 }
 
 #[test]

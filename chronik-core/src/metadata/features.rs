@@ -6,7 +6,8 @@
 
 use super::apply::ApplyError;
 use super::history::MARKS;
-use super::image::Image;
+use super::image::{Image, Topic};
+use super::names;
 use super::records::{
     METADATA_VERSION, METADATA_VERSION_LATEST, METADATA_VERSION_MIN, TRANSACTION_VERSION, TRANSACTION_VERSION_LATEST,
     TRANSACTIONS_SINCE,
@@ -14,6 +15,7 @@ use super::records::{
 use super::remote::REMOTE;
 use super::undo::UNDO;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 /// The feature that enables the new consumer group protocol (KIP-848). At level 0, its records are not written.
 pub const GROUP_VERSION: &str = "group.version";
@@ -27,6 +29,8 @@ pub const STREAMS_VERSION: &str = "streams.version";
 pub const LOG_FORMAT: &str = "chronik.log.format";
 /// The feature that lets nodes send each other the API ChronikOperation.
 pub const OPERATIONS: &str = "chronik.operations";
+/// The feature that enables the schema registry.
+pub const SCHEMAS: &str = "chronik.schemas";
 /// The lowest `metadata.version` with the new consumer groups and configurations of groups.
 pub const GROUPS_SINCE: i16 = 34;
 
@@ -102,6 +106,7 @@ pub const FEATURES: &[Feature] = &[
         enables: "recognition of older and foreign disks, logs and object stores",
     },
     Feature { name: OPERATIONS, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "typed requests between nodes" },
+    Feature { name: SCHEMAS, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "the schema registry" },
 ];
 
 impl Feature {
@@ -139,6 +144,11 @@ impl Image {
 
     pub fn has_operations(&self) -> bool {
         self.feature_level(OPERATIONS) > 0
+    }
+
+    /// The topic of the schema registry, once it has been created.
+    pub fn registry_topic(&self) -> Option<&Arc<Topic>> {
+        self.topic(names::SCHEMAS).filter(|topic| topic.internal)
     }
 
     /// The finalized level of `group.version`. From 1 on, records of the new consumer groups may be written.

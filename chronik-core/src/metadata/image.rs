@@ -225,6 +225,8 @@ pub struct ClusterDefaults {
     pub storage: StorageEngines,
     /// `remote.url` is set.
     pub has_remote_store: bool,
+    /// `registry.listen` is set.
+    pub has_registry: bool,
     pub groups: GroupDefaults,
     /// By the name of the topic configuration.
     topic: BTreeMap<String, String>,
@@ -239,6 +241,7 @@ impl Default for ClusterDefaults {
             partitions_max: usize::MAX,
             storage: StorageEngines::default(),
             has_remote_store: false,
+            has_registry: false,
             groups: GroupDefaults::default(),
             topic: BTreeMap::new(),
         }
@@ -503,7 +506,7 @@ impl Image {
         Topic {
             id,
             name: Arc::from(name),
-            internal: names::is_internal(name),
+            internal: names::is_internal(name) || names::is_registry(name, id),
             partitions: Vec::new(),
             config: Arc::new(config),
             undo: Arc::default(),

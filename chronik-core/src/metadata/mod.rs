@@ -37,6 +37,7 @@ pub mod records;
 pub mod remote;
 pub mod requests;
 pub mod rooms;
+pub mod schema_ids;
 pub mod second_engine;
 pub mod snapshot;
 pub mod starts;

@@ -12,6 +12,8 @@ pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE: &str = "__transaction_state";
 /// The topic that stores the state of share coordinators.
 pub const SHARE_GROUP_STATE: &str = "__share_group_state";
+/// The topic that stores the schema registry. A topic of a user may have this name: see [`is_registry`].
+pub const SCHEMAS: &str = "__chronik_schemas";
 /// The name under which tools see the metadata log. Topics cannot use it.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
@@ -51,9 +53,25 @@ pub fn collision_key(name: &str) -> String {
     name.replace('.', "_")
 }
 
-/// Whether this is an internal topic, which clients can exclude from their requests.
+/// Whether this is one of Kafka's internal topics, which clients can exclude from their requests. The topic of the schema registry
+/// is internal, too, but its name does not show that.
 pub fn is_internal(name: &str) -> bool {
     matches!(name, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE)
+}
+
+/// How the id of the registry's topic begins.
+const REGISTRY_MARK: [u8; 7] = *b"schemas";
+
+/// Whether this topic stores the schema registry. Earlier releases let users create a topic with its name. Such a topic has a
+/// random id, and stays an ordinary topic.
+pub fn is_registry(name: &str, id: TopicId) -> bool {
+    id.0.starts_with(&REGISTRY_MARK) && name == SCHEMAS
+}
+
+/// Makes an id for the registry's topic from a random one.
+pub fn registry_id(mut random: TopicId) -> TopicId {
+    random.0[..REGISTRY_MARK.len()].copy_from_slice(&REGISTRY_MARK);
+    random
 }
 
 /// Whether random bytes can be used as a topic id. Reserved ids are excluded, and so are ids whose text begins with a

@@ -10,6 +10,7 @@ use super::image::{ConfigResource, Image, Partition};
 use super::moves::{DEFAULT_REPLICAS, DEPARTED, DRAIN, MOVE_RATE_NEEDED, REPLICAS};
 use super::rebalancing::PLAN;
 use super::records::{BrokerUnregisteredRecord, ProducerIdsRecord, Record};
+use super::schema_ids;
 use super::snapshot::{config_record, partition_record};
 use crate::ids::{LeaderEpoch, NodeId};
 
@@ -87,6 +88,7 @@ pub fn continue_alone(image: &Image, survivor: &Survivor) -> Vec<Record> {
     records.extend(controller::register_broker(&registration).records);
     let next = image.next_producer_id().saturating_add(PRODUCER_IDS_SKIPPED);
     records.push(Record::ProducerIds(ProducerIdsRecord { next }));
+    records.push(schema_ids::after_restore(image, history_id));
     let resources = image.topics().map(|topic| ConfigResource::Topic(topic.name.to_string()));
     for resource in resources.chain([ConfigResource::AllBrokers]) {
         let set = CONFIGS_REMOVED.into_iter().filter(|name| image.overrides(&resource).contains_key(*name));

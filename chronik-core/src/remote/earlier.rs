@@ -13,7 +13,7 @@ const DAYS: usize = 30;
 const GENERATIONS: usize = 10;
 const DAY_MS: i64 = 86_400_000;
 
-/// A copy of the metadata and of the offsets of groups.
+/// A copy of the metadata, of the offsets of groups, and of the schemas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Earlier {
     /// That of the store ([`super::owner`]).

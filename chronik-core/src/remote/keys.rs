@@ -8,6 +8,7 @@
 //! state/check/NODE
 //! state/metadata
 //! state/offsets/PARTITION
+//! state/schemas
 //! ```
 
 use crate::ids::{LeaderEpoch, LogId, Offset, TopicId};
@@ -19,6 +20,7 @@ pub const STATE: &str = "state";
 pub const CHECK: &str = "state/check";
 pub const METADATA: &str = "state/metadata";
 pub const OFFSETS: &str = "state/offsets";
+pub const SCHEMAS: &str = "state/schemas";
 /// The folder of [`super::owner`].
 pub const OWNERS: &str = "owners";
 /// The folder of [`super::earlier`].

@@ -17,7 +17,7 @@
 //! - **An object is deleted only if no current or future manifest can name it** ([`garbage`]).
 //! - **Only the owner of the store writes to it, deletes in it, and trims its local logs** ([`owner`]).
 //!
-//! [`store`]: the contract of object stores. [`keys`], [`manifest`], [`object`], [`offsets`], [`earlier`]: what is stored.
+//! [`store`]: the contract of object stores. [`keys`], [`manifest`], [`object`], [`offsets`], [`schemas`], [`earlier`]: what is stored.
 //! [`plan`]: when records are uploaded, and when they expire.
 
 pub mod earlier;
@@ -28,6 +28,7 @@ pub mod object;
 pub mod offsets;
 pub mod owner;
 pub mod plan;
+pub mod schemas;
 #[cfg(test)]
 mod tests;
 

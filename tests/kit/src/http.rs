@@ -1,6 +1,6 @@
-//! One blocking HTTP/1.1 request on a connection of its own.
+//! One blocking HTTP/1.1 request, usually on a connection of its own.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
@@ -53,6 +53,11 @@ impl Request {
         Self { body: body.to_owned(), ..self.headers(&format!("content-length: {}", body.len())) }
     }
 
+    /// A body without `content-length`.
+    pub fn raw_body(self, body: &str) -> Self {
+        Self { body: body.to_owned(), ..self }
+    }
+
     pub fn json(self, body: &str) -> Self {
         self.headers("content-type: application/json").body(body)
     }
@@ -75,9 +80,7 @@ impl Request {
 
     /// Uses an open connection. Fails with [`ErrorKind::UnexpectedEof`] if the server closes it without a response.
     pub fn send_over(&self, mut stream: impl Read + Write) -> io::Result<Response> {
-        let Self { method_and_path, headers, body, .. } = self;
-        let host = if headers.lines().any(|line| line.starts_with("host:")) { "" } else { self.default_host };
-        let request = format!("{method_and_path} HTTP/1.1\r\n{host}{headers}connection: close\r\n\r\n{body}");
+        let request = self.text("close");
         // A server may respond and close the connection before it has read the whole request.
         let unless_closed = |error: io::Error| match error.kind() {
             ErrorKind::BrokenPipe | ErrorKind::ConnectionReset => Ok(()),
@@ -86,9 +89,31 @@ impl Request {
         let mut text = String::new();
         stream.write_all(request.as_bytes()).or_else(unless_closed)?;
         stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut text).map(drop).or_else(unless_closed)?;
+        Response::parse(&text)
+    }
+
+    /// Uses an open connection, which stays open. The response must have `content-length`.
+    pub fn send_and_keep_open(&self, stream: &mut BufReader<TcpStream>) -> io::Result<Response> {
+        stream.get_mut().write_all(self.text("keep-alive").as_bytes())?;
+        let mut text = String::new();
+        while !text.ends_with("\r\n\r\n") && stream.read_line(&mut text)? > 0 {}
+        let length = text.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        stream.take(length.ok_or(ErrorKind::UnexpectedEof)?).read_to_string(&mut text)?;
+        Response::parse(&text)
+    }
+
+    fn text(&self, connection: &str) -> String {
+        let Self { method_and_path, headers, body, .. } = self;
+        let host = if headers.lines().any(|line| line.starts_with("host:")) { "" } else { self.default_host };
+        format!("{method_and_path} HTTP/1.1\r\n{host}{headers}connection: {connection}\r\n\r\n{body}")
+    }
+}
+
+impl Response {
+    fn parse(text: &str) -> io::Result<Self> {
         let (head, body) = text.split_once("\r\n\r\n").ok_or(ErrorKind::UnexpectedEof)?;
         let status = head.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)?.parse().ok());
-        Ok(Response { status: status.ok_or(ErrorKind::InvalidData)?, head: head.to_owned(), body: body.to_owned() })
+        Ok(Self { status: status.ok_or(ErrorKind::InvalidData)?, head: head.to_owned(), body: body.to_owned() })
     }
 }
 

@@ -69,25 +69,31 @@ const fn search(name: &'static str, line: &'static str) -> Part {
 
 #[rustfmt::skip]
 pub const PARTS: &[Part] = &[
-    part("short-simulations", Quick, Command(r#""$UNOPTIMISED/chronik-sim" --from 1 --seeds 3 --without after=15000"#)),
+    part("short-simulations", Quick, Command(r#""$UNOPTIMISED/chronik-sim" --from 1 --seeds 3 --without schemas,after=15000"#)),
     command("doc-examples", Ci, "cargo test --locked --doc $PACKAGES"),
     command("format", Ci, "cargo fmt --all --check"),
     command("lints", Ci, "cargo clippy --locked $PACKAGES --all-targets -- -D warnings"),
     Part { needs: &["deny"], ..command("dependencies", Ci,
         r#""$CHRONIK_E2E_CACHE/deny/bin/cargo-deny" check --config .deny.toml --hide-inclusion-graph bans licenses sources"#) },
     command("workflows", Ci, "tests/workflows"),
-    command("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 20 --without moves,sessions,shares"#),
+    command("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 20 --without moves,sessions,shares,schemas"#),
     command("without-librdkafka", Full, "cargo clippy --locked -p chronik-bench -p chronik-e2e --no-default-features --all-targets -- -D warnings"),
     command("macos", Full, "tests/macos"),
     command("dependent", Full, "tests/dependent"),
-    search("fixed-seeds-twice", r#""$OPTIMISED/chronik-sim" --from 908927562000 --seeds 100 --twice --without moves,sessions,shares"#),
+    search("fixed-seeds-twice", r#""$OPTIMISED/chronik-sim" --from 908927562000 --seeds 100 --twice --without moves,sessions,shares,schemas"#),
     search("random-seeds", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 200"#),
     search("random-seeds-twice", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 30 --twice"#),
     search("fuzzing", r#""$OPTIMISED/chronik-fuzz" --executions 1000000000 --seconds 120"#),
 
     Part { load: Alone, needs: &["seaweedfs"], ..real("measurements", Named, 1, Tests(&[
         "chronik many_transactions::memory_and_the_time",
+        "chronik many_schemas::",
+        "chronik registry_listener::look_ups",
         "chronik-e2e tiers::speed::",
+        "chronik-schema avro::tests::speed::",
+        "chronik-schema json_schema::tests::speed::",
+        "chronik-schema protobuf::tests::speed::",
+        "chronik-e2e validation::speed::",
     ])) },
     Part { optimised: true, ..long("many-commits", Full, Tests(&[
         "chronik many_commits::five_million",
@@ -121,13 +127,14 @@ pub const PARTS: &[Part] = &[
         "chronik-storage-segment faults::a_power_failure_at_any_operation",
         "chronik-storage-segment journal::durable_data_survives_power_failures",
         "chronik many_commits::",
+        "chronik registry_listener::requests_beyond",
         "chronik sasl::passwords::a_right_password_gets_through",
         "chronik shadows::each_faulty_plugin_ends",
     ])),
 
     Part { optimised: true, load: PerProcessor(1), ..long("sequences", Ci, Tests(&["chronik accidents::sequences::fixed"])) },
     Part { optimised: true, load: PerProcessor(1), ..long("random-sequences", Full, Tests(&["chronik accidents::sequences::drawn"])) },
-    part("backup-accidents", Ci, Tests(&["chronik accidents::backups::"])),
+    part("backup-accidents", Ci, Tests(&["chronik accidents::backups::", "chronik accidents::lost_schemas::"])),
     // Each of their many calls waits for another process.
     Part { load: PerProcessor(1), ..part("isolated-engines", Ci, Tests(&[
         "chronik isolation::conformance::in_c::",
@@ -150,6 +157,9 @@ pub const PARTS: &[Part] = &[
     real("transactions", Ci, 1, Tests(e2e!["transactions::"])),
     Part { clients: WITH_PROMETHEUS, ..real("mistakes", Ci, 3, Tests(e2e!["mistakes::"])) },
     real("logins", Ci, 1, Tests(e2e!["clients_sasl::"])),
+    real("validation", Full, 1, Tests(e2e!["validation::"])),
+    Part { needs: &["schemas"], clients: &[], ..real("schema-clients", Full, 1, Tests(e2e!["clients_schemas::"])) },
+    Part { needs: &["avro", "oracles"], ..long("schema-oracles", Full, Tests(e2e!["schema_oracles::"])) },
     real("tls", Full, 1, Tests(e2e!["clients_tls::"])),
     real("chaos", Full, 1, Tests(CHAOS)),
     Part { variables: GRPC, ..real("chaos-grpc", Full, 1, Again(CHAOS)) },

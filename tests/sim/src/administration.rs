@@ -67,6 +67,9 @@ impl Simulation {
         if let Some(group) = self.scenario.shares {
             self.sim.spawn(SIMULATION, self.clone().begin_workers(group));
         }
+        if self.scenario.node.has_registry {
+            self.begin_schemas();
+        }
         if self.scenario.node.moves {
             self.sim.spawn(SIMULATION, self.clone().move_topics());
         }

@@ -28,6 +28,8 @@ pub enum Part {
     /// No partitions are added for the share group.
     AddedPartitions,
     Transactions,
+    /// No clients of the schema registry.
+    Schemas,
     Trims,
     /// No compacted topics.
     Compaction,
@@ -99,6 +101,7 @@ impl Reduction {
                 Part::Shares => scenario.shares = None,
                 Part::AddedPartitions => scenario.shares.iter_mut().for_each(|group| group.added_partitions = None),
                 Part::Transactions => scenario.transactions = 0,
+                Part::Schemas => scenario.node.has_registry = false,
                 Part::Trims => scenario.trims = false,
                 Part::Compaction => scenario.compacts = false,
                 Part::Rights => scenario.node.authorizes = false,
@@ -138,6 +141,7 @@ impl fmt::Display for Reduction {
             Part::Shares => "shares".into(),
             Part::AddedPartitions => "added-partitions".into(),
             Part::Transactions => "transactions".into(),
+            Part::Schemas => "schemas".into(),
             Part::Trims => "trims".into(),
             Part::Compaction => "compaction".into(),
             Part::Rights => "rights".into(),
@@ -180,6 +184,7 @@ impl FromStr for Reduction {
                 "shares" => Part::Shares,
                 "added-partitions" => Part::AddedPartitions,
                 "transactions" => Part::Transactions,
+                "schemas" => Part::Schemas,
                 "trims" => Part::Trims,
                 "compaction" => Part::Compaction,
                 "rights" => Part::Rights,
@@ -250,6 +255,7 @@ pub fn reduce(
         Part::Group,
         Part::Shares,
         Part::AddedPartitions,
+        Part::Schemas,
         Part::Administration,
         Part::Trims,
         Part::Compaction,

@@ -255,6 +255,7 @@ impl Scenario {
             },
             // Chosen last.
             authorizes: false,
+            has_registry: false,
             moves: false,
             without_second_engine: Default::default(),
             disk_sizes: None,
@@ -328,6 +329,7 @@ impl Scenario {
         scenario.node.engine.transfer_runs_below_bytes = u64::MAX;
         scenario.procedures = Procedures::of(&mut rng);
         scenario.accidents = Accidents::of(&mut rng.clone().fork().fork().fork());
+        scenario.node.has_registry = rng.fork().fork().fork().fork().once_in(3);
         scenario
     }
 
@@ -377,6 +379,7 @@ impl Scenario {
         if survives == Survives::Nothing {
             // Each restart loses the node's copy, and the rules about groups do not allow that offsets are lost.
             (self.singles, self.members, self.transactions, self.shares) = (false, 0, 0, None);
+            self.node.has_registry = false;
         }
     }
 
@@ -393,7 +396,7 @@ impl Scenario {
     pub fn describe(&self) -> String {
         let faults: Vec<_> = self.faults.iter().map(|fault| fault.name()).collect();
         format!(
-            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}",
+            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}",
             self.nodes,
             self.span,
             if faults.is_empty() { "no faults".into() } else { faults.join(", ") },
@@ -409,6 +412,7 @@ impl Scenario {
             },
             if self.shares.is_some() { "; a share group" } else { "" },
             if self.transactions > 0 { "; transactions" } else { "" },
+            if self.node.has_registry { "; schemas" } else { "" },
             if self.may_lose { "; unclean leader elections" } else { "" },
             if self.unsynced { "; topics without fsync" } else { "" },
             if self.singles { "; topics with one replica" } else { "" },

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The topic of a script.
 pub const TOPIC: &str = "topic-0";
 const LEFT_OUT: &str = "administration,group,shares,transactions,trims,compaction,rights,moves,tiers,sessions,growth,drains,\
-                        upgrades,rebalances,link-faults,rests,drift";
+                        upgrades,rebalances,link-faults,rests,drift,schemas";
 const SCRIPT_MAX: Duration = Duration::from_secs(120);
 
 /// Returns the script's result. Panics if it does not end, or if a rule is broken.

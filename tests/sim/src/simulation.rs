@@ -676,6 +676,9 @@ pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, 
         if reading.scenario.members > 0 {
             reading.rebuild_group().await?;
         }
+        if reading.scenario.node.has_registry {
+            reading.check_schemas().await?;
+        }
         reading.empty_store().await
     });
     simulation.finish()

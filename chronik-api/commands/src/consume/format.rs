@@ -4,11 +4,12 @@ use super::super::output::Failure;
 use super::super::unescaped;
 use chronik_client::compression::records::StampedRecord;
 use chronik_client::leaders::Led;
+use chronik_client::schemas::decoder::{Decoded, SchemaId};
 use chronik_core::batch::RecordHeader;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 
-/// The output format. Templates print keys, values and headers as raw bytes.
+/// The output format. Templates print keys, values and headers as raw bytes, unless they are decoded.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Format {
     Template {
@@ -68,10 +69,29 @@ impl Format {
         Ok(Self::Template { parts, null: null.into() })
     }
 
-    pub fn print(&self, out: &mut impl Write, led: &Led, read: &StampedRecord<'_>) -> io::Result<()> {
+    pub fn prints(&self, part: &Part) -> bool {
         match self {
-            Self::Json => writeln!(out, "{}", as_json(led, read)),
-            Self::Template { parts, null } => parts.iter().try_for_each(|part| part.print(out, led, read, null)),
+            Self::Json => true,
+            Self::Template { parts, .. } => parts.contains(part),
+        }
+    }
+
+    /// `decoded` has the key and the value.
+    pub fn print(
+        &self,
+        out: &mut impl Write,
+        led: &Led,
+        read: &StampedRecord<'_>,
+        decoded: Option<&[Decoded; 2]>,
+    ) -> io::Result<()> {
+        match (self, decoded) {
+            (Self::Json, None) => writeln!(out, "{}", as_json(led, read)),
+            (Self::Json, Some(decoded)) => writeln!(out, "{}", with_decoded(as_json(led, read), decoded)),
+            (Self::Template { parts, null }, _) => parts.iter().try_for_each(|part| match (part, decoded) {
+                (Part::Key, Some([Decoded::Json { json, .. }, _])) => out.write_all(json.as_bytes()),
+                (Part::Value, Some([_, Decoded::Json { json, .. }])) => out.write_all(json.as_bytes()),
+                _ => part.print(out, led, read, null),
+            }),
         }
     }
 }
@@ -130,6 +150,31 @@ fn as_json(led: &Led, read: &StampedRecord<'_>) -> Value {
     object
 }
 
+/// Adds the fields of `--decode`. Decoded JSON is added as text, which keeps its order and its long numbers.
+fn with_decoded(mut object: Value, decoded: &[Decoded; 2]) -> String {
+    let mut texts = String::new();
+    for (name, decoded) in ["key", "value"].into_iter().zip(decoded) {
+        match decoded {
+            Decoded::Plain => {}
+            Decoded::Failed { why, .. } => object[format!("{name}_error")] = why.as_str().into(),
+            Decoded::Json { id, json, origin } => {
+                let mut schema = match id {
+                    SchemaId::Number(number) => json!({ "id": number }),
+                    SchemaId::Guid(guid) => json!({ "guid": guid.to_string() }),
+                };
+                schema["format"] = origin.format.name().into();
+                schema["subject"] = json!(origin.version.as_ref().map(|it| &it.subject));
+                schema["version"] = json!(origin.version.as_ref().map(|it| it.version));
+                object[format!("{name}_schema")] = schema;
+                texts.extend([",\"", name, "_decoded\":", json]);
+            }
+        }
+    }
+    let mut line = object.to_string();
+    line.insert_str(line.len() - "}".len(), &texts);
+    line
+}
+
 fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -148,7 +193,8 @@ mod tests {
         let record = Records::new(&batch.records).next().expect("one").expect("whole");
         let mut out = Vec::new();
         let led = Led { id: LogId { partition: 2, ..LogId::default() }, topic: "t".into(), leader: 1, epoch: 0 };
-        format.print(&mut out, &led, &StampedRecord { offset: 3, timestamp_ms: 7, record }).expect("memory takes it");
+        let read = StampedRecord { offset: 3, timestamp_ms: 7, record };
+        format.print(&mut out, &led, &read, None).expect("memory takes it");
         String::from_utf8(out).expect("text")
     }
 

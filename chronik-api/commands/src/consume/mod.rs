@@ -1,10 +1,12 @@
 //! `chronik consume TOPIC…`: prints records, alone, as a member of a consumer group, or as a worker of a share group.
 //!
-//! [`format`](self::format) is the output format, and [`span`] says where reading begins and ends.
+//! [`format`](self::format) is the output format, and [`span`] says where reading begins and ends. [`decode`] turns records with a
+//! schema into JSON.
 //!
 //! In a group, a record is committed or accepted only after it has been written to standard output. After a crash, records
 //! may be printed twice, but none is skipped.
 
+mod decode;
 mod format;
 mod span;
 
@@ -12,7 +14,8 @@ use super::ClientArgs;
 use super::hints::explained;
 use super::offsets::Place;
 use super::output::Failure;
-use super::signals::Asked;
+use super::schema::address::{AddressArgs, REGISTRY};
+use super::signals::stop_when_asked;
 use super::values;
 use chronik_client::compression::records::StampedRecord;
 use chronik_client::leaders::{Led, partitions_in};
@@ -21,6 +24,7 @@ use chronik_client::reader::Reader;
 use chronik_client::worker::Worker;
 use chronik_client::{Client, Isolation, Topic};
 use clap::Args;
+use decode::{Decoding, Parts};
 use format::Format;
 use span::Span;
 use std::collections::BTreeSet;
@@ -75,8 +79,16 @@ pub struct ConsumeArgs {
     /// What --format prints for a key, value or header that is null; nothing if not given. JSON has null
     #[arg(long, value_name = "TEXT", conflicts_with = "json")]
     null_marker: Option<String>,
+    /// Print keys and values that name a schema as JSON, or only one of the two, like --decode=values
+    #[arg(long, value_name = "PARTS", value_enum, ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "all")]
+    decode: Option<Parts>,
+    /// Look for the ids in this context of the registry
+    #[arg(long, value_name = "NAME", requires = "decode")]
+    context: Option<String>,
     #[command(flatten)]
     client: ClientArgs,
+    #[command(flatten)]
+    registry: AddressArgs<REGISTRY>,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -121,6 +133,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let null = args.null_marker.as_deref().unwrap_or_default();
     let format = if args.client.json { Format::Json } else { Format::template(&args.format, null)? };
     let span = args.span(values::now_ms())?;
+    let decoding = Decoding::new(&args, &format)?;
     let stop = stop_when_asked()?;
     let mut client = args.client.connect()?;
     let topics = Vec::from_iter(args.topics.iter().map(String::as_str).collect::<BTreeSet<_>>());
@@ -132,7 +145,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     }
     partitions.retain(|led| args.partition.is_none_or(|only| only == led.id.partition));
     let out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
-    let mut out = Output { out, format, left: args.max_messages, failure: None, stop };
+    let mut out = Output { out, format, decoding, left: args.max_messages, failure: None, stop };
     // Workers and members also leave after a failure, so that the others do not wait for their session timeout.
     let (done, left) = if let Some(group) = &args.share_group {
         let worker = Worker::new(group, partitions, explained);
@@ -150,6 +163,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
         let done = read(&mut client, reader, member.as_mut(), &mut out);
         (done, member.map_or(Ok(()), |mut member| member.leave(&mut client)))
     };
+    out.decoding.iter().for_each(Decoding::report);
     done.and(left.map_err(Failure::from))
 }
 
@@ -193,36 +207,15 @@ fn say(notices: Vec<String>) {
     notices.into_iter().for_each(|notice| crate::output::note(&format!("chronik: {notice}")));
 }
 
-/// Becomes true at the first signal, so that a member can leave its group. The second signal ends the process
-/// immediately.
-fn stop_when_asked() -> Result<Arc<AtomicBool>, Failure> {
-    let stop = Arc::new(AtomicBool::new(false));
-    let seen = stop.clone();
-    let failed = |why: io::Error| Failure::failed(format!("cannot listen for signals: {why}"));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-    let mut asked = {
-        let _entered = runtime.enter();
-        Asked::listen().map_err(failed)?
-    };
-    std::thread::spawn(move || {
-        runtime.block_on(async move {
-            asked.once().await;
-            seen.store(true, Ordering::Relaxed);
-            let (_, code) = asked.again().await;
-            std::process::exit(code);
-        });
-    });
-    Ok(stop)
-}
-
 /// Standard output, with a limit on the number of records.
 struct Output {
     out: BufWriter<io::StdoutLock<'static>>,
     format: Format,
+    decoding: Option<Decoding>,
     /// Records until the limit; `None` without a limit.
     left: Option<u64>,
     /// Why a record could not be written.
-    failure: Option<io::Error>,
+    failure: Option<Failure>,
     stop: Arc<AtomicBool>,
 }
 
@@ -236,13 +229,16 @@ impl Output {
         if self.left == Some(0) || self.failure.is_some() {
             return false;
         }
-        self.failure = self.format.print(&mut self.out, led, record).err();
+        let decoded = self.decoding.as_mut().map(|decoding| decoding.decode(led, record)).transpose();
+        let printed = decoded.and_then(|it| Ok(self.format.print(&mut self.out, led, record, it.as_ref())?));
+        self.failure = printed.err();
         self.left = self.left.map(|left| left - 1);
         self.failure.is_none()
     }
 
     /// Succeeds if all records that were taken are written.
-    fn flush(&mut self) -> io::Result<()> {
-        self.failure.take().map_or_else(|| self.out.flush(), Err)
+    fn flush(&mut self) -> Result<(), Failure> {
+        let flushed = self.out.flush();
+        self.failure.take().map_or_else(|| Ok(flushed?), Err)
     }
 }

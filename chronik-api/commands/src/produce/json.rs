@@ -21,6 +21,8 @@ pub(super) struct Record<'l> {
     pub key: Option<Field<'l>>,
     pub value: Option<Field<'l>>,
     pub headers: Vec<(Field<'l>, Option<Field<'l>>)>,
+    /// Whether the line has `key_decoded` and `value_decoded`.
+    has_decoded: [bool; 2],
 }
 
 #[derive(Deserialize)]
@@ -43,6 +45,19 @@ struct Line<'l> {
     _topic: IgnoredAny,
     #[serde(default, rename = "offset")]
     _offset: IgnoredAny,
+    /// The fields of `--decode`.
+    #[serde(default, deserialize_with = "present")]
+    key_decoded: Option<IgnoredAny>,
+    #[serde(default, deserialize_with = "present")]
+    value_decoded: Option<IgnoredAny>,
+    #[serde(default, rename = "key_schema")]
+    _key_schema: IgnoredAny,
+    #[serde(default, rename = "value_schema")]
+    _value_schema: IgnoredAny,
+    #[serde(default, rename = "key_error")]
+    _key_error: IgnoredAny,
+    #[serde(default, rename = "value_error")]
+    _value_error: IgnoredAny,
 }
 
 #[derive(Deserialize)]
@@ -71,7 +86,7 @@ impl<'l> Record<'l> {
         // The parser sees only this line, so its number of the line is always 1.
         let line: Line<'l> =
             serde_json::from_slice(line).map_err(|why| why.to_string().replace(" line 1 column ", " column "))?;
-        if line.value.is_none() && line.value_hex.is_none() {
+        if line.value.is_none() && line.value_hex.is_none() && line.value_decoded.is_none() {
             return Err("it lacks the field value or value_hex".into());
         }
         if let Some(time) = line.timestamp_ms.filter(|time| *time < Timestamp::NONE.0) {
@@ -88,7 +103,30 @@ impl<'l> Record<'l> {
             key: field("key", line.key, line.key_hex)?,
             value: field("value", line.value.flatten(), line.value_hex)?,
             headers: line.headers.into_iter().flatten().map(header).collect::<Result<_, String>>()?,
+            has_decoded: [line.key_decoded.is_some(), line.value_decoded.is_some()],
         })
+    }
+
+    /// Replaces the key and the value by the JSON text of their decoded forms. Without a schema, these would be ignored.
+    pub fn with_decoded(mut self, line: &[u8], has_schemas: [bool; 2]) -> Result<Self, String> {
+        if self.has_decoded == [false; 2] {
+            return Ok(self);
+        }
+        // This parser keeps the order of fields and the digits of numbers.
+        let object = chronik_schema::json::parse(&String::from_utf8_lossy(line)).map_err(|why| why.cause)?;
+        let parts = [(&mut self.key, "key_decoded", "--key-schema"), (&mut self.value, "value_decoded", "--schema")];
+        for ((part, name, option), has_schema) in parts.into_iter().zip(has_schemas) {
+            let Some(decoded) = object.get(name) else { continue };
+            if !has_schema {
+                return Err(format!(
+                    "it has {name}. Add {option} to encode that, or remove the field to copy the bytes"
+                ));
+            }
+            let mut text = String::new();
+            decoded.write(&mut text);
+            *part = Some(text.into_bytes().into());
+        }
+        Ok(self)
     }
 }
 
@@ -123,9 +161,17 @@ mod tests {
             key: Some(bytes(b"")),
             value: Some(bytes(b"\xff\0")),
             headers: vec![(bytes(b"a\n"), None), (bytes(b"\xff"), Some(bytes(b"x")))],
+            has_decoded: [false; 2],
         };
         assert_eq!(Record::parse(line), Ok(expected));
-        let null = Record { partition: None, timestamp: None, key: None, value: None, headers: Vec::new() };
+        let null = Record {
+            partition: None,
+            timestamp: None,
+            key: None,
+            value: None,
+            headers: Vec::new(),
+            has_decoded: [false; 2],
+        };
         assert_eq!(Record::parse(br#"{"value":null}"#), Ok(null));
     }
 

@@ -8,8 +8,9 @@
 //!
 //! **The command ends at the first line that cannot be written,** with its number. All lines before it have been written.
 //!
-//! - [`json`]: reads the records that `chronik consume --json` prints.
+//! - [`json`]: reads the records that `chronik consume --json` prints. [`encode`]: turns JSON into records with a schema.
 
+mod encode;
 mod json;
 
 use super::hints::explained;
@@ -23,6 +24,7 @@ use chronik_core::time::Timestamp;
 use chronik_proto_kafka::Uuid;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use encode::{Encoder, SchemaArgs};
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
@@ -69,6 +71,8 @@ pub struct ProduceArgs {
     keep_partitions: bool,
     #[command(flatten)]
     client: ClientArgs,
+    #[command(flatten)]
+    schemas: SchemaArgs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -105,6 +109,9 @@ impl ProduceArgs {
             Input::Json if self.key_separator.is_some() => "--key-separator is for text. In JSON, write the field key",
             Input::Json if self.null_marker.is_some() => "--null-marker is for text. In JSON, write null",
             Input::Text if self.keep_partitions => "--keep-partitions needs --input json: text names no partitions",
+            Input::Text if self.schemas.has_key() && self.key_separator.is_none() && self.record_key.is_none() => {
+                "--key-schema needs keys: add --key-separator, --record-key or --input json"
+            }
             _ => return Ok(()),
         };
         Err(Failure::usage(wrong))
@@ -143,13 +150,14 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let fixed =
         RecordOut { timestamp, key: args.record_key.as_deref().map(str::as_bytes), value: None, headers: &headers };
     let (input, source) = args.open()?;
+    let encoders = args.schemas.encoders(&args.topic, &args.client)?;
     let mut client = args.client.connect()?;
     let producer = args.producer(&mut client)?;
     if args.file.is_none() && io::stdin().is_terminal() {
         output::note("Each line is a record; end with Ctrl-D.");
     }
     let topic_id = producer.topic().id;
-    let mut lines = Lines { args: &args, fixed, client, producer, source, topic_id, has_warned: false };
+    let mut lines = Lines { args: &args, fixed, encoders, client, producer, source, topic_id, has_warned: false };
     let done = lines.read(input);
     // After a failure, too: it says how much was written.
     let written = lines.producer.written();
@@ -178,6 +186,8 @@ struct Lines<'a> {
     args: &'a ProduceArgs,
     /// The key, the time and the headers that the options give to every record.
     fixed: RecordOut<'a>,
+    /// Of the key and of the value.
+    encoders: [Option<Encoder>; 2],
     client: Client,
     producer: Producer,
     /// Where the lines come from, for errors.
@@ -215,6 +225,8 @@ impl Lines<'_> {
             let text = if number == 1 { chronik_core::text::without_mark(&line) } else { &line };
             if self.args.input == Input::Json {
                 self.json_record(number, text)?;
+            } else if text.trim_ascii().is_empty() && self.encoders[1].is_some() {
+                // Empty text is no JSON.
             } else if text.is_empty() && self.args.key_separator.is_some() {
                 empty += 1;
             } else {
@@ -254,7 +266,8 @@ impl Lines<'_> {
         if line.trim_ascii().is_empty() {
             return Ok(());
         }
-        let read = match json::Record::parse(line) {
+        let has_schemas = self.encoders.each_ref().map(Option::is_some);
+        let read = match json::Record::parse(line).and_then(|read| read.with_decoded(line, has_schemas)) {
             Ok(read) if self.args.keep_partitions && read.partition.is_none() => {
                 return self.refuse(number, "it lacks the field partition, which --keep-partitions needs");
             }
@@ -274,7 +287,18 @@ impl Lines<'_> {
     }
 
     fn push(&mut self, partition: Option<i32>, record: &RecordOut<'_>, origin: Origin) -> Result<(), Failure> {
-        self.producer.push(&mut self.client, partition, record, origin).map_err(|unwritten| self.failure(&unwritten))
+        let pushed = if self.encoders.iter().all(Option::is_none) {
+            self.producer.push(&mut self.client, partition, record, origin)
+        } else {
+            let encoded = match encode::record(&self.encoders, record) {
+                Ok(encoded) => encoded,
+                Err(why) => return self.refuse(origin.number, &why),
+            };
+            let ([key, value], headers) = (encoded.parts(), encoded.headers());
+            let record = RecordOut { key, value, headers: &headers, ..*record };
+            self.producer.push(&mut self.client, partition, &record, origin)
+        };
+        pushed.map_err(|unwritten| self.failure(&unwritten))
     }
 
     fn flush(&mut self) -> Result<(), Failure> {

@@ -51,6 +51,14 @@
   {{- fail "ingress.host is set without secrets.adminToken, so everyone who reaches it could see all topics and groups: set the Secret, or ingress.allowWithoutToken=true" }}
 {{- end }}
 
+{{- if (.Values.registry).enabled }}
+  {{- if and $secrets.firstUser (not (or $secrets.tls (include "chronik.isConfigured" (list . `unsafe_login_without_tls["'\s=]+true`)))) }}
+    {{- fail "registry.enabled and secrets.firstUser are set without secrets.tls, so clients would send their passwords to the registry without encryption: set the Secret, or write registry.unsafe_login_without_tls = true into config" }}
+  {{- end }}
+{{- else if (.Values.registry).hosts }}
+  {{- fail "registry.hosts has no effect without registry.enabled: set it to true" }}
+{{- end }}
+
 {{- $remote := .Values.remote | default dict }}
 {{- if $remote.url }}
   {{- if and $secrets.remote $remote.workloadIdentity }}

@@ -55,6 +55,16 @@ number of nodes.
   {{- $keys = merge $keys (dict "admin.token_file" "/etc/chronik/adminToken/token") }}
 {{- end }}
 
+{{- if (.Values.registry).enabled }}
+  {{- $names := .Values.registry.hosts | default list }}
+  {{- range list "%[1]s" "%[1]s-nodes" "%[1]s-$(NODE_ID).%[1]s-nodes" }}
+    {{- $name := printf . $.Release.Name }}
+    {{- $inNamespace := print $name "." $.Release.Namespace }}
+    {{- $names = concat $names (list $name $inNamespace (print $inNamespace ".svc") (print $inNamespace ".svc." $.Values.clusterDomain)) }}
+  {{- end }}
+  {{- $keys = merge $keys (dict "registry.listen" (print $any ":8081") "registry.listener" "kafka" "registry.hosts" (join "," $names)) }}
+{{- end }}
+
 {{- $plugins := list }}
 {{- range $plugin := .Values.plugins }}
   {{- $fields := omit $plugin "image" "options" }}

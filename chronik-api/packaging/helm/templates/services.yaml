@@ -8,6 +8,9 @@ spec:
   selector: {{- include "chronik.labels" . | nindent 4 }}
   ports:
     - { name: kafka, port: 9092 }
+    {{- if (.Values.registry).enabled }}
+    - { name: registry, port: 8081 }
+    {{- end }}
 ---
 # The names of the nodes. They must resolve before the nodes are ready.
 apiVersion: v1

@@ -88,6 +88,9 @@ spec:
             {{- if (.Values.external).type }}
             - { name: external, containerPort: 9095 }
             {{- end }}
+            {{- if (.Values.registry).enabled }}
+            - { name: registry, containerPort: 8081 }
+            {{- end }}
           livenessProbe:
             httpGet: { path: /healthz, port: admin }
             timeoutSeconds: 5

@@ -1,6 +1,7 @@
 //! `chronik cluster recover` and `chronik serve --recover`.
 
 use crate::assemble::Purpose;
+use crate::cli::backup::skipped_schema_ids;
 use crate::cli::broker_user::become_owner;
 use crate::cli::{ConfigArgs, runtime};
 use crate::cluster::recovery::{RecoverError, StoppedNode};
@@ -8,6 +9,7 @@ use crate::config::Config;
 use chronik_commands::output::{Failure, Table, print_json};
 use chronik_core::causes::with_causes;
 use chronik_core::metadata::backup::{EPOCHS_SKIPPED, PRODUCER_IDS_SKIPPED};
+use chronik_core::metadata::schema_ids::{SCHEMA_IDS_SKIPPED, SCHEMA_IDS_SKIPPED_MAX};
 use chronik_core::metadata::survivor::Holding;
 use chronik_host::cluster::recovery::RecoveryError;
 use chronik_proto_kafka::Uuid;
@@ -81,6 +83,7 @@ async fn recover(config: &Config, confirm: Option<Uuid>, json: bool) -> Result<(
          compare what they have with `chronik cluster recover`.",
         running.iter().map(i32::to_string).collect::<Vec<_>>().join(", ")
     );
+    let mut schema_ids_skipped = None;
     if let Some(confirmed) = confirm {
         if confirmed != directory {
             return Err(Failure::failed(format!(
@@ -92,7 +95,8 @@ async fn recover(config: &Config, confirm: Option<Uuid>, json: bool) -> Result<(
             return Err(Failure::failed(format!("nothing was changed. {still_run}")));
         }
         let writable = StoppedNode::open(config, Purpose::Serve).await.map_err(|why| failed(config, &why))?;
-        writable.recover().await.map_err(|why| failed(config, &why))?;
+        let recovered = writable.recover().await.map_err(|why| failed(config, &why))?;
+        schema_ids_skipped = Some(recovered.schema_ids_skipped() - image.schema_ids_skipped());
     }
     let (out, last_entry) = (&mut io::stdout(), image.position().next.0 - 1);
     if json {
@@ -106,12 +110,16 @@ async fn recover(config: &Config, confirm: Option<Uuid>, json: bool) -> Result<(
             "topics": topics.iter().map(topic).collect::<Value>(),
             "running_nodes": running,
             "recovered": confirm.is_some(),
+            "schema_ids_skipped": schema_ids_skipped,
         });
         return Ok(print_json(out, &json)?);
     }
     let (cluster, term) = (image.cluster_id(), image.position().epoch);
     writeln!(out, "Node {node} has the metadata of cluster {cluster} up to term {term}, offset {last_entry}.\n")?;
     print_plan(out, &topics)?;
+    if let Some(count) = schema_ids_skipped {
+        writeln!(out, "{}", skipped_schema_ids(count))?;
+    }
     Ok(match confirm {
         Some(_) => writeln!(
             out,
@@ -156,5 +164,6 @@ fn print_plan(out: &mut dyn Write, topics: &[TopicPlan]) -> io::Result<()> {
             "- All records of {absent} partitions without a log on this node, except those in an object store."
         )?;
     }
-    writeln!(out, "Producer ids jump by {PRODUCER_IDS_SKIPPED}, and leader epochs by {EPOCHS_SKIPPED}.\n")
+    writeln!(out, "Producer ids jump by {PRODUCER_IDS_SKIPPED}, and leader epochs by {EPOCHS_SKIPPED}.")?;
+    writeln!(out, "Schema ids jump by a number from {SCHEMA_IDS_SKIPPED} to {SCHEMA_IDS_SKIPPED_MAX}.\n")
 }

@@ -44,6 +44,9 @@ pub(super) struct DevArgs {
     /// Let tests provoke errors, delays and outages over HTTP on the Kafka port of each node
     #[arg(long, conflicts_with = "secure")]
     faults: bool,
+    /// Run the schema registry on each node, on the port that is 4 above its Kafka port
+    #[arg(long)]
+    registry: bool,
     /// Data directory, which is kept. Without it, a temporary directory is used and deleted at the end
     #[arg(long, value_name = "DIRECTORY")]
     dir: Option<PathBuf>,
@@ -67,6 +70,10 @@ pub(super) fn run(args: DevArgs) -> Result<(), Failure> {
     let (count, bootstrap) = (plan.args.nodes, plan.bootstrap());
     writeln!(out, "{count} nodes are up; their files are in {}\n", plan.dir.display())?;
     writeln!(out, "  bootstrap   {bootstrap}")?;
+    let registry = plan.registry_urls();
+    if !registry.is_empty() {
+        writeln!(out, "  registry    {}", registry.join(","))?;
+    }
     writeln!(out, "  transport   {}{}", plan.args.transport, if plan.tls { ", encrypted" } else { "" })?;
     if let Some(build) = super::greeting::UNOPTIMISED {
         writeln!(out, "  build       {build}")?;
@@ -83,7 +90,9 @@ pub(super) fn run(args: DevArgs) -> Result<(), Failure> {
     }
     writeln!(out)?;
     match &nodes.access {
-        Some(access) => writeln!(out, "{}\nTo see the nodes:\n", access.instructions())?,
+        Some(access) => {
+            writeln!(out, "{}\nTo see the nodes:\n", access.instructions(registry.first().map(String::as_str)))?
+        }
         None => {
             writeln!(out, "Try it, in another terminal:\n")?;
             writeln!(out, "  export CHRONIK_BOOTSTRAP={bootstrap}")?;

@@ -31,6 +31,7 @@ struct Ports {
     raft: u16,
     replication: u16,
     admin: u16,
+    registry: u16,
 }
 
 /// The number of worker threads per node. The nodes share the machine's cores, and more threads cost more in context
@@ -75,6 +76,13 @@ impl Plan {
     /// The first node's admin port.
     pub fn admin(&self) -> String {
         self.ports.first().map(|ports| Self::address(ports.admin)).unwrap_or_default()
+    }
+
+    /// The URLs of the nodes' schema registry. Empty without `--registry`.
+    pub fn registry_urls(&self) -> Vec<String> {
+        let scheme = if self.args.secure { "https" } else { "http" };
+        let ports = self.ports.iter().filter(|_| self.args.registry);
+        ports.map(|ports| format!("{scheme}://{}", Self::address(ports.registry))).collect()
     }
 
     /// The link to the first node's web page, with the key that shows records.
@@ -130,6 +138,9 @@ impl Plan {
             let (at, transport) = (Self::address(port), &self.args.transport);
             text += &format!("\n[{plane}]\nlisten = \"{at}\"\ntransport = \"{transport}\"\n");
         }
+        if self.args.registry {
+            text += &format!("\n[registry]\nlisten = \"{}\"\n", Self::address(ports.registry));
+        }
         text + &format!(
             "\n[topics]\ndefault_replication_factor = {replicas}\nmin_insync_replicas = {}\n",
             replicas.div_ceil(2).max(1)
@@ -156,9 +167,9 @@ fn free_ports(nodes: u8) -> Result<u16, Failure> {
 }
 
 fn ports(first: u16, node: u16) -> Result<Ports, Failure> {
-    let kafka = first.checked_add(node * PORTS_APART).filter(|port| *port <= u16::MAX - 3);
+    let kafka = first.checked_add(node * PORTS_APART).filter(|port| *port <= u16::MAX - 4);
     let kafka = kafka.ok_or_else(|| Failure::usage("--port leaves no room for the other nodes' ports"))?;
-    Ok(Ports { kafka, raft: kafka + 1, replication: kafka + 2, admin: kafka + 3 })
+    Ok(Ports { kafka, raft: kafka + 1, replication: kafka + 2, admin: kafka + 3, registry: kafka + 4 })
 }
 
 /// The running processes.

@@ -13,6 +13,8 @@ const VIEWS = {
   latency: { draw: latency },
   topic: { draw: topic, detail: 'topic', of: 'topics', onDetail: followRecords },
   group: { draw: group, detail: 'group', of: 'groups' },
+  schemas: { draw: subjects, detail: 'subjects' },
+  subject: { draw: subject, detail: 'subject', of: 'schemas' },
 }
 
 // Where the browser keeps the key of the link that the broker prints. Without it, the broker shows no records.
@@ -49,7 +51,7 @@ let lastRefresh = 0
 // With `sent`, the request changes something.
 async function ask(what, sent) {
   try {
-    const headers = key && (sent || what.startsWith('records')) ? { 'x-chronik-key': key } : {}
+    const headers = key && (sent || /^(records|subject)/.test(what)) ? { 'x-chronik-key': key } : {}
     const post = sent && { method: 'POST', headers: { ...headers, 'content-type': 'application/json' }, body: JSON.stringify(sent) }
     const answer = await fetch(`page/${what}`, { headers, ...post, signal: AbortSignal.timeout(TIMEOUT_MS) })
     const body = await answer.json()
@@ -60,7 +62,7 @@ async function ask(what, sent) {
 }
 
 function place() {
-  const [view, name] = location.hash.replace(/^#\/?/, '').split('/')
+  const [view, name, version] = location.hash.replace(/^#\/?/, '').split('/')
   let decoded = ''
   try {
     decoded = decodeURIComponent(name ?? '')
@@ -68,7 +70,7 @@ function place() {
     // The name of an invalid link is used as it is. It does not exist, and the view says so.
     decoded = name
   }
-  return Object.hasOwn(VIEWS, view) ? { view, name: decoded } : { view: 'overview', name: '' }
+  return Object.hasOwn(VIEWS, view) ? { view, name: decoded, version } : { view: 'overview', name: '' }
 }
 
 // Other fragments, such as that of the link "Skip to the content", do not change the view.
@@ -96,7 +98,7 @@ redraw = () => {
   const { view, name } = current
   const { draw, of } = VIEWS[view]
   const [kind, words] = summary()
-  const title = { overview: 'Overview', topics: 'Topics', groups: 'Groups', latency: 'Latency' }[view] ?? name
+  const title = { overview: 'Overview', topics: 'Topics', groups: 'Groups', schemas: 'Schemas', latency: 'Latency' }[view] ?? name
   document.title = `${isUnreachable || state?.problems.length ? `(${words}) ` : ''}${title} – chronik`
   show(document.getElementById('summary'), el('a', { href: '#/', class: `mark ${kind}` }, words))
   for (const link of document.querySelectorAll('nav a')) {
@@ -110,7 +112,7 @@ redraw = () => {
   const needsDetail = VIEWS[view].detail && !state?.starting
   let content = el('p', { class: 'quiet' }, isUnreachable || refusal ? '' : 'Loading …')
   if (state && needsDetail && detailError) {
-    content = [el('h1', { tabindex: -1 }, untrusted(name)), el('p', { class: 'problem warn' }, withCode(detailError))]
+    content = [el('h1', { tabindex: -1 }, untrusted(title)), el('p', { class: 'problem warn' }, withCode(detailError))]
   } else if (state?.starting) content = overview(state)
   else if (state && (!needsDetail || detail)) content = draw(state, detail)
   show(main, lost, refused, el('div', { 'data-key': `${view}/${name}` }, content))
@@ -121,7 +123,7 @@ redraw = () => {
 
 async function refresh() {
   const thisRefresh = ++lastRefresh
-  const { view, name } = current
+  const { view, name, version } = current
   const wanted = VIEWS[view]
   const news = await ask('state')
   if (thisRefresh !== lastRefresh) return
@@ -132,7 +134,7 @@ async function refresh() {
   }
   if (!isUnreachable) refusal = news.error ?? null
   if (wanted.detail && !isUnreachable && !refusal && !state?.starting) {
-    const more = await ask(`${wanted.detail}?${new URLSearchParams({ name })}`)
+    const more = await ask(`${wanted.detail}?${new URLSearchParams(version ? { name, version } : { name })}`)
     if (thisRefresh !== lastRefresh) return
     if (!more.isUnreachable) {
       detail = more.data ?? null

@@ -134,13 +134,13 @@ function record(at) {
       el('span', { class: 'data key' }, preview(at.key)),
       el('span', { class: 'data' }, preview(at.value))),
     opened.has(key) && el('div', { class: 'record' },
-      el('h3', null, 'Key'), whole(at.key),
-      el('h3', null, 'Value'), whole(at.value),
+      el('h3', null, 'Key'), schemaOf(at.key), whole(at.key),
+      el('h3', null, 'Value'), schemaOf(at.value), whole(at.value),
       at.headers.length > 0 && [
         el('h3', null, at.headers_count > at.headers.length ? `The first ${at.headers.length} of ${at.headers_count} headers` : 'Headers'),
         at.headers.map(([header, value]) => el('div', null, preview(header), ': ', value?.text !== undefined ? untrusted(value.text) : preview(value))),
       ],
-      isCut(at.value) && [el('h3', null, 'The whole value'), command(`chronik consume ${name} --partition ${at.partition} --offset ${at.offset} -n 1`)])))
+      isCut(at.value) && [el('h3', null, 'The whole value'), command(`chronik consume ${name} --partition ${at.partition} --offset ${at.offset} -n 1${at.value.schema ? ' --decode' : ''}`)])))
 }
 
 function records(detail) {
@@ -201,6 +201,7 @@ function topic(state, detail) {
       ...sizes({ name: 'Size', number: true, wide: true, value: at => at.bytes, cell: at => bytes(at.bytes) }, partitions),
       { name: 'Writes', number: true, wide: true, value: at => at.records_per_second, cell: at => perSecond(at.records_per_second) },
     ], partitions, { key: at => at.partition, short: true }),
+    validation(state, detail),
     changeTopic(state, detail),
     records(detail),
     el('h2', null, 'Groups that read it'),

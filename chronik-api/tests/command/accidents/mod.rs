@@ -1,12 +1,14 @@
 //! Accidents and the commands that recover from them, with broker processes and a directory as the object store.
 //!
 //! - [`site`]: the processes and their directories. [`requests`]: what producers and consumers do there.
-//! - [`backups`]: single accidents around backups.
+//! - [`backups`]: single accidents around backups. [`lost_schemas`]: those of the registry, with the requests of [`schemas`].
 //! - [`sequences`]: random sequences of [`steps`], which are compared with a [`model`].
 
 mod backups;
+mod lost_schemas;
 mod model;
 mod requests;
+mod schemas;
 mod sequences;
 mod site;
 mod steps;

@@ -1,6 +1,7 @@
-//! What consumers must get: the committed records of each partition, and the offset of a group.
+//! What consumers must get: the committed records of each partition, the offset of a group, and the schemas.
 
 use super::requests::{EARLIEST, Place, Record};
+use super::schemas::Versions;
 use super::site::{Site, ensure, until};
 use std::collections::BTreeMap;
 
@@ -78,6 +79,7 @@ impl Topic {
 #[derive(Clone, Debug, Default)]
 pub struct Model {
     pub topics: BTreeMap<&'static str, Topic>,
+    pub schemas: Versions,
 }
 
 /// The value of each key after these records.
@@ -117,5 +119,6 @@ impl Model {
             }
             assert_eq!(site.committed_offset(place), partition.group_offset.unwrap_or(-1), "the group in {place:?}");
         }
+        self.schemas.compare(site);
     }
 }

@@ -1,4 +1,5 @@
-//! Random sequences of accidents and commands. After each step, consumers must get what the model has.
+//! Random sequences of accidents and commands. After each step, consumers must get what the model has. Between
+//! the steps, schemas are registered and deleted.
 //!
 //! | Variable | Meaning | Default |
 //! |---|---|---|
@@ -33,8 +34,13 @@ fn run_one(seed: u64) {
         let Some(said) = said else { continue };
         done += 1;
         eprintln!("seed {seed}, step {done}, {:.1} s: {said}", began.elapsed().as_secs_f32());
+        if let Some(said) = sequence.author.act(&sequence.site, &mut sequence.model.schemas) {
+            eprintln!("seed {seed}, after step {done}: {said}");
+        }
         sequence.model.compare(&sequence.site);
     }
+    // The last step is a restore.
+    sequence.author.register(&sequence.site, &mut sequence.model.schemas);
 }
 
 fn run(seeds: Range<u64>) {

@@ -20,8 +20,8 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 pub const PLUGIN: &str = "other";
 const LOG_BYTES_SHOWN: usize = 6_000;
 
-/// The ports of a node: for clients, the admin endpoint, Raft and replication.
-type Ports = [u16; 4];
+/// The ports of a node: for clients, the admin endpoint, Raft, replication and the schema registry.
+type Ports = [u16; 5];
 
 pub struct Site {
     running: BTreeMap<i32, Process>,
@@ -63,7 +63,7 @@ pub fn files(directory: &Path) -> Vec<PathBuf> {
 impl Site {
     /// No broker runs yet.
     pub fn new() -> Self {
-        let ports = [(); 3].map(|()| [(); 4].map(|()| free_port().expect("a free port")));
+        let ports = [(); 3].map(|()| [(); 5].map(|()| free_port().expect("a free port")));
         let home = tempfile::tempdir().expect("a directory");
         Self {
             running: BTreeMap::new(),
@@ -89,7 +89,7 @@ impl Site {
         self.running.keys().copied().collect()
     }
 
-    fn addresses(&self, node: i32) -> [String; 4] {
+    fn addresses(&self, node: i32) -> [String; 5] {
         self.ports[node as usize - 1].map(|port| format!("127.0.0.1:{port}"))
     }
 
@@ -97,9 +97,13 @@ impl Site {
         self.addresses(node)[0].clone()
     }
 
+    pub fn registry_address(&self, node: i32) -> String {
+        self.addresses(node)[4].clone()
+    }
+
     /// Writes the configuration file `NODE.toml`. Segments are tiny and intervals short, so that a test needs little of both.
     fn configure(&self, node: i32) {
-        let ([kafka, admin, raft, replication], store) = (self.addresses(node), self.path(&self.store));
+        let ([kafka, admin, raft, replication, registry], store) = (self.addresses(node), self.path(&self.store));
         fs::create_dir_all(&store).expect("created");
         let plugin = format!("deps/libchronik_plugin_segment{}", std::env::consts::DLL_SUFFIX);
         let (plugin, store) = (optimised().with_file_name(plugin), store.display());
@@ -107,6 +111,7 @@ impl Site {
             r#"node = {{ id = {node}, data_dir = "data-{node}", worker_threads = 2 }}
 kafka = {{ listen = "{kafka}" }}
 admin = {{ listen = "{admin}" }}
+registry = {{ listen = "{registry}" }}
 storage = {{ plugins = [{{ name = "{PLUGIN}", path = {plugin:?} }}] }}
 remote = {{ url = "file://{store}", memory_bytes = "1MiB", delete_delay_ms = 2000, state_interval_ms = 1000 }}
 topics = {{ segment_bytes = 1024, max_message_bytes = 1024, retention_ms = -1, retention_check_interval_ms = 300 }}
@@ -169,8 +174,18 @@ transactions = {{ state_partitions = 1 }}
         self.restore(&format!("backup restore --data-dir data-1 {words}"))
     }
 
-    pub fn restore_store(&mut self) {
-        self.restore("remote restore --old-cluster-is-gone --config 1.toml");
+    pub fn restore_store(&mut self) -> String {
+        self.restore("remote restore --old-cluster-is-gone --config 1.toml")
+    }
+
+    /// Makes the single broker a cluster, and adds two nodes.
+    pub fn grow(&mut self) {
+        self.kill(1);
+        self.voters = 1;
+        self.start(&[1], &[]);
+        self.voters = 3;
+        self.start(&[2, 3], &[]);
+        self.until_all_vote();
     }
 
     /// Runs a command in the directory of the site. Returns its exit code, its standard output, and its standard error.

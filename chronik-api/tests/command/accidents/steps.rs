@@ -2,7 +2,8 @@
 
 use super::model::{KINDS, Kind, Model, Partition, TIERED, Topic, table};
 use super::requests::{EARLIEST, LATEST, LATEST_TIERED, Place, Producer};
-use super::site::{PLUGIN, Site, ensure, files, until};
+use super::schemas::Author;
+use super::site::{PLUGIN, Site, ensure, until};
 use chronik_base::rng::Rng;
 use chronik_core::ids::{LogId, TopicId};
 use serde_json::Value;
@@ -59,6 +60,7 @@ pub struct Sequence {
     pub site: Site,
     pub model: Model,
     pub rng: Rng,
+    pub author: Author,
     writers: BTreeMap<usize, Writer>,
     deleted: Vec<Deleted>,
     /// The model of each state of each backup. The present history uses the last directory.
@@ -74,7 +76,8 @@ fn json(printed: &str) -> Value {
 impl Sequence {
     pub fn begin(seed: u64) -> Self {
         let (site, model, rng, backups) = (Site::started(), Model::default(), Rng(seed), vec![BTreeMap::new()]);
-        let mut new = Self { site, model, rng, writers: BTreeMap::new(), deleted: Vec::new(), backups, counter: 0 };
+        let (author, writers) = (Author::new(seed), BTreeMap::new());
+        let mut new = Self { site, model, rng, author, writers, deleted: Vec::new(), backups, counter: 0 };
         while new.create_topic().is_some() {}
         new
     }
@@ -349,21 +352,17 @@ impl Sequence {
     fn restore_store(&mut self) -> Option<String> {
         let place = self.place(|kind, _| kind.is_tiered())?;
         let floors = self.floors(self.model.places(|_, _| true));
-        // The store has the present state when it has these two changes, which come last.
+        // The store has the present state when it has these changes, which come last.
+        let schema = self.author.register(&self.site, &mut self.model.schemas);
         self.counter += 1;
         let (number, offset) =
             ((1_000_000_000 + self.counter).to_string(), self.model.at(place).group_offset.unwrap_or(0));
         self.site.admin(&format!("topic configure {} segment.ms={number}", place.0));
         self.site.commit_offset(place, offset, &number);
         self.model.at(place).group_offset = Some(offset);
-        until(|| {
-            let has_it = |part: &str| {
-                let paths = files(&self.site.path(&self.site.store)).into_iter();
-                let contents = paths.filter(|path| path.ends_with(part)).filter_map(|path| fs::read(path).ok());
-                contents.into_iter().any(|bytes| bytes.windows(number.len()).any(|it| it == number.as_bytes()))
-            };
-            ensure(has_it("state/metadata") && has_it("state/offsets/0"), || "the state is not uploaded".into())
-        });
+        for (object, word) in [("state/metadata", &number), ("state/offsets/0", &number), ("state/schemas", &schema)] {
+            self.site.until_stored(object, word);
+        }
         self.site.restore_store();
         self.begin_history("another history");
         let ends = self.lose(&floors);
@@ -394,12 +393,7 @@ impl Sequence {
         }
         // This creates the topic of transactions, which then gets its replicas with the others.
         Producer::new(&self.site, Some("growth"));
-        self.site.kill(1);
-        self.site.voters = 1;
-        self.site.start(&[1], &[]);
-        self.site.voters = 3;
-        self.site.start(&[2, 3], &[]);
-        self.site.until_all_vote();
+        self.site.grow();
         self.site.admin("topic replicas --all 3");
         Some("grow to three nodes".into())
     }

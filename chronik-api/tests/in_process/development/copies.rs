@@ -130,3 +130,46 @@ async fn a_rust_test_has_a_broker_with_copies_and_faults() {
     drop(copy);
     assert!(client.is_closed().await);
 }
+
+/// Registers a schema without a check of compatibility, and returns its id.
+fn register(url: &str, schema: &str) -> Value {
+    let body = json!({ "schema": json!(schema).to_string() }).to_string();
+    let request = chronik_kit::http::Request::new(&format!("POST /subjects/{schema}/versions")).json(&body);
+    let response = request.send(url.strip_prefix("http://").expect("a URL")).expect("a response");
+    serde_json::from_str::<Value>(&response.body).expect("JSON")["id"].clone()
+}
+
+#[test]
+fn a_copy_has_the_schemas_of_the_original_in_a_registry_of_its_own() {
+    let original = Broker::start_with_registry();
+    assert_eq!(register(original.registry(), "int"), 1);
+    let copy = original.copy();
+    assert_eq!([register(copy.registry(), "long"), register(copy.registry(), "int")], [2, 1]);
+    assert_eq!(register(original.registry(), "string"), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_registry_of_a_copy_takes_one_of_the_given_ports_and_keeps_the_copy_running() {
+    let first = chronik_kit::ports::free_block().expect("some are free").start;
+    let options = Options { copy_ports: Some(first..=first + 3), shared: None };
+    let broker = try_run_with(config(), with_faults(options)).await.expect("it starts");
+    let mut copies = Vec::new();
+    for _ in 0..2 {
+        copies.push(http(broker.address, "POST /copies", json!({"registry": true, "idle_ms": 60_000})).await);
+    }
+    let urls: Vec<&str> = copies.iter().map(|copy| copy["registry"].as_str().expect("a URL")).collect();
+    let mut ports: Vec<u16> = urls.iter().filter_map(|url| url.rsplit(':').next()?.parse().ok()).collect();
+    ports.extend(copies.iter().filter_map(|copy| copy["port"].as_u64()).map(|port| port as u16));
+    ports.sort_unstable();
+    assert_eq!(ports, Vec::from_iter(first..=first + 3));
+    assert_eq!(http_with(broker.address, "POST /copies", AS_JSON, r#"{"registry": true}"#).await.0, 409);
+
+    http(broker.address, "DELETE /copies", Value::Null).await;
+    let copy = http(broker.address, "POST /copies", json!({"registry": true, "idle_ms": 2_000})).await;
+    for _ in 0..30 {
+        assert_eq!(register(copy["registry"].as_str().expect("a URL"), "int"), 1);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert_eq!(http(broker.address, "POST /copies", json!({})).await.get("registry"), None);
+    broker.stop().await;
+}

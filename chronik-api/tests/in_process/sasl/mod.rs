@@ -4,6 +4,7 @@
 mod cluster;
 mod passwords;
 mod refusals;
+mod registry;
 
 use crate::broker::*;
 use base64::Engine;

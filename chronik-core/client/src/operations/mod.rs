@@ -5,7 +5,7 @@
 
 pub mod reports;
 
-use crate::{Client, ClientError, To, check};
+use crate::{Client, ClientError, To, check, schemas};
 use chronik_core::metadata::features::OPERATIONS;
 use chronik_core::metadata::undo::Command;
 use chronik_core::security::Operation::{self as Access, *};
@@ -81,6 +81,8 @@ operations! {
     DescribeLoad {} => Load, Node, [Cluster(ClusterAction)];
     /// Describes the work of share groups in the partitions that this node leads.
     DescribeShares {} => Vec<Shares>, Node, [Cluster(ClusterAction)];
+    /// Asks the schema registry, which checks the rights on its subjects. Only nodes may name a `client`.
+    Schemas { request: schemas::Request, client: Option<schemas::Forwarded> } => Result<schemas::Answer, schemas::Error>, Any, [], takes 15;
 }
 
 /// A restore needs the right to create the topic, or to change its retention. Erasing needs the right to delete it.

@@ -114,6 +114,7 @@ impl Cluster {
             groups: OnceLock::new(),
             transactions: OnceLock::new(),
             share_states: OnceLock::new(),
+            schemas: OnceLock::new(),
         };
         let lost = node.open_without_role(&self.image).await;
         self.register(ME);

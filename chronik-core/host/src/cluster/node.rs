@@ -128,6 +128,7 @@ pub struct Parts {
     pub session: Duration,
     pub leader_return_delay: Duration,
     pub coordinator_replicas: [CoordinatorReplicas; 3],
+    pub registry_replicas: CoordinatorReplicas,
     pub disk: Arc<Disk>,
     pub recovered: Recovered,
     pub defaults: ClusterDefaults,
@@ -169,7 +170,7 @@ pub struct Node {
     runtime: Runtime,
     session: Duration,
     leader_return_delay: Duration,
-    coordinator_replicas: [CoordinatorReplicas; 3],
+    coordinator_replicas: Vec<CoordinatorReplicas>,
     disk: Arc<Disk>,
     raft: MetadataRaft,
     /// The metadata image after the last applied entry.
@@ -234,7 +235,7 @@ impl Node {
         let mut node = Self {
             session: parts.session,
             leader_return_delay: parts.leader_return_delay,
-            coordinator_replicas: parts.coordinator_replicas,
+            coordinator_replicas: [&parts.coordinator_replicas[..], &[parts.registry_replicas]].concat(),
             disk: parts.disk,
             raft,
             image: Arc::new(image),

@@ -6,7 +6,7 @@ use super::disk::{Disk, DiskError, Start};
 use super::network::RaftNetwork;
 use super::node::{Forwarded, Node, NodeError, Parts, QuorumStatus};
 use super::publisher::{self, PublisherTask};
-use crate::metadata::settings::coordinator_replicas;
+use crate::metadata::settings::{coordinator_replicas, internal_replicas};
 use crate::metadata::super_users;
 use crate::metadata::writer::Command;
 use crate::metrics::Metrics;
@@ -160,6 +160,7 @@ pub fn open(
             session: config.cluster.session_timeout_ms.duration(),
             leader_return_delay: config.cluster.leader_return_delay_ms.duration(),
             coordinator_replicas: coordinator_replicas(&config),
+            registry_replicas: internal_replicas(&config)[3],
             disk: disk.clone(),
             recovered,
             defaults,

@@ -1,5 +1,5 @@
-//! Coordinators on this broker: one [`Shard`] for each partition of an internal topic that it leads. Groups, transactions and
-//! the states of share partitions are the three [`Kind`]s.
+//! Coordinators on this broker: one [`Shard`] for each partition of an internal topic that it leads. Groups, transactions,
+//! the states of share partitions and the schema registry are the four [`Kind`]s.
 //!
 //! - [`shard`]: runs one coordinator: appends its records, sends replies when they are committed, and handles its
 //!   timeouts.
@@ -121,7 +121,7 @@ impl<K: Kind> Coordinators<K> {
             *newest = image;
         }
         let image = newest.clone();
-        let Some(topic) = image.topic(K::TOPIC) else { return };
+        let Some(topic) = image.topic(K::TOPIC).filter(|topic| topic.internal) else { return };
         let mut shards = self.shards.write().unwrap_or_else(PoisonError::into_inner);
         stop_shards(&mut shards, |running| running.topic != topic.id);
         for index in 0..partitions_of(topic) {

@@ -9,6 +9,7 @@ use crate::metadata::MetadataLog;
 use crate::runtime::watch;
 use chronik_config::Authorization;
 use chronik_core::metadata::controller::Decision;
+use chronik_core::metadata::names::SCHEMAS;
 use chronik_core::metadata::snapshot::config_record;
 use chronik_core::metadata::{ConfigResource, Image};
 use chronik_core::security::acl::{Client, OperationSet, WithoutAcls};
@@ -112,7 +113,13 @@ impl Authorizer for AclAuthorizer {
         let image = self.images.borrow();
         let decide = || match self.is_super_user(context, &image) {
             true => OperationSet::ALL,
-            false => image.access().acls().authorized(client(context), resource, self.without),
+            false => {
+                let on = |resource| image.access().acls().authorized(client(context), resource, self.without);
+                // The registry's topic has the schemas of all subjects. Who may alter the cluster can give itself any right.
+                let is_registry = matches!(resource, Resource::Topic(SCHEMAS)) && image.registry_topic().is_some();
+                let is_limited = is_registry && !on(Resource::Cluster).contains(Operation::Alter);
+                if is_limited { on(resource).describing() } else { on(resource) }
+            }
         };
         match resource {
             Resource::Topic(name) => {

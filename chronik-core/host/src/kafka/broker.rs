@@ -14,6 +14,7 @@ use crate::kafka::first_batches::FirstBatches;
 use crate::kafka::operations::Operations;
 use crate::kafka::quotas::Quotas;
 use crate::kafka::shares::Shares;
+use crate::kafka::validation::NotBefore;
 use crate::metadata::{MetadataLog, ProposeError};
 use crate::metrics::{Metrics, PartitionSample, Snapshot};
 use crate::partitions::compaction::{self, Compactions};
@@ -22,6 +23,7 @@ use crate::remote::Remote;
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::runtime::{Runtime, watch};
 use crate::sasl::Authentication;
+use crate::schemas::Registry;
 use crate::share_states::ShareStates;
 use crate::transactions::Transactions;
 use chronik_config::Config;
@@ -46,6 +48,8 @@ pub struct Broker {
     pub remote: Arc<Remote>,
     pub producer_ids: ProducerIds,
     pub first_batches: FirstBatches,
+    /// From when topics that only count invalid records ask the registry's leader again.
+    pub counting_asks: NotBefore,
     pub creation: TopicCreator,
     pub groups: Arc<Groups>,
     pub transactions: Arc<Transactions>,
@@ -53,6 +57,7 @@ pub struct Broker {
     pub operations: Operations,
     pub share_states: Arc<ShareStates>,
     pub shares: Arc<Shares>,
+    pub schemas: Arc<Registry>,
     pub sessions: Arc<FetchSessions>,
     pub metrics: Arc<Metrics>,
     pub authorizer: Box<dyn Authorizer>,
@@ -188,6 +193,7 @@ impl Broker {
             shares: self.shares.samples(),
             share_lags: Default::default(),
             transactions: self.transactions.sample(),
+            registry: self.schemas.sample(),
             storage: Some(self.partitions.engines().usage()),
             kept_bytes: self.partitions.kept_bytes().values().flat_map(|topics| topics.values()).sum(),
             stray_logs: self.partitions.engines().strays().len() as u64,

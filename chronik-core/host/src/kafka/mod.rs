@@ -12,8 +12,10 @@
 //!   [`committing`]: parts of the group APIs. [`transactional`]: parts of the APIs of transactions.
 //!   [`commit_hold`]: delays commits for a backup. [`failover`]: delays Metadata responses until a lost node is fenced.
 //!   [`first_batches`]: keeps a new producer's batches in order. [`share_lag`]: the lag of share groups, for metrics.
+//! - [`validation`]: checks produced records against their schemas.
 //! - `internal_topics`: creates the topics of streams groups.
 //! - [`shares`]: the share partitions that this broker leads. [`own_requests`]: requests of this broker itself.
+//! - [`registry`]: asks the schema registry in the name of a client.
 
 pub mod answer;
 pub mod audited;
@@ -46,6 +48,7 @@ pub mod own_requests;
 pub mod quotas;
 pub mod reading;
 pub mod recode;
+pub mod registry;
 pub mod requests;
 pub mod resolve;
 pub mod rights;
@@ -56,3 +59,4 @@ pub mod stream;
 pub mod tls;
 pub mod transactional;
 pub mod undo;
+pub mod validation;

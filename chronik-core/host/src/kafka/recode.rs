@@ -11,6 +11,7 @@ use chronik_core::batch::{
 };
 use chronik_core::metadata::topic_config::CompressionPolicy;
 use chronik_core::time::Timestamp;
+use std::io::{self, BufRead, Read};
 
 /// The number of decompressed bytes per request that are checked in the task of the connection. This takes 0.1 to 0.3
 /// ms, depending on the codec, and blocks other tasks of the thread. Passing a batch to another thread and back takes
@@ -54,6 +55,17 @@ pub fn check(
     at_once_bytes: &mut usize,
     now: Timestamp,
 ) -> Result<BatchCheck, Rejection> {
+    check_reading(sent, requirements, at_once_bytes, now, &mut |_| {})
+}
+
+/// Like [`check`]. If the batch is decompressed, `reader` gets its records in pieces, until the check ends.
+pub fn check_reading(
+    sent: &bytes::Bytes,
+    requirements: &BatchRequirements,
+    at_once_bytes: &mut usize,
+    now: Timestamp,
+    reader: &mut dyn FnMut(&[u8]),
+) -> Result<BatchCheck, Rejection> {
     let batch = match batch::check(sent, &requirements.rules, now) {
         Ok(Checked::Good(batch)) if requirements.allow(batch.header().attributes.compression()) => {
             return Ok(BatchCheck::Good(batch));
@@ -62,7 +74,7 @@ pub fn check(
         Ok(Checked::Compressed(batch)) => {
             let fits = batch.records.len() <= *at_once_bytes / AT_ONCE_RATIO;
             if fits && requirements.allow(batch.header.attributes.compression()) {
-                match check_compressed(&batch, &requirements.rules, at_once_bytes, now) {
+                match check_compressed(&batch, &requirements.rules, at_once_bytes, now, reader) {
                     Err(Rejection::DecompressedTooLarge { .. } | Rejection::Misnumbered { .. }) => {}
                     checked => return checked.map(BatchCheck::Good),
                 }
@@ -83,6 +95,7 @@ fn check_compressed(
     rules: &Rules,
     left_bytes: &mut usize,
     now: Timestamp,
+    reader: &mut dyn FnMut(&[u8]),
 ) -> Result<CheckedBatch, Rejection> {
     let codec = batch.header.attributes.compression().unwrap_or_default();
     if codec == Compression::Lz4 && has_linked_blocks(&batch.records) {
@@ -92,11 +105,43 @@ fn check_compressed(
     }
     with_decompressor(|decompressor| {
         let mut records = decompressor.open(codec, &batch.records, *left_bytes);
-        let checked = check_records(batch, &mut records, rules, now);
+        let checked = check_records(batch, &mut Shown { records: &mut records, reader, unread: 0 }, rules, now);
         let max_bytes = *left_bytes;
         *left_bytes = max_bytes.saturating_sub(records.produced());
         if records.is_too_large() { Err(Rejection::DecompressedTooLarge { max_bytes }) } else { checked }
     })
+}
+
+/// Shows each piece of a stream to a second reader.
+struct Shown<'a, R> {
+    records: R,
+    reader: &'a mut dyn FnMut(&[u8]),
+    /// The bytes of the last piece that the first reader has not consumed.
+    unread: usize,
+}
+
+impl<R: BufRead> BufRead for Shown<'_, R> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        let piece = self.records.fill_buf()?;
+        if self.unread == 0 {
+            self.unread = piece.len();
+            (self.reader)(piece);
+        }
+        Ok(piece)
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.unread -= bytes;
+        self.records.consume(bytes);
+    }
+}
+
+impl<R: BufRead> Read for Shown<'_, R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let read = self.fill_buf()?.read(into)?;
+        self.consume(read);
+        Ok(read)
+    }
 }
 
 impl BatchRequirements {
@@ -117,6 +162,11 @@ impl Recode {
 
     /// Completes the checks and converts the batch, in the caller's thread.
     pub fn run(self, now: Timestamp) -> Result<CheckedBatch, Rejection> {
+        self.run_reading(now, &mut |_| {})
+    }
+
+    /// Like [`Recode::run`]. `reader` gets the records in pieces, or only their beginning if they must be renumbered.
+    pub fn run_reading(self, now: Timestamp, reader: &mut dyn FnMut(&[u8])) -> Result<CheckedBatch, Rejection> {
         let Recode { batch, requirements: BatchRequirements { rules, policy, inflated_bytes_max } } = &self;
         let sent = batch.header.attributes.compression().unwrap_or_default();
         let (wanted, level) = match *policy {
@@ -126,8 +176,9 @@ impl Recode {
         let renumbers = |checked: &Result<CheckedBatch, Rejection>| {
             matches!(checked, Err(Rejection::Misnumbered { .. })) && rules.validation != Validation::Full
         };
-        if sent == wanted && sent != Compression::None {
-            let checked = check_compressed(batch, rules, &mut { DECOMPRESSED_BYTES_MAX }, now);
+        let is_streamed = sent == wanted && sent != Compression::None;
+        if is_streamed {
+            let checked = check_compressed(batch, rules, &mut { DECOMPRESSED_BYTES_MAX }, now, reader);
             if !renumbers(&checked) {
                 return checked;
             }
@@ -138,6 +189,9 @@ impl Recode {
             records = renumber(&records, batch.header.base_timestamp)
                 .map_err(|cause| Rejection::Invalid { what: cause.to_string(), records: Vec::new() })?;
             checked = check_records(batch, &mut &records[..], rules, now);
+        }
+        if !is_streamed && checked.is_ok() {
+            reader(&records);
         }
         let records = deflate(wanted, &records, level).map_err(|cause| Rejection::NoMemory(cause.to_string()))?;
         let mut recoded = checked?.into_batch();

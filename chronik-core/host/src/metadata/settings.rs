@@ -7,7 +7,7 @@ use chronik_core::metadata::ClusterDefaults;
 use chronik_core::metadata::broker_config::{BROKER_CONFIGS, BrokerSettings};
 use chronik_core::metadata::controller::CoordinatorReplicas;
 use chronik_core::metadata::group_config::{GroupDefaults, Limited, Times};
-use chronik_core::metadata::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use chronik_core::metadata::names::{CONSUMER_OFFSETS, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
@@ -30,6 +30,7 @@ pub fn cluster_defaults(config: &Config, engines: &Engines) -> ClusterDefaults {
     defaults.partitions_max = config.limits.partitions as usize;
     defaults.storage = engines.traits();
     defaults.has_remote_store = config.remote.url.is_some();
+    defaults.has_registry = config.registry.listen.is_some();
     defaults.groups = group_defaults(&config.groups);
     let (values, standard) = (config.values(), Config::default().values());
     let segment = if topics.segment_bytes.0 < SEGMENT_BYTES_MIN { "internal.segment.bytes" } else { "segment.bytes" };
@@ -85,6 +86,12 @@ fn group_defaults(groups: &Groups) -> GroupDefaults {
 
 /// The replication settings of `__consumer_offsets`, `__transaction_state` and `__share_group_state`.
 pub fn coordinator_replicas(config: &Config) -> [CoordinatorReplicas; 3] {
+    let [of_kafka @ .., _] = internal_replicas(config);
+    of_kafka
+}
+
+/// [`coordinator_replicas`], and those of `__chronik_schemas`.
+pub(crate) fn internal_replicas(config: &Config) -> [CoordinatorReplicas; 4] {
     let cluster_size = config.cluster.voters.0.len().max(1);
     let replicas = |topic, key, factor| CoordinatorReplicas {
         topic,
@@ -104,6 +111,7 @@ pub fn coordinator_replicas(config: &Config) -> [CoordinatorReplicas; 3] {
             "groups.share.state_replication_factor",
             config.groups.share.state_replication_factor,
         ),
+        replicas(SCHEMAS, "registry.replication_factor", config.registry.replication_factor),
     ]
 }
 

@@ -163,6 +163,19 @@ pub struct TopicMetrics {
     pub produced_bytes: Count,
     pub produced_batches: Count,
     pub fetched_bytes: Count,
+    pub validation: ValidationCounts,
+}
+
+/// The records of a topic that validates schemas. A batch that is sent again is counted again.
+#[derive(Debug, Default)]
+pub struct ValidationCounts {
+    pub valid: Count,
+    pub invalid: Count,
+    /// Without a result, mostly because the registry did not answer.
+    pub unchecked: Count,
+    pub refused_batches: Count,
+    /// When the log may have the next warning about them, on the monotonic clock.
+    pub next_warning_ms: AtomicU64,
 }
 
 /// The maximum number of topics with their own counters. Each has five series.

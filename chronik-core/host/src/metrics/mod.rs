@@ -16,5 +16,6 @@ pub use counting::{ApiMetrics, Count, Gauge, Latency, Metrics, ThrottleCounts, T
 pub use remote::{RemoteFailure, RemotePartition, RemoteRequests, RemoteSample};
 pub use snapshot::{
     CertificateSample, ClusterSample, CompactionObstacle, CompactionSample, GroupSample, LinkSample, MetricsSource,
-    MovesSample, PartitionLag, PartitionSample, ShareLags, ShareSample, Snapshot, ThrottleSample, TransactionSample,
+    MovesSample, PartitionLag, PartitionSample, RegistrySample, ShareLags, ShareSample, Snapshot, ThrottleSample,
+    TransactionSample,
 };

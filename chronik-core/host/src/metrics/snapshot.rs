@@ -22,6 +22,7 @@ pub struct Snapshot {
     pub shares: Vec<ShareSample>,
     pub share_lags: ShareLags,
     pub transactions: TransactionSample,
+    pub registry: RegistrySample,
     pub storage: Option<Usage>,
     /// The logs of deleted topics, and hidden records.
     pub kept_bytes: u64,
@@ -39,6 +40,16 @@ pub struct Snapshot {
     pub moves: MovesSample,
     /// `None` if the cluster knows of no backup.
     pub backup_age: Option<Duration>,
+}
+
+/// The schema registry on this node.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RegistrySample {
+    /// Zero unless this node leads the registry.
+    pub size: chronik_core::schemas::Size,
+    /// The requests of this node's clients, and those of them that have ended with 503.
+    pub requests: u64,
+    pub unavailable: u64,
 }
 
 /// What is left of the moves of replicas in the whole cluster.

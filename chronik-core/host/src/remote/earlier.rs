@@ -28,7 +28,9 @@ impl Objects {
     /// Keeps the present state as one of this generation, unless the last kept one has the same content.
     pub async fn keep_state(&self, generation: u32) -> Result<(), RemoteError> {
         let mut state = State::new();
-        for key in [keys::METADATA.to_owned()].into_iter().chain(self.keys(keys::OFFSETS).await?) {
+        let mut others = self.keys(keys::STATE).await?;
+        others.retain(|key| key.starts_with(keys::OFFSETS) || key == keys::SCHEMAS);
+        for key in [keys::METADATA.to_owned()].into_iter().chain(others) {
             match self.get(&key, None).await {
                 Err(why) if why.is_missing() && state.is_empty() => return Ok(()),
                 Err(why) if why.is_missing() => {}

@@ -27,6 +27,7 @@ pub(super) enum Activity {
     Retention,
     Delete,
     State,
+    Schemas,
 }
 
 impl Activity {
@@ -39,6 +40,7 @@ impl Activity {
             Self::Retention => "retention",
             Self::Delete => "delete",
             Self::State => "state",
+            Self::Schemas => "schemas",
         }
     }
 }

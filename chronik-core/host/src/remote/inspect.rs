@@ -9,7 +9,7 @@ use chronik_core::metadata::Image;
 use chronik_core::remote::keys::{self, Kind, Name, Stamp};
 use chronik_core::remote::manifest::{Entry, Manifest};
 use chronik_core::remote::owner::generation_of;
-use chronik_core::remote::{Damage, Head, Pointer, offsets, unseal};
+use chronik_core::remote::{Damage, Head, Pointer, offsets, schemas, unseal};
 use chronik_core::wal::ReadRange;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -147,5 +147,11 @@ impl Objects {
         let key = keys::offsets(partition);
         offsets::restored(&self.of_state(&key).await?, image, self.runtime.wall())
             .map_err(|why| self.damaged(&key, why))
+    }
+
+    /// See [`schemas::restored`].
+    pub async fn restored_schemas(&self) -> Result<Vec<Batch>, RemoteError> {
+        let object = self.of_state(keys::SCHEMAS).await?;
+        schemas::restored(&object, self.runtime.wall()).map_err(|why| self.damaged(keys::SCHEMAS, why))
     }
 }

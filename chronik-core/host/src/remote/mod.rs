@@ -4,6 +4,7 @@
 //! - [`reads`]: downloads chunks for clients, and keeps them in memory.
 //! - [`leader`]: what the leader of a partition does. [`upload`] writes what [`log_reader`] reads, and [`sweep`] deletes.
 //! - [`state`]: uploads the state of the cluster, and deletes the objects of erased topics. [`earlier`] keeps copies of the state.
+//!   [`schemas`] uploads that of the schema registry.
 //! - [`owner`]: whether this cluster may change the store. [`inherited`]: the last uploads of a former owner.
 //! - [`health`]: what fails, and what lags. [`inspect`]: reads a store without a running cluster.
 
@@ -17,6 +18,7 @@ mod log_reader;
 pub mod objects;
 mod owner;
 pub mod reads;
+mod schemas;
 mod state;
 mod sweep;
 mod unreadable;

@@ -11,6 +11,7 @@ use crate::runtime::lock;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::ownership::{self, Ownership};
+use chronik_core::metadata::schema_ids::record_rollback;
 use chronik_core::partition::retention::Retention;
 use chronik_core::remote::owner::{Claim, NotOwner, Verdict, judge, node_key};
 use chronik_core::remote::{keys, seal};
@@ -272,6 +273,16 @@ impl Remote {
 
     async fn take_over(&self, look: &Look, grant: Claim) -> Result<(), RemoteError> {
         self.objects.keep_state(grant.generation.saturating_sub(1)).await?;
+        // The cluster runs from an older copy of its disks, so it lacks the schemas that were registered afterwards.
+        let is_later = |it: &Claim| {
+            it.history == grant.history && it.position > Offset::ZERO && Some(*it) > look.ownership.planned
+        };
+        if claims(&look.keys).iter().any(is_later) {
+            let random = self.runtime.identity();
+            let skipped =
+                self.metadata.propose_infallible::<_, Infallible>(move |image| record_rollback(image, random));
+            skipped.await.map_err(|why| RemoteError::Metadata(why.to_string()))?;
+        }
         self.change(look.ownership, Ownership::of(grant)).await?;
         tracing::warn!(url = self.config.url, generation = grant.generation, "this cluster has taken over the store");
         Ok(())

@@ -1,6 +1,7 @@
 //! The objects that belong to no running partition: the state of the cluster for a restore, and those of erased topics.
 
 use super::health::Activity;
+use super::schemas::SchemaUploads;
 use super::{PAUSE, Remote, RemoteError};
 use crate::groups::Groups;
 use bytes::Bytes;
@@ -58,20 +59,28 @@ fn removals(image: &Image) -> Vec<(LogId, Option<Offset>)> {
     removals.collect()
 }
 
-/// While topics have a remote tier, writes the metadata on the controller, and the offsets of groups on their coordinators.
+/// While topics have a remote tier, writes the metadata on the controller, and the offsets of groups and the schemas on their
+/// coordinators.
 pub(super) async fn save(remote: &Remote, groups: &Groups) {
     let (mut saved, mut next, mut last_duties) = (Saved::new(), Monotonic::default(), None);
     let (interval, mut last_removals) = (remote.config.state_interval_ms.duration(), Vec::new());
     let (keep_every, mut next_kept) = (interval * INTERVALS_PER_EARLIER, Monotonic::default());
+    let mut schemas = SchemaUploads::default();
     loop {
         remote.runtime.sleep(PAUSE).await;
-        // A restore finds the objects of a new partition only through the metadata.
+        if !remote.metadata.image().ownership().is_read_only
+            && let Some(outcome) = schemas.save_if_due(remote, RETRY_PAUSE).await
+        {
+            remote.health.note(Activity::Schemas, None, &outcome);
+        }
+        // A restore finds the objects of a new partition, and the schemas, only through the metadata.
         let (is_controller, image) = (remote.is_controller(), remote.metadata.image());
         let (ownership, has_topics) = (image.ownership(), image.has_remote_topics());
         if ownership.is_read_only {
             return;
         }
-        let duties = Some((is_controller, image.pointers().count(), ownership.generation()));
+        let registry = (image.schemas_log(), image.schema_ids_skipped());
+        let duties = Some((is_controller, image.pointers().count(), ownership.generation(), registry));
         let removals = if is_controller { removals(&image) } else { Vec::new() };
         let has_removals = std::mem::replace(&mut last_removals, removals) != last_removals;
         let keeps = is_controller && has_topics && image.has_marks();

@@ -2,6 +2,9 @@
 
 use super::*;
 use crate::metadata::history::Standing;
+use crate::metadata::names;
+use crate::metadata::schema_ids::{SCHEMA_IDS_SKIPPED, SCHEMA_IDS_SKIPPED_MAX};
+use crate::metadata::snapshot::{partition_record, topic_record};
 use crate::metadata::survivor::{Holding, Survivor, continue_alone};
 
 impl Cluster {
@@ -63,6 +66,31 @@ fn a_survivor_leads_everything_in_another_history() {
     let after = &cluster.image;
     assert!(after.brokers().keys().eq(&[NodeId(1)]));
     assert_eq!((after.cluster_id(), after.next_producer_id()), (before.cluster_id(), 1 << 32));
+    assert!((SCHEMA_IDS_SKIPPED..=SCHEMA_IDS_SKIPPED_MAX).contains(&after.schema_ids_skipped()));
     assert_eq!([after.standing(&before.mark()), before.standing(&after.mark())], [Standing::Known, Standing::Rival]);
     assert_ne!(after.id_among_nodes(), before.id_among_nodes());
+}
+
+#[test]
+fn each_unclean_election_skips_ids_of_schemas_if_it_is_in_the_topic_of_the_registry() {
+    for (id, skipped) in [(names::registry_id(TopicId([7; 16])), SCHEMA_IDS_SKIPPED), (TopicId([7; 16]), 0)] {
+        let mut cluster = Cluster::of(&[1, 2]);
+        let log = LogId { topic: id, partition: 0 };
+        let state = Partition {
+            leader: Some(NodeId(1)),
+            replicas: nodes(&[1, 2]),
+            isr: nodes(&[1, 2]),
+            ..Partition::default()
+        };
+        cluster.carry_out(Decision::new(vec![topic_record(id, names::SCHEMAS), partition_record(id, 0, &state)], ()));
+        cluster.fence(&[1]);
+        assert_eq!((cluster.state(log).leader, cluster.image.schema_ids_skipped()), (Some(NodeId(2)), 0));
+        for (elections, (lost, behind)) in (1..).zip([(2, 1), (1, 2)]) {
+            cluster.fence(&[lost]);
+            cluster.unfence(&[behind]);
+            cluster.elect(ElectionKind::Unclean, names::SCHEMAS).expect("elected");
+            assert_eq!(cluster.image.schema_ids_skipped(), elections * skipped);
+        }
+        cluster.check_replay(Some((&cluster.image, cluster.entries.len())));
+    }
 }

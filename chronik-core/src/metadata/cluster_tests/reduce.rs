@@ -1,11 +1,12 @@
 //! Topics that get fewer replicas.
 
 use super::super::moves::REPLICAS;
+use super::super::names::CONSUMER_OFFSETS as INTERNAL;
 use super::*;
 
 impl Cluster {
     fn reduce(&mut self, topic: &str, replicas: usize, is_for_all: bool) -> Result<Reduced, String> {
-        let kept = CoordinatorReplicas { topic: "internal", key: "its.key", factor: 3, cluster_size: 3 };
+        let kept = CoordinatorReplicas { topic: INTERNAL, key: "its.key", factor: 3, cluster_size: 3 };
         let decision = reduce_replicas(&self.image, &Reduction { topic: topic.into(), replicas, is_for_all }, &[kept])?;
         Ok(self.carry_out(decision))
     }
@@ -59,8 +60,8 @@ fn what_would_endanger_records_or_be_reversed_is_refused() {
     cluster.one(&[1, 2], &[(REPLICAS, "3")]);
     refused(&mut cluster, "t2", 2, "is getting more replicas");
     refused(&mut cluster, "absent", 1, "does not exist");
-    let topic = cluster.topic("internal", &[&[1, 2, 3, 4]], &[]);
-    refused(&mut cluster, "internal", 2, "keeps 3 replicas. For fewer, lower its.key");
-    assert!(cluster.reduce("internal", 2, true).is_ok_and(|reduced| reduced.note.is_some()));
+    let topic = cluster.topic(INTERNAL, &[&[1, 2, 3, 4]], &[]);
+    refused(&mut cluster, INTERNAL, 2, "keeps 3 replicas. For fewer, lower its.key");
+    assert!(cluster.reduce(INTERNAL, 2, true).is_ok_and(|reduced| reduced.note.is_some()));
     assert_eq!(cluster.state(LogId { topic, partition: 0 }).replicas.len(), 3);
 }

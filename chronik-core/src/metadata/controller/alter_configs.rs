@@ -10,7 +10,7 @@
 use super::draft::Draft;
 use super::level::{LevelTooLow, require_level};
 use super::partition_state::Lead;
-use super::{Decision, moves};
+use super::{Decision, moves, registry_topic};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::access::parse_super_users;
 use crate::metadata::apply::config_resource;
@@ -431,12 +431,14 @@ fn difference(
         ConfigResource::Topic(name) => {
             let text_of =
                 |def: &TopicConfigDef| after.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));
+            registry_topic::check_change(image, name, before, after)?;
             second_engine::check_change(image, before, after).map_err(|refusal| match refusal {
                 Refusal::Invalid(why) => AlterConfigError::from(why),
                 Refusal::Level(why) => why.into(),
             })?;
             topic_config::check_together(text_of)?;
             topic_config::check_tiering(image, name, &image.effective_config(after))?;
+            topic_config::check_schemas(image, name, after)?;
             moves::check_replicas(image, before, after)?;
             let before =
                 |def: &TopicConfigDef| before.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));

@@ -81,6 +81,9 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
         // A directory that the controller does not know may be the former one of an unregistered broker.
         let loss = Loss { node, whole: missing || !same_directory && directory.is_some() };
         let loss = (loss.whole || !same_directory || unsynced || damaged).then_some(loss);
+        if loss.is_none() && registration.lost.missing.contains(&log) {
+            draft.note_lost_records(log);
+        }
         draft.update(log, loss, Lead::Keep);
     }
     // The same for deleted topics that can be restored. Their missing logs always count as lost: nothing is offline meanwhile,

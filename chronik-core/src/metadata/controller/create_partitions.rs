@@ -4,7 +4,6 @@ use super::placement::{self, BadAssignment, BadReplication};
 use super::{Decision, no_room};
 use crate::ids::NodeId;
 use crate::metadata::image::Image;
-use crate::metadata::names;
 use crate::metadata::snapshot::partition_record;
 use std::collections::BTreeMap;
 
@@ -67,7 +66,7 @@ pub fn create_partitions(image: &Image, wanted: &[MorePartitions]) -> Decision<C
             let topic = more.topic.clone();
             return Err(CreatePartitionsError::NoIncrease { topic, has, asked: more.count });
         }
-        if names::is_internal(&topic.name) {
+        if topic.internal {
             return Err(CreatePartitionsError::Fixed(more.topic.clone()));
         }
         let added = count - has;

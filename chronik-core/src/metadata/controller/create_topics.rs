@@ -4,6 +4,7 @@ use super::placement::{self, BadAssignment, BadReplication};
 use super::{Decision, moves, no_room};
 use crate::ids::{NodeId, TopicId};
 use crate::metadata::engines::{BUILT_IN, STORAGE};
+use crate::metadata::features;
 use crate::metadata::image::{ConfigResource, Image};
 use crate::metadata::names::{self, BadTopicName};
 use crate::metadata::second_engine;
@@ -80,6 +81,16 @@ pub type CreateTopicsReply = Vec<(String, Result<CreatedTopic, CreateTopicError>
 pub fn create_topics(
     image: &Image,
     wanted: &[NewTopic],
+    new_id: impl FnMut() -> TopicId,
+) -> Decision<CreateTopicsReply> {
+    create_any(image, wanted, false, new_id)
+}
+
+/// Like [`create_topics`]. Only with `is_for_registry` can a topic get the name of the registry's.
+pub(super) fn create_any(
+    image: &Image,
+    wanted: &[NewTopic],
+    is_for_registry: bool,
     mut new_id: impl FnMut() -> TopicId,
 ) -> Decision<CreateTopicsReply> {
     let mut repeated = BTreeMap::new();
@@ -98,6 +109,9 @@ pub fn create_topics(
                 return Err(CreateTopicError::Duplicate);
             }
             check_name(image, &topic.name)?;
+            if topic.name == names::SCHEMAS && image.feature_level(features::SCHEMAS) > 0 && !is_for_registry {
+                return Err(CreateTopicError::Prohibited(topic.name.clone()));
+            }
             let keys = taken_keys.get_or_insert_with(|| collision_keys(image));
             let key = names::collision_key(&topic.name);
             if let Some(existing) = keys.get(&key) {
@@ -231,6 +245,7 @@ fn check_configs(image: &Image, topic: &NewTopic) -> Result<BTreeMap<String, Str
     }
     topic_config::check(&configs, |def| image.topic_default(def))?;
     topic_config::check_tiering(image, &topic.name, &image.effective_config(&configs))?;
+    topic_config::check_schemas(image, &topic.name, &configs)?;
     second_engine::check_new(&configs)?;
     moves::check_replicas(image, &BTreeMap::new(), &configs)?;
     engines.check_is_there(configs.get(STORAGE).map_or(BUILT_IN, |name| name.trim()))?;

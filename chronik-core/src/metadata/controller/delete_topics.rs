@@ -3,6 +3,7 @@
 use super::Decision;
 use crate::ids::TopicId;
 use crate::metadata::image::Image;
+use crate::metadata::names;
 use crate::metadata::records::{Record, TopicDeletedRecord};
 use std::collections::BTreeMap;
 
@@ -34,6 +35,10 @@ pub enum DeleteTopicError {
     NeitherNameNorId,
     #[error("Duplicate topic name or id.")]
     Duplicate,
+    #[error(
+        "This topic stores the schema registry, and cannot be deleted. Delete schemas with `chronik schema delete`."
+    )]
+    Registry,
 }
 
 /// Returns the result for each topic, in the order of the request.
@@ -62,5 +67,8 @@ fn find(image: &Image, named: &TopicRef) -> Result<DeletedTopic, DeleteTopicErro
         (None, id) => image.topic_by_id(id).ok_or(DeleteTopicError::UnknownId)?,
         (Some(_), _) => return Err(DeleteTopicError::NameAndId),
     };
+    if names::is_registry(&topic.name, topic.id) {
+        return Err(DeleteTopicError::Registry);
+    }
     Ok(DeletedTopic { name: topic.name.to_string(), id: topic.id })
 }

@@ -6,6 +6,7 @@ use crate::ids::{LogId, NodeId};
 use crate::metadata::apply::Delta;
 use crate::metadata::image::{Broker, Image, Partition};
 use crate::metadata::records::Record;
+use crate::metadata::schema_ids;
 use crate::metadata::snapshot::{broker_state_record, partition_record};
 use std::collections::BTreeSet;
 
@@ -70,8 +71,18 @@ impl Draft {
     /// Like [`Draft::update`], but starts from a changed state.
     pub fn update_from(&mut self, log: LogId, target: Partition, loss: Option<Loss>, lead: Lead) -> bool {
         let Some(next) = next_state(&self.image, log, target, loss, lead) else { return false };
+        if self.image.partition(log.topic, log.partition).is_some_and(|was| was.unclean_epoch != next.unclean_epoch) {
+            self.note_lost_records(log);
+        }
         self.push(partition_record(log.topic, log.partition, &next));
         true
+    }
+
+    /// The partition continues, although it may lack committed records.
+    pub fn note_lost_records(&mut self, log: LogId) {
+        if self.image.schemas_log() == Some(log) {
+            self.push(schema_ids::after_loss(&self.image));
+        }
     }
 
     pub fn update_all(&mut self, nodes: &BTreeSet<NodeId>) {

@@ -29,6 +29,7 @@ mod moves;
 mod partition_state;
 mod placement;
 mod reassign;
+mod registry_topic;
 mod scram_credentials;
 mod undo;
 mod unfinalized;
@@ -74,6 +75,7 @@ pub use moves::{
 };
 pub use placement::{BadAssignment, BadReplication};
 pub use reassign::{ReassignError, ReassignReply, Reassigning, Reassignment, reassign_partitions, reassignments};
+pub use registry_topic::create_registry_topic;
 pub use scram_credentials::{
     AlterScramError, AlterScramReply, OLD_PASSWORD_MAX, ScramAlteration, alter_scram_credentials, remove_old_passwords,
 };

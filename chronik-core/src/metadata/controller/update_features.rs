@@ -6,7 +6,7 @@
 use super::Decision;
 use super::bootstrap::{feature_level, levels, supported_features};
 use crate::ids::NodeId;
-use crate::metadata::features::{FEATURES, Feature, LOG_FORMAT, feature};
+use crate::metadata::features::{FEATURES, Feature, LOG_FORMAT, SCHEMAS, feature};
 use crate::metadata::history::MARKS;
 use crate::metadata::image::Image;
 use crate::metadata::names::TRANSACTION_STATE;
@@ -93,6 +93,16 @@ pub enum UpdateFeaturesError {
          releases do not maintain. To use such a release, copy the records to a new cluster."
     )]
     HasMarks,
+    #[error(
+        "Invalid update version 0 for feature {SCHEMAS}. The schema registry has stored data, which earlier releases do not \
+         protect. To use such a release, export the schemas and copy the records to a new cluster."
+    )]
+    HasSchemas,
+    #[error(
+        "Invalid update version 0 for feature {SCHEMAS}. Topic {0} validates schemas. Turn that off in its configuration, or erase \
+         the topic if it is deleted."
+    )]
+    HasValidation(String),
 }
 
 /// Decides all updates. `members` are the nodes of the metadata's Raft group; empty for a single broker. For
@@ -130,6 +140,15 @@ pub fn update_features(
         }
         if name == REMOTE && level < was && image.uses_remote() {
             return Err(UpdateFeaturesError::HasRemote);
+        }
+        if name == SCHEMAS && level < was && image.registry_topic().is_some() {
+            return Err(UpdateFeaturesError::HasSchemas);
+        }
+        if name == SCHEMAS
+            && level < was
+            && let Some(topic) = image.validating_topic()
+        {
+            return Err(UpdateFeaturesError::HasValidation(topic.to_owned()));
         }
         // The levels of other features are checked below.
         let is_other = |record: &Record| !matches!(record, Record::FeatureLevel(_));

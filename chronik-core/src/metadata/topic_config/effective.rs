@@ -3,6 +3,7 @@
 use super::super::engines::STORAGE;
 use super::super::moves::REPLICAS;
 use super::super::second_engine::{MOVE, SHADOW, SecondEngine};
+use super::schemas::SchemaRules;
 use super::table::{TopicConfigDef, definition};
 use super::tiering::Tiering;
 use super::value::Value;
@@ -11,6 +12,7 @@ use crate::ids::NodeId;
 use crate::partition::flush::Flush;
 pub use crate::partition::leader::Durability;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// What happens to old records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +94,8 @@ pub struct TopicConfig {
     pub retention_bytes: Option<u64>,
     /// `None`: forever.
     pub retention_ms: Option<i64>,
+    /// `None` if neither keys nor values are validated against schemas.
+    pub schemas: Option<Arc<SchemaRules>>,
     pub second_engine: Option<SecondEngine>,
     pub segment_bytes: u64,
     pub segment_jitter_ms: i64,
@@ -154,6 +158,7 @@ impl TopicConfig {
             replicas: definition(REPLICAS).and_then(|def| text_of(def).trim().parse().ok()),
             retention_bytes: u64::try_from(number("retention.bytes")).ok(),
             retention_ms: Some(number("retention.ms")).filter(|&ms| ms >= 0),
+            schemas: SchemaRules::resolve(read).map(Arc::new),
             second_engine: SecondEngine::parse(read(MOVE).as_text(), read(SHADOW).as_text()),
             segment_bytes: set_segment_bytes.unwrap_or_else(|| unsigned("segment.bytes")),
             segment_jitter_ms: number("segment.jitter.ms"),

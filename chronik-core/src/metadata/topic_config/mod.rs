@@ -8,11 +8,13 @@
 //! brokers, the configuration file, the default.
 
 mod effective;
+mod schemas;
 mod table;
 mod tiering;
 mod value;
 
 pub use effective::{CleanupPolicy, CompressionPolicy, Durability, ThrottledReplicas, TopicConfig};
+pub use schemas::{SchemaLevel, SchemaRule, SchemaRules, SubjectStrategy, check_schemas};
 pub use table::{
     COMPACT_REQUEST, MIN_INSYNC_REPLICAS, Synonym, TOPIC_CONFIGS, TopicConfigDef, Unit, definition,
     definition_by_synonym,

@@ -6,6 +6,7 @@
 //! accepted as well, because tools set them. Their documentation says "Has no effect" and the reason.
 
 use super::InvalidConfig;
+use super::schemas::{CONTEXT, KEY, LEVELS, MODE, STRATEGIES, VALUE};
 use super::value::{Kind, Valid, Value};
 use crate::metadata::config_roles::Role;
 
@@ -46,7 +47,7 @@ pub struct TopicConfigDef {
     /// The first one can be changed at run time.
     pub synonyms: &'static [Synonym],
     pub documentation: &'static str,
-    /// Accepted, but only listed if it is set. For tests, as in Kafka.
+    /// Accepted, but only listed if it is set. Kafka has such configurations for tests.
     pub internal: bool,
     /// Read-only for tools, and changed only by the rules of [`crate::metadata::second_engine`].
     pub fixed: bool,
@@ -115,6 +116,18 @@ const fn def(
     TopicConfigDef { name, role, kind, default, valid, synonyms, documentation, internal, fixed, cluster_wide }
 }
 
+/// A configuration of Confluent's brokers. Tools that write back all listed values must not get its default, which may contradict
+/// one of this project.
+const fn confluent(
+    name: &'static str,
+    kind: Kind,
+    default: &'static str,
+    valid: Valid,
+    documentation: &'static str,
+) -> TopicConfigDef {
+    TopicConfigDef { internal: true, ..def(name, kind, default, valid, &[], documentation) }
+}
+
 const LONG_MAX: &str = "9223372036854775807";
 
 /// The name of a topic configuration and of the broker configuration with its default.
@@ -145,6 +158,14 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
              'replicated' their operating systems, as in Kafka.",
         )
     },
+    def(
+        KEY.level,
+        Kind::String,
+        "none",
+        Valid::OneOf(LEVELS),
+        &[],
+        "Like chronik.value.schema.validation, for keys.",
+    ),
     TopicConfigDef {
         role: Role::Goal,
         internal: true,
@@ -158,6 +179,15 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
              replicas` sets it.",
         )
     },
+    def(
+        MODE,
+        Kind::String,
+        "refuse",
+        Valid::OneOf(&["refuse", "count"]),
+        &[],
+        "What happens to a batch with a record that fails the validation of schemas: 'refuse' answers INVALID_RECORD, 'count' \
+         stores it and only counts the record.",
+    ),
     TopicConfigDef {
         role: Role::Goal,
         fixed: true,
@@ -221,6 +251,15 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
          corrects; 'header' checks only their checksum and header, so that a batch that no consumer can read may be stored.",
     ),
     def(
+        VALUE.level,
+        Kind::String,
+        "none",
+        Valid::OneOf(LEVELS),
+        &[],
+        "How values are validated against the schema registry: with 'id', a value must have the id of a schema in the topic's \
+         subject; with 'full', it must also match that schema. Null is always valid.",
+    ),
+    def(
         "cleanup.policy",
         Kind::List,
         "delete",
@@ -261,6 +300,23 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Valid::Between(-131_072, 22),
         &[same("compression.zstd.level")],
         "The level at which the broker compresses where compression.type is zstd.",
+    ),
+    confluent(KEY.switch, Kind::Boolean, "false", Valid::Any, "Like confluent.value.schema.validation, for keys."),
+    confluent(
+        KEY.strategy,
+        Kind::String,
+        "TopicNameStrategy",
+        Valid::OneOf(STRATEGIES),
+        "Like confluent.value.subject.name.strategy, for keys.",
+    ),
+    confluent(CONTEXT, Kind::String, "default", Valid::Any, "The context of the subjects that validation uses."),
+    confluent(VALUE.switch, Kind::Boolean, "false", Valid::Any, "Whether chronik.value.schema.validation is at least 'id'."),
+    confluent(
+        VALUE.strategy,
+        Kind::String,
+        "TopicNameStrategy",
+        Valid::OneOf(STRATEGIES),
+        "The subject that the schema of a value must belong to: TOPIC-value, the name of its record, or TOPIC- and that name.",
     ),
     def(
         "delete.retention.ms",

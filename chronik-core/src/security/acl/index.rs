@@ -36,6 +36,11 @@ impl OperationSet {
         self.0 & Self::of(operation).0 != 0
     }
 
+    /// Only the operations that describe a resource.
+    pub const fn describing(self) -> Self {
+        Self(self.0 & Self::of(Operation::Describe).with(Self::of(Operation::DescribeConfigs)).0)
+    }
+
     const fn with(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }

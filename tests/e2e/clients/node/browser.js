@@ -100,7 +100,48 @@ const SCENARIOS = {
     assert.equal(await page.getByText('orders').count(), 0)
   },
 
-  // The same topic, with the keyboard only.
+  // `orders-value` has two versions with markup. The second refers to a subject with markup in its name. The topic `orders`
+  // has a valid record and an invalid one.
+  async schemas(browser) {
+    const inJson = JSON.stringify(HOSTILE)
+    for (const [name, options] of Object.entries({ desktop: DESKTOP, dark: { ...DESKTOP, colorScheme: 'dark' }, phone: PHONE })) {
+      const page = await open(browser, options)
+      const check = async view => {
+        await checkPage(page, `${name}: ${view}`)
+        assert.equal(await page.locator('script').count(), 1, `${name}: ${view}`)
+        await picture(page, `${name}-${view}`)
+      }
+      await page.goto(url)
+      await page.getByRole('link', { name: 'Schemas' }).click()
+      await page.getByRole('row', { name: /^orders-value JSON Schema 2/ }).waitFor()
+      await see(page, HOSTILE)
+      await check('subjects')
+      await page.getByRole('link', { name: 'orders-value' }).click()
+      await page.getByRole('heading', { name: 'Changes from version 1 to 2' }).waitFor()
+      const added = (await page.locator('ins').allInnerTexts()).join('')
+      assert.ok(added.includes(`${inJson}: {`) && added.includes('</pre><script>') && !added.includes('"id"'), added)
+      assert.equal(await page.locator('del').count(), 0)
+      await check('subject')
+      await page.getByRole('link', { name: HOSTILE }).click()
+      await page.getByRole('heading', { name: `Subject ${HOSTILE}` }).waitFor()
+      await check('reference')
+      await page.goBack()
+      await page.getByRole('heading', { name: 'Version 2', exact: true }).waitFor()
+      await page.getByRole('combobox').selectOption('1')
+      await page.getByRole('heading', { name: 'Version 1', exact: true }).waitFor()
+      assert.equal(await page.locator('.changes').count(), 0)
+      await page.getByRole('link', { name: 'orders', exact: true }).click()
+      await page.getByRole('row', { name: 'Values the schema id and the content orders-value' }).waitFor()
+      await page.locator('.records summary', { hasText: '9007199254740993' }).click()
+      await page.locator('.record', { hasText: 'orders-value, version 2' }).locator('pre', { hasText: `${inJson}: ${inJson}` }).waitFor()
+      await page.locator('.records summary', { hasText: 'bytes: 00' }).click()
+      await page.locator('.record .note', { hasText: /^Not decoded: .*<img src=x/ }).waitFor()
+      await check('topic')
+      await page.context().close()
+    }
+  },
+
+  // The topic of `records`, with the keyboard only.
   async keyboard(browser) {
     const page = await open(browser, DESKTOP)
     await page.goto(url)

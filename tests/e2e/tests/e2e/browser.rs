@@ -2,6 +2,8 @@
 //! node down, and with moves. The steps and checks are in `clients/node/browser.js`.
 
 use crate::changing_engines::fjall_plugin;
+use crate::validation::{WITH_REGISTRY, register};
+use chronik_client::schemas::{Metadata, Reference, Schema};
 use chronik_e2e::broker::{Broker, binary};
 use chronik_e2e::client::{cache, chronik, is_missing, run, sources};
 use chronik_e2e::cluster::Cluster;
@@ -11,6 +13,7 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// The timeout for producing, and for the link in the log.
@@ -77,6 +80,39 @@ fn names_and_records_are_shown_as_text_on_every_screen() {
     }
     let broker = with_markup(healthy_broker());
     run_scenario("records", || broker.log(), &broker.bootstrap());
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn schemas_and_decoded_records_are_shown_as_text() {
+    if is_missing("browser") {
+        return;
+    }
+    let broker = Broker::with(&["storage.engine=memory", WITH_REGISTRY]);
+    let json = |schema: serde_json::Value| Schema {
+        schema_type: Some("JSON".into()),
+        schema: schema.to_string(),
+        ..Schema::default()
+    };
+    register(&broker, HOSTILE, json(json!({ "description": HOSTILE, "type": "string" })));
+    let first =
+        json!({ "title": HOSTILE, "additionalProperties": false, "properties": { "id": { "type": "integer" } } });
+    let mut second = first.clone();
+    second["properties"][HOSTILE] =
+        json!({ "$ref": "text.json", "description": "</pre><script>window.ran=1</script>" });
+    register(&broker, "orders-value", json(first));
+    let references = vec![Reference { name: "text.json".into(), subject: HOSTILE.into(), version: 1 }];
+    let metadata = Some(Metadata { properties: [(HOSTILE.into(), HOSTILE.into())].into(), ..Metadata::default() });
+    let id = register(&broker, "orders-value", Schema { references, metadata, ..json(second) });
+    let create = "topic create orders --config chronik.value.schema.validation=full --config chronik.schema.validation.mode=count";
+    chronik(&broker.bootstrap(), &create.split(' ').collect::<Vec<_>>(), "");
+    let valid = [id.prefix(), json!({ "id": 9_007_199_254_740_993_u64, HOSTILE: HOSTILE }).to_string().into()].concat();
+    // An Avro map that ends after its first key. The reason why it is not decoded has that key.
+    let map =
+        register(&broker, "map", Schema { schema: r#"{"type":"map","values":"long"}"#.into(), ..Schema::default() });
+    let invalid = [&map.prefix()[..], &[2, 2 * HOSTILE.len() as u8], HOSTILE.as_bytes()].concat();
+    write(&broker.bootstrap(), "orders", "key", &[&valid, &invalid]);
+    run_scenario("schemas", || broker.log(), &broker.bootstrap());
 }
 
 #[test]

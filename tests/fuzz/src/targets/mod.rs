@@ -11,8 +11,10 @@ mod principal_rules;
 mod raft;
 mod replication;
 mod sasl;
+mod schemas;
 
 use crate::target::Target;
+use chronik_schema::Format;
 
 /// All targets in the order of execution.
 pub fn all() -> Vec<Box<dyn Target>> {
@@ -26,6 +28,10 @@ pub fn all() -> Vec<Box<dyn Target>> {
         Box::new(config::Configurations),
         Box::new(principal_rules::Rules),
         Box::new(sasl::Sasl),
+        Box::new(schemas::Schemas::new(Format::Avro)),
+        Box::new(schemas::Schemas::new(Format::Protobuf)),
+        Box::new(schemas::Schemas::new(Format::Json)),
+        Box::new(schemas::Ids),
         Box::new(log_files::LogFiles),
         Box::new(listener::Listeners),
     ]

@@ -13,6 +13,7 @@ pub mod groups;
 pub mod leaders;
 pub mod metadata;
 pub mod procedures;
+pub mod schemas;
 pub mod shares;
 
 use crate::facts::Fact;
@@ -42,6 +43,7 @@ pub struct Rules {
     pub cluster: ClusterState,
     rules: Vec<Box<dyn Rule>>,
     pub shares: shares::Shares,
+    pub schemas: schemas::Schemas,
     /// The first violation.
     pub violation: Option<Violation>,
     /// Number of events of each kind, to show that a run has tested something.
@@ -77,6 +79,7 @@ impl Default for Rules {
                 Box::new(metadata::OneController::default()),
             ],
             shares: shares::Shares::default(),
+            schemas: schemas::Schemas::default(),
             violation: None,
             seen: BTreeMap::new(),
         }

@@ -5,13 +5,14 @@
 //!
 //! - [`connection`]: connections to brokers. [`consumer`]: reads a partition. [`members`]: a consumer group.
 //!   [`transactions`]: transactional producers. [`workers`]: a share group.
-//! - [`rights`]: a user whose rights change. [`quotas`]: limits that change.
+//! - [`rights`]: a user whose rights change. [`quotas`]: limits that change. [`schemas`]: clients of the schema registry.
 
 pub mod connection;
 pub mod consumer;
 pub mod members;
 pub mod quotas;
 pub mod rights;
+pub mod schemas;
 pub mod transactions;
 pub mod workers;
 

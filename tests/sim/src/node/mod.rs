@@ -112,6 +112,8 @@ pub struct NodeSettings {
     pub compaction: Timing,
     /// Users have only the rights that they were given, and quotas.
     pub authorizes: bool,
+    /// Clients use the schema registry.
+    pub has_registry: bool,
     /// Topics move between two storage engines.
     pub moves: bool,
     /// The nodes that are started without [`SECOND_ENGINE`] at present.
@@ -212,6 +214,8 @@ fn config(node: NodeId, settings: &NodeSettings, nodes: &[NodeId]) -> Config {
     (share.record_lock_duration_ms, share.min_record_lock_duration_ms) = (millis(LOCK), millis(LOCK));
     (share.assignment_interval_ms, share.delivery_count_limit) = (ASSIGNMENT_INTERVAL, DELIVERIES_MAX.into());
     share.state_partitions = 2;
+    // Only the broker's executable opens this port.
+    config.registry.listen = settings.has_registry.then(|| config.kafka.listen.clone());
     config.authorization.enabled = settings.authorizes;
     config.authorization.super_users = Principals(vec![Principal::anonymous(), rights::administrator()]);
     config.groups.initial_rebalance_delay_ms = Millis(200);

@@ -7,12 +7,12 @@ use chronik_sim::procedures::Procedures;
 use chronik_sim::reduction::{Part, Reduction};
 use chronik_sim::rng::Rng;
 use chronik_sim::scenario::{Fault, Scenario};
-use chronik_sim::simulation::{Outcome, run, run_reduced};
+use chronik_sim::simulation::{Outcome, run_reduced};
 use chronik_sim::trace::TraceOutput;
 
-/// A share group makes a run longer.
+/// A share group and schemas make a run longer.
 fn run_without_shares(seed: u64, engine: Option<&OwnEngine>) -> Outcome {
-    run_reduced(seed, TraceOutput::Silent, &Reduction(vec![Part::Shares]), engine)
+    run_reduced(seed, TraceOutput::Silent, &Reduction(vec![Part::Schemas, Part::Shares]), engine)
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_few_runs_succeed_and_cover_enough_events() {
 #[test]
 fn a_share_group_finishes_committed_records_and_writes_dead_letters() {
     // It has transactions, and its group reads only committed records.
-    let outcome = run(11, TraceOutput::Silent);
+    let outcome = run_reduced(11, TraceOutput::Silent, &Reduction(vec![Part::Schemas]), None);
     assert_eq!(outcome.violation, None, "{}", outcome.described);
     for event in ["records delivered again", "acknowledgements confirmed", "dead letter read", "transaction aborted"] {
         assert!(outcome.seen.contains_key(event), "{event}: {:?}", outcome.seen);
@@ -48,11 +48,34 @@ fn a_share_group_finishes_committed_records_and_writes_dead_letters() {
 }
 
 #[test]
+fn schemas_keep_their_ids_through_elections_deletions_and_snapshots() {
+    /// Not every run has time for a snapshot.
+    const RUNS_MAX: usize = 10;
+    let short = "shares,group,transactions,clients,rights,moves,tiers,drains,rebalances,upgrades,after=10000";
+    let short: Reduction = short.parse().expect("these parts exist");
+    let mut missing =
+        vec!["schema found", "schema not found", "subject deleted", "log of schemas trimmed", "process killed"];
+    let seeds = (1..).filter(|seed| {
+        let scenario = Scenario::of(&mut Rng::new(*seed));
+        scenario.node.has_registry && scenario.faults.contains(&Fault::Kill)
+    });
+    for seed in seeds.take(RUNS_MAX) {
+        let outcome = run_reduced(seed, TraceOutput::Silent, &short, None);
+        assert_eq!(outcome.violation, None, "seed {seed}: {}", outcome.described);
+        missing.retain(|event| !outcome.seen.contains_key(event) && !outcome.faults.contains_key(event));
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no run has {missing:?}");
+}
+
+#[test]
 fn each_procedure_ends_despite_power_cuts_at_its_steps() {
     /// Not every run has time for all steps before its faults end.
     const RUNS_MAX: usize = 10;
     let check = |has: fn(Procedures) -> bool, events: [&str; 2]| {
-        let short = Reduction(vec![Part::Shares, Part::Group, Part::Transactions, Part::Clients]);
+        let short = Reduction(vec![Part::Schemas, Part::Shares, Part::Group, Part::Transactions, Part::Clients]);
         let mut missing = events.to_vec();
         let seeds = (1..).filter(|seed| {
             let procedures = Scenario::of(&mut Rng::new(*seed)).procedures;
@@ -78,7 +101,7 @@ fn each_procedure_ends_despite_power_cuts_at_its_steps() {
 fn a_cluster_spares_a_store_that_it_does_not_own() {
     /// Not every run starts a node at the right time.
     const RUNS_MAX: usize = 10;
-    let short = "shares,group,transactions,clients,rights,moves,growth,drains,upgrades,rebalances,after=25000";
+    let short = "schemas,shares,group,transactions,clients,rights,moves,growth,drains,upgrades,rebalances,after=25000";
     let short: Reduction = short.parse().expect("these parts exist");
     let mut missing = vec!["wrong store", "store adopted", "node starts with a store that it does not own"];
     let seeds = (1..).filter(|seed| {
@@ -113,7 +136,7 @@ fn clusters_survive_rollbacks_and_are_recovered_from_one_node() {
     /// Not every run meets the conditions of an accident before its faults end.
     const RUNS_MAX: usize = 10;
     let check = |has: fn(Accidents) -> bool, fault: &str| {
-        let short = Reduction(vec![Part::Shares, Part::Group, Part::Transactions, Part::Clients]);
+        let short = Reduction(vec![Part::Schemas, Part::Shares, Part::Group, Part::Transactions, Part::Clients]);
         let seeds = (1..).filter(|seed| {
             let mut scenario = Scenario::of(&mut Rng::new(*seed));
             scenario.fit_procedures();
@@ -132,7 +155,8 @@ fn clusters_survive_rollbacks_and_are_recovered_from_one_node() {
 
 #[test]
 fn nodes_return_after_their_replicas_have_moved_and_after_they_lacked_an_engine() {
-    let short = Reduction(vec![Part::Shares, Part::Group, Part::Transactions, Part::Clients, Part::Tiers]);
+    let short =
+        Reduction(vec![Part::Schemas, Part::Shares, Part::Group, Part::Transactions, Part::Clients, Part::Tiers]);
     let seeds = (1..).filter(|seed| {
         let scenario = Scenario::of(&mut Rng::new(*seed));
         scenario.absences.of_nodes && scenario.administers && scenario.lacks_engines()

@@ -10,6 +10,7 @@ use crate::identity::{AuthenticationMethod, Identity};
 use crate::kafka::answer::{Close, Encoded};
 use crate::kafka::broker::Broker;
 use crate::kafka::context::ConnectionContext;
+use crate::runtime::Runtime;
 use crate::sasl::exchange::{Authenticated, AuthenticationError, Exchange, Peer, Step};
 use bytes::Bytes;
 use chronik_config::SaslMechanism;
@@ -102,7 +103,7 @@ impl Attempt {
                 if !is_recorded {
                     self.record(&why, &peer.user);
                 }
-                self.delay(began).await;
+                delay_failure(&self.broker.runtime, began).await;
                 let answer = match &why {
                     AuthenticationError::Unchecked(_) | AuthenticationError::TooManyConnections(_) => {
                         Err(Close(why.to_string()))
@@ -177,14 +178,13 @@ impl Attempt {
         let (api, mechanism) = (SaslAuthenticateRequest::NAME, self.mechanism.word());
         failure::record(&self.broker, &self.connection, &claimed, api, mechanism, why);
     }
+}
 
-    /// Waits until a failure may be answered.
-    async fn delay(&self, began: Monotonic) {
-        let runtime = &self.broker.runtime;
-        let took = runtime.monotonic().0.saturating_sub(began.0);
-        let steps = u32::try_from(took.as_nanos() / FAILURE_DELAY.as_nanos() + 1).unwrap_or(u32::MAX);
-        runtime.sleep_until(began + FAILURE_DELAY.saturating_mul(steps)).await;
-    }
+/// Waits until a failure may be answered.
+pub(super) async fn delay_failure(runtime: &Runtime, began: Monotonic) {
+    let took = runtime.monotonic().0.saturating_sub(began.0);
+    let steps = u32::try_from(took.as_nanos() / FAILURE_DELAY.as_nanos() + 1).unwrap_or(u32::MAX);
+    runtime.sleep_until(began + FAILURE_DELAY.saturating_mul(steps)).await;
 }
 
 /// How the clients of a mechanism prove their identity, except for those with a delegation token.

@@ -2,9 +2,10 @@
 //!
 //! - [`session`]: the state of one connection. Until its client has authenticated, only the requests for that are served.
 //! - [`attempt`]: processes one token. [`failure`]: the only place that counts, logs and audits clients that are refused.
-//! - [`expiry`]: removes delegation tokens and old passwords that have ended.
+//! - [`expiry`]: removes delegation tokens and old passwords that have ended. [`http`]: the same logins over HTTP.
 
 mod attempt;
 pub mod expiry;
 mod failure;
+pub mod http;
 pub mod session;

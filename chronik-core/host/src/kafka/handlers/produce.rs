@@ -8,12 +8,15 @@
 //! thread ([`crate::kafka::recode`]); the connection's next request waits for them.
 //!
 //! [`transactional`]: batches of transactions. [`first_batches`] must learn of each refused batch before the next request.
+//! [`validated`]: batches of topics that validate schemas.
 
 mod transactional;
+mod validated;
 
 pub use chronik_proto_kafka::api::produce::ProduceRequest;
 
 use self::transactional::{Transaction, Waiting};
+use self::validated::{Checking, Unvalidated};
 use crate::error_codes::KafkaError;
 use crate::kafka::answer::Close;
 use crate::kafka::broker::Broker;
@@ -25,7 +28,7 @@ use crate::partitions::ack_latency::AckSampleSlot;
 use crate::partitions::partition::{AckReceiver, AppendOptions};
 use crate::partitions::{Partition, gathering};
 use chronik_core::batch::{CheckedBatch, Header, Rejection, Rules};
-use chronik_core::driver::{AppendError, Found};
+use chronik_core::driver::{AppendError, Found, Placed};
 use chronik_core::metadata::{Topic, TopicConfig};
 use chronik_core::partition::leader::{Abandoned, Acks};
 use chronik_core::security::Operation;
@@ -98,12 +101,28 @@ struct Stored {
     ack: Option<AckReceiver>,
 }
 
+impl Stored {
+    fn new(partition: &Partition, header: &Header, placed: Placed, ack: Option<AckReceiver>) -> Self {
+        let log_append_time =
+            if header.attributes.is_log_append_time() { header.max_timestamp } else { Timestamp::NONE };
+        Self {
+            base_offset: placed.base_offset.0,
+            log_append_time_ms: log_append_time.0,
+            log_start: partition.status().log_start.0,
+            has_offset: placed.found != Found::Forgotten,
+            ack,
+        }
+    }
+}
+
 /// The state of one partition's batch.
 enum Slot {
     /// Checked, and ready to be appended.
     Ready(Arc<Partition>, CheckedBatch),
     /// To be processed in another thread first.
     Recode(Arc<Partition>, Recode),
+    /// To be validated against its schemas in another thread, or with the registry's leader.
+    Unvalidated(Box<Unvalidated>),
     /// Checked. To be appended when its transaction is confirmed.
     Waiting(Box<Waiting>),
     Done(Result<Stored, PartitionError>),
@@ -130,7 +149,7 @@ impl Handler for ProduceRequest {
         };
         let timeout = Duration::from_millis(self.timeout_ms.max(0).unsigned_abs().into());
         let now = call.broker.runtime.now();
-        let (names, entries) = check(&self, &call, now.wall);
+        let (names, entries) = check(&self, &call, acks, now);
         let transaction = match Transaction::of(&self, &entries, &call) {
             Ok(transaction) => transaction,
             Err(code) if acks == Acks::None => {
@@ -138,11 +157,18 @@ impl Handler for ProduceRequest {
             }
             Err(code) => return Reply::Now(refuse_all(&self, code)),
         };
-        if entries.iter().any(|entry| matches!(entry.slot, Slot::Recode(..))) {
+        if entries.iter().any(|entry| matches!(entry.slot, Slot::Recode(..) | Slot::Unvalidated(_))) {
             let broker = call.broker.clone();
             let recoded = async move {
-                let in_pool = broker.clone();
-                let entries = recode::in_pool(&broker, move || recode_all(&in_pool, entries, now.wall)).await;
+                let (mut entries, mut now) = (entries, now);
+                if entries.iter().any(|entry| matches!(entry.slot, Slot::Recode(..))) {
+                    let in_pool = broker.clone();
+                    entries = recode::in_pool(&broker, move || recode_all(&in_pool, entries, now.wall)).await;
+                }
+                if entries.iter().any(|entry| matches!(entry.slot, Slot::Unvalidated(_))) {
+                    entries = validated::finish(entries, acks, &call).await;
+                    now = broker.runtime.now();
+                }
                 let entries = append(&broker, entries, transaction.as_ref(), &AckSampleSlot::default(), acks, now);
                 match transaction {
                     Some(transaction) => (names, transaction.append_waiting(entries, acks, &call).await, call),
@@ -210,18 +236,18 @@ fn append_later(
 }
 
 /// Resolves each partition and checks its batch. Nothing is stored yet.
-fn check(request: &ProduceRequest, call: &Call, now: Timestamp) -> (Names, Vec<Entry>) {
+fn check(request: &ProduceRequest, call: &Call, acks: Acks, now: Now) -> (Names, Vec<Entry>) {
     let image = call.broker.metadata.image();
     let mut names = Names(Vec::with_capacity(request.topic_data.len()));
     let mut entries = Vec::with_capacity(request.topic_data.len());
-    let mut at_once_bytes = AT_ONCE_BYTES;
+    let mut checking = Checking { at_once_bytes: AT_ONCE_BYTES, now, acks, doubtful_batches: 0 };
     for (at, data) in request.topic_data.iter().enumerate() {
         names.0.push((data.name.clone(), data.topic_id));
         let wanted = topic_ref(call, &data.name, data.topic_id);
         let topic = resolve::authorized_topic(call, &image, &wanted, Operation::Write);
         for partition in &data.partition_data {
             let slot = match &topic {
-                Ok(topic) => check_partition(topic, partition, call, &mut at_once_bytes, now),
+                Ok(topic) => check_partition(topic, partition, call, &mut checking),
                 Err(code) => Slot::Done(Err(PartitionError::bare(*code))),
             };
             if let Slot::Done(Err(refusal)) = &slot {
@@ -241,13 +267,7 @@ fn topic_ref(call: &Call, name: &Str, id: Uuid) -> TopicRef {
     }
 }
 
-fn check_partition(
-    topic: &Topic,
-    sent: &PartitionProduceData,
-    call: &Call,
-    at_once_bytes: &mut usize,
-    now: Timestamp,
-) -> Slot {
+fn check_partition(topic: &Topic, sent: &PartitionProduceData, call: &Call, checking: &mut Checking) -> Slot {
     let mut checked = || -> Result<Slot, PartitionError> {
         if topic.internal {
             let words = "only the broker itself writes to its internal topics";
@@ -260,7 +280,11 @@ fn check_partition(
             policy: topic.config.compression_type,
             inflated_bytes_max: call.broker.config.limits.inflated_batch_bytes.as_usize(),
         };
-        Ok(match recode::check(&bytes, &requirements, at_once_bytes, now)? {
+        // A node itself writes only dead letters. They would be lost if they were refused.
+        if let Some(rules) = topic.config.schemas.as_ref().filter(|_| !call.is_node()) {
+            return validated::check((&topic.name, rules), partition, &bytes, requirements, call, checking);
+        }
+        Ok(match recode::check(&bytes, &requirements, &mut checking.at_once_bytes, checking.now.wall)? {
             BatchCheck::Good(batch) => Slot::Ready(partition, batch),
             BatchCheck::Recode(recode) => Slot::Recode(partition, recode),
         })
@@ -351,8 +375,6 @@ fn append_one(
     options: AppendOptions,
     now: Now,
 ) -> Result<Stored, PartitionError> {
-    let log_append_time = batch.header().attributes.is_log_append_time();
-    let log_append_time_ms = if log_append_time { batch.header().max_timestamp.0 } else { Timestamp::NONE.0 };
     first_batches::check(broker, partition, batch.header(), now.monotonic)?;
     let appended = match partition.append_measured(measured, batch.clone(), options, now) {
         Err(AppendError::Log(Refused::Busy)) => {
@@ -370,13 +392,7 @@ fn append_one(
         );
     }
     let (placed, ack) = appended.map_err(|error| refused(broker, partition, batch.header(), error.into()))?;
-    Ok(Stored {
-        base_offset: placed.base_offset.0,
-        log_append_time_ms,
-        log_start: partition.status().log_start.0,
-        has_offset: placed.found != Found::Forgotten,
-        ack,
-    })
+    Ok(Stored::new(partition, batch.header(), placed, ack))
 }
 
 /// A request with acks=0 has no response. The client learns of an error by a closed connection.
@@ -490,7 +506,7 @@ fn respond(names: Names, entries: Vec<Entry>, call: &Call) -> ProduceResponse {
                 response.record_errors = refusal.records.into_iter().map(record_error).collect();
             }
             // All slots are done before the response is built.
-            Slot::Ready(..) | Slot::Recode(..) | Slot::Waiting(_) => {
+            Slot::Ready(..) | Slot::Recode(..) | Slot::Unvalidated(_) | Slot::Waiting(_) => {
                 response.error_code = ErrorCode::UNKNOWN_SERVER_ERROR.0
             }
         }

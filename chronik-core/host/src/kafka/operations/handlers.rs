@@ -7,7 +7,7 @@ use crate::error_codes::{KafkaError, with_message};
 use crate::kafka::broker::Broker;
 use crate::kafka::handler::Call;
 use crate::kafka::handlers::alter_configs;
-use crate::kafka::{move_report, undo};
+use crate::kafka::{move_report, registry, undo};
 use crate::metrics::{ShareSample, shares};
 use async_trait::async_trait;
 use chronik_client::operations::*;
@@ -39,6 +39,7 @@ impl Default for Operations {
         all.serve(record_backup);
         all.serve(why_unreadable);
         all.serve(own_load);
+        all.serve(registry::handle);
         all.serve(|call, DescribeShares {}| async move { Ok(shares::report(call.broker.shares.samples())) });
         all
     }

@@ -4,7 +4,7 @@ use super::{Outcome, invalid};
 use crate::audit::{self, AuditEvent, Kind};
 use crate::error_codes::KafkaError;
 use crate::kafka::handler::Call;
-use crate::metadata::settings::coordinator_replicas;
+use crate::metadata::settings::internal_replicas;
 use chronik_client::operations::{CancelDrain, ReduceReplicas, reports};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::controller::{self, Decision, Reduced, Reduction};
@@ -28,7 +28,7 @@ pub(super) async fn cancel_drain(call: Call, CancelDrain { node }: CancelDrain) 
 pub(super) async fn reduce_replicas(call: Call, request: ReduceReplicas) -> Outcome<reports::Reduced> {
     let ReduceReplicas { topic, replicas, is_for_all, dry_run } = request;
     let asked = Reduction { topic: topic.clone(), replicas, is_for_all };
-    let coordinators = coordinator_replicas(&call.broker.config);
+    let coordinators = internal_replicas(&call.broker.config);
     let decided = call.broker.metadata.propose_infallible::<_, Infallible>(move |image| {
         match controller::reduce_replicas(image, &asked, &coordinators) {
             Ok(Decision { records, reply }) => Decision::new(if dry_run { Vec::new() } else { records }, Ok(reply)),

@@ -8,7 +8,7 @@ use chronik_core::batch::CheckedBatch;
 use chronik_core::driver::{AppendError, Found, Placed};
 use chronik_core::ids::{LeaderEpoch, ProducerId};
 use chronik_core::partition::leader::{Acks, Leader};
-use chronik_core::partition::producers::MarkerRequest;
+use chronik_core::partition::producers::{MarkerRequest, Verdict};
 use chronik_core::partition::verification::VerificationToken;
 use chronik_core::time::Now;
 use chronik_core::wal::Refused;
@@ -101,6 +101,24 @@ impl Partition {
             slot.put(ack_sample);
         }
         Ok((placed, receiver))
+    }
+
+    /// Like [`Partition::append`] for a batch that the log has already. Returns `None` for any other, and appends nothing.
+    pub fn find_duplicate(
+        self: &Arc<Self>,
+        batch: CheckedBatch,
+        acks: Acks,
+        now: Now,
+    ) -> Result<Option<(Placed, Option<AckReceiver>)>, AppendError> {
+        if !batch.header().is_idempotent() {
+            return Ok(None);
+        }
+        let (sender, receiver) = (acks != Acks::None).then(oneshot::channel).unzip();
+        let placed = self.change_at(now, |driver, now| match driver.producers().check_sequence(batch.header()) {
+            Ok(Verdict::New) | Err(_) => Ok(None),
+            Ok(_) => driver.append_verified(batch, acks, None, sender, now).map(Some),
+        });
+        Ok(placed.map_err(|why| self.refusal(why))?.map(|placed| (placed, receiver)))
     }
 
     /// Ends a producer's transaction. The receiver gets the result when the marker is committed. Call [`Partition::write`]

@@ -66,6 +66,8 @@ impl TestBroker {
         config.authorization.enabled = true;
         config.authorization.super_users = Principals(vec![Principal::user("admin")]);
         config.authorization.allow_everyone_if_no_acl_found = allow_everyone_if_no_acl_found;
+        // Nothing listens there: the host opens no sockets.
+        config.registry.listen = "127.0.0.1:0".parse().ok();
         config.delegation_tokens.enabled = true;
         config.groups.offsets_partitions = 1;
         config.transactions.state_partitions = 1;

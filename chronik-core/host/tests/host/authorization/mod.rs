@@ -4,6 +4,7 @@
 mod apis;
 mod broker;
 mod operations;
+mod schemas;
 mod share_and_streams;
 mod undo;
 

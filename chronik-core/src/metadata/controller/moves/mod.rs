@@ -38,7 +38,7 @@ use std::sync::Arc;
 /// Maximum number of topics per round whose request for replicas is removed, so that entries have a limited size.
 const COMPLETED_PER_ROUND: usize = 1_000;
 
-/// The number of replicas of `__consumer_offsets`, `__transaction_state` or `__share_group_state`.
+/// The number of replicas of an internal topic, such as `__consumer_offsets`.
 ///
 /// The broker creates these topics automatically, so it also maintains their replication factor. A group or
 /// transactional id has no coordinator while no replica of its partition is available.
@@ -89,7 +89,7 @@ pub fn plan_moves(image: &Image, coordinators: &[CoordinatorReplicas]) -> Decisi
         return handed_over;
     }
     let wanted = |topic: &Topic| {
-        let of_coordinators = coordinators.iter().find(|replicas| replicas.topic == &*topic.name);
+        let of_coordinators = coordinators.iter().find(|replicas| topic.internal && replicas.topic == &*topic.name);
         topic.config.replicas.max(of_coordinators.map(|replicas| replicas.wanted(image)))
     };
     let mut topics: Vec<_> = image.topics().map(|topic| (topic, wanted(topic))).collect();

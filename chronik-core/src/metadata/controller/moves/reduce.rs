@@ -43,7 +43,7 @@ pub fn reduce_replicas(
     let topic = image.topic(&asked.topic).ok_or_else(|| format!("topic {:.250} does not exist", asked.topic))?;
     let (mut wanted, mut reduced) = (asked.replicas, Reduced::default());
     // The controller would add these replicas again.
-    if let Some(kept) = coordinators.iter().find(|kept| kept.topic == &*topic.name) {
+    if let Some(kept) = coordinators.iter().find(|kept| topic.internal && kept.topic == &*topic.name) {
         let size = kept.cluster_size.max(image.staying_brokers().count());
         let least = if asked.is_for_all { kept.factor.min(size) } else { kept.wanted(image) };
         if least > wanted {

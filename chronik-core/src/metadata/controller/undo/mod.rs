@@ -26,6 +26,8 @@ pub enum UndoError {
          deleted, and can be restored in turn."
     )]
     NameTaken(String),
+    #[error("The schema registry has a topic with the name '{0}' now, which cannot be replaced.")]
+    NameOfRegistry(String),
     #[error("Topic '{name}' collides with the existing topic '{existing}'. Delete that one first.")]
     Collides { name: String, existing: String },
     #[error("{0}")]

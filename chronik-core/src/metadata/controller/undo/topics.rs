@@ -84,6 +84,9 @@ pub(super) fn restore(image: &Image, topic: &Topic, how: Restore, now: Timestamp
     }
     let mut draft = Draft::new(image);
     if let Some(present) = image.topic(&name) {
+        if names::is_registry(&name, present.id) {
+            return Err(UndoError::NameOfRegistry(name));
+        }
         if !how.replaces {
             return Err(UndoError::NameTaken(name));
         }

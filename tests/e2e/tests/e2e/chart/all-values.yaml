@@ -11,6 +11,7 @@ external:
   annotations: { hostname: kafka-$(NODE_ID).example.org, kind: common }
   bootstrapAnnotations: { hostname: kafka.example.org }
 ingress: { host: page.example.org, className: nginx, tlsSecret: page, annotations: { a: b } }
+registry: { enabled: true, hosts: [schemas.example.org] }
 adminHosts: [proxy.example.org]
 ipFamilies: [IPv6, IPv4]
 rackLabel: topology.kubernetes.io/zone

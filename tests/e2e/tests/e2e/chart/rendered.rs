@@ -106,6 +106,26 @@ fn values_reach_their_places() {
 
 #[test]
 #[ignore = "needs helm: ./tests/run"]
+fn one_value_opens_the_port_of_the_registry() {
+    if is_unprepared() {
+        return;
+    }
+    let chart = Chart::new();
+    let off = chart.install(CLUSTER);
+    assert!(!off.0.iter().any(|object| object.to_string().contains("registry")));
+    for more in ["", SECURE, "secrets.firstUser=a,config=registry.unsafe_login_without_tls = true"] {
+        let on = chart.install(&format!("{CLUSTER},registry.enabled=true,{more}"));
+        assert_eq!(on.get("Service", NAME)["spec"]["ports"][1], json!({"name": "registry", "port": 8081}));
+        assert_eq!(on.broker()["ports"][2], json!({"name": "registry", "containerPort": 8081}));
+        assert_eq!((on.key("registry.listen"), on.key("registry.listener")), (Some("0.0.0.0:8081"), Some("kafka")));
+    }
+    let all = chart.install(&all_values());
+    assert_eq!(all.key("registry.listen"), Some("[::]:8081"));
+    assert!(all.key("registry.hosts").is_some_and(|hosts| hosts.starts_with("schemas.example.org,c,c.")));
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
 fn wrong_values_are_refused() {
     if is_unprepared() {
         return;
@@ -124,6 +144,9 @@ fn wrong_values_are_refused() {
         (&*format!("{outside}=NodePort,secrets.tls=a"), "in its certificate"),
         (&*format!("{outside}=NodePort,external.host=a:1"), "host"),
         ("ingress.host=a", "without secrets.adminToken"),
+        ("registry.enabled=true,secrets.firstUser=a", "passwords to the registry without encryption"),
+        ("registry.hosts={a}", "without registry.enabled"),
+        ("registry.enable=true", "enable"),
         ("remote.url=s3://a", "without credentials"),
         ("secrets.remote=a", "without remote.url"),
         ("remote.url=s3://a,remote.workloadIdentity=true", "needs a service account"),

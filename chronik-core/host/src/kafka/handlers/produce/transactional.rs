@@ -53,6 +53,7 @@ impl Transaction {
         let is_transactional = |entry: &Entry| match &entry.slot {
             Slot::Ready(_, batch) => batch.header().attributes.is_transactional(),
             Slot::Recode(_, recode) => recode.header().attributes.is_transactional(),
+            Slot::Unvalidated(batch) => batch.header().attributes.is_transactional(),
             Slot::Waiting(_) | Slot::Done(_) => false,
         };
         if !entries.iter().any(is_transactional) {

@@ -1,0 +1,185 @@
+//! `chronik produce --schema`: turns JSON into keys and values of a registered schema, with its id.
+
+use crate::ClientArgs;
+use crate::output::{Failure, printable};
+use crate::schema::address::{AddressArgs, REGISTRY};
+use crate::schema::registry::{Registry, failure};
+use crate::schema::version;
+use chronik_client::schemas::decoder::{self, Format, Part, SchemaId};
+use chronik_client::schemas::{LATEST, code};
+use chronik_core::batch::RecordOut;
+use chronik_schema::Schema;
+use clap::Args;
+use std::borrow::Cow;
+use std::path::Path;
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Schemas")]
+pub(super) struct SchemaArgs {
+    /// Values are JSON: encode them with the schema of this subject [default: TOPIC-value]
+    #[arg(long, value_name = "SUBJECT")]
+    schema: Option<Option<String>>,
+    /// The version of that subject [default: latest]
+    #[arg(long, value_name = "NUMBER", requires = "schema", value_parser = version)]
+    schema_version: Option<i32>,
+    /// The message of a Protobuf schema [default: its first]
+    #[arg(long, value_name = "NAME", requires = "schema")]
+    message: Option<String>,
+    /// The same for keys [default: TOPIC-key]
+    #[arg(long, value_name = "SUBJECT")]
+    key_schema: Option<Option<String>>,
+    /// The version of the subject for keys [default: latest]
+    #[arg(long, value_name = "NUMBER", requires = "key_schema", value_parser = version)]
+    key_schema_version: Option<i32>,
+    /// The message of a Protobuf schema for keys [default: its first]
+    #[arg(long, value_name = "NAME", requires = "key_schema")]
+    key_message: Option<String>,
+    /// Name the schema in a header, by its guid, instead of before the key or value
+    #[arg(long)]
+    id_in_header: bool,
+    #[command(flatten)]
+    registry: AddressArgs<REGISTRY>,
+}
+
+impl SchemaArgs {
+    pub fn has_key(&self) -> bool {
+        self.key_schema.is_some()
+    }
+
+    /// Loads the schemas of the key and of the value.
+    pub fn encoders(&self, topic: &str, client: &ClientArgs) -> Result<[Option<Encoder>; 2], Failure> {
+        if self.schema.is_none() && self.key_schema.is_none() {
+            if self.id_in_header {
+                return Err(Failure::usage("--id-in-header needs --schema or --key-schema"));
+            }
+            return self.registry.0.refuse_without("--schema or --key-schema").map(|()| [None, None]);
+        }
+        let mut registry = Registry::beside(&self.registry.0, client)?;
+        let mut load = |part: Part,
+                        subject: &Option<Option<String>>,
+                        version: Option<i32>,
+                        message: &Option<String>| {
+            let Some(subject) = subject.clone() else { return Ok(None) };
+            let subject = subject.unwrap_or_else(|| part.subject(topic));
+            let (name, id, schema) = self.load(&mut registry, &subject, version.unwrap_or(LATEST))?;
+            if message.is_some() && schema.format() != Format::Protobuf {
+                return Err(Failure::usage(format!("{name} is {}, and only Protobuf has messages", schema.format())));
+            }
+            let (message, is_in_header) = (message.clone(), self.id_in_header);
+            Ok(Some(Encoder { part, name, prefix: id.prefix(), is_in_header, schema, message }))
+        };
+        Ok([
+            load(Part::Key, &self.key_schema, self.key_schema_version, &self.key_message)?,
+            load(Part::Value, &self.schema, self.schema_version, &self.message)?,
+        ])
+    }
+
+    /// Returns the name of the version for errors, the id for records, and the schema.
+    fn load(
+        &self,
+        registry: &mut Registry,
+        subject: &str,
+        version: i32,
+    ) -> Result<(String, SchemaId, Schema), Failure> {
+        let failed = failure(format!("loading the schema of subject {subject}"));
+        let stored = registry.version(subject, version, false).map_err(|why| match why.error_code {
+            code::SUBJECT_NOT_FOUND if Path::new(subject).is_file() => Failure::usage(format!(
+                "{subject} is a file, and records need a subject: first run `chronik schema register SUBJECT {subject}`"
+            )),
+            _ => failed(why),
+        })?;
+        let number = SchemaId::Number(stored.id.ok_or_else(|| Failure::failed("the registry's answer has no id"))?);
+        let (_, schema) = decoder::load(registry, subject, number).map_err(failed)?;
+        // Some registries have no guids.
+        let guid = stored.guid.filter(|_| self.id_in_header).and_then(|guid| guid.parse().ok());
+        let name = format!("version {} of {subject}", stored.version.unwrap_or(version));
+        Ok((name, guid.map_or(number, SchemaId::Guid), schema))
+    }
+}
+
+pub(super) struct Encoder {
+    part: Part,
+    /// Of the version, for errors.
+    name: String,
+    /// The id.
+    prefix: Vec<u8>,
+    is_in_header: bool,
+    schema: Schema,
+    message: Option<String>,
+}
+
+impl Encoder {
+    /// Returns the key or value, and the value of its header.
+    fn encode(&self, json: &[u8]) -> Result<(Vec<u8>, Option<Vec<u8>>), String> {
+        let part = self.part.name();
+        let json = std::str::from_utf8(json).map_err(|_| format!("its {part} is not JSON in UTF-8"))?;
+        let payload = self.schema.encode(json, self.message.as_deref()).map_err(|why| {
+            let is_beginning = json.trim_end().ends_with(['{', '[', ',']);
+            let hint = if is_beginning { "\n  Write each record on one line, as `jq -c` does." } else { "" };
+            format!("its {part} does not match {}: {}{hint}", self.name, printable(&why.to_string()))
+        })?;
+        if !self.is_in_header {
+            return Ok(([&self.prefix[..], &payload].concat(), None));
+        }
+        let (path, body) =
+            if self.schema.format() == Format::Protobuf { split_path(&payload) } else { (&[][..], &*payload) };
+        Ok((body.to_vec(), Some([&self.prefix, path].concat())))
+    }
+}
+
+/// Splits a payload of Protobuf after the path of its message: a count and so many numbers, as zigzag varints. The limit on
+/// nesting keeps the count in one byte.
+fn split_path(payload: &[u8]) -> (&[u8], &[u8]) {
+    let count = payload.first().map_or(0, |count| usize::from(count >> 1));
+    let last = payload.iter().enumerate().filter(|(_, byte)| **byte < 0x80).nth(count);
+    payload.split_at(last.map_or(0, |(at, _)| at + 1))
+}
+
+/// Bytes of the line, encoded ones, or null.
+type Field<'r> = Option<Cow<'r, [u8]>>;
+
+/// The parts of a record that schemas change.
+pub(super) struct Encoded<'r> {
+    parts: [Field<'r>; 2],
+    headers: Vec<(&'r [u8], Field<'r>)>,
+}
+
+impl Encoded<'_> {
+    /// The key and the value.
+    pub fn parts(&self) -> [Option<&[u8]>; 2] {
+        self.parts.each_ref().map(Option::as_deref)
+    }
+
+    pub fn headers(&self) -> Vec<(&[u8], Option<&[u8]>)> {
+        self.headers.iter().map(|(name, value)| (*name, value.as_deref())).collect()
+    }
+}
+
+/// Encodes the key and the value, if they have an encoder. Null stays null. The error is a message for users.
+pub(super) fn record<'r>(encoders: &[Option<Encoder>; 2], record: &RecordOut<'r>) -> Result<Encoded<'r>, String> {
+    let mut parts = [record.key, record.value].map(|part| part.map(Cow::Borrowed));
+    let mut headers: Vec<_> = record.headers.iter().map(|(name, value)| (*name, value.map(Cow::Borrowed))).collect();
+    for (encoder, part) in encoders.iter().zip(&mut parts) {
+        let Some(encoder) = encoder else { continue };
+        // The header of a record that was read before would win over the new id.
+        let name = encoder.part.header().as_bytes();
+        headers.retain(|(other, _)| *other != name);
+        let Some(json) = part else { continue };
+        let (bytes, header) = encoder.encode(json)?;
+        *part = Some(bytes.into());
+        headers.extend(header.map(|value| (name, Some(value.into()))));
+    }
+    Ok(Encoded { parts, headers })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_path_of_a_message_ends_after_its_numbers() {
+        for (payload, length) in [(&[0, 8, 1][..], 1), (&[0], 1), (&[2, 2, 8], 2), (&[4, 0x80, 1, 0, 8], 4), (&[], 0)] {
+            assert_eq!(split_path(payload).0.len(), length, "{payload:?}");
+        }
+    }
+}

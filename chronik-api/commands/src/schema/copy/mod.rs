@@ -1,0 +1,205 @@
+//! `chronik schema import|export`: copies all schemas from one registry to another, with their ids and versions.
+//!
+//! Both registries are read into a [`catalog`], the source perhaps from its [`topic`]. The [`plan`] is their difference, so a
+//! second run does only what the first has left. [`mod@write`] carries it out.
+
+mod catalog;
+mod plan;
+mod topic;
+mod write;
+
+use super::address::{AddressArgs, FROM, TO};
+use super::registry::{Registry, failure};
+use super::{RegistryArgs, in_context};
+use crate::ClientArgs;
+use crate::announce::DryRun;
+use crate::cluster_choice::without_protocols;
+use crate::output::{self, Failure, counted, printable};
+use catalog::Catalog;
+use chronik_client::Client;
+use clap::{ArgGroup, Args};
+use plan::Plan;
+use serde_json::{Value, json};
+
+/// The lines of each kind that are printed as text. JSON has all.
+const LINES_MAX: usize = 20;
+
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("source").required(true).multiple(true).args(["from", "from_topic", "from_bootstrap", "from_profile"])))]
+pub struct ImportArgs {
+    #[command(flatten)]
+    options: Options,
+    #[command(flatten)]
+    from: AddressArgs<FROM>,
+    /// Read the topic of another registry instead [default: _schemas]
+    #[arg(long, value_name = "TOPIC", help_heading = "Source", conflicts_with = "from")]
+    #[arg(num_args = 0..=1, default_missing_value = "_schemas")]
+    from_topic: Option<String>,
+    /// The cluster with that topic, if it is another one. Without a topic, its own registry is read
+    #[arg(long, value_name = "HOST:PORT", help_heading = "Source", conflicts_with = "from")]
+    from_bootstrap: Option<String>,
+    /// The same, with the addresses and the login of a profile
+    #[arg(long, value_name = "NAME", help_heading = "Source", conflicts_with_all = ["from", "from_bootstrap"])]
+    from_profile: Option<String>,
+}
+
+#[derive(Args, Debug)]
+#[command(mut_arg("to", |url| url.required(true)))]
+pub struct ExportArgs {
+    #[command(flatten)]
+    options: Options,
+    #[command(flatten)]
+    to: AddressArgs<TO>,
+}
+
+#[derive(Args, Debug)]
+struct Options {
+    /// Put the subjects of the default context into this context, which has ids of its own
+    #[arg(long, value_name = "NAME")]
+    context: Option<String>,
+    /// Copy all that can be copied, although something else cannot
+    #[arg(long)]
+    partial: bool,
+    #[command(flatten)]
+    dry_run: DryRun,
+    #[command(flatten)]
+    registry: RegistryArgs,
+}
+
+impl ImportArgs {
+    /// The cluster that is the source. Variables with a login are for the target.
+    fn source_cluster(&self) -> Result<Client, Failure> {
+        let (from, own) = (&self.from.0, &self.options.registry);
+        let timeout = own.client.timeout;
+        if let Some(list) = &self.from_bootstrap {
+            let security = from.security(list)?;
+            let addresses = without_protocols(list, &from.security, &security)?;
+            return Ok(Client::connect_with(&addresses, timeout, security)?);
+        }
+        if self.from_profile.is_some() {
+            let (profile, security) = (self.from_profile.clone(), from.security.clone());
+            let chosen = Default::default();
+            return ClientArgs { bootstrap: None, profile, timeout, json: false, security, chosen }.connect();
+        }
+        if own.address.0.url.is_some() || from.has_security() {
+            return Err(Failure::usage("name the cluster that has the topic with --from-bootstrap or --from-profile"));
+        }
+        own.client.connect()
+    }
+
+    fn read_source(&self) -> Result<Catalog, Failure> {
+        if self.from.0.url.is_some() {
+            return read_source(&mut Registry::beside(&self.from.0, &self.options.registry.client)?);
+        }
+        let read = self.source_cluster().and_then(|mut client| match &self.from_topic {
+            Some(name) => topic::read(&mut client, name),
+            None => read_source(&mut Registry::of_cluster(client)?),
+        });
+        // The hints of the client name the options for the target.
+        read.map_err(|why| match self.from_bootstrap {
+            Some(_) => why.with_hint("The options for the source begin with --from, like --from-user and --from-ca."),
+            None => why,
+        })
+    }
+}
+
+fn read_source(registry: &mut Registry) -> Result<Catalog, Failure> {
+    Catalog::read(registry, &Catalog::default()).map_err(failure("reading the source"))
+}
+
+pub(super) fn import(args: &ImportArgs) -> Result<(), Failure> {
+    let mut target = args.options.registry.open()?;
+    copy(args.read_source()?, &mut target, &args.options)
+}
+
+pub(super) fn export(args: &ExportArgs) -> Result<(), Failure> {
+    let mut target = Registry::beside(&args.to.0, &args.options.registry.client)?;
+    copy(read_source(&mut args.options.registry.open()?)?, &mut target, &args.options)
+}
+
+fn copy(source: Catalog, target: &mut Registry, options: &Options) -> Result<(), Failure> {
+    let source = source.moved_to(&in_context(options.context.as_deref())).map_err(Failure::usage)?;
+    let known = Catalog::read(target, &source).map_err(failure("reading the target"))?;
+    let (plan, mut report) = Plan::new(&source, &known);
+    let is_refused = !report.problems.is_empty() && !options.partial;
+    let mut done = Ok(());
+    if !is_refused {
+        let versions = counted(plan.versions.len(), "version");
+        target.announce(options.dry_run, &format!("add {versions} with their ids"))?;
+        if options.dry_run.is_on {
+            (report.copied, report.deleted) = (plan.versions.len(), plan.deletions.len());
+            report.settings = plan.configs.len() + plan.modes.len();
+        } else {
+            done = write::write(&plan, &source, &known, target, &mut report);
+        }
+    }
+    // After a failure, too: it says how much was copied.
+    let printed = report.print(options);
+    let problems = counted(report.problems.len(), "problem");
+    done.and(match (is_refused, report.problems.is_empty() || options.partial) {
+        (true, _) => Err(Failure::failed(format!(
+            "nothing was changed, because of {problems}\n  \
+             --partial copies all the rest. If the target uses the same ids, --context NAME keeps them apart."
+        ))),
+        (false, false) => Err(Failure::failed(format!("the copy is incomplete, because of {problems}"))),
+        (false, true) => printed,
+    })
+}
+
+/// What a copy has done and found.
+#[derive(Debug, Default)]
+struct Report {
+    /// Versions that were written, that the target had already, and that were soft-deleted there.
+    copied: usize,
+    present: usize,
+    deleted: usize,
+    /// Configurations and modes that were changed.
+    settings: usize,
+    /// Each is about something that is not copied.
+    problems: Vec<String>,
+    warnings: Vec<String>,
+    /// Objects with `subject`, `version`, `id`, and the guids `from` and `to`. That is null if the target has no guids.
+    changed_guids: Vec<Value>,
+}
+
+impl Report {
+    fn print(&self, options: &Options) -> Result<(), Failure> {
+        let Self { copied, present, deleted, settings, problems, warnings, changed_guids } = self;
+        let client = &options.registry.client;
+        if client.json {
+            let object = json!({
+                "copied": copied,
+                "present": present,
+                "deleted": deleted,
+                "settings": settings,
+                "problems": problems,
+                "warnings": warnings,
+                "changed_guids": changed_guids,
+            });
+            return options.dry_run.print(client, object);
+        }
+        let guid = |it: &Value| {
+            let [subject, version, from] = ["subject", "version", "from"].map(|field| output::cell(&it[field]));
+            let to = it["to"].as_str().map_or("no guid".into(), |to| format!("the guid {to}"));
+            format!(
+                "version {version} of {subject} has {to} in the target. Records that name {from} cannot be read there"
+            )
+        };
+        let guids: Vec<String> = changed_guids.iter().map(guid).collect();
+        for (kind, lines) in [("warning", warnings), ("warning", &guids), ("problem", problems)] {
+            lines
+                .iter()
+                .take(LINES_MAX)
+                .for_each(|line| output::note(&format!("chronik: {kind}: {}", printable(line))));
+            if let Some(more @ 1..) = lines.len().checked_sub(LINES_MAX) {
+                output::note(&format!("chronik: {more} more of these. --json lists all."));
+            }
+        }
+        let (versions, settings) = (counted(*copied, "version"), counted(*settings, "setting"));
+        let verb = if options.dry_run.is_on { "would copy" } else { "copied" };
+        output::line(&format!(
+            "{verb} {versions}, {settings} and {}; {present} in the target already",
+            counted(*deleted, "deletion")
+        ))
+    }
+}

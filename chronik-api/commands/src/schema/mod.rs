@@ -1,0 +1,93 @@
+//! `chronik schema`: the subjects and schemas of a registry.
+//!
+//! - [`show`]: `list|get`. [`register`]: `register|check`. [`change`]: `delete|configure`. [`copy`]: `import|export`.
+//! - [`registry`]: where requests go. [`address`], [`http`]: a registry at a URL. [`references`]: follows references.
+
+pub(crate) mod address;
+mod change;
+mod copy;
+mod http;
+mod references;
+mod register;
+pub(crate) mod registry;
+mod show;
+
+use crate::ClientArgs;
+use crate::output::Failure;
+use address::{AddressArgs, REGISTRY};
+use chronik_client::schemas::parse_version;
+use clap::{Args, Subcommand};
+use registry::Registry;
+
+#[derive(Debug, Subcommand)]
+pub enum SchemaCommand {
+    /// List the subjects with their latest versions, or the versions of one subject
+    List(show::ListArgs),
+    /// Print a schema
+    Get(show::GetArgs),
+    /// Add the schema in a file to a subject, unless the subject has it
+    Register(register::FileArgs),
+    /// Check whether a subject would accept the schema in a file, without changing anything
+    ///
+    /// The exit code is 0 if it would, 3 if the schema is incompatible or invalid, 1 if the registry could not be asked, and 2
+    /// for wrong arguments.
+    Check(register::CheckArgs),
+    /// Delete a subject, or one of its versions
+    ///
+    /// Records that name its schemas can still be read, unless --permanent is given.
+    Delete(change::DeleteArgs),
+    /// Show or change the compatibility level and the mode of a subject, of a context, or the global ones
+    Configure(change::ConfigureArgs),
+    /// Copy all schemas from another registry, or from its topic, with their ids
+    ///
+    /// It changes nothing if an id or a version would get a second content. The command can be interrupted and repeated.
+    Import(Box<copy::ImportArgs>),
+    /// Copy all schemas to another registry, with their ids
+    ///
+    /// It changes nothing if an id or a version would get a second content. The command can be interrupted and repeated.
+    Export(Box<copy::ExportArgs>),
+}
+
+pub fn run(command: SchemaCommand) -> Result<(), Failure> {
+    match command {
+        SchemaCommand::List(args) => show::list(&args),
+        SchemaCommand::Get(args) => show::get(&args),
+        SchemaCommand::Register(args) => register::register(&args),
+        SchemaCommand::Check(args) => register::check(&args),
+        SchemaCommand::Delete(args) => change::delete(&args),
+        SchemaCommand::Configure(args) => change::configure(&args),
+        SchemaCommand::Import(args) => copy::import(&args),
+        SchemaCommand::Export(args) => copy::export(&args),
+    }
+}
+
+/// The options that name the registry.
+#[derive(Args, Debug)]
+struct RegistryArgs {
+    #[command(flatten)]
+    client: ClientArgs,
+    #[command(flatten)]
+    address: AddressArgs<REGISTRY>,
+}
+
+impl RegistryArgs {
+    fn open(&self) -> Result<Registry, Failure> {
+        Registry::alone(&self.address.0, &self.client)
+    }
+}
+
+/// Parses the option for a version.
+pub(crate) fn version(text: &str) -> Result<i32, &'static str> {
+    parse_version(text).map_err(|_| "write a number from 1, or latest")
+}
+
+/// Parses a subject. An empty one, as from a variable that is not set, would stand for all subjects in some routes.
+fn subject(text: &str) -> Result<String, &'static str> {
+    if text.trim().is_empty() { Err("the subject is empty") } else { Ok(text.to_owned()) }
+}
+
+/// What stands before the subjects of a context. Its name may be written as `name`, `.name` or `:.name:`.
+pub(crate) fn in_context(name: Option<&str>) -> String {
+    let name = name.unwrap_or_default().trim_matches(':');
+    chronik_client::schemas::subject::join(name.strip_prefix('.').unwrap_or(name), "")
+}

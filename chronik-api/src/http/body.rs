@@ -1,0 +1,117 @@
+//! Reads the bodies of requests, and bounds the memory of bodies in both directions.
+
+use super::{Error, JSON, refuse};
+use bytes::Bytes;
+use chronik_host::runtime::memory_budget::{MemoryBudget, MemoryPermit};
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+use hyper::header::{CONTENT_TYPE, EXPECT};
+use hyper::{HeaderMap, StatusCode};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The timeout for a request's body.
+const BODY_WITHIN: Duration = Duration::from_secs(10);
+/// How long the rest of a refused body is read and dropped. Most clients read the refusal only after they have sent everything.
+const DISCARD_WITHIN: Duration = Duration::from_secs(1);
+/// Bodies up to this size take nothing from a budget, so that large ones cannot block them. The number of connections bounds them.
+const SMALL_BYTES: usize = 16 * 1024;
+/// The memory that a request needs for each byte of its body: the growing buffer, and the parsed form.
+pub const MEMORY_PER_BYTE: usize = 3;
+
+/// The body that a route takes.
+#[derive(Clone, Copy)]
+pub struct Takes {
+    pub media_types: &'static [&'static str],
+    pub bytes_max: usize,
+    /// The status for a larger body.
+    pub too_large: StatusCode,
+}
+
+impl Takes {
+    /// Forms and scripts of other web sites cannot declare a body as JSON. The size is the default maximum of a record.
+    pub const JSON: Self = Self { media_types: &[JSON], bytes_max: 1 << 20, too_large: StatusCode::BAD_REQUEST };
+
+    pub async fn read(self, headers: &HeaderMap, body: Incoming) -> Result<Bytes, Error> {
+        self.read_with(headers, body, None).await
+    }
+
+    /// With a budget, the body takes memory from it as its bytes arrive, and until it is dropped.
+    pub async fn read_with(
+        self,
+        headers: &HeaderMap,
+        mut body: Incoming,
+        memory: Option<&MemoryBudget>,
+    ) -> Result<Bytes, Error> {
+        let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()?.split(';').next()).unwrap_or_default();
+        if !self.media_types.iter().any(|known| known.eq_ignore_ascii_case(kind.trim())) {
+            let why = format!("the request needs the header Content-Type: {}", self.media_types.join(" or "));
+            return refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, why);
+        }
+        let is_too_large = body.size_hint().lower() > self.bytes_max as u64;
+        let refusal = match is_too_large {
+            // This client waits before it sends the body.
+            true if headers.contains_key(EXPECT) => return Err(self.refuse_size()),
+            true => self.refuse_size(),
+            false => match timeout(BODY_WITHIN, self.receive(&mut body, memory)).await {
+                Ok(Ok(bytes)) => return Ok(bytes),
+                Ok(Err(refusal)) => refusal,
+                Err(_) => {
+                    return refuse(StatusCode::REQUEST_TIMEOUT, format!("the body must arrive within {BODY_WITHIN:?}"));
+                }
+            },
+        };
+        let _ = timeout(DISCARD_WITHIN, async { while let Some(Ok(_)) = body.frame().await {} }).await;
+        Err(refusal)
+    }
+
+    fn refuse_size(self) -> Error {
+        Error(self.too_large, format!("the body must have at most {} bytes", self.bytes_max))
+    }
+
+    async fn receive(self, body: &mut Incoming, memory: Option<&MemoryBudget>) -> Result<Bytes, Error> {
+        let (mut held, mut reserved) = (Held { bytes: Vec::new(), permits: Vec::new() }, SMALL_BYTES);
+        while let Some(frame) = body.frame().await {
+            let frame =
+                frame.map_err(|why| Error(StatusCode::BAD_REQUEST, format!("the body is incomplete: {why}")))?;
+            let Some(data) = frame.data_ref() else { continue };
+            let length = held.bytes.len() + data.len();
+            if length > self.bytes_max {
+                return Err(self.refuse_size());
+            }
+            if let Some(memory) = memory.filter(|_| length > reserved) {
+                let more = (length - reserved).next_multiple_of(SMALL_BYTES);
+                held.permits.push(take(memory, more * MEMORY_PER_BYTE)?);
+                reserved += more;
+            }
+            held.bytes.extend_from_slice(data);
+        }
+        Ok(Bytes::from_owner(held))
+    }
+}
+
+/// The body of a response. It takes memory from the budget until the client has read it.
+pub fn with_memory(mut bytes: Vec<u8>, memory: &MemoryBudget) -> Result<Bytes, Error> {
+    if bytes.len() <= SMALL_BYTES {
+        return Ok(bytes.into());
+    }
+    bytes.shrink_to_fit();
+    Ok(Bytes::from_owner(Held { permits: vec![take(memory, bytes.len())?], bytes }))
+}
+
+/// It does not wait: requests that each hold a part of the budget would wait for each other.
+fn take(memory: &MemoryBudget, bytes: usize) -> Result<MemoryPermit, Error> {
+    let why = "the memory for large requests and answers is in use. Try again, or raise limits.memory_bytes";
+    memory.try_take(bytes).ok_or_else(|| Error(StatusCode::SERVICE_UNAVAILABLE, why.into()))
+}
+
+struct Held {
+    bytes: Vec<u8>,
+    permits: Vec<MemoryPermit>,
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}

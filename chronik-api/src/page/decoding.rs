@@ -1,0 +1,55 @@
+//! Decodes keys and values for the page. It runs in the thread that reads the records.
+
+use super::schemas::Registry;
+use chronik_client::schemas::decoder::{Decoded, Decoder, Numbers, Part};
+use chronik_client::schemas::{Answer, Error, Request, Source};
+use chronik_core::batch::Record;
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
+
+/// The time after which records are shown as bytes. A few bytes can take long to decode. Less than the timeout for reading.
+const DECODE_FOR: Duration = Duration::from_secs(5);
+/// The schemas that one reading loads. Other bytes can look like thousands of ids.
+const LOOK_UPS_MAX: usize = 200;
+
+/// The registry, for a thread that may block.
+struct Blocking(Registry, Handle);
+
+impl Source for Blocking {
+    fn ask(&mut self, request: &Request) -> Result<Answer, Error> {
+        self.1.block_on(self.0.ask(request.clone()))
+    }
+}
+
+/// The decoding of one topic's records for one visitor.
+pub(super) struct Decoding {
+    source: Blocking,
+    decoder: Decoder,
+    /// With the context of its subjects.
+    topic: String,
+    deadline: Instant,
+    /// Why records that may be valid were not decoded.
+    pub hindrance: Option<String>,
+}
+
+impl Decoding {
+    /// To be called in the thread that decodes.
+    pub fn new(registry: Registry, topic: String) -> Self {
+        // Browsers round numbers beyond 53 bits.
+        let decoder = Decoder::new(Numbers::WideAsText).with_look_ups_max(LOOK_UPS_MAX);
+        let (source, deadline) = (Blocking(registry, Handle::current()), Instant::now() + DECODE_FOR);
+        Self { source, decoder, topic, deadline, hindrance: None }
+    }
+
+    pub fn decode(&mut self, record: &Record<'_>, part: Part) -> Decoded {
+        if Instant::now() > self.deadline {
+            self.hindrance.get_or_insert_with(|| "It took too long.".into());
+            return Decoded::Plain;
+        }
+        let decoded = self.decoder.decode(&mut self.source, &self.topic, part, record);
+        if let Decoded::Failed { why, is_transient: true, .. } = &decoded {
+            self.hindrance.get_or_insert_with(|| why.clone());
+        }
+        decoded
+    }
+}

@@ -1,0 +1,158 @@
+// The list of subjects, the versions of one subject with their changes, and what a topic validates.
+
+const FORMATS = { AVRO: 'Avro', PROTOBUF: 'Protobuf', JSON: 'JSON Schema' }
+const formatName = format => (Object.hasOwn(FORMATS, format) ? FORMATS[format] : format ?? '–')
+const versionLink = (subject, version) => [link(subject, 'subject', subject, version), `, version ${version}`]
+
+let subjectFilter = ''
+
+function subjects(state, detail) {
+  const heading = el('h1', { tabindex: -1 }, 'Schemas')
+  if (detail.off) return [heading, el('p', { class: 'quiet' }, withCode(detail.off))]
+  const found = detail.subjects.filter(it => it.subject.toLowerCase().includes(subjectFilter.toLowerCase()))
+  const filterSubjects = event => {
+    subjectFilter = event.target.value
+    redraw()
+  }
+  const open = event => {
+    event.preventDefault()
+    const name = found.length === 1 ? found[0].subject : subjectFilter
+    if (name) location.hash = `#/subject/${encodeURIComponent(name)}`
+  }
+  const latest = [
+    { name: 'Format', value: it => it.format, cell: it => formatName(it.format) },
+    { name: 'Version', number: true, value: it => it.version, cell: it => String(it.version ?? '–') },
+    { name: 'Id', number: true, wide: true, value: it => it.id, cell: it => String(it.id ?? '–') },
+  ]
+  return [
+    heading,
+    el('form', { role: 'search', onsubmit: open },
+      el('label', null, 'Filter by subject', el('input', { type: 'search', value: subjectFilter, oninput: filterSubjects, autocomplete: 'off' }))),
+    detail.has_more && el('p', null, withCode('Further subjects are not listed. Type a whole name and press Enter to open one; `chronik schema list` shows all.')),
+    table('Subjects and their latest versions', [
+      { name: 'Subject', value: it => it.subject, cell: it => link(it.subject, 'subject', it.subject) },
+      ...(found.some(it => it.format) ? latest : []),
+      { name: 'Topic', wide: true, cell: it => (it.topic ? link(it.topic, 'topic', it.topic) : '–') },
+    ], found, { key: it => it.subject, none: subjectFilter ? 'No subject has such a name.' : 'There are no schemas yet. `chronik schema register SUBJECT FILE` adds one.' }),
+  ]
+}
+
+// Everything that makes a version differ from another one, as lines.
+function versionLines({ format, text, references, metadata, rules }) {
+  const named = (name, value) => (value ? [`${name}: ${indented(JSON.stringify(value))}`] : [])
+  return [
+    `Format: ${formatName(format)}`,
+    ...references.map(it => `Reference ${it.name}: ${it.subject}, version ${it.version}`),
+    ...named('Metadata', metadata), ...named('Rules', rules), indented(text).trimEnd(),
+  ].join('\n').split('\n')
+}
+
+// Above this product of the numbers of changed lines, they are all shown as replaced.
+const COMPARED_MAX = 4_000_000
+// Unchanged lines around a change.
+const CONTEXT_LINES = 3
+
+// The lines of both versions in order, each with its sign: ' ', '-' or '+'.
+function differences(old, now) {
+  // A comma at the end only says that another line follows.
+  const [a, b] = [old, now].map(lines => lines.map(line => line.replace(/,$/, '')))
+  let [start, end] = [0, 0]
+  while (start < Math.min(a.length, b.length) && a[start] === b[start]) start += 1
+  while (end < Math.min(a.length, b.length) - start && a.at(-1 - end) === b.at(-1 - end)) end += 1
+  const [rows, columns] = [a.length - start - end, b.length - start - end]
+  const isCompared = rows * columns <= COMPARED_MAX
+  // The length of the longest common subsequence of the lines from i and from j on.
+  const common = new Uint16Array(isCompared ? (rows + 1) * (columns + 1) : 0)
+  const at = (i, j) => i * (columns + 1) + j
+  for (let i = rows - 1; isCompared && i >= 0; i -= 1) {
+    for (let j = columns - 1; j >= 0; j -= 1) {
+      common[at(i, j)] = a[start + i] === b[start + j] ? common[at(i + 1, j + 1)] + 1 : Math.max(common[at(i + 1, j)], common[at(i, j + 1)])
+    }
+  }
+  const lines = now.slice(0, start).map(line => [' ', line])
+  for (let [i, j] = [0, 0]; i < rows || j < columns;) {
+    if (isCompared && i < rows && j < columns && a[start + i] === b[start + j]) {
+      lines.push([' ', now[start + j]])
+      i += 1
+      j += 1
+    } else if (i < rows && (j === columns || !isCompared || common[at(i + 1, j)] >= common[at(i, j + 1)])) lines.push(['-', old[start + i++]])
+    else lines.push(['+', now[start + j++]])
+  }
+  return lines.concat(now.slice(now.length - end).map(line => [' ', line]))
+}
+
+// The last comparison, since the page is drawn every two seconds.
+let compared = { key: null, lines: [] }
+
+function versionChanges({ subject, shown, previous }) {
+  const key = JSON.stringify([subject, shown.id, previous.id])
+  if (compared.key !== key) compared = { key, lines: differences(versionLines(previous), versionLines(shown)) }
+  const { lines } = compared
+  if (lines.every(([sign]) => sign === ' ')) return el('p', { class: 'quiet' }, 'The two versions are equal.')
+  const isNear = place => lines.slice(Math.max(0, place - CONTEXT_LINES), place + CONTEXT_LINES + 1).some(([sign]) => sign !== ' ')
+  // Consecutive lines with the same sign are one element.
+  const parts = []
+  lines.forEach(([sign, line], place) => {
+    const kind = isNear(place) ? sign : '…'
+    if (parts.at(-1)?.kind !== kind) parts.push({ kind, text: kind === '…' ? '…\n' : '' })
+    if (kind !== '…') parts.at(-1).text += `${sign} ${line}\n`
+  })
+  const tags = { '+': 'ins', '-': 'del' }
+  return el('pre', { class: 'data changes', tabindex: 0 },
+    parts.map(({ kind, text }) => el(tags[kind] ?? 'span', kind === '…' ? { class: 'quiet' } : null, text)))
+}
+
+function subject(state, detail) {
+  const { shown, previous, versions, deleted } = detail
+  const choose = event => {
+    location.hash = `#/subject/${encodeURIComponent(detail.subject)}/${event.target.value}`
+  }
+  const asJson = (name, value) => value && [el('h2', null, name), el('pre', { class: 'data', tabindex: 0 }, indented(JSON.stringify(value)))]
+  const isDeleted = new Set(deleted)
+  return [
+    el('h1', { tabindex: -1 }, 'Subject ', untrusted(detail.subject)),
+    facts([
+      ['Versions', number(versions.length - deleted.length)], ['Compatibility', detail.compatibility ?? '–'],
+      ...(detail.topic ? [['Topic', link(detail.topic, 'topic', detail.topic)]] : []),
+    ]),
+    el('form', null, el('label', null, 'Version', el('select', { onchange: choose, 'data-key': `version ${shown.version}` },
+      versions.map(version => el('option', { value: version, selected: version === shown.version }, `${version}${isDeleted.has(version) ? ' (deleted)' : ''}`)).reverse()))),
+    facts([['Format', formatName(shown.format)], ['Id', String(shown.id)], ...(shown.guid ? [['Guid', untrusted(shown.guid)]] : [])]),
+    previous && [el('h2', null, `Changes from version ${previous.version} to ${shown.version}`), versionChanges(detail)],
+    el('h2', null, `Version ${shown.version}`),
+    el('pre', { class: 'data', tabindex: 0 }, indented(shown.text)),
+    shown.references.length > 0 && [
+      el('h2', null, 'References'),
+      table('References', [
+        { name: 'Name', cell: it => untrusted(it.name) },
+        { name: 'Subject', cell: it => versionLink(it.subject, it.version) },
+      ], shown.references, { titled: true }),
+    ],
+    asJson('Metadata', shown.metadata),
+    asJson('Rules', shown.rules),
+  ]
+}
+
+// The schema of a decoded key or value, or why it is shown as bytes.
+function schemaOf(part) {
+  if (part?.undecoded) return el('p', { class: 'note' }, 'Not decoded: ', el('bdi', null, shortened(part.undecoded, 1000)))
+  const schema = part?.schema
+  return schema && el('p', { class: 'note' }, `Schema ${schema.id}`, schema.subject !== null && [': ', versionLink(schema.subject, schema.version)])
+}
+
+function validation(state, { validation: rules }) {
+  if (!rules) return null
+  const parts = [['Keys', rules.key], ['Values', rules.value]].filter(([, rule]) => rule)
+  const subjectOf = ({ subject: name, by_type: byType }) =>
+    (byType ? [untrusted(name), el('div', { class: 'note' }, 'NAME is the name of the record\'s type')] : link(name, 'subject', name))
+  const invalid = number(rules.invalid)
+  return el('section', { 'data-key': 'validation' },
+    el('h2', null, 'Validation'),
+    table(rules.only_counts ? 'Invalid records are stored, and only counted' : 'A batch with an invalid record is refused', [
+      { name: 'Part', cell: ([name]) => name },
+      { name: 'Checked', cell: ([, rule]) => (rule.level === 'full' ? 'the schema id and the content' : 'the schema id') },
+      { name: 'Subject', cell: ([, rule]) => subjectOf(rule) },
+    ], parts),
+    facts([['Valid', number(rules.valid)], ['Invalid', rules.invalid ? mark('warn', invalid) : invalid], ['Unchecked', number(rules.unchecked)]]),
+    el('p', { class: 'note' }, `These are the records that node ${state.node} has received since it started.`))
+}

@@ -1,0 +1,76 @@
+//! Who a client of the registry is. It logs in like those of a Kafka listener. Web pages are refused.
+
+use super::NAME;
+use crate::config::{Config, Listener, host_name};
+use crate::http::origin::Origins;
+use crate::http::router::Request;
+use crate::http::{Error, refuse};
+use chronik_host::identity::Identity;
+use chronik_host::kafka::authentication::http::HttpLogins;
+use chronik_host::kafka::broker::Broker;
+use chronik_host::sasl::exchange::AuthenticationError;
+use hyper::StatusCode;
+use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, ORIGIN};
+
+/// Nobody can register names below these in the public DNS. Containers and pods have them.
+const PRIVATE_DOMAINS: [&str; 4] = ["localhost", "local", "internal", "svc"];
+
+pub struct Access {
+    /// The names by which clients may reach the registry. `None` with TLS or a login: a site that lets its name resolve to the
+    /// broker has neither its certificate nor a password.
+    names: Option<Origins>,
+    /// `None` if clients need no login, or only a certificate.
+    logins: Option<HttpLogins>,
+}
+
+impl Access {
+    pub fn new(config: &Config, listener: &Listener) -> Self {
+        let mut names = vec![listener.listen.host.clone(), host_name()];
+        names.extend(config.registry.hosts.0.iter().map(|host| host.trim_end_matches('.').to_owned()));
+        for kafka in config.listeners() {
+            names.push(kafka.listen.host);
+            names.extend(kafka.advertise.map(|advertised| advertised.host));
+        }
+        Self { names: listener.is_plain().then(|| Origins::new(names, false)), logins: HttpLogins::new(NAME, listener) }
+    }
+
+    pub async fn admit(&self, broker: &Broker, request: &Request) -> Result<Identity, Error> {
+        self.check_site(&request.headers)?;
+        let Some(logins) = &self.logins else { return Ok(request.visitor.identity.clone()) };
+        let proof = request.headers.get(AUTHORIZATION).map_or(&[][..], HeaderValue::as_bytes);
+        if let Some(identity) = request.last_login.identity(broker, proof) {
+            return Ok(identity);
+        }
+        logins.log_in(broker, &request.last_login, request.visitor.peer, proof).await.map_err(|why| match why {
+            // Clients try again after this status, and the password may be right.
+            AuthenticationError::Unchecked(why) => Error(StatusCode::TOO_MANY_REQUESTS, format!("Try again: {why}.")),
+            why => Error(StatusCode::UNAUTHORIZED, why.for_client()),
+        })
+    }
+
+    fn check_site(&self, headers: &HeaderMap) -> Result<(), Error> {
+        if headers.contains_key(ORIGIN) || headers.get("sec-fetch-site").is_some_and(|site| site != "none") {
+            return refuse(
+                StatusCode::FORBIDDEN,
+                "Web pages may not use the registry. Send the request from a program.",
+            );
+        }
+        // Browsers always send the header, and some health checks do not.
+        let (Some(names), Some(host)) = (&self.names, headers.get(HOST)) else { return Ok(()) };
+        let host = host.to_str().unwrap_or("?.?");
+        if names.is_own_host(host) || is_private(host) {
+            return Ok(());
+        }
+        let why = format!(
+            "\"{host:.200}\" is not known to be this broker. Add the name to registry.hosts, or use an IP address or the name \
+             that the broker advertises."
+        );
+        refuse(StatusCode::FORBIDDEN, why)
+    }
+}
+
+/// Whether no public web site can have this host: its name has no dot, or is in a private domain.
+fn is_private(host: &str) -> bool {
+    let name = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_end_matches('.');
+    name.rsplit_once('.').is_none_or(|(_, last)| PRIVATE_DOMAINS.iter().any(|known| known.eq_ignore_ascii_case(last)))
+}

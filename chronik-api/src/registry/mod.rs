@@ -1,0 +1,223 @@
+//! The listener of the schema registry: Confluent's HTTP API.
+//!
+//! [`routes`] turns a request into a typed one, and the host answers it. [`access`] says who the client is. The host checks its
+//! rights.
+
+mod access;
+mod query;
+mod routes;
+
+use crate::config::{Config, Listener};
+use crate::http::body::{self, MEMORY_PER_BYTE};
+use crate::http::router::{Request, Router, Service};
+use crate::http::{self, Answer, Error, JSON, Response, server};
+use crate::kafka::listener::stopped;
+use crate::tls::credentials::ServerCredentials;
+use access::Access;
+use chronik_client::schemas::{self, code};
+use chronik_host::identity::Identity;
+use chronik_host::kafka::broker::Broker;
+use chronik_host::runtime::memory_budget::MemoryBudget;
+use chronik_host::schemas::Caller;
+use hyper::header::ACCEPT;
+use hyper::{StatusCode, Uri};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::task::JoinHandle;
+
+/// The name of the listener in logs, metrics and the audit log.
+pub const NAME: &str = "registry";
+
+const VERSIONED: &str = "application/vnd.schemaregistry.v1+json";
+const UNVERSIONED: &str = "application/vnd.schemaregistry+json";
+/// The maximum size of a request's body: the largest schema with escapes, its references, its metadata and its rules.
+const BODY_BYTES_MAX: usize = 4 << 20;
+/// Bodies and answers may use this part of `limits.memory_bytes` in addition, and at least enough for the largest of each.
+const MEMORY_PART: usize = 4;
+const MEMORY_BYTES_MIN: usize = 16 << 20;
+const _: () = assert!(BODY_BYTES_MAX * MEMORY_PER_BYTE < MEMORY_BYTES_MIN);
+/// Larger bodies are parsed in the blocking pool, since that takes about a millisecond or more.
+const PARSED_IN_PLACE_BYTES_MAX: usize = 256 << 10;
+
+/// The requests that are answered at the same time. Each holds an answer before that counts in the budget: a list up to 7 MiB,
+/// others up to 1 MiB. Consumers depend on look-ups by id, so these do not wait for other requests.
+const LISTS_MAX: usize = 2;
+const LOOK_UPS_MAX: usize = 64;
+const OTHERS_MAX: usize = 16;
+/// How long a request waits for its turn.
+const TURN_WITHIN: Duration = Duration::from_secs(10);
+
+/// The listener, which does not answer yet.
+pub struct Bound {
+    pub address: SocketAddr,
+    /// The certificates of `registry.tls`. Those that it shares with a Kafka listener are not here.
+    pub own_credentials: Option<ServerCredentials>,
+    broker: oneshot::Sender<Arc<Broker>>,
+    task: JoinHandle<()>,
+}
+
+impl Bound {
+    /// `credentials` are its own, or those of the Kafka listener.
+    pub fn new(
+        config: &Config,
+        listener: Listener,
+        (address, socket): (SocketAddr, TcpListener),
+        credentials: Option<ServerCredentials>,
+        mut stopping: watch::Receiver<bool>,
+    ) -> Self {
+        let own_credentials = credentials.clone().filter(|_| config.registry.tls.cert.is_some());
+        let (broker, started) = oneshot::channel();
+        let is_cluster = config.is_cluster();
+        let task = tokio::spawn(async move {
+            // A node may wait long for its cluster. It closes connections until then, so that clients use their next URL.
+            let close_connections = async {
+                while is_cluster && socket.accept().await.is_ok() {}
+                std::future::pending().await
+            };
+            let started = tokio::select! {
+                biased;
+                started = started => started,
+                never = close_connections => never,
+            };
+            let Ok(broker) = started else { return };
+            let router =
+                Arc::new(Router { service: Arc::new(Registry::new(broker, &listener)), routes: routes::all() });
+            let (connections_max, stop) = (listener.connections as usize, stopped(&mut stopping));
+            server::accept("the schema registry", socket, connections_max, credentials, router, stop).await;
+        });
+        Self { address, own_credentials, broker, task }
+    }
+
+    /// Answers from now on. The task ends after the broker has begun to stop.
+    pub fn serve(self, broker: Arc<Broker>) -> JoinHandle<()> {
+        // It fails only if the runtime has ended the task.
+        let _ = self.broker.send(broker);
+        self.task
+    }
+}
+
+/// What the routes share.
+struct Registry {
+    broker: Arc<Broker>,
+    access: Access,
+    memory: MemoryBudget,
+    connections_max: usize,
+    lists: Semaphore,
+    look_ups: Semaphore,
+    others: Semaphore,
+}
+
+impl Registry {
+    fn new(broker: Arc<Broker>, listener: &Listener) -> Self {
+        let memory_bytes = (broker.config.limits.memory_bytes.as_usize() / MEMORY_PART).max(MEMORY_BYTES_MIN);
+        Self {
+            access: Access::new(&broker.config, listener),
+            memory: MemoryBudget::new(memory_bytes),
+            connections_max: listener.connections as usize,
+            lists: Semaphore::new(LISTS_MAX),
+            look_ups: Semaphore::new(LOOK_UPS_MAX),
+            others: Semaphore::new(OTHERS_MAX),
+            broker,
+        }
+    }
+
+    /// The response to the request of a route. With `is_text`, it is the text of the schema alone.
+    async fn respond(
+        &self,
+        request: Request,
+        typed: Result<schemas::Request, schemas::Error>,
+        is_text: bool,
+    ) -> Answer {
+        let kind = media_type(&request);
+        let answer = async { self.ask(&request, typed?).await };
+        Ok(match answer.await {
+            Ok(schemas::Answer::Schema(schema)) if is_text => self.success(kind, schema.schema.into_bytes())?,
+            Ok(answer) => self.success(kind, answer.to_json())?,
+            Err(why) => failure(kind, &why),
+        })
+    }
+
+    fn success(&self, kind: &'static str, body: Vec<u8>) -> Answer {
+        let body = body::with_memory(body, &self.memory)?;
+        Ok(http::protected(StatusCode::OK, kind, String::new()).map(|_| body.into()))
+    }
+
+    async fn ask(&self, request: &Request, mut typed: schemas::Request) -> Result<schemas::Answer, schemas::Error> {
+        use schemas::Request::{ByGuid, ById, Schemas, Subjects};
+        let turns = match typed {
+            ById { .. } | ByGuid { .. } => &self.look_ups,
+            Schemas { .. } | Subjects { .. } => &self.lists,
+            _ => &self.others,
+        };
+        let _turn = match turns.try_acquire() {
+            Ok(turn) => turn,
+            Err(_) => {
+                tokio::time::timeout(TURN_WITHIN, turns.acquire()).await.ok().and_then(Result::ok).ok_or_else(|| {
+                    let message = "The registry of this node is busy, or its requests wait for a leader. Try again.";
+                    schemas::Error::new(code::UNAVAILABLE, message)
+                })?
+            }
+        };
+        if request.body.len() > PARSED_IN_PLACE_BYTES_MAX {
+            let body = request.body.clone();
+            typed = self.broker.runtime.blocking(move || typed.read_body(&body).map(|()| typed)).await?;
+        } else if routes::has_body(request.method.as_str()) {
+            typed.read_body(&request.body)?;
+        }
+        let (identity, peer) = (Arc::new(request.visitor.identity.clone()), request.visitor.peer);
+        let caller = Caller { identity, peer, listener: NAME.into(), client_id: None };
+        chronik_host::kafka::registry::ask(&self.broker, caller, typed).await
+    }
+}
+
+impl Service for Registry {
+    /// All routes have the same clients.
+    type Callers = ();
+
+    async fn admit(&self, (): (), request: &Request) -> Result<Identity, Error> {
+        self.access.admit(&self.broker, request).await
+    }
+
+    fn error(path: &str, Error(status, why): Error) -> Response {
+        let (code, message) = match status {
+            StatusCode::NOT_FOUND => {
+                (404, format!("The registry has no route /{path:.200}. In a subject, write / as %2F."))
+            }
+            StatusCode::METHOD_NOT_ALLOWED => (405, format!("The route /{path:.200} takes {why}.")),
+            StatusCode::PAYLOAD_TOO_LARGE => (code::TOO_LARGE, format!("The request is too large: {why}.")),
+            StatusCode::SERVICE_UNAVAILABLE => {
+                (code::UNAVAILABLE, format!("The registry of this node is busy: {why}."))
+            }
+            _ => (status.as_u16().into(), why),
+        };
+        failure(VERSIONED, &schemas::Error::new(code, message))
+    }
+
+    fn path(uri: &Uri) -> &str {
+        query::split_context(uri.path()).1
+    }
+
+    fn memory(&self) -> Option<&MemoryBudget> {
+        Some(&self.memory)
+    }
+
+    /// Half of all, so that one machine cannot lock out the others.
+    fn connections_of_address_max(&self) -> usize {
+        self.connections_max.div_ceil(2)
+    }
+}
+
+/// The first of the API's media types that the client accepts.
+fn media_type(request: &Request) -> &'static str {
+    let accepts = request.headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let is_accepted = |kind: &&str| accepts.contains(*kind);
+    [VERSIONED, UNVERSIONED, JSON].into_iter().find(is_accepted).unwrap_or(VERSIONED)
+}
+
+fn failure(kind: &'static str, why: &schemas::Error) -> Response {
+    let status = StatusCode::from_u16(why.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    http::protected(status, kind, serde_json::to_string(why).unwrap_or_default())
+}

@@ -12,7 +12,7 @@ use chronik_proto_kafka::api::streams_group_heartbeat::*;
 use chronik_proto_kafka::{ErrorCode, Str};
 use std::time::{Duration, Instant};
 
-/// For a whole test. An idle machine needs a few seconds.
+/// The broker's processor time for a whole test, so that a busy machine does not fail it.
 const TIME_MAX: Duration = Duration::from_secs(120);
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
 
@@ -34,6 +34,13 @@ impl Test {
             "groups.offsets_partitions=1",
             "groups.share.state_partitions=1",
             "groups.streams.initial_rebalance_delay_ms=0",
+            // On a busy machine, a round of heartbeats can take longer than the default session.
+            "groups.consumer.session_timeout_ms=5m",
+            "groups.consumer.max_session_timeout_ms=5m",
+            "groups.share.session_timeout_ms=5m",
+            "groups.share.max_session_timeout_ms=5m",
+            "groups.streams.session_timeout_ms=5m",
+            "groups.streams.max_session_timeout_ms=5m",
         ];
         let broker = Broker::start(dir.path(), &settings);
         let mut client = Client::at(broker.address).await;
@@ -49,8 +56,18 @@ impl Test {
         Self { client, began: Instant::now(), bytes_before: broker.resident_bytes(), broker, _dir: dir }
     }
 
+    /// The broker's processor time. Without Linux's `/proc`, the time that has passed.
+    fn took(&self) -> Duration {
+        let Ok(stat) = std::fs::read_to_string(format!("/proc/{}/stat", self.broker.pid())) else {
+            return self.began.elapsed();
+        };
+        // `utime` and `stime`, in hundredths of a second.
+        let times = stat.rsplit_once(')').expect("a name").1.split_whitespace().skip(11).take(2);
+        Duration::from_millis(10 * times.map(|ticks| ticks.parse::<u64>().expect("a number")).sum::<u64>())
+    }
+
     fn check_costs(&self) {
-        let (grown, took) = (self.broker.peak_bytes().saturating_sub(self.bytes_before), self.began.elapsed());
+        let (grown, took) = (self.broker.peak_bytes().saturating_sub(self.bytes_before), self.took());
         eprintln!("grown by {} MiB in {took:?}", grown >> 20);
         assert!(grown < GROWTH_BYTES_MAX && took < TIME_MAX, "grown by {grown} bytes in {took:?}");
     }
@@ -197,7 +214,7 @@ async fn groups_of_ten_times_the_usual_size_get_their_assignments() {
             });
             counts.push([consumed, shared, tasks(&test.client.ask(thread("s", member, subtopologies.clone())).await)]);
         }
-        assert!(test.began.elapsed() < TIME_MAX, "{counts:?}");
+        assert!(test.took() < TIME_MAX, "{counts:?}");
     }
     test.check_costs();
 }

@@ -9,7 +9,7 @@ pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 /// The texts of a schema and of all its direct and indirect references.
 pub const WITH_REFERENCES_BYTES_MAX: usize = 8 << 20;
 
-/// The direct and indirect references of a schema. Each is a look-up for whoever loads the schema.
+/// The direct and indirect references of a schema. Loading the schema takes one look-up for each.
 pub const REFERENCES_MAX: usize = 1_000;
 
 /// How deeply the types in the text of a schema are nested.

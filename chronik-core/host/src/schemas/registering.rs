@@ -236,7 +236,7 @@ impl Work {
         Ok(Some(identity))
     }
 
-    /// Stops the work when nobody waits for it any more.
+    /// Fails after the request's deadline.
     fn parse_version(&self, found: &Found) -> Result<Result<Parsed, Error>, Error> {
         if self.registry.runtime.monotonic() >= self.deadline {
             return Err(unavailable("the comparison with the versions of the subject has taken too long"));

@@ -1,6 +1,6 @@
 //! The JSON of a schema and of its references, and what a `$ref` names in them.
 //!
-//! Values are told apart by their addresses, so nothing keeps a path for each schema. An error searches for its path.
+//! A value is identified by its address in memory. Paths are not stored: one is computed only for an error.
 
 use std::collections::HashMap;
 use std::ptr;

@@ -1,4 +1,4 @@
-//! Why a key or value is invalid, and how the producer and the log are told.
+//! Why a key or value is invalid, and the messages for the producer and the log.
 //!
 //! Clients show a record's message without the rest of the response, so each message names the topic. It never names another
 //! subject of a schema, which the producer may have no right to see.

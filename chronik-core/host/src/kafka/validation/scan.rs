@@ -26,7 +26,7 @@ pub struct Counts {
     pub unchecked: usize,
 }
 
-/// What the producer is told.
+/// The result of validating a batch.
 #[derive(Debug)]
 pub enum Verdict {
     Accepted,
@@ -58,7 +58,7 @@ pub struct Scan {
     rules: Arc<SchemaRules>,
     /// The number of records that the batch's header counts.
     records: usize,
-    /// How many invalid records the producer is told.
+    /// How many invalid records the response names.
     named_max: usize,
     pass: Pass,
     /// For payloads whose beginning is in a header.

@@ -177,7 +177,7 @@ fn conclude(
         // All clients retry after this error, and know that nothing was stored.
         Verdict::Undecided(why) => PartitionError::new(ErrorCode::NOT_ENOUGH_REPLICAS, why),
     };
-    // The batch may have been valid when it was stored. Its producer must not be told that it was not.
+    // A retry of a stored batch must succeed, even if its schema was deleted since.
     let header = *batch.header();
     if let Some((placed, ack)) = partition.find_duplicate(batch, acks, call.broker.runtime.now())? {
         return Ok(Slot::Done(Ok(Stored::new(&partition, &header, placed, ack))));

@@ -12,19 +12,21 @@ pub mod server;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::StatusCode;
-use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue};
 use serde_json::json;
 
 pub const JSON: &str = "application/json";
 
-/// These headers forbid other sites to embed or read a response.
-const SECURITY_HEADERS: [(&str, &str); 5] = [
-    ("cross-origin-opener-policy", "same-origin"),
-    ("cross-origin-resource-policy", "same-origin"),
-    ("referrer-policy", "no-referrer"),
-    ("x-content-type-options", "nosniff"),
-    ("x-frame-options", "DENY"),
+/// These headers forbid other sites to embed or read a response. The compiler parses them.
+const SECURITY_HEADERS: [(HeaderName, HeaderValue); 5] = [
+    header("cross-origin-opener-policy", "same-origin"),
+    header("cross-origin-resource-policy", "same-origin"),
+    header("referrer-policy", "no-referrer"),
+    header("x-content-type-options", "nosniff"),
+    header("x-frame-options", "DENY"),
 ];
+/// Room for all headers of a response, so that their table does not grow.
+const HEADERS_EXPECTED: usize = 12;
 
 pub type Response<Body = Full<Bytes>> = hyper::Response<Body>;
 pub type Answer<Body = Full<Bytes>> = Result<Response<Body>, Error>;
@@ -43,6 +45,10 @@ impl Error {
     }
 }
 
+const fn header(name: &'static str, value: &'static str) -> (HeaderName, HeaderValue) {
+    (HeaderName::from_static(name), HeaderValue::from_static(value))
+}
+
 pub fn refuse<T>(status: StatusCode, why: impl Into<String>) -> Result<T, Error> {
     Err(Error(status, why.into()))
 }
@@ -50,8 +56,9 @@ pub fn refuse<T>(status: StatusCode, why: impl Into<String>) -> Result<T, Error>
 pub fn response(status: StatusCode, kind: &'static str, body: String) -> Response {
     let mut response = Response::new(Full::from(body));
     *response.status_mut() = status;
+    response.headers_mut().reserve(HEADERS_EXPECTED);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response.headers_mut().insert(CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
     response
 }
 
@@ -59,7 +66,7 @@ pub fn response(status: StatusCode, kind: &'static str, body: String) -> Respons
 pub fn protected(status: StatusCode, kind: &'static str, body: String) -> Response {
     let mut response = response(status, kind, body);
     for (name, value) in SECURITY_HEADERS {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
+        response.headers_mut().insert(name, value);
     }
     response
 }

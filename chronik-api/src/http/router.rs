@@ -95,7 +95,9 @@ impl<S: Service> Route<S> {
         callers: S::Callers,
         handler: impl Fn(Arc<S>, Request) -> F + Send + Sync + 'static,
     ) -> Self {
-        let handler: Handler<S> = Box::new(move |service, request| handler(service, request).map_ok(boxed).boxed());
+        // The handler's future is large, and `map_ok` would copy it.
+        let handler: Handler<S> =
+            Box::new(move |service, request| handler(service, request).boxed().map_ok(boxed).boxed());
         Self { methods, path, callers, takes: None, handler }
     }
 

@@ -133,7 +133,8 @@ pub async fn serve(
     };
     let visitor = Visitor { peer, own, identity };
     let last_login = Arc::new(LastLogin::default());
-    let respond = |request| router.respond(request, visitor.clone(), last_login.clone()).never_error().boxed();
+    // The future is large, and each combinator would copy it.
+    let respond = |request| router.respond(request, visitor.clone(), last_login.clone()).boxed().never_error();
     let mut http = hyper::server::conn::http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(HEAD_WITHIN)

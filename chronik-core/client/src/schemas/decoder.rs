@@ -70,12 +70,7 @@ pub struct Origin {
 
 /// Loads a schema with its references, and parses it. `subject` selects the context of a number.
 pub fn load(source: &mut dyn Source, subject: &str, id: SchemaId) -> Result<(Schema, chronik_schema::Schema), Error> {
-    let (number, guid) = match id {
-        SchemaId::Number(number) => (Some(number), None),
-        SchemaId::Guid(guid) => (None, Some(guid.to_string())),
-    };
-    let request = Request::Resolve { id: number, guid, subject: subject.to_owned(), with_references: true };
-    let Answer::Resolved(resolved) = source.ask(&request)? else {
+    let Answer::Resolved(resolved) = source.ask(&Request::resolve(subject, id, true))? else {
         return Err(Error::new(code::INTERNAL, format!("the registry's answer for schema {id} is no schema")));
     };
     let parsed = resolved.references.and_then(|references| parse(&resolved.schema, &references));

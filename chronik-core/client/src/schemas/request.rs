@@ -1,6 +1,7 @@
 //! What the registry can be asked.
 
 use super::{Config, Error, Schema, code, subject};
+use chronik_schema::framing::SchemaId;
 use serde::{Deserialize, Serialize};
 
 pub use chronik_core::schemas::LATEST;
@@ -94,6 +95,15 @@ pub enum Request {
 }
 
 impl Request {
+    /// [`Request::Resolve`] for the id that a record names.
+    pub fn resolve(subject: &str, id: SchemaId, with_references: bool) -> Self {
+        let (id, guid) = match id {
+            SchemaId::Number(number) => (Some(number), None),
+            SchemaId::Guid(guid) => (None, Some(guid.to_string())),
+        };
+        Self::Resolve { id, guid, subject: subject.to_owned(), with_references }
+    }
+
     /// Its name in the audit log.
     pub fn name(&self) -> &'static str {
         match self {

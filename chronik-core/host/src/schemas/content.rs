@@ -77,13 +77,6 @@ pub(super) fn parse(name: &str, text: &str, sources: &Sources) -> Result<chronik
     parsed.map_err(|why| refusal(why, format_args!("schema of the schemaType {name}")))
 }
 
-/// Parses what the leader has sent.
-pub(super) fn parse_resolved(schema: &Schema, sources: &[(String, String)]) -> Result<chronik_schema::Schema, String> {
-    let format = format(schema.schema_type.as_deref()).map_err(|why| why.message)?;
-    let sources: Vec<_> = sources.iter().map(|(name, text)| Source { name, text }).collect();
-    chronik_schema::Schema::parse(format, &schema.schema, &sources).map_err(|why| why.to_string())
-}
-
 /// The first half of the SHA-256 of these parts, each after its length.
 pub(super) fn digest(parts: &[&[u8]]) -> Hash {
     let mut sha = Context::new(&SHA256);

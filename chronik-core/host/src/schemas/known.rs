@@ -8,7 +8,7 @@ use super::content::{self, json_bytes};
 use super::reading::SUBJECTS_MAX;
 use super::routing::PATIENCE;
 use super::{Access, Registry, unavailable};
-use chronik_client::schemas::{Answer, Error, Request, Resolved, Schema, code, subject};
+use chronik_client::schemas::{Answer, Error, Request, Resolved, Schema, code, decoder, subject};
 use chronik_core::security::Operation;
 use chronik_core::time::Monotonic;
 use chronik_schema::framing::SchemaId;
@@ -58,14 +58,6 @@ pub(super) struct Text {
     granted_by: BTreeSet<String>,
 }
 
-fn resolve(subject: &str, id: SchemaId, with_references: bool) -> Arc<Request> {
-    let (id, guid) = match id {
-        SchemaId::Number(number) => (Some(number), None),
-        SchemaId::Guid(guid) => (None, Some(guid.to_string())),
-    };
-    Arc::new(Request::Resolve { id, guid, subject: subject.to_owned(), with_references })
-}
-
 fn names_bytes(names: &BTreeSet<String>) -> usize {
     names.iter().map(|name| name.len() + 2 * size_of::<String>()).sum()
 }
@@ -95,7 +87,7 @@ impl Registry {
             let (cache, (context, name)) = (&registry.parsed, subject::split(&subject));
             let generation = cache.generation();
             let usable = cache.get(context, id).filter(|it| name.is_empty() || it.value.belongs_to(&subject));
-            let (access, request) = (Arc::new(Access::of_node()), resolve(&subject, id, true));
+            let (access, request) = (Arc::new(Access::of_node()), Arc::new(Request::resolve(&subject, id, true)));
             let resolved = match registry.ask_for(cache, usable, &access, &request, context, id).await {
                 Ok(Asked::Answered(resolved)) => resolved,
                 Ok(Asked::Renewed(known)) => return Ok(Some(known)),
@@ -115,7 +107,7 @@ impl Registry {
         let before = self.parsed.get(context, id).filter(|it| (it.value.id, &it.value.guid) == (number, &schema.guid));
         let parsed = match before.as_ref().map(|before| &before.value.parsed) {
             Some(Ok(parsed)) => Ok(parsed.clone()),
-            _ => references.and_then(|sources| content::parse_resolved(&schema, &sources)).map(Arc::new),
+            _ => references.and_then(|sources| decoder::parse(&schema, &sources)).map(Arc::new),
         };
         let is_part = subjects.len() >= SUBJECTS_MAX;
         let (mut subjects, mut expires) = (BTreeSet::from_iter(subjects), now + FRESH_FOR);
@@ -174,7 +166,10 @@ impl Registry {
         let is_shown = |text: &Text| access.rights.is_none() || text.granted_by.iter().any(|it| access.shows(it));
         let asked = match before.clone().filter(|before| is_shown(&before.value)) {
             Some(usable) if now < usable.asks_at => Asked::Renewed(usable.value),
-            usable => self.ask_for(&self.texts, usable, access, &resolve(subject, id, false), context, id).await?,
+            usable => {
+                let request = Arc::new(Request::resolve(subject, id, false));
+                self.ask_for(&self.texts, usable, access, &request, context, id).await?
+            }
         };
         let text = match asked {
             Asked::Renewed(text) => {

@@ -31,6 +31,8 @@ declare_rules! {
         let (engine, log) = Log::fresh(store).await;
         let other = Log::open(&*engine, 1).await;
         log.append(run_of(0, 2, 0, 0, 10)).await;
+        // The engine may also sync by itself, between the two readings.
+        log.sync().await;
         assert_eq!(other.state(), log.state());
         other.append(run_of(2, 1, 0, 0, 10)).await;
         assert_eq!(log.state().end, Offset(3));
@@ -112,6 +114,7 @@ declare_rules! {
         let (engine, log) = Log::fresh(store).await;
         log.fill(40).await;
         assert!(log.put(&[("key", Some("value"))]).await.is_ok());
+        log.sync().await;
         let (state, all) = (log.state(), log.read_all(Offset(0)).await);
         match engine.set_aside(id(1)).await {
             Ok(()) => {}

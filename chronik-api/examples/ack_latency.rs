@@ -48,7 +48,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let table = PartitionTable::new(Arc::new(engines), context);
     let alone = || [NodeId(1)].into_iter().collect();
     let membership = Membership { replicas: alone(), in_sync: alone(), in_sync_min: 1, partition_epoch: 1 };
-    let part = Part::Lead { membership, lag_max: Duration::from_secs(600), floor: Default::default() };
+    let part = Part::Lead { membership, lag_max: Duration::from_secs(600), floor: Default::default(), read_only: None };
     let failures = table
         .assign(vec![Assignment {
             id: LOG,
@@ -69,6 +69,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             is_only_copy: false,
             marks: Default::default(),
             tier: None,
+            mirrored: None,
         }])
         .await;
     if let Some(failure) = failures.into_iter().next() {

@@ -10,7 +10,7 @@ use crate::readiness::Readiness;
 use crate::status::moves::Moves;
 use crate::upgrade::Upgrade;
 use async_trait::async_trait;
-use chronik_client::status::Status;
+use chronik_client::status::{MirrorStatus, Status};
 use chronik_core::problems::Quorum;
 use chronik_core::time::Timestamp;
 use chronik_host::kafka::broker::Broker;
@@ -152,6 +152,7 @@ impl MetricsSource for Observed {
         snapshot.moves = Moves::of(broker, &image, self.quorum().as_ref()).sample();
         let age = |taken: Timestamp| Duration::from_millis(u64::try_from(now.0.saturating_sub(taken.0)).unwrap_or(0));
         snapshot.backup_age = image.last_backup().map(age);
+        snapshot.mirrors = MirrorStatus::all(&image, now);
         Snapshot { cluster, certificates, unfinalized_seconds, ..snapshot }
     }
 }

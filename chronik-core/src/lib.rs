@@ -16,6 +16,7 @@
 //! - [`raft_transport`]: messages between nodes about metadata.
 //! - [`compaction`]: removes records that have a later record with the same key.
 //! - [`remote`]: older records in an object store.
+//! - [`mirror`]: topics that follow another cluster, and the moves of their clients.
 //! - [`problems`]: what is wrong with the cluster, and what to do.
 //! - [`room`]: whether a broker has room for records.
 //! - [`throttle`]: rate limits for replicas that catch up. [`quota`]: rate limits for clients.
@@ -32,6 +33,7 @@ pub mod coordinator;
 pub mod driver;
 pub mod group;
 pub mod metadata;
+pub mod mirror;
 pub mod partition;
 pub mod problems;
 pub mod quota;

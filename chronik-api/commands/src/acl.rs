@@ -163,7 +163,7 @@ fn host(text: &str) -> Result<String, String> {
 }
 
 /// A filter for all rules, or for those of a principal.
-fn filter(principal: Option<&str>) -> DeleteAclsFilter {
+pub(crate) fn filter(principal: Option<&str>) -> DeleteAclsFilter {
     DeleteAclsFilter {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -354,8 +354,41 @@ fn matching(client: &mut Client, filters: &[DeleteAclsFilter]) -> Result<Vec<Sho
     Ok(acls)
 }
 
-fn add(acls: &[Acl], args: &ClientArgs) -> Result<(), Failure> {
-    let creation = |acl: &Acl| AclCreation {
+/// All rules that a broker knows; `None` if it checks no rights. A rule that this release would refuse is a message instead.
+pub(crate) fn all_rules(client: &mut Client, to: To) -> Result<Option<Vec<Result<Acl, String>>>, ClientError> {
+    let answer = client.ask(to, &filter(None))?;
+    if ErrorCode(answer.error_code) == ErrorCode::SECURITY_DISABLED {
+        return Ok(None);
+    }
+    check(answer.error_code, answer.error_message.as_ref(), || "listing ACLs".into())?;
+    let refused = |raw: RawAcl<'_>, why| {
+        format!("an ACL of {} on {} is not valid in chronik: {why}", raw.principal, raw.resource_name)
+    };
+    Ok(Some(raw_rules(&answer).map(|raw| Acl::new(raw).map_err(|why| refused(raw, why))).collect()))
+}
+
+/// The rules in a response.
+pub(crate) fn raw_rules(answer: &DescribeAclsResponse) -> impl Iterator<Item = RawAcl<'_>> {
+    answer.resources.iter().flat_map(|found| {
+        found.acls.iter().map(move |acl| RawAcl {
+            resource_type: found.resource_type,
+            resource_name: &found.resource_name,
+            pattern_type: found.pattern_type,
+            principal: &acl.principal,
+            host: &acl.host,
+            operation: acl.operation,
+            permission: acl.permission_type,
+        })
+    })
+}
+
+/// The valid ones of [`all_rules`].
+pub(crate) fn rules(client: &mut Client, to: To) -> Result<Option<Vec<Acl>>, ClientError> {
+    Ok(all_rules(client, to)?.map(|rules| rules.into_iter().flatten().collect()))
+}
+
+fn creation(acl: &Acl) -> AclCreation {
+    AclCreation {
         resource_type: acl.pattern.kind.number(),
         resource_name: (&*acl.pattern.name).into(),
         resource_pattern_type: acl.pattern.pattern_type.number(),
@@ -363,14 +396,43 @@ fn add(acls: &[Acl], args: &ClientArgs) -> Result<(), Failure> {
         host: (&*acl.host).into(),
         operation: acl.operation.number(),
         permission_type: acl.permission.number(),
-    };
+    }
+}
+
+/// Adds rules with one request. A rule that exists is no error.
+pub(crate) fn create(client: &mut Client, acls: &[Acl]) -> Result<(), ClientError> {
     let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
-    args.connect()?.call(Role::Controller, &request, |answer| {
+    client.call(Role::Controller, &request, |answer| {
         acls.iter().zip(answer.results).try_for_each(|(acl, result)| {
             check(result.error_code, result.error_message.as_ref(), || format!("adding {acl}"))
         })
-    })?;
-    let shown = request.creations.iter().map(|acl| {
+    })
+}
+
+/// Removes exactly these rules with one request. A rule that does not exist is no error.
+pub(crate) fn delete(client: &mut Client, acls: &[Acl]) -> Result<(), ClientError> {
+    let filter = |acl: AclCreation| DeleteAclsFilter {
+        resource_type_filter: acl.resource_type,
+        resource_name_filter: Some(acl.resource_name),
+        pattern_type_filter: acl.resource_pattern_type,
+        principal_filter: Some(acl.principal),
+        host_filter: Some(acl.host),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+    };
+    let request = DeleteAclsRequest { filters: acls.iter().map(creation).map(filter).collect() };
+    client.call(Role::Controller, &request, |answer| {
+        acls.iter().zip(answer.filter_results).try_for_each(|(acl, result)| {
+            let doing = || format!("removing {acl}");
+            check(result.error_code, result.error_message.as_ref(), doing)?;
+            result.matching_acls.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref(), doing))
+        })
+    })
+}
+
+fn add(acls: &[Acl], args: &ClientArgs) -> Result<(), Failure> {
+    create(&mut args.connect()?, acls)?;
+    let shown = acls.iter().map(creation).map(|acl| {
         let resource = (acl.resource_type, &*acl.resource_name, acl.resource_pattern_type);
         Shown::new(resource, &acl.principal, &acl.host, acl.operation, acl.permission_type)
     });

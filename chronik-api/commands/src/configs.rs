@@ -17,9 +17,10 @@ use std::time::Duration;
 
 pub use chronik_proto_kafka::api::describe_configs::DescribeConfigsResourceResult as Described;
 
-/// Kafka's numbers for two sources of a value.
+/// Kafka's numbers for three sources of a value.
 pub const OF_TOPIC: i8 = 1;
 pub const DEFAULT: i8 = 5;
+pub const OF_GROUP: i8 = 8;
 
 /// Kafka confirms a change before its brokers know it. Commands wait for them this long.
 pub const BROKERS_LAG_MAX: Duration = Duration::from_secs(3);
@@ -51,12 +52,12 @@ impl Owner<'_> {
     }
 
     /// Whether the descriptions show that the owner has set this value, or none. Brokers may spell it in another way.
-    fn has(self, configs: &[Described], name: &str, value: Option<&str>) -> bool {
+    pub(crate) fn has(self, configs: &[Described], name: &str, value: Option<&str>) -> bool {
         let source = match self {
             Self::Topic(_) => OF_TOPIC,
             Self::Broker(_) => 2,
             Self::AllBrokers => 3,
-            Self::Group(_) => 8,
+            Self::Group(_) => OF_GROUP,
         };
         let plain = |text: &str| text.trim().parse::<f64>().map_err(|_| text.replace(' ', "").to_lowercase());
         match (configs.iter().find(|config| config.name == name && config.config_source == source), value) {
@@ -66,7 +67,7 @@ impl Owner<'_> {
     }
 
     /// Kafka's number for the type, and the name. An empty name stands for all brokers.
-    fn type_and_name(self) -> (i8, Str) {
+    pub(crate) fn type_and_name(self) -> (i8, Str) {
         match self {
             Self::Topic(name) => (2, name.into()),
             Self::Group(name) => (32, name.into()),
@@ -228,7 +229,7 @@ pub fn source(number: i8) -> &'static str {
         3 => "changed for all brokers",
         4 => "configuration file",
         DEFAULT => "default",
-        8 => "changed for this group",
+        OF_GROUP => "changed for this group",
         _ => "other",
     }
 }

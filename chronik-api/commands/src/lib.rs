@@ -1,7 +1,7 @@
 //! The commands that only talk to a cluster. The crate `chronik` puts them into its command line.
 //!
 //! - [`topic`], [`group`], [`transaction`], [`acl`], [`quota`], [`user`], [`broker`], [`cluster`], [`produce`], [`consume`],
-//!   [`schema`]: one command each.
+//!   [`schema`], [`mirror`]: one command each.
 //! - [`ClientArgs`], [`profile`], [`security`], [`properties`], [`tls`]: how the commands connect and log in.
 //! - [`values`]: parses sizes and times. [`output`]: formats them, and prints tables, JSON and failures, with their [`hints`].
 //! - [`announce`]: says what a command will destroy. [`moves`]: follows replicas that move.
@@ -19,6 +19,7 @@ pub mod follow;
 pub mod group;
 pub mod hints;
 pub mod http;
+pub mod mirror;
 pub mod moves;
 mod offsets;
 pub mod output;

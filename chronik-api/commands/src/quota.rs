@@ -152,7 +152,7 @@ fn to_json<'a>(
 }
 
 /// An entity as the commands take it.
-fn name<'a>(parts: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
+pub(crate) fn name<'a>(parts: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
     let part = |(kind, name): (&str, Option<&str>)| name.map_or(kind.to_owned(), |name| format!("{kind}={name}"));
     parts.map(part).collect::<Vec<_>>().join(" ")
 }

@@ -206,6 +206,9 @@ fn abort_in_partition(
     };
     let answer = client.ask(leader, &WriteTxnMarkersRequest { markers: vec![marker] })?;
     let written = answer.markers.iter().flat_map(|marker| &marker.topics).flat_map(|topic| &topic.partitions).next();
-    check(written.map_or(ErrorCode::UNKNOWN_SERVER_ERROR.0, |written| written.error_code), None, doing)?;
+    let code = written.map_or(ErrorCode::UNKNOWN_SERVER_ERROR.0, |written| written.error_code);
+    let why =
+        "the topic is mirrored, and the transaction belongs to its source. End it there, and its marker is copied";
+    check(code, (ErrorCode(code) == ErrorCode::POLICY_VIOLATION).then(|| why.into()).as_ref(), doing)?;
     output::line(&format!("aborted the transaction at offset {offset} of {topic} partition {partition}"))
 }

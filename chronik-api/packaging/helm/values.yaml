@@ -119,6 +119,17 @@ backup:
   size: 100Gi
   className: ""
 
+# A Deployment that runs `chronik mirror run`.
+mirror:
+  # Brokers of the source, like "kafka1:9092,kafka2:9092". Empty: none.
+  from: ""
+  # Names or patterns, like "orders*". Empty: all.
+  topics: []
+  # A Secret with the key client.properties, for TLS and the login at the source. Its files are in /etc/chronik/source.
+  secret: ""
+  # Further options, like --rate=50MB.
+  options: []
+
 # The node that starts with --replace. 0: none.
 replace: 0
 # After the volumes of most voters were lost. README.md has the steps.

@@ -1,4 +1,5 @@
-//! Brings the copy of one partition in line with its leader's log, one response at a time.
+//! Brings the copy of one partition in line with its leader's log, one response at a time. It reads responses as mirrors do
+//! ([`chronik_core::mirror::copying`]), but it can drop what it has, where a mirrored topic must stop.
 //!
 //! | The leader's log | The copy |
 //! |---|---|
@@ -12,12 +13,12 @@ use super::BackupError;
 use super::manifest::{LogCopy, Missing, Part, Stored};
 use super::store::{self, Store};
 use chronik_client::check;
-use chronik_client::fetcher::{self, not_now};
+use chronik_client::fetcher::not_now;
 use chronik_client::leaders::Led;
-use chronik_core::batch::{Batch, Header};
-use chronik_core::compaction::gaps;
+use chronik_core::batch::Batch;
 use chronik_core::crc32c::crc32c_append;
 use chronik_core::ids::{LeaderEpoch, Offset};
+use chronik_core::mirror::copying::{continuation, fillers, lacks_records};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::fetch::PartitionData;
 
@@ -56,10 +57,6 @@ pub struct Taken {
     pub met_compaction: bool,
     /// The leader has deleted records that the copy lacks.
     pub met_deletion: bool,
-}
-
-fn lacks_records(header: &Header) -> bool {
-    i64::from(header.records_count) <= i64::from(header.last_offset_delta)
 }
 
 impl Copy {
@@ -115,12 +112,8 @@ impl Copy {
     /// Continues after records that the leader has lost. They begin at the end of the copy.
     pub fn skip(&mut self, missing: Missing, files: &mut Files<'_>) -> Result<(), BackupError> {
         let epoch = LeaderEpoch(self.log.parts.last().map_or(0, |part| part.last_epoch));
-        let (mut fillers, mut next) = (Vec::new(), Offset(missing.base));
-        while next.0 < missing.end {
-            let filler = gaps::filler(next, Offset(missing.end), epoch);
-            next = filler.header.next_offset();
-            fillers.push(filler);
-        }
+        let fillers = fillers(Offset(missing.base), Offset(missing.end), epoch);
+        let fillers = fillers.map_err(|why| BackupError::Refused(format!("topic {}: {why}", self.log.topic)))?;
         self.append(&fillers, files)?;
         // The leader may name the chunks of an object one by one.
         let earlier = self.log.missing.pop_if(|last| last.end == missing.base && last.why == missing.why);
@@ -152,35 +145,16 @@ impl Copy {
             self.keep_while(|part| part.end <= common.end_offset && part.last_epoch <= common.epoch);
             return Ok(Taken { has_changed: self.log.end() != from, ..Taken::default() });
         }
-        let mut fetched = fetcher::batches(data.records.as_ref());
-        let (mut batches, mut next) = (Vec::new(), Offset(from));
-        while next.0 < end
-            && let Some(batch) = fetched.next().transpose().map_err(unusable)?
-        {
-            // Replicas compact independently, so a batch without records may begin inside the copy.
-            let batch = gaps::begin_at(batch, next);
-            let Header { base_offset, leader_epoch, .. } = batch.header;
-            // The log's start may be inside its first batch.
-            let may_begin_earlier = self.log.parts.is_empty() && batches.is_empty();
-            if batch.header.next_offset() <= next || (base_offset < next && !may_begin_earlier) {
-                return Err(unusable(format!("a batch begins at offset {base_offset} instead of {next}")).into());
-            }
-            // Followers of the restored broker need a batch for every offset.
-            while next < base_offset {
-                let filler = gaps::filler(next, base_offset, leader_epoch);
-                next = filler.header.next_offset();
-                batches.push(filler);
-            }
-            next = batch.header.next_offset();
-            batches.push(batch);
-        }
-        let met_compaction = batches.iter().any(|batch| lacks_records(&batch.header));
+        let records = data.records.map(|records| records.to_bytes()).unwrap_or_default();
+        let batches = continuation(records, Offset(from), Offset(end), self.log.parts.is_empty());
+        let batches = batches.map_err(|why| unusable(why.to_string()))?;
+        let met_compaction = batches.iter().any(lacks_records);
         if met_compaction && self.is_behind_since_earlier_run {
             self.begin_again(self.log.start);
             return Ok(Taken { met_compaction, ..changed });
         }
         self.append(&batches, files)?;
-        let is_complete = next.0 >= end;
+        let is_complete = batches.last().map_or(from, |last| last.header.next_offset().0) >= end;
         self.is_behind_since_earlier_run &= !is_complete;
         Ok(Taken { is_complete, has_changed: !batches.is_empty(), met_compaction, met_deletion: false })
     }

@@ -95,6 +95,9 @@ enum Command {
     /// Copy a running cluster to a directory, check the copy, or restore a broker from it
     #[command(subcommand)]
     Backup(backup::BackupCommand),
+    /// Follow topics of Kafka or of another chronik with equal offsets, and move their clients here and back
+    #[command(subcommand)]
+    Mirror(chronik_commands::mirror::MirrorCommand),
     /// Show and check tiered storage, or restore a broker from its object store
     #[command(subcommand)]
     Remote(remote::RemoteCommand),
@@ -346,6 +349,7 @@ pub fn main() -> ExitCode {
         Command::Acl(command) => acl::run(command),
         Command::Remote(command) => remote::run(command),
         Command::Backup(command) => backup::run(command),
+        Command::Mirror(command) => chronik_commands::mirror::run(command),
         Command::Profile(command) => chronik_commands::profile::run(command),
         Command::Produce(args) => produce::run(args),
         Command::Consume(args) => consume::run(args),

@@ -2,7 +2,7 @@
 //! connections between nodes.
 
 use super::links::ClusterLinks;
-use chronik_client::status::{self as report, Cluster, Node, NotInSync, Peer, Status};
+use chronik_client::status::{self as report, Cluster, MirrorStatus, Node, NotInSync, Peer, Status};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::Member;
 use chronik_core::partition::follower::Phase;
@@ -19,7 +19,8 @@ pub fn status(broker: &Broker, links: Option<&ClusterLinks>) -> Value {
 
 pub(crate) fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
     let image = broker.metadata.image();
-    let status = Status { cluster_id: Some(image.cluster_id().into()), node: broker.node.0, ..Status::default() };
+    let (cluster_id, mirrors) = (Some(image.cluster_id().into()), MirrorStatus::all(&image, broker.runtime.wall()));
+    let status = Status { cluster_id, node: broker.node.0, mirrors, ..Status::default() };
     let (Some(cluster), Some(links)) = (&broker.cluster, links) else { return Status { alone: true, ..status } };
     let quorum = cluster.status.borrow().clone();
     let obstacles = cluster.controller_client.obstacles();

@@ -1,6 +1,7 @@
 //! Formats all metrics as text for Prometheus.
 
 mod links;
+mod mirrors;
 mod procedures;
 mod remote;
 mod shares;
@@ -105,6 +106,7 @@ impl Collector for Scrape {
         self.certificates(&mut families)?;
         self.groups(&mut families)?;
         procedures::encode(&self.snapshot, &mut families)?;
+        mirrors::encode(&self.snapshot.mirrors, &mut families)?;
         remote::encode(&self.snapshot.remote, &mut families)?;
         shares::encode(&self.snapshot.shares, &mut families)?;
         shares::encode_lags(&self.snapshot.share_lags, &mut families)?;

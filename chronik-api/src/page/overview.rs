@@ -8,6 +8,7 @@ use crate::status::history::{History, SAMPLE_EVERY};
 use crate::status::moves::Moves;
 use crate::status::shares::{GROUPS_MAX, Shares, by_lag, group_summary};
 use chronik_client::offsets::Progress;
+use chronik_client::status::MirrorStatus;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::{ConfigResource, Topic};
 use chronik_core::problems::Quorum;
@@ -127,6 +128,7 @@ impl Page {
         let mut deleted = undo::restorable(broker, image);
         deleted.sort_by_key(|kept| Reverse(kept.since_ms));
         let moves = Moves::of(broker, image, quorum.as_ref());
+        let mirrors = MirrorStatus::all(image, broker.runtime.wall());
         json!({
             "now": broker.runtime.wall().0,
             "node": broker.node.0,
@@ -138,6 +140,8 @@ impl Page {
             "links": observed.links().map(|links| links.listed(image)),
             "peers": peers,
             "moves": moves::to_json(&moves, snapshot, &self.sampler.drain_starts),
+            "mirrors": mirrors.iter().take(TOPICS_MAX).collect::<Vec<_>>(),
+            "mirrors_count": mirrors.len(),
             "last_backup": image.last_backup().map(|taken| taken.0),
             "deleted": deleted.iter().take(DELETED_MAX).collect::<Vec<_>>(),
             "deleted_count": deleted.len(),

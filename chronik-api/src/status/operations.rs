@@ -55,6 +55,11 @@ fn as_shown(mut status: Status, call: &Call) -> Status {
         groups.retain(|group| group["group"].as_str().is_some_and(shows_group));
         shows_all &= groups.len() == all;
     }
+    status.mirrors.retain(|it| shows_topic(&it.topic));
+    for groups in status.mirrors.iter_mut().map(|it| &mut it.groups_on_both_sides) {
+        shows_all &= groups.iter().all(|group| shows_group(group));
+        groups.retain(|group| shows_group(group));
+    }
     if shows_all {
         return status;
     }

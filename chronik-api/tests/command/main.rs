@@ -26,6 +26,7 @@ mod hidden_topics;
 mod hostile;
 mod isolation;
 mod large_groups;
+mod mirrors;
 mod mistakes;
 mod packaging;
 mod plugin_check;

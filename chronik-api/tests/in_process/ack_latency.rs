@@ -181,7 +181,12 @@ impl Three {
             let membership =
                 Membership { replicas: ids().collect(), in_sync: ids().collect(), in_sync_min: 2, partition_epoch: 1 };
             let part = match id.0 {
-                1 => Part::Lead { membership, lag_max: Duration::from_secs(600), floor: Default::default() },
+                1 => Part::Lead {
+                    membership,
+                    lag_max: Duration::from_secs(600),
+                    floor: Default::default(),
+                    read_only: None,
+                },
                 _ => Part::Follow { leader: Some(NodeId(1)), unclean_epoch: None },
             };
             let assignment = Assignment {
@@ -203,6 +208,7 @@ impl Three {
                 is_only_copy: false,
                 marks: Default::default(),
                 tier: None,
+                mirrored: None,
             };
             let failures = nodes[&id.0].0.assign(vec![assignment]).await;
             assert!(failures.is_empty(), "it opens: {failures:?}");

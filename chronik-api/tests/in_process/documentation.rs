@@ -171,6 +171,9 @@ fn alert_rules_match_problems() {
         format!("chronik_compaction_due_seconds > {}", problems::COMPACTION_DUE_MAX.as_secs()),
         format!("chronik_remote_failing_seconds > {}", problems::REMOTE_FAILING_MAX.as_secs()),
         format!("chronik_remote_copy_lag_seconds > {}", problems::UPLOAD_LAG_MAX.as_secs()),
+        format!("(chronik_mirror_lag_seconds) > {}", problems::MIRROR_BEHIND_MAX.as_secs()),
+        format!("(chronik_mirror_silent_seconds) > {}", problems::COPIER_SILENT_MAX.as_secs()),
+        format!("(chronik_mirror_paused_seconds) > {}", problems::WRITES_PAUSED_MAX.as_secs()),
         format!("chronik_upgrade_unfinalized_seconds > {}", problems::UNFINALIZED_MAX.as_secs()),
     ] {
         assert!(alerts.contains(&limit), "{limit} is not in alerts.yml");

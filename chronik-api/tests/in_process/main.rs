@@ -28,6 +28,7 @@ mod groups;
 mod many_transactions;
 mod members;
 mod memory_retention;
+mod mirrored_logs;
 mod new_leader;
 mod offsets;
 mod opening;

@@ -93,6 +93,7 @@ fn follows(partition: i32, epoch: i32, leader: Option<NodeId>) -> Assignment {
         is_only_copy: false,
         marks: Default::default(),
         tier: None,
+        mirrored: None,
     }
 }
 

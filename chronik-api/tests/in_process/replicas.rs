@@ -181,7 +181,7 @@ impl Cluster {
             partition_epoch: self.version,
         };
         let part = if NodeId(facts.leader) == node {
-            Part::Lead { membership, lag_max: Duration::from_secs(600), floor: Default::default() }
+            Part::Lead { membership, lag_max: Duration::from_secs(600), floor: Default::default(), read_only: None }
         } else {
             Part::Follow { leader: Some(NodeId(facts.leader)), unclean_epoch: None }
         };
@@ -201,6 +201,7 @@ impl Cluster {
             is_only_copy: false,
             marks: Default::default(),
             tier: None,
+            mirrored: None,
         }
     }
 

@@ -10,6 +10,7 @@ use super::{ClientError, check, sasl};
 use bytes::Bytes;
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
 use chronik_proto_kafka::api::chronik_backup::ChronikBackupRequest;
+use chronik_proto_kafka::api::chronik_mirror::ChronikMirrorRequest;
 use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 use chronik_proto_kafka::api::sasl_authenticate::SaslAuthenticateRequest;
 use chronik_proto_kafka::api::sasl_handshake::SaslHandshakeRequest;
@@ -177,7 +178,8 @@ impl Connection {
         let ranges = answer.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
         self.versions = ranges.collect();
         // They are not advertised. A broker without them closes the connection.
-        self.versions.extend([ChronikBackupRequest::KEY, ChronikOperationRequest::KEY].map(|key| (key, (0, 0))));
+        let own = [ChronikBackupRequest::KEY, ChronikOperationRequest::KEY, ChronikMirrorRequest::KEY];
+        self.versions.extend(own.map(|key| (key, (0, 0))));
         Ok(())
     }
 

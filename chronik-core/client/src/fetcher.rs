@@ -2,7 +2,8 @@
 
 use crate::leaders::Led;
 use crate::{Client, ClientError, Isolation, check};
-use chronik_core::batch::{Batch, NotABatch};
+use chronik_core::batch::Batch;
+use chronik_core::mirror::copying::whole_batches;
 use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use chronik_proto_kafka::{ErrorCode, Records, Uuid};
 use std::collections::BTreeMap;
@@ -81,20 +82,9 @@ impl Fetcher {
     }
 }
 
-/// The batches of a response, with verified checksums. They end after the first error, which is a message for users. A last
-/// batch that the broker has cut at a size limit is left out: the next fetch returns it completely.
+/// The [`whole_batches`] of a response. An error is a message for users.
 pub fn batches(records: Option<&Records>) -> impl Iterator<Item = Result<Batch, String>> + use<> {
-    let mut rest = records.map(Records::to_bytes);
-    std::iter::from_fn(move || {
-        let why = match Batch::split_from(rest.as_mut()?) {
-            Ok(batch) if batch.is_intact() => return Some(Ok(batch)),
-            Ok(batch) => format!("the batch at offset {} has a wrong checksum", batch.header.base_offset),
-            Err(NotABatch::Truncated { .. }) => return None,
-            Err(why) => why.to_string(),
-        };
-        rest = None;
-        Some(Err(why))
-    })
+    whole_batches(records.map(Records::to_bytes).unwrap_or_default()).map(|batch| batch.map_err(|why| why.to_string()))
 }
 
 /// A condition that may pass, with its cause.

@@ -41,7 +41,7 @@ pub struct Tasks {
 }
 
 /// Repeats an attempt at the group's coordinator after transient failures. `known` is looked up again then, or if it is [`To::Any`].
-pub(crate) fn at_coordinator<T>(
+pub fn at_coordinator<T>(
     client: &mut Client,
     group: &str,
     known: &mut To,

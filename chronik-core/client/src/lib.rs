@@ -8,7 +8,7 @@
 //! - [`operations`]: the commands and reports for which Kafka has no API. [`health`]: the report on health.
 //! - [`leaders`]: the offsets of partitions. [`fetcher`]: their batches. [`records`]: the records in these. [`reader`]: follows
 //!   topics. [`member`]: shares their partitions in a consumer group. [`worker`]: shares their records in a share group.
-//! - [`schemas`]: the requests of the schema registry.
+//! - [`schemas`]: the requests of the schema registry. [`mirrored`]: writes copied batches to mirrored topics.
 //! - [`compression`], [`scram`]: what clients and the broker both compute.
 //!
 //! It first requests each broker's versions (KIP-35), learns the leaders from metadata, sends each request to the right
@@ -23,6 +23,7 @@ pub mod groups;
 pub mod health;
 pub mod leaders;
 pub mod member;
+pub mod mirrored;
 pub mod offsets;
 pub mod operations;
 pub mod partitioner;
@@ -225,6 +226,11 @@ impl Client {
             _ => self.take_any()?,
         };
         Ok(self.connections.entry(connection.address.clone()).or_insert(connection))
+    }
+
+    /// Connects, logs in and waits for the end of a throttle, so that the next request is sent at once.
+    pub fn prepare(&mut self, to: To) -> Result<(), ClientError> {
+        self.connection(to).map(drop)
     }
 
     /// Sends a request in the latest common version, and waits for its response.

@@ -106,7 +106,7 @@ pub fn offsets_in(
 }
 
 /// Who commits offsets.
-pub(crate) struct Committer<'a> {
+pub struct Committer<'a> {
     pub group: &'a str,
     pub member_id: &'a str,
     pub generation: i32,
@@ -114,19 +114,35 @@ pub(crate) struct Committer<'a> {
 
 impl Committer<'_> {
     /// Sends the offsets to this coordinator, if there are any.
-    pub fn commit(&self, client: &mut Client, to: To, offsets: &[(&str, i32, i64)]) -> Result<(), ClientError> {
+    pub fn commit<'a>(&self, client: &mut Client, to: To, offsets: &[(&'a str, i32, i64)]) -> Result<(), ClientError> {
+        let partition = |&(topic, partition_index, committed_offset): &(&'a str, i32, i64)| {
+            let (committed_leader_epoch, committed_metadata) = (-1, Some("".into()));
+            (
+                topic,
+                OffsetCommitRequestPartition {
+                    partition_index,
+                    committed_offset,
+                    committed_leader_epoch,
+                    committed_metadata,
+                },
+            )
+        };
+        self.send(client, to, &Vec::from_iter(offsets.iter().map(partition)))
+    }
+
+    /// Like [`Committer::commit`], with the leader epochs and the metadata of the offsets.
+    pub fn send(
+        &self,
+        client: &mut Client,
+        to: To,
+        offsets: &[(&str, OffsetCommitRequestPartition)],
+    ) -> Result<(), ClientError> {
         if offsets.is_empty() {
             return Ok(());
         }
-        let partition = |&(_, partition_index, committed_offset): &(&str, i32, i64)| OffsetCommitRequestPartition {
-            partition_index,
-            committed_offset,
-            committed_leader_epoch: -1,
-            committed_metadata: Some("".into()),
-        };
         let topics = offsets.chunk_by(|one, other| one.0 == other.0).map(|of_topic| OffsetCommitRequestTopic {
             name: of_topic[0].0.into(),
-            partitions: of_topic.iter().map(partition).collect(),
+            partitions: of_topic.iter().map(|(_, partition)| partition.clone()).collect(),
             ..Default::default()
         });
         let request = OffsetCommitRequest {

@@ -75,7 +75,7 @@ impl Unread {
 }
 
 /// The aborted transactions in the records of one fetch response.
-struct Aborted {
+pub struct Aborted {
     /// The first offset of each transaction, with its producer. The last one comes first.
     to_come: Vec<(i64, i64)>,
     /// The producers whose aborted transactions are open at the current batch.
@@ -83,14 +83,14 @@ struct Aborted {
 }
 
 impl Aborted {
-    fn new(transactions: &[AbortedTransaction]) -> Self {
+    pub fn new(transactions: &[AbortedTransaction]) -> Self {
         let mut to_come: Vec<_> = transactions.iter().map(|one| (one.first_offset, one.producer_id)).collect();
         to_come.sort_unstable_by(|a, b| b.cmp(a));
         Self { to_come, open: BTreeSet::new() }
     }
 
     /// Whether the next batch belongs to an aborted transaction. Must be called for each batch.
-    fn contains(&mut self, batch: &Batch) -> bool {
+    pub fn contains(&mut self, batch: &Batch) -> bool {
         let (producer, last) = (batch.header.producer_id.0, batch.header.last_offset().0);
         while let Some((_, begun)) = self.to_come.pop_if(|(first, _)| *first <= last) {
             self.open.insert(begun);

@@ -1,6 +1,10 @@
 //! The status of a cluster as one node sees it: the JSON of `/cluster` and `/cluster/links`. Earlier releases lack some fields.
 
 use crate::reports;
+use chronik_core::metadata::Image;
+use chronik_core::metadata::mirror::State;
+use chronik_core::problems::MirrorFacts;
+use chronik_core::time::Timestamp;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -19,6 +23,8 @@ reports! {
         /// The groups with the greatest lag, as the page gets them.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub groups: Option<Vec<Value>>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub mirrors: Vec<MirrorStatus>,
         #[serde(flatten, skip_serializing_if = "Cluster::is_unknown")]
         pub cluster: Cluster,
     }
@@ -42,6 +48,30 @@ reports! {
         /// Details of this node's partitions, which no command interprets.
         pub waiting_to_be_committed: Vec<Value>,
         pub not_following: Vec<Value>,
+    }
+
+    /// A mirrored topic.
+    pub struct MirrorStatus {
+        pub topic: String,
+        pub state: String,
+        pub since_ms: i64,
+        /// Why it has stopped.
+        pub reason: Option<String>,
+        /// Why copying fails now.
+        pub trouble: Option<String>,
+        pub source: String,
+        pub source_cluster_id: String,
+        pub source_changes: Vec<String>,
+        /// The time of the copier's last report.
+        pub reported_ms: Option<i64>,
+        /// The offsets that were not copied then. `None` after a switch.
+        pub lag: Option<u64>,
+        /// For these four, see [`MirrorFacts`]. They are zero in the states that they do not concern.
+        pub lag_seconds: u64,
+        pub silent_seconds: u64,
+        pub paused_seconds: u64,
+        pub written_at_source: u64,
+        pub groups_on_both_sides: Vec<String>,
     }
 
     pub struct Quorum {
@@ -174,5 +204,35 @@ impl Cluster {
     /// Every node of this release that has joined its cluster reports links.
     fn is_unknown(&self) -> bool {
         self.links.is_none()
+    }
+}
+
+impl MirrorStatus {
+    pub fn of(facts: &MirrorFacts<'_>, now: Timestamp) -> Self {
+        let mirror = facts.mirror;
+        Self {
+            topic: facts.name.to_owned(),
+            state: mirror.state.to_string(),
+            since_ms: mirror.since.0,
+            reason: (mirror.state == State::Stopped).then(|| mirror.reason.clone()),
+            trouble: facts.trouble(now).map(str::to_owned),
+            source: mirror.source.addresses.clone(),
+            source_cluster_id: mirror.source.cluster_id.clone(),
+            source_changes: mirror.source_changes.iter().map(ToString::to_string).collect(),
+            reported_ms: facts.seen.map(|seen| seen.at.0),
+            lag: facts.seen.filter(|_| mirror.state.is_before_switch()).map(|seen| seen.lag()),
+            lag_seconds: facts.behind_for().as_secs(),
+            silent_seconds: facts.silent_for(now).as_secs(),
+            paused_seconds: facts.paused_for(now).as_secs(),
+            written_at_source: facts.written_at_source(),
+            groups_on_both_sides: facts.groups_on_both_sides(now).to_vec(),
+        }
+    }
+
+    /// All mirrored topics by name; those that never follow again come last.
+    pub fn all(image: &Image, now: Timestamp) -> Vec<Self> {
+        let mut all = MirrorFacts::all(image);
+        all.sort_by_key(|it| it.mirror.state.is_final());
+        all.iter().map(|it| Self::of(it, now)).collect()
     }
 }

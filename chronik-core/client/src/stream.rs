@@ -8,7 +8,7 @@ use chronik_proto_kafka::api::metadata::MetadataResponseBroker;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use std::io::{self, Read, Write};
+use std::io::{self, IoSlice, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +18,9 @@ const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 
 /// The maximum size of a response: larger than any fetch requests.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
+
+/// The memory that is reserved for a response before it arrives. Growing would copy the records of a fetch several times.
+const RESERVED_BYTES_MAX: usize = 16 << 20;
 
 /// Opens the streams of a client.
 pub trait Connector: Send {
@@ -102,7 +105,17 @@ impl Stream for Socket {
             Self::Plain(socket) => socket,
             Self::Encrypted(stream) => stream,
         };
-        request.iter().try_for_each(|part| out.write_all(part))?;
+        // Copied batches have two parts each, and a call for each part would cost more than its bytes.
+        let mut parts: Vec<IoSlice<'_>> = request.iter().map(|part| IoSlice::new(part)).collect();
+        let mut left = &mut parts[..];
+        while !left.is_empty() {
+            match out.write_vectored(left) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(bytes) => IoSlice::advance_slices(&mut left, bytes),
+                Err(why) if why.kind() == io::ErrorKind::Interrupted => {}
+                Err(why) => return Err(why),
+            }
+        }
         out.flush()
     }
 
@@ -140,8 +153,8 @@ impl Stream for Socket {
         if length > RESPONSE_BYTES_MAX {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("its length is {length} bytes")));
         }
-        // The buffer grows as bytes arrive, since the length may be wrong.
-        let mut frame = Vec::new();
+        // A larger buffer grows as bytes arrive, since the length may be wrong.
+        let mut frame = Vec::with_capacity(length.min(RESERVED_BYTES_MAX));
         if input.take(length as u64).read_to_end(&mut frame)? < length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

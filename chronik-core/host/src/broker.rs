@@ -19,6 +19,7 @@ use chronik_core::metadata::features::LOG_FORMAT;
 use chronik_core::metadata::undo::Undo;
 use chronik_core::metadata::{Change, Delta, Image, Topic};
 use chronik_core::partition::leader::Durability;
+use chronik_core::partition::mirrored::MirroredLog;
 use chronik_core::partition::replicas::Membership;
 use chronik_core::wal::Survives;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,7 +70,8 @@ impl ReplicaManager {
                 in_sync_min: facts.in_sync_min(&topic.config),
                 partition_epoch: facts.partition_epoch,
             };
-            Part::Lead { membership, lag_max: self.replica_lag_max, floor: image.floor(id) }
+            let read_only = topic.mirror_state().filter(|state| !state.accepts_writes());
+            Part::Lead { membership, lag_max: self.replica_lag_max, floor: image.floor(id), read_only }
         } else {
             Part::Follow { leader: facts.leader, unclean_epoch: facts.unclean_epoch }
         };
@@ -105,6 +107,7 @@ impl ReplicaManager {
             is_only_copy: facts.is_only_copy(self.node),
             marks: topic.undo.marks_of(partition),
             tier: image.tier(topic, partition),
+            mirrored: topic.mirror.as_ref().and_then(|mirror| MirroredLog::of(mirror, partition)),
         })
     }
 

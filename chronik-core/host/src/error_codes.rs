@@ -5,8 +5,8 @@ use chronik_core::driver::AppendError;
 use chronik_core::group::GroupError;
 use chronik_core::metadata::controller::{
     AlterAclsError, AlterConfigError, AlterQuotaError, AlterScramError, CreatePartitionsError, CreateTopicError,
-    DeleteTopicError, ElectLeaderError, LevelTooLow, ProducerIdsExhausted, ReassignError, TokenError, UndoError,
-    UpdateFeaturesError,
+    DeleteTopicError, ElectLeaderError, LevelTooLow, MirrorError, ProducerIdsExhausted, ReassignError, TokenError,
+    UndoError, UpdateFeaturesError,
 };
 use chronik_core::partition::{leader, producers};
 use chronik_core::security::acl::{InvalidAcl, UnknownFilter};
@@ -91,7 +91,7 @@ impl KafkaError for DeleteTopicError {
         match self {
             DeleteTopicError::UnknownName => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             DeleteTopicError::UnknownId => ErrorCode::UNKNOWN_TOPIC_ID,
-            DeleteTopicError::Registry => ErrorCode::POLICY_VIOLATION,
+            DeleteTopicError::Registry | DeleteTopicError::Mirror => ErrorCode::POLICY_VIOLATION,
             DeleteTopicError::NameAndId | DeleteTopicError::NeitherNameNorId | DeleteTopicError::Duplicate => {
                 ErrorCode::INVALID_REQUEST
             }
@@ -104,11 +104,23 @@ impl KafkaError for UndoError {
     fn code(&self) -> ErrorCode {
         match self {
             UndoError::NotKept(_) => ErrorCode::RESOURCE_NOT_FOUND,
-            UndoError::NameTaken(_) | UndoError::NameOfRegistry(_) => ErrorCode::TOPIC_ALREADY_EXISTS,
+            UndoError::NameTaken(_) | UndoError::NameOfRegistry(_) | UndoError::NameOfMirror(_) => {
+                ErrorCode::TOPIC_ALREADY_EXISTS
+            }
             UndoError::Collides { .. } => ErrorCode::INVALID_TOPIC_EXCEPTION,
             UndoError::TooManyPartitions(_) => ErrorCode::POLICY_VIOLATION,
             UndoError::WouldLose { .. } | UndoError::NoReplicas(_) => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
             UndoError::Config(why) => why.code(),
+        }
+    }
+}
+
+impl KafkaError for MirrorError {
+    /// None of them is retriable: the command must look at the topics again.
+    fn code(&self) -> ErrorCode {
+        match self {
+            MirrorError::ChangedMeanwhile { .. } | MirrorError::Deleted(_) => ErrorCode::INVALID_UPDATE_VERSION,
+            _ => ErrorCode::INVALID_REQUEST,
         }
     }
 }
@@ -121,7 +133,7 @@ impl KafkaError for CreatePartitionsError {
             CreatePartitionsError::NoIncrease { .. }
             | CreatePartitionsError::HasThem(_)
             | CreatePartitionsError::Fixed(_) => ErrorCode::INVALID_PARTITIONS,
-            CreatePartitionsError::TooMany(_) => ErrorCode::POLICY_VIOLATION,
+            CreatePartitionsError::TooMany(_) | CreatePartitionsError::Mirrored(_) => ErrorCode::POLICY_VIOLATION,
             CreatePartitionsError::BadReplication(_) => ErrorCode::INVALID_REPLICATION_FACTOR,
             CreatePartitionsError::BadAssignment(_) => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
         }
@@ -336,11 +348,27 @@ impl KafkaError for TransactionError {
     }
 }
 
+impl KafkaError for leader::Abandoned {
+    fn code(&self) -> ErrorCode {
+        match self {
+            leader::Abandoned::LogFailed => ErrorCode::KAFKA_STORAGE_ERROR,
+            leader::Abandoned::Resigned => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            leader::Abandoned::TooFewInSync => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+        }
+    }
+}
+
 impl KafkaError for AppendError {
     fn code(&self) -> ErrorCode {
         match self {
             AppendError::NotLeader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             AppendError::Leader(leader::Refused::TooFewInSync { .. }) => ErrorCode::NOT_ENOUGH_REPLICAS,
+            // Producers retry this error, so they continue after a switch.
+            AppendError::Leader(leader::Refused::ReadOnly(_)) => ErrorCode::NOT_ENOUGH_REPLICAS,
+            AppendError::Leader(leader::Refused::CopiedTransaction | leader::Refused::NoCopies) => {
+                ErrorCode::POLICY_VIOLATION
+            }
+            AppendError::Leader(leader::Refused::Misplaced { .. }) => ErrorCode::OFFSET_OUT_OF_RANGE,
             AppendError::Leader(leader::Refused::Producer(refused)) => match refused {
                 producers::Refused::StaleEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
                 producers::Refused::OutOfOrder { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,

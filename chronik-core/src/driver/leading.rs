@@ -15,6 +15,7 @@ use crate::batch::{self, Batch, CheckedBatch};
 use crate::compaction::gaps::begin_at;
 use crate::ids::{LeaderEpoch, NodeId, Offset};
 use crate::partition::leader::{Acks, Admitted, Effect, Leader};
+use crate::partition::mirrored::CopiedBatch;
 use crate::partition::producers::MarkerRequest;
 use crate::partition::stream::LogBounds;
 use crate::partition::verification::{Unverified, Verification, VerificationToken};
@@ -62,6 +63,22 @@ impl<K> PartitionDriver<K> {
         self.place(admitted, Acks::All, key, now)
     }
 
+    /// Appends batches of a mirror's source until one is refused, and returns how many were appended. If that is all of them,
+    /// `key` is acknowledged when they are committed.
+    pub fn append_copied(&mut self, batches: &[CopiedBatch], key: K, now: Now) -> (usize, Result<(), AppendError>) {
+        let mut count = 0;
+        let outcome = batches.iter().try_for_each(|copied| {
+            let stamped = self.working_leader()?.admit_copied(copied)?;
+            self.order(Admitted::Append(stamped), now).map(|_| count += 1)
+        });
+        if let (Ok(()), Role::Leader(leader)) = (&outcome, &mut self.role) {
+            leader.await_acks(Acks::All, leader.log_end(), key);
+        }
+        // Only now, so that followers get the batches in one message.
+        self.run(now);
+        (count, outcome)
+    }
+
     /// Appends the markers of [`Leader::admit_abort_after_restore`]. Returns their number.
     pub fn abort_after_restore(&mut self, restored: LeaderEpoch, now: Now) -> Result<usize, AppendError> {
         let mut aborted = 0;
@@ -94,6 +111,17 @@ impl<K> PartitionDriver<K> {
     }
 
     fn place(&mut self, admitted: Admitted, acks: Acks, key: Option<K>, now: Now) -> Result<Placed, AppendError> {
+        let placed = self.order(admitted, now)?;
+        if let (Some(key), Role::Leader(leader)) = (key, &mut self.role) {
+            leader.await_acks(acks, placed.next_offset, key);
+        }
+        self.run(now);
+        Ok(placed)
+    }
+
+    /// Passes a new batch to the log. The caller must then carry out the leader's effects.
+    #[inline]
+    fn order(&mut self, admitted: Admitted, now: Now) -> Result<Placed, AppendError> {
         let Role::Leader(leader) = &mut self.role else { return Err(AppendError::NotLeader) };
         let placed = match admitted {
             Admitted::Duplicate(earlier) => {
@@ -127,10 +155,6 @@ impl<K> PartitionDriver<K> {
                 Placed { base_offset, next_offset, found: Found::New }
             }
         };
-        if let (Some(key), Role::Leader(leader)) = (key, &mut self.role) {
-            leader.await_acks(acks, placed.next_offset, key);
-        }
-        self.run(now);
         Ok(placed)
     }
 

@@ -18,6 +18,7 @@ pub mod reopening;
 mod repair;
 
 use crate::ids::{LeaderEpoch, NodeId, Offset};
+use crate::metadata::mirror::State;
 use crate::partition::checkpoint::Checkpoint;
 use crate::partition::epochs::Epochs;
 use crate::partition::flush::Flush;
@@ -188,6 +189,8 @@ pub enum Part {
         /// `replica.lag.time.max.ms`
         lag_max: Duration,
         floor: Floor,
+        /// The state of a mirrored topic, if clients cannot write in it.
+        read_only: Option<State>,
     },
     Follow {
         /// `None` while the partition has no leader.
@@ -686,9 +689,9 @@ fn role<K>(
 ) -> Role<K> {
     let RoleChange { epoch, durability, flush, throttled, part } = role_change;
     match part {
-        Part::Lead { membership, lag_max, .. } => {
+        Part::Lead { membership, lag_max, read_only, .. } => {
             let replicas = Replicas::new(me, epoch, recovered.log.end, lag_max, membership, now);
-            Role::Leader(Box::new(Leader::new(recovered, replicas, durability, flush)))
+            Role::Leader(Box::new(Leader::new(recovered, replicas, durability, flush).with_read_only(read_only)))
         }
         Part::Follow { leader, unclean_epoch } => {
             let mut follower = Follower::new(recovered, epoch, durability, flush, unclean_epoch);

@@ -91,7 +91,7 @@ pub(super) fn acl_record(acl: &Acl) -> AclRecord {
     }
 }
 
-fn acl(record: &AclRecord) -> Result<Acl, ApplyError> {
+pub(super) fn acl(record: &AclRecord) -> Result<Acl, ApplyError> {
     // Numbers of later releases are refused, too: without the rule, this node could allow what others deny.
     let number = |number: i32| i8::try_from(number).unwrap_or_default();
     let raw = RawAcl {

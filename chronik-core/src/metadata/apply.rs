@@ -115,7 +115,7 @@ pub enum Change {
     TopicDeleted(Arc<Topic>),
     /// A deleted topic is not kept any more.
     TopicErased(Arc<Topic>),
-    /// The effective configuration of a topic has changed, or its undo state.
+    /// The effective configuration of a topic has changed, or its undo state, or its mirror.
     TopicConfig(TopicId),
     BrokerConfig,
     GroupConfig,
@@ -227,6 +227,7 @@ impl Image {
                 }
                 let topic = Arc::make_mut(&mut self.topics).remove(&id).ok_or_else(|| no_such(id))?;
                 Arc::make_mut(&mut self.topic_ids).remove(&topic.name);
+                self.forget_seen(id);
                 let resource = ConfigResource::Topic(topic.name.to_string());
                 if self.configs.contains_key(&resource) {
                     Arc::make_mut(&mut self.configs).remove(&resource);
@@ -238,6 +239,9 @@ impl Image {
             Record::RemotePurged(topic) => drop(Arc::make_mut(&mut self.remote).remove(&topic_id(&topic.topic_id)?)),
             Record::History(history) => self.apply_history(history)?,
             Record::Ownership(ownership) => self.apply_ownership(ownership)?,
+            Record::Mirror(mirror) => self.apply_mirror(mirror, delta)?,
+            Record::SourceEpochs(epochs) => self.apply_source_epochs(epochs)?,
+            Record::MirrorSeen(seen) => self.apply_seen(seen)?,
             Record::Config(config) => self.apply_config(config, delta)?,
             Record::ClusterSecret(secret) => self.apply_secret(secret)?,
             Record::ScramCredential(credential) => self.apply_scram(credential)?,
@@ -500,7 +504,7 @@ fn sixteen(bytes: &[u8], what: &'static str) -> Result<[u8; 16], ApplyError> {
     bytes.try_into().map_err(|_| ApplyError::Malformed(what))
 }
 
-fn topic_id(bytes: &[u8]) -> Result<TopicId, ApplyError> {
+pub(super) fn topic_id(bytes: &[u8]) -> Result<TopicId, ApplyError> {
     sixteen(bytes, "a topic's id").map(TopicId)
 }
 

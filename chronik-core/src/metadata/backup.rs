@@ -131,6 +131,7 @@ impl Image {
             records.push(topic_record(topic.id, &topic.name));
             records
                 .extend((0..).zip(&topic.partitions).map(|(number, state)| partition_record(topic.id, number, state)));
+            records.extend(topic.mirror.as_ref().map(|mirror| mirror.to_record(topic.id)));
         }
         for (resource, values) in self.configs.iter() {
             let values = values.iter().filter(|(name, _)| *name != LAST_BACKUP);
@@ -223,10 +224,14 @@ impl Image {
         let existing = self.topics().filter(|topic| is_backed_up(&topic.name));
         for (topic, of_kept) in kept.map(|it| (&it.topic, Some(&*it.configs))).chain(existing.map(|it| (it, None))) {
             records.push(topic_record(topic.id, &topic.name));
-            records.extend((0..).zip(&topic.partitions).map(|(partition, was)| {
+            let partitions = Vec::from_iter((0..).zip(&topic.partitions).map(|(partition, was)| {
                 let pointer = store.and_then(|store| store.pointers.get(&LogId { topic: topic.id, partition }));
-                partition_record(topic.id, partition, &alone(node, was, pointer, of_kept.is_some()))
+                alone(node, was, pointer, of_kept.is_some())
             }));
+            records.extend((0..).zip(&partitions).map(|(number, state)| partition_record(topic.id, number, state)));
+            let epochs = partitions.iter().map(|state| state.leader_epoch);
+            let now = store.map_or(Timestamp::NONE, |store| store.now);
+            records.extend(topic.mirror.as_ref().map(|mirror| mirror.restored(epochs, now).to_record(topic.id)));
             let resource = ConfigResource::Topic(topic.name.to_string());
             configs(&mut records, &resource, of_kept.unwrap_or(self.overrides(&resource)));
             if broker.keeps_all_records && !topic.internal {

@@ -51,6 +51,13 @@ pub static BROKER_CONFIGS: &[BrokerConfigDef] = &[
         "The addresses that clients are told to connect to.",
     ),
     def(
+        "allow.everyone.if.no.acl.found",
+        Kind::Boolean,
+        Some("false"),
+        "authorization.allow_everyone_if_no_acl_found",
+        "Whether every client may use a resource to which no ACL applies.",
+    ),
+    def(
         "authorizer.class.name",
         Kind::String,
         Some(""),

@@ -13,6 +13,7 @@ use super::features::LOG_FORMAT;
 use super::features::{OPERATIONS, SCHEMAS};
 use super::history::MARKS;
 use super::image::{ClusterDefaults, Image, Listener};
+use super::mirror::MIRROR;
 use super::names::BadTopicName;
 use super::records::{METADATA_VERSION_LATEST, Record};
 use super::remote::REMOTE;
@@ -43,7 +44,7 @@ impl Cluster {
     fn with_format_1(brokers: &[i32]) -> Self {
         Self::starting_with(
             brokers,
-            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE, MARKS, OPERATIONS, SCHEMAS].contains(&&*it.name)),
+            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE, MARKS, OPERATIONS, SCHEMAS, MIRROR].contains(&&*it.name)),
         )
     }
 
@@ -131,7 +132,7 @@ fn bootstrapping_happens_only_once() {
     let again = bootstrap(&cluster.image, FirstStart { cluster_id: [1; 16] });
     assert_eq!(again.records, []);
     cluster.start_broker(1);
-    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(12)));
+    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(13)));
 }
 
 #[test]

@@ -7,6 +7,7 @@
 use super::apply::ApplyError;
 use super::history::MARKS;
 use super::image::{Image, Topic};
+use super::mirror::MIRROR;
 use super::names;
 use super::records::{
     METADATA_VERSION, METADATA_VERSION_LATEST, METADATA_VERSION_MIN, TRANSACTION_VERSION, TRANSACTION_VERSION_LATEST,
@@ -107,6 +108,7 @@ pub const FEATURES: &[Feature] = &[
     },
     Feature { name: OPERATIONS, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "typed requests between nodes" },
     Feature { name: SCHEMAS, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "the schema registry" },
+    Feature { name: MIRROR, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "topics that follow another cluster" },
 ];
 
 impl Feature {

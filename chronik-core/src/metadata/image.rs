@@ -14,6 +14,7 @@ use super::credentials::Credentials;
 use super::dynamic_broker_config::{DynamicBrokerConfig, DynamicBrokerConfigDef};
 use super::engines::StorageEngines;
 use super::group_config::GroupDefaults;
+use super::mirror::{Mirror, Seen};
 use super::names;
 use super::obstacles::Obstacles;
 use super::topic_config::{self, Durability, InvalidConfig, TOPIC_CONFIGS, TopicConfig, TopicConfigDef, Unit};
@@ -182,6 +183,8 @@ pub struct Topic {
     /// The effective configuration on this node: overrides and defaults.
     pub config: Arc<TopicConfig>,
     pub undo: Arc<Undo>,
+    /// `None` if the topic has never followed another cluster.
+    pub mirror: Option<Arc<Mirror>>,
 }
 
 impl Topic {
@@ -323,6 +326,8 @@ pub struct Image {
     /// Deleted topics that can be restored. They are in none of the other maps.
     pub(super) kept: Arc<BTreeMap<TopicId, KeptTopic>>,
     pub(super) remote: Arc<super::remote::Pointers>,
+    /// Not part of the topics, so that a report changes no topic.
+    pub(super) mirrors_seen: Arc<BTreeMap<TopicId, Arc<Seen>>>,
     pub(super) ownership: super::ownership::Ownership,
     /// The parsed value of [`super::moves::DRAIN`].
     pub(super) drained: Arc<BTreeSet<NodeId>>,
@@ -354,6 +359,7 @@ impl Image {
             configs: Arc::default(),
             kept: Arc::default(),
             remote: Arc::default(),
+            mirrors_seen: Arc::default(),
             ownership: super::ownership::Ownership::default(),
             drained: Arc::default(),
             rebalancing: Arc::default(),
@@ -510,6 +516,7 @@ impl Image {
             partitions: Vec::new(),
             config: Arc::new(config),
             undo: Arc::default(),
+            mirror: None,
         }
     }
 }

@@ -27,6 +27,7 @@ pub mod history;
 pub mod image;
 pub mod in_sync_changes;
 pub mod log_marks;
+pub mod mirror;
 pub mod moves;
 pub mod names;
 pub mod obstacles;

@@ -18,6 +18,7 @@ pub use super::credentials::{
 };
 use super::features;
 pub use super::history::HistoryRecord;
+pub use super::mirror::records::{MirrorRecord, SeenRecord, SourceEpochsRecord};
 pub use super::ownership::OwnershipRecord;
 pub use super::remote::RemoteRecord;
 pub use super::undo::UndoRecord;
@@ -328,13 +329,19 @@ pub enum Record {
     History(HistoryRecord),
     #[prost(message, tag = "25")]
     Ownership(OwnershipRecord),
+    #[prost(message, tag = "26")]
+    Mirror(MirrorRecord),
+    #[prost(message, tag = "27")]
+    SourceEpochs(SourceEpochsRecord),
+    #[prost(message, tag = "28")]
+    MirrorSeen(SeenRecord),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Envelope {
     #[prost(
         oneof = "Record",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
     )]
     record: Option<Record>,
 }
@@ -416,7 +423,10 @@ impl Record {
             | Record::Remote(_)
             | Record::RemotePurged(_)
             | Record::History(_)
-            | Record::Ownership(_) => features::GROUPS_SINCE,
+            | Record::Ownership(_)
+            | Record::Mirror(_)
+            | Record::SourceEpochs(_)
+            | Record::MirrorSeen(_) => features::GROUPS_SINCE,
         }
     }
 

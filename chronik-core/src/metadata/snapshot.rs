@@ -50,6 +50,7 @@ impl Image {
         for (resource, values) in self.configs.iter() {
             records.extend(values.iter().map(|(name, value)| config_record(resource, name, Some(value.clone()))));
         }
+        records.extend(self.mirrors_seen.iter().map(|(id, seen)| seen.to_record(*id)));
         records.extend(self.pointers().map(pointer_record));
         records.extend(self.ownership_record());
         records.extend(self.client_quotas.to_records());
@@ -72,12 +73,13 @@ impl Image {
     }
 }
 
-/// Adds a topic with its partitions, these configurations, and its undo state.
+/// Adds a topic with its partitions, these configurations, its mirror, and its undo state.
 pub(super) fn push_topic(records: &mut Vec<Record>, topic: &Topic, configs: &BTreeMap<String, String>) {
     records.push(topic_record(topic.id, &topic.name));
     records.extend((0..).zip(&topic.partitions).map(|(number, state)| partition_record(topic.id, number, state)));
     let resource = || ConfigResource::Topic(topic.name.to_string());
     records.extend(configs.iter().map(|(name, value)| config_record(&resource(), name, Some(value.clone()))));
+    records.extend(topic.mirror.as_ref().map(|mirror| mirror.to_record(topic.id)));
     if *topic.undo != Undo::default() {
         records.push(topic.undo.to_record(topic.id));
     }

@@ -237,6 +237,7 @@ impl Image {
             (None, Some(_)) => {
                 Arc::make_mut(&mut self.topics).remove(&id);
                 Arc::make_mut(&mut self.topic_ids).remove(&topic.name);
+                self.forget_seen(id);
                 let configs = Arc::make_mut(&mut self.configs).remove(&resource).unwrap_or_default();
                 Arc::make_mut(&mut self.kept).insert(id, KeptTopic { topic, configs });
                 delta.changes.push(Change::TopicDeleted(was));

@@ -10,6 +10,8 @@
 //! requires to be synced count as written when they are durable. It never decreases. [`Replicas`] determines which
 //! replicas count. On a single node the leader is the only one.
 
+mod read_only;
+
 use super::checkpoint::Checkpoint;
 use super::epochs::Epochs;
 use super::flush::{Flush, Flushing};
@@ -20,6 +22,7 @@ use super::stream::{Due, LogBounds, Source};
 use super::verification::{Unverified, Verification, VerificationToken, Verifications};
 use crate::batch::{Batch, CheckedBatch, EndMarker, Header};
 use crate::ids::{LeaderEpoch, NodeId, Offset};
+use crate::metadata::mirror::State;
 use crate::replication::{Attach, Attached, Progress};
 use crate::time::{Monotonic, Timestamp};
 use crate::wal::{LogState, Run};
@@ -77,6 +80,14 @@ pub enum Refused {
     /// The producer requires all in-sync replicas, but there are fewer than `min.insync.replicas`.
     #[error("{in_sync} replicas are in sync, but min.insync.replicas is {wanted}")]
     TooFewInSync { in_sync: usize, wanted: usize },
+    #[error("the topic is mirrored, and clients cannot write to it in the state {0}; see `chronik mirror status`")]
+    ReadOnly(State),
+    #[error("the transaction was copied from the topic's source, and can only be ended there")]
+    CopiedTransaction,
+    #[error("the topic does not follow its source now; see `chronik mirror status`")]
+    NoCopies,
+    #[error("the copied batch does not begin at offset {log_end}, where the log ends")]
+    Misplaced { log_end: Offset },
 }
 
 /// Why the leader cannot tell whether records were stored as the producer required.
@@ -129,6 +140,8 @@ pub struct Leader<K> {
     high_watermark: Offset,
     flushing: Flushing,
     failed: bool,
+    /// The state of a mirrored topic that clients cannot write to.
+    read_only: Option<State>,
     replicas: Replicas,
     producers: Producers,
     /// Producers whose transactions are being verified for their first batch.
@@ -158,6 +171,7 @@ impl<K> Leader<K> {
             high_watermark: checkpoint.high_watermark.clamp(log.start, log.end),
             flushing: Flushing::new(flush, log.written_end, log.durable_end),
             failed: false,
+            read_only: None,
             replicas,
             producers: checkpoint.producers,
             verifications: Verifications::default(),
@@ -243,6 +257,9 @@ impl<K> Leader<K> {
         acks: Acks,
         verified: Option<VerificationToken>,
     ) -> Result<Admitted, Refused> {
+        if let Some(state) = self.read_only {
+            self.check_is_retry(batch.header(), state)?;
+        }
         self.check_in_sync(acks)?;
         match self.producers.check_sequence(batch.header())? {
             Verdict::Duplicate(earlier) => Ok(Admitted::Duplicate(earlier)),
@@ -266,15 +283,19 @@ impl<K> Leader<K> {
     /// Like [`Leader::admit`], for the marker that ends a transaction.
     pub fn admit_marker(&self, request: &MarkerRequest, now: Timestamp) -> Result<Admitted, Refused> {
         self.check_in_sync(Acks::All)?;
+        if let Some(skipped) = self.instead_of_marker(request.producer)? {
+            return Ok(skipped);
+        }
         self.producers.check_marker(request)?;
         Ok(Admitted::Append(self.stamp(request.marker.to_batch(request.producer, request.epoch, now))))
     }
 
     /// The marker that aborts a transaction which has been open since a leader epoch before `restored`, if there is one. The
-    /// topic was deleted then, so its coordinator may have skipped this partition. The marker does not wait for enough in-sync
-    /// replicas: a later marker of the producer must not come first.
+    /// topic was deleted then, so its coordinator may have skipped this partition; or the transaction was copied from a source
+    /// that is no longer followed. The marker does not wait for enough in-sync replicas: a later marker of the producer must not
+    /// come first.
     pub fn admit_abort_after_restore(&self, restored: LeaderEpoch, now: Timestamp) -> Option<Admitted> {
-        let (first, id) = self.producers.transactions().open().next()?;
+        let (first, id) = self.producers.transactions().open().next().filter(|_| self.ends_transactions())?;
         self.epochs.at(first.max(self.log_start)).filter(|epoch| *epoch < restored)?;
         let (_, producer) = self.producers.iter().find(|(known, _)| *known == id)?;
         let marker = EndMarker { commits: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
@@ -302,6 +323,9 @@ impl<K> Leader<K> {
         }
         if self.producers.is_in_transaction(producer, epoch) {
             return Ok(Verification::NotNeeded);
+        }
+        if let Some(state) = self.read_only {
+            return Err(Refused::ReadOnly(state));
         }
         Ok(Verification::Needed(self.verifications.begin(batch, now)))
     }

@@ -5,6 +5,7 @@
 //! - [`verification`]: guards against batches that belong to no transaction.
 //! - [`epochs`]: the offset at which each leader epoch began.
 //! - [`leader`]: offsets, high watermark and acknowledgements.
+//! - [`mirrored`]: batches that are copied from another cluster.
 //! - [`flush`]: when a replica's log is synced.
 //! - [`follower`]: attaches to the leader, truncates diverging records and appends the leader's records.
 //! - [`replicas`]: the leader's view of its followers, and the in-sync set.
@@ -21,6 +22,7 @@ pub mod flush;
 pub mod follower;
 pub mod in_sync;
 pub mod leader;
+pub mod mirrored;
 mod overdraft;
 pub mod producers;
 pub mod recovery;

@@ -25,8 +25,9 @@
 //! A producer without state here, because it is new or its state has expired, may start at any sequence number. The
 //! host makes two exceptions, so that a new producer's first batch is not overtaken. State
 //! is only removed after a time ([`Producers::expire`]) or, for the longest inactive producers, when there are too many
-//! producers; never because a segment was deleted.
+//! producers. Only a copied producer with an open transaction is removed with its records ([`Producers::trimmed`]).
 
+use super::mirrored::is_copied;
 use super::transactions::{AbortedTransactions, Transactions};
 use crate::batch::{EndMarker, Header, sequence_after};
 use crate::ids::{Offset, ProducerId};
@@ -364,6 +365,15 @@ impl Producers {
     /// The records below `start` were deleted.
     pub fn trimmed(&mut self, start: Offset) {
         self.transactions.aborted.truncate_prefix(start);
+        // The source of a mirror may have deleted the marker of a transaction with its records, before the marker was copied.
+        // No coordinator repeats it here. If the transaction is still open at the source, its next batch begins it again.
+        let is_deleted = |producer: &Producer| producer.batches.back().is_none_or(|last| last.last_offset < start);
+        let mut ended = Vec::from_iter(self.transactions.open().take_while(|(first, _)| *first < start));
+        ended.retain(|(_, id)| is_copied(*id) && self.by_id.get(id).is_some_and(is_deleted));
+        for (first, id) in ended {
+            self.by_id.remove(&id);
+            self.transactions.forget(first);
+        }
     }
 
     /// Compaction removes these markers of aborted transactions.

@@ -164,6 +164,11 @@ impl Transactions {
         self.open.insert(first, producer);
     }
 
+    /// The transaction that began at `first` has no records left, and may never get a marker.
+    pub fn forget(&mut self, first: Offset) {
+        self.open.remove(&first);
+    }
+
     /// The transaction that began at `first` ended with the marker at `marker`.
     pub fn end(&mut self, first: Offset, marker: Offset, producer: ProducerId, is_aborted: bool, committed: Offset) {
         self.open.remove(&first);

@@ -6,6 +6,7 @@
 //! To report another problem, add a [`Kind`], what it is found from to [`Facts`], and a function that [`find`] calls.
 
 mod logs;
+mod mirrors;
 mod partitions;
 mod remote;
 #[cfg(test)]
@@ -15,6 +16,7 @@ mod upgrade;
 pub(crate) mod words;
 
 pub use logs::{LogFacts, MissingPlugin};
+pub use mirrors::{COPIER_SILENT_MAX, MIRROR_BEHIND_MAX, MirrorFacts, WRITES_PAUSED_MAX, of_mirrors};
 pub use remote::{REMOTE_FAILING_MAX, RemoteFacts, UPLOAD_LAG_MAX};
 pub use transports::OtherTransport;
 pub use upgrade::{UNFINALIZED_MAX, upgrade_summary};
@@ -22,6 +24,7 @@ pub use upgrade::{UNFINALIZED_MAX, upgrade_summary};
 use crate::ids::NodeId;
 use crate::metadata::Image;
 use crate::metadata::obstacles::{BrokerObstacles, Obstacle, Obstacles};
+use crate::time::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -76,10 +79,16 @@ pub enum Kind {
     CertificateForOtherHost,
     LoginsWait,
     NotFinalized,
+    MirrorStopped,
+    MirrorBehind,
+    CopierSilent,
+    MirrorWritesPaused,
+    SourceWrittenAfterSwitch,
+    GroupOnBothSides,
 }
 
 impl Kind {
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 33] = [
         Self::NoController,
         Self::NotReady,
         Self::NoLeader,
@@ -107,6 +116,12 @@ impl Kind {
         Self::CertificateForOtherHost,
         Self::LoginsWait,
         Self::NotFinalized,
+        Self::MirrorStopped,
+        Self::MirrorBehind,
+        Self::CopierSilent,
+        Self::MirrorWritesPaused,
+        Self::SourceWrittenAfterSwitch,
+        Self::GroupOnBothSides,
     ];
 
     /// The name in `/cluster`, and the alert rule in `alerts.yml` that fires for the same problem.
@@ -139,6 +154,12 @@ impl Kind {
             Self::CertificateForOtherHost => ("certificate_for_other_host", Some("ChronikCertificateForOtherHost")),
             Self::LoginsWait => ("logins_wait", None),
             Self::NotFinalized => ("upgrade_not_finalized", Some("ChronikUpgradeNotFinalized")),
+            Self::MirrorStopped => ("mirror_stopped", Some("ChronikMirrorStopped")),
+            Self::MirrorBehind => ("mirror_behind", Some("ChronikMirrorBehind")),
+            Self::CopierSilent => ("copier_silent", Some("ChronikMirrorCopierSilent")),
+            Self::MirrorWritesPaused => ("mirror_writes_paused", Some("ChronikMirrorWritesPaused")),
+            Self::SourceWrittenAfterSwitch => ("source_written_after_switch", Some("ChronikMirrorSourceWritten")),
+            Self::GroupOnBothSides => ("group_on_both_sides", Some("ChronikMirrorGroupOnBothSides")),
         }
     }
 
@@ -343,6 +364,7 @@ pub fn find(facts: &Facts<'_>) -> Vec<Problem> {
         partitions::find(facts, &down, &mut found);
         brokers(facts, &down, &mut found);
         obstacles(facts, &mut found);
+        found.extend(of_mirrors(&MirrorFacts::all(facts.image), Timestamp(facts.now_ms)));
     }
     transports::find(facts, &mut found);
     logs::find(facts, &mut found);
@@ -403,7 +425,12 @@ pub fn remedy(obstacle: Obstacle) -> &'static str {
 /// Like [`remedy`], with regard to the topics of a cluster.
 pub fn remedy_in(image: &Image, obstacle: Obstacle) -> &'static str {
     let has_tiers = || image.has_remote_topics() || image.topics().any(|topic| image.is_remote(topic));
-    if obstacle == Obstacle::NoRoom && has_tiers() { MAKE_ROOM_WITH_TIERS } else { remedy(obstacle) }
+    let keeps_way_back = || image.mirrors().any(|(_, mirror)| mirror.state.keeps_way_back());
+    match obstacle {
+        Obstacle::NoRoom if keeps_way_back() => MAKE_ROOM_WITH_WAY_BACK,
+        Obstacle::NoRoom if has_tiers() => MAKE_ROOM_WITH_TIERS,
+        _ => remedy(obstacle),
+    }
 }
 
 /// Reports why brokers should not lead, although they run.
@@ -451,6 +478,9 @@ fn most_cut(links: &BTreeSet<(NodeId, NodeId)>) -> Option<NodeId> {
 }
 
 const MAKE_ROOM: &str = "Make room: lower retention.bytes of large topics, run `chronik topic delete-records`, delete topics, or enlarge the disk.";
+const MAKE_ROOM_WITH_WAY_BACK: &str = "Make room: enlarge the disk, or lower retention.bytes of large topics; with a remote tier, \
+    local.retention.bytes. Switched topics keep all records since their switch until `chronik mirror finish`: `chronik mirror \
+    status` shows how many.";
 const MAKE_ROOM_WITH_TIERS: &str = "Make room: enlarge the disk, or lower local.retention.bytes of topics with a remote tier. That \
     loses nothing, and frees what is uploaded: see `chronik remote status`. For other topics, lower retention.bytes, run `chronik \
     topic delete-records`, or delete them. With a remote tier, these also delete the records in the object store.";

@@ -15,6 +15,15 @@ pub(crate) fn named(partitions: &[String]) -> String {
     }
 }
 
+/// Names topics in the middle of a sentence: all of a few, some of many.
+pub(super) fn topics(names: &[&str]) -> String {
+    match names {
+        [one] => format!("topic {one}"),
+        some if some.len() <= NAMED_MAX => format!("topics {}", some.join(", ")),
+        many => format!("{} topics ({} and others)", many.len(), many[..NAMED_MAX].join(", ")),
+    }
+}
+
 /// [`named`], as the subject of `has`.
 pub(crate) fn have(partitions: &[String]) -> String {
     let verb = if partitions.len() == 1 { "has" } else { "have" };

@@ -77,12 +77,14 @@ pub const PARTS: &[Part] = &[
         r#""$CHRONIK_E2E_CACHE/deny/bin/cargo-deny" check --config .deny.toml --hide-inclusion-graph bans licenses sources"#) },
     command("workflows", Ci, "tests/workflows"),
     command("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 20 --without moves,sessions,shares,schemas"#),
+    command("mirror-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 100 --seeds 20 --without unmirrored-runs"#),
     command("without-librdkafka", Full, "cargo clippy --locked -p chronik-bench -p chronik-e2e --no-default-features --all-targets -- -D warnings"),
     command("macos", Full, "tests/macos"),
     command("dependent", Full, "tests/dependent"),
     search("fixed-seeds-twice", r#""$OPTIMISED/chronik-sim" --from 908927562000 --seeds 100 --twice --without moves,sessions,shares,schemas"#),
     search("random-seeds", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 200"#),
     search("random-seeds-twice", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 30 --twice"#),
+    search("random-mirror-seeds", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 40 --twice --without unmirrored-runs"#),
     search("fuzzing", r#""$OPTIMISED/chronik-fuzz" --executions 1000000000 --seconds 120"#),
 
     Part { load: Alone, needs: &["seaweedfs"], ..real("measurements", Named, 1, Tests(&[
@@ -95,6 +97,7 @@ pub const PARTS: &[Part] = &[
         "chronik-schema protobuf::tests::speed::",
         "chronik-e2e validation::speed::",
     ])) },
+    Part { load: Alone, needs: &["java"], clients: &[], ..real("mirror-speed", Named, 1, Tests(e2e!["mirror::speed::"])) },
     Part { optimised: true, ..long("many-commits", Full, Tests(&[
         "chronik many_commits::five_million",
         "chronik-core many_commits::five_million",
@@ -161,6 +164,7 @@ pub const PARTS: &[Part] = &[
     Part { needs: &["schemas"], clients: &[], ..real("schema-clients", Full, 1, Tests(e2e!["clients_schemas::"])) },
     Part { needs: &["avro", "oracles"], ..long("schema-oracles", Full, Tests(e2e!["schema_oracles::"])) },
     real("tls", Full, 1, Tests(e2e!["clients_tls::"])),
+    Part { needs: &["kafka", "java", "go", "python"], ..real("mirror-from-kafka", Full, 1, Tests(e2e!["mirror::"])) },
     real("chaos", Full, 1, Tests(CHAOS)),
     Part { variables: GRPC, ..real("chaos-grpc", Full, 1, Again(CHAOS)) },
     Part { variables: QUIC, ..real("chaos-quic", Full, 1, Again(CHAOS)) },

@@ -7,7 +7,7 @@
 
 use crate::mutants;
 use crate::own_engine::OwnEngine;
-use crate::reduction::{Reduction, reduce};
+use crate::reduction::{Part, Reduction, reduce};
 use crate::simulation::{Outcome, run_reduced};
 use crate::trace::TraceOutput;
 use chronik_core::causes::with_causes;
@@ -127,6 +127,10 @@ pub fn run(engine: Option<OwnEngine>) -> ExitCode {
         }
     };
     let engine = engine.as_ref();
+    if engine.is_some() && arguments.without.as_ref().is_some_and(|it| it.0.contains(&Part::Unmirrored)) {
+        eprintln!("runs with a mirror use the built-in storage engine: leave out --engine or unmirrored-runs");
+        return ExitCode::FAILURE;
+    }
     if let Some(only) = &arguments.mutants {
         let Arguments { seeds: runs, seconds, jobs, starts, .. } = arguments;
         return mutants::prove(only, mutants::Most { starts: starts | 1, runs, seconds, jobs });

@@ -22,6 +22,7 @@ mod failed_metadata_tests;
 pub mod faults;
 pub mod keyed;
 pub mod logs;
+mod mirror;
 mod moves;
 mod mutants;
 pub mod net;

@@ -8,9 +8,9 @@
 //!
 //! Each mutant is searched several times with independent seeds. The result is the median number of runs until a rule
 //! is broken, because this number varies widely. A mutant with a `beside` line is redundant: other guards prevent the
-//! same fault. It need not be detected.
+//! same fault. It need not be detected. A line `without` gives the option of that name to its searches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs;
 use std::io;
@@ -29,13 +29,14 @@ struct Mutant {
     guard: String,
     /// Other guards against the same fault.
     beside: Option<String>,
+    without: Option<String>,
     file: PathBuf,
     from: String,
     to: String,
 }
 
-/// Parses `guard: …`, `why: …`, `file: …` and optionally `beside: …`, and then the texts after the lines `--- has` and
-/// `+++ has`.
+/// Parses `guard: …`, `why: …`, `file: …` and optionally `beside: …` and `without: …`, and then the texts after the lines
+/// `--- has` and `+++ has`.
 fn parse(name: &str, text: &str) -> Option<Mutant> {
     let (head, changes) = text.split_once("--- has\n")?;
     let (from, to) = changes.split_once("+++ has\n")?;
@@ -45,6 +46,7 @@ fn parse(name: &str, text: &str) -> Option<Mutant> {
         name: name.to_owned(),
         guard,
         beside: field("beside:"),
+        without: field("without:"),
         file: file.into(),
         from: from.trim_end().into(),
         to: to.trim_end().into(),
@@ -166,10 +168,13 @@ impl Scratch {
 
     /// Searches for a violation with a mutant, by its number from one on, or without any (zero): from this seed on,
     /// within the limits. Returns the number of runs and the broken rule.
-    fn search(&self, which: usize, from: u64, most: Most) -> io::Result<Option<(u64, String)>> {
+    fn search(&self, which: usize, without: Option<&str>, from: u64, most: Most) -> io::Result<Option<(u64, String)>> {
         let mut runs = Command::new(self.target.join("release/chronik-sim"));
         runs.args(["--terse", "1", "--from", &from.to_string(), "--seeds", &most.runs.to_string()])
             .env(CHOSEN, which.to_string());
+        if let Some(without) = without {
+            runs.args(["--without", without]);
+        }
         if let Some(seconds) = most.seconds {
             runs.args(["--seconds", &seconds.to_string()]);
         }
@@ -185,7 +190,7 @@ impl Scratch {
     }
 
     /// Searches until the median is known.
-    fn look_for(&self, which: usize, most: Most) -> io::Result<Found> {
+    fn look_for(&self, which: usize, without: Option<&str>, most: Most) -> io::Result<Found> {
         let mut searches = Vec::new();
         let mut rules: BTreeMap<String, usize> = BTreeMap::new();
         for start in 0..most.starts {
@@ -193,7 +198,7 @@ impl Scratch {
             if in_vain > most.starts / 2 {
                 break;
             }
-            let found = self.search(which, start * APART, most)?;
+            let found = self.search(which, without, start * APART, most)?;
             searches.push(found.as_ref().map(|(after, _)| *after));
             if let Some((_, rule)) = found {
                 *rules.entry(rule).or_default() += 1;
@@ -286,11 +291,13 @@ fn prove_all(scratch: &Scratch, mutants: &[Mutant], only: &str, most: Most) -> i
         }
         scratch.build()?;
         let few = Most { runs: most.runs.min(STORIES_WITHOUT), ..most };
-        if let Some((after, rule)) = scratch.search(0, 0, few)? {
-            return Err(io::Error::other(format!("violation without any mutant after {after} runs: {rule}")));
+        for without in applied.iter().map(|mutant| mutant.without.as_deref()).collect::<BTreeSet<_>>() {
+            if let Some((after, rule)) = scratch.search(0, without, 0, few)? {
+                return Err(io::Error::other(format!("violation without any mutant after {after} runs: {rule}")));
+            }
         }
         for (number, mutant) in (1..).zip(applied) {
-            say(mutant, scratch.look_for(number, most)?);
+            say(mutant, scratch.look_for(number, mutant.without.as_deref(), most)?);
         }
         left = waiting;
     }

@@ -44,6 +44,8 @@ pub enum Part {
     Tiers,
     /// Tiered storage in every run.
     Untiered,
+    /// Every run has a mirrored topic, and none of the other clients and procedures.
+    Unmirrored,
     /// No node reaches another object store.
     WrongStore,
     /// No other cluster takes the object store.
@@ -110,6 +112,7 @@ impl Reduction {
                 Part::MissingEngines => scenario.absences.of_engines = false,
                 Part::Tiers => scenario.node.tiers.is_on = false,
                 Part::Untiered => scenario.node.tiers.is_on = true,
+                Part::Unmirrored => {}
                 Part::WrongStore => scenario.node.tiers.accidents.wrong_store = false,
                 Part::SecondOwner => scenario.node.tiers.accidents.second_owner = false,
                 Part::Sessions => scenario.replaces_sessions = false,
@@ -150,6 +153,7 @@ impl fmt::Display for Reduction {
             Part::MissingEngines => "missing-engines".into(),
             Part::Tiers => "tiers".into(),
             Part::Untiered => "untiered-runs".into(),
+            Part::Unmirrored => "unmirrored-runs".into(),
             Part::WrongStore => "wrong-store".into(),
             Part::SecondOwner => "second-owner".into(),
             Part::Sessions => "sessions".into(),
@@ -194,6 +198,7 @@ impl FromStr for Reduction {
                 "missing-engines" => Part::MissingEngines,
                 "tiers" => Part::Tiers,
                 "untiered-runs" => Part::Untiered,
+                "unmirrored-runs" => Part::Unmirrored,
                 "wrong-store" => Part::WrongStore,
                 "second-owner" => Part::SecondOwner,
                 "sessions" => Part::Sessions,
@@ -273,6 +278,9 @@ pub fn reduce(
         Part::Rests,
         Part::After(ended(whole)),
     ];
+    // A run with a mirror has none of the other parts.
+    let is_mirror = left_out.0.contains(&Part::Unmirrored);
+    let others = others.into_iter().filter(|part| !is_mirror || matches!(part, Part::LinkConditions | Part::Drift));
     for part in faults.chain(others).filter(|part| !left_out.0.contains(part)) {
         let tried = reduction.and(part);
         if let Some(run) = attempt(&tried) {

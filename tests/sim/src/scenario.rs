@@ -154,7 +154,7 @@ pub const REST_EVERY: Duration = Duration::from_secs(10);
 /// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// The number of voters.
+    /// The number of voters; 1 for a single broker.
     pub nodes: i32,
     pub node: NodeSettings,
     pub link_conditions: LinkConditions,
@@ -253,6 +253,7 @@ impl Scenario {
                 check_every: Duration::from_millis(rng.between(100, 3_000)),
                 patience: Duration::from_millis(rng.between(0, 2_000)),
             },
+            retention_every: None,
             // Chosen last.
             authorizes: false,
             has_registry: false,

@@ -12,7 +12,7 @@ use crate::node::observed::Reporter;
 use crate::node::{self, Disks, Launch, Node, ProcessContext};
 use crate::own_engine::OwnEngine;
 use crate::procedures::PlannedCopy;
-use crate::reduction::Reduction;
+use crate::reduction::{Part, Reduction};
 use crate::replaced_nodes::ReplacedProcess;
 use crate::rng::Rng;
 use crate::rt::{DiskPace, Process, SIMULATION, Sim};
@@ -122,16 +122,17 @@ impl Simulation {
         let (voters, procedures) = (scenario.voters(), scenario.procedures);
         let slot = |id: i32| {
             let is_first = if procedures.grows { id == 1 } else { voters.contains(&NodeId(id)) };
+            let is_alone = is_first && (procedures.grows || scenario.nodes == 1);
             let slot = Slot {
                 disks: blank(engine, &scenario),
-                begins: is_first && !procedures.grows,
+                begins: is_first && !is_alone,
                 node: None,
                 last_process: None,
                 is_held: false,
                 is_new: false,
                 replaces: false,
                 machine: node::FIRST_MACHINE,
-                voters: if is_first && procedures.grows { Vec::new() } else { voters.clone() },
+                voters: if is_alone { Vec::new() } else { voters.clone() },
                 is_absent: !is_first,
                 has_earlier_release: is_first && procedures.upgrades,
             };
@@ -429,6 +430,20 @@ impl Simulation {
         rules.violation.is_none()
     }
 
+    /// Starts the nodes and their faults, for a run with clients of its own.
+    pub(crate) fn start_with_faults(self: &Rc<Self>) {
+        self.ids().into_iter().for_each(|id| self.start(id));
+        self.sim.spawn(SIMULATION, self.clone().watch_over());
+        self.sim.spawn(SIMULATION, self.clone().inject_faults());
+    }
+
+    /// Ends the first part of such a run.
+    pub(crate) fn end_faults(&self) {
+        if !self.is_ending.replace(true) {
+            self.heal();
+        }
+    }
+
     fn heal(&self) {
         self.net.mend_all();
         self.net.set_link_conditions(LinkConditions::fair());
@@ -625,6 +640,9 @@ fn blank(engine: Option<&OwnEngine>, scenario: &Scenario) -> Disks {
 
 /// The same, with parts of the scenario left out.
 pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, engine: Option<&OwnEngine>) -> Outcome {
+    if reduction.0.contains(&Part::Unmirrored) {
+        return crate::mirror::run(seed, trace_output, reduction);
+    }
     let simulation = Simulation::new(seed, trace_output, reduction, engine);
     simulation.ids().into_iter().for_each(|id| simulation.start(id));
     simulation.sim.spawn(SIMULATION, simulation.clone().watch_over());

@@ -1,4 +1,4 @@
-//! The options that name a registry by its URL, and the login there. They exist with three prefixes.
+//! The options that name a registry by its URL, and the login there. They exist with four prefixes.
 //!
 //! **Invariant:** the login of a profile or of a variable is for the cluster, and never goes to a URL.
 
@@ -13,6 +13,7 @@ use std::path::PathBuf;
 pub const REGISTRY: usize = 0;
 pub const FROM: usize = 1;
 pub const TO: usize = 2;
+pub const FROM_REGISTRY: usize = 3;
 
 macro_rules! options {
     ($prefix:literal) => {
@@ -29,10 +30,11 @@ macro_rules! options {
 }
 
 /// The heading in the help, the help of the URL, and the names of the options.
-static SIDES: [(&str, &str, [&str; 7]); 3] = [
+static SIDES: [(&str, &str, [&str; 7]); 4] = [
     ("Registry over HTTP", "Use the registry at this URL instead of that of the cluster", options!("registry")),
     ("Source", "Read the registry at this URL", options!("from")),
     ("Target", "Write to the registry at this URL", options!("to")),
+    ("Registry of the source", "Also copy the schemas of the registry at this URL", options!("from-registry")),
 ];
 
 const LOGIN_HELP: [&str; 6] = [
@@ -105,7 +107,7 @@ fn with_options(command: Command, side: usize) -> Command {
     command.arg(option(url, help).value_name("URL")).args(login)
 }
 
-/// The options with the prefix [`REGISTRY`], [`FROM`] or [`TO`].
+/// The options with the prefix [`REGISTRY`], [`FROM`], [`TO`] or [`FROM_REGISTRY`].
 #[derive(Clone, Debug)]
 pub struct AddressArgs<const SIDE: usize>(pub Address);
 

@@ -5,7 +5,7 @@
 
 pub(crate) mod address;
 mod change;
-mod copy;
+pub(crate) mod copy;
 mod http;
 mod references;
 mod register;

@@ -100,14 +100,23 @@ pub(super) fn delete_records(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     Failure::all(failed)
 }
 
+/// False for brokers that know no mirrors.
+fn is_tied_to_source(client: &mut Client, topic: &str) -> bool {
+    client.describe_mirrors().is_ok_and(|all| all.iter().any(|it| it.name == topic && !it.mirror.state.is_final()))
+}
+
 /// Deletes the records before `to`, and returns the new start offset.
 fn delete(client: &mut Client, leader: i32, topic: &str, partition: i32, to: i64) -> Result<i64, ClientError> {
     let partitions = vec![DeleteRecordsPartition { partition_index: partition, offset: to }];
     let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
-    client.call(Role::Fixed(To::Node(leader)), &request, |answer| {
+    client.retry(|client| {
+        let answer = client.ask(To::Node(leader), &request)?;
         let result = answer.topics.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
         let why = match ErrorCode(result.error_code) {
+            ErrorCode::POLICY_VIOLATION if is_tied_to_source(client, topic) => Some(
+                "the topic is mirrored: delete its records at the source while it follows, or here after `chronik mirror finish`".into(),
+            ),
             ErrorCode::POLICY_VIOLATION => {
                 Some("the topic is only compacted: its records are deleted by writing records without a value".into())
             }

@@ -178,7 +178,10 @@ fn alter(client: &mut Client, request: &AlterUserScramCredentialsRequest, doing:
     })
 }
 
-fn described(client: &mut Client, name: Option<&str>) -> Result<Vec<DescribeUserScramCredentialsResult>, ClientError> {
+pub(crate) fn described(
+    client: &mut Client,
+    name: Option<&str>,
+) -> Result<Vec<DescribeUserScramCredentialsResult>, ClientError> {
     let users = name.map(|name| vec![UserName { name: name.into() }]);
     let answer = client.ask(To::Any, &DescribeUserScramCredentialsRequest { users })?;
     check(answer.error_code, answer.error_message.as_ref(), || "asking for users".into())?;

@@ -224,3 +224,46 @@ groups:
         annotations:
           summary: "the last complete backup is {{ $value | humanizeDuration }} old"
           action: "read the output of the job that makes the backups; see the manual's page on backups"
+      - alert: ChronikMirrorStopped
+        expr: max without (instance, pod) (chronik_mirror_state{state="stopped"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "the mirrored topic {{ $labels.topic }} no longer follows its source"
+          action: "`chronik mirror status` names the reason and the remedy"
+      - alert: ChronikMirrorBehind
+        # It also fires during a long first copy.
+        expr: min without (instance, pod) (chronik_mirror_lag_seconds) > 900
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the copy of {{ $labels.topic }} is {{ $value | humanizeDuration }} behind its source"
+          action: "raise --rate of `chronik mirror run`, or check the network and the source's quotas"
+      - alert: ChronikMirrorCopierSilent
+        expr: min without (instance, pod) (chronik_mirror_silent_seconds) > 120
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "no copier has reported on {{ $labels.topic }} for {{ $value | humanizeDuration }}"
+          action: "start `chronik mirror run`, or read its output"
+      - alert: ChronikMirrorWritesPaused
+        expr: min without (instance, pod) (chronik_mirror_paused_seconds) > 300
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "a switch or a return of {{ $labels.topic }} is not complete, and no cluster accepts its writes"
+          action: "repeat `chronik mirror switch` or `chronik mirror return`, or take it back with --cancel"
+      - alert: ChronikMirrorSourceWritten
+        expr: max without (instance, pod) (chronik_mirror_written_at_source) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "the source of {{ $labels.topic }} has got {{ $value }} offsets after the switch, which are missing here"
+          action: "stop the producers that still write to the source; `chronik mirror status --partitions` shows the offsets"
+      - alert: ChronikMirrorGroupOnBothSides
+        expr: max without (instance, pod) (chronik_mirror_groups_on_both_sides) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "groups of {{ $labels.topic }} have members here and at the source, and may process records twice"
+          action: "`chronik mirror status` names them; stop their consumers on one side"

@@ -119,7 +119,8 @@ securityContext:
 
 {{/*
 The pod of a job that runs commands against the cluster, from a dictionary: the context `top`, `purpose` for errors, the arguments of each
-container in `commands`, and optionally the `claim` of a volume for /backups.
+container in `commands`, and optionally the `claim` of a volume for /backups, the Secret for the `source` of a mirror, the `name` in the
+labels, and a `restartPolicy`.
 */}}
 {{- define "chronik.job" -}}
 {{- $top := .top }}
@@ -140,16 +141,20 @@ container in `commands`, and optionally the `claim` of a volume for /backups.
   {{- $mounts = append $mounts (dict "name" "client" "mountPath" "/etc/chronik/client" "readOnly" true) }}
   {{- $volumes = append $volumes (dict "name" "client" "secret" (dict "secretName" . "defaultMode" 0440)) }}
 {{- end }}
+{{- with .source }}
+  {{- $mounts = append $mounts (dict "name" "source" "mountPath" "/etc/chronik/source" "readOnly" true) }}
+  {{- $volumes = append $volumes (dict "name" "source" "secret" (dict "secretName" . "defaultMode" 0440)) }}
+{{- end }}
 {{- with .claim }}
   {{- $mounts = append $mounts (dict "name" "backups" "mountPath" "/backups") }}
   {{- $volumes = append $volumes (dict "name" "backups" "persistentVolumeClaim" (dict "claimName" .)) }}
 {{- end -}}
 metadata:
   # With the labels of the brokers, their Services and their disruption budget would select this pod.
-  labels: {{ toJson (merge (dict "app.kubernetes.io/name" "chronik-job" "app.kubernetes.io/instance" $top.Release.Name) ($top.Values.labels | default dict)) }}
+  labels: {{ toJson (merge (dict "app.kubernetes.io/name" (.name | default "chronik-job") "app.kubernetes.io/instance" $top.Release.Name) ($top.Values.labels | default dict)) }}
 spec:
   {{- include "chronik.pod" $top | nindent 2 }}
-  restartPolicy: Never
+  restartPolicy: {{ .restartPolicy | default "Never" }}
   containers:
     {{- range $name, $args := .commands }}
     - name: {{ $name }}

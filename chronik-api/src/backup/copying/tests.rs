@@ -3,6 +3,7 @@
 use super::*;
 use crate::backup::part::PartReader;
 use chronik_core::batch::{Builder, RecordOut};
+use chronik_core::compaction::gaps;
 use chronik_core::ids::{LeaderEpoch, LogId, TopicId};
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::fetch::EpochEndOffset;

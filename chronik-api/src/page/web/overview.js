@@ -115,6 +115,7 @@ function overview(state) {
     nodes(state),
     behind(state),
     moves(state),
+    mirrors(state),
     links(state),
     upgrade(state),
     el('div', { class: 'two' },

@@ -2,10 +2,11 @@
 //!
 //! - [`site`]: the processes and their directories. [`requests`]: what producers and consumers do there.
 //! - [`backups`]: single accidents around backups. [`lost_schemas`]: those of the registry, with the requests of [`schemas`].
-//! - [`sequences`]: random sequences of [`steps`], which are compared with a [`model`].
+//! - [`sequences`]: random sequences of [`steps`] and of those with [`mirrors`], which are compared with a [`model`].
 
 mod backups;
 mod lost_schemas;
+mod mirrors;
 mod model;
 mod requests;
 mod schemas;

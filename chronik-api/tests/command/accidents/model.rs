@@ -3,6 +3,7 @@
 use super::requests::{EARLIEST, Place, Record};
 use super::schemas::Versions;
 use super::site::{Site, ensure, until};
+use chronik_core::metadata::mirror::State;
 use std::collections::BTreeMap;
 
 /// What a topic is created with. Each kind has one name.
@@ -39,9 +40,20 @@ pub struct Partition {
     /// Without the aborted ones. Those of an open transaction have the number of its producer.
     pub records: Vec<(Record, Option<usize>)>,
     pub group_offset: Option<i64>,
+    /// The state of its topic, if that is mirrored.
+    pub mirror: Option<State>,
 }
 
 impl Partition {
+    pub fn accepts_writes(&self) -> bool {
+        self.mirror.is_none_or(State::accepts_writes)
+    }
+
+    /// Whether retention and compaction may remove all its records.
+    pub fn may_shrink(&self) -> bool {
+        self.mirror.is_none_or(|state| !state.keeps_way_back())
+    }
+
     pub fn has_open(&self) -> bool {
         self.records.iter().any(|(_, open)| open.is_some())
     }
@@ -73,6 +85,18 @@ pub struct Topic {
 impl Topic {
     pub fn abort_open(&mut self) {
         self.partitions.iter_mut().for_each(|partition| partition.records.retain(|(_, open)| open.is_none()));
+    }
+
+    pub fn set_mirror(&mut self, state: State) {
+        self.partitions.iter_mut().for_each(|partition| partition.mirror = Some(state));
+    }
+
+    /// A restored topic has no open transactions, and does not follow its source.
+    pub fn restore(&mut self) {
+        self.abort_open();
+        if self.partitions[0].mirror.is_some_and(|state| !state.is_final()) {
+            self.set_mirror(State::Restored);
+        }
     }
 }
 
@@ -120,5 +144,6 @@ impl Model {
             assert_eq!(site.committed_offset(place), partition.group_offset.unwrap_or(-1), "the group in {place:?}");
         }
         self.schemas.compare(site);
+        self.compare_mirrors(site);
     }
 }

@@ -1,5 +1,5 @@
 //! Random sequences of accidents and commands. After each step, consumers must get what the model has. Between
-//! the steps, schemas are registered and deleted.
+//! the steps, schemas are registered and deleted. With an even seed, one topic is mirrored from a second broker.
 //!
 //! | Variable | Meaning | Default |
 //! |---|---|---|
@@ -9,6 +9,7 @@
 //!
 //! A seed chooses the steps. How far an upload has come at a loss depends on timing, so later steps may differ between runs.
 
+use super::mirrors;
 use super::steps::{STEPS, Sequence};
 use crate::broker::now_ms;
 use std::ops::Range;
@@ -23,7 +24,9 @@ fn variable(name: &str) -> Option<u64> {
 
 fn run_one(seed: u64) {
     let (mut sequence, began) = (Sequence::begin(seed), Instant::now());
-    let steps: Vec<_> = STEPS.iter().flat_map(|(weight, step)| std::iter::repeat_n(step, *weight)).collect();
+    let of_mirror = mirrors::STEPS.iter().filter(|_| sequence.source.is_some());
+    let steps: Vec<_> =
+        STEPS.iter().chain(of_mirror).flat_map(|(weight, step)| std::iter::repeat_n(step, *weight)).collect();
     let mut done = 0;
     while done < STEPS_PER_SEQUENCE {
         let said = match STEPS_PER_SEQUENCE - done {

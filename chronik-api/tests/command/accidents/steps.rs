@@ -1,17 +1,22 @@
 //! The steps of a sequence. Each changes the brokers and the model, and says what it has done.
 
+use super::mirrors::Source;
 use super::model::{KINDS, Kind, Model, Partition, TIERED, Topic, table};
 use super::requests::{EARLIEST, LATEST, LATEST_TIERED, Place, Producer};
 use super::schemas::Author;
 use super::site::{PLUGIN, Site, ensure, until};
 use chronik_base::rng::Rng;
 use chronik_core::ids::{LogId, TopicId};
+use chronik_core::metadata::mirror::State;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 /// `None` if the step is not possible now.
-type Step = fn(&mut Sequence) -> Option<String>;
+pub type Step = fn(&mut Sequence) -> Option<String>;
+
+/// A key and its value.
+type Pair = (u8, Option<u64>);
 
 /// Each with its weight.
 pub const STEPS: [(usize, Step); 17] = [
@@ -61,6 +66,8 @@ pub struct Sequence {
     pub model: Model,
     pub rng: Rng,
     pub author: Author,
+    /// The sequences of even seeds mirror a topic.
+    pub source: Option<Source>,
     writers: BTreeMap<usize, Writer>,
     deleted: Vec<Deleted>,
     /// The model of each state of each backup. The present history uses the last directory.
@@ -75,9 +82,10 @@ fn json(printed: &str) -> Value {
 
 impl Sequence {
     pub fn begin(seed: u64) -> Self {
-        let (site, model, rng, backups) = (Site::started(), Model::default(), Rng(seed), vec![BTreeMap::new()]);
+        let (site, model, mut rng, backups) = (Site::started(), Model::default(), Rng(seed), vec![BTreeMap::new()]);
         let (author, writers) = (Author::new(seed), BTreeMap::new());
-        let mut new = Self { site, model, rng, author, writers, deleted: Vec::new(), backups, counter: 0 };
+        let source = seed.is_multiple_of(2).then(|| Source::start(&mut rng));
+        let mut new = Self { site, model, rng, author, source, writers, deleted: Vec::new(), backups, counter: 0 };
         while new.create_topic().is_some() {}
         new
     }
@@ -86,11 +94,13 @@ impl Sequence {
         self.rng.pick(&self.model.places(is_wanted)).copied()
     }
 
-    /// Writes up to three batches, in the transaction of this writer if one is given.
-    fn write_to(&mut self, place: Place<'static>, writer: Option<usize>) -> String {
-        let mut plain = writer.is_none().then(|| Producer::new(&self.site, None));
-        let of_writer = writer.and_then(|writer| self.writers.get_mut(&writer)).map(|it| &mut it.producer);
-        let (producer, mut offsets) = (of_writer.or(plain.as_mut()).expect("one of them"), Vec::new());
+    pub fn has_transaction_in(&self, topic: &str) -> bool {
+        self.writers.values().any(|writer| writer.places.iter().any(|place| place.0 == topic))
+    }
+
+    /// Up to three batches: their keys and values, and the size of each value.
+    pub fn any_batches(&mut self) -> Vec<(Vec<Pair>, usize)> {
+        let mut batches = Vec::new();
         for _ in 0..self.rng.between(1, 3) {
             let pairs: Vec<_> = (0..self.rng.between(1, 2))
                 .map(|_| {
@@ -99,6 +109,18 @@ impl Sequence {
                 })
                 .collect();
             let bytes = BATCH_BYTES[self.rng.index(BATCH_BYTES.len())] / pairs.len();
+            batches.push((pairs, bytes));
+        }
+        batches
+    }
+
+    /// Writes up to three batches, in the transaction of this writer if one is given.
+    fn write_to(&mut self, place: Place<'static>, writer: Option<usize>) -> String {
+        let batches = self.any_batches();
+        let mut plain = writer.is_none().then(|| Producer::new(&self.site, None));
+        let of_writer = writer.and_then(|writer| self.writers.get_mut(&writer)).map(|it| &mut it.producer);
+        let (producer, mut offsets) = (of_writer.or(plain.as_mut()).expect("one of them"), Vec::new());
+        for (pairs, bytes) in batches {
             for record in producer.write(&self.site, place, &pairs, bytes) {
                 offsets.push(record.offset);
                 self.model.at(place).records.push((record, writer));
@@ -108,14 +130,15 @@ impl Sequence {
     }
 
     fn write(&mut self) -> Option<String> {
-        let place = self.place(|_, _| true)?;
+        let place = self.place(|_, it| it.accepts_writes())?;
         Some(format!("write {}", self.write_to(place, None)))
     }
 
     /// Writes in a transaction, and usually ends it.
     fn transact(&mut self) -> Option<String> {
-        let (number, favoured) = (self.rng.index(TRANSACTIONAL_IDS.len()), self.place(|kind, _| kind.is_tiered()));
-        let places = [favoured, self.place(|_, _| true)];
+        let number = self.rng.index(TRANSACTIONAL_IDS.len());
+        let favoured = self.place(|kind, it| kind.is_tiered() && it.accepts_writes());
+        let places = [favoured, self.place(|_, it| it.accepts_writes())];
         let new = || {
             let producer = Producer::new(&self.site, Some(TRANSACTIONAL_IDS[number]));
             Writer { producer, places: BTreeSet::new(), is_open: false, must_end: false }
@@ -156,7 +179,8 @@ impl Sequence {
     }
 
     fn compact(&mut self) -> Option<String> {
-        let place = self.place(|kind, it| kind.is_compacted() && !it.has_open() && !it.records.is_empty())?;
+        let place =
+            self.place(|kind, it| kind.is_compacted() && it.may_shrink() && !it.has_open() && !it.records.is_empty())?;
         self.site.admin(&format!("topic compact {}", place.0));
         until(|| {
             let found = self.site.read(place, 0);
@@ -173,7 +197,9 @@ impl Sequence {
     }
 
     fn delete_records(&mut self) -> Option<String> {
-        let place @ (topic, partition) = self.place(|kind, it| !kind.is_compacted() && !it.has_open())?;
+        let is_free = |it: &Partition| it.mirror.is_none_or(State::is_final);
+        let place @ (topic, partition) =
+            self.place(|kind, it| !kind.is_compacted() && is_free(it) && !it.has_open())?;
         let start = self.rng.pick(&self.model.at(place).readable())?.offset;
         self.site.admin(&format!("topic delete-records {topic} --partition {partition} --before-offset {start}"));
         self.model.at(place).start = start;
@@ -182,16 +208,20 @@ impl Sequence {
 
     fn delete_topic(&mut self) -> Option<String> {
         let (name, erases) = (self.place(|_, _| true)?.0, self.rng.once_in(4));
+        Some(self.delete(name, erases))
+    }
+
+    pub fn delete(&mut self, name: &str, erases: bool) -> String {
         let (deleted, flag) = (self.take_topic(name), if erases { "--now" } else { "" });
         self.site.admin(&format!("topic delete {name} {flag}"));
         self.deleted.extend(deleted.filter(|_| !erases));
-        Some(format!("delete {name} {flag}"))
+        format!("delete {name} {flag}")
     }
 
     /// The entry for a topic that is about to be deleted. Its open transactions count as aborted from then on.
     fn take_topic(&mut self, name: &str) -> Option<Deleted> {
         let (mut topic, shown) = (self.model.topics.remove(name)?, self.site.topics().remove(name)?);
-        topic.abort_open();
+        topic.restore();
         for writer in self.writers.values_mut() {
             writer.must_end |= writer.places.iter().any(|place| place.0 == name);
             writer.places.retain(|place| place.0 != name);
@@ -200,12 +230,15 @@ impl Sequence {
         Some(Deleted { topic, id: shown.topic_id.to_string(), replicas })
     }
 
-    fn create_topic(&mut self) -> Option<String> {
+    pub fn create_topic(&mut self) -> Option<String> {
         let kind = KINDS.iter().find(|kind| !self.model.topics.contains_key(kind.name))?;
-        let configs: String = kind.configs.iter().map(|config| format!(" --config {config}")).collect();
-        self.site.admin(&format!("topic create {} --partitions {}{configs}", kind.name, kind.partitions));
         let partitions = vec![Partition::default(); kind.partitions];
         self.model.topics.insert(kind.name, Topic { kind, partitions, is_in_plugin: false });
+        if self.create_mirror(kind).is_some() {
+            return Some(format!("mirror {}", kind.name));
+        }
+        let configs: String = kind.configs.iter().map(|config| format!(" --config {config}")).collect();
+        self.site.admin(&format!("topic create {} --partitions {}{configs}", kind.name, kind.partitions));
         Some(format!("create {}", kind.name))
     }
 
@@ -221,7 +254,8 @@ impl Sequence {
     }
 
     fn lower_retention_and_undo(&mut self) -> Option<String> {
-        let place = self.place(|kind, it| !kind.is_compacted() && !it.has_open() && !it.readable().is_empty())?;
+        let place = self
+            .place(|kind, it| !kind.is_compacted() && it.may_shrink() && !it.has_open() && !it.readable().is_empty())?;
         let (name, start) = (place.0, self.model.at(place).start);
         self.site.admin(&format!("topic configure {name} retention.ms=1"));
         until(|| ensure(self.site.offset(place, EARLIEST) > start, || "no record is removed".into()));
@@ -287,6 +321,7 @@ impl Sequence {
             );
             self.model.at(place).truncate(end);
             self.writers.values_mut().for_each(|writer| writer.must_end |= writer.places.contains(&place));
+            self.source.iter_mut().for_each(|source| source.is_way_back_lost |= source.kind.name == place.0);
             (place, end)
         };
         floors.iter().map(lose).collect()
@@ -376,7 +411,7 @@ impl Sequence {
     /// A restored broker has no transactions, and must not continue the last backup.
     fn begin_history(&mut self, refusal: &str) {
         for topic in self.model.topics.values_mut() {
-            topic.abort_open();
+            topic.restore();
             topic.is_in_plugin = false;
         }
         self.writers.clear();

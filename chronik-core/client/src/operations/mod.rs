@@ -3,14 +3,18 @@
 //! A new operation needs a row in the table below, the type of its report in [`reports`], and a handler in `kafka::operations` of
 //! the host. Its name is part of the protocol, and stands for the API in the audit log.
 
+pub mod mirrors;
 pub mod reports;
 
 use crate::{Client, ClientError, To, check, schemas};
+use chronik_core::ids::TopicId;
 use chronik_core::metadata::features::OPERATIONS;
+use chronik_core::metadata::mirror::{MirrorChange, Mirrored, NewMirror, NewSourceEpochs, Seen};
 use chronik_core::metadata::undo::Command;
 use chronik_core::security::Operation::{self as Access, *};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::chronik_operation::{ChronikOperationRequest, ChronikOperationResponse};
+use mirrors::Packed;
 use reports::*;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -81,6 +85,16 @@ operations! {
     DescribeLoad {} => Load, Node, [Cluster(ClusterAction)];
     /// Describes the work of share groups in the partitions that this node leads.
     DescribeShares {} => Vec<Shares>, Node, [Cluster(ClusterAction)];
+    /// Lists the mirrored topics that the client may describe.
+    DescribeMirrors {} => Vec<Packed<Mirrored>>, Controller, [];
+    /// Creates mirrored topics, or adds partitions to them. This and the next three are only for super users.
+    CreateMirrors { topics: Vec<Packed<NewMirror>> } => Vec<Result<Packed<Mirrored>, String>>, Controller, [];
+    /// Changes the states of mirrored topics: all of them, or none.
+    ChangeMirrors { changes: Vec<Packed<MirrorChange>> } => Vec<Packed<Mirrored>>, Controller, [];
+    /// Stores the leader epochs that copied batches had at the source.
+    StoreSourceEpochs { topics: Vec<Packed<NewSourceEpochs>> } => Vec<Result<Packed<Mirrored>, String>>, Controller, [];
+    /// Stores what the copier sees at the source.
+    ReportMirrors { topics: Vec<Packed<(TopicId, Seen)>> } => (), Controller, [];
     /// Asks the schema registry, which checks the rights on its subjects. Only nodes may name a `client`.
     Schemas { request: schemas::Request, client: Option<schemas::Forwarded> } => Result<schemas::Answer, schemas::Error>, Any, [], takes 15;
 }

@@ -205,6 +205,7 @@ impl Broker {
             unfinalized_seconds: 0,
             moves: Default::default(),
             backup_age: None,
+            mirrors: Vec::new(),
         }
     }
 }

@@ -6,8 +6,9 @@ use crate::partitions::Partition;
 use crate::partitions::partition::Source;
 use crate::runtime::memory_budget::MemoryPermit;
 use bytes::Bytes;
-use chronik_core::ids::LeaderEpoch;
+use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::partition::epochs::Epochs;
+use chronik_core::partition::mirrored::MirroredLog;
 use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::payload::Payload;
 use chronik_core::wal::{self, Chunk, ReadRange, WalError};
@@ -61,6 +62,15 @@ pub fn with_uploaded_epochs(
         // The local epochs give a later end, so that the consumer keeps its position. It may not need the store.
         Err(_) => Some(local),
     }
+}
+
+/// Up to which offset the log of a mirrored topic has what a client has read from the source, or will get it. `None` while the
+/// epochs of the remote tier are being downloaded.
+pub fn end_of_source_epochs(broker: &Broker, partition: &Arc<Partition>, log: MirroredLog) -> Option<Offset> {
+    let Some(common) = log.last_common_epoch() else { return Some(Offset(i64::MAX)) };
+    let (local, log_end) = partition.with_epochs(|epochs, log_end| (epochs.clone(), log_end));
+    let epochs = with_uploaded_epochs(broker, partition, common, local)?;
+    Some(epochs.end_for_client(common, log_end).map_or(log_end, |(_, end)| end))
 }
 
 /// The ranges of files as the records of a response.

@@ -5,6 +5,7 @@
 use super::stages::AckStages;
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::chronik_backup::ChronikBackupRequest;
+use chronik_proto_kafka::api::chronik_mirror::ChronikMirrorRequest;
 use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -186,6 +187,9 @@ pub const OTHER_TOPICS: &str = "(other)";
 
 /// The number of API keys with their own metrics. Kafka's highest key is below 100.
 const API_KEYS: usize = 128;
+/// The APIs that Kafka does not have. Their keys are far beyond its own.
+const OWN_APIS: [i16; 3] = [ChronikMirrorRequest::KEY, ChronikOperationRequest::KEY, ChronikBackupRequest::KEY];
+const KAFKA_KEYS: usize = API_KEYS - OWN_APIS.len();
 
 /// TLS handshakes with clients.
 #[derive(Debug, Default)]
@@ -253,19 +257,16 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// The metrics of an API. The last two entries are for ChronikOperation and ChronikBackup, whose keys are far
-    /// beyond those of Kafka.
+    /// The metrics of an API. The last entries are for [`OWN_APIS`].
     pub fn api(&self, key: i16) -> &ApiMetrics {
-        let of_kafka = usize::try_from(key).ok().filter(|key| *key < API_KEYS - 2);
-        &self.apis.0[of_kafka.unwrap_or(API_KEYS - 1 - usize::from(key == ChronikOperationRequest::KEY))]
+        let of_kafka = usize::try_from(key).ok().filter(|key| *key < KAFKA_KEYS);
+        let own = || OWN_APIS.iter().position(|own| *own == key).map_or(API_KEYS - 1, |nth| KAFKA_KEYS + nth);
+        &self.apis.0[of_kafka.unwrap_or_else(own)]
     }
 
     /// The APIs that have received requests.
     pub fn apis(&self) -> impl Iterator<Item = (i16, &ApiMetrics)> {
-        (0..API_KEYS as i16 - 2)
-            .chain([ChronikOperationRequest::KEY, ChronikBackupRequest::KEY])
-            .zip(self.apis.0.iter())
-            .filter(|(_, api)| api.requests.get() > 0)
+        (0..KAFKA_KEYS as i16).chain(OWN_APIS).zip(self.apis.0.iter()).filter(|(_, api)| api.requests.get() > 0)
     }
 
     /// The counters of a topic, to be kept by the caller. Above the limit, the shared counters of all other topics.

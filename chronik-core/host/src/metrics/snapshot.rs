@@ -40,6 +40,7 @@ pub struct Snapshot {
     pub moves: MovesSample,
     /// `None` if the cluster knows of no backup.
     pub backup_age: Option<Duration>,
+    pub mirrors: Vec<chronik_client::status::MirrorStatus>,
 }
 
 /// The schema registry on this node.

@@ -103,7 +103,7 @@ impl Rules {
         [expired, formerly_expired]: [Offset; 2],
     ) -> Offset {
         let shown = partition.start_after(self.hidden, status);
-        let start = shown.max(expired);
+        let start = shown.max(partition.sparing_way_back(expired));
         let deleted = if self.lowered.is_some() { start.min(formerly_expired) } else { start };
         if start > shown.max(deleted) {
             kept.hide(partition.id(), Hidden { epoch: status.epoch, below: start });

@@ -15,6 +15,7 @@
 //! - [`compacting`]: what compaction needs.
 //! - [`turns`]: the order of transactional batches while their transaction is being verified.
 //! - [`completions`]: the queue of the log's completions.
+//! - [`mirrored`]: batches of another cluster, and the records that a return needs.
 //! - [`receiving`]: sealed segments that a follower receives as files.
 //! - [`tier`]: the records in an object store.
 //! - [`truncation`]: truncating, trimming and rolling the log, and checkpoints.
@@ -24,6 +25,7 @@ mod appending;
 mod compacting;
 mod completions;
 mod effects;
+mod mirrored;
 mod receiving;
 mod tier;
 mod truncation;
@@ -49,6 +51,7 @@ use chronik_core::partition::epochs::Epochs;
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::follower::{Offline, Phase};
 use chronik_core::partition::leader::{Abandoned, Durability, Leader};
+use chronik_core::partition::mirrored::MirroredLog;
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::partition::replicas::{InSyncRequest, Membership};
 use chronik_core::partition::retention::Retention;
@@ -123,6 +126,7 @@ pub struct Partition {
     hides: AtomicBool,
     tier: Mutex<Option<Pointer>>,
     is_tiered: AtomicBool,
+    mirrored: Mutex<Option<MirroredLog>>,
     /// The log has refused records because there is no room.
     has_refused: AtomicBool,
     /// The retention when the replica was created. The maintenance may look at it only after a change.
@@ -186,6 +190,7 @@ impl Partition {
             hides: AtomicBool::new(false),
             tier: Mutex::default(),
             is_tiered: AtomicBool::new(false),
+            mirrored: Mutex::default(),
             has_refused: AtomicBool::new(false),
             first_limits: OnceLock::new(),
         });

@@ -27,6 +27,7 @@ use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::second_engine::SecondEngine;
 use chronik_core::metadata::undo::Marks;
+use chronik_core::partition::mirrored::MirroredLog;
 use chronik_core::remote::Pointer;
 use chronik_core::replication::Event;
 use chronik_core::wal::{EngineError, WalError};
@@ -66,6 +67,7 @@ pub struct Assignment {
     pub is_only_copy: bool,
     pub marks: Marks,
     pub tier: Option<Pointer>,
+    pub mirrored: Option<MirroredLog>,
 }
 
 /// Why a partition could not be opened.
@@ -231,6 +233,7 @@ impl PartitionTable {
                     self.second_logs.assign(&wanted, &open);
                     open.set_marks(wanted.marks);
                     open.set_tier(wanted.tier);
+                    open.set_mirrored(wanted.mirrored);
                     apply_assignment(&open, wanted.role_change);
                     open.abort_after_restore();
                 }
@@ -336,6 +339,7 @@ impl PartitionTable {
         let partition = Partition::open(id, topic, log, recovered, role_change, known, context);
         partition.set_marks(wanted.marks);
         partition.set_tier(wanted.tier);
+        partition.set_mirrored(wanted.mirrored);
         offline_until.into_iter().for_each(|until| partition.stay_offline(until));
         let previous = replicas.insert(id, partition.clone());
         drop(replicas);

@@ -50,7 +50,7 @@ pub(super) fn single_replica() -> RoleChange {
         in_sync_min: 1,
         partition_epoch: 0,
     };
-    let part = Part::Lead { membership, lag_max: Duration::from_secs(1), floor: Default::default() };
+    let part = Part::Lead { membership, lag_max: Duration::from_secs(1), floor: Default::default(), read_only: None };
     RoleChange {
         epoch: LeaderEpoch(0),
         durability: Durability::Replicated,
@@ -75,6 +75,7 @@ pub(super) fn assignment() -> Assignment {
         is_only_copy: true,
         marks: Default::default(),
         tier: None,
+        mirrored: None,
     }
 }
 

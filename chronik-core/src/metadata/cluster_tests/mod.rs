@@ -9,6 +9,7 @@ mod disk_limit;
 mod health;
 mod in_sync;
 mod log_marks;
+mod mirrors;
 mod moves;
 mod obstacles;
 mod placement;

@@ -13,33 +13,33 @@ const PLAIN: Restore = Restore { replaces: false, allows_loss: false };
 const WITH_LOSS: Restore = Restore { allows_loss: true, ..PLAIN };
 
 impl Cluster {
-    fn with_undo(ids: &[i32]) -> Self {
+    pub(super) fn with_undo(ids: &[i32]) -> Self {
         let mut cluster = Cluster::of(ids);
         cluster.set_level(METADATA_VERSION, GROUPS_SINCE, UpdateKind::Upgrade).expect("supported");
         cluster.set_level(UNDO, 1, UpdateKind::Upgrade).expect("supported");
         cluster
     }
 
-    fn set_level(&mut self, name: &str, level: i16, kind: UpdateKind) -> Result<(), UpdateFeaturesError> {
+    pub(super) fn set_level(&mut self, name: &str, level: i16, kind: UpdateKind) -> Result<(), UpdateFeaturesError> {
         let update = FeatureUpdate { name: name.into(), level, kind };
         self.carry_out(update_features(&self.image, &BTreeSet::new(), &[update])?);
         Ok(())
     }
 
     /// Also checks that a snapshot has everything.
-    fn carry_out_and_compare<R>(&mut self, decision: Decision<R>) -> R {
+    pub(super) fn carry_out_and_compare<R>(&mut self, decision: Decision<R>) -> R {
         let reply = self.carry_out(decision);
         self.check_replay(Some((&self.image, self.entries.len())));
         reply
     }
 
-    fn delete(&mut self, name: &str, at: i64) {
+    pub(super) fn delete(&mut self, name: &str, at: i64) {
         let deletion = delete_topics(&self.image, &[TopicRef { name: Some(name.into()), id: TopicId::NONE }]);
         let reply = self.carry_out_and_compare(keep_deleted_topics(&self.image, deletion, Timestamp(at)));
         assert!(reply[0].is_ok() && self.image.topic(name).is_none());
     }
 
-    fn command(&mut self, name: &str, command: Command) -> Result<(), UndoError> {
+    pub(super) fn command(&mut self, name: &str, command: Command) -> Result<(), UndoError> {
         let decision = crate::metadata::controller::undo(&self.image, &[(name.into(), command)], Timestamp(50));
         self.carry_out_and_compare(decision).remove(0)
     }

@@ -33,6 +33,11 @@ pub enum CreatePartitionsError {
         "The number of partitions of {0} cannot be changed: it decides which of them holds which group or transaction."
     )]
     Fixed(String),
+    #[error(
+        "Topic {0} is mirrored, and has the partitions of its source. Add them there while it follows, or here after `chronik \
+         mirror finish`."
+    )]
+    Mirrored(String),
     /// The limit of a request or of the cluster is exceeded.
     #[error("{0}")]
     TooMany(String),
@@ -46,6 +51,15 @@ pub enum CreatePartitionsError {
 pub type CreatePartitionsReply = Vec<(String, Result<(), CreatePartitionsError>)>;
 
 pub fn create_partitions(image: &Image, wanted: &[MorePartitions]) -> Decision<CreatePartitionsReply> {
+    add_partitions(image, wanted, false)
+}
+
+/// Only with `is_for_mirror` can a topic grow that may still follow its source.
+pub(super) fn add_partitions(
+    image: &Image,
+    wanted: &[MorePartitions],
+    is_for_mirror: bool,
+) -> Decision<CreatePartitionsReply> {
     let mut repeated = BTreeMap::new();
     for topic in wanted {
         *repeated.entry(topic.topic.as_str()).or_insert(0usize) += 1;
@@ -68,6 +82,9 @@ pub fn create_partitions(image: &Image, wanted: &[MorePartitions]) -> Decision<C
         }
         if topic.internal {
             return Err(CreatePartitionsError::Fixed(more.topic.clone()));
+        }
+        if topic.is_tied_to_source() && !is_for_mirror {
+            return Err(CreatePartitionsError::Mirrored(more.topic.clone()));
         }
         let added = count - has;
         if added > partitions_left {

@@ -39,6 +39,11 @@ pub enum DeleteTopicError {
         "This topic stores the schema registry, and cannot be deleted. Delete schemas with `chronik schema delete`."
     )]
     Registry,
+    #[error(
+        "A switch or a return of this mirrored topic is not complete, and its changes at the source would stay. Complete or \
+         cancel it first; `chronik mirror status` says how."
+    )]
+    Mirror,
 }
 
 /// Returns the result for each topic, in the order of the request.
@@ -69,6 +74,9 @@ fn find(image: &Image, named: &TopicRef) -> Result<DeletedTopic, DeleteTopicErro
     };
     if names::is_registry(&topic.name, topic.id) {
         return Err(DeleteTopicError::Registry);
+    }
+    if topic.mirror.as_ref().is_some_and(|mirror| mirror.is_in_procedure()) {
+        return Err(DeleteTopicError::Mirror);
     }
     Ok(DeletedTopic { name: topic.name.to_string(), id: topic.id })
 }

@@ -25,6 +25,7 @@ mod leader_return;
 mod level;
 mod links;
 mod liveness;
+mod mirrors;
 mod moves;
 mod partition_state;
 mod placement;
@@ -68,6 +69,7 @@ pub use liveness::{
     HEARTBEATS_PER_SESSION, Heartbeat, HeartbeatAnswer, HeartbeatError, Liveness, OFFLINE_LOGS_MAX, SESSION_DEFAULT,
     Verdict,
 };
+pub use mirrors::{MirrorError, MirrorsReply, change_mirrors, create_mirrors, report_mirrors, store_source_epochs};
 pub use moves::{
     CoordinatorReplicas, MOVES_IN_MAX, MOVES_MAX, MOVES_OUT_MAX, NoRebalance, Planned, Reduced, Reduction, VoteMove,
     cancel_drain, check_rebalance, hindrances, next_vote_move, plan_moves, reduce_replicas, remove_drained,

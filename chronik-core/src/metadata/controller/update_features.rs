@@ -9,6 +9,7 @@ use crate::ids::NodeId;
 use crate::metadata::features::{FEATURES, Feature, LOG_FORMAT, SCHEMAS, feature};
 use crate::metadata::history::MARKS;
 use crate::metadata::image::Image;
+use crate::metadata::mirror::MIRROR;
 use crate::metadata::names::TRANSACTION_STATE;
 use crate::metadata::records::{METADATA_VERSION, Record, TRANSACTIONS_SINCE};
 use crate::metadata::remote::REMOTE;
@@ -103,6 +104,11 @@ pub enum UpdateFeaturesError {
          the topic if it is deleted."
     )]
     HasValidation(String),
+    #[error(
+        "Invalid update version 0 for feature {MIRROR}. Topic {0} is or was mirrored, and earlier releases do not know its leader \
+         epochs. Delete and erase all such topics first."
+    )]
+    HasMirror(String),
 }
 
 /// Decides all updates. `members` are the nodes of the metadata's Raft group; empty for a single broker. For
@@ -149,6 +155,12 @@ pub fn update_features(
             && let Some(topic) = image.validating_topic()
         {
             return Err(UpdateFeaturesError::HasValidation(topic.to_owned()));
+        }
+        if name == MIRROR
+            && level < was
+            && let Some(topic) = image.mirrored_or_kept()
+        {
+            return Err(UpdateFeaturesError::HasMirror(topic.to_owned()));
         }
         // The levels of other features are checked below.
         let is_other = |record: &Record| !matches!(record, Record::FeatureLevel(_));

@@ -1,6 +1,7 @@
 //! The configurations of tiered storage, and the rules between them. They are Kafka's.
 
 use super::{InvalidConfig, TopicConfig, Value};
+use crate::metadata::mirror::State;
 use crate::metadata::remote::REMOTE;
 use crate::metadata::{Image, names};
 use crate::partition::retention::Retention;
@@ -42,7 +43,12 @@ fn conflict(why: impl Into<String>) -> Result<(), InvalidConfig> {
 /// Checks the configuration of a new or changed topic.
 pub fn check_tiering(image: &Image, name: &str, config: &TopicConfig) -> Result<(), InvalidConfig> {
     let was_enabled = image.topic(name).is_some_and(|topic| topic.config.tiering.is_some());
+    let keeps_way_back = image.topic(name).and_then(|it| it.mirror_state()).is_some_and(State::keeps_way_back);
     match (&config.tiering, was_enabled) {
+        (None, true) if keeps_way_back => conflict(
+            "remote.storage.enable=false deletes records that a return to the topic's source needs. Run `chronik mirror finish` \
+             first, or only stop uploads with remote.log.copy.disable=true.",
+        ),
         (None, true) if !config.deletes_remote_on_disable => conflict(
             "remote.storage.enable=false deletes the records that are only in the object store. To do that, also set \
              remote.log.delete.on.disable=true. To keep them and only stop uploads, set remote.log.copy.disable=true instead.",

@@ -10,6 +10,7 @@ pub mod alter_replica_log_dirs;
 pub mod alter_user_scram_credentials;
 pub mod api_versions;
 pub mod chronik_backup;
+pub mod chronik_mirror;
 pub mod chronik_operation;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;

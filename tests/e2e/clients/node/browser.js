@@ -300,6 +300,20 @@ const SCENARIOS = {
       await page.context().close()
     }
   },
+
+  // The mirrored topic `orders` has a lag of 1,200 offsets, and has stopped for a reason with markup.
+  async mirrors(browser) {
+    for (const [name, options] of Object.entries({ desktop: DESKTOP, phone: PHONE })) {
+      const page = await open(browser, options)
+      await page.goto(url)
+      await see(page, 'Copying has stopped for topic orders')
+      const row = await page.locator('section[data-key=mirrors] tbody tr').innerText()
+      assert.ok([HOSTILE, 'stopped', '1,200'].every(part => row.includes(part)), row)
+      await checkPage(page, name)
+      await picture(page, name)
+      await page.context().close()
+    }
+  },
 }
 
 ;(async () => {

@@ -41,6 +41,12 @@ tests:
       - { series: 'chronik_share_start_offset{job="chronik",instance="a",group="g"}', values: 5+0x30 }
       - { series: 'chronik_moves_blocked{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_backup_age_seconds{job="chronik",instance="a"}', values: 93601+0x30 }
+      - { series: 'chronik_mirror_state{job="chronik",instance="a",topic="t",state="stopped"}', values: 1+0x30 }
+      - { series: 'chronik_mirror_lag_seconds{job="chronik",instance="a",topic="t"}', values: 901+0x30 }
+      - { series: 'chronik_mirror_silent_seconds{job="chronik",instance="a",topic="t"}', values: 121+0x30 }
+      - { series: 'chronik_mirror_paused_seconds{job="chronik",instance="a",topic="t"}', values: 301+0x30 }
+      - { series: 'chronik_mirror_written_at_source{job="chronik",instance="a",topic="t"}', values: 1+0x30 }
+      - { series: 'chronik_mirror_groups_on_both_sides{job="chronik",instance="a",topic="t"}', values: 1+0x30 }
       # Another node reports the same about the cluster, which gives no second alert.
       - { series: 'chronik_moves_blocked{job="chronik",instance="b"}', values: 1+0x30 }
       - { series: 'chronik_backup_age_seconds{job="chronik",instance="b"}', values: 93601+0x30 }
@@ -79,6 +85,12 @@ tests:
           - { labels: '{alertname="ChronikQueueStandsStill"}', value: 1 }
           - { labels: '{alertname="ChronikMovesBlocked"}', value: 1 }
           - { labels: '{alertname="ChronikBackupOld"}', value: 1 }
+          - { labels: '{alertname="ChronikMirrorStopped"}', value: 1 }
+          - { labels: '{alertname="ChronikMirrorBehind"}', value: 1 }
+          - { labels: '{alertname="ChronikMirrorCopierSilent"}', value: 1 }
+          - { labels: '{alertname="ChronikMirrorWritesPaused"}', value: 1 }
+          - { labels: '{alertname="ChronikMirrorSourceWritten"}', value: 1 }
+          - { labels: '{alertname="ChronikMirrorGroupOnBothSides"}', value: 1 }
 
   - name: values at their limits, old events, a single voter, and queues that advance
     interval: 1m
@@ -119,6 +131,12 @@ tests:
       - { series: 'chronik_share_start_offset{job="chronik",instance="a",group="g"}', values: 0+1x30 }
       - { series: 'chronik_moves_blocked{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_backup_age_seconds{job="chronik",instance="a"}', values: 93600+0x30 }
+      - { series: 'chronik_mirror_state{job="chronik",instance="a",topic="t",state="following"}', values: 1+0x30 }
+      - { series: 'chronik_mirror_lag_seconds{job="chronik",instance="a",topic="t"}', values: 900+0x30 }
+      - { series: 'chronik_mirror_silent_seconds{job="chronik",instance="a",topic="t"}', values: 120+0x30 }
+      - { series: 'chronik_mirror_paused_seconds{job="chronik",instance="a",topic="t"}', values: 300+0x30 }
+      - { series: 'chronik_mirror_written_at_source{job="chronik",instance="a",topic="t"}', values: 0+0x30 }
+      - { series: 'chronik_mirror_groups_on_both_sides{job="chronik",instance="a",topic="t"}', values: 0+0x30 }
       # Other programs are not reported.
       - { series: 'up{job="other",instance="a"}', values: 0+0x30 }
       - { series: 'process_open_fds{job="other",instance="a"}', values: 99+0x30 }

@@ -1,8 +1,9 @@
 //! Writers in other languages, which run the command `sequence` (see `clients/python/common.py`).
 
 use super::{KEYS, PARTITIONS, TOPIC, Written};
-use crate::client::{self, Running};
+use crate::client::{self, Client, Running};
 use crate::cluster::Cluster;
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -27,27 +28,39 @@ pub fn start(cluster: &Cluster, pause: Duration) -> Vec<ClientWriter> {
 
 /// The same for some programs. The request timeout is that of Java.
 pub fn start_at(bootstrap: &str, names: &[&'static str], pause: Duration, timeout_ms: &str) -> Vec<ClientWriter> {
-    let (keys, partitions, pause) = (KEYS.to_string(), PARTITIONS.to_string(), pause.as_millis().to_string());
     let begin = |name: &'static str| {
-        let mut options =
-            vec![("topic", TOPIC), ("name", name), ("keys", &keys), ("partitions", &partitions), ("pause-ms", &pause)];
-        if name == "java" {
-            options.extend([("idempotent", "true"), ("request-timeout-ms", timeout_ms)]);
-        }
-        Some(ClientWriter { name, running: client::client(name)?.start("sequence", bootstrap, &options) })
+        let of_java = [("idempotent", "true"), ("request-timeout-ms", timeout_ms)];
+        let more: &[_] = if name == "java" { &of_java } else { &[] };
+        Some(ClientWriter::start(&client::client(name)?, name, bootstrap, pause, more))
     };
     let writers: Vec<ClientWriter> = names.iter().copied().filter_map(begin).collect();
-    for writer in &writers {
-        writer.running.wait_for("an acknowledgement from every partition", |events| {
+    writers.iter().for_each(ClientWriter::wait_for_each_partition);
+    writers
+}
+
+impl ClientWriter {
+    /// Starts one program, with more options. `name` begins each of its values.
+    pub fn start(
+        program: &Client,
+        name: &'static str,
+        bootstrap: &str,
+        pause: Duration,
+        more: &[(&str, &str)],
+    ) -> Self {
+        let (keys, partitions, pause) = (KEYS.to_string(), PARTITIONS.to_string(), pause.as_millis().to_string());
+        let options =
+            [("topic", TOPIC), ("name", name), ("keys", &keys), ("partitions", &partitions), ("pause-ms", &pause)];
+        Self { name, running: program.start("sequence", bootstrap, &[&options, more].concat()) }
+    }
+
+    pub fn wait_for_each_partition(&self) {
+        self.running.wait_for("an acknowledgement from every partition", |events| {
             let acknowledged = events.iter().filter(|event| event["event"] == "acknowledged");
             let partitions: BTreeSet<i64> = acknowledged.filter_map(|event| event["partition"].as_i64()).collect();
             (partitions.len() == PARTITIONS as usize).then_some(())
         });
     }
-    writers
-}
 
-impl ClientWriter {
     pub fn running(&self) -> &Running {
         &self.running
     }
@@ -57,11 +70,20 @@ impl ClientWriter {
         let events = self.running.leave();
         let refused: Vec<_> = events.iter().filter(|event| event["event"] == "refused").take(5).collect();
         assert!(refused.is_empty(), "{}: values were refused: {refused:?}", self.name);
-        let place = |event: &serde_json::Value| {
-            let number = |name: &str| event[name].as_i64().expect("a number");
-            (number("value") as u64, (number("partition") as i32, number("offset")))
-        };
-        let acknowledged = events.iter().filter(|event| event["event"] == "acknowledged").map(place).collect();
-        Written { name: self.name, acknowledged, renumbered: 0 }
+        written(self.name, &events)
     }
+
+    /// Stops at once. Values may have been refused.
+    pub fn kill(self) -> Written {
+        written(self.name, &self.running.kill())
+    }
+}
+
+fn written(name: &'static str, events: &[Value]) -> Written {
+    let place = |event: &Value| {
+        let number = |name: &str| event[name].as_i64().expect("a number");
+        (number("value") as u64, (number("partition") as i32, number("offset")))
+    };
+    let acknowledged = events.iter().filter(|event| event["event"] == "acknowledged").map(place).collect();
+    Written { name, acknowledged, renumbered: 0 }
 }

@@ -182,3 +182,14 @@ fn moves_links_and_deleted_topics_are_shown() {
     // The scenario drains node 4. Each node has three replicas of `orders`.
     run_scenario("moves", || cluster.log(1), &bootstrap);
 }
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_stopped_mirror_is_shown_with_its_reason_and_its_lag() {
+    if is_missing("browser") {
+        return;
+    }
+    let broker = healthy_broker();
+    crate::monitoring::stopped_mirror(&broker.bootstrap(), HOSTILE);
+    run_scenario("mirrors", || broker.log(), &broker.bootstrap());
+}

@@ -28,6 +28,7 @@ mod java_tools;
 mod kills;
 mod main_job;
 mod metrics;
+mod mirror;
 mod mistakes;
 mod monitoring;
 mod packages;

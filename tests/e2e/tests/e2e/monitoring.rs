@@ -1,7 +1,8 @@
-//! The alert rules and the dashboard in Prometheus, and the metrics of backups and moves.
+//! The alert rules and the dashboard in Prometheus, and the metrics of backups, mirrors and moves.
 
 use chronik_client::Client;
-use chronik_core::ids::TopicId;
+use chronik_core::ids::{self, TopicId};
+use chronik_core::metadata::mirror::{Ends, MirrorChange, NewMirror, Seen, State};
 use chronik_e2e::client::{cache, chronik, is_missing, sources};
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::debian::succeeds;
@@ -97,6 +98,42 @@ fn each_rule_fires_for_its_cause_and_for_nothing_else() {
     }
     let output = promtool(&["test", "rules", &file.display().to_string()]);
     assert!(output.ok, "{}\n{}", output.stdout, output.stderr);
+}
+
+/// Creates the mirrored topic `orders` with a lag of 1,200 offsets, and stops it.
+pub fn stopped_mirror(bootstrap: &str, reason: &str) {
+    let mut client = Client::connect(bootstrap, Duration::from_secs(60)).expect("it listens");
+    let leader_epochs = vec![ids::LeaderEpoch(0)];
+    let new = NewMirror { name: "orders".into(), leader_epochs, replication_factor: -1, ..NewMirror::default() };
+    let topic = client.create_mirrors(vec![new]).expect("answered").remove(0).expect("created");
+    let seen = Seen { ends: vec![Ends { source: ids::Offset(1_200), ..Ends::default() }], ..Seen::default() };
+    client.report_mirrors(vec![(topic.id, seen)]).expect("reported");
+    let stop = MirrorChange { reason: reason.into(), ..topic.change_to(State::Stopped) };
+    client.change_mirrors(vec![stop]).expect("stopped");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn the_state_and_the_lag_of_a_mirror_survive_another_controller_and_restarts() {
+    let mut cluster = Cluster::start(3, &[]);
+    stopped_mirror(&cluster.bootstrap(), "it was truncated");
+    let is_shown = |cluster: &Cluster| {
+        let shown: Value = serde_json::from_str(&run(cluster, "mirror status --json --timeout 60", "")).expect("JSON");
+        assert_eq!(
+            json!([shown["topics"][0]["lag"], shown["topics"][0]["reason"]]),
+            json!([1_200, "it was truncated"])
+        );
+        cluster.wait("all nodes have the metric", |cluster| {
+            let mut running = cluster.ids().filter(|id| cluster.is_running(*id));
+            running.all(|id| metric(cluster, id, "chronik_mirror_lag{topic=\"orders\"}") == Some(1_200))
+        });
+    };
+    let controller = cluster.status(1).and_then(|it| it["controller"].as_u64()).expect("a controller") as usize;
+    cluster.kill(controller);
+    is_shown(&cluster);
+    cluster.restart(controller);
+    cluster.kill_all_and_restart();
+    is_shown(&cluster);
 }
 
 #[test]

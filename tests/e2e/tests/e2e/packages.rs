@@ -276,14 +276,16 @@ fn systemd_accepts_the_unit_and_its_sandbox() {
         eprintln!("NOT RUN: the unit, which systemd-analyze checks");
         return;
     }
-    let text = fs::read_to_string(source("chronik.service")).expect("the unit");
-    let home = tempfile::tempdir().expect("a temporary directory");
-    let unit = home.path().join("chronik.service");
-    // systemd-analyze checks that the executable exists.
-    let program = fs::canonicalize(binary()).expect("the broker is built").display().to_string();
-    fs::write(&unit, text.replace("/usr/bin/chronik", &program)).expect("written");
-    let said = succeeds(Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&unit));
-    assert!(!said.contains("chronik"), "{said}");
-    // 0 is no exposure, 100 is full exposure.
-    succeeds(Command::new("systemd-analyze").args(["security", "--offline=yes", "--threshold=20"]).arg(&unit));
+    for name in ["chronik.service", "chronik-mirror.service"] {
+        let text = fs::read_to_string(source(name)).expect("the unit");
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let unit = home.path().join(name);
+        // systemd-analyze checks that the executable exists.
+        let program = fs::canonicalize(binary()).expect("the broker is built").display().to_string();
+        fs::write(&unit, text.replace("/usr/bin/chronik", &program)).expect("written");
+        let said = succeeds(Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&unit));
+        assert!(!said.contains("chronik"), "{said}");
+        // 0 is no exposure, 100 is full exposure.
+        succeeds(Command::new("systemd-analyze").args(["security", "--offline=yes", "--threshold=20"]).arg(&unit));
+    }
 }

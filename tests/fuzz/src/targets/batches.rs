@@ -7,11 +7,13 @@
 use crate::target::{Seen, Target, about};
 use bytes::Bytes;
 use chronik_core::batch::{
-    Batch, Builder, CheckedBatch, Compression, HEADER_BYTES, Header, LENGTH_PREFIX_BYTES, RecordOut, Records,
-    Rejection, Rules, StreamError, TimestampType, Validation, read_records,
+    Batch, Builder, CheckedBatch, Compression, EndMarker, HEADER_BYTES, Header, LENGTH_PREFIX_BYTES, RecordOut,
+    Records, Rejection, Rules, StreamError, TimestampType, Validation, read_records,
 };
 use chronik_core::ids::{Offset, ProducerId};
 use chronik_core::metadata::topic_config::CompressionPolicy;
+use chronik_core::partition::mirrored::CopiedBatch;
+use chronik_core::partition::producers::Producers;
 use chronik_core::time::Timestamp;
 use chronik_host::compression::{InflateError, deflate, inflate, with_decompressor};
 use chronik_host::kafka::recode::{self, BatchCheck, BatchRequirements};
@@ -119,6 +121,18 @@ fn look_at(taken: &Batch, sent: &Batch, topic: &Topic) {
     }
 }
 
+/// Handles the bytes like the batches of a mirror's source. Those that are accepted keep their records and a valid checksum, and
+/// a partition's producers can take them unchecked.
+fn copy(sent: &Bytes) {
+    let (mut rest, mut producers) = (sent.clone(), Producers::default());
+    for copied in CopiedBatch::all_of(sent.clone()).unwrap_or_default() {
+        let (copied, sent) = (copied.batch(), Batch::split_from(&mut rest).expect("it was accepted"));
+        assert!(copied.is_intact() && copied.records == sent.records, "the copy differs");
+        assert_eq!(copied.header.is_idempotent(), sent.header.is_idempotent());
+        producers.note(&copied.header, EndMarker::of(copied), NOW, Offset::ZERO);
+    }
+}
+
 fn batch(records: usize, value: &[u8]) -> Batch {
     let mut builder = Builder::new(NOW).idempotent(ProducerId(7), 0, 3);
     for _ in 0..records {
@@ -162,6 +176,7 @@ impl Target for Batches {
             });
             (batch, outcome.map_err(|error| std::mem::discriminant(&error)))
         });
+        copy(&sent);
         match topic.judge(&sent) {
             Ok(taken) => {
                 let Some((batch, outcome)) = opened else { panic!("an invalid batch was accepted") };

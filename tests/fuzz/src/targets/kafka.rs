@@ -156,7 +156,7 @@ shapes! {
         expire_delegation_token::ExpireDelegationTokenRequest
         describe_delegation_token::DescribeDelegationTokenRequest
         describe_user_scram_credentials::DescribeUserScramCredentialsRequest
-        alter_user_scram_credentials::AlterUserScramCredentialsRequest;
+        alter_user_scram_credentials::AlterUserScramCredentialsRequest chronik_mirror::ChronikMirrorRequest;
     embedded
         ConsumerProtocolSubscription 0..=3;
         ConsumerProtocolAssignment 0..=3;

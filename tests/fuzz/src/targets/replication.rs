@@ -303,7 +303,7 @@ fn role_change(choice: u8, epoch: LeaderEpoch) -> RoleChange {
     let part = if choice & 1 == 0 {
         Part::Follow { leader: Some(OTHERS[0]), unclean_epoch: (choice & 4 != 0).then_some(epoch) }
     } else {
-        Part::Lead { membership, lag_max: Duration::from_secs(10), floor: Default::default() }
+        Part::Lead { membership, lag_max: Duration::from_secs(10), floor: Default::default(), read_only: None }
     };
     let durability = if choice & 2 == 0 { Durability::Fsync } else { Durability::Replicated };
     // The topic's flush settings have different effects with each durability.

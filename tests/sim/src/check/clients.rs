@@ -51,7 +51,7 @@ impl Rule for AcknowledgedBatches {
                     format!("{log}: the leader no longer knows the offset of {sequence} from producer {producer}"),
                 )
             }
-            Fact::Stands { replica, status } if status.leads => {
+            Fact::Stands { replica, status } if status.leads && !cluster.has_copies => {
                 let Some(history) = cluster.histories.get(&replica.log) else { return Ok(()) };
                 let Checked { upto, last, reconciled } = self.checked.entry(replica.log).or_default();
                 if *reconciled != history.reconciled {

@@ -122,6 +122,8 @@ pub struct ClusterState {
     pub is_volatile: bool,
     /// An operator reassigns partitions.
     pub is_reassigned: bool,
+    /// Logs have batches of another cluster, whose sequence numbers may have gaps.
+    pub has_copies: bool,
     /// The range that was committed by the last event.
     pub just_committed: Option<(Offset, Offset)>,
     /// The group's last acknowledged offsets.

@@ -41,7 +41,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Time-out for a response.
-const PATIENCE: Duration = Duration::from_secs(3);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(3);
 /// Time that a broker waits until a produce request is replicated.
 const REQUEST_TIMEOUT_MS: i32 = 2_000;
 /// The number of batches per producer that a broker remembers.
@@ -90,13 +90,13 @@ fn any_key(rng: &mut Rng) -> [u8; 1] {
 
 impl Simulation {
     /// A running node, as one of a client's bootstrap servers.
-    fn any_node(&self) -> Option<NodeId> {
+    pub(crate) fn any_node(&self) -> Option<NodeId> {
         let nodes = self.running();
         self.sim.roll(|rng| rng.pick(&nodes).map(|node| node.context.node))
     }
 
     /// Asks any broker for the leader of a partition.
-    async fn leader_of(&self, client: &Client, log: LogId) -> Option<KnownLeader> {
+    pub(crate) async fn leader_of(&self, client: &Client, log: LogId) -> Option<KnownLeader> {
         let topic = MetadataRequestTopic { topic_id: Uuid(log.topic.0), name: None };
         let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
         let response = client.call(self.any_node()?, METADATA, &request, PATIENCE).await?;
@@ -110,7 +110,7 @@ impl Simulation {
     }
 
     /// Asks any broker for a coordinator.
-    async fn coordinator_of(&self, client: &Client, key_type: i8, key: Str) -> Option<NodeId> {
+    pub(crate) async fn coordinator_of(&self, client: &Client, key_type: i8, key: Str) -> Option<NodeId> {
         let request = FindCoordinatorRequest { key_type, coordinator_keys: vec![key], ..Default::default() };
         let found = client.call(self.any_node()?, FIND_COORDINATOR, &request, PATIENCE).await?;
         found.coordinators.first().filter(|found| found.error_code == 0).map(|found| NodeId(found.node_id))

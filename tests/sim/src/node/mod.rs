@@ -110,6 +110,8 @@ pub struct NodeSettings {
     /// The default of `chronik.durability`.
     pub durability: Durability,
     pub compaction: Timing,
+    /// How often retention is applied, if that is within a run.
+    pub retention_every: Option<Duration>,
     /// Users have only the rights that they were given, and quotas.
     pub authorizes: bool,
     /// Clients use the schema registry.
@@ -196,6 +198,9 @@ fn config(node: NodeId, settings: &NodeSettings, nodes: &[NodeId]) -> Config {
             (millis(store::TIMEOUT), millis(settings.tiers.delete_delay));
         // Records have the timestamp 1, so only their size makes them expire.
         (config.topics.retention_ms, config.topics.retention_check_interval_ms) = (Millis(-1), Millis(3_000));
+    }
+    if let Some(every) = settings.retention_every {
+        config.topics.retention_check_interval_ms = millis(every);
     }
     config.replication.replica_lag_max_ms = millis(settings.lag_max);
     config.groups.offsets_partitions = 2;

@@ -74,7 +74,7 @@ impl Simulation {
     /// Asks any node to finalize all features, or the first few.
     async fn finalize(&self, client: &Client, image: &Image) {
         let Some(node) = self.sim.roll(|rng| rng.pick(&self.present()).copied()) else { return };
-        let count = self.sim.roll(|rng| rng.between(1, FEATURES.len() as u64 + 2)) as usize;
+        let count = self.sim.roll(|rng| rng.between(1, FEATURES.len() as u64 + 1)) as usize;
         let update = |feature: &Feature| FeatureUpdateKey {
             feature: feature.name.into(),
             max_version_level: feature.latest,

@@ -170,3 +170,20 @@ fn nodes_return_after_their_replicas_have_moved_and_after_they_lacked_an_engine(
     }
     panic!("no run has both faults");
 }
+
+#[test]
+fn mirrored_topics_are_switched_and_returned_despite_crashes() {
+    /// Not every run has all commands.
+    const RUNS_MAX: u64 = 30;
+    let mirror = Reduction(vec![Part::Unmirrored]);
+    let mut missing = vec!["topic switched", "topic returned", "marker written back", "command or copier crashed"];
+    for seed in 1..=RUNS_MAX {
+        let outcome = run_reduced(seed, TraceOutput::Silent, &mirror, None);
+        assert_eq!(outcome.violation, None, "seed {seed}: {}", outcome.described);
+        missing.retain(|event| !outcome.seen.contains_key(event) && !outcome.faults.contains_key(event));
+        if missing.is_empty() {
+            return assert_eq!(run_reduced(seed, TraceOutput::Silent, &mirror, None).trace_hash, outcome.trace_hash);
+        }
+    }
+    panic!("no run has {missing:?}");
+}

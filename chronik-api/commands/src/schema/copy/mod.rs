@@ -15,6 +15,7 @@ use crate::ClientArgs;
 use crate::announce::DryRun;
 use crate::cluster_choice::without_protocols;
 use crate::output::{self, Failure, counted, printable};
+use crate::signals::stop_when_asked;
 use catalog::Catalog;
 use chronik_client::Client;
 use clap::{ArgGroup, Args};
@@ -130,7 +131,7 @@ fn copy(source: Catalog, target: &mut Registry, options: &Options) -> Result<(),
             (report.copied, report.deleted) = (plan.versions.len(), plan.deletions.len());
             report.settings = plan.configs.len() + plan.modes.len();
         } else {
-            done = write::write(&plan, &source, &known, target, &mut report);
+            done = write::write(&plan, &source, &known, target, &mut report, stop_when_asked()?);
         }
     }
     // After a failure, too: it says how much was copied.
@@ -144,6 +145,34 @@ fn copy(source: Catalog, target: &mut Registry, options: &Options) -> Result<(),
         (false, false) => Err(Failure::failed(format!("the copy is incomplete, because of {problems}"))),
         (false, true) => printed,
     })
+}
+
+/// Fails unless both registries answer, so that a mirror with a wrong URL or login does not start.
+pub(crate) fn check_registries(source: &mut Registry, target: &mut Registry) -> Result<(), Failure> {
+    source.own_config("").map_err(failure("reading the registry of the source"))?;
+    target.own_config("").map(drop).map_err(failure("reading the registry of this cluster"))
+}
+
+/// Copies all that can be copied, for a mirror. It prints no report, but adds lines for people.
+pub(crate) fn follow(source: &mut Registry, target: &mut Registry, lines: &mut Vec<String>) -> Result<(), Failure> {
+    let source = read_source(source)?;
+    let known = Catalog::read(target, &source).map_err(failure("reading the target"))?;
+    let (plan, mut report) = Plan::new(&source, &known);
+    // If the process ends meanwhile, the next copy restores the mode of the subject.
+    let done = write::write(&plan, &source, &known, target, &mut report, Default::default());
+    let (copied, all) = (counted(report.copied, "schema version"), report.copied + report.present);
+    lines.extend((report.copied > 0).then(|| format!("copied {copied}, which makes {all}")));
+    let notes =
+        report.problems.iter().chain(&report.warnings).cloned().chain(report.changed_guids.iter().map(changed_guid));
+    lines.extend(notes.take(LINES_MAX).map(|note| format!("schemas: {note}")));
+    done
+}
+
+/// The warning for an entry of [`Report::changed_guids`].
+fn changed_guid(entry: &Value) -> String {
+    let [subject, version, from] = ["subject", "version", "from"].map(|field| output::cell(&entry[field]));
+    let to = entry["to"].as_str().map_or("no guid".into(), |to| format!("the guid {to}"));
+    format!("version {version} of {subject} has {to} in the target. Records that name {from} cannot be read there")
 }
 
 /// What a copy has done and found.
@@ -178,14 +207,7 @@ impl Report {
             });
             return options.dry_run.print(client, object);
         }
-        let guid = |it: &Value| {
-            let [subject, version, from] = ["subject", "version", "from"].map(|field| output::cell(&it[field]));
-            let to = it["to"].as_str().map_or("no guid".into(), |to| format!("the guid {to}"));
-            format!(
-                "version {version} of {subject} has {to} in the target. Records that name {from} cannot be read there"
-            )
-        };
-        let guids: Vec<String> = changed_guids.iter().map(guid).collect();
+        let guids: Vec<String> = changed_guids.iter().map(changed_guid).collect();
         for (kind, lines) in [("warning", warnings), ("warning", &guids), ("problem", problems)] {
             lines
                 .iter()

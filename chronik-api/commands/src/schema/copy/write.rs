@@ -9,7 +9,6 @@ use super::Report;
 use super::catalog::{Catalog, Key, context_of, named, needs};
 use super::plan::{IMPORT, Plan};
 use crate::output::{self, Failure};
-use crate::signals::stop_when_asked;
 use chronik_client::schemas::{Error, Request, Schema, Source, code};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -59,8 +58,8 @@ pub(super) fn write(
     known: &Catalog,
     target: &mut Registry,
     report: &mut Report,
+    stop: Arc<AtomicBool>,
 ) -> Result<(), Failure> {
-    let stop = stop_when_asked()?;
     let mut writer =
         Writer { plan, source, known, target, report, opened: None, is_importing: false, is_strict: false, stop };
     let done = writer.reserve_ids().and_then(|()| writer.versions()).and_then(|()| writer.settings());

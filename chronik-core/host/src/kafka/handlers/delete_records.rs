@@ -2,16 +2,19 @@
 
 pub use chronik_proto_kafka::api::delete_records::DeleteRecordsRequest;
 
+use crate::kafka::broker::Broker;
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
 use crate::kafka::reading::read_error;
 use crate::kafka::resolve;
+use crate::partitions::Partition;
 use crate::remote::RemoteError;
 use chronik_core::ids::Offset;
 use chronik_core::metadata::remote::Commit;
 use chronik_core::security::Operation;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::delete_records::*;
+use std::sync::Arc;
 
 const HIGH_WATERMARK: i64 = -1;
 
@@ -51,6 +54,10 @@ async fn delete(call: &Call, topic: &str, requested: &DeleteRecordsPartition) ->
         if topic.config.cleanup_policy.compact && !topic.config.cleanup_policy.delete {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
+        // Its log start follows that of the source, and a return needs all records since the switch.
+        if topic.is_tied_to_source() {
+            return Err(ErrorCode::POLICY_VIOLATION);
+        }
         resolve::leader(&call.broker, topic, requested.partition_index)?
     };
     let position = partition.status();
@@ -59,6 +66,12 @@ async fn delete(call: &Call, topic: &str, requested: &DeleteRecordsPartition) ->
         offset if offset < 0 || offset > position.high_watermark.0 => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
         offset => Offset(offset),
     };
+    move_start(&call.broker, &partition, upto).await
+}
+
+/// Deletes the records of a leader below `upto`, which is committed. Returns the new log start.
+pub(super) async fn move_start(broker: &Broker, partition: &Arc<Partition>, upto: Offset) -> Result<Offset, ErrorCode> {
+    let position = partition.status();
     // Records that a lower retention has hidden are deleted for good as well.
     if upto <= partition.whole_status().log_start {
         return Ok(position.log_start);
@@ -66,7 +79,7 @@ async fn delete(call: &Call, topic: &str, requested: &DeleteRecordsPartition) ->
     if partition.tier().is_some() {
         // The local log and the objects follow the new start.
         let commit = Commit { log: partition.id(), epoch: position.epoch, start: upto, head: None };
-        return match call.broker.remote.commit(commit).await {
+        return match broker.remote.commit(commit).await {
             Ok(()) => Ok(upto.max(position.log_start)),
             Err(RemoteError::Outdated) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Err(_) => Err(ErrorCode::REQUEST_TIMED_OUT),
@@ -76,12 +89,12 @@ async fn delete(call: &Call, topic: &str, requested: &DeleteRecordsPartition) ->
     // is slow to receive, and drops them when it ends.
     let trimmed = {
         let partition = partition.clone();
-        call.broker.runtime.spawn_with_result(async move { partition.trim(upto).await })
+        broker.runtime.spawn_with_result(async move { partition.trim(upto).await })
     };
     match trimmed.await {
-        Ok(trimmed) => trimmed
-            .map(|start| start.max(position.log_start))
-            .map_err(|failure| read_error(&call.broker, &partition, failure)),
+        Ok(trimmed) => {
+            trimmed.map(|start| start.max(position.log_start)).map_err(|failure| read_error(broker, partition, failure))
+        }
         // The runtime is stopping.
         Err(_) => std::future::pending().await,
     }

@@ -327,8 +327,16 @@ async fn read(
         outcome.code = ErrorCode::OFFSET_OUT_OF_RANGE;
         return Ok(outcome);
     }
-    if target.wanted.last_fetched_epoch >= 0 {
-        let requested = LeaderEpoch(target.wanted.last_fetched_epoch);
+    let requested = LeaderEpoch(target.wanted.last_fetched_epoch);
+    if requested.0 >= 0
+        && let Some(log) = partition.mirrored().filter(|log| log.is_of_source(requested))
+    {
+        match reading::end_of_source_epochs(&call.broker, &partition, log) {
+            Some(end) if end < from => return Ok(Outcome { diverging: Some((requested, end)), ..outcome }),
+            Some(_) => {}
+            None => return Ok(Outcome { is_downloading: true, ..outcome }),
+        }
+    } else if requested.0 >= 0 {
         let mut end = partition.with_epochs(|epochs, log_end| epochs.end_for_client(requested, log_end));
         // An epoch that is older than the local log seems to end at its start, but may end among the uploaded records.
         if partition.tier().is_some() && end.is_some_and(|(_, end)| end <= partition.log_state().start) {
@@ -352,7 +360,10 @@ async fn read(
         }
     }
     if from > status.log_end {
-        outcome.code = ErrorCode::OFFSET_OUT_OF_RANGE;
+        // A consumer that has come from the source of a mirror may be ahead of the copy. It waits, and keeps its position.
+        if partition.mirrored().is_none_or(|log| log.own_epoch.is_some()) {
+            outcome.code = ErrorCode::OFFSET_OUT_OF_RANGE;
+        }
         return Ok(outcome);
     }
     outcome.nearer = nearer(call, &partition, from, &parameters.rack);

@@ -10,6 +10,7 @@ pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
 pub mod api_versions;
 pub mod chronik_backup;
+mod chronik_mirror;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
 pub mod create_partitions;
@@ -147,11 +148,12 @@ pub static APIS: &[Api] = &[
 /// The APIs that Kafka does not have. They are not advertised, since only the commands and nodes use them.
 pub static BACKUP: Api = api::<chronik_backup::ChronikBackupRequest>();
 static OPERATION: Api = api::<ChronikOperationRequest>();
+static MIRROR: Api = api::<chronik_mirror::ChronikMirrorRequest>();
 
 /// Finds the API with this key.
 pub fn find(key: i16) -> Option<&'static Api> {
     let of_kafka = APIS.binary_search_by_key(&key, |api| api.key).ok().map(|at| &APIS[at]);
-    of_kafka.or_else(|| [&BACKUP, &OPERATION].into_iter().find(|api| api.key == key))
+    of_kafka.or_else(|| [&BACKUP, &OPERATION, &MIRROR].into_iter().find(|api| api.key == key))
 }
 
 #[cfg(test)]

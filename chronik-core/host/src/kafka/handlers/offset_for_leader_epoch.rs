@@ -5,7 +5,7 @@ pub use chronik_proto_kafka::api::offset_for_leader_epoch::OffsetForLeaderEpochR
 
 use crate::kafka::fetch_sessions::TopicRef;
 use crate::kafka::handler::{Call, Handler, Reply};
-use crate::kafka::reading::with_uploaded_epochs;
+use crate::kafka::reading::{end_of_source_epochs, with_uploaded_epochs};
 use crate::kafka::resolve;
 use chronik_core::ids::LeaderEpoch;
 use chronik_core::security::{Operation, Resource};
@@ -41,9 +41,13 @@ fn find(call: &Call, topic: &str, requested: &OffsetForLeaderPartition) -> Resul
     let (current, epochs, log_end) = known.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     resolve::check_leader_epoch(requested.current_leader_epoch, current.0)?;
     let asked = LeaderEpoch(requested.leader_epoch);
-    let epochs =
-        with_uploaded_epochs(&call.broker, &partition, asked, epochs).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
-    let end = epochs.end_for_client(asked, log_end);
+    let end = match partition.mirrored().filter(|log| log.is_of_source(asked)) {
+        Some(log) => end_of_source_epochs(&call.broker, &partition, log).map(|end| Some((asked, end))),
+        None => {
+            with_uploaded_epochs(&call.broker, &partition, asked, epochs).map(|it| it.end_for_client(asked, log_end))
+        }
+    };
+    let end = end.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
     let (leader_epoch, end_offset) = end.map_or((-1, -1), |(epoch, end)| (epoch.0, end.0));
     Ok(EpochEndOffset { error_code: 0, partition: requested.partition, leader_epoch, end_offset })
 }

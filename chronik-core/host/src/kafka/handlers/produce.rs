@@ -434,12 +434,7 @@ fn take_acks(entries: &mut [Entry]) -> bool {
 
 impl From<Abandoned> for PartitionError {
     fn from(why: Abandoned) -> Self {
-        let code = match why {
-            Abandoned::LogFailed => ErrorCode::KAFKA_STORAGE_ERROR,
-            Abandoned::Resigned => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            Abandoned::TooFewInSync => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
-        };
-        PartitionError::new(code, why.to_string())
+        PartitionError::new(why.code(), why.to_string())
     }
 }
 

@@ -1,6 +1,6 @@
 //! The handlers of the host's operations. The larger ones are in [`move_report`] and [`undo`].
 
-use super::{Operations, Outcome, ask, invalid, moves};
+use super::{Operations, Outcome, ask, invalid, mirrors, moves};
 use crate::cluster::balancing::LoadSource;
 use crate::cluster::load;
 use crate::error_codes::{KafkaError, with_message};
@@ -40,6 +40,11 @@ impl Default for Operations {
         all.serve(why_unreadable);
         all.serve(own_load);
         all.serve(registry::handle);
+        all.serve(mirrors::describe);
+        all.serve(mirrors::create);
+        all.serve(mirrors::change);
+        all.serve(mirrors::store_epochs);
+        all.serve(mirrors::report);
         all.serve(|call, DescribeShares {}| async move { Ok(shares::report(call.broker.shares.samples())) });
         all
     }

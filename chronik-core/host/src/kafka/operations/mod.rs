@@ -8,6 +8,7 @@
 
 pub(super) mod earlier;
 mod handlers;
+mod mirrors;
 mod moves;
 
 use super::broker::Broker;
@@ -16,6 +17,7 @@ use crate::cluster::forward;
 use crate::error_codes::{CodeAndMessage, with_message};
 use crate::runtime::lock;
 use bytes::Bytes;
+use chronik_client::operations::{ChangeMirrors, CreateMirrors, ReportMirrors, StoreSourceEpochs};
 use chronik_client::operations::{Operation, Place, Right, Schemas};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::requests::Answer;
@@ -32,8 +34,10 @@ pub use handlers::share_samples;
 
 /// The size of a client's request. The largest one is the plan of a rebalance, with 32 KiB.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
-/// The same for the schema registry: a schema of 1 MiB with its escapes, references and metadata.
-const SCHEMAS_BYTES_MAX: usize = 4 << 20;
+/// The same for a schema of 1 MiB with its escapes, references and metadata, and for thousands of mirrored topics.
+const LARGE_BYTES_MAX: usize = 4 << 20;
+const LARGE: [&str; 5] =
+    [Schemas::NAME, CreateMirrors::NAME, ChangeMirrors::NAME, StoreSourceEpochs::NAME, ReportMirrors::NAME];
 
 /// The report of an operation, or its refusal.
 pub type Outcome<T> = Result<T, CodeAndMessage>;
@@ -112,7 +116,7 @@ async fn run(ChronikOperationRequest { name, request }: ChronikOperationRequest,
     if place == Place::Controller && !call.broker.is_controller() && !call.broker.metadata.image().has_operations() {
         return Err(unsupported("cannot be forwarded to the controller before `chronik cluster upgrade --finalize`"));
     }
-    let bytes_max = if *name == *Schemas::NAME { SCHEMAS_BYTES_MAX } else { REQUEST_BYTES_MAX };
+    let bytes_max = if LARGE.contains(&&*name) { LARGE_BYTES_MAX } else { REQUEST_BYTES_MAX };
     if request.len() > bytes_max && !call.is_node() {
         return Err(invalid(format!("the request has {} bytes; the limit is {bytes_max}", request.len())));
     }

@@ -99,6 +99,9 @@ async fn find_topic(own: &OwnRequests, name: &str) -> Result<Arc<Topic>, Failure
         }
     }
     match broker.metadata.image().topic(name) {
+        Some(topic) if topic.mirror_state().is_some_and(|state| !state.accepts_writes()) => Err(Failure::Temporary(
+            format!("{name} is mirrored and takes no records now; switch it, or give the group another topic"),
+        )),
         Some(topic) if topic.config.takes_dead_letters => Ok(topic.clone()),
         Some(_) => {
             refuse(format!("{name} is no dead-letter topic; run `chronik topic configure {name} {ENABLE}=true`"))

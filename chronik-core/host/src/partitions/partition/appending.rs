@@ -4,7 +4,7 @@ use super::completions::WRITING;
 use super::{AckReceiver, Partition};
 use crate::partitions::ack_latency::{AckSampleSlot, AppendedBatch};
 use crate::runtime::lock;
-use chronik_core::batch::CheckedBatch;
+use chronik_core::batch::{CheckedBatch, Header};
 use chronik_core::driver::{AppendError, Found, Placed};
 use chronik_core::ids::{LeaderEpoch, ProducerId};
 use chronik_core::partition::leader::{Acks, Leader};
@@ -58,8 +58,7 @@ impl Partition {
         let AppendOptions { acks, verified, epoch } = options.into();
         let is_sampled = acks != Acks::None && self.ack_sampler.is_due(now.monotonic);
         let request = if is_sampled { slot.arrival() } else { None }.map(|arrival| (arrival, Instant::now()));
-        let bytes = batch.header().size_bytes() as u64;
-        let records = u64::from(batch.header().records_count.unsigned_abs());
+        let header = *batch.header();
         let (key, receiver) = match acks {
             Acks::None => (None, None),
             _ => {
@@ -88,11 +87,7 @@ impl Partition {
             (placed, ack_sample, self.send(driver.take_host_effects()), sync_deadline)
         };
         if placed.found == Found::New {
-            self.uncheckpointed_bytes.fetch_add(bytes, Ordering::Relaxed);
-            self.metrics.produced_batches.one();
-            self.metrics.produced_bytes.add(bytes);
-            self.traffic[0].add(bytes);
-            self.metrics.produced_records.add(records);
+            self.count_appended(&header);
         }
         self.run_effects(outward);
         // An engine that writes synchronously reports no completion, which would set the timer.
@@ -101,6 +96,16 @@ impl Partition {
             slot.put(ack_sample);
         }
         Ok((placed, receiver))
+    }
+
+    #[inline]
+    pub(super) fn count_appended(&self, header: &Header) {
+        let bytes = header.size_bytes() as u64;
+        self.uncheckpointed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.metrics.produced_batches.one();
+        self.metrics.produced_bytes.add(bytes);
+        self.traffic[0].add(bytes);
+        self.metrics.produced_records.add(u64::from(header.records_count.unsigned_abs()));
     }
 
     /// Like [`Partition::append`] for a batch that the log has already. Returns `None` for any other, and appends nothing.
@@ -150,7 +155,7 @@ impl Partition {
     }
 
     /// The reason for the caller whose append was refused.
-    fn refusal(&self, why: AppendError) -> AppendError {
+    pub(super) fn refusal(&self, why: AppendError) -> AppendError {
         if let AppendError::Log(Refused::Full) = why {
             self.report_no_room();
         }

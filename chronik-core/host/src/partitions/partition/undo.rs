@@ -55,9 +55,11 @@ impl Partition {
         }
     }
 
-    /// On the leader, aborts the transactions that were open when the topic was deleted. Call it until it has succeeded.
+    /// On the leader, aborts the transactions that were open when the topic was deleted, or when it ceased to follow its source.
+    /// Call it until it has succeeded.
     pub fn abort_after_restore(self: &Arc<Self>) {
-        let Some(restored) = lock(&self.marks).restored else { return };
+        let own_epoch = self.mirrored().and_then(|log| log.own_epoch);
+        let Some(restored) = lock(&self.marks).restored.max(own_epoch) else { return };
         if self.with_leader(|leader| leader.producers().transactions().any_open()) != Some(true) {
             return;
         }
@@ -65,12 +67,8 @@ impl Partition {
         self.write();
         if let Ok(transactions @ 1..) = aborted {
             let (topic, partition) = (self.topic(), self.index());
-            tracing::warn!(
-                topic,
-                partition,
-                transactions,
-                "aborted transactions that were open when the topic was deleted"
-            );
+            let when = if own_epoch == Some(restored) { "ceased to follow its source" } else { "was deleted" };
+            tracing::warn!(topic, partition, transactions, "aborted transactions that were open when the topic {when}");
         }
     }
 

@@ -2,9 +2,11 @@
 
 use super::apis::{NO_CLUSTER, NO_TOPIC, Row, T, row};
 use super::broker::TestBroker;
+use chronik_client::operations::mirrors::{pack, unpack};
 use chronik_client::operations::reports::Text;
 use chronik_client::operations::*;
 use chronik_core::ids::TopicId;
+use chronik_core::metadata::mirror::{NewMirror, State};
 use chronik_core::metadata::undo::{Command, Restore};
 use chronik_core::security::Operation::{self as Access, *};
 use chronik_core::security::Resource::{self, Cluster};
@@ -49,6 +51,7 @@ pub fn rows() -> Vec<Row> {
         needing(&[(ClusterAction, Cluster)], WhyUnreadable { topic_id: id.0, partition: 0, offset: 0 }, done),
         needing(&[(ClusterAction, Cluster)], DescribeLoad {}, invalid),
         needing(&[(ClusterAction, Cluster)], DescribeShares {}, done),
+        needing(&[], DescribeMirrors {}, done),
     ]
 }
 
@@ -62,6 +65,39 @@ async fn the_audit_log_has_the_name_of_the_operation() {
         events.iter().map(|it| (&*it.api, it.change.is_some())).collect::<Vec<_>>(),
         [("Undo", false), ("Undo", true)]
     );
+}
+
+#[tokio::test]
+async fn only_super_users_change_mirrors_and_the_audit_log_has_each_state() {
+    let broker = TestBroker::start(false).await;
+    let new = NewMirror {
+        name: "m".into(),
+        leader_epochs: vec![Default::default()],
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let create = CreateMirrors { topics: pack([new]) }.encode();
+    let report = ReportMirrors { topics: Vec::new() }.encode();
+    let others = [ChangeMirrors { changes: Vec::new() }.encode(), StoreSourceEpochs { topics: Vec::new() }.encode()];
+    broker.set_rules("tester", &[Alter, Create, ClusterAction].map(|access| (true, access, Cluster))).await;
+    for request in [&create, &report].into_iter().chain(&others) {
+        assert_eq!(broker.ask("tester", 0, request).await.error_code, NO_CLUSTER.0, "{}", request.name);
+        assert_eq!(broker.events("tester", 0, request).await.len(), 1, "the refusal is recorded");
+    }
+    let states = async |request: &ChronikOperationRequest| {
+        let changes = broker.events("admin", 0, request).await.into_iter().map(|it| it.change.expect("a change"));
+        Vec::from_iter(changes.map(|it| format!("{} {}", it.before.unwrap_or_default(), it.after.unwrap_or_default())))
+    };
+    assert_eq!(states(&create).await, [" following"]);
+    assert!(states(&create).await.is_empty() && states(&report).await.is_empty());
+    let described = async |user: &str| {
+        unpack(DescribeMirrors::decode(&broker.ask(user, 0, &DescribeMirrors {}.encode()).await, "").expect("a report"))
+    };
+    assert_eq!(described("tester").await, []);
+    broker.set_rules("tester", &[(true, Describe, Resource::Topic("m"))]).await;
+    let change = ChangeMirrors { changes: pack([described("tester").await[0].change_to(State::Switching)]) }.encode();
+    assert_eq!(states(&change).await, ["following switching"]);
+    assert_eq!(broker.ask("admin", 0, &change).await.error_code, ErrorCode::INVALID_UPDATE_VERSION.0);
 }
 
 #[tokio::test]

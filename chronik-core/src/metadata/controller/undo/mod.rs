@@ -28,6 +28,11 @@ pub enum UndoError {
     NameTaken(String),
     #[error("The schema registry has a topic with the name '{0}' now, which cannot be replaced.")]
     NameOfRegistry(String),
+    #[error(
+        "A mirrored topic has the name '{0}' now, and its switch or return is not complete. Complete or cancel it first; \
+         `chronik mirror status` says how."
+    )]
+    NameOfMirror(String),
     #[error("Topic '{name}' collides with the existing topic '{existing}'. Delete that one first.")]
     Collides { name: String, existing: String },
     #[error("{0}")]

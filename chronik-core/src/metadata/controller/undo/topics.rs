@@ -5,7 +5,7 @@
 //! the usual rules, in a later leader epoch.
 
 use super::{UndoError, erase, has_undo};
-use crate::ids::{LogId, NodeId, TopicId};
+use crate::ids::{LeaderEpoch, LogId, NodeId, TopicId};
 use crate::metadata::controller::draft::Draft;
 use crate::metadata::controller::partition_state::Lead;
 use crate::metadata::controller::{Decision, PARTITIONS_PER_REQUEST_MAX, no_room};
@@ -90,6 +90,9 @@ pub(super) fn restore(image: &Image, topic: &Topic, how: Restore, now: Timestamp
         if !how.replaces {
             return Err(UndoError::NameTaken(name));
         }
+        if present.mirror.as_ref().is_some_and(|mirror| mirror.is_in_procedure()) {
+            return Err(UndoError::NameOfMirror(name));
+        }
         // The restored topic makes room for the replaced one.
         let mut others = Draft::new(image);
         others.push(erase(topic));
@@ -105,6 +108,11 @@ pub(super) fn restore(image: &Image, topic: &Topic, how: Restore, now: Timestamp
         undo.marks.entry(partition).or_default().restored = Some(state.leader_epoch);
     }
     draft.push(undo.to_record(topic.id));
+    // Each partition gets its leader in the next epoch.
+    let epochs = topic.partitions.iter().map(|state| LeaderEpoch(state.leader_epoch.0.saturating_add(1)));
+    if let Some(mirror) = &topic.mirror {
+        draft.push(mirror.restored(epochs, now).to_record(topic.id));
+    }
     let (mut incomplete, mut awaited) = (Vec::new(), BTreeSet::new());
     for (partition, was) in (0..).zip(&topic.partitions) {
         let target = with_present_replicas(image, topic, was).ok_or(UndoError::NoReplicas(partition))?;

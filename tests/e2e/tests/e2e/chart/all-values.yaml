@@ -25,6 +25,7 @@ plugins:
   - { name: copied, image: plugin, path: /plugin.so, options: { size: 1 }, required: false }
   - { name: in-image, path: /usr/lib/plugin.so }
 backup: { schedule: 0 3 * * *, keep: 0, className: slow }
+mirror: { from: "kafka:9092", topics: ["orders*"], secret: old, options: [--rate=50MB] }
 replace: 3
 recover: { inspect: true, node: 1, directoryId: -AAAAAAAAAAAAAAAAAAAAA }
 resources: { limits: { memory: 2Gi } }

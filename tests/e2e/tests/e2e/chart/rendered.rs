@@ -48,6 +48,8 @@ fn values_reach_their_places() {
     }
     let service = all.get("Service", "c-2-external");
     let job = &all.get("CronJob", "c-backup")["spec"]["jobTemplate"]["spec"]["template"];
+    let mirror = &all.get("Deployment", "c-mirror")["spec"];
+    let copier = &mirror["template"]["spec"];
     let apart = &pod["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
     for (found, expected) in [
         (
@@ -73,6 +75,19 @@ fn values_reach_their_places() {
         (&broker["envFrom"][0]["secretRef"]["name"], json!("variables")),
         (&job["metadata"]["labels"]["app.kubernetes.io/name"], json!("chronik-job")),
         (&job["spec"]["containers"][0]["args"][3], json!("--keep=0")),
+        (&mirror["selector"]["matchLabels"]["app.kubernetes.io/name"], json!("chronik-mirror")),
+        (&mirror["template"]["metadata"]["labels"]["app.kubernetes.io/name"], json!("chronik-mirror")),
+        (&copier["restartPolicy"], json!("Always")),
+        (&copier["volumes"][1]["secret"]["secretName"], json!("old")),
+        (
+            &json!(items(&copier["containers"][0]["args"])[2..6]),
+            json!([
+                "--from=kafka:9092",
+                "orders*",
+                "--rate=50MB",
+                "--source-config=/etc/chronik/source/client.properties"
+            ]),
+        ),
     ] {
         assert_eq!(*found, expected);
     }
@@ -152,6 +167,8 @@ fn wrong_values_are_refused() {
         ("remote.url=s3://a,remote.workloadIdentity=true", "needs a service account"),
         ("backup.schedule=@daily,secrets.firstUser=a", "needs secrets.client"),
         ("plugins[0].name=a,plugins[0].path=/a,config=[[storage.plugins]]", "would replace"),
+        ("mirror.from=a:1,secrets.firstUser=a", "needs secrets.client"),
+        ("mirror.secret=a", "without mirror.from"),
         ("replace=4", "the last node is 3"),
         ("nodes=1,replace=1", "runs alone"),
         ("recover.node=1", "only valid together"),

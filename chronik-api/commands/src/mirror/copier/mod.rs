@@ -1,0 +1,235 @@
+//! Copies the records of mirrored topics. The rules are in [`chronik_core::mirror::copying`].
+//!
+//! - [`routes`]: finds the leaders in both clusters, and stops topics.
+//! - [`lane`]: copies the partitions of one leader at the source. [`asking`]: its requests there.
+//!
+//! The position of a copier is the end of the log here. So it can be killed at any time, and several can run at once.
+
+mod asking;
+mod lane;
+mod routes;
+
+pub use lane::{Lane, Progress, Round};
+pub use routes::{Route, Router};
+
+use super::source::{Sides, at_source};
+use crate::hints;
+use crate::output::Failure;
+use chronik_client::fetcher::Fetcher;
+use chronik_client::{ClientError, Isolation};
+use chronik_core::ids::LogId;
+use chronik_core::metadata::mirror::{Mirrored, State};
+use chronik_core::mirror::switching::Leaders;
+use chronik_core::throttle::Bucket;
+use chronik_core::time::Monotonic;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The size of a response. A lane holds one, and round trips matter little beside it.
+const FETCH_BYTES: u64 = 8 << 20;
+/// With a rate limit, a response has at most what the rate allows in this part of a second.
+const FETCHES_PER_SECOND_MIN: u64 = 8;
+/// The pause after a round that has done nothing.
+pub const IDLE_PAUSE: Duration = Duration::from_millis(10);
+/// How often [`catch_up`] looks for new leaders and states: while all topics have routes, and while one has none.
+const LOOK_EVERY: [Duration; 2] = [Duration::from_millis(250), Duration::from_millis(50)];
+
+/// Why copying fails now. Unlike a [`Failure`], many partitions can have it.
+#[derive(Clone, Debug)]
+pub struct Trouble {
+    pub text: String,
+    /// Another attempt may succeed, although nobody changes anything.
+    may_pass: bool,
+}
+
+impl Trouble {
+    fn passing(text: String) -> Self {
+        Self { text, may_pass: true }
+    }
+
+    pub fn here(why: &ClientError) -> Self {
+        Self { text: hints::explained(why), may_pass: why.is_transient() }
+    }
+
+    pub fn there(why: &ClientError) -> Self {
+        at_source(why).into()
+    }
+}
+
+impl From<Failure> for Trouble {
+    fn from(failure: Failure) -> Self {
+        Self { text: failure.text().to_owned(), may_pass: matches!(failure, Failure::Unavailable(_)) }
+    }
+}
+
+impl From<ClientError> for Trouble {
+    fn from(why: ClientError) -> Self {
+        Self::here(&why)
+    }
+}
+
+impl From<Trouble> for Failure {
+    fn from(Trouble { text, may_pass }: Trouble) -> Self {
+        if may_pass { Self::Unavailable(text) } else { Self::Failed(text) }
+    }
+}
+
+/// The rate limit and the count of bytes, for all lanes of a command.
+pub struct Meter {
+    began: Instant,
+    /// Each lane holds the lock for a subtraction in each round.
+    bucket: Mutex<Bucket>,
+    fetch_bytes: i32,
+    bytes: AtomicU64,
+}
+
+impl Meter {
+    /// `rate` is in bytes a second.
+    pub fn new(rate: Option<u64>) -> Self {
+        let mut bucket = Bucket::default();
+        bucket.set_rate(Monotonic::default(), rate);
+        let fetch_bytes = rate.map_or(FETCH_BYTES, |rate| (rate / FETCHES_PER_SECOND_MIN).clamp(1, FETCH_BYTES)) as i32;
+        Self { began: Instant::now(), bucket: Mutex::new(bucket), fetch_bytes, bytes: AtomicU64::new(0) }
+    }
+
+    /// The size of all records that were fetched.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Runs a round of a lane, in which the source may wait this long for records. If the rate is used up, it only pauses for up to
+    /// a second, and returns `None`.
+    pub fn round(&self, lane: &mut Lane, sides: &mut Sides, wait: Duration) -> Option<Round> {
+        let bucket = || self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        // The bytes are charged afterwards, so that a lane that waits for records holds none back.
+        let (now, allowed) = (self.began.elapsed(), bucket().ask(Monotonic(self.began.elapsed()), 0));
+        if let Err(Monotonic(turn)) = allowed {
+            std::thread::sleep(turn.saturating_sub(now));
+            return None;
+        }
+        let (isolation, bytes_max) = (Isolation::ReadUncommitted, self.fetch_bytes);
+        let round = lane.round(sides, Fetcher { isolation, wait, bytes_max, partition_bytes_max: bytes_max });
+        bucket().settle(0, round.bytes);
+        self.bytes.fetch_add(round.bytes, Ordering::Relaxed);
+        Some(round)
+    }
+}
+
+/// The routes by their leader at the source.
+pub fn by_source_leader(routes: impl IntoIterator<Item = Route>) -> BTreeMap<i32, Vec<Route>> {
+    let mut by_leader: BTreeMap<i32, Vec<Route>> = BTreeMap::new();
+    routes.into_iter().for_each(|route| by_leader.entry(route.source.leader).or_default().push(route));
+    by_leader
+}
+
+/// What an operator needs to know about a stopped topic.
+pub fn why_stopped(topic: &Mirrored) -> String {
+    let name = &topic.name;
+    format!(
+        "topic {name} has stopped: {}\n  Its records stay here. To copy it again, run `chronik topic delete {name}`. To keep \
+         it and accept writes here, run `chronik mirror failover {name}`.",
+        topic.mirror.reason
+    )
+}
+
+/// Checks each partition against the source, and copies it up to the high watermark that the source names first. Returns `None` if
+/// `until` passes before. Fails if a topic stops or takes no copies, or if nothing works for the client's time-out.
+pub fn catch_up(sides: &mut Sides, topics: &[Mirrored], until: Instant) -> Result<Option<Leaders>, Failure> {
+    let mut state = CatchUp::default();
+    let is_done = state.run(sides, topics, &Meter::new(None), |_, _| Instant::now() < until)?;
+    Ok(is_done.then(|| state.progress().map(|(id, progress)| (id, progress.epoch)).collect()))
+}
+
+/// The state of [`catch_up`].
+#[derive(Default)]
+pub struct CatchUp {
+    router: Router,
+    lanes: BTreeMap<i32, Lane>,
+    /// A topic has no routes, for this reason.
+    unrouted: Option<Trouble>,
+}
+
+impl CatchUp {
+    /// Like [`catch_up`], and returns whether it is done. It goes on while `goes_on` says so, which is asked after each round.
+    pub fn run(
+        &mut self,
+        sides: &mut Sides,
+        topics: &[Mirrored],
+        meter: &Meter,
+        mut goes_on: impl FnMut(&mut Sides, &Self) -> bool,
+    ) -> Result<bool, Failure> {
+        let (mut looked_at, mut advanced_at) = (None, Instant::now());
+        loop {
+            let look_every = LOOK_EVERY[usize::from(self.unrouted.is_some())];
+            if looked_at.is_none_or(|at: Instant| at.elapsed() >= look_every) {
+                self.look(sides, topics)?;
+                looked_at = Some(Instant::now());
+            }
+            let mut has_advanced = false;
+            for lane in self.lanes.values_mut().filter(|lane| lane.progress().any(|(_, it)| !it.is_done)) {
+                has_advanced |= meter.round(lane, sides, Duration::ZERO).is_none_or(|round| round.has_advanced);
+            }
+            if self.unrouted.is_none() && self.progress().all(|(_, progress)| progress.is_done) {
+                return Ok(true);
+            }
+            if has_advanced {
+                advanced_at = Instant::now();
+            }
+            if let Some(trouble) = self.final_trouble(sides.source.timeout(), advanced_at) {
+                // A stop or another state explains more than the error of an append.
+                self.look(sides, topics)?;
+                return Err(trouble.into());
+            }
+            if !goes_on(sides, self) {
+                return Ok(false);
+            }
+            if !has_advanced {
+                std::thread::sleep(IDLE_PAUSE);
+            }
+        }
+    }
+
+    pub fn progress(&self) -> impl Iterator<Item = (LogId, &Progress)> {
+        self.lanes.values().flat_map(Lane::progress)
+    }
+
+    /// A failure that is not worth waiting for, or has lasted for the time-out.
+    fn final_trouble(&self, timeout: Duration, advanced_at: Instant) -> Option<Trouble> {
+        let open = self.progress().filter(|(_, progress)| !progress.is_done);
+        let troubles = open.filter_map(|(_, progress)| progress.trouble.as_ref()).map(|(it, since)| (it, *since));
+        let mut troubles = troubles.chain(self.unrouted.as_ref().map(|trouble| (trouble, advanced_at)));
+        let found = troubles.find(|(trouble, since)| !trouble.may_pass || since.elapsed() >= timeout);
+        found.map(|(trouble, _)| trouble.clone()).or_else(|| {
+            let text = "copying does not advance: the source sends no records, or the logs here do not commit theirs";
+            (advanced_at.elapsed() >= timeout * 2).then(|| Trouble::passing(text.into()))
+        })
+    }
+
+    /// Gives the lanes the present routes.
+    fn look(&mut self, sides: &mut Sides, topics: &[Mirrored]) -> Result<(), Failure> {
+        let mut all: BTreeMap<_, _> = sides.target.describe_mirrors()?.into_iter().map(|it| (it.id, it)).collect();
+        let present = topics.iter().map(|Mirrored { id, name, .. }| match all.remove(id) {
+            Some(topic) if topic.mirror.state.accepts_copies() => Ok(topic),
+            Some(topic) if topic.mirror.state == State::Stopped => Err(why_stopped(&topic)),
+            Some(topic) => Err(format!("topic {name} takes no copies, since its state is {} now", topic.mirror.state)),
+            None => Err(format!("topic {name} was deleted meanwhile")),
+        });
+        let topics = present.collect::<Result<Vec<Mirrored>, String>>().map_err(Failure::failed)?;
+        let found = match self.router.look(sides, &topics) {
+            Ok(found) => found,
+            Err(why) => {
+                self.unrouted = Some(why.into());
+                return Ok(());
+            }
+        };
+        self.unrouted = found.iter().find_map(|routes| routes.as_ref().err()).cloned();
+        let routes = by_source_leader(found.into_iter().flatten().flatten());
+        self.lanes.retain(|leader, _| routes.contains_key(leader));
+        for (leader, routes) in routes {
+            self.lanes.entry(leader).or_default().assign(sides, &routes);
+        }
+        Ok(())
+    }
+}

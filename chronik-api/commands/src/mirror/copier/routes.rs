@@ -1,0 +1,140 @@
+//! Finds the leaders of mirrored partitions in both clusters, and stops topics.
+
+use super::super::settings;
+use super::super::source::{Sides, at_source};
+use super::Trouble;
+use crate::configs::{Described, Owner};
+use crate::output::Failure;
+use chronik_client::leaders::{Led, partitions_in};
+use chronik_client::operations::mirrors::CHANGED_MEANWHILE;
+use chronik_client::{ClientError, check};
+use chronik_core::ids::TopicId;
+use chronik_core::metadata::mirror::{MirrorChange, Mirrored, State};
+use chronik_core::mirror::copying::Reason;
+use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::metadata::{MetadataResponse, MetadataResponseTopic};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// How long a topic's `delete.retention.ms` at the source is used before it is read again.
+const RETENTION_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// The way of one partition's records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    pub source: Led,
+    pub target: Led,
+    /// That of the mirrored topic.
+    pub version: u64,
+    /// The source's `delete.retention.ms`, if the topic is compacted.
+    pub keeps_tombstones_ms: Option<i64>,
+}
+
+#[derive(Default)]
+pub struct Router {
+    /// [`Route::keeps_tombstones_ms`] by the topic's id here, and when it was read.
+    retentions: BTreeMap<TopicId, (Option<i64>, Instant)>,
+}
+
+fn by_name(metadata: &MetadataResponse) -> BTreeMap<&str, &MetadataResponseTopic> {
+    metadata.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic))).collect()
+}
+
+fn keeps_tombstones_ms(configs: &[Described]) -> Option<i64> {
+    let kept = settings::value(configs, "delete.retention.ms").and_then(|ms| ms.parse().ok());
+    settings::is_compacted(configs).then(|| kept.unwrap_or(0))
+}
+
+impl Router {
+    /// The routes of each topic, by partition. Stops the topics that take copies and are gone at the source.
+    pub fn look(
+        &mut self,
+        sides: &mut Sides,
+        topics: &[Mirrored],
+    ) -> Result<Vec<Result<Vec<Route>, Trouble>>, Failure> {
+        let names = Vec::from_iter(topics.iter().map(|topic| &*topic.name));
+        let (there, here) = (sides.source_metadata(&names)?, sides.target.metadata(Some(&names), false)?);
+        let (there, here) = (by_name(&there), by_name(&here));
+        let mut unread = self.read_retentions(sides, topics)?;
+        let routes = |topic: &Mirrored| {
+            let Mirrored { name, id, mirror, .. } = topic;
+            let source = source_partitions(sides, topic, there.get(&**name).copied())?;
+            let target = here.get(&**name).filter(|it| it.topic_id.0 == id.0).map(|it| partitions_in(name, it));
+            let count = mirror.partitions.len();
+            let Some(target) = target.filter(|target| target.len().min(source.len()) >= count) else {
+                return Err(Trouble::passing(format!("a broker does not know all partitions of topic {name}")));
+            };
+            let keeps_tombstones_ms = match (self.retentions.get(id), unread.remove(id)) {
+                (None, Some(why)) => return Err(at_source(why).into()),
+                (known, _) => known.and_then(|(ms, _)| *ms),
+            };
+            let route = |(source, target)| Route { source, target, version: mirror.version, keeps_tombstones_ms };
+            Ok(source.into_iter().zip(target).take(count).map(route).collect())
+        };
+        Ok(topics.iter().map(routes).collect())
+    }
+
+    /// Returns the errors of the topics for which it fails.
+    fn read_retentions(
+        &mut self,
+        sides: &mut Sides,
+        topics: &[Mirrored],
+    ) -> Result<BTreeMap<TopicId, ClientError>, Failure> {
+        let copied = topics.iter().filter(|topic| topic.mirror.state.accepts_copies());
+        let copied: BTreeMap<TopicId, &str> = copied.map(|topic| (topic.id, &*topic.name)).collect();
+        self.retentions.retain(|id, _| copied.contains_key(id));
+        let is_due = |id: &TopicId| self.retentions.get(id).is_none_or(|(_, at)| at.elapsed() >= RETENTION_AGE_MAX);
+        let (ids, owners): (Vec<TopicId>, Vec<Owner<'_>>) =
+            copied.iter().filter(|(id, _)| is_due(id)).map(|(id, name)| (*id, Owner::Topic(name))).unzip();
+        let mut unread = BTreeMap::new();
+        for (id, configs) in ids.into_iter().zip(settings::describe(&mut sides.source, &owners).map_err(at_source)?) {
+            match configs {
+                Ok(configs) => drop(self.retentions.insert(id, (keeps_tombstones_ms(&configs), Instant::now()))),
+                Err(why) => drop(unread.insert(id, why)),
+            }
+        }
+        Ok(unread)
+    }
+}
+
+fn source_partitions(
+    sides: &mut Sides,
+    topic: &Mirrored,
+    found: Option<&MetadataResponseTopic>,
+) -> Result<Vec<Led>, Trouble> {
+    let name = &topic.name;
+    if let Some(found) = found.filter(|it| ErrorCode(it.error_code) != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) {
+        check(found.error_code, None, || format!("topic {name}")).map_err(at_source)?;
+        if found.topic_id.0 == topic.mirror.source.topic_id.0 {
+            return Ok(partitions_in(name, found));
+        }
+    }
+    if topic.mirror.state.accepts_copies()
+        && let Some(reason) = sides.why_gone(topic)
+    {
+        store_stop(sides, topic, reason)?;
+    }
+    Err(Trouble::passing(format!("the source does not have the topic {name} that was mirrored")))
+}
+
+/// Does nothing if another command has changed the topic.
+fn store_stop(sides: &mut Sides, topic: &Mirrored, reason: Reason) -> Result<(), ClientError> {
+    let change = MirrorChange { reason: reason.to_string(), ..topic.change_to(State::Stopped) };
+    match sides.target.change_mirrors(vec![change]) {
+        Err(why) if why.code() != Some(CHANGED_MEANWHILE) => Err(why),
+        _ => Ok(()),
+    }
+}
+
+/// Stops the topic of a partition, if the reason was found for the log as it is: it ends at `end`, and its state is the same.
+pub fn stop(sides: &mut Sides, route: &Route, end: i64, reason: Reason) -> Result<(), Trouble> {
+    let ends = sides.target.mirrored_ends(std::slice::from_ref(&route.target), |_| route.version).pop();
+    if ends.transpose().map_err(|why| Trouble::here(&why))?.is_none_or(|ends| ends.log_end != end) {
+        return Ok(());
+    }
+    let is_it = |topic: &Mirrored| topic.id == route.target.id.topic && topic.mirror.version == route.version;
+    let Some(topic) = sides.target.describe_mirrors()?.into_iter().find(is_it) else { return Ok(()) };
+    // Some requests name topics, so a new topic at the source looks like a truncated one.
+    let reason = sides.why_gone(&topic).unwrap_or(reason);
+    Ok(store_stop(sides, &topic, reason)?)
+}

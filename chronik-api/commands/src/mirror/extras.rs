@@ -1,0 +1,219 @@
+//! What `mirror run` copies besides records: topics, configurations, groups, ACLs, quotas and schemas.
+//!
+//! A part that fails does not keep the others from being copied. The next pass tries it again.
+
+use super::choice::Choice;
+use super::groups::{self, Follower, read};
+use super::source::{Link, Sides, at_source};
+use super::topics::{self, Chosen};
+use super::{security, settings};
+use crate::ClientArgs;
+use crate::output::Failure;
+use crate::schema;
+use crate::schema::address::{AddressArgs, FROM_REGISTRY};
+use crate::schema::registry::Registry;
+use chronik_core::metadata::mirror::State;
+use clap::{Args, ValueEnum};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// The time between two passes.
+pub const INTERVAL: Duration = Duration::from_secs(5);
+
+/// ACLs, quotas and schemas are read completely each time. If that is slow, it pauses this many times as long as it took.
+const PAUSE_FACTOR: u32 = 20;
+/// The longest of these pauses.
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Part {
+    Groups,
+    Acls,
+    Quotas,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct ExtrasArgs {
+    #[command(flatten)]
+    pub choice: Choice,
+    /// The replicas of the topics that are created [default: that of this cluster]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i16).range(1..))]
+    replicas: Option<i16>,
+    /// Do not copy these, separated by commas. A switch always copies the groups
+    #[arg(long, value_name = "PARTS", value_delimiter = ',')]
+    skip: Vec<Part>,
+    /// Also copy the schemas of the source's own registry, if the source is chronik
+    #[arg(long, conflicts_with = "from-registry", help_heading = "Registry of the source")]
+    schemas: bool,
+    #[command(flatten)]
+    registry: AddressArgs<FROM_REGISTRY>,
+}
+
+pub struct Extras {
+    args: ExtrasArgs,
+    /// That of the source, and that of this cluster.
+    registries: Option<(Registry, Registry)>,
+    groups: Follower,
+    on_both_sides: BTreeMap<String, Vec<String>>,
+    /// The topics that have accepted writes here. If one is deleted, the source has only its old records.
+    moved: BTreeSet<String>,
+    /// When ACLs, quotas and schemas are copied next. `None` once they were copied after the last topic has left its source.
+    rest_at: Option<Instant>,
+    /// The lines of the last pass, and those of the last copy of ACLs, quotas and schemas. They are not repeated.
+    said: [BTreeSet<String>; 2],
+    /// The lines of [`Extras::start`].
+    first_lines: Vec<String>,
+    failure: Option<String>,
+}
+
+impl Extras {
+    /// May ask for the password of the registry.
+    pub fn new(args: &ExtrasArgs, client: &ClientArgs, link: &Link) -> Result<Self, Failure> {
+        let address = &args.registry.0;
+        let from = if address.url.is_some() {
+            Some(Registry::beside(address, client)?)
+        } else {
+            address.refuse_without("--from-registry URL")?;
+            args.schemas.then(|| Registry::of_cluster(link.source.connect().map_err(at_source)?)).transpose()?
+        };
+        let registries =
+            from.map(|from| Ok::<_, Failure>((from, Registry::of_cluster(client.connect()?)?))).transpose()?;
+        Ok(Self {
+            args: args.clone(),
+            registries,
+            groups: Follower::default(),
+            on_both_sides: BTreeMap::new(),
+            moved: BTreeSet::new(),
+            rest_at: None,
+            said: Default::default(),
+            first_lines: Vec::new(),
+            failure: None,
+        })
+    }
+
+    /// Creates the chosen topics. Fails if the command should not run, and then creates none if that can be known before.
+    pub fn start(&mut self, sides: &mut Sides) -> Result<(), Failure> {
+        let (choice, lines) = (&self.args.choice, &mut self.first_lines);
+        let mut chosen = Chosen::find(sides, choice, &self.moved)?;
+        chosen.check(choice)?;
+        if let Some((from, to)) = &mut self.registries {
+            schema::copy::check_registries(from, to)?;
+        }
+        chosen.create(&mut sides.target, self.args.replicas, lines)?;
+        chosen.check(choice)?;
+        topics::follow(sides, &chosen.at_source, &chosen.following(), true, lines)
+    }
+
+    /// Copies everything once. Returns the lines for people that the pass before did not have.
+    pub fn pass(&mut self, sides: &mut Sides) -> Vec<String> {
+        self.failure = None;
+        let (mut lines, mut rest) = (std::mem::take(&mut self.first_lines), None);
+        match Chosen::find(sides, &self.args.choice, &self.moved) {
+            Ok(mut chosen) => {
+                self.copy_topics(sides, &mut chosen, &mut lines);
+                let groups = self.copy_groups(sides, &chosen, &mut lines);
+                self.note("groups", groups, &mut lines);
+                rest = self.copy_rest(sides, &chosen);
+            }
+            Err(why) => _ = self.note("topics and groups", Err(why), &mut lines),
+        }
+        let mut new = Vec::new();
+        for (said, lines) in self.said.iter_mut().zip([Some(lines), rest]) {
+            let Some(lines) = lines else { continue };
+            let before = std::mem::take(said);
+            new.extend(lines.into_iter().filter(|line| said.insert(line.clone()) && !before.contains(line)));
+        }
+        new
+    }
+
+    /// Why the last pass has left out a topic or a whole part. Single values that are refused are only among its lines.
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
+
+    /// The groups of this topic that had members in both clusters during the last pass.
+    pub fn groups_on_both_sides(&self, topic: &str) -> Vec<String> {
+        self.on_both_sides.get(topic).cloned().unwrap_or_default()
+    }
+
+    /// Adds a line for a failure. Returns whether another attempt may succeed soon.
+    fn note(&mut self, what: &str, result: Result<(), Failure>, lines: &mut Vec<String>) -> bool {
+        let Err(why) = result else { return false };
+        let line = format!("cannot copy {what}: {}", why.text());
+        self.failure.get_or_insert_with(|| line.clone());
+        lines.push(line);
+        matches!(why, Failure::Unavailable(_))
+    }
+
+    fn copies(&self, part: Part) -> bool {
+        !self.args.skip.contains(&part)
+    }
+
+    fn copy_topics(&mut self, sides: &mut Sides, chosen: &mut Chosen, lines: &mut Vec<String>) {
+        for topic in &chosen.mirrored {
+            match topic.mirror.state.accepts_writes() {
+                true => self.moved.insert(topic.name.clone()),
+                false => self.moved.remove(&topic.name),
+            };
+        }
+        let created = chosen.create(&mut sides.target, self.args.replicas, lines);
+        self.note("new topics", created, lines);
+        lines.extend(chosen.refused.values().cloned());
+        self.failure = self.failure.take().or_else(|| chosen.refused.values().next().cloned());
+        let names = Vec::from_iter(chosen.at_source.keys().map(String::as_str));
+        let waiting = |pattern| format!("the source has no topic {pattern} yet that this user may describe");
+        lines.extend(self.args.choice.unmatched(&names).filter(|it| super::choice::has_wildcard(it)).map(waiting));
+        let followed = topics::follow(sides, &chosen.at_source, &chosen.following(), false, lines);
+        self.note("partitions and configurations", followed, lines);
+    }
+
+    fn copy_groups(&mut self, sides: &mut Sides, chosen: &Chosen, lines: &mut Vec<String>) -> Result<(), Failure> {
+        if chosen.mirrored.iter().all(|topic| topic.mirror.state.is_final()) {
+            self.on_both_sides.clear();
+            return Ok(());
+        }
+        // A switch copies the last offsets itself, and no older ones must follow them.
+        let following = chosen.following().into_iter().filter(|topic| topic.mirror.state == State::Following);
+        let topics: Vec<&str> = following.filter(|_| self.copies(Part::Groups)).map(|topic| &*topic.name).collect();
+        let is_needed = |group: &read::Group| group.may_have_members || !topics.is_empty();
+        let read_at = Instant::now();
+        let all = read::with_offsets(&mut sides.source, &is_needed, &[]).map_err(at_source)?;
+        let on_both_sides = groups::on_both_sides(&mut sides.source, &mut sides.target, &all);
+        let on_both_sides = on_both_sides.map(|found| self.on_both_sides = found);
+        if !topics.is_empty() {
+            let chosen: BTreeSet<&str> = topics.iter().copied().collect();
+            let readers = all.iter().filter(|group| !group.topics().is_disjoint(&chosen));
+            let names = Vec::from_iter(readers.map(|group| &*group.name));
+            // First, since they decide what a share group reads.
+            let configured = settings::copy_of_groups(&mut sides.source, &mut sides.target, &names, lines);
+            self.groups.pass(&mut sides.target, all, read_at, &topics, lines)?;
+            configured?;
+        }
+        Ok(on_both_sides?)
+    }
+
+    /// Copies ACLs, quotas and schemas if that is due, and returns its lines.
+    fn copy_rest(&mut self, sides: &mut Sides, chosen: &Chosen) -> Option<Vec<String>> {
+        let (began, mut lines, mut must_retry) = (Instant::now(), Vec::new(), false);
+        let follows = !chosen.following().is_empty();
+        // The last records before a switch may have new schemas, so the pass after it is always due.
+        if !self.rest_at.map_or(follows, |at| at <= began || !follows) {
+            return None;
+        }
+        if self.copies(Part::Acls) {
+            let copied = security::copy_acls(sides, chosen, &|name| self.args.choice.has(name), &mut lines);
+            must_retry |= self.note("ACLs (--skip acls leaves them out)", copied, &mut lines);
+        }
+        if self.copies(Part::Quotas) {
+            let copied = security::copy_quotas(sides, &mut lines);
+            must_retry |= self.note("quotas (--skip quotas leaves them out)", copied, &mut lines);
+        }
+        if let Some((from, to)) = &mut self.registries {
+            let copied = schema::copy::follow(from, to, &mut lines);
+            must_retry |= self.note("schemas", copied, &mut lines);
+        }
+        let pause = if must_retry { Duration::ZERO } else { (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX) };
+        self.rest_at = (follows || must_retry).then(|| began + pause);
+        Some(lines)
+    }
+}

@@ -1,0 +1,196 @@
+//! `chronik mirror status`: the states and the lag of mirrored topics, from the metadata. It does not connect to the source.
+
+use super::choice;
+use crate::ClientArgs;
+use crate::output::{self, Failure, Table, or_dash};
+use chronik_client::leaders::{Led, by_leader, partitions_in};
+use chronik_client::status::MirrorStatus;
+use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, To};
+use chronik_core::metadata::mirror::{Mirrored, State, time_between};
+use chronik_core::problems::{self, MirrorFacts};
+use chronik_core::time::Timestamp;
+use chronik_proto_kafka::api::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use clap::Args;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+#[derive(Args, Debug)]
+pub struct StatusArgs {
+    /// Names of mirrored topics, or patterns like 'orders*' [default: all]
+    #[arg(value_name = "TOPIC", value_parser = choice::pattern)]
+    topics: Vec<String>,
+    /// Show each partition
+    #[arg(long)]
+    partitions: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// What a partition keeps for a return, whatever its retention is.
+#[derive(Clone, Copy, Debug)]
+struct Kept {
+    offsets: u64,
+    /// On the leader's disk, estimated from the mean size of an offset. `None` without the right to describe the cluster.
+    bytes: Option<u64>,
+}
+
+/// By topic and partition. A partition is missing if its leader does not answer.
+type KeptByPartition = BTreeMap<(String, i32), Kept>;
+
+pub fn run(args: &StatusArgs) -> Result<(), Failure> {
+    let mut client = args.client.connect()?;
+    let topics = super::mirrored(&mut client, &args.topics)?;
+    let (kept, now) = (kept(&mut client, &topics), chronik_client::now());
+    let facts = topics.iter().map(|it| MirrorFacts { name: &it.name, mirror: &it.mirror, seen: it.seen.as_ref() });
+    let facts: Vec<_> = facts.collect();
+    let (shown, problems) = (facts.iter().map(|it| MirrorStatus::of(it, now)), problems::of_mirrors(&facts, now));
+    let shown: Vec<(&Mirrored, MirrorStatus)> = topics.iter().zip(shown).collect();
+    if args.client.json {
+        let topics = Vec::from_iter(shown.iter().map(|(topic, status)| to_json(topic, status, &kept)));
+        let problem = |it: &problems::Problem| json!({ "problem": it.kind.name(), "urgent": it.urgent, "what": it.what, "todo": it.todo });
+        return output::json(json!({ "topics": topics, "problems": Vec::from_iter(problems.iter().map(problem)) }));
+    }
+    if topics.is_empty() {
+        return output::line("No topic is mirrored. `chronik mirror run --from HOST:PORT` begins to copy a cluster.");
+    }
+    if args.partitions { partitions_table(&topics, &kept) } else { topics_table(&shown, &kept, now) }.show()?;
+    let notes = shown.iter().flat_map(|(topic, status)| notes(topic, status));
+    // A problem has the reason of its first topic.
+    let notes = notes.filter(|note| !problems.iter().any(|problem| problem.what.ends_with(note)));
+    let lines = Vec::from_iter(notes.chain(problems.iter().flat_map(|it| [it.what.clone(), format!("  {}", it.todo)])));
+    if !lines.is_empty() {
+        output::line("")?;
+    }
+    lines.iter().try_for_each(|line| output::line(line))
+}
+
+/// The sum over the partitions of a topic; `None` unless all are known.
+fn kept_of(topic: &Mirrored, kept: &KeptByPartition) -> Option<Kept> {
+    let mut partitions = (0..).zip(&topic.mirror.partitions).map(|(number, _)| kept.get(&(topic.name.clone(), number)));
+    partitions.try_fold(Kept { offsets: 0, bytes: Some(0) }, |sum, it| {
+        Some(Kept { offsets: sum.offsets + it?.offsets, bytes: sum.bytes.zip(it?.bytes).map(|(sum, more)| sum + more) })
+    })
+}
+
+fn kept_text(kept: Option<Kept>) -> String {
+    or_dash(kept.map(|Kept { offsets, bytes }| match bytes.filter(|_| offsets > 0) {
+        Some(bytes) => format!("{offsets} offsets, about {}", output::size(bytes)),
+        None => format!("{offsets} offsets"),
+    }))
+}
+
+fn topics_table(shown: &[(&Mirrored, MirrorStatus)], kept: &KeptByPartition, now: Timestamp) -> Table {
+    let mut table = Table::new(&["TOPIC", "STATE", "#PARTITIONS", "#LAG", "#REPORTED", "KEPT FOR A RETURN", "SOURCE"]);
+    for (topic, it) in shown {
+        let age = it.reported_ms.map(|at| format!("{} s ago", time_between(Timestamp(at), now).as_secs()));
+        let (partitions, kept) = (topic.mirror.partitions.len(), kept_text(kept_of(topic, kept)));
+        table.row([&it.topic, &it.state, &partitions, &or_dash(it.lag), &or_dash(age), &kept, &it.source]);
+    }
+    table
+}
+
+fn partitions(topic: &Mirrored, kept: &KeptByPartition) -> Vec<Value> {
+    let partitions = (0..).zip(&topic.mirror.partitions).enumerate().map(|(place, (number, partition))| {
+        let ends = topic.seen.as_ref().and_then(|seen| seen.ends.get(place));
+        json!({
+            "partition": number,
+            "source_end": ends.map(|ends| ends.source.0),
+            "copied_end": ends.map(|ends| ends.copied.0),
+            "switch_offset": partition.switch_offset.map(|offset| offset.0),
+            "kept_offsets": kept.get(&(topic.name.clone(), number)).map(|kept| kept.offsets),
+        })
+    });
+    partitions.collect()
+}
+
+fn partitions_table(topics: &[Mirrored], kept: &KeptByPartition) -> Table {
+    let mut rows = Vec::new();
+    for topic in topics {
+        for mut row in partitions(topic, kept) {
+            (row["topic"], row["state"]) = (topic.name.as_str().into(), topic.mirror.state.name().into());
+            rows.push(row);
+        }
+    }
+    let columns = [
+        ("TOPIC", "topic"),
+        ("#PARTITION", "partition"),
+        ("STATE", "state"),
+        ("#SOURCE END", "source_end"),
+        ("#END HERE", "copied_end"),
+        ("#SWITCH OFFSET", "switch_offset"),
+        ("#KEPT FOR A RETURN", "kept_offsets"),
+    ];
+    Table::of(&rows, &columns)
+}
+
+fn to_json(topic: &Mirrored, status: &MirrorStatus, kept: &KeptByPartition) -> Value {
+    let (mut shown, sum) = (json!(status), kept_of(topic, kept));
+    shown["kept_offsets"] = json!(sum.map(|kept| kept.offsets));
+    shown["kept_bytes"] = json!(sum.and_then(|kept| kept.bytes));
+    shown["partitions"] = partitions(topic, kept).into();
+    shown
+}
+
+/// What an operator should know about a topic besides its row.
+fn notes(topic: &Mirrored, status: &MirrorStatus) -> impl Iterator<Item = String> {
+    let name = &topic.name;
+    let changes = status.source_changes.join("; ");
+    let unfinished = |what: &str| {
+        format!(
+            "its {what} is running, or was interrupted. Then repeat `chronik mirror {what} {name}`, or add --cancel."
+        )
+    };
+    let next = match topic.mirror.state {
+        State::Switching => Some(unfinished("switch")),
+        State::Returning | State::EndingReturn => Some(unfinished("return")),
+        _ if changes.is_empty() => None,
+        State::Following | State::Stopped => Some(format!(
+            "the source may still have these changes: {changes}. `chronik mirror switch {name} --cancel` takes them back."
+        )),
+        // The lock of a topic that has moved is as intended.
+        _ => None,
+    };
+    let failing = status.trouble.as_ref().map(|trouble| format!("copying fails: {trouble}"));
+    let name = name.clone();
+    [status.reason.clone(), failing, next].into_iter().flatten().map(move |note| format!("{name}: {note}"))
+}
+
+/// Asks the leaders of the topics that keep a way back. The status is most needed when brokers fail, so failures are ignored.
+fn kept(client: &mut Client, topics: &[Mirrored]) -> KeptByPartition {
+    let switched = topics.iter().filter(|it| it.mirror.state.keeps_way_back());
+    let switched: BTreeMap<&str, &Mirrored> = switched.map(|it| (it.name.as_str(), it)).collect();
+    let names = Vec::from_iter(switched.keys().copied());
+    let metadata = (!names.is_empty()).then(|| client.metadata(Some(&names), false).ok()).flatten();
+    let described = metadata.iter().flat_map(|metadata| &metadata.topics);
+    let all: Vec<Led> = described.flat_map(|it| partitions_in(it.name.as_deref().unwrap_or_default(), it)).collect();
+    let mut kept = KeptByPartition::new();
+    for (leader, partitions) in by_leader(all.iter().filter(|led| led.leader >= 0)) {
+        let Ok(starts) = client.offsets_at(&partitions, EARLIEST, Isolation::default()) else { continue };
+        let Ok(ends) = client.offsets_at(&partitions, LATEST, Isolation::default()) else { continue };
+        let sizes = sizes(client, leader, &partitions).unwrap_or_default();
+        for (led, (start, end)) in partitions.iter().zip(starts.into_iter().zip(ends)) {
+            let partition = switched.get(&*led.topic).and_then(|topic| topic.mirror.partition(led.id.partition));
+            let (Ok(start), Ok(end), Some(switch)) = (start, end, partition.and_then(|it| it.switch_offset)) else {
+                continue;
+            };
+            let (key, offsets) = ((led.topic.to_string(), led.id.partition), (end - switch.0).max(0));
+            let share = (offsets as f64 / (end - start).max(1) as f64).min(1.0);
+            let bytes = sizes.get(&key).map(|size| (*size as f64 * share) as u64);
+            kept.insert(key, Kept { offsets: offsets as u64, bytes });
+        }
+    }
+    kept
+}
+
+fn sizes(client: &mut Client, leader: i32, partitions: &[&Led]) -> Result<BTreeMap<(String, i32), i64>, ClientError> {
+    let topics = partitions.chunk_by(|one, other| one.topic == other.topic).map(|of_topic| DescribableLogDirTopic {
+        topic: (&*of_topic[0].topic).into(),
+        partitions: of_topic.iter().map(|led| led.id.partition).collect(),
+    });
+    let answer = client.ask(To::Node(leader), &DescribeLogDirsRequest { topics: Some(topics.collect()) })?;
+    let sizes = answer.results.iter().flat_map(|directory| &directory.topics).flat_map(|topic| {
+        let serving = topic.partitions.iter().filter(|it| !it.is_future_key);
+        serving.map(|it| ((topic.name.to_string(), it.partition_index), it.partition_size))
+    });
+    Ok(sizes.collect())
+}

@@ -1,0 +1,128 @@
+//! The problems of mirrored topics. They follow from the metadata alone, so `chronik mirror status` finds the same ones.
+
+use super::words::topics;
+use super::{Kind, Problem};
+use crate::metadata::Image;
+use crate::metadata::mirror::{Mirror, Seen, State, time_between};
+use crate::time::Timestamp;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A topic that has lacked records of its source for longer is reported.
+pub const MIRROR_BEHIND_MAX: Duration = Duration::from_secs(900);
+/// A copier that has not reported for longer has stopped, or is cut off. The controller stores a report every 30 seconds.
+pub const COPIER_SILENT_MAX: Duration = Duration::from_secs(120);
+/// A state in which neither cluster accepts writes is reported after this time.
+pub const WRITES_PAUSED_MAX: Duration = Duration::from_secs(300);
+/// The maximum number of groups that a message names.
+const GROUPS_MAX: usize = 5;
+
+const STATUS: &str = "chronik mirror status";
+
+/// A mirrored topic with the last report of its copier.
+#[derive(Clone, Copy, Debug)]
+pub struct MirrorFacts<'a> {
+    pub name: &'a str,
+    pub mirror: &'a Mirror,
+    pub seen: Option<&'a Seen>,
+}
+
+impl<'a> MirrorFacts<'a> {
+    /// In the order of their names.
+    pub fn all(image: &'a Image) -> Vec<Self> {
+        let seen = |id| image.mirror_seen(id).map(|seen| &**seen);
+        image.mirrors().map(|(topic, mirror)| Self { name: &topic.name, mirror, seen: seen(topic.id) }).collect()
+    }
+
+    /// The last report, unless it is too old to say anything about the present.
+    fn recent(&self, now: Timestamp) -> Option<&'a Seen> {
+        self.seen.filter(|seen| !self.mirror.state.is_final() && time_between(seen.at, now) <= COPIER_SILENT_MAX)
+    }
+
+    pub fn groups_on_both_sides(&self, now: Timestamp) -> &'a [String] {
+        self.recent(now).map_or(&[], |seen| &seen.groups_on_both_sides)
+    }
+
+    /// Why copying fails now.
+    pub fn trouble(&self, now: Timestamp) -> Option<&'a str> {
+        let seen = self.recent(now).filter(|seen| seen.version == self.mirror.version)?;
+        Some(seen.trouble.as_str()).filter(|trouble| !trouble.is_empty())
+    }
+
+    /// See [`Mirror::behind_for`].
+    pub fn behind_for(&self) -> Duration {
+        self.seen.map_or(Duration::ZERO, |seen| self.mirror.behind_for(seen))
+    }
+
+    /// For how long a following topic has had no report.
+    pub fn silent_for(&self, now: Timestamp) -> Duration {
+        let last = self.seen.map_or(self.mirror.since, |seen| seen.at.max(self.mirror.since));
+        if self.mirror.state == State::Following { time_between(last, now) } else { Duration::ZERO }
+    }
+
+    /// For how long a switch or a return has paused the writes on both sides. A lock that was left at the source counts.
+    pub fn paused_for(&self, now: Timestamp) -> Duration {
+        let is_paused = self.mirror.is_in_procedure() && !self.mirror.state.accepts_writes();
+        if is_paused { time_between(self.mirror.since, now) } else { Duration::ZERO }
+    }
+
+    /// See [`Mirror::written_at_source`].
+    pub fn written_at_source(&self) -> u64 {
+        self.seen.map_or(0, |seen| self.mirror.written_at_source(seen))
+    }
+}
+
+/// At most one problem of each kind, since one cause often affects all topics.
+pub fn of_mirrors(all: &[MirrorFacts<'_>], now: Timestamp) -> Vec<Problem> {
+    // The first topic with a problem, and the subject of a sentence about all that have it.
+    let having = |has: &dyn Fn(&MirrorFacts<'_>) -> bool| {
+        let found: Vec<&MirrorFacts<'_>> = all.iter().filter(|it| has(it)).collect();
+        found.first().map(|first| (*first, topics(&Vec::from_iter(found.iter().map(|it| it.name)))))
+    };
+    let mut found = Vec::new();
+    let mut add = |kind, urgent, what: String, todo: &str| {
+        found.push(Problem::new(kind, urgent, what, todo).with_command(STATUS));
+    };
+    if let Some((_, topics)) = having(&|it| it.written_at_source() > 0) {
+        let what = format!("The source has got records after the switch, which are missing here: {topics}.");
+        let todo = "Stop the producers that still write to the source; its lock does not hold for super users. Read their records \
+                    there from the switch offset on, and write them here. A return is refused.";
+        add(Kind::SourceWrittenAfterSwitch, true, what, todo);
+    }
+    if let Some((_, topics)) = having(&|it| it.paused_for(now) > WRITES_PAUSED_MAX) {
+        let what = format!("A switch or a return is not complete, and no cluster accepts writes: {topics}.");
+        let todo = "Repeat `chronik mirror switch` or `chronik mirror return`, or take it back with --cancel.";
+        add(Kind::MirrorWritesPaused, true, what, todo);
+    }
+    let groups: BTreeSet<&str> = all.iter().flat_map(|it| it.groups_on_both_sides(now)).map(String::as_str).collect();
+    if !groups.is_empty() {
+        let named = Vec::from_iter(groups.iter().copied().take(GROUPS_MAX)).join(", ");
+        let more = if groups.len() > GROUPS_MAX { " and others" } else { "" };
+        let what = format!("Groups have members here and at the source, and may process records twice: {named}{more}.");
+        add(Kind::GroupOnBothSides, true, what, "Stop their consumers on one side.");
+    }
+    if let Some((first, topics)) = having(&|it| it.mirror.state == State::Stopped) {
+        let is_alone = all.iter().filter(|it| it.mirror.state == State::Stopped).count() == 1;
+        let which = if is_alone { String::new() } else { format!(". The reason for {}", first.name) };
+        let what = format!("Copying has stopped for {topics}{which}: {}", first.mirror.reason);
+        let todo = "Continue with `chronik mirror resume` when the cause is gone. To keep the records here and accept writes, run \
+                    `chronik mirror failover`. To give them up and copy the topic again, delete it here.";
+        add(Kind::MirrorStopped, false, what, todo);
+    }
+    if let Some((first, topics)) = having(&|it| it.silent_for(now) > COPIER_SILENT_MAX) {
+        let (seconds, source) = (first.silent_for(now).as_secs(), &first.mirror.source.addresses);
+        let what = format!("No copier has reported for {seconds} s, so the lag is unknown: {topics}.");
+        let todo =
+            format!("Start `chronik mirror run`. If it runs, read its output, and check the source at {source}.");
+        add(Kind::CopierSilent, false, what, &todo);
+    }
+    if let Some((first, topics)) = having(&|it| it.behind_for() > MIRROR_BEHIND_MAX) {
+        let why = first.trouble(now).map_or(String::new(), |why| format!(" {}: {why}", first.name));
+        let what =
+            format!("The copy is {} minutes behind the source: {topics}.{why}", first.behind_for().as_secs() / 60);
+        let todo = "Wait if this is the first copy and the lag falls. Otherwise raise --rate of `chronik mirror run`, or check the \
+                    network and the source's quotas.";
+        add(Kind::MirrorBehind, false, what, todo);
+    }
+    found
+}

@@ -16,6 +16,8 @@ pub(crate) struct Failures {
     pub syncs: AtomicBool,
     /// With `Full`.
     pub appends: AtomicBool,
+    /// Appends are refused with `Failed`, as by an engine whose process has ended while no call was waiting.
+    pub is_gone: AtomicBool,
     /// `truncate_prefix` deletes the records and then fails with `Full`, as if the deletion could not be recorded.
     pub trims: AtomicBool,
     /// `meta_get`.
@@ -54,6 +56,9 @@ impl Wal for Failing {
     ) -> Result<Started<Result<Appended, WalError>>, Box<Rejected>> {
         if self.failures.appends.load(Ordering::Relaxed) {
             return Err(Box::new(Rejected { why: Refused::Full, run }));
+        }
+        if self.failures.is_gone.load(Ordering::Relaxed) {
+            return Err(Box::new(Rejected { why: Refused::Failed, run }));
         }
         self.failures.has_ended().map_or_else(|| self.inner.append(run, done), Ok)
     }

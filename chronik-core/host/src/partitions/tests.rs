@@ -322,6 +322,18 @@ async fn segments_are_rolled_by_time_with_any_cleanup_policy() {
 }
 
 #[tokio::test]
+async fn a_log_whose_failure_an_append_finds_first_is_opened_again() {
+    let (clock, engine) = (Clock::start(), Arc::new(FailingEngine::new(Arc::new(MemoryEngine::new(1 << 20)))));
+    let (table, partition) = assigned(engine.clone(), clock).await;
+    engine.failures.is_gone.store(true, Ordering::Relaxed);
+    let mut builder = Builder::new(clock.wall());
+    builder.push(&RecordOut::default());
+    assert!(partition.append(CheckedBatch::trusted(builder.build()), Acks::All, clock.now()).is_err());
+    assert!(partition.has_failed());
+    assert_eq!(table.reopen().await.0, 1, "one attempt");
+}
+
+#[tokio::test]
 async fn log_start_is_correct_after_a_partly_failed_trim() {
     let clock = Clock::start();
     let engine = FailingEngine::new(Arc::new(MemoryEngine::new(1 << 20)));

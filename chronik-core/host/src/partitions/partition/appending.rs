@@ -73,7 +73,17 @@ impl Partition {
                 true => Err(AppendError::NotLeader),
                 false => driver.append_verified(batch, acks, verified, key, now),
             };
-            let placed = placed.map_err(|why| self.refusal(why))?;
+            let placed = match placed {
+                Ok(placed) => placed,
+                Err(why) => {
+                    drop(driver);
+                    if let AppendError::Log(Refused::Failed) = why {
+                        // The driver has just failed. Its effects report that, and let the log be opened again.
+                        self.change(|_, _| ());
+                    }
+                    return Err(self.refusal(why));
+                }
+            };
             let ack_sample = match (request, driver.leader()) {
                 (Some((arrival, checked)), Some(leader)) if placed.found == Found::New => {
                     let Placed { base_offset: base, next_offset, .. } = placed;

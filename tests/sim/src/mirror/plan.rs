@@ -83,7 +83,7 @@ impl Plan {
             cleanup: match accident {
                 Some(EarlyRetention) => Cleanup::Delete,
                 Some(ShortTombstones) => Cleanup::Compact { kept_ms: 1_500 },
-                // A return cannot tell who has written a batch that is gone.
+                // A return cannot identify the producer of a deleted batch.
                 Some(ForeignWrites) => Cleanup::None,
                 _ => cleanups[rng.index(cleanups.len())],
             },

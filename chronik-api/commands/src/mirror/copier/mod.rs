@@ -40,7 +40,7 @@ const LOOK_EVERY: [Duration; 2] = [Duration::from_millis(250), Duration::from_mi
 #[derive(Clone, Debug)]
 pub struct Trouble {
     pub text: String,
-    /// Another attempt may succeed, although nobody changes anything.
+    /// The failure is transient: a retry may succeed.
     may_pass: bool,
 }
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// A failure is told when it has lasted this long. An election takes less.
+/// A failure is reported when it has lasted this long. An election takes less.
 const TROUBLE_AFTER: Duration = Duration::from_secs(3);
 /// The new failures that are printed at a time. `mirror status` has one for each topic.
 const TROUBLES_MAX: usize = 10;
@@ -201,7 +201,7 @@ impl Watcher {
         if self.prints_json {
             let mut object = summary.to_json();
             object["bytes_per_second"] = rate.into();
-            // The copy goes on if nobody reads its progress.
+            // Copying continues if the output is closed.
             let _ = output::line(&object.to_string());
         } else {
             let left = match (before.lag, summary.lag) {

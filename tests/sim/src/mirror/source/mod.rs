@@ -24,7 +24,7 @@ use std::time::Duration;
 
 pub const CLUSTER_ID: &str = "source";
 pub const BROKERS: usize = 3;
-/// The users: the applications, the mirror's commands, and one for whom there is no rule.
+/// The users: the applications, the mirror's commands, and a user without ACLs.
 pub const APPLICATION: &str = "application";
 pub const MIRROR: &str = "mirror";
 pub const STRANGER: &str = "stranger";

@@ -234,7 +234,7 @@ impl Sites {
         }
     }
 
-    /// A super user writes, whom the lock does not stop.
+    /// A super user writes. The lock does not apply to super users.
     pub(in crate::mirror) fn write_foreign(&self, partition: usize) {
         let batch = self.roll(|rng| Producer::new(99, 0, false).batch(partition, SOURCE_KEYS, self.wall(), rng));
         let offset = self.source().logs[partition].append(batch);

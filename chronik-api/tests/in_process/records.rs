@@ -332,6 +332,11 @@ async fn topics_can_change_the_codec_and_the_timestamps() {
     let stored = client.produce("ours", -1, sealed(batch_at(12_345, &["v"]))).await;
     assert!(stored.log_append_time_ms >= before);
     assert_eq!(client.offset_at(1, "ours", before).await.offset, 0);
+    let twice = sealed(idempotent(0, 0, 0, &["v"]));
+    let original = client.produce("ours", -1, twice.clone()).await;
+    tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+    let retry = client.produce("ours", -1, twice).await;
+    assert_eq!((retry.base_offset, retry.log_append_time_ms), (1, original.log_append_time_ms), "the stored time");
     broker.stop().await;
 }
 

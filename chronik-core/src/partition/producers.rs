@@ -253,6 +253,12 @@ impl Producers {
         self.by_id.get(&producer).map(|known| known.epoch)
     }
 
+    /// The time of the producer's batch that begins at `base_offset`, if that batch is still known.
+    pub fn time_of(&self, producer: ProducerId, base_offset: Offset) -> Option<Timestamp> {
+        let batch = self.by_id.get(&producer)?.batches.iter().find(|batch| batch.base_offset == base_offset)?;
+        Some(batch.max_timestamp)
+    }
+
     /// Checks whether a batch that passed [`Producers::check_sequence`] belongs to its producer's transaction.
     /// `is_verified`: the coordinator has confirmed that the partition was added to the transaction.
     pub fn check_transaction(&self, header: &Header, is_verified: bool) -> Result<(), Refused> {

@@ -103,11 +103,17 @@ struct Stored {
 
 impl Stored {
     fn new(partition: &Partition, header: &Header, placed: Placed, ack: Option<AckReceiver>) -> Self {
-        let log_append_time =
-            if header.attributes.is_log_append_time() { header.max_timestamp } else { Timestamp::NONE };
+        let log_append_time = match placed.found {
+            _ if !header.attributes.is_log_append_time() => None,
+            Found::New => Some(header.max_timestamp),
+            // The log has the time of the original.
+            Found::Duplicate | Found::Forgotten => {
+                partition.with_leader(|it| it.producers().time_of(header.producer_id, placed.base_offset)).flatten()
+            }
+        };
         Self {
             base_offset: placed.base_offset.0,
-            log_append_time_ms: log_append_time.0,
+            log_append_time_ms: log_append_time.unwrap_or(Timestamp::NONE).0,
             log_start: partition.status().log_start.0,
             has_offset: placed.found != Found::Forgotten,
             ack,

@@ -186,6 +186,8 @@ pub struct Coordinator<K> {
     pub(super) groups: Groups<K>,
     pub(super) journal: Journal<Change, OnCommit<K>>,
     pub(super) pending: PendingOffsets,
+    /// Shown for a group that has nothing but pending offsets. As in Kafka, such a group exists, and is empty.
+    blank: Box<Group<K>>,
     /// Answers that wait until the writes up to this ticket are completed.
     pub(super) waiting: BTreeMap<u64, Vec<(K, Reply)>>,
     /// Groups whose members and assignments may differ from the log, since a write was undone that may still be committed.
@@ -203,6 +205,7 @@ impl<K> Coordinator<K> {
             groups: BTreeMap::new(),
             journal: Journal::new(settings.snapshot),
             pending: PendingOffsets::default(),
+            blank: Box::default(),
             waiting: BTreeMap::new(),
             in_doubt: BTreeSet::new(),
             image: Arc::new(Image::empty(ClusterDefaults::default())),
@@ -220,11 +223,18 @@ impl<K> Coordinator<K> {
     }
 
     pub fn group(&self, id: &str) -> Option<&Group<K>> {
+        self.own_group(id).or_else(|| self.has_pending(id).then_some(&*self.blank))
+    }
+
+    fn own_group(&self, id: &str) -> Option<&Group<K>> {
         self.groups.get(id).map(|group| &**group).filter(|group| !group.is_only_kept())
     }
 
     pub fn groups(&self) -> impl Iterator<Item = (&str, &Group<K>)> {
-        self.groups.iter().map(|(id, group)| (id.as_str(), &**group)).filter(|(_, group)| !group.is_only_kept())
+        let own = self.groups.iter().map(|(id, group)| (id.as_str(), &**group));
+        let pending = BTreeSet::from_iter(self.pending.keys().map(|key| key.group.as_str()));
+        let blank = pending.into_iter().filter(|id| self.own_group(id).is_none()).map(|id| (id, &*self.blank));
+        own.filter(|(_, group)| !group.is_only_kept()).chain(blank)
     }
 
     /// The number of groups, including those that only have offsets of deleted topics.

@@ -43,6 +43,19 @@ fn offsets_take_effect_when_their_transaction_is_committed() {
 }
 
 #[test]
+fn a_group_with_nothing_but_pending_offsets_exists_and_is_empty() {
+    let mut sim = Simulation::new();
+    let listed =
+        |sim: &Simulation| Vec::from_iter(sim.coordinator.groups().map(|(id, it)| (id.to_owned(), it.state_name())));
+    sim.commit_in(1, 5).expect("stored");
+    assert_eq!(listed(&sim), [(GROUP.to_owned(), "Empty")]);
+    assert!(sim.rebuilt().coordinator.group(GROUP).is_some());
+    sim.end(1, true);
+    sim.commit_in(1, 6).expect("stored");
+    assert_eq!(listed(&sim).len(), 1);
+}
+
+#[test]
 fn the_last_commit_in_the_log_counts() {
     let mut sim = Simulation::new();
     assert_eq!(sim.commit_in(1, 5), Ok(()));

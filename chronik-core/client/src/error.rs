@@ -12,7 +12,7 @@ pub enum ClientError {
     /// The advertised address of a node does not answer.
     #[error(
         "cannot connect to {address}, where the broker at {bootstrap} says that node {node} is: {why}\n  \
-         Check what that broker advertises (kafka.advertise)."
+         If that node runs, check the address that it advertises (kafka.advertise; in Kafka, advertised.listeners)."
     )]
     UnreachableNode { bootstrap: String, node: i32, address: String, why: io::Error },
     /// The metadata does not list the node, so the request was not sent.
@@ -101,6 +101,16 @@ impl ClientError {
         Self::Refused { doing: doing.into(), code: ErrorCode::LEADER_NOT_AVAILABLE, message: None }
     }
 
+    /// For a cluster that is known to use TLS: a handshake without an answer means that the broker has failed.
+    pub(super) fn of_known_listener(self) -> Self {
+        let api = "the TLS handshake";
+        match self {
+            Self::Tls { address, why: TlsFault::Closed } => Self::Closed { address, api },
+            Self::Tls { address, why: TlsFault::TimedOut } => Self::TimedOut { address, api },
+            other => other,
+        }
+    }
+
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Refused { code, .. } => Some(*code),
@@ -124,6 +134,8 @@ impl ClientError {
 pub enum TlsFault {
     #[error("the listener closed the connection. Perhaps it does not use TLS")]
     Closed,
+    #[error("the listener did not answer in time. Perhaps it does not use TLS")]
+    TimedOut,
     #[error("it does not use TLS")]
     NotUsed,
     #[error("its certificate is not signed by a known authority")]
@@ -142,10 +154,10 @@ impl TlsFault {
         use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage};
         let Some(of_tls) = why.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {
             return match why.kind() {
-                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => Self::Closed,
-                io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
-                    Self::Other("the listener did not answer in time. Perhaps it does not use TLS".into())
+                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
+                    Self::Closed
                 }
+                io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Self::TimedOut,
                 _ => Self::Other(why.to_string()),
             };
         };

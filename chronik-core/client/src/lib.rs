@@ -188,7 +188,8 @@ impl Client {
     fn take(&mut self, address: &str) -> Result<Connection, ClientError> {
         let open = self.connections.remove(address).and_then(Connection::prepared);
         let connect = || self.connector.connect(address, self.timeout);
-        open.map_or_else(|| Connection::open(address, connect, self.timeout, &self.security), Ok)
+        let opened = open.map_or_else(|| Connection::open(address, connect, self.timeout, &self.security), Ok);
+        opened.map_err(|why| if self.is_accepted { why.of_known_listener() } else { why })
     }
 
     fn take_any(&mut self) -> Result<Connection, ClientError> {

@@ -300,3 +300,28 @@ fn the_client_logs_in_again_on_the_same_connection_before_its_session_ends() {
     let expected = [ApiVersionsRequest::KEY, handshake, token, handshake, token, metadata, metadata];
     assert_eq!(keys.try_iter().collect::<Vec<_>>(), expected);
 }
+
+#[test]
+fn a_handshake_without_an_answer_is_transient_once_the_cluster_has_answered() {
+    /// Only its first connection succeeds.
+    struct Failing(std::cell::Cell<bool>);
+    impl Connector for Failing {
+        fn address(&self, node: &MetadataResponseBroker) -> String {
+            Sockets(None).address(node)
+        }
+        fn connect(&self, address: &str, timeout: Duration) -> Result<Box<dyn Stream>, ClientError> {
+            match self.0.replace(true) {
+                true => Err(ClientError::Tls { address: address.into(), why: TlsFault::Closed }),
+                false => Sockets(None).connect(address, timeout),
+            }
+        }
+    }
+    let other = closed_port();
+    let address =
+        with_metadata(move |_, _, _| MetadataResponse { brokers: vec![node(1, other)], ..Default::default() });
+    let connect =
+        |fails| Client::over(Failing(std::cell::Cell::new(fails)), &address.to_string(), TIMEOUT, Security::default());
+    assert!(connect(true).is_err_and(|why| !why.is_transient()));
+    let why = connect(false).expect("it listens").ask(To::Node(1), &MetadataRequest::default()).expect_err("it fails");
+    assert!(why.is_transient() && why.to_string().contains("during the TLS handshake"), "{why}");
+}

@@ -138,3 +138,18 @@ const bar = share =>
 
 const facts = pairs =>
   el('dl', { class: 'facts' }, pairs.map(([name, value]) => el('div', null, el('dt', null, name), el('dd', null, value))))
+
+// The field that filters a list. Enter opens the only match, or else the typed name, which a long list may lack.
+function filterForm(label, kind, text, names, setText) {
+  const type = event => {
+    setText(event.target.value)
+    redraw()
+  }
+  const open = event => {
+    event.preventDefault()
+    const name = names.length === 1 ? names[0] : text
+    if (name) location.hash = `#/${kind}/${encodeURIComponent(name)}`
+  }
+  return el('form', { role: 'search', onsubmit: open },
+    el('label', null, label, el('input', { type: 'search', value: text, oninput: type, autocomplete: 'off' })))
+}

@@ -10,15 +10,6 @@ function subjects(state, detail) {
   const heading = el('h1', { tabindex: -1 }, 'Schemas')
   if (detail.off) return [heading, el('p', { class: 'quiet' }, withCode(detail.off))]
   const found = detail.subjects.filter(it => it.subject.toLowerCase().includes(subjectFilter.toLowerCase()))
-  const filterSubjects = event => {
-    subjectFilter = event.target.value
-    redraw()
-  }
-  const open = event => {
-    event.preventDefault()
-    const name = found.length === 1 ? found[0].subject : subjectFilter
-    if (name) location.hash = `#/subject/${encodeURIComponent(name)}`
-  }
   const latest = [
     { name: 'Format', value: it => it.format, cell: it => formatName(it.format) },
     { name: 'Version', number: true, value: it => it.version, cell: it => String(it.version ?? '–') },
@@ -26,8 +17,7 @@ function subjects(state, detail) {
   ]
   return [
     heading,
-    el('form', { role: 'search', onsubmit: open },
-      el('label', null, 'Filter by subject', el('input', { type: 'search', value: subjectFilter, oninput: filterSubjects, autocomplete: 'off' }))),
+    filterForm('Filter by subject', 'subject', subjectFilter, found.map(it => it.subject), text => { subjectFilter = text }),
     detail.has_more && el('p', null, withCode('Further subjects are not listed. Type a whole name and press Enter to open one; `chronik schema list` shows all.')),
     table('Subjects and their latest versions', [
       { name: 'Subject', value: it => it.subject, cell: it => link(it.subject, 'subject', it.subject) },

@@ -42,20 +42,9 @@ function topics(state) {
   if (state.starting) return [heading, problems(state)]
   const found = state.topics.filter(topic => isWanted(topic.topic))
   const left = state.topics_count - state.topics.length
-  const filterTopics = event => {
-    filter = event.target.value
-    redraw()
-  }
-  const open = event => {
-    event.preventDefault()
-    // If there are too many topics, this also opens those that are not in the list.
-    const name = found.length === 1 ? found[0].topic : filter
-    if (name) location.hash = `#/topic/${encodeURIComponent(name)}`
-  }
   return [
     heading,
-    el('form', { role: 'search', onsubmit: open },
-      el('label', null, 'Filter by name', el('input', { type: 'search', value: filter, oninput: filterTopics, autocomplete: 'off' }))),
+    filterForm('Filter by name', 'topic', filter, found.map(topic => topic.topic), text => { filter = text }),
     left > 0 && el('p', null, withCode(`${several(left, 'topic')} are not listed. Type a whole name and press Enter to open one; \`chronik topic list\` shows all names.`)),
     topicsTable('Sizes are those of one replica; writes are records per second', found),
     deleted(state),

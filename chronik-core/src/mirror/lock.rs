@@ -62,17 +62,22 @@ pub fn acls<'a>(changes: impl IntoIterator<Item = &'a SourceChange>) -> impl Ite
     })
 }
 
-/// The rules with the permission `first`, or all if there are none.
-fn begin_with(first: Permission, mut acls: Vec<Acl>) -> Vec<Acl> {
-    if acls.iter().any(|acl| acl.permission == first) {
-        acls.retain(|acl| acl.permission == first);
-    }
-    acls
+/// These rules in the order of their removal. No broker may have any of one part when the next part is removed.
+pub fn removals(acls: &[Acl]) -> impl Iterator<Item = Vec<Acl>> {
+    let with = |permission| Vec::from_iter(acls.iter().filter(|acl| acl.permission == permission).cloned());
+    [Permission::Deny, Permission::Allow].map(with).into_iter().filter(|part| !part.is_empty())
 }
 
 impl Rules {
     fn is_everywhere(&self, acl: &Acl) -> bool {
         !self.by_broker.is_empty() && self.by_broker.iter().all(|rules| rules.contains(acl))
+    }
+
+    /// Whether the brokers disagree about a rule of `User:*` for the topic. It may be left from an earlier lock on a broker that
+    /// is behind, so [`Rules::lock`] cannot tell whether the topic has rules.
+    pub fn are_changing(&self, topic: &str) -> bool {
+        let (everyone, mut all) = (Principal::user(WILDCARD), self.by_broker.iter().flatten());
+        all.any(|acl| acl.principal == everyone && applies(&acl.pattern, topic) && !self.is_everywhere(acl))
     }
 
     /// The changes that lock a topic, after those that are `stored` already. A rule that someone else has made is not among
@@ -92,14 +97,14 @@ impl Rules {
 
     /// Which of these rules to add next. None if every broker has them all.
     pub fn to_add<'a>(&self, acls: impl IntoIterator<Item = &'a Acl>) -> Vec<Acl> {
-        let missing = acls.into_iter().filter(|acl| !self.is_everywhere(acl));
-        begin_with(Permission::Allow, missing.cloned().collect())
+        let missing = acls.into_iter().filter(|acl| !self.is_everywhere(acl)).cloned();
+        let (allowing, denying): (Vec<Acl>, _) = missing.partition(|acl| acl.permission == Permission::Allow);
+        if allowing.is_empty() { denying } else { allowing }
     }
 
-    /// Which of these rules to remove next. None if no broker has any of them.
+    /// Which of these rules a broker still has.
     pub fn to_remove<'a>(&self, acls: impl IntoIterator<Item = &'a Acl>) -> Vec<Acl> {
-        let present = acls.into_iter().filter(|acl| self.by_broker.iter().any(|rules| rules.contains(acl)));
-        begin_with(Permission::Deny, present.cloned().collect())
+        acls.into_iter().filter(|acl| self.by_broker.iter().any(|rules| rules.contains(acl))).cloned().collect()
     }
 }
 
@@ -149,7 +154,7 @@ mod tests {
         assert_eq!(rules(&[allows, &[]], None).to_add(&both), allows);
         assert_eq!(rules(&[&both, allows], None).to_add(&both), denies);
         assert_eq!(rules(&[&both, &both], None).to_add(&both), []);
-        assert_eq!(rules(&[allows, &both], None).to_remove(&both), denies);
+        assert_eq!(Vec::from_iter(removals(&both)), [denies, allows]);
         assert_eq!(rules(&[&[], allows], None).to_remove(&both), allows);
         assert_eq!(rules(&[&[], &[]], None).to_remove(&both), []);
     }

@@ -98,12 +98,10 @@ pub(super) fn add(source: &mut Client, acls: &[Acl]) -> Result<(), ClientError> 
 
 /// Removes rules, those that deny first. Each is deleted even if no broker shows it, since it may be on its way to them.
 pub(super) fn remove(source: &mut Client, acls: &[Acl]) -> Result<(), ClientError> {
-    for permission in [Permission::Deny, Permission::Allow] {
-        let some: Vec<Acl> = acls.iter().filter(|acl| acl.permission == permission).cloned().collect();
+    for some in lock::removals(acls) {
         match send(source, &some, acl::delete) {
             // The source's authorizer was turned off, so the rules have no effect.
             Err(why) if why.code() == Some(ErrorCode::SECURITY_DISABLED) => return Ok(()),
-            Ok(()) if some.is_empty() => {}
             sent => sent.and_then(|()| settle(source, &|rules| rules.to_remove(&some), acl::delete))?,
         }
     }

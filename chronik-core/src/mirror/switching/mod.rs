@@ -320,11 +320,12 @@ impl Switch {
 
     /// The step that stores the state and the changes at the source, unless they are stored.
     fn begin(&self, topics: &[&Topic], observed: &Observed) -> Result<Option<Step>, Refusal> {
-        let mut changes = Vec::new();
+        let (mut changes, mut is_unsure) = (Vec::new(), false);
         for Topic { mirrored, .. } in topics {
             let mut change = mirrored.change_to(State::Switching);
             if !self.options.producers_are_stopped {
                 let rules = observed.rules.as_ref().map_err(|why| *why);
+                is_unsure |= change.source_changes.is_empty() && rules.is_ok_and(|it| it.are_changing(&mirrored.name));
                 let lock = rules.and_then(|rules| rules.lock(&mirrored.name, &change.source_changes));
                 change.source_changes = lock.map_err(|why| Refusal::NoLock { topic: mirrored.name.clone(), why })?;
             }
@@ -341,7 +342,7 @@ impl Switch {
                 Some(_) => {}
             }
         }
-        Ok((!changes.is_empty()).then_some(Step::Begin(changes)))
+        Ok(if is_unsure { Some(Step::Wait) } else { (!changes.is_empty()).then_some(Step::Begin(changes)) })
     }
 
     /// The step that adds the stored rules, unless every broker has them.

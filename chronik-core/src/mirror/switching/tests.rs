@@ -163,6 +163,15 @@ fn the_lock_must_be_on_every_broker_until_the_end() {
 }
 
 #[test]
+fn a_rule_that_only_a_late_broker_shows_delays_the_lock() {
+    let mut world = World::new();
+    world.brokers()[1].insert(allow("t"));
+    world.takes("wait wait").brokers()[1].clear();
+    world.takes("begin");
+    assert_eq!(world.topic().mirrored.mirror.source_changes, [allow("t"), deny("t")].map(SourceChange::AddedAcl));
+}
+
+#[test]
 fn a_late_write_or_a_new_partition_repeats_all_checks() {
     let mut world = World::new();
     world.takes("begin lock lock copy wait groups").source()[0] = at(11);

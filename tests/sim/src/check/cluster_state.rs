@@ -210,6 +210,10 @@ impl ClusterState {
                 }
             }
             Fact::Appended { replica, run } => {
+                // A follower may get only the rest of a filler that a copier has written.
+                if self.has_copies && run.is_filler {
+                    self.forms.add(replica.log, [run].into_iter(), &[]);
+                }
                 let unclean = self.histories.get(&replica.log).and_then(|history| history.unclean);
                 let known = self.known(replica);
                 known.content.batches.insert(*run);
@@ -528,6 +532,14 @@ mod tests {
         learn(&mut cluster, changes);
         let reopened = cluster.forms.with_originals(&opened(0, 3, compacted, None)).expect("a compacted log");
         learn(&mut cluster, reopened);
+    }
+
+    #[test]
+    fn the_rest_of_a_copied_filler_stands_for_the_whole() {
+        let (mut cluster, whole) = (ClusterState { has_copies: true, ..ClusterState::default() }, batch(0, 9, true));
+        learn(&mut cluster, [Fact::Appended { replica: REPLICA, run: whole }]);
+        let found = cluster.forms.with_originals(&Fact::Appended { replica: REPLICA, run: batch(5, 9, true) });
+        assert!(matches!(found.as_deref(), Some([Fact::Appended { run, .. }]) if *run == whole), "{found:?}");
     }
 
     #[test]

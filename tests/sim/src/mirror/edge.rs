@@ -16,9 +16,9 @@ use chronik_client::records::Unread;
 use chronik_core::batch::Batch;
 use chronik_core::ids::{LeaderEpoch, NodeId, Offset};
 use chronik_core::metadata::mirror::{MirrorChange, Mirrored, NewSourceEpochs};
-use chronik_core::mirror::lock::Rules;
+use chronik_core::mirror::lock::{self, Rules};
 use chronik_core::mirror::returning::{LEASE, QUIET};
-use chronik_core::security::acl::{Acl, Permission};
+use chronik_core::security::acl::Acl;
 use chronik_proto_kafka::api::chronik_mirror::{ChronikMirrorRequest, MirrorPartition, MirrorPartitionResponse};
 use chronik_proto_kafka::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use chronik_proto_kafka::api::offset_commit::*;
@@ -186,12 +186,9 @@ impl Edge {
 
     /// A rule is also deleted if no broker shows it, since it may be on its way to them.
     pub async fn remove_acls(&self, acls: &[Acl]) -> Option<()> {
-        for permission in [Permission::Deny, Permission::Allow] {
-            let some: Vec<Acl> = acls.iter().filter(|acl| acl.permission == permission).cloned().collect();
-            if !some.is_empty() {
-                self.change_acls(some, false).await?;
-                self.settle_acls(false, |rules| rules.to_remove(acls)).await?;
-            }
+        for some in lock::removals(acls) {
+            self.change_acls(some.clone(), false).await?;
+            self.settle_acls(false, |rules| rules.to_remove(&some)).await?;
         }
         Some(())
     }

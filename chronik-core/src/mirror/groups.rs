@@ -25,6 +25,11 @@ pub fn metadata(way: Way, offset: i64, source: i64, of_source: &str) -> String {
     }
 }
 
+/// Whether [`decide`] may have written a committed offset with this leader epoch and metadata. Otherwise a client has.
+pub fn may_be_copy(leader_epoch: i32, metadata: &str) -> bool {
+    leader_epoch == NO_EPOCH && !metadata.is_empty()
+}
+
 /// The direction of a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {

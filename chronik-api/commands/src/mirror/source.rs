@@ -6,15 +6,19 @@ use crate::cluster_choice::without_protocols;
 use crate::output::Failure;
 use crate::security::SecurityArgs;
 use crate::{ClientArgs, properties};
+use chronik_client::leaders::{Led, partitions_in};
 use chronik_client::security::Security;
-use chronik_client::{Client, ClientError, To};
+use chronik_client::{Client, ClientError, To, check};
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::mirror::Mirrored;
 use chronik_core::mirror::copying::Reason;
 use chronik_proto_kafka::ErrorCode;
-use chronik_proto_kafka::api::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
+use chronik_proto_kafka::api::metadata::{
+    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
+};
 use clap::Args;
 use std::borrow::Borrow;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -89,6 +93,21 @@ pub fn at_source(error: impl Borrow<ClientError>) -> Failure {
     };
     let kind = if error.is_transient() { Failure::Unavailable } else { Failure::Failed };
     kind(format!("at the source: {error}{hint}"))
+}
+
+pub fn by_name(metadata: &MetadataResponse) -> BTreeMap<&str, &MetadataResponseTopic> {
+    metadata.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic))).collect()
+}
+
+/// The partitions that a topic follows, among these topics of the source. `None` if its name is unknown, or has another id.
+pub fn followed_partitions(
+    Mirrored { name, mirror, .. }: &Mirrored,
+    found: &BTreeMap<&str, &MetadataResponseTopic>,
+) -> Result<Option<Vec<Led>>, Failure> {
+    let found = found.get(&**name).filter(|it| ErrorCode(it.error_code) != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    let Some(found) = found else { return Ok(None) };
+    check(found.error_code, None, || format!("topic {name}")).map_err(at_source)?;
+    Ok((found.topic_id.0 == mirror.source.topic_id.0).then(|| partitions_in(name, found)))
 }
 
 /// The clients of both clusters.

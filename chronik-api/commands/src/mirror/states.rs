@@ -1,4 +1,4 @@
-//! What `switch`, `finish` and `failover` share: changes of the states of topics, and the words for their refusals.
+//! What the commands share: changes of the states of topics, and the words for their refusals.
 
 use super::plan;
 use crate::output::{Failure, counted};

@@ -217,11 +217,30 @@ fn a_running_copier_follows_a_reset_and_names_groups_with_members_on_both_sides(
     });
 }
 
+#[test]
+fn a_reset_that_no_copier_has_seen_refuses_the_switch() {
+    let pair = with_topic(&[], &[]);
+    let reset =
+        |side: &Side, offset| side.run(&format!("group reset-offsets workers --share --topic t --to-offset {offset}"));
+    pair.source.commit("g", 4, "state");
+    reset(&pair.source, 4).ok();
+    pair.copy("t");
+    pair.source.commit("g", 1, "state");
+    reset(&pair.source, 1).ok();
+    pair.mirror("switch t --producers-are-stopped").ends(1, "2 groups (g, workers) are higher here");
+    pair.becomes("t", State::Following);
+
+    reset(&pair.target, 1).ok();
+    pair.mirror("switch t --producers-are-stopped --ignore-group g").ends(0, "group g continues at offset 4");
+    assert_eq!(pair.target.run("consume t --share-group workers -n 1").ok().out, "b\n");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_offset_in_an_open_transaction_is_not_copied_and_holds_up_the_switch() {
     let pair = with_topic(&[], &[]);
-    // The transaction has the group's first offset in `t`, and no record of `t`.
-    pair.source.run_all(&["topic create other", "group reset-offsets readers --topic other --to-start"]);
+    // This starts the group coordinators.
+    pair.source.commit("other", 1, "");
+    // The transaction has the group's first offset, and no record of `t`.
     let mut producer = Producer::new(&pair.source.running(), Protocol::V2).await;
     assert_eq!(producer.commit_offset(4).await, ErrorCode::NONE);
     pair.copy("t");

@@ -1,4 +1,4 @@
-//! Copies the partitions of one leader at the source. While the brokers here write one response, the next one is fetched.
+//! Copies partitions of one leader at the source. While the brokers here write one response, the next one is fetched.
 
 use super::super::source::Sides;
 use super::asking::{self, Answers};

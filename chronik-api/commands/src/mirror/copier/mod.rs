@@ -1,7 +1,7 @@
 //! Copies the records of mirrored topics. The rules are in [`chronik_core::mirror::copying`].
 //!
 //! - [`routes`]: finds the leaders in both clusters, and stops topics.
-//! - [`lane`]: copies the partitions of one leader at the source. [`asking`]: its requests there.
+//! - [`lane`]: copies partitions of one leader at the source. [`asking`]: its requests there.
 //!
 //! The position of a copier is the end of the log here. So it can be killed at any time, and several can run at once.
 
@@ -13,6 +13,7 @@ pub use lane::{Lane, Progress, Round};
 pub use routes::{Route, Router};
 
 use super::source::{Sides, at_source};
+use super::states;
 use crate::hints;
 use crate::output::Failure;
 use chronik_client::fetcher::Fetcher;
@@ -28,7 +29,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The size of a response. A lane holds one, and round trips matter little beside it.
-const FETCH_BYTES: u64 = 8 << 20;
+const FETCH_BYTES: u64 = 4 << 20;
 /// With a rate limit, a response has at most what the rate allows in this part of a second.
 const FETCHES_PER_SECOND_MIN: u64 = 8;
 /// The pause after a round that has done nothing.
@@ -117,11 +118,19 @@ impl Meter {
     }
 }
 
-/// The routes by their leader at the source.
-pub fn by_source_leader(routes: impl IntoIterator<Item = Route>) -> BTreeMap<i32, Vec<Route>> {
-    let mut by_leader: BTreeMap<i32, Vec<Route>> = BTreeMap::new();
-    routes.into_iter().for_each(|route| by_leader.entry(route.source.leader).or_default().push(route));
-    by_leader
+/// A leader at the source, and the number of one of its lanes.
+pub type LaneId = (i32, u32);
+
+/// Divides the routes of each leader at the source among this many lanes. A partition keeps its number when others are added.
+pub fn by_lane(routes: impl IntoIterator<Item = Route>, lanes_per_leader: u32) -> BTreeMap<LaneId, Vec<Route>> {
+    let mut lanes: BTreeMap<LaneId, Vec<Route>> = BTreeMap::new();
+    for route in routes {
+        // The number itself would not do: one of two brokers leads only even partitions.
+        let LogId { topic, partition } = route.target.id;
+        let number = (u32::from(topic.0[0]) + partition.count_ones()) % lanes_per_leader;
+        lanes.entry((route.source.leader, number)).or_default().push(route);
+    }
+    lanes
 }
 
 /// What an operator needs to know about a stopped topic.
@@ -146,7 +155,7 @@ pub fn catch_up(sides: &mut Sides, topics: &[Mirrored], until: Instant) -> Resul
 #[derive(Default)]
 pub struct CatchUp {
     router: Router,
-    lanes: BTreeMap<i32, Lane>,
+    lanes: BTreeMap<LaneId, Lane>,
     /// A topic has no routes, for this reason.
     unrouted: Option<Trouble>,
 }
@@ -209,14 +218,14 @@ impl CatchUp {
 
     /// Gives the lanes the present routes.
     fn look(&mut self, sides: &mut Sides, topics: &[Mirrored]) -> Result<(), Failure> {
-        let mut all: BTreeMap<_, _> = sides.target.describe_mirrors()?.into_iter().map(|it| (it.id, it)).collect();
-        let present = topics.iter().map(|Mirrored { id, name, .. }| match all.remove(id) {
-            Some(topic) if topic.mirror.state.accepts_copies() => Ok(topic),
-            Some(topic) if topic.mirror.state == State::Stopped => Err(why_stopped(&topic)),
-            Some(topic) => Err(format!("topic {name} takes no copies, since its state is {} now", topic.mirror.state)),
-            None => Err(format!("topic {name} was deleted meanwhile")),
-        });
-        let topics = present.collect::<Result<Vec<Mirrored>, String>>().map_err(Failure::failed)?;
+        let topics = states::again(&mut sides.target, topics)?;
+        if let Some(topic @ Mirrored { name, mirror, .. }) = topics.iter().find(|it| !it.mirror.state.accepts_copies())
+        {
+            return Err(Failure::failed(match mirror.state {
+                State::Stopped => why_stopped(topic),
+                state => format!("topic {name} takes no copies, since its state is {state} now"),
+            }));
+        }
         let found = match self.router.look(sides, &topics) {
             Ok(found) => found,
             Err(why) => {
@@ -225,10 +234,10 @@ impl CatchUp {
             }
         };
         self.unrouted = found.iter().find_map(|routes| routes.as_ref().err()).cloned();
-        let routes = by_source_leader(found.into_iter().flatten().flatten());
-        self.lanes.retain(|leader, _| routes.contains_key(leader));
-        for (leader, routes) in routes {
-            self.lanes.entry(leader).or_default().assign(sides, &routes);
+        let routes = by_lane(found.into_iter().flatten().flatten(), 1);
+        self.lanes.retain(|id, _| routes.contains_key(id));
+        for (id, routes) in routes {
+            self.lanes.entry(id).or_default().assign(sides, &routes);
         }
         Ok(())
     }

@@ -1,18 +1,16 @@
 //! Finds the leaders of mirrored partitions in both clusters, and stops topics.
 
-use super::super::settings;
-use super::super::source::{Sides, at_source};
+use super::super::source::{Sides, at_source, by_name, followed_partitions};
+use super::super::{settings, states};
 use super::Trouble;
 use crate::configs::{Described, Owner};
 use crate::output::Failure;
+use chronik_client::ClientError;
 use chronik_client::leaders::{Led, partitions_in};
-use chronik_client::operations::mirrors::CHANGED_MEANWHILE;
-use chronik_client::{ClientError, check};
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::mirror::{MirrorChange, Mirrored, State};
 use chronik_core::mirror::copying::Reason;
-use chronik_proto_kafka::ErrorCode;
-use chronik_proto_kafka::api::metadata::{MetadataResponse, MetadataResponseTopic};
+use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -36,10 +34,6 @@ pub struct Router {
     retentions: BTreeMap<TopicId, (Option<i64>, Instant)>,
 }
 
-fn by_name(metadata: &MetadataResponse) -> BTreeMap<&str, &MetadataResponseTopic> {
-    metadata.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic))).collect()
-}
-
 fn keeps_tombstones_ms(configs: &[Described]) -> Option<i64> {
     let kept = settings::value(configs, "delete.retention.ms").and_then(|ms| ms.parse().ok());
     settings::is_compacted(configs).then(|| kept.unwrap_or(0))
@@ -58,7 +52,7 @@ impl Router {
         let mut unread = self.read_retentions(sides, topics)?;
         let routes = |topic: &Mirrored| {
             let Mirrored { name, id, mirror, .. } = topic;
-            let source = source_partitions(sides, topic, there.get(&**name).copied())?;
+            let source = source_partitions(sides, topic, &there)?;
             let target = here.get(&**name).filter(|it| it.topic_id.0 == id.0).map(|it| partitions_in(name, it));
             let count = mirror.partitions.len();
             let Some(target) = target.filter(|target| target.len().min(source.len()) >= count) else {
@@ -97,33 +91,27 @@ impl Router {
     }
 }
 
+/// Stops a topic that takes copies and is gone at the source.
 fn source_partitions(
     sides: &mut Sides,
     topic: &Mirrored,
-    found: Option<&MetadataResponseTopic>,
+    found: &BTreeMap<&str, &MetadataResponseTopic>,
 ) -> Result<Vec<Led>, Trouble> {
-    let name = &topic.name;
-    if let Some(found) = found.filter(|it| ErrorCode(it.error_code) != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) {
-        check(found.error_code, None, || format!("topic {name}")).map_err(at_source)?;
-        if found.topic_id.0 == topic.mirror.source.topic_id.0 {
-            return Ok(partitions_in(name, found));
-        }
+    if let Some(partitions) = followed_partitions(topic, found)? {
+        return Ok(partitions);
     }
     if topic.mirror.state.accepts_copies()
         && let Some(reason) = sides.why_gone(topic)
     {
         store_stop(sides, topic, reason)?;
     }
-    Err(Trouble::passing(format!("the source does not have the topic {name} that was mirrored")))
+    Err(Trouble::passing(format!("the source does not have the topic {} that was mirrored", topic.name)))
 }
 
 /// Does nothing if another command has changed the topic.
-fn store_stop(sides: &mut Sides, topic: &Mirrored, reason: Reason) -> Result<(), ClientError> {
+fn store_stop(sides: &mut Sides, topic: &Mirrored, reason: Reason) -> Result<(), Failure> {
     let change = MirrorChange { reason: reason.to_string(), ..topic.change_to(State::Stopped) };
-    match sides.target.change_mirrors(vec![change]) {
-        Err(why) if why.code() != Some(CHANGED_MEANWHILE) => Err(why),
-        _ => Ok(()),
-    }
+    states::change(&mut sides.target, vec![change]).map(drop)
 }
 
 /// Stops the topic of a partition, if the reason was found for the log as it is: it ends at `end`, and its state is the same.

@@ -19,12 +19,14 @@ use std::time::Instant;
 /// The result of a pass over all groups.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// The groups that have offsets in the topics, and are in neither of the lists.
+    /// The groups that have offsets in the topics, and are in none of the lists.
     pub copied: usize,
     /// The groups with offsets in an open transaction.
     pub unstable: Vec<String>,
     /// The groups that need new offsets, but have members in the cluster that is written.
     pub busy: Vec<String>,
+    /// The groups that keep a higher offset, which may be a copy from before a reset.
+    pub ahead: Vec<String>,
     pub notes: Vec<String>,
 }
 
@@ -68,6 +70,7 @@ pub fn copy_last(
             Ok(None) => continue,
             Ok(Some(Copied { is_unstable: true, .. })) => outcome.unstable.push(name.clone()),
             Ok(Some(Copied { is_busy: true, .. })) => outcome.busy.push(name.clone()),
+            Ok(Some(Copied { may_skip: true, .. })) if !ignored.contains(&name) => outcome.ahead.push(name.clone()),
             Ok(Some(Copied { kept, .. })) => {
                 outcome.copied += 1;
                 outcome.notes.extend(kept.map(|(partition, own, other)| {

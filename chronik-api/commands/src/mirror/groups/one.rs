@@ -37,6 +37,8 @@ pub struct Copied {
     pub is_unstable: bool,
     /// It needs other offsets, but has members.
     pub is_busy: bool,
+    /// It keeps a higher offset, which may be a copy from before a reset at the source.
+    pub may_skip: bool,
     /// A partition in which the group keeps another offset than the source's, with both offsets.
     pub kept: Option<(String, i64, i64)>,
 }
@@ -116,6 +118,7 @@ impl Wanted<'_> {
         for (at, source) in self.offsets {
             let is_reset = |it: &&Stored| is_fresh && it.offset > source.offset && *it.metadata == *mark(it.offset);
             let copied = local.get(at).filter(is_reset).map(|it| it.offset).or(self.copied.get(at).copied());
+            let may_be_older_copy = local.get(at).is_some_and(|it| it.may_be_copy && it.offset > source.offset);
             let (local, is_stable, local_end) = (local.get(at).map(|it| it.offset), source.is_stable, self.ends[at]);
             let decision = decide(way, &Seen { source: source.offset, is_stable, local, local_end, copied, is_due });
             let after = match decision {
@@ -137,6 +140,7 @@ impl Wanted<'_> {
                 continue;
             };
             changes.is_needed |= local != Some(after);
+            changes.result.may_skip |= decision == Decision::Keep && may_be_older_copy;
             changes.copies.extend((decision != Decision::Keep).then(|| (at.clone(), after)));
             if after != source.offset {
                 changes

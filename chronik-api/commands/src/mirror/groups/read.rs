@@ -7,6 +7,7 @@ use chronik_client::leaders::{Led, partitions_in};
 use chronik_client::offsets::{BY_NAME, Offsets};
 use chronik_client::{Client, ClientError, To, check, groups, shares};
 use chronik_core::metadata::names::CONSUMER_OFFSETS;
+use chronik_core::mirror::groups::may_be_copy;
 use chronik_proto_kafka::api::list_groups::ListGroupsRequest;
 use chronik_proto_kafka::api::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponsePartition,
@@ -29,6 +30,8 @@ pub struct Stored {
     pub metadata: Str,
     /// False, and without an offset, while an open transaction may change it.
     pub is_stable: bool,
+    /// It looks like an offset that a mirror has written. Every start offset does.
+    pub may_be_copy: bool,
 }
 
 /// By topic and partition.
@@ -123,7 +126,7 @@ pub fn of_one(client: &mut Client, to: To, name: &str, kind: Offsets) -> Result<
 }
 
 fn starts(client: &mut Client, to: To, name: &str) -> Result<ByPartition, ClientError> {
-    let stored = |offset| Stored { offset, metadata: Str::default(), is_stable: true };
+    let stored = |offset| Stored { offset, metadata: Str::default(), is_stable: true, may_be_copy: true };
     none_if_gone(
         shares::starts(client, to, name).map(|all| all.into_iter().map(|(at, it)| (at, stored(it.offset))).collect()),
     )
@@ -183,8 +186,9 @@ fn stored(
             check(at.error_code, None, doing)?;
         }
         if at.committed_offset >= 0 || !is_stable {
-            let offset =
-                Stored { offset: at.committed_offset, metadata: at.metadata.clone().unwrap_or_default(), is_stable };
+            let metadata = at.metadata.clone().unwrap_or_default();
+            let may_be_copy = may_be_copy(at.committed_leader_epoch, &metadata);
+            let offset = Stored { offset: at.committed_offset, metadata, is_stable, may_be_copy };
             all.insert((topic.to_string(), at.partition_index), offset);
         }
     }

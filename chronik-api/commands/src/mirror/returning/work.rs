@@ -1,11 +1,11 @@
 //! The requests of a return for single partitions: looks at the source, fetches here, and writes at the source.
 
 use crate::mirror::ends;
-use crate::mirror::source::{Sides, at_source};
+use crate::mirror::source::{Sides, at_source, by_name, followed_partitions};
 use crate::output::Failure;
 use chronik_client::compression::deflate;
 use chronik_client::fetcher::{Fetcher, Position, batches, millis, not_now, unreadable};
-use chronik_client::leaders::{Led, partitions_in};
+use chronik_client::leaders::Led;
 use chronik_client::records::{Aborted, Unread};
 use chronik_client::{Client, ClientError, Isolation, Pending, To, check};
 use chronik_core::ids::{LeaderEpoch, Offset};
@@ -322,14 +322,10 @@ impl Work {
 /// The partitions of each topic at the source. Fails if a topic there is not the one that was mirrored.
 pub(super) fn source_partitions(sides: &mut Sides, topics: &[Mirrored]) -> Result<Vec<Vec<Led>>, Failure> {
     let answer = sides.source_metadata(&ends::names(topics))?;
-    let by_name: BTreeMap<_, _> = answer.topics.iter().map(|it| (it.name.as_deref().unwrap_or_default(), it)).collect();
+    let found = by_name(&answer);
     let of_topic = |topic @ Mirrored { name, mirror, .. }: &Mirrored| {
-        let found = by_name.get(&**name);
-        if let Some(topic) = found.filter(|it| ErrorCode(it.error_code) != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) {
-            check(topic.error_code, None, || format!("topic {name}")).map_err(at_source)?;
-            if topic.topic_id.0 == mirror.source.topic_id.0 && topic.partitions.len() >= mirror.partitions.len() {
-                return Ok(partitions_in(name, topic));
-            }
+        if let Some(all) = followed_partitions(topic, &found)?.filter(|all| all.len() >= mirror.partitions.len()) {
+            return Ok(all);
         }
         Err(match sides.why_gone(topic) {
             Some(reason) => Failure::failed(format!("topic {name} cannot return: {reason}")).with_hint(

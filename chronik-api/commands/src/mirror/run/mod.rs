@@ -2,7 +2,7 @@
 //!
 //! Each thread has its own connections, so that a slow broker or a slow task holds up no other:
 //!
-//! - one for each leader at the source copies its records ([`Lane`]),
+//! - two for each leader at the source copy its records ([`Lane`]),
 //! - one finds the leaders and reports the progress ([`watcher`]),
 //! - one copies everything else ([`extras`]).
 //!
@@ -10,7 +10,7 @@
 
 mod watcher;
 
-use super::copier::{CatchUp, IDLE_PAUSE, Lane, Meter, Progress, Route, by_source_leader, why_stopped};
+use super::copier::{CatchUp, IDLE_PAUSE, Lane, LaneId, Meter, Progress, Route, by_lane, why_stopped};
 use super::extras::{self, Extras, ExtrasArgs};
 use super::source::{Link, Sides, SourceArgs};
 use crate::output::{self, Failure};
@@ -26,6 +26,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use watcher::Watcher;
 
+/// A lane waits for each cluster in turn, and a second one fills these pauses.
+const LANES_PER_LEADER: u32 = 2;
 /// How often the leaders are looked up and the ends are reported.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// How long the source waits for new records.
@@ -106,8 +108,8 @@ fn groups_of(extras: &Extras, topics: &[Mirrored]) -> BTreeMap<String, Vec<Strin
 #[derive(Default)]
 struct Board {
     topics: Arc<Vec<Mirrored>>,
-    /// The partitions to copy, by their leader at the source.
-    routes: Arc<BTreeMap<i32, Vec<Route>>>,
+    /// The partitions to copy.
+    routes: Arc<BTreeMap<LaneId, Vec<Route>>>,
     progress: BTreeMap<LogId, Progress>,
     groups_on_both_sides: BTreeMap<String, Vec<String>>,
 }
@@ -148,8 +150,8 @@ fn follow(args: &RunArgs, sides: Sides, extras: Extras, watcher: Watcher) -> Res
     let mut lanes = BTreeMap::new();
     while !is_asked_to_stop.load(Ordering::Relaxed) {
         let routes = shared.board().routes.clone();
-        for leader in Vec::from_iter(routes.keys().copied().filter(|leader| !lanes.contains_key(leader))) {
-            lanes.insert(leader, spawn(&shared, move |it| copy_records(it, leader))?);
+        for id in Vec::from_iter(routes.keys().copied().filter(|id| !lanes.contains_key(id))) {
+            lanes.insert(id, spawn(&shared, move |it| copy_records(it, id))?);
         }
         if others.iter().chain(lanes.values()).any(JoinHandle::is_finished) {
             return Err(Failure::failed("a thread of the copier has failed. Start the command again"));
@@ -169,7 +171,7 @@ fn watch(shared: &Shared, mut sides: Sides, mut watcher: Watcher) {
             let routes: Vec<Route> = copied.flat_map(|(_, routes)| routes.iter().flatten().cloned()).collect();
             board.progress = routes.iter().filter_map(|it| board.progress.remove_entry(&it.target.id)).collect();
             board.topics = Arc::new(seen.iter().map(|(topic, _)| topic.clone()).collect());
-            let routes = by_source_leader(routes);
+            let routes = by_lane(routes, LANES_PER_LEADER);
             if *board.routes != routes {
                 board.routes = Arc::new(routes);
             }
@@ -192,13 +194,13 @@ fn copy_extras(shared: &Shared, mut extras: Extras) {
     }
 }
 
-fn copy_records(shared: &Shared, leader: i32) {
+fn copy_records(shared: &Shared, id: LaneId) {
     let (mut sides, mut lane) = (shared.connect(), Lane::default());
     let (mut assigned, mut told_at) = (Arc::default(), Instant::now());
     loop {
         let routes = shared.board().routes.clone();
         if !Arc::ptr_eq(&routes, &assigned) {
-            lane.assign(&mut sides, routes.get(&leader).map_or(&[][..], Vec::as_slice));
+            lane.assign(&mut sides, routes.get(&id).map_or(&[][..], Vec::as_slice));
             assigned = routes;
         }
         if told_at.elapsed() >= TICK {
@@ -206,7 +208,7 @@ fn copy_records(shared: &Shared, leader: i32) {
             told_at = Instant::now();
         }
         let began = Instant::now();
-        if !assigned.contains_key(&leader) {
+        if !assigned.contains_key(&id) {
             thread::sleep(TICK);
         } else if shared.meter.round(&mut lane, &mut sides, FETCH_WAIT).is_some_and(|it| it.bytes < FULL_ROUND_BYTES) {
             thread::sleep(IDLE_PAUSE.saturating_sub(began.elapsed()));

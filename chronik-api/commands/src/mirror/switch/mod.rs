@@ -185,7 +185,7 @@ impl Attempt<'_> {
         if !self.args.dry_run.is_on {
             // A group that cannot be copied should be found before writes pause.
             if self.topics.iter().all(|topic| topic.mirror.state == State::Following)
-                && let Some(why) = words::busy(&self.copy_groups()?)
+                && let Some(why) = words::obstacle(&self.copy_groups()?)
             {
                 return Err(Failure::failed(format!("cannot switch yet: {why}")));
             }
@@ -311,7 +311,7 @@ impl Attempt<'_> {
             }
             Step::CopyGroups => {
                 let outcome = self.copy_groups()?;
-                self.trouble = words::busy(&outcome).or_else(|| words::unstable(&outcome));
+                self.trouble = words::obstacle(&outcome).or_else(|| words::unstable(&outcome));
                 if self.trouble.is_none() {
                     self.switch.groups_copied();
                     self.groups = outcome.copied;

@@ -69,7 +69,7 @@ pub(super) fn not_mirrored(names: &[String]) -> String {
 pub(super) fn pending(pending: &Pending) -> String {
     let abort = "`chronik transaction abort` at the source ends a transaction whose producer is gone";
     match pending {
-        Pending::Lock => "the topics or the source's ACLs keep changing".into(),
+        Pending::Lock => "the source's brokers have different ACLs, or the topics keep changing".into(),
         Pending::Writes => {
             "the source is still being written\n  Stop its producers. The lock does not stop those of super users."
                 .into()
@@ -94,12 +94,20 @@ pub(super) fn pending(pending: &Pending) -> String {
     }
 }
 
-pub(super) fn busy(Outcome { busy, .. }: &Outcome) -> Option<String> {
-    (!busy.is_empty()).then(|| {
-        format!(
+/// What the operator must change before the offsets of all groups can be copied.
+pub(super) fn obstacle(Outcome { busy, ahead, .. }: &Outcome) -> Option<String> {
+    if !busy.is_empty() {
+        return Some(format!(
             "this cluster has members of {}, so the latest offsets of the source cannot be copied\n  Stop these consumers until the \
              switch has ended. With --ignore-group, they read records again.",
             named("group", busy)
+        ));
+    }
+    (!ahead.is_empty()).then(|| {
+        format!(
+            "the offsets of {} are higher here than at the source\n  After a reset at the source, run `chronik group \
+             reset-offsets` here too, or records are skipped. If consumers have read here, add --ignore-group.",
+            named("group", ahead)
         )
     })
 }

@@ -50,6 +50,8 @@ fn fill(bootstrap: &str, megabytes: usize) -> i64 {
     let request = ProduceRequest { acks: 1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
     let (mut connection, in_request) = (Connection::to(bootstrap), PARTITIONS as usize * BATCH_RECORDS);
     let requests = megabytes * 1_000_000 / VALUE_BYTES / in_request;
+    // It waits for the leaders of a new topic.
+    assert_eq!(super::ends(bootstrap, TOPIC).len(), PARTITIONS as usize);
     for _ in 0..requests {
         connection.ask(12, &request);
     }

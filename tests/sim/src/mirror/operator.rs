@@ -4,6 +4,7 @@ use super::edge::Edge;
 use super::plan::{Accident, Security};
 use super::records::Producer;
 use super::rules::Histories;
+use super::source::script::Election;
 use super::source::{APPLICATION, BROKERS};
 use super::switch::Switched;
 use super::{Sites, TOPIC};
@@ -171,6 +172,11 @@ impl Operator<'_> {
         sites.source().group.has_members &= sites.once_in(4);
         if sites.fails_once_in(2) {
             sites.delay_source_broker();
+        }
+        let may_elect =
+            sites.plan.accident == Some(Accident::UncleanElections) && sites.state() == Some(State::Following);
+        if may_elect && sites.fails_once_in(2) {
+            sites.elect_at_source(sites.any_partition(), Election::Hidden);
         }
         if !self.has_moved_group && sites.once_in(6) {
             sites.simulation.sim.spawn(SIMULATION, sites.clone().restart_member());

@@ -20,6 +20,14 @@ pub const TICK: Duration = Duration::from_millis(10);
 /// The longest time between the authorization of a write and its append.
 const APPEND_MS_MAX: u64 = PAUSE.as_millis() as u64 * 3 / 4;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::mirror) enum Election {
+    Clean,
+    Unclean,
+    /// Unclean, and the lost records are written again with other times. So the log has the same end as before.
+    Hidden,
+}
+
 impl Sites {
     /// Starts everything that runs at the source.
     pub(in crate::mirror) fn begin_source(self: &Rc<Self>) {
@@ -141,7 +149,7 @@ impl Sites {
             self.pause(1_200).await;
             let partition = self.any_partition();
             match (self.roll(|rng| rng.below(8)), self.plan.cleanup) {
-                (0, _) => self.elect_at_source(partition, false),
+                (0, _) => self.elect_at_source(partition, Election::Clean),
                 (1, _) => {
                     let span = Duration::from_millis(self.roll(|rng| rng.below(1_500)));
                     self.source().logs[partition].stalls_until = self.elapsed() + span;
@@ -158,14 +166,19 @@ impl Sites {
         }
     }
 
-    fn elect_at_source(&self, partition: usize, is_unclean: bool) {
-        let (now, mut source) = (self.elapsed(), self.source());
+    pub(in crate::mirror) fn elect_at_source(&self, partition: usize, election: Election) {
+        let (now, mut source, is_unclean) = (self.elapsed(), self.source(), election != Election::Clean);
         let before = source.logs[partition].clone();
         let log = &mut source.logs[partition];
         let lost = self.roll(|rng| log.elect(rng.index(BROKERS), is_unclean, rng));
         let (epoch, end) = (log.epoch(), log.end);
-        for marker in lost.into_iter().filter(is_coordinators_marker) {
-            log.append(marker);
+        for mut batch in lost.into_iter().filter(|it| election == Election::Hidden || is_coordinators_marker(it)) {
+            if !batch.header.attributes.is_control() {
+                batch.header.base_timestamp.0 += 1;
+                batch.header.max_timestamp.0 += 1;
+                batch.header.crc = batch.header.checksum(&batch.records);
+            }
+            log.append(batch);
         }
         log.stalls_until = now + self.roll(|rng| rng.span(Duration::ZERO, Duration::from_millis(300)));
         self.log(|| {
@@ -216,7 +229,9 @@ impl Sites {
 
     fn cause_accident(&self, partition: usize) {
         match (self.plan.accident, self.state()) {
-            (Some(Accident::UncleanElections), None | Some(State::Following)) => self.elect_at_source(partition, true),
+            (Some(Accident::UncleanElections), None | Some(State::Following)) => {
+                self.elect_at_source(partition, Election::Unclean)
+            }
             (Some(Accident::NewTopic), Some(State::Following)) if self.once_in(2) => {
                 let source = &mut *self.source();
                 for (partition, log) in source.logs.iter_mut().enumerate() {

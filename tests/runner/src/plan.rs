@@ -164,8 +164,6 @@ pub const PARTS: &[Part] = &[
     Part { needs: &["schemas"], clients: &[], ..real("schema-clients", Full, 1, Tests(e2e!["clients_schemas::"])) },
     Part { needs: &["avro", "oracles"], ..long("schema-oracles", Full, Tests(e2e!["schema_oracles::"])) },
     real("tls", Full, 1, Tests(e2e!["clients_tls::"])),
-    // A round trip has up to six JVMs, and its clients time out without a processor of their own.
-    Part { load: Alone, needs: &["kafka", "java", "go", "python"], ..real("mirror-from-kafka", Full, 1, Tests(e2e!["mirror::"])) },
     real("chaos", Full, 1, Tests(CHAOS)),
     Part { variables: GRPC, ..real("chaos-grpc", Full, 1, Again(CHAOS)) },
     Part { variables: QUIC, ..real("chaos-quic", Full, 1, Again(CHAOS)) },
@@ -212,6 +210,9 @@ pub const PARTS: &[Part] = &[
     part("broker", Quick, Rest(&["chronik"])),
     part("libraries", Quick, Rest(&["*"])),
 
+    // Parts that run alone wait for all commands, so they stand at the end.
+    // A round trip has up to six JVMs, and its clients time out without a processor of their own.
+    Part { load: Alone, needs: &["kafka", "java", "go", "python"], ..real("mirror-from-kafka", Full, 1, Tests(e2e!["mirror::"])) },
     // It measures times.
     Part { load: Alone, ..real("failover", Full, 1, Tests(e2e!["failover::"])) },
     // It replaces the unoptimised programs, so it comes last.

@@ -183,7 +183,10 @@ fn from_the_earliest_kafka_with_tls_logins_and_acls() {
 
     // The lock does not stop a super user. That record has taken an offset that a return needs.
     write(&plain, "events", 0..1);
-    wait("the copier's report", || mirror.described("events")?.seen.filter(|seen| seen.lag() > 0));
+    wait("the copier's report", || {
+        let topic = mirror.described("events")?;
+        topic.seen.filter(|seen| topic.mirror.written_at_source(seen) == 1)
+    });
     assert!(mirror.refused("return events").contains("events"));
     mirror.wait_for_state("events", State::Switched);
 }

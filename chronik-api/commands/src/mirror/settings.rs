@@ -3,19 +3,22 @@
 //! A topic gets the values that are in effect at the source, also those that come from its brokers' defaults. Otherwise a
 //! shorter default here would delete records. A group only gets values that it has not set here.
 
-use super::source::at_source;
+use super::source::{api_versions, at_source};
 use crate::configs::{self, Described, OF_GROUP, OF_TOPIC, Operation, Owner};
 use crate::output::Failure;
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::metadata::config_roles::Role;
 use chronik_core::metadata::mirror::{Mirrored, SourceChange};
 use chronik_core::metadata::topic_config::{self, MIN_INSYNC_REPLICAS, REMOTE_ENABLE, TopicConfigDef, normalised};
-use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
+use chronik_proto_kafka::api::metadata::MetadataRequest;
+use chronik_proto_kafka::{ErrorCode, Request};
 use std::collections::BTreeMap;
 
 /// The response for a topic has about 2 KB.
 const OWNERS_PER_REQUEST_MAX: usize = 500;
+/// The version of Metadata in Kafka 4.0, the first release with configurations of groups.
+const GROUP_CONFIGS_SINCE: i16 = 13;
 
 /// These decide which records stay. A new topic sets them even if they have Kafka's defaults, since this cluster may have others.
 const KEEP_RECORDS: [&str; 5] =
@@ -66,11 +69,16 @@ pub fn is_compacted(configs: &[Described]) -> bool {
     value(configs, "cleanup.policy").is_some_and(|policy| policy.contains("compact"))
 }
 
-/// Like [`describe`], for groups. Kafka 3 has no configurations of groups, and refuses the request as invalid.
+/// Like [`describe`], for groups. Kafka 3 has no configurations of groups. It is not asked, since it would log an error each
+/// time. During an upgrade, the request may still reach such a broker, which refuses it as invalid.
 pub fn describe_groups(
     client: &mut Client,
     groups: &[&str],
 ) -> Result<Vec<Result<Vec<Described>, ClientError>>, ClientError> {
+    let served = client.retry_anywhere(|client| api_versions(client, To::Any))?.api_keys;
+    if !served.iter().any(|api| api.api_key == MetadataRequest::KEY && api.max_version >= GROUP_CONFIGS_SINCE) {
+        return Ok(groups.iter().map(|_| Ok(Vec::new())).collect());
+    }
     let all = describe(client, &Vec::from_iter(groups.iter().copied().map(Owner::Group)))?.into_iter();
     let is_unknown = |why: &ClientError| why.code() == Some(ErrorCode::INVALID_REQUEST);
     Ok(all.map(|configs| configs.or_else(|why| if is_unknown(&why) { Ok(Vec::new()) } else { Err(why) })).collect())

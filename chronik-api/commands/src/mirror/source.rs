@@ -13,6 +13,7 @@ use chronik_core::ids::TopicId;
 use chronik_core::metadata::mirror::Mirrored;
 use chronik_core::mirror::copying::Reason;
 use chronik_proto_kafka::ErrorCode;
+use chronik_proto_kafka::api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use chronik_proto_kafka::api::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
@@ -93,6 +94,11 @@ pub fn at_source(error: impl Borrow<ClientError>) -> Failure {
     };
     let kind = if error.is_transient() { Failure::Unavailable } else { Failure::Failed };
     kind(format!("at the source: {error}{hint}"))
+}
+
+pub fn api_versions(client: &mut Client, to: To) -> Result<ApiVersionsResponse, ClientError> {
+    let (client_software_name, client_software_version) = ("chronik".into(), env!("CARGO_PKG_VERSION").into());
+    client.ask(to, &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() })
 }
 
 pub fn by_name(metadata: &MetadataResponse) -> BTreeMap<&str, &MetadataResponseTopic> {

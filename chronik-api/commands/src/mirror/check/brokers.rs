@@ -3,6 +3,7 @@
 use super::report::{Broker, Level, Report};
 use crate::configs::{Described, Owner};
 use crate::mirror::groups::read;
+use crate::mirror::source::api_versions;
 use crate::mirror::topics::ByName;
 use crate::mirror::{security, settings};
 use crate::{acl, user};
@@ -13,7 +14,7 @@ use chronik_core::metadata::group_config;
 use chronik_core::metadata::records::METADATA_VERSION;
 use chronik_core::metadata::topic_config::split_list;
 use chronik_proto_kafka::Request;
-use chronik_proto_kafka::api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use chronik_proto_kafka::api::api_versions::ApiVersionsResponse;
 use chronik_proto_kafka::api::metadata::{MetadataRequest, MetadataResponseBroker};
 use std::collections::BTreeSet;
 
@@ -59,12 +60,10 @@ fn release(versions: &ApiVersionsResponse) -> String {
 
 /// Connects to each broker at the address that it advertises.
 pub fn reach(client: &mut Client, brokers: &[MetadataResponseBroker], report: &mut Report) {
-    let (client_software_name, client_software_version) = ("chronik".into(), env!("CARGO_PKG_VERSION").into());
-    let versions = ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() };
     let metadata = MetadataRequest { topics: Some(Vec::new()), allow_auto_topic_creation: false, ..Default::default() };
     for MetadataResponseBroker { node_id: node, host, port, .. } in brokers {
         let (to, address, name) = (To::Node(*node), format!("{host}:{port}"), format!("broker {node}"));
-        let answers = client.ask(to, &metadata).and_then(|it| Ok((it.cluster_id, client.ask(to, &versions)?)));
+        let answers = client.ask(to, &metadata).and_then(|it| Ok((it.cluster_id, api_versions(client, to)?)));
         let found = match answers {
             Ok((id, versions)) if id.as_deref().unwrap_or_default() == report.cluster_id => Ok(versions),
             Ok(_) => Err(format!("it advertises {address}, where another cluster answers")),

@@ -9,6 +9,7 @@ use chronik_core::metadata::mirror::State;
 use chronik_e2e::broker::SHORT_GROUP_TIMES;
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::workload::{Rng, TOPIC, number, seeded, sleep_up_to};
+use chronik_kit::broker::read_log;
 use std::time::Instant;
 
 /// A switch or a return is killed at most this long after it has changed the state.
@@ -180,6 +181,8 @@ fn from_the_earliest_kafka_with_tls_logins_and_acls() {
     let unlocked = wait("the last rule", || Some(rules(&plain)).filter(|it| it.to_lowercase().contains("cluster")));
     round_trip(&mut kafka, &there, &mut target, &mut mirror, "classic");
     assert_eq!(rules(&target.bootstrap()), unlocked, "the rules are copied without the lock");
+    let log = read_log(&kafka.file("node-1.log"), usize::MAX);
+    assert!(!log.contains("InvalidRequestException"), "a request that this release does not know fills its log");
 
     // The lock does not stop a super user. That record has taken an offset that a return needs.
     write(&plain, "events", 0..1);

@@ -14,6 +14,10 @@ use std::time::{Duration, Instant};
 /// `kafka-verifiable-consumer`, as the name of a client.
 pub const VERIFIABLE: &str = "verifiable";
 
+/// The clients that use librdkafka. It pauses all partitions for a rebalance, and resumes after the last record that `poll` has
+/// noted. A record that `poll` is returning at that moment is not noted yet, so it is delivered again.
+const MAY_REPEAT_A_RECORD: [&str; 2] = ["librdkafka", "confluent-kafka"];
+
 /// The value of `group.protocol`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
@@ -148,8 +152,13 @@ fn place(record: &Value) -> (i64, i64) {
 fn check_order(name: &str, events: &[Value]) {
     // The partitions that the member has, with their last offsets.
     let mut held: BTreeMap<i64, Option<i64>> = BTreeMap::new();
+    // The partitions that have had no record since the last rebalance.
+    let mut resumed = BTreeSet::new();
     for event in events {
         let named = event["partitions"].as_array().into_iter().flatten().filter_map(|pair| pair[1].as_i64());
+        if event["partitions"].is_array() && MAY_REPEAT_A_RECORD.contains(&name) {
+            resumed = held.keys().copied().collect();
+        }
         match event["event"].as_str() {
             Some("assigned") => held = named.map(|one| (one, held.get(&one).copied().flatten())).collect(),
             Some("revoked") => named.for_each(|one| _ = held.remove(&one)),
@@ -157,7 +166,11 @@ fn check_order(name: &str, events: &[Value]) {
                 let (partition, offset) = place(event);
                 // franz-go calls its listeners from another thread, so records of a revoked partition may still follow.
                 let last = held.get_mut(&partition).and_then(|last| last.replace(offset));
-                assert!(last.is_none_or(|last| offset == last + 1), "{name}: {event} after offset {last:?}");
+                let is_repeated = resumed.remove(&partition) && last == Some(offset);
+                assert!(
+                    is_repeated || last.is_none_or(|last| offset == last + 1),
+                    "{name}: {event} after offset {last:?}"
+                );
             }
             _ => {}
         }

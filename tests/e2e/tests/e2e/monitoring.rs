@@ -133,6 +133,7 @@ fn the_state_and_the_lag_of_a_mirror_survive_another_controller_and_restarts() {
     is_shown(&cluster);
     cluster.restart(controller);
     cluster.kill_all_and_restart();
+    cluster.wait("all nodes are back", Cluster::is_whole);
     is_shown(&cluster);
 }
 

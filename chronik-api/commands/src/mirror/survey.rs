@@ -202,7 +202,7 @@ mod tests {
         let (hidden, users, kafka) = ((ALLOW_EVERYONE, None), (SUPER_USERS, None), class("a.StandardAuthorizer"));
         let of = |configs: &[_], is_limited| allows_everyone(&shown(configs), is_limited);
         assert_eq!(of(&[kafka, users], false), Some(false), "Kafka's default");
-        assert_eq!(of(&[kafka, hidden], false), Some(true), "nobody is a super user");
+        assert_eq!(of(&[kafka, hidden], false), Some(true), "the source has no super users");
         assert_eq!(of(&[kafka, hidden, users], true), Some(true));
         assert_eq!(of(&[kafka, hidden, users], false), None);
         assert_eq!(of(&[class("a.RangerAuthorizer"), hidden], true), None, "it may have other sources of rights");

@@ -216,8 +216,8 @@ fn a_wrong_source_and_a_topic_with_own_records_are_refused() {
     assert!(pair.target.mirrored("own").is_none());
     run(format!("--from {}", pair.target.address)).ends(1, "the same cluster id");
     run(format!("--from SSL://{}", pair.source.address)).ends(2, "--source-config");
-    let nobody = chronik_kit::ports::free_port().expect("a free port");
-    run(format!("--from 127.0.0.1:{nobody}")).ends(1, "Check --from");
+    let closed_port = chronik_kit::ports::free_port().expect("a free port");
+    run(format!("--from 127.0.0.1:{closed_port}")).ends(1, "Check --from");
 
     let file = format!("\u{feff}bootstrap.servers={}\r\n", pair.source.address);
     std::fs::write(pair.target.home.path().join("source.properties"), file).expect("written");

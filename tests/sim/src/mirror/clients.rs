@@ -203,7 +203,7 @@ impl Sites {
             self.count(if common < position { "moved consumer goes back" } else { "moved consumer continues" });
             if current < last || [end.min(position), by_fetch] != [common; 2] {
                 let what = format!(
-                    "at {position} after epoch {last}, it is told {end} and {by_fetch} in epoch {current}: {topic:?}"
+                    "a consumer at {position} in epoch {last} gets the ends {end} and {by_fetch} in epoch {current}: {topic:?}"
                 );
                 self.report(violation("a consumer of the source continues where both logs are equal", what));
             }

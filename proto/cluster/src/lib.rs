@@ -5,8 +5,8 @@
 //! - [`raft`]: Raft messages, compatible on the wire with those of the `raft` crate.
 //! - [`transports`]: which transports nodes accept and use.
 //!
-//! The messages are declared with derive macros and not in `.proto` files, because only chronik's own releases exchange
-//! them. A tag is never reused for another field.
+//! The messages are declared with derive macros, so the build needs no generator. The `.proto` files of this package describe
+//! them, and its README describes the frames. A tag is never reused for another field.
 
 #![forbid(unsafe_code)]
 

@@ -1,8 +1,8 @@
 //! Shared parts of tests and benchmarks.
 //!
 //! - [`broker`]: a broker's process. [`ports`]: free ports for it. [`authority`]: certificates for it and its clients.
-//! - [`http`]: one HTTP request.
-//! - [`manual`]: the links and the commands in the pages.
+//! - [`http`]: one HTTP request. `wait`: waits for a condition.
+//! - [`manual`]: the links and the commands in the pages. `layers`: the order of a crate's modules.
 //! - [`disk`] and [`threads`]: a simulated disk and simulated threads for the segment engine.
 //!
 //! This crate must not depend on the core, the host or the broker, so that the tests of an engine do not compile them.
@@ -11,6 +11,10 @@ pub mod authority;
 pub mod broker;
 pub mod disk;
 pub mod http;
+#[doc(hidden)]
+pub mod layers;
 pub mod manual;
 pub mod ports;
 pub mod threads;
+#[doc(hidden)]
+pub mod wait;

@@ -3,11 +3,11 @@
 
 use crate::certificates::{Certificates, Expiring};
 use crate::cluster::links::ClusterLinks;
+use crate::cluster::moves::Moves;
 use crate::cluster::node_requests::NodeRequests;
 use crate::cluster::quorum_monitor::QuorumMonitor;
 use crate::cluster::status;
 use crate::readiness::Readiness;
-use crate::status::moves::Moves;
 use crate::upgrade::Upgrade;
 use async_trait::async_trait;
 use chronik_client::status::{MirrorStatus, Status};

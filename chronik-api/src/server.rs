@@ -10,6 +10,7 @@
 
 mod bind;
 mod clients;
+mod copies;
 mod monitoring;
 mod open;
 mod serve;

@@ -7,13 +7,14 @@ pub use crate::isolation::child;
 
 use crate::assemble::isolated::Plugins;
 use crate::config::{Config, ConfiguredPlugin, Engine, PluginOptions};
-use crate::isolation::{Failure, Process, Setup};
+use crate::supervisor::Setup;
 use async_trait::async_trait;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::second_engine::Shadow;
 use chronik_core::wal::WalEngine;
 use chronik_host::engines::{ShadowStore, Shadows};
 use chronik_host::runtime::lock;
+use chronik_plugin_isolation::{Failure, Process};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -130,7 +131,7 @@ impl ShadowStore for Store {
         // This stays if the caller stops waiting.
         *last = Some((command, Err("its engine has not started in time".into())));
         let started = match stopped {
-            Ok(()) => Process::start(&self.program, self.setup(), None)
+            Ok(()) => Process::start(&self.program, self.setup().sent, None)
                 .await
                 .map_err(|why| format!("its engine has not started: {why}")),
             Err(why) => Err(why),

@@ -3,7 +3,7 @@
 use super::owners;
 use super::plugin::{self, PluginStartError, Started};
 use crate::config::{Config, ConfiguredPlugin, Engine, Isolation};
-use crate::isolation::{IsolatedEngine, Launch, Setup};
+use crate::supervisor::{IsolatedEngine, Launch, Setup};
 use chronik_core::causes::with_causes;
 use chronik_core::wal::WalEngine;
 use chronik_host::engines::Engines;

@@ -29,8 +29,6 @@ mod remote;
 mod serve;
 mod signals;
 
-pub(crate) use serve::start_log;
-
 use crate::config::Sources;
 use crate::config::kafka_variables::Container;
 use chronik_commands::output::Failure;

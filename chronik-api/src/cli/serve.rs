@@ -4,10 +4,10 @@ use super::reload::Reload;
 use super::signals::{Asked, HangUp, HangUps};
 use super::{ServeArgs, greeting};
 use crate::assemble::descriptors;
-use crate::bundle::recent_lines::RecentLines;
 use crate::cluster::StartOptions;
-use crate::config::{self, Config, Log, LogFormat};
+use crate::config::{self, Config};
 use crate::log_limit::LogLimit;
+use crate::logging;
 use crate::platform;
 use crate::service_manager::ServiceManager;
 use chronik_commands::output::Failure;
@@ -15,22 +15,18 @@ use chronik_commands::user::verifier;
 use chronik_core::causes::with_causes;
 use chronik_core::wal::Cause;
 use chronik_host::engines::Orders;
-use chronik_host::log_levels;
-use std::io::IsTerminal;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
-use tracing_subscriber::layer::SubscriberExt;
-use tracing_subscriber::util::SubscriberInitExt;
 
 pub(super) fn run(args: ServeArgs) -> Result<(), Failure> {
     let loaded = args.config.clone().load()?;
     let config = loaded.config.clone();
     let first_user = args.first_user.as_deref().map(verifier::read).transpose()?;
     let limit = LogLimit::default();
-    log_to_standard_error(&config.log, &limit)?;
+    logging::start(&config.log, &limit)?;
     raise_file_limit(&config);
     if let Some(directory) = args.recover
         && !super::cluster::recover::before_start(&config, directory)?
@@ -120,38 +116,6 @@ fn describe(error: &dyn std::error::Error) -> Failure {
         }
     }
     Failure::failed(with_causes(error) + hint)
-}
-
-/// For a process that the broker has started, with the broker's settings.
-pub(crate) fn start_log(log: &Log) -> LogLimit {
-    let limit = LogLimit::default();
-    let _the_broker_has_checked_them = log_to_standard_error(log, &limit).is_err();
-    limit
-}
-
-fn log_to_standard_error(log: &Log, limit: &LogLimit) -> Result<(), Failure> {
-    let filter = log_levels::filter(&log.level).map_err(|why| Failure::usage(format!("log.level: {why}")))?;
-    // Errors of writing to standard error are ignored: reporting them there would end the broker.
-    let subscriber = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
-        .log_internal_errors(false);
-    let set = match log.format {
-        LogFormat::Human => {
-            let subscriber = subscriber.with_filter_reloading();
-            let levels = subscriber.reload_handle();
-            log_levels::init(&log.level, move |filter| levels.reload(filter).map_err(|why| why.to_string()));
-            subscriber.finish().with(limit.clone()).with(RecentLines).try_init()
-        }
-        LogFormat::Json => {
-            let subscriber = subscriber.json().flatten_event(true).with_filter_reloading();
-            let levels = subscriber.reload_handle();
-            log_levels::init(&log.level, move |filter| levels.reload(filter).map_err(|why| why.to_string()));
-            subscriber.finish().with(limit.clone()).with(RecentLines).try_init()
-        }
-    };
-    set.map_err(|why| Failure::failed(format!("cannot set up logging: {why}")))
 }
 
 /// Raises the soft limit of file descriptors to the hard limit. The default of many distributions, 1,024, is only

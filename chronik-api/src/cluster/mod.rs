@@ -10,12 +10,13 @@
 //! - [`node_requests`]: Kafka requests of the node itself.
 //! - [`quorum_monitor`]: whether there is a controller, and why not; [`certificates`]: the certificates between nodes.
 //! - [`recovery`]: makes a stopped node a cluster of one.
-//! - [`status`]: the response of `/cluster`.
+//! - [`status`]: the response of `/cluster`. `moves`: what is left of drains, rebalances and requests for more replicas.
 
 pub mod certificates;
 pub mod directory;
 pub mod links;
 mod listeners;
+pub(crate) mod moves;
 pub mod node_requests;
 pub(crate) mod node_stream;
 pub mod quorum_monitor;
@@ -77,7 +78,7 @@ pub struct StartOptions {
     /// `--serve-copy` and `--delete-log`.
     pub orders: chronik_host::engines::Orders,
     /// `--faults`: the broker is for tests.
-    pub faults: Option<crate::faults::Options>,
+    pub faults: Option<crate::fault_options::Options>,
     /// `--kafka-variables`: the users and the configurations of topics that the variables name.
     pub additions: crate::config::kafka_variables::Additions,
     /// `--development`: the page may change topics and groups.

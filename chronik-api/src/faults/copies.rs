@@ -3,22 +3,19 @@
 //! A copy is a whole broker in the same process and on the same threads. It starts on a copy of the memory engine, which has the
 //! metadata, too. For the copy, that is a restart after a crash. Records are shared, not copied.
 
+pub use crate::fault_options::Shared;
+
 use super::{Control, Options, Refusal, effects};
-use crate::cluster::StartOptions;
 use crate::config::{AdvertisedAddress, Config, Kafka, ListenAddress, Millis, Registry};
 use crate::kafka::listener::stopped;
-use crate::server::{self, ServeError};
-use chronik_core::causes::with_causes;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::context::ListenerContext;
-use chronik_host::runtime::clock::Clock;
-use chronik_host::runtime::{Runtime, lock};
-use chronik_storage_memory::MemoryEngine;
+use chronik_host::runtime::lock;
+use futures_util::future::BoxFuture;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -34,12 +31,24 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Groups are loaded from memory, which takes less than this for millions of commits.
 const LOADING_MAX: Duration = Duration::from_secs(30);
 
-/// What a copy has from the original broker.
-#[derive(Clone)]
-pub struct Shared {
-    pub engine: Arc<MemoryEngine>,
-    pub runtime: Runtime,
-    pub clock: Clock,
+/// Runs a broker until the future ends. It calls the function when the broker serves clients.
+pub(crate) type RunBroker =
+    for<'a> fn(Config, Options, BoxFuture<'a, ()>, Announce<'a>) -> BoxFuture<'a, Result<(), Failed>>;
+pub(crate) type Announce<'a> = Box<dyn FnOnce(Ready) + Send + 'a>;
+
+/// A broker that serves clients.
+pub(crate) struct Ready {
+    pub control: Arc<Control>,
+    pub bootstrap: String,
+    pub port: u16,
+    pub registry_port: Option<u16>,
+}
+
+/// Why a broker did not start, or had to stop.
+pub(crate) struct Failed {
+    pub why: String,
+    /// Set if it could not listen on this address.
+    pub address: Option<String>,
 }
 
 /// A copy as a test asks for it.
@@ -87,6 +96,7 @@ impl Copy {
 
 /// The copies of one broker.
 pub struct Copies {
+    run_broker: RunBroker,
     original: Arc<Broker>,
     shared: Shared,
     ports: Option<RangeInclusive<u16>>,
@@ -98,14 +108,15 @@ pub struct Copies {
 }
 
 impl Copies {
-    pub fn new(
+    pub(crate) fn with(
+        run_broker: RunBroker,
         original: Arc<Broker>,
         shared: Shared,
         ports: Option<RangeInclusive<u16>>,
         stopping: watch::Receiver<bool>,
     ) -> Arc<Self> {
         let (running, places) = (Mutex::default(), Arc::new(Semaphore::new(COPIES_MAX)));
-        Arc::new(Self { original, shared, ports, stopping, running, places, last_id: AtomicU64::new(0) })
+        Arc::new(Self { run_broker, original, shared, ports, stopping, running, places, last_id: AtomicU64::new(0) })
     }
 
     pub fn running(&self) -> Vec<Arc<Copy>> {
@@ -162,73 +173,60 @@ impl Copies {
         }
     }
 
-    /// Runs a copy until it ends. The box ends the recursion of types: a broker contains this future.
-    fn run(self: Arc<Self>, start: Start) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(async move {
-            let Start { id, mut config, ports, mut registry_ports, idle, started, _place } = start;
-            // With checkpoints, the copy need not read its logs. Without one, its start only takes longer.
-            for partition in self.original.partitions.all().iter().filter(|it| it.uncheckpointed_bytes() > 0) {
-                let _ = partition.save_checkpoint().await;
-            }
-            let shared = Shared { engine: Arc::new(self.shared.engine.copy()), ..self.shared.clone() };
-            let (stop, (_ending, ended)) = (Arc::new(Notify::new()), watch::channel(()));
-            let (mut started, mut failure, broker) = (Some(started), None, OnceLock::new());
-            let mut ports = ports.into_iter().peekable();
-            while let Some(&port) = ports.peek() {
-                let registry_port = registry_ports.last().copied();
-                config.kafka.listen.port = port;
-                config.registry.listen =
-                    registry_port.map(|port| ListenAddress { port, ..config.kafka.listen.clone() });
-                let faults = Some(Options { copy_ports: None, shared: Some(shared.clone()) });
-                let mut stopping = self.stopping.clone();
-                let shutdown = async {
-                    tokio::select! {
-                        () = stop.notified() => {}
-                        () = stopped(&mut stopping) => {}
-                        () = without_clients(&broker, idle) => {}
-                    }
-                };
-                let announce = |_: &Config, up: &server::Up| {
-                    let (Some(control), Some((_, bound, advertised))) = (up.control.clone(), up.listeners.first())
-                    else {
-                        return;
-                    };
-                    broker.get_or_init(|| control.broker().clone());
-                    let (bootstrap, port) = (advertised.to_string(), bound.port());
-                    let host = bootstrap.rsplit_once(':').map_or("", |(host, _)| host);
-                    let registry = up.registry.map(|bound| format!("http://{host}:{}", bound.port()));
-                    let (stop, ended) = (stop.clone(), ended.clone());
-                    let copy = Arc::new(Copy { id, bootstrap, port, registry, control, stop, ended });
-                    lock(&self.running).insert(id, copy.clone());
-                    // If the test has gone, the copy ends when it has been idle.
-                    let _ = started.take().map(|started| started.send(Ok(copy)));
-                };
-                failure =
-                    server::run(config.clone(), StartOptions { faults, ..Default::default() }, shutdown, announce)
-                        .await
-                        .err();
-                let Some(ServeError::Listen { address, .. }) = &failure else { break };
-                if registry_port.is_none_or(|port| !address.ends_with(&format!(":{port}"))) {
-                    ports.next();
-                } else if registry_ports.pop().is_some() && registry_ports.is_empty() {
-                    break;
+    /// Runs a copy until it ends.
+    async fn run(self: Arc<Self>, start: Start) {
+        let Start { id, mut config, ports, mut registry_ports, idle, started, _place } = start;
+        // With checkpoints, the copy need not read its logs. Without one, its start only takes longer.
+        for partition in self.original.partitions.all().iter().filter(|it| it.uncheckpointed_bytes() > 0) {
+            let _ = partition.save_checkpoint().await;
+        }
+        let shared = Shared { engine: Arc::new(self.shared.engine.copy()), ..self.shared.clone() };
+        let (stop, (_ending, ended)) = (Arc::new(Notify::new()), watch::channel(()));
+        let (mut started, mut failure, broker) = (Some(started), None, OnceLock::new());
+        let mut ports = ports.into_iter().peekable();
+        while let Some(&port) = ports.peek() {
+            let registry_port = registry_ports.last().copied();
+            config.kafka.listen.port = port;
+            config.registry.listen = registry_port.map(|port| ListenAddress { port, ..config.kafka.listen.clone() });
+            let faults = Options { copy_ports: None, shared: Some(shared.clone()) };
+            let mut stopping = self.stopping.clone();
+            let shutdown = async {
+                tokio::select! {
+                    () = stop.notified() => {}
+                    () = stopped(&mut stopping) => {}
+                    () = without_clients(&broker, idle) => {}
                 }
-            }
-            shared.engine.clear();
-            lock(&self.running).remove(&id);
-            let Some(failure) = failure else { return };
-            let hint = match (&failure, &self.ports) {
-                (ServeError::Listen { .. }, Some(_)) => {
-                    ". No port of --copy-ports is free: DELETE /copies/ID ends a copy"
-                }
-                _ => "",
             };
-            let why = format!("copy {id} has failed: {}{hint}", with_causes(&failure));
-            match started {
-                Some(started) => drop(started.send(Err(Refusal::Impossible(why)))),
-                None => tracing::warn!("{why}"),
+            let announce = |Ready { control, bootstrap, port, registry_port }| {
+                broker.get_or_init(|| control.broker().clone());
+                let host = bootstrap.rsplit_once(':').map_or("", |(host, _)| host);
+                let registry = registry_port.map(|port| format!("http://{host}:{port}"));
+                let (stop, ended) = (stop.clone(), ended.clone());
+                let copy = Arc::new(Copy { id, bootstrap, port, registry, control, stop, ended });
+                lock(&self.running).insert(id, copy.clone());
+                // If the test has gone, the copy ends when it has been idle.
+                let _ = started.take().map(|started| started.send(Ok(copy)));
+            };
+            failure = (self.run_broker)(config.clone(), faults, Box::pin(shutdown), Box::new(announce)).await.err();
+            let Some(Failed { address: Some(address), .. }) = &failure else { break };
+            if registry_port.is_none_or(|port| !address.ends_with(&format!(":{port}"))) {
+                ports.next();
+            } else if registry_ports.pop().is_some() && registry_ports.is_empty() {
+                break;
             }
-        })
+        }
+        shared.engine.clear();
+        lock(&self.running).remove(&id);
+        let Some(failure) = failure else { return };
+        let hint = match (&failure.address, &self.ports) {
+            (Some(_), Some(_)) => ". No port of --copy-ports is free: DELETE /copies/ID ends a copy",
+            _ => "",
+        };
+        let why = format!("copy {id} has failed: {}{hint}", failure.why);
+        match started {
+            Some(started) => drop(started.send(Err(Refusal::Impossible(why)))),
+            None => tracing::warn!("{why}"),
+        }
     }
 }
 

@@ -17,29 +17,21 @@ pub mod routes;
 pub mod rule;
 mod share_sessions;
 
+pub use crate::fault_options::Options;
+
 use crate::cluster::node_requests::NodeRequests;
 use crate::http::origin::Origins;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::context::ListenerContext;
 use chronik_host::runtime::lock;
-use copies::{Copies, Shared};
+use copies::Copies;
 use rule::{Effect, Member, Rules, Wanted};
 use serde_json::Value;
-use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// The client id with which `chronik dev` watches its nodes. No rule hits its requests, since they would use up the faults of tests.
 pub const OBSERVER: &str = "chronik-dev";
-
-/// The options of a broker for tests.
-#[derive(Clone, Default)]
-pub struct Options {
-    /// `--copy-ports`. Without it, copies take free ports.
-    pub copy_ports: Option<RangeInclusive<u16>>,
-    /// Set if this broker is a copy.
-    pub shared: Option<Shared>,
-}
 
 /// Why a request of a test was refused. Each text says what to do.
 #[derive(Debug, thiserror::Error)]

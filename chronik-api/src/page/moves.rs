@@ -1,8 +1,9 @@
 //! The JSON data of the running drains, rebalances and other moves, with their progress.
 
+use crate::cluster::moves::{Moves, Work, storage_moves};
 use crate::cluster::status::numbers;
 use crate::status::cluster_snapshot::ClusterSnapshot;
-use crate::status::moves::{DrainStarts, Moves, Work, storage_moves};
+use crate::status::drains::DrainStarts;
 use chronik_client::operations::reports::SecondLogs;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Topic;

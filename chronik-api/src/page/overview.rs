@@ -1,11 +1,11 @@
 //! The JSON data of all views of the page except the records.
 
 use super::{Page, moves};
+use crate::cluster::moves::Moves;
 use crate::cluster::status::{numbers, peer};
 use crate::status::Recent;
 use crate::status::cluster_snapshot::{BrokerData, ClusterSnapshot, Log};
 use crate::status::history::{History, SAMPLE_EVERY};
-use crate::status::moves::Moves;
 use crate::status::shares::{GROUPS_MAX, Shares, by_lag, group_summary};
 use chronik_client::offsets::Progress;
 use chronik_client::status::MirrorStatus;

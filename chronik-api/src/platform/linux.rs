@@ -39,16 +39,6 @@ pub fn open_files_max(hard_limit: Option<u64>) -> Option<u64> {
 /// The usual limit of 1,024 descriptors is enough for the brokers of a test program.
 pub fn prepare_test_process() {}
 
-/// On Linux, `nice` applies only to the calling thread.
-pub fn lower_thread_priority(by: i32) {
-    let _may_be_refused = rustix::process::nice(by);
-}
-
-/// The kernel kills this process when the thread that has started it ends.
-pub fn end_with_parent() -> io::Result<()> {
-    Ok(rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?)
-}
-
 pub fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(name)
 }

@@ -4,7 +4,7 @@
 //! over the Kafka protocol. Only the values of share groups, which that protocol lacks, always pass between the nodes.
 
 use super::brokers::Brokers;
-use super::moves::storage_moves;
+use crate::cluster::moves::storage_moves;
 use crate::config::ListenAddress;
 use chronik_client::leaders::{Led, partitions_of};
 use chronik_client::offsets::{BY_NAME, Offsets, Progress, ProgressByPartition, offsets_in};

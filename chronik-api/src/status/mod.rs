@@ -2,14 +2,14 @@
 //!
 //! - [`cluster_snapshot`]: the state of all brokers; [`brokers`]: the connections to them. [`shares`]: the sums of share groups.
 //! - [`problems`]: what problems are found from. [`history`]: the lag of groups since this process started.
-//! - [`moves`]: what is left of drains, rebalances and requests for more replicas.
+//! - [`drains`]: the size of each drain at its start.
 //! - [`acks`]: the time that acknowledgements spend in each stage. [`operations`]: the status for commands that log in.
 
 pub mod acks;
 pub mod brokers;
 pub mod cluster_snapshot;
+pub mod drains;
 pub mod history;
-pub mod moves;
 mod operations;
 pub mod problems;
 pub mod shares;
@@ -25,8 +25,8 @@ use chronik_host::kafka::broker::Broker;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::lock;
 use cluster_snapshot::{ClusterSnapshot, Lag};
+use drains::DrainStarts;
 use history::History;
-use moves::DrainStarts;
 use serde_json::Value;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,15 +1,15 @@
 //! One process as a storage engine. When the process ends, all its logs fail.
 
-use super::connection::{Answer, Connection};
-use super::failure::{Code, Failure};
-use super::log::RemoteLog;
-use super::setup::{Description, Setup};
-use super::wire::{Kind, Message, id_words};
+use crate::connection::{Answer, Connection};
+use crate::failure::{Code, Failure};
+use crate::log::RemoteLog;
+use crate::setup::{Description, Setup};
+use crate::wire::{Kind, Message, id_words};
 use async_trait::async_trait;
 use bytes::Bytes;
-use chronik_core::ids::LogId;
-use chronik_core::pending::Done;
-use chronik_core::wal::{Capabilities, EngineError, OpenMode, OpenOptions, Usage, Wal, WalEngine};
+use chronik_base::ids::LogId;
+use chronik_base::pending::Done;
+use chronik_base::wal::{Capabilities, EngineError, OpenMode, OpenOptions, Usage, Wal, WalEngine};
 use chronik_plugin_host::Verify;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -45,9 +45,9 @@ impl Owner {
 }
 
 /// A running engine. Dropping it kills the process.
-pub(crate) struct Process {
+pub struct Process {
     owner: Owner,
-    pub(super) description: Description,
+    pub description: Description,
     verify: Option<Verify>,
     /// Held during each call on a whole log. A plug-in makes them one at a time, and waiting must not count for their deadlines.
     logs: tokio::sync::Mutex<BTreeMap<LogId, Arc<RemoteLog>>>,
@@ -61,12 +61,18 @@ impl Process {
     }
 
     /// Checks that the plug-in can be loaded and fits its directory. Its engine is not started.
-    pub(super) async fn inspect(program: &Path, setup: Setup) -> Result<(), String> {
+    pub async fn inspect(program: &Path, setup: Setup) -> Result<(), String> {
         Owner::start(program, setup, Kind::Inspect).await.map(drop)
     }
 
-    pub(super) fn connection(&self) -> &Connection {
-        &self.owner.0
+    /// Waits until the process takes no more calls, and returns why.
+    pub async fn ended(&self) -> Failure {
+        self.owner.0.ended().await;
+        self.owner.0.failure().unwrap_or_else(Failure::closed)
+    }
+
+    pub fn has_stored_records(&self) -> bool {
+        self.owner.0.has_stored_records()
     }
 
     pub fn kill(&self) {

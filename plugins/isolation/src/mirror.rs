@@ -3,15 +3,15 @@
 //! Invariant: the state includes each append and each truncation of the suffix from its call on, as the contract requires. The
 //! written and the durable end rise only with a report, or with a reset.
 
-use super::failure::Failure;
-use chronik_core::ids::{LeaderEpoch, Offset};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{LogState, SegmentInfo};
+use crate::failure::Failure;
+use chronik_base::ids::{LeaderEpoch, Offset};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{LogState, SegmentInfo};
 use std::collections::VecDeque;
 
 /// A call that takes effect in the order of the calls.
 #[derive(Clone, Copy)]
-pub(super) enum Change {
+pub(crate) enum Change {
     Append { next_offset: Offset, epoch: LeaderEpoch, max_timestamp: Timestamp, bytes: u64 },
     TruncateSuffix(Offset),
     Reset(Offset),
@@ -19,7 +19,7 @@ pub(super) enum Change {
 }
 
 #[derive(Default)]
-pub(super) struct Mirror {
+pub(crate) struct Mirror {
     reported: LogState,
     segments: Vec<SegmentInfo>,
     /// The changes that the report lacks, with the numbers of their requests. The queue to the process bounds them.

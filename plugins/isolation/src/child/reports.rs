@@ -5,11 +5,11 @@
 //!
 //! Invariant: the state of a log is read after its calls have completed, and is sent before their answers.
 
-use super::super::connection::Answer;
-use super::super::failure::Failure;
-use super::super::wire::{Message, Outgoing};
-use chronik_core::wal::{SegmentInfo, Wal, WalEngine};
-use chronik_host::runtime::lock;
+use crate::connection::Answer;
+use crate::failure::Failure;
+use crate::lock;
+use crate::wire::{Message, Outgoing};
+use chronik_base::wal::{SegmentInfo, Wal, WalEngine};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;

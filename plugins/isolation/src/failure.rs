@@ -1,10 +1,10 @@
 //! The errors of logs and engines, in one form that passes between the processes.
 
-use super::wire::{Kind, Message, numbered};
+use crate::wire::{Kind, Message, numbered};
 use bytes::Bytes;
-use chronik_core::causes::with_causes;
-use chronik_core::ids::{LogId, Offset};
-use chronik_core::wal::{Cause, EngineError, WalError};
+use chronik_base::causes::with_causes;
+use chronik_base::ids::{LogId, Offset};
+use chronik_base::wal::{Cause, EngineError, WalError};
 
 numbered! {
     Code {
@@ -25,18 +25,18 @@ numbered! {
 
 /// Why a call has failed.
 #[derive(Clone, Debug)]
-pub(crate) struct Failure {
-    pub(super) code: Code,
+pub struct Failure {
+    pub(crate) code: Code,
     offsets: [Offset; 2],
-    pub(super) text: String,
+    pub text: String,
 }
 
 impl Failure {
-    pub(super) fn new(code: Code, text: impl Into<String>) -> Self {
+    pub(crate) fn new(code: Code, text: impl Into<String>) -> Self {
         Self { code, offsets: [Offset::ZERO; 2], text: text.into() }
     }
 
-    pub(super) fn failed(text: impl Into<String>) -> Self {
+    pub fn failed(text: impl Into<String>) -> Self {
         Self::new(Code::Failed, text)
     }
 
@@ -44,12 +44,12 @@ impl Failure {
         Self::new(Code::Closed, "it is closed")
     }
 
-    pub(super) fn encode(self) -> Message {
+    pub(crate) fn encode(self) -> Message {
         Message::new(Kind::Failure, &[self.code as i64, self.offsets[0].0, self.offsets[1].0])
             .with(Bytes::from(self.text))
     }
 
-    pub(super) fn decode(message: &Message) -> Self {
+    pub(crate) fn decode(message: &Message) -> Self {
         let [code, first, second, ..] = message.words;
         Self {
             code: Code::of(code).unwrap_or(Code::Failed),
@@ -58,7 +58,7 @@ impl Failure {
         }
     }
 
-    pub(super) fn of_engine(self, doing: &str, log: LogId) -> EngineError {
+    pub fn of_engine(self, doing: &str, log: LogId) -> EngineError {
         match self.code {
             Code::NotFound => EngineError::NotFound(log),
             Code::AlreadyExists => EngineError::AlreadyExists(log),

@@ -5,12 +5,12 @@
 //!
 //! Invariant: each queued call gets one result, outside all locks.
 
-use super::failure::{Code, Failure};
-use super::mirror::Mirror;
-use super::setup::Setup;
-use super::wire::{Incoming, Kind, Message, Outgoing};
-use chronik_core::wal::{Refused, Usage};
-use chronik_host::runtime::lock;
+use crate::failure::{Code, Failure};
+use crate::lock;
+use crate::mirror::Mirror;
+use crate::setup::Setup;
+use crate::wire::{Incoming, Kind, Message, Outgoing};
+use chronik_base::wal::{Refused, Usage};
 use rustix::event::{PollFd, PollFlags, poll};
 use std::collections::BTreeMap;
 use std::io;
@@ -35,14 +35,14 @@ const ROUNDS_MAX: usize = 3;
 /// The interval between two checks of the deadlines.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A process sends a sign of life twice a second. It hangs if it sends nothing for this long.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// After the engine had no room, appends are refused for this long, or until it has more room.
 const FULL_FOR: Duration = Duration::from_secs(10);
 /// Free space that counts as more room.
 const ROOM_BYTES: u64 = 1 << 20;
 
-pub(super) type Answer = Result<Message, Failure>;
-pub(super) type Then = Box<dyn FnOnce(Answer) + Send>;
+pub(crate) type Answer = Result<Message, Failure>;
+pub(crate) type Then = Box<dyn FnOnce(Answer) + Send>;
 
 struct Waiting {
     kind: Kind,
@@ -82,7 +82,7 @@ struct Calls {
 }
 
 /// What an engine, its logs and its two threads share.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     calls: Mutex<Calls>,
     /// The messages that are being written. Only the [`Writer`] locks it.
     writing: Mutex<Outgoing>,
@@ -190,7 +190,7 @@ impl Connection {
     /// Writes what callers have left, until the process ends.
     fn send(&self) {
         if self.setup.is_shadow {
-            crate::platform::lower_thread_priority(super::child::SHADOW_NICENESS);
+            crate::platform::lower_thread_priority(crate::child::SHADOW_NICENESS);
         }
         loop {
             let is_idle = |calls: &mut Calls| calls.writer != Writer::Thread && calls.ended.is_none();

@@ -7,10 +7,10 @@
 //! a message that reaches the end of its buffer.
 
 use bytes::{Buf, Bytes, BytesMut};
-use chronik_core::ids::{LeaderEpoch, LogId, Offset, TopicId};
-use chronik_core::payload::Payload;
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{LogState, Run, SegmentInfo, Usage};
+use chronik_base::ids::{LeaderEpoch, LogId, Offset, TopicId};
+use chronik_base::payload::Payload;
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{LogState, Run, SegmentInfo, Usage};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Write};
 use std::os::unix::net::UnixStream;
@@ -31,7 +31,7 @@ const SHARED_BYTES_MIN: usize = 4 << 10;
 macro_rules! numbered {
     ($name:ident { $($(#[$doc:meta])* $variant:ident,)* }) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub(super) enum $name {
+        pub(crate) enum $name {
             $($(#[$doc])* $variant,)*
         }
 
@@ -42,11 +42,11 @@ macro_rules! numbered {
         }
     };
 }
-pub(super) use numbered;
+pub(crate) use numbered;
 
 numbered! {
     Kind {
-        /// The first request, with a [`super::Setup`] in JSON.
+        /// The first request, with a [`crate::Setup`] in JSON.
         Start,
         /// Instead of `Start`: loads and checks the plug-in, without starting its engine.
         Inspect,
@@ -83,7 +83,7 @@ numbered! {
     }
 }
 
-pub(super) struct Message {
+pub(crate) struct Message {
     pub kind: Kind,
     /// The number of the request.
     pub number: u64,
@@ -101,12 +101,12 @@ fn decode_words(bytes: &[u8]) -> impl Iterator<Item = i64> {
     bytes.as_chunks::<8>().0.iter().map(|word| i64::from_ne_bytes(*word))
 }
 
-pub(super) fn id_words(id: LogId) -> [i64; 3] {
+pub(crate) fn id_words(id: LogId) -> [i64; 3] {
     let topic = u128::from_be_bytes(id.topic.0);
     [(topic >> 64) as i64, topic as i64, id.partition.into()]
 }
 
-pub(super) fn id_of([high, low, partition]: [i64; 3]) -> LogId {
+pub(crate) fn id_of([high, low, partition]: [i64; 3]) -> LogId {
     let topic = u128::from(high as u64) << 64 | u128::from(low as u64);
     LogId { topic: TopicId(topic.to_be_bytes()), partition: partition as i32 }
 }
@@ -221,7 +221,7 @@ impl Message {
 
 /// Messages that wait to be written.
 #[derive(Default)]
-pub(super) struct Outgoing {
+pub(crate) struct Outgoing {
     messages: VecDeque<([u8; HEAD_BYTES], Payload)>,
     /// The bytes of the first message that are written.
     written: usize,
@@ -275,7 +275,7 @@ impl Outgoing {
 }
 
 /// Reads messages, many with each system call.
-pub(super) struct Incoming {
+pub(crate) struct Incoming {
     socket: UnixStream,
     buffer: BytesMut,
     /// The bytes that the first message in the buffer lacks.

@@ -3,18 +3,18 @@
 //! Calls on logs are made on the thread that reads the requests, which also writes the appends that have arrived together.
 //! Calls on whole logs and those of replacements may block, so other threads make them.
 
-use super::super::connection::Answer;
-use super::super::failure::{Code, Failure};
-use super::super::wire::{Incoming, Kind, Message, id_of};
 use super::reports::{Reports, Served};
+use crate::connection::Answer;
+use crate::failure::{Code, Failure};
+use crate::lock;
+use crate::wire::{Incoming, Kind, Message, id_of};
 use bytes::Bytes;
-use chronik_core::ids::Offset;
-use chronik_core::pending::{Done, Inbox, Started};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{
+use chronik_base::ids::Offset;
+use chronik_base::pending::{Done, Inbox, Started};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{
     Appended, Chunk, EngineError, OpenMode, OpenOptions, ReadRange, Refused, Replacement, Wal, WalEngine, WalError,
 };
-use chronik_host::runtime::lock;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};

@@ -2,24 +2,24 @@
 //!
 //! An append is accepted or refused here, without asking the process. If the engine refuses it later, the log fails.
 
-use super::connection::{Answer, Connection, Then};
-use super::failure::{Code, Failure};
-use super::mirror::{Change, Mirror};
-use super::wire::{Kind, Message, RECORD_BYTES_MAX};
+use crate::connection::{Answer, Connection, Then};
+use crate::failure::{Code, Failure};
+use crate::lock;
+use crate::mirror::{Change, Mirror};
+use crate::wire::{Kind, Message, RECORD_BYTES_MAX};
 use bytes::Bytes;
-use chronik_core::ids::{LogId, Offset};
-use chronik_core::pending::{Done, Started};
-use chronik_core::time::Timestamp;
-use chronik_core::wal::{
+use chronik_base::ids::{LogId, Offset};
+use chronik_base::pending::{Done, Started};
+use chronik_base::time::Timestamp;
+use chronik_base::wal::{
     Appended, Capabilities, Chunk, LogState, ReadRange, Refused, Rejected, Replacement, Run, SegmentInfo, Segmented,
     Wal, WalError,
 };
-use chronik_host::runtime::lock;
 use chronik_plugin_host::Verify;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, mpsc};
 
-pub(super) struct RemoteLog {
+pub(crate) struct RemoteLog {
     connection: Arc<Connection>,
     id: LogId,
     /// The log's number in the messages.
@@ -160,7 +160,7 @@ impl Wal for RemoteLog {
             let chunk = Chunk { base: Offset(base), next_offset: Offset(next), bytes };
             let Some(why) = verify.and_then(|verify| verify(from, &chunk).err()) else { return Ok(chunk) };
             let why = format!("the storage plug-in returned wrong records for a read from offset {from}: {why}");
-            tracing::error!(log = %id, "{why}; the log is out of service");
+            tracing::error!(target: "chronik_api::isolation::log", log = %id, "{why}; the log is out of service");
             note(&mirror, Failure::failed(why));
             Err(WalError::Corrupt { offset: chunk.base })
         })

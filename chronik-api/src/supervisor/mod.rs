@@ -3,9 +3,10 @@
 //! While no process runs, all calls fail at once, so that nothing else in the broker waits for the plug-in. Logs of a former
 //! process stay failed. The partition table opens them again, and compares them with what their replicas had confirmed.
 
-use super::failure::Failure;
-use super::process::Process;
-use super::setup::{Description, Setup};
+mod setup;
+
+pub use setup::Setup;
+
 use async_trait::async_trait;
 use chronik_core::ids::LogId;
 use chronik_core::time::Backoff;
@@ -13,12 +14,15 @@ use chronik_core::wal::{Capabilities, EngineError, OpenOptions, Survives, Usage,
 use chronik_host::engines::Processes;
 use chronik_host::runtime::lock;
 use chronik_plugin_host::Verify;
+use chronik_plugin_isolation::{Description, Failure, Process};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 
+/// The logger is named after the public module.
+const LOGGER: &str = "chronik_api::isolation::supervisor";
 /// The pauses before restarts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// The longest pause after a process that has stored records. Its fault may concern one partition, and the others wait.
@@ -58,7 +62,7 @@ pub struct IsolatedEngine {
 impl IsolatedEngine {
     /// Starts the first process, and a task on the current runtime that supervises it.
     pub async fn start(launch: Launch) -> Result<Self, String> {
-        let process = Process::start(&launch.program, launch.setup.clone(), launch.verify.clone()).await?;
+        let process = Process::start(&launch.program, launch.setup.sent.clone(), launch.verify.clone()).await?;
         let description = process.description.clone();
         let current = Arc::new(Mutex::new(Current { process: Ok(process), description, is_closed: false }));
         let (upgrades, wanted) = mpsc::channel(1);
@@ -123,10 +127,9 @@ impl Supervisor {
         let (process, began) = (lock(&self.current).process.clone(), Instant::now());
         let (why, has_worked) = match process {
             Ok(process) => {
-                process.connection().ended().await;
-                let why = process.connection().failure().unwrap_or_else(Failure::closed);
+                let why = process.ended().await;
                 self.set(Err(why.clone()));
-                (why, process.connection().has_stored_records())
+                (why, process.has_stored_records())
             }
             Err(why) => (why, false),
         };
@@ -142,8 +145,9 @@ impl Supervisor {
             }
         };
         if !lock(&self.current).is_closed {
-            let (engine, why) = (&self.launch.setup.engine, why.text);
+            let (engine, why) = (&self.launch.setup.sent.engine, why.text);
             tracing::error!(
+                target: LOGGER,
                 engine,
                 ?pause,
                 "a storage plug-in is started again, and its logs are offline until then: {why}"
@@ -157,13 +161,13 @@ impl Supervisor {
         if !current.is_closed {
             let why = process.as_ref().err().map(|why| why.text.clone());
             let _former = std::mem::replace(&mut current.process, process);
-            self.launch.processes.report(&self.launch.setup.engine, why);
+            self.launch.processes.report(&self.launch.setup.sent.engine, why);
         }
     }
 
     /// Starts a process. Its file may be another one than before.
     async fn start(&self, setup: Setup) -> Result<Arc<Process>, String> {
-        let process = Process::start(&self.launch.program, setup, self.launch.verify.clone()).await?;
+        let process = Process::start(&self.launch.program, setup.sent, self.launch.verify.clone()).await?;
         process.description.check_replaces(&lock(&self.current).description)?;
         Ok(process)
     }
@@ -171,7 +175,8 @@ impl Supervisor {
     async fn restart(&self) {
         let started = self.start(self.launch.setup.clone()).await;
         if started.is_ok() {
-            tracing::info!(engine = self.launch.setup.engine, "a storage plug-in runs again, and its logs are checked");
+            let engine = &self.launch.setup.sent.engine;
+            tracing::info!(target: LOGGER, engine, "a storage plug-in runs again, and its logs are checked");
         }
         self.set(started.map_err(Failure::failed));
     }
@@ -180,7 +185,7 @@ impl Supervisor {
         if lock(&self.current).description.capabilities.survives == Survives::Nothing {
             return Err("its records would be lost, because they do not survive its process: restart the broker".into());
         }
-        Process::inspect(&self.launch.program, setup.clone()).await?;
+        Process::inspect(&self.launch.program, setup.sent.clone()).await?;
         let why = Failure::failed("it is being upgraded");
         let former = {
             let mut current = lock(&self.current);
@@ -190,9 +195,10 @@ impl Supervisor {
             std::mem::replace(&mut current.process, Err(why.clone()))
         };
         if let Ok(former) = former
-            && let Err(why) = former.stop(Some(self.launch.setup.lifecycle_timeout()), why.clone()).await
+            && let Err(why) = former.stop(Some(self.launch.setup.sent.lifecycle_timeout()), why.clone()).await
         {
-            tracing::warn!(engine = setup.engine, "the former process of a storage plug-in was killed: {why}");
+            let engine = &setup.sent.engine;
+            tracing::warn!(target: LOGGER, engine, "the former process of a storage plug-in was killed: {why}");
         }
         self.set(Err(why));
         match self.start(setup.clone()).await {

@@ -14,6 +14,7 @@ use chronik_core::payload::Payload;
 use chronik_core::time::Timestamp;
 use chronik_host::compression::inflate;
 use chronik_kit::http;
+use chronik_kit::wait::Wait;
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{Request, Uuid, decode_response, encode_request};
 use std::fs::File;
@@ -21,7 +22,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::LazyLock;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
@@ -296,12 +297,8 @@ impl Client {
 pub const NAMED_PRODUCE: i16 = 12;
 pub const NAMED_FETCH: i16 = 12;
 
-pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
-    while !is_so().await {
-        assert!(Instant::now() < end, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+pub async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
+    Wait::at_most(Duration::from_secs(60)).pause_ms(10).until_async(what, is_so).await;
 }
 
 /// Writes the files of a data set. It is compressed with zstd; a line with path and length precedes the content of each file.

@@ -4,10 +4,10 @@ use crate::executable::TIMEOUT;
 use crate::mistakes::{Said, run};
 use chronik_kit::broker::Process;
 use chronik_kit::ports::free_port;
+use chronik_kit::wait::Wait;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 struct Node {
     process: Process,
@@ -49,15 +49,10 @@ fn home() -> tempfile::TempDir {
 
 /// Repeats a command until it succeeds with the expected output.
 fn until(command: impl Fn() -> Said, is_expected: impl Fn(&str) -> bool) -> String {
-    let end = Instant::now() + TIMEOUT;
-    loop {
+    Wait::at_most(TIMEOUT).pause_ms(200).until("the expected output", || {
         let said = command();
-        if said.is_ok && is_expected(&said.out) {
-            return said.out;
-        }
-        assert!(Instant::now() < end, "{said:?}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        if said.is_ok && is_expected(&said.out) { Ok(said.out) } else { Err(format!("{said:?}")) }
+    })
 }
 
 fn parsed(text: &str) -> Value {

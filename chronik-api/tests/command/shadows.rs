@@ -1,6 +1,7 @@
 //! Tests of `chronik topic shadow` with faulty plug-ins, and of what `move-storage` refuses.
 
 use crate::executable::{Broker, TIMEOUT};
+use chronik_kit::wait::Wait;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -70,16 +71,11 @@ fn refused(broker: &Broker, words: &str) -> String {
 
 /// Waits until the report of a topic's shadow fulfils the condition.
 fn report(broker: &Broker, topic: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
-    let began = Instant::now();
-    loop {
+    Wait::at_most(TIMEOUT).pause_ms(200).until(topic, || {
         let (_, out, errors) = run_with(broker, &format!("topic shadow {topic} --json"), "");
         let report = serde_json::from_str(&out).unwrap_or_else(|_| panic!("{out}{errors}"));
-        if is_expected(&report) {
-            return report;
-        }
-        assert!(began.elapsed() < TIMEOUT, "{topic}: {report:#}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        if is_expected(&report) { Ok(report) } else { Err(format!("{report:#}")) }
+    })
 }
 
 fn has_failed(report: &Value) -> bool {

@@ -3,18 +3,20 @@
 use crate::executable::{Broker, TIMEOUT};
 use chronik_kit::broker::Process;
 use chronik_kit::ports::free_port;
+use chronik_kit::wait::Wait;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, thread};
 use tempfile::TempDir;
 
 /// Several times what an upload, a sweep and an upload of the state take.
 const SETTLED: Duration = Duration::from_secs(4);
+const WAIT: Wait = Wait::at_most(TIMEOUT).pause_ms(200);
 
 /// The directories of brokers and stores.
 struct Home(TempDir);
@@ -25,14 +27,6 @@ struct Site<'a> {
     settings: Vec<String>,
     broker: Option<Broker>,
     address: String,
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < TIMEOUT, "never: {what}");
-        thread::sleep(Duration::from_millis(200));
-    }
 }
 
 fn lines(offsets: Range<u32>) -> String {
@@ -148,7 +142,7 @@ impl Site<'_> {
     }
 
     fn until_trimmed(&self, topic: &str, end: u32) {
-        until("the records are only in the store", || self.offset(topic, "local_start") == Some(end.into()));
+        WAIT.until("the records are only in the store", || self.offset(topic, "local_start") == Some(end.into()));
     }
 
     fn upload(&self, topic: &str, offsets: Range<u32>) {
@@ -162,13 +156,13 @@ impl Site<'_> {
     }
 
     fn until_reports(&self, text: &str) {
-        until(text, || self.try_with("remote status", "").is_err_and(|said| said.contains(text)));
+        WAIT.until(text, || self.try_with("remote status", "").is_err_and(|said| said.contains(text)));
     }
 
     /// Checks that records of topic `t` stay on the disk, and that this store does not change.
     fn spares(&self, store: &str, offsets: Range<u32>) {
         let mut before = BTreeMap::new();
-        until("the writes that have begun have ended", || {
+        WAIT.until("the writes that have begun have ended", || {
             thread::sleep(SETTLED / 4);
             std::mem::replace(&mut before, files(&self.home.path(store))) == before
         });
@@ -184,7 +178,7 @@ fn with_records(home: &Home) -> Site<'_> {
     let site = home.site("data", "store").start();
     site.create("t");
     site.upload("t", 0..100);
-    until("the state is uploaded", || !home.objects("/earlier/").is_empty());
+    WAIT.until("the state is uploaded", || !home.objects("/earlier/").is_empty());
     site
 }
 
@@ -226,8 +220,8 @@ fn an_older_disk_spares_the_store_however_far_its_metadata_advances() {
     site.upload("t", 100..200);
     site.create("later");
     site.upload("later", 0..100);
-    until("the state has the topic", || home.state_has("later"));
-    until("the manifest of the snapshot is deleted", || {
+    WAIT.until("the state has the topic", || home.state_has("later"));
+    WAIT.until("the manifest of the snapshot is deleted", || {
         home.objects("/manifests/").len() == 2 && home.objects("/manifests/00000000000000000200").len() == 1
     });
     site.stop();
@@ -287,7 +281,7 @@ fn a_former_owner_keeps_its_local_copies_of_uploaded_records() {
     let old = with_records(&home);
     old.run("topic configure t local.retention.bytes=-2 segment.ms=1000");
     old.write("t", 100..200);
-    until("the records are uploaded", || old.offset("t", "remote_end") == Some(200));
+    WAIT.until("the records are uploaded", || old.offset("t", "remote_end") == Some(200));
     home.site("new", "store").run("remote restore --old-cluster-is-gone");
     old.until_reports("another cluster owns the store");
     old.run("topic configure t local.retention.bytes=0");
@@ -318,14 +312,14 @@ fn nodes_with_separate_stores_report_it_and_keep_their_records() {
     };
     let [(_first, site), _second] = [1, 2].map(start);
     let create = "topic create t --partitions 2 --replication-factor 2 --config remote.storage.enable=true --config segment.ms=1000";
-    until("the topic is created", || site.try_with(create, "").is_ok());
+    WAIT.until("the topic is created", || site.try_with(create, "").is_ok());
     site.run("topic configure t local.retention.bytes=0");
     for partition in 0..2 {
         site.try_with(&format!("produce t --partition {partition}"), &lines(0..100)).expect("written");
     }
     site.until_reports("is not the one that this cluster has written to");
     let offsets = |field| [0, 1].map(|partition| site.offset_of("t", partition, field));
-    until("the node with the claimed store uploads", || offsets("remote_end").contains(&Some(100)));
+    WAIT.until("the node with the claimed store uploads", || offsets("remote_end").contains(&Some(100)));
     thread::sleep(SETTLED);
     assert_eq!(offsets("local_start"), [Some(0); 2]);
     assert_eq!(["store-1", "store-2"].iter().filter(|store| files(&home.path(store)).is_empty()).count(), 1);
@@ -368,7 +362,7 @@ fn a_read_only_copy_reads_beside_the_owner_and_never_writes() {
     let copy = home.site("copy", "store");
     copy.run("remote restore --read-only");
     owner.upload("t", 100..200);
-    until("the copy's manifest is deleted", || home.objects("/manifests/00000000000000000100").is_empty());
+    WAIT.until("the copy's manifest is deleted", || home.objects("/manifests/00000000000000000100").is_empty());
     let owner = owner.stop();
     let before = files(&home.path("store"));
     let copy = copy.start();
@@ -428,10 +422,10 @@ fn a_restore_keeps_removed_records_hidden_and_deleted_topics_restorable() {
     site.create("orders");
     site.upload("orders", 0..100);
     site.run("topic configure t retention.ms=1");
-    until("the records are hidden", || site.offset("t", "start") == Some(100));
+    WAIT.until("the records are hidden", || site.offset("t", "start") == Some(100));
     site.run("topic delete orders");
     site.run("topic configure t retention.ms=604800123");
-    until("the state is uploaded", || home.state_has("604800123"));
+    WAIT.until("the state is uploaded", || home.state_has("604800123"));
     site.stop();
     let new = home.site("new", "store");
     assert!(new.run("remote restore --old-cluster-is-gone").contains("from now: orders."));
@@ -450,7 +444,7 @@ fn a_state_with_the_same_checksum_as_the_last_one_is_uploaded() {
     let home = Home::new();
     let site = with_records(&home);
     site.run("topic configure t retention.ms=1000000000");
-    until("the state is uploaded", || home.state_has("1000000000"));
+    WAIT.until("the state is uploaded", || home.state_has("1000000000"));
     thread::sleep(SETTLED);
     let state = fs::read(home.objects("/state/metadata").remove(0)).expect("the state");
     let at = state.windows(10).position(|part| part == b"1000000000").expect("the value");
@@ -462,5 +456,5 @@ fn a_state_with_the_same_checksum_as_the_last_one_is_uploaded() {
     let same = crc32c(&state);
     let value = (1_000_000_001..1_100_000_000).find(|value| checksum(value) == same).expect("one value in 65,536");
     site.run(&format!("topic configure t retention.ms={value}"));
-    until("the change is uploaded", || home.state_has(&value.to_string()));
+    WAIT.until("the change is uploaded", || home.state_has(&value.to_string()));
 }

@@ -5,6 +5,7 @@
 
 use crate::broker::*;
 use chronik_api::config::{AdvertisedAddress, Config, Engine, ListenAddress, Listener, Millis, Voter, Voters};
+use chronik_kit::wait::Wait;
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{ErrorCode, Request};
 use std::collections::BTreeMap;
@@ -104,15 +105,11 @@ async fn comes_to_say<R: Request + Clone, T: PartialEq + std::fmt::Debug>(
     reported: impl Fn(R::Response) -> T,
     wanted: T,
 ) {
-    let end = tokio::time::Instant::now() + TIMEOUT;
-    loop {
+    let attempt = async || {
         let message = reported(client.ask_in(version, request.clone()).await);
-        if message == wanted {
-            return;
-        }
-        assert!(tokio::time::Instant::now() < end, "version {version} still returns {message:?} instead of {wanted:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        if message == wanted { Ok(()) } else { Err(format!("it returns {message:?}")) }
+    };
+    Wait::at_most(TIMEOUT).until_async(&format!("{wanted:?} in version {version}"), attempt).await;
 }
 
 fn metadata_of(topic: &str) -> metadata::MetadataRequest {

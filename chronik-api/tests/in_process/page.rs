@@ -10,6 +10,7 @@ use chronik_core::time::Timestamp;
 use chronik_host::compression::deflate;
 use chronik_kit::authority::{Authority, Files};
 use chronik_kit::http::Request;
+use chronik_kit::wait::Wait;
 use chronik_proto_kafka::api::*;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -50,15 +51,11 @@ async fn data(broker: &Running, path: &str) -> Value {
 
 /// Repeats the request until the data meets the condition, since responses are cached for a second.
 async fn wait_for_data(broker: &Running, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
-    let end = tokio::time::Instant::now() + TIMEOUT;
-    loop {
+    let attempt = async || {
         let found = data(broker, path).await;
-        if condition(&found) {
-            return found;
-        }
-        assert!(tokio::time::Instant::now() < end, "the condition is not met by {path}: {found:#}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        if condition(&found) { Ok(found) } else { Err(format!("{found:#}")) }
+    };
+    Wait::at_most(TIMEOUT).pause_ms(100).until_async(path, attempt).await
 }
 
 fn records(count: usize, bytes: usize) -> Batch {

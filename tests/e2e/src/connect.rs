@@ -4,6 +4,7 @@ use crate::broker::free_port;
 use crate::client::java_with;
 use crate::cluster::Cluster;
 use chronik_kit::http::Request;
+use chronik_kit::wait::Wait;
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
@@ -23,15 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 pub const OWN_TOPICS: [&str; 3] = ["connect-configs", "connect-offsets", "connect-status"];
 
 /// Waits until `look` finds something, and returns it.
-pub fn wait<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(began.elapsed() < TIMEOUT, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+pub fn wait<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
+    Wait::at_most(TIMEOUT).pause_ms(100).until(what, look)
 }
 
 fn spawn(command: &[String], log: &Path) -> Child {

@@ -4,6 +4,7 @@ use crate::executable::optimised;
 use chronik_kit::broker::{Process, read_log};
 use chronik_kit::http::Request;
 use chronik_kit::ports::free_port;
+use chronik_kit::wait::Wait;
 use serde_json::Value;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// No step takes this long, unless the test fails.
@@ -36,16 +37,8 @@ pub struct Site {
 
 /// Repeats `attempt` until it succeeds.
 #[track_caller]
-pub fn until<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let (began, mut pause) = (Instant::now(), Duration::from_millis(5));
-    loop {
-        match attempt() {
-            Ok(done) => return done,
-            Err(why) => assert!(began.elapsed() < TIMEOUT, "timed out: {why}"),
-        }
-        std::thread::sleep(pause);
-        pause = Duration::from_millis(200).min(pause * 2);
-    }
+pub fn until<T>(attempt: impl FnMut() -> Result<T, String>) -> T {
+    Wait::at_most(TIMEOUT).pause_ms(50).until("success", attempt)
 }
 
 pub fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {

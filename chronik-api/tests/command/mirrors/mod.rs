@@ -17,6 +17,7 @@ use chronik_client::{Isolation, LATEST};
 use chronik_core::batch::Batch;
 use chronik_core::metadata::mirror::{Mirrored, State};
 use chronik_kit::broker::{Process, read_log};
+use chronik_kit::wait::Wait;
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -32,15 +33,8 @@ const WITH_ACLS: [&str; 3] = [
 
 /// Waits for a condition, and returns its value.
 #[track_caller]
-fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        match found() {
-            Some(value) => return value,
-            None => assert!(began.elapsed() < TIMEOUT, "timed out waiting until {what}"),
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+fn until<T>(what: &str, found: impl FnMut() -> Option<T>) -> T {
+    Wait::at_most(TIMEOUT).until(what, found)
 }
 
 /// A command that has ended.

@@ -4,17 +4,19 @@
 use chronik_e2e::broker::Broker;
 use chronik_e2e::client::{self, Client};
 use chronik_kit::authority::{Authority, Files};
+use chronik_kit::wait::Wait;
 use serde_json::Value;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// The host names of the broker.
 const HOSTS: [&str; 2] = ["localhost", "127.0.0.1"];
 /// More than twice the time between two checks of the files.
 const RENEWAL_LIMIT: Duration = Duration::from_secs(60);
+const WAIT: Wait = Wait::at_most(RENEWAL_LIMIT).pause_ms(50);
 /// The beginning of a handshake that announces 512 bytes and never sends them.
 const UNFINISHED: &[u8] = &[0x16, 3, 1, 2, 0, 1];
 
@@ -96,7 +98,7 @@ fn every_client_uses_tls_with_and_without_a_certificate() {
     let Some(client) = client::client("franz-go") else { return };
     let options = [("ca", text(&home.ca)), ("cert", text(&expired.cert)), ("key", text(&expired.key)), ("topic", "t")];
     let refused = client.start("produce", &broker.bootstrap(), &[&RECORDS[..], &options].concat());
-    wait_for(|| broker.log().contains("its certificate has expired"), "the broker names the reason");
+    WAIT.until("the broker names the reason", || broker.log().contains("its certificate has expired"));
     drop(refused);
 }
 
@@ -117,11 +119,11 @@ fn a_certificate_is_replaced_under_load_without_an_error() {
         let before = acknowledged_by_all(&writers, acknowledged);
         home.server = home.authority.issue(home.path(), "server", &HOSTS);
         let is_used = || broker.log().matches("use the certificates that were read now").count() >= round;
-        wait_for(is_used, "the broker uses the new certificate");
+        WAIT.until("the broker uses the new certificate", is_used);
         for client in clients().iter().filter(|client| ["confluent-kafka", "franz-go"].contains(&client.name)) {
             use_broker(client, &broker, &format!("{}-{round}", client.name), &[("ca", &ca)]);
         }
-        wait_for(|| acknowledged_by_all(&writers, acknowledged) > before + 100, "the old connections continue");
+        WAIT.until("the old connections continue", || acknowledged_by_all(&writers, acknowledged) > before + 100);
     }
     for writer in writers {
         let name = writer.name.clone();
@@ -135,14 +137,6 @@ fn a_certificate_is_replaced_under_load_without_an_error() {
 /// The least number of acknowledged records of a writer.
 fn acknowledged_by_all(writers: &[client::Running], acknowledged: impl Fn(&[Value]) -> usize) -> usize {
     writers.iter().map(|writer| acknowledged(&writer.events())).min().unwrap_or(usize::MAX / 2)
-}
-
-fn wait_for(mut condition: impl FnMut() -> bool, what: &str) {
-    let end = Instant::now() + RENEWAL_LIMIT;
-    while !condition() {
-        assert!(Instant::now() < end, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }
 
 #[test]
@@ -183,10 +177,11 @@ fn the_log_explains_clients_that_use_the_wrong_protocol() {
         client.start("produce", &encrypted.bootstrap(), &[&RECORDS[..], &[("topic", "t")]].concat()),
         client.start("produce", &plain.bootstrap(), &[&RECORDS[..], &[("topic", "t"), ca]].concat()),
     ];
-    wait_for(
-        || encrypted.log().contains("it does not use TLS: set security.protocol"),
-        "the broker with TLS explains it",
-    );
-    wait_for(|| plain.log().contains("it uses TLS, and listener kafka does not"), "the broker without TLS explains it");
+    WAIT.until("the broker with TLS explains it", || {
+        encrypted.log().contains("it does not use TLS: set security.protocol")
+    });
+    WAIT.until("the broker without TLS explains it", || {
+        plain.log().contains("it uses TLS, and listener kafka does not")
+    });
     drop(wrong);
 }

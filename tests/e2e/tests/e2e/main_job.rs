@@ -14,6 +14,7 @@
 use chronik_e2e::broker::{Broker, binary};
 use chronik_e2e::client::{self, Client, Running, client};
 use chronik_e2e::corpus::Corpus;
+use chronik_kit::wait::Wait;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::Value;
 use std::collections::HashMap;
@@ -30,6 +31,7 @@ const TOPIC: &str = "corpus";
 const PARTITIONS: usize = 6;
 /// The job takes a minute or two. The limit allows for a busy machine.
 const JOB_LIMIT: Duration = Duration::from_secs(900);
+const WAIT: Wait = Wait::at_most(JOB_LIMIT).pause_ms(2);
 
 fn hash(line: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
@@ -162,14 +164,6 @@ fn acked(producer: &Running) -> u64 {
     producer.events().iter().filter_map(|event| event["acked"].as_u64()).max().unwrap_or(0)
 }
 
-fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + JOB_LIMIT;
-    while !done() {
-        assert!(Instant::now() < end, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(2));
-    }
-}
-
 /// Runs `chronik topic` for the test's topic and returns its output.
 fn topic(broker: &Broker, words: &[&str]) -> String {
     let chronik = binary().display().to_string();
@@ -227,7 +221,7 @@ fn a_corpus_survives_two_kills_of_the_broker_during_rebalances() {
         pipes.push(released.feed(part, corpus.lines.div_ceil(corpus.parts.len()), pipe));
     }
     for (group, _) in &mut groups {
-        wait_until("the first records", || {
+        WAIT.until("the first records", || {
             group.catch_up();
             group.distinct > 0
         });
@@ -239,7 +233,7 @@ fn a_corpus_survives_two_kills_of_the_broker_during_rebalances() {
     }
     released.up_to(2);
     for (group, _) in &groups {
-        wait_until("a share of the partitions", || !group.members[1].partitions().is_empty());
+        WAIT.until("a share of the partitions", || !group.members[1].partitions().is_empty());
     }
 
     // The broker is killed twice in the middle. More lines are released than were acknowledged at that point, so
@@ -247,7 +241,7 @@ fn a_corpus_survives_two_kills_of_the_broker_during_rebalances() {
     released.up_to(4);
     let lines = corpus.lines as u64;
     for killed_at in [lines / 2, lines * 3 / 5] {
-        wait_until("acknowledged lines", || producers.iter().map(acked).sum::<u64>() >= killed_at);
+        WAIT.until("acknowledged lines", || producers.iter().map(acked).sum::<u64>() >= killed_at);
         broker.kill();
         broker.restart();
     }

@@ -8,12 +8,12 @@ use chronik_e2e::client::{self, Running, TIMEOUT, is_missing};
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::words::{self, progress};
 use chronik_e2e::workload::number;
+use chronik_kit::wait::Wait;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::process::Command;
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 const SHORT_TIMES: [&str; 4] = [
@@ -200,15 +200,8 @@ impl Programs {
     }
 }
 
-fn eventually<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let end = Instant::now() + TIMEOUT;
-    loop {
-        match attempt() {
-            Ok(found) => return found,
-            Err(seen) => assert!(Instant::now() < end, "timed out: {seen}"),
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
+fn eventually<T>(attempt: impl FnMut() -> Result<T, String>) -> T {
+    Wait::at_most(TIMEOUT).pause_ms(100).until("success", attempt)
 }
 
 #[test]

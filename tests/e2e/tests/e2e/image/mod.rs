@@ -6,8 +6,9 @@ mod modules;
 use chronik_e2e::broker::free_port;
 use chronik_e2e::client::{Output, chronik, is_missing, run, values};
 use chronik_e2e::http::request;
+use chronik_kit::wait::Wait;
 use serde_json::json;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// A part of the line that the image prints when it is ready.
@@ -31,12 +32,8 @@ fn succeed(words: &[&str]) -> String {
 }
 
 /// Repeats a check until it succeeds. Its error is shown if it never does.
-fn wait(mut check: impl FnMut() -> Result<(), String>) {
-    let end = Instant::now() + TIMEOUT;
-    while let Err(why) = check() {
-        assert!(Instant::now() < end, "{why}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+fn wait(check: impl FnMut() -> Result<(), String>) {
+    Wait::at_most(TIMEOUT).pause_ms(50).until("success", check);
 }
 
 /// A running container, which is removed when it is dropped.

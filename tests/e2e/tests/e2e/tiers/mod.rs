@@ -8,6 +8,7 @@ mod store;
 use chronik_e2e::client::{self, chronik};
 use chronik_e2e::cluster::{Cluster, TIMEOUT};
 use chronik_e2e::workload::{self, TOPIC, leaders, number};
+use chronik_kit::wait::Wait;
 use futures::executor::block_on;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
@@ -47,14 +48,10 @@ fn status(cluster: &Cluster, field: &str) -> Option<[i64; PARTITIONS as usize]> 
 
 /// Waits until `holds` for this field of all partitions, and returns its values.
 fn until_all(cluster: &Cluster, field: &str, holds: impl Fn(i64) -> bool) -> [i64; PARTITIONS as usize] {
-    let began = Instant::now();
-    loop {
-        match status(cluster, field) {
-            Some(values) if values.iter().all(|value| holds(*value)) => return values,
-            other => assert!(began.elapsed() < TIMEOUT, "{field} is {other:?}"),
-        }
-        thread::sleep(Duration::from_millis(200));
-    }
+    Wait::at_most(TIMEOUT).pause_ms(200).until(field, || match status(cluster, field) {
+        Some(values) if values.iter().all(|value| holds(*value)) => Ok(values),
+        other => Err(format!("it is {other:?}")),
+    })
 }
 
 fn group(cluster: &Cluster, offsets: [i64; 2]) -> (BaseConsumer, TopicPartitionList) {

@@ -75,8 +75,6 @@ pub async fn encrypted(make: Make, port: Port, or_plain: bool) {
 
 /// Checks the rules for bad paths, with TLS. They need a network of their own, so this runs the calling test again in a new
 /// namespace: `test` is its full name. Says so and returns if the system does not allow that.
-///
-/// With `CHRONIK_TIMED` set, the transport must also fill a path of 100 Mbit/s. That needs an idle machine and an optimised build.
 pub async fn on_bad_paths(test: &str, make: Make, port: Port) {
     let Some(network) = network::Network::enter(test) else { return };
     let authority = Authority::new();

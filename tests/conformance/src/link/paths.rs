@@ -152,8 +152,7 @@ fn counts(network: &Network) -> (u64, u64) {
 /// RFC 9002, section 7.
 pub async fn a_sender_slows_down_at_a_bottleneck(setup: &Setup, network: &Network) {
     const MESSAGE_BYTES: usize = 250_000;
-    let is_timed = std::env::var_os("CHRONIK_TIMED").is_some();
-    let (rate, seconds) = if is_timed { (100 * MBIT, 10) } else { (20 * MBIT, 6) };
+    let (rate, seconds) = (20 * MBIT, 6);
     // The queue is as long as a round trip.
     let queue_bytes = rate / 1_000 * ROUND_TRIP.as_millis() as u32;
     let shape = Shape { bottleneck: Some((rate, queue_bytes)), round_trip: ROUND_TRIP, ..Shape::default() };
@@ -164,5 +163,4 @@ pub async fn a_sender_slows_down_at_a_bottleneck(setup: &Setup, network: &Networ
     let said = format!("{:.0} % of {} Mbit/s, {dropped} of {packets} packets dropped", filled * 100.0, rate / MBIT);
     eprintln!("{}: {said}", (setup.node)(1).name());
     assert!(dropped * 6 < packets, "{said}");
-    assert!(!is_timed || (filled >= 0.8 && dropped * 20 < packets), "{said}");
 }

@@ -1,7 +1,7 @@
 //! The links of a cluster change their transport and switch TLS on while a client writes with acks=all. Also the benchmarks of
 //! transports that need a broker.
 //!
-//! With `CHRONIK_TIMED` set, no partition may pause for 500 ms during a change. That needs an idle machine.
+//! The tests here measure times, and `transport_limits` asserts them.
 
 use chronik_e2e::broker::binary;
 use chronik_e2e::cluster::Cluster;
@@ -19,7 +19,6 @@ const PLANES: [&str; 2] = ["raft", "replication"];
 const OVER_TCP: [&str; 2] = ["raft.transport=tcp", "replication.transport=tcp"];
 /// The pause of the writer after each round over its keys.
 const WRITER_PAUSE: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 fn transport(cluster: &Cluster, words: &[&str]) -> (bool, String) {
     let (bootstrap, admin) = (cluster.bootstrap(), cluster.admin(3));
@@ -44,15 +43,15 @@ fn wait_for_all(cluster: &Cluster, name: &str) {
     cluster.wait(&format!("all links use {name}"), |cluster| cluster.ids().all(knows));
 }
 
-/// Makes a change, and prints the longest pause of any partition.
-fn without_pause(writer: &Writer, what: &str, make: impl FnOnce()) {
+/// Makes a change, and returns the longest pause of any partition.
+fn pause_during(writer: &Writer, what: &str, make: impl FnOnce()) -> Duration {
     writer.goes_on("before the change");
     let began = Instant::now();
     make();
     writer.goes_on(what);
     let longest = writer.gaps(began).into_values().max().unwrap_or_default();
     eprintln!("{what}: after {:.1?}, longest pause {longest:.1?}", began.elapsed());
-    assert!(longest < PAUSE_MAX || std::env::var_os("CHRONIK_TIMED").is_none(), "{what}: a pause of {longest:?}");
+    longest
 }
 
 fn kill_and_restart(cluster: &mut Cluster, id: usize) {
@@ -64,6 +63,11 @@ fn kill_and_restart(cluster: &mut Cluster, id: usize) {
 #[test]
 #[ignore = "run by tests/run"]
 fn tls_is_switched_on_and_all_transports_follow_each_other() {
+    switch_tls_on_and_change_transports();
+}
+
+/// Returns the longest pause of a partition during a change.
+pub fn switch_tls_on_and_change_transports() -> Duration {
     let plain = ["cluster.tls.cert=", "cluster.tls.key=", "cluster.tls.ca="];
     let mut cluster = Cluster::start(3, &[&OVER_TCP[..], &plain].concat());
     create_topic(&cluster);
@@ -79,7 +83,7 @@ fn tls_is_switched_on_and_all_transports_follow_each_other() {
             cluster.set(id, &format!("cluster.tls.{key}={}", cluster.certs().join(file).display()));
         }
     }
-    without_pause(&writer, "TLS", || {
+    let mut longest = pause_during(&writer, "TLS", || {
         cluster.ids().for_each(|id| cluster.reload(id));
         let is_strict = |id| cluster.log(id).matches("all links use TLS").count() == PLANES.len();
         cluster.wait("all nodes refuse plain text", |cluster| cluster.ids().all(is_strict));
@@ -97,10 +101,11 @@ fn tls_is_switched_on_and_all_transports_follow_each_other() {
     cluster.remove_last();
 
     for (name, killed) in [("quic", 1), ("grpc", 2), ("tcp", 3)] {
-        without_pause(&writer, name, || {
+        let pause = pause_during(&writer, name, || {
             change(&cluster, &[name]);
             wait_for_all(&cluster, name);
         });
+        longest = longest.max(pause);
         // Its file still names tcp.
         kill_and_restart(&mut cluster, killed);
         wait_for_all(&cluster, name);
@@ -114,6 +119,7 @@ fn tls_is_switched_on_and_all_transports_follow_each_other() {
     wait_for_all(&cluster, "quic");
     check(&cluster, &[writer.finish()]);
     replicas_are_the_same(&mut cluster);
+    longest
 }
 
 #[test]
@@ -136,6 +142,11 @@ fn racks_choose_transports() {
 #[test]
 #[ignore = "run by tests/run"]
 fn links_stay_on_tcp_if_udp_is_blocked() {
+    change_to_blocked_quic();
+}
+
+/// Returns the longest pause of a partition during the attempt.
+pub fn change_to_blocked_quic() -> Duration {
     // These relays pass only TCP on.
     let cluster = Cluster::start_on_relays(3, &OVER_TCP);
     wait_for_all(&cluster, "tcp");
@@ -144,7 +155,7 @@ fn links_stay_on_tcp_if_udp_is_blocked() {
     let changes = || cluster.ids().map(|id| cluster.log(id).matches("has changed from").count()).sum::<usize>();
     let changes_at_start = changes();
     let writer = Writer::start_with_pause(&cluster, WRITER_PAUSE);
-    without_pause(&writer, "quic, blocked", || {
+    let longest = pause_during(&writer, "quic, blocked", || {
         let (ok, said) = transport(&cluster, &["replication", "quic"]);
         let port = cluster.planes(3).replication_relay;
         assert!(
@@ -170,10 +181,11 @@ fn links_stay_on_tcp_if_udp_is_blocked() {
     cluster.ids().for_each(|id| assert!(!cluster.log(id).contains("TLS to quic"), "{}", cluster.log(id)));
     assert_eq!(changes(), changes_at_start, "a link has changed its transport");
     check(&cluster, &[writer.finish()]);
+    longest
 }
 
 /// `chronik-bench` of the same build as this test, with the broker of the tests.
-fn bench(words: &[&str]) -> Command {
+pub fn bench(words: &[&str]) -> Command {
     let tests = std::env::current_exe().expect("a running program has a path");
     let mut command = Command::new(tests.parent().expect("a directory").with_file_name("chronik-bench"));
     command.args(words).arg("--broker-binary").arg(binary());
@@ -233,6 +245,11 @@ fn bench_transports_measures_every_case_of_a_cluster() {
 #[test]
 #[ignore = "run by tests/run"]
 fn bench_transports_names_what_the_nodes_use_and_stops_without_remains() {
+    stop_bench_transports();
+}
+
+/// Returns the time from the signal to the end of the process.
+pub fn stop_bench_transports() -> Duration {
     let home = tempfile::tempdir().expect("a directory");
     let (json, html) = (home.path().join("report.json"), home.path().join("report.html"));
     std::fs::write(&json, "earlier").expect("written");
@@ -256,6 +273,7 @@ fn bench_transports_names_what_the_nodes_use_and_stops_without_remains() {
         !run.wait().expect("it ends").success() && said.contains("no round was complete, so nothing was written"),
         "{said}"
     );
-    assert!(asked.elapsed() < Duration::from_secs(2) || std::env::var_os("CHRONIK_TIMED").is_none());
+    let took = asked.elapsed();
     assert_eq!((entries(), std::fs::read_to_string(&json).ok()), (vec![json.clone()], Some("earlier".into())));
+    took
 }

@@ -196,7 +196,7 @@ fn the_data_directory_is_read_and_not_changed() {
 #[test]
 fn root_checks_with_the_rights_of_the_owner_of_the_data_directory() {
     if !rustix::process::geteuid().is_root() {
-        return;
+        return eprintln!("NOT RUN: the check with the rights of another user needs root");
     }
     let home = Home::new();
     fs::create_dir(home.path("data")).expect("created");

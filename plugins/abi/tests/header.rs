@@ -103,13 +103,12 @@ fn the_header_and_the_rust_declarations_agree() {
 #[test]
 fn the_header_compiles_as_cplusplus() {
     let include = Path::new(env!("CARGO_MANIFEST_DIR")).join("include/chronik_plugin.h");
-    // A machine without a C++ compiler has nothing to check here.
     let Ok(status) = Command::new("c++")
         .args(["-std=c++11", "-Wall", "-Werror", "-fsyntax-only", "-x", "c++"])
         .arg(include)
         .status()
     else {
-        return;
+        return eprintln!("NOT RUN: this machine has no C++ compiler");
     };
     assert!(status.success());
 }

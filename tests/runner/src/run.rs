@@ -266,6 +266,8 @@ impl Run<'_> {
                 command.args(part.wrapper.map(|_| path)).args(["--exact", "--include-ignored"]).args(tests);
                 // Captured output is lost when a test hangs. With several threads, the other tests of its process still end.
                 command.arg(if part.together { "--test-threads=3" } else { "--nocapture" });
+                // The summary needs the lines `NOT RUN` of tests that pass.
+                command.args(part.together.then_some("--show-output"));
                 command.current_dir(&self.workspace.packages[package]);
                 jobs.push(self.job(part, command, tests.to_vec()));
             }

@@ -1,6 +1,7 @@
 //! Counts the results, and names what has failed and what has not run.
 
 use crate::jobs::Ended;
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The end of a failed test's output is shown, up to so many lines. The log has the rest.
@@ -18,6 +19,9 @@ pub struct Summary {
     pub left_out: Vec<&'static str>,
     /// What was selected, but cannot run on this machine, with the reason.
     pub not_run: Vec<String>,
+    /// The checks that tests have left out on this machine, each with its part.
+    #[doc(hidden)]
+    pub omitted: BTreeSet<String>,
 }
 
 fn shortened(line: &str) -> String {
@@ -32,6 +36,11 @@ pub fn excerpt(ended: &Ended) -> String {
     let shown = (0..tail).filter(follows_panic).take(LINES_MAX).chain(tail..lines.len());
     let shown: Vec<_> = shown.map(|at| format!("    {}\n", shortened(lines[at]))).collect();
     format!("{}    The whole output: {}", shown.concat(), ended.log.display())
+}
+
+/// A test prints `NOT RUN: REASON` for a check that it cannot make on this machine.
+fn omissions(ended: &Ended) -> impl Iterator<Item = &str> {
+    ended.output.lines().filter_map(|line| Some(line.split_once("NOT RUN: ")?.1))
 }
 
 impl Summary {
@@ -51,6 +60,7 @@ impl Summary {
             // The simulator's line has the seed.
             Some(status) => line_with("breaks a rule").unwrap_or_else(|| status.to_string()),
         };
+        self.omitted.extend(omissions(ended).map(|why| format!("a check of {part}: {why}")));
         self.passed += tests.len() - failed.len();
         let before = self.failed.len();
         self.failed.extend(failed.iter().map(|test| format!("{part}: {test} ({why})")));
@@ -68,7 +78,7 @@ impl fmt::Display for Summary {
                 writeln!(f, "{} parts {what}: {}", parts.len(), parts.join(" "))?;
             }
         }
-        self.not_run.iter().try_for_each(|what| writeln!(f, "NOT RUN: {what}"))?;
+        self.not_run.iter().chain(&self.omitted).try_for_each(|what| writeln!(f, "NOT RUN: {what}"))?;
         self.failed.iter().try_for_each(|what| writeln!(f, "FAILED: {what}"))?;
         let skipped = self.left_out.len() + self.not_run.len();
         write!(f, "{} passed, {} failed, {skipped} skipped", self.passed, self.failed.len())

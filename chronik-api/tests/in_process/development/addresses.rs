@@ -7,9 +7,8 @@ use chronik_proto_kafka::api::describe_groups::DescribeGroupsRequest;
 #[tokio::test]
 async fn a_client_of_ipv4_keeps_its_address_on_a_socket_of_ipv6() {
     const LOOPBACK: &str = "::ffff:127.0.0.1";
-    // The machine may have no IPv6.
     if std::net::TcpListener::bind((LOOPBACK, 0)).is_err() {
-        return;
+        return eprintln!("NOT RUN: this machine has no IPv6");
     }
     let mut config = config();
     config.kafka.listen.host = LOOPBACK.into();

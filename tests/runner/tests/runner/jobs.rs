@@ -57,6 +57,12 @@ fn a_process_that_fails_after_its_tests_is_a_failure() {
 }
 
 #[test]
+fn a_check_that_passing_tests_leave_out_is_named_once() {
+    let summary = run(&["echo 'test one ... NOT RUN: it needs root' >&2"; 2], Duration::from_mins(1));
+    assert_eq!(summary.to_string(), "NOT RUN: a check of part: it needs root\n4 passed, 0 failed, 0 skipped");
+}
+
+#[test]
 fn processes_share_the_processors() {
     assert!(fits(PerProcessor(2), &[PerProcessor(1), PerProcessor(2), Background], 2));
     assert!(!fits(PerProcessor(1), &[PerProcessor(1), PerProcessor(3)], 2));

@@ -1,6 +1,6 @@
 //! Which tests and packages a run takes.
 
-use chronik_runner::part::{Level, owner};
+use chronik_runner::part::{Level, Part, owner, split};
 use chronik_runner::passed::Passed;
 use chronik_runner::plan::PARTS;
 use chronik_runner::run::check_plan;
@@ -23,6 +23,15 @@ fn a_test_without_a_part_and_a_pattern_without_a_test_are_errors() {
     let why = check_plan(PARTS, &[program]).expect_err("both are wrong").to_string();
     assert!(why.contains("the test new of chronik-e2e belongs to no part"), "{why}");
     assert!(why.contains("the pattern \"chronik-e2e chaos::\" matches no test"), "{why}");
+}
+
+/// A run checks only the patterns of the packages that it has built.
+#[test]
+fn each_pattern_names_a_package() {
+    let workspace = Workspace::read().expect("cargo reads it");
+    for (package, _) in PARTS.iter().flat_map(Part::patterns).map(|pattern| split(pattern)) {
+        assert!(package == "*" || workspace.packages.contains_key(package), "{package} is no package");
+    }
 }
 
 #[test]

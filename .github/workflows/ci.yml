@@ -39,3 +39,24 @@ jobs:
       # As root, because the tests install packages and mount file systems.
       - name: .ci/run
         run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+
+  # A job of its own, because a new advisory can fail it without a change of the code.
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # Cargo fetches from this clone for the dependent project.
+          fetch-depth: 0
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - name: Install cargo-deny
+        run: |
+          CHRONIK_E2E_CACHE="$RUNNER_TEMP" tests/e2e/prepare deny
+          echo "$RUNNER_TEMP/deny/bin" >>"$GITHUB_PATH"
+      - run: cargo deny check --config .deny.toml advisories
+      - run: tests/dependent --advisories

@@ -192,6 +192,8 @@ async fn read(
             led.change(|records| records.skip_gaps(gaps));
         }
         if !records.is_empty() {
+            let count = usize::try_from(offsets.end - offsets.start).unwrap_or(1).max(1);
+            led.record_bytes.store(records.len().div_ceil(count), Ordering::Relaxed);
             let fits = room.is_first || records.len() <= room.bytes;
             let available = available.min(offsets.end - from.0);
             let has_more = offsets.end < readable.0;

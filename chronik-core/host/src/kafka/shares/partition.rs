@@ -16,7 +16,7 @@ use chronik_core::share::state::{Delivery, NOT_STARTED, ShareState};
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -43,6 +43,8 @@ pub struct Led {
     pub key: ShareKey,
     pub replica: Arc<Partition>,
     pub epoch: LeaderEpoch,
+    /// The bytes for each offset in the last read; 0 before the first. Only users of this crate read it.
+    pub record_bytes: AtomicUsize,
     /// Whether a read has found batches that compaction has changed.
     pub(super) is_compacted: AtomicBool,
     state: Mutex<State>,
@@ -94,8 +96,9 @@ impl Led {
         counts: Arc<Mutex<Counts>>,
     ) -> Self {
         let state = Mutex::new(State { last_fetch: replica.runtime().monotonic(), ..State::default() });
-        let is_compacted = AtomicBool::new(false);
-        Self { key, replica, epoch, is_compacted, state, changed: Notify::new(), failed: Notify::new(), budget, counts }
+        let (record_bytes, is_compacted) = (AtomicUsize::new(0), AtomicBool::new(false));
+        let (changed, failed) = (Notify::new(), Notify::new());
+        Self { key, replica, epoch, record_bytes, is_compacted, state, changed, failed, budget, counts }
     }
 
     /// Changes the records, if they are loaded.

@@ -6,7 +6,7 @@
 //! The thread that holds the lock also drains the outward effects, in the order in which they were emitted.
 //!
 //! **One role at a time.** A partition leads or follows in one leader epoch. The next role starts from the state of the
-//! previous one ([`PartitionDriver::assume`]). While a follower's log is being truncated or gets a received file,
+//! previous one ([`PartitionDriver::become_role`]). While a follower's log is being truncated or gets a received file,
 //! the next role waits until that is complete.
 
 #[cfg(test)]

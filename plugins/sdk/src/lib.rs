@@ -5,7 +5,7 @@
 //!
 //! ```ignore
 //! struct Mine;
-//! impl chronik_plugin_sdk::Author for Mine { … }
+//! impl chronik_plugin_sdk::Author for Mine { /* … */ }
 //! chronik_plugin_sdk::export_engine!(Mine);
 //! ```
 //!

@@ -1,6 +1,6 @@
 //! `chronik consume TOPIC…`: prints records, alone, as a member of a consumer group, or as a worker of a share group.
 //!
-//! [`format`](self::format) is the output format, and [`span`] says where reading begins and ends. [`decode`] turns records with a
+//! [`mod@format`] is the output format, and [`span`] says where reading begins and ends. [`decode`] turns records with a
 //! schema into JSON.
 //!
 //! In a group, a record is committed or accepted only after it has been written to standard output. After a crash, records

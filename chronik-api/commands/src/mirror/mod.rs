@@ -2,7 +2,7 @@
 //!
 //! The rules are in [`chronik_core::mirror`]. These modules observe both clusters, and carry out the steps.
 //!
-//! - [`check`], [`run`], [`resume`], [`status`], [`verify`], [`switch`], [`returning`]: one command each. [`release`]:
+//! - [`check`], [`mod@run`], [`resume`], [`status`], [`verify`], [`switch`], [`returning`]: one command each. [`release`]:
 //!   `finish|failover`.
 //! - [`source`]: connects to both clusters. [`choice`]: chooses topics by patterns. [`plan`]: shows what a command will do.
 //! - [`copier`]: copies records. [`extras`]: copies the rest: [`topics`], [`settings`], [`groups`], [`security`].

@@ -8,7 +8,7 @@
 //!
 //! **The command ends at the first line that cannot be written,** with its number. All lines before it have been written.
 //!
-//! - [`json`]: reads the records that `chronik consume --json` prints. [`encode`]: turns JSON into records with a schema.
+//! - [`mod@json`]: reads the records that `chronik consume --json` prints. [`encode`]: turns JSON into records with a schema.
 
 mod encode;
 mod json;

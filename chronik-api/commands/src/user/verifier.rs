@@ -51,7 +51,7 @@ pub(super) fn write(path: &Path, user: &FirstUser) -> Result<(), Failure> {
     written.map_err(|why| Failure::failed(format!("cannot write {}: {why}", path.display())))
 }
 
-/// Reads a file of [`write`].
+/// Reads a file of [`write()`].
 pub fn read(path: &Path) -> Result<FirstUser, Failure> {
     let text = fs::File::open(path)
         .and_then(text::read_file)

@@ -1,7 +1,7 @@
 //! Kafka requests.
 //!
 //! - [`connection`] reads requests (`frames`), [`requests`] keeps their responses in order, and [`send`] sends them. [`stream`]: plain
-//!   connections and those with [`tls`]. [`pipe`], [`file_parts`]: parts of responses in log files.
+//!   connections and those with [`tls`]. [`file_parts`]: parts of responses in log files.
 //! - [`dispatch`] decodes a request and finds its handler. [`answer`]: the results of requests.
 //! - [`forwarded`]: serves requests that other brokers have forwarded.
 //! - [`handler`]: the trait for handlers; [`handlers`]: one file per API. [`operations`]: what Kafka has no API for.

@@ -80,7 +80,7 @@ fn find(image: &Image, id: TopicId) -> Result<(&Topic, &Mirror), MirrorError> {
     found.ok_or(MirrorError::Deleted(id))
 }
 
-/// Decides each topic on its own. A repeated request changes nothing. For `new_id`, see [`create_topics`].
+/// Decides each topic on its own. A repeated request changes nothing. For `new_id`, see [`create_topics()`].
 pub fn create_mirrors(
     image: &Image,
     wanted: &[NewMirror],

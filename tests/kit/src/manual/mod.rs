@@ -1,4 +1,4 @@
-//! The pages of the manual, for tests that compare them with the code: their links, and their [`commands`].
+//! The pages of the manual, for tests that compare them with the code: their links, and their [`mod@commands`].
 
 mod commands;
 

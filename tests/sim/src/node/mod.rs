@@ -1,6 +1,6 @@
 //! A node: the broker's host on simulated disks, clocks and connections.
 //!
-//! - [`observed`], [`replacement`]: report what happens in it to the rules. [`network`]: its connections.
+//! - [`observed`], [`new_segments`]: report what happens in it to the rules. [`network`]: its connections.
 //! - [`alone`]: its metadata as a single broker. [`sized`]: the size of its disk.
 
 mod alone;

@@ -1,7 +1,7 @@
 //! Reopens failed logs, and logs that could not be opened, without a restart.
 //!
 //! The cause may disappear: a full disk, an exceeded quota, a lack of file descriptors, a detached device. So each such
-//! log is retried after a pause that grows up to [`PAUSE_MAX`]. Its engine verifies the stored data, and
+//! log is retried after a pause that grows ([`BACKOFF`]). Its engine verifies the stored data, and
 //! [`chronik_core::driver::reopening`] decides how the replica continues.
 //!
 //! A damaged log is not retried. It is replaced when another replica is the leader and this one is neither in sync nor

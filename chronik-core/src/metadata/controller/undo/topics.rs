@@ -45,7 +45,7 @@ impl Used {
     }
 }
 
-/// Changes a decision of [`crate::metadata::controller::delete_topics`], so that the topics can be restored. Beyond the limits,
+/// Changes a decision of [`crate::metadata::controller::delete_topics()`], so that the topics can be restored. Beyond the limits,
 /// those that were deleted first are erased.
 pub fn keep_deleted_topics<R>(image: &Image, decision: Decision<R>, now: Timestamp) -> Decision<R> {
     let (mut draft, mut used) = (Draft::new(image), Used::default());

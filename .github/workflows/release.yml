@@ -68,7 +68,7 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: cargo build --profile dist --locked --bin chronik
+      - run: cargo build --profile dist --locked --package chronik
       - name: Write and read a record
         timeout-minutes: 3
         run: |

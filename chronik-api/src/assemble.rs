@@ -7,7 +7,7 @@ pub mod owners;
 pub mod plugin;
 pub mod remote;
 
-use crate::config::{ByteSize, Config, Congestion, Raft, Replication, SyncFilesystem as Wanted, Transport};
+use crate::config::{ByteSize, Config, Congestion, GrpcCodec, Raft, Replication, SyncFilesystem as Wanted, Transport};
 use crate::platform::CONGESTION_ADVICE;
 use chronik_core::wal::EngineError;
 use chronik_link::Link;
@@ -122,7 +122,11 @@ fn link(
                 frame_bytes: bytes(grpc.frame_bytes),
                 congestion: of_kernel(grpc.congestion)?,
             };
-            Arc::new(GrpcLink::new(tls, options))
+            let codec = match grpc.codec {
+                GrpcCodec::Tonic => chronik_link_grpc::Codec::Tonic,
+                GrpcCodec::Direct => chronik_link_grpc::Codec::Direct,
+            };
+            Arc::new(GrpcLink::new(tls, options).with_codec(codec))
         }
         Transport::Quic => {
             let options = chronik_link_quic::Options {

@@ -199,6 +199,9 @@ impl Leaf for Voters {
 section! {
     /// Options of the transport "grpc".
     pub struct Grpc {
+        /// What encodes and decodes gRPC's messages on this node: the library "tonic", or "direct", which copies less. Nodes
+        /// with different codecs work together.
+        codec: GrpcCodec = GrpcCodec::Tonic;
         /// Bytes that may be in flight on one lane. HTTP/2's default of 64 KiB would stall on every round trip.
         stream_window_bytes: ByteSize = ByteSize::mib(16), ByteSize::KIB * 64..=ByteSize::GIB;
         /// Bytes that may be in flight on all lanes of a connection.
@@ -207,6 +210,15 @@ section! {
         frame_bytes: ByteSize = ByteSize::mib(1), ByteSize::KIB * 16..=(ByteSize::MIB * 16) - 1;
         /// The congestion control: "cubic", "new-reno" or "bbr". By default that of the operating system.
         congestion: Option<Congestion> = None;
+    }
+}
+
+choice! {
+    /// An implementation of gRPC's calls and messages.
+    #[doc(hidden)]
+    pub enum GrpcCodec {
+        Tonic = "tonic",
+        Direct = "direct",
     }
 }
 

@@ -436,10 +436,10 @@ macro_rules! section {
 
 /// Declares an enumeration with its values in the configuration, where case does not matter.
 macro_rules! choice {
-    ($(#[doc = $enum_doc:literal])* pub enum $name:ident {
+    ($(#[$attribute:meta])* pub enum $name:ident {
         $($(#[doc = $doc:literal])* $choice:ident = $word:literal,)*
     }) => {
-        $(#[doc = $enum_doc])*
+        $(#[$attribute])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum $name {
             $($(#[doc = $doc])* $choice,)*

@@ -3,77 +3,73 @@
 //! **An empty message marks an orderly end.** The end of the HTTP/2 stream is not enough: a request that its client has
 //! abandoned, or one that is cut off after a message's length, may look like a normal end.
 
+use crate::Codec;
 use crate::connection::{InUse, Remote};
-use crate::message::{MESSAGE_BYTES_MAX, Messages, Parts, Piece, parts_of};
 use async_trait::async_trait;
 use bytes::Bytes;
 use chronik_link::path::Path;
-use chronik_link::pieces::{Pieces, slices_of};
+use chronik_link::pieces::{Pieces, Source, slices_of};
 use chronik_link::{Frame, Lane, LaneReceiver, LaneSender, LinkError};
-use http::HeaderMap;
-use hyper::body::Incoming;
+use futures_util::Stream;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::sync::mpsc;
 
+/// Maximum length of a message: gRPC's default.
+pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
+
+/// tonic copies whole messages, and passes on only complete ones. Those of about this length stay in the processor's cache, and
+/// their first frame does not wait long for the last one.
+const TONIC_ENOUGH_BYTES: usize = 256 << 10;
+
+/// A message as slices, of at most [`MESSAGE_BYTES_MAX`] bytes in total.
+pub type Piece = Vec<Bytes>;
+
 /// Capacity of the queue between a lane and its connection: one message that is being sent, and the next one. HTTP/2's
 /// flow control limits the connection, so a peer that does not read blocks the sender.
 const WAITING_MAX: usize = 2;
 
-/// Creates the outgoing side of a lane; `trailers` are sent at the end.
-pub fn outgoing(trailers: Option<HeaderMap>) -> (Sending, Outgoing) {
+/// Creates the outgoing side of a lane.
+pub fn outgoing(codec: Codec) -> (Sending, Outgoing) {
     let (pieces, receiver) = mpsc::channel(WAITING_MAX);
     let finished = Arc::new(AtomicBool::new(false));
-    let outgoing = Outgoing { pieces: receiver, parts: VecDeque::new(), finished: finished.clone(), trailers };
-    (Sending { pieces, finished }, outgoing)
+    let outgoing = Outgoing { pieces: receiver, finished: finished.clone() };
+    let enough_bytes = if codec == Codec::Tonic { TONIC_ENOUGH_BYTES } else { usize::MAX };
+    (Sending { pieces, finished, enough_bytes }, outgoing)
 }
 
 /// The lane's end of the queue.
 pub struct Sending {
     pieces: mpsc::Sender<Piece>,
     finished: Arc<AtomicBool>,
+    /// A message of this length gets no further frame.
+    enough_bytes: usize,
 }
 
-/// The connection's end of the queue: the body of a request or response.
+/// The connection's end of the queue: the messages of a request or response.
 pub struct Outgoing {
     pieces: mpsc::Receiver<Piece>,
-    /// The rest of the current message, which HTTP/2 has not requested yet.
-    parts: VecDeque<Bytes>,
     /// Whether the empty last message has to be sent. Set before the sender is dropped, so that finishing never waits
     /// for space in the queue.
     finished: Arc<AtomicBool>,
-    trailers: Option<HeaderMap>,
 }
 
-impl http_body::Body for Outgoing {
-    type Data = Parts;
-    type Error = Infallible;
+impl Stream for Outgoing {
+    type Item = Piece;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<http_body::Frame<Parts>, Infallible>>> {
-        if self.parts.is_empty() {
-            let piece = ready!(self.pieces.poll_recv(cx));
-            let piece = piece.or_else(|| self.finished.swap(false, Ordering::AcqRel).then(Piece::new));
-            self.parts = piece.map(parts_of).unwrap_or_default();
-        }
-        let frame = match Parts::next_of(&mut self.parts) {
-            Some(parts) => Some(http_body::Frame::data(parts)),
-            None => self.trailers.take().map(http_body::Frame::trailers),
-        };
-        Poll::Ready(frame.map(Ok))
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Piece>> {
+        let piece = ready!(self.pieces.poll_recv(cx));
+        Poll::Ready(piece.or_else(|| self.finished.swap(false, Ordering::AcqRel).then(Piece::new)))
     }
 }
 
 /// `in_use` counts the lane on an accepted connection.
-pub fn lane(end: &Remote, sending: Sending, incoming: Incoming, in_use: Option<InUse>) -> Lane {
+pub fn lane(end: &Remote, sending: Sending, incoming: impl Source + 'static, in_use: Option<InUse>) -> Lane {
     let in_use = in_use.map(Arc::new);
-    let receiver = Receiver { pieces: Pieces::new(Messages::new(incoming)), _in_use: in_use.clone() };
+    let receiver = Receiver { pieces: Pieces::new(incoming), _in_use: in_use.clone() };
     let sender = Sender { sending: Some(sending), path: end.path.clone(), _in_use: in_use };
     let (remote, certified) = (end.remote, end.certified.clone());
     Lane { transport: crate::NAME, remote, certified, sender: Box::new(sender), receiver: Box::new(receiver) }
@@ -90,9 +86,12 @@ struct Sender {
 impl LaneSender for Sender {
     async fn send(&mut self, frames: &mut VecDeque<Frame>) -> Result<(), LinkError> {
         let Some(sending) = &self.sending else { return Err(LinkError::Ended) };
-        for piece in pieces(slices_of(frames)) {
-            // The call has ended. The receiver reports the reason.
-            sending.pieces.send(piece).await.map_err(|_| LinkError::Ended)?;
+        while !frames.is_empty() {
+            let mut next = take_frames(frames, sending.enough_bytes);
+            for piece in pieces(slices_of(&mut next)) {
+                // The call has ended. The receiver reports the reason.
+                sending.pieces.send(piece).await.map_err(|_| LinkError::Ended)?;
+            }
         }
         Ok(())
     }
@@ -106,6 +105,16 @@ impl LaneSender for Sender {
     fn path(&self) -> Option<Arc<dyn Path>> {
         self.path.clone()
     }
+}
+
+/// Takes the first frames that have `enough_bytes` together. The receiver would have to copy a frame that is in two messages.
+fn take_frames(frames: &mut VecDeque<Frame>, enough_bytes: usize) -> VecDeque<Frame> {
+    let mut bytes = 0;
+    let last = frames.iter().position(|frame| {
+        bytes += frame.body_bytes();
+        bytes >= enough_bytes
+    });
+    frames.drain(..last.map_or(frames.len(), |last| last + 1)).collect()
 }
 
 /// Combines slices to messages of at most the maximum length.
@@ -129,13 +138,13 @@ fn pieces(slices: Vec<Bytes>) -> Vec<Piece> {
     pieces
 }
 
-struct Receiver {
-    pieces: Pieces<Messages<Incoming>>,
+struct Receiver<S> {
+    pieces: Pieces<S>,
     _in_use: Option<Arc<InUse>>,
 }
 
 #[async_trait]
-impl LaneReceiver for Receiver {
+impl<S: Source> LaneReceiver for Receiver<S> {
     async fn receive(&mut self) -> Result<Option<Frame>, LinkError> {
         self.pieces.frame().await
     }
@@ -148,15 +157,7 @@ impl LaneReceiver for Receiver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Buf;
-    use http_body_util::BodyExt;
-
-    /// The next part to be sent; `None` at the end.
-    async fn part(outgoing: &mut Outgoing) -> Option<Bytes> {
-        let frame = outgoing.frame().await?;
-        let mut parts = frame.expect("it cannot fail").into_data().expect("bytes");
-        Some(parts.copy_to_bytes(parts.remaining()))
-    }
+    use futures_util::StreamExt;
 
     #[test]
     fn messages_are_filled_and_the_content_is_unchanged() {
@@ -173,9 +174,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn only_the_messages_of_tonic_are_kept_short_and_they_end_with_a_frame() {
+        for (codec, frames_in_messages) in [(Codec::Tonic, &[3, 2][..]), (Codec::Direct, &[5])] {
+            let (sending, outgoing) = outgoing(codec);
+            let mut sender = Sender { sending: Some(sending), path: None, _in_use: None };
+            let frame = Frame::new(1, 7).with(vec![7; 100_000].into());
+            sender.send(&mut vec![frame; 5].into()).await.expect("there is room");
+            drop(sender);
+            let lengths: Vec<_> = outgoing.map(|message| message.concat().len()).collect().await;
+            assert_eq!(lengths, Vec::from_iter(frames_in_messages.iter().map(|frames| frames * 100_016)));
+        }
+    }
+
+    #[tokio::test]
     async fn the_end_message_is_sent_last_and_only_by_finish() {
         for finishes in [true, false] {
-            let (sending, mut outgoing) = outgoing(None);
+            let (sending, mut outgoing) = outgoing(Codec::Tonic);
             let mut sender = Sender { sending: Some(sending), path: None, _in_use: None };
             // Fill the queue, since finishing must not need space in it.
             for number in 0..WAITING_MAX as u64 {
@@ -188,25 +202,12 @@ mod tests {
             }
             drop(sender);
             for _ in 0..WAITING_MAX {
-                assert!(part(&mut outgoing).await.is_some_and(|message| message.len() > END_MESSAGE.len()));
+                assert!(outgoing.next().await.is_some_and(|message| !message.is_empty()));
             }
             if finishes {
-                assert_eq!(part(&mut outgoing).await.as_deref(), Some(&END_MESSAGE[..]));
+                assert_eq!(outgoing.next().await, Some(Piece::new()));
             }
-            assert_eq!(part(&mut outgoing).await, None);
+            assert_eq!(outgoing.next().await, None);
         }
-    }
-
-    /// An empty message, which marks the end.
-    const END_MESSAGE: [u8; 5] = [0; 5];
-
-    #[tokio::test]
-    async fn a_response_ends_with_its_status() {
-        let status = HeaderMap::from_iter([(tonic::Status::GRPC_STATUS, http::HeaderValue::from_static("0"))]);
-        let (sending, mut outgoing) = outgoing(Some(status.clone()));
-        drop(sending);
-        let last = outgoing.frame().await.expect("one frame").expect("it cannot fail");
-        assert_eq!(last.into_trailers().ok(), Some(status));
-        assert!(outgoing.frame().await.is_none());
     }
 }

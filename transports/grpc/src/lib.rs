@@ -1,39 +1,37 @@
 //! Transport over gRPC. A lane is one call of `chronik.link.Link/Open`, a bidirectional stream of `bytes` messages. An empty
 //! message marks the end.
 //!
-//! - [`message`]: gRPC messages without a schema. The messages are parts of the stream of frames.
-//! - [`incoming`]: accepts lanes.
-//! - [`lane`]: a call as a lane.
-//! - [`connection`]: the TCP or TLS connection below HTTP/2.
+//! - `with_tonic`, `direct`: the two codecs, which make calls and encode messages. The messages are parts of the stream of frames.
+//! - `incoming`: accepts calls. `health`: the standard health check.
+//! - `lane`: a call as a lane.
+//! - `call`, `connection`: HTTP/2, and the TCP or TLS connection below it.
 //!
 //! **Each lane has its own HTTP/2 connection.** Calls on the same connection share its flow-control window and TCP's order
 //! of bytes, so a lane that is not read, or that transfers a snapshot, would delay heartbeats.
 
 #![forbid(unsafe_code)]
 
+mod call;
 mod connection;
+mod direct;
+mod health;
 mod incoming;
 mod lane;
-mod message;
+mod with_tonic;
 
 use async_trait::async_trait;
+use call::Caller;
 use chronik_link::in_place;
 use chronik_link::port::{self, Port, Protocol};
 use chronik_link::tcp::{self, Dialled};
 use chronik_link::tls::{Credentials, EncryptedStream, Tls};
 use chronik_link::{Congestion, Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
 use connection::Connection;
-use http::header;
-use hyper_util::rt::TokioIo;
-use message::broken;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 const NAME: &str = "grpc";
-/// The path of the only gRPC method.
-pub(crate) const PATH: &str = "/chronik.link.Link/Open";
-pub(crate) const CONTENT_TYPE: &str = "application/grpc";
 
 /// Bytes that a connection buffers of a lane. With less, the task that produces messages and the one that writes to the
 /// socket often wait for each other.
@@ -75,6 +73,22 @@ impl Default for Options {
     }
 }
 
+/// What makes calls and encodes their messages. Both have the same format, so the ends of a lane may differ.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Codec {
+    #[default]
+    Tonic,
+    Direct,
+}
+
+/// The codec is not a field of [`Options`], because other crates construct those.
+#[derive(Clone, Copy)]
+struct Settings {
+    options: Options,
+    codec: Codec,
+}
+
 /// Runs hyper's tasks: that of a connection, and the one that passes it the messages of a call.
 #[derive(Clone, Copy)]
 struct Executor;
@@ -88,7 +102,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executo
 /// The gRPC transport.
 pub struct GrpcLink {
     tls: Option<Tls>,
-    options: Options,
+    settings: Settings,
 }
 
 impl GrpcLink {
@@ -100,7 +114,13 @@ impl GrpcLink {
             frame_bytes: options.frame_bytes.clamp(*FRAME_BYTES.start(), *FRAME_BYTES.end()),
             ..options
         };
-        Self { tls, options }
+        Self { tls, settings: Settings { options, codec: Codec::default() } }
+    }
+
+    #[doc(hidden)]
+    pub fn with_codec(mut self, codec: Codec) -> Self {
+        self.settings.codec = codec;
+        self
     }
 }
 
@@ -111,11 +131,12 @@ impl Link for GrpcLink {
     }
 
     async fn listen(&self, at: SocketAddr) -> Result<Box<dyn Incoming>, LinkError> {
-        Ok(Box::new(Port::listen(at, vec![Arc::new(self.options)], port::fixed(self.tls.clone()))?))
+        Ok(Box::new(Port::listen(at, vec![Arc::new(self.settings)], port::fixed(self.tls.clone()))?))
     }
 
     async fn dial(&self, to: &Endpoint, _: LaneClass) -> Result<Lane, LinkError> {
-        let dialled = tcp::dial(to, &self.options, self.tls.as_ref(), self.options.congestion).await?;
+        let Settings { options, codec } = &self.settings;
+        let dialled = tcp::dial(to, options, self.tls.as_ref(), options.congestion).await?;
         let path = tcp::SocketPath::of(dialled.socket());
         let connection = match dialled {
             Dialled::Plain(stream, remote) => Connection::plain(stream, remote),
@@ -125,30 +146,12 @@ impl Link for GrpcLink {
         };
         let connection = connection.observed(path);
         let remote = connection.remote_end();
-        let (mut caller, connection) = hyper::client::conn::http2::Builder::new(Executor)
-            .initial_stream_window_size(self.options.stream_window_bytes)
-            .initial_connection_window_size(self.options.connection_window_bytes)
-            .max_frame_size(self.options.frame_bytes)
-            .max_send_buf_size(SEND_BYTES_MAX)
-            .handshake(TokioIo::new(connection))
-            .await
-            .map_err(broken)?;
-        // The task ends with its only call, which reports the reason.
-        tokio::spawn(async move { drop(connection.await) });
-        let (sender, pieces) = lane::outgoing(None);
-        let request = http::Request::post(format!("http://chronik{PATH}"))
-            .header(header::TE, "trailers")
-            .header(header::CONTENT_TYPE, CONTENT_TYPE)
-            .body(pieces)
-            .map_err(broken)?;
-        let answer = caller.send_request(request).await.map_err(broken)?;
-        if let Some(why) = message::refusal(answer.headers()) {
-            return Err(broken(why));
-        }
-        if answer.status() != http::StatusCode::OK {
-            return Err(broken(format!("a call is answered with {}", answer.status())));
-        }
-        Ok(lane::lane(&remote, sender, answer.into_body(), None))
+        let caller = Caller::new(connection, options).await?;
+        let (sending, outgoing) = lane::outgoing(*codec);
+        Ok(match codec {
+            Codec::Tonic => lane::lane(&remote, sending, with_tonic::call(caller, outgoing).await?, None),
+            Codec::Direct => lane::lane(&remote, sending, direct::call(caller, outgoing).await?, None),
+        })
     }
 
     fn credentials(&self) -> Option<&Credentials> {
@@ -156,6 +159,9 @@ impl Link for GrpcLink {
     }
 
     fn over_tcp(&self) -> Option<Arc<dyn Protocol>> {
-        Some(Arc::new(self.options))
+        Some(Arc::new(self.settings))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -110,6 +110,10 @@ pub fn conditions(layers: &[Layer], links: &[Link], rate: f64, cluster: Option<&
             "lanes",
             "tcp: a connection each; grpc: a call each, on a connection of its own; quic: a stream each of one connection",
         ),
+        Fact::new(
+            "codecs",
+            "grpc: tonic (brokers before 0.3.0 have only direct); grpc-direct: direct, with fewer copies",
+        ),
         Fact::new("congestion control", congestion_control(layers)),
         Fact::new("rate for latencies", format!("{rate} a second (--rate)")),
     ];

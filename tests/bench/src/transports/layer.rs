@@ -3,7 +3,7 @@
 use chronik_core::ids::NodeId;
 use chronik_link::Link;
 use chronik_link::tls::{Tls, TlsError};
-use chronik_link_grpc::GrpcLink;
+use chronik_link_grpc::{Codec, GrpcLink};
 use chronik_link_quic::{QuicLink, SetupError};
 use chronik_link_tcp::TcpLink;
 use serde::{Deserialize, Serialize};
@@ -73,6 +73,8 @@ impl Congestion {
 pub struct Layer {
     pub transport: Transport,
     pub tls: bool,
+    /// gRPC uses the codec "direct" instead of tonic.
+    pub is_direct: bool,
     /// Size of QUIC's datagrams.
     pub mtu_bytes: u16,
     /// `None`: the transport's default.
@@ -103,7 +105,8 @@ impl Layer {
                 Arc::new(TcpLink::new(tls, chronik_link_tcp::Options { congestion, ..Default::default() }))
             }
             Transport::Grpc => {
-                Arc::new(GrpcLink::new(tls, chronik_link_grpc::Options { congestion, ..Default::default() }))
+                let link = GrpcLink::new(tls, chronik_link_grpc::Options { congestion, ..Default::default() });
+                Arc::new(link.with_codec(if self.is_direct { Codec::Direct } else { Codec::Tonic }))
             }
             Transport::Quic => {
                 let default = chronik_link_quic::Options::default();
@@ -138,7 +141,7 @@ pub fn label(transport: &str, is_encrypted: bool) -> String {
 
 impl fmt::Display for Layer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.label())?;
+        f.write_str(&if self.is_direct { label("grpc-direct", self.tls) } else { self.label() })?;
         if self.mtu_bytes == ETHERNET_MTU_BYTES { Ok(()) } else { write!(f, "@{}", self.mtu_bytes) }
     }
 }
@@ -147,20 +150,22 @@ impl FromStr for Layer {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let of = |transport, tls, mtu_bytes| Ok(Self { transport, tls, mtu_bytes, congestion: None });
+        let of = |transport, tls, mtu_bytes| Ok(Self { transport, tls, is_direct: false, mtu_bytes, congestion: None });
         match text {
             "tcp" => of(Transport::Tcp, false, ETHERNET_MTU_BYTES),
             "tcp+tls" => of(Transport::Tcp, true, ETHERNET_MTU_BYTES),
             "grpc" => of(Transport::Grpc, false, ETHERNET_MTU_BYTES),
             "grpc+tls" => of(Transport::Grpc, true, ETHERNET_MTU_BYTES),
+            "grpc-direct" => Ok(Self { is_direct: true, .."grpc".parse()? }),
+            "grpc-direct+tls" => Ok(Self { is_direct: true, .."grpc+tls".parse()? }),
             "quic" => of(Transport::Quic, true, ETHERNET_MTU_BYTES),
             other => {
                 let bytes = other.strip_prefix("quic@").and_then(|bytes| bytes.parse::<u16>().ok());
                 let fits = |bytes: &u16| (chronik_link_quic::MTU_BYTES_MIN..=MTU_BYTES_MAX).contains(bytes);
                 let bytes = bytes.filter(fits).ok_or_else(|| {
                     format!(
-                        "one of tcp, tcp+tls, grpc, grpc+tls, quic (datagrams of {ETHERNET_MTU_BYTES} bytes) and quic@BYTES, {} to \
-                         {MTU_BYTES_MAX}",
+                        "one of tcp, tcp+tls, grpc, grpc+tls, grpc-direct, grpc-direct+tls, quic (datagrams of \
+                         {ETHERNET_MTU_BYTES} bytes) and quic@BYTES, {} to {MTU_BYTES_MAX}",
                         chronik_link_quic::MTU_BYTES_MIN
                     )
                 })?;
@@ -176,7 +181,7 @@ mod tests {
 
     #[test]
     fn a_layer_is_parsed_from_its_name() {
-        for name in ["tcp", "tcp+tls", "grpc", "grpc+tls", "quic", "quic@6000"] {
+        for name in ["tcp", "tcp+tls", "grpc", "grpc+tls", "grpc-direct", "grpc-direct+tls", "quic", "quic@6000"] {
             let layer: Layer = name.parse().expect("there is one");
             assert_eq!(layer.to_string(), name);
             assert_eq!(layer.needs_jumbo(), name == "quic@6000");

@@ -68,9 +68,11 @@ pub enum Level {
 pub struct TransportsArgs {
     #[command(flatten)]
     comparing: Comparing,
-    /// The transports to compare; ratios refer to the first one; `quic@BYTES` uses datagrams of this size. [default:
-    /// tcp+tls,grpc+tls,quic,tcp,grpc,quic@6000; with --quick the first four]
+    /// The transports to compare; ratios refer to the first one; `grpc` uses tonic, and `grpc-direct` the codec with
+    /// fewer copies; `quic@BYTES` uses datagrams of this size. [default:
+    /// tcp+tls,grpc+tls,grpc-direct+tls,quic,tcp,grpc,grpc-direct,quic@6000; with --quick the first five]
     #[arg(long, value_delimiter = ',')]
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the brackets belong to the help text")]
     layers: Option<Vec<Layer>>,
     /// The congestion control of all transports. With several, each transport is a candidate with each. [default: that of
     /// QUIC in the broker, if the kernel offers it for TCP]
@@ -139,8 +141,8 @@ pub enum TransportsError {
          net.ipv4.tcp_allowed_congestion_control, or choose another --congestion"
     )]
     CongestionNotOffered(&'static str),
-    #[error("--broker-set {0} would change only a part of the comparison: use --congestion")]
-    CongestionBySetting(String),
+    #[error("--broker-set {0} would change only a part of the comparison: use {1}")]
+    BySetting(String, &'static str),
     #[error(
         "{window} frames of {size} on {lanes} lanes are more than the {max} that may be on their way: give fewer --windows"
     )]
@@ -150,8 +152,8 @@ pub enum TransportsError {
 impl TransportsArgs {
     fn layers(&self, altered: bool) -> Result<Vec<Layer>, TransportsError> {
         let raised = format!("quic@{}", chronik_link_quic::Options::default().mtu_bytes);
-        let all = ["tcp+tls", "grpc+tls", "quic", "tcp", "grpc", &raised];
-        let count = if self.comparing.quick { 4 } else { all.len() - usize::from(altered) };
+        let all = ["tcp+tls", "grpc+tls", "grpc-direct+tls", "quic", "tcp", "grpc", "grpc-direct", &raised];
+        let count = if self.comparing.quick { 5 } else { all.len() - usize::from(altered) };
         let layers =
             self.layers.clone().unwrap_or_else(|| all[..count].iter().filter_map(|name| name.parse().ok()).collect());
         if let Some(layer) = layers.iter().find(|layer| altered && layer.needs_jumbo()) {

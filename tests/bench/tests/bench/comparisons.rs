@@ -36,8 +36,8 @@ fn median(candidate: &Value, name: &str) -> Option<f64> {
 
 #[test]
 fn every_transport_is_measured_and_reported() {
-    let report = report(&["transports", "--level", "link", "--layers", "tcp+tls,grpc,quic,tcp+tls"]);
-    assert_eq!(report["candidates"], serde_json::json!(["tcp+tls", "grpc", "quic", "tcp+tls #2"]));
+    let report = report(&["transports", "--level", "link", "--layers", "tcp+tls,grpc,grpc-direct,quic,tcp+tls"]);
+    assert_eq!(report["candidates"], serde_json::json!(["tcp+tls", "grpc", "grpc-direct", "quic", "tcp+tls #2"]));
     assert_eq!(report["seed"], 7);
     let machine = names(&report["machine"]);
     for fact in ["kernel", "processors", "chronik-bench", "librdkafka"] {
@@ -55,7 +55,7 @@ fn every_transport_is_measured_and_reported() {
     for candidate in outages.iter().flat_map(|case| case["candidates"].as_array().expect("a list")) {
         assert!(candidate["figures"][0]["median"].as_f64() > Some(0.0), "{candidate}");
     }
-    for name in ["tcp+tls", "grpc", "quic"] {
+    for name in ["tcp+tls", "grpc", "grpc-direct", "quic"] {
         let all = cases.iter().flat_map(|case| case["candidates"].as_array().expect("a list"));
         let mut own = all.filter(|candidate| candidate["name"] == name);
         assert!(own.any(|it| names(&it["figures"]).contains("throughput")), "{name} has carried nothing");

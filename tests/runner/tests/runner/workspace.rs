@@ -22,9 +22,22 @@ fn the_tests_of_one_package_reuse_the_build_of_the_workspace() {
     let workspace = Workspace::read().expect("cargo reads it");
     let packages: Vec<_> = workspace.packages.keys().map(String::as_str).collect();
     let all = crates(&packages, "normal,build,dev");
-    for package in packages {
+    // That package has no tests.
+    for package in packages.into_iter().filter(|it| *it != "chronik-features") {
         let other = &crates(&[package], "normal,build,dev") - &all;
         assert!(other.is_empty(), "{package} lacks features of {other:#?}: add them to tests/features/Cargo.toml");
+    }
+}
+
+#[test]
+fn the_tests_reuse_the_third_party_crates_of_cargo_run() {
+    let workspace = Workspace::read().expect("cargo reads it");
+    let all = crates(&Vec::from_iter(workspace.packages.keys().map(String::as_str)), "normal,build,dev");
+    // The default members, and what `tests/run` builds first.
+    for packages in [&[][..], &["chronik-runner", "chronik-features"]] {
+        let mut other = &crates(packages, "normal,build") - &all;
+        other.retain(|line| !line.starts_with("chronik"));
+        assert!(other.is_empty(), "{packages:?} lack features of {other:#?}: add them to tests/features/Cargo.toml");
     }
 }
 

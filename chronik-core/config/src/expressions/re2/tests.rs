@@ -37,5 +37,7 @@ fn counted_repetitions_are_limited_together() {
 
 #[test]
 fn other_texts_than_topic_names_have_few_classes_of_unicode() {
+    assert!(compile(r"\p{Lu}\p{Greek}", Alphabet::Unicode).is_ok_and(|regex| regex.is_match("Üα")));
+    assert!([r"\p{Cs}", r"\p{Zl}", r"\p{Zp}"].iter().all(|class| compile(class, Alphabet::Unicode).is_err()));
     assert!(compile(r"\p{Any}\p{Nd}", Alphabet::Unicode).is_ok_and(|regex| regex.is_match("ü٣")));
 }

@@ -80,8 +80,10 @@ impl Cases {
         seconds: f64,
         quick: bool,
     ) -> Result<Self, BenchError> {
-        if let Some(setting) = args.broker_set.iter().find(|setting| setting.contains(".congestion")) {
-            return Err(super::TransportsError::CongestionBySetting(setting.clone()).into());
+        for (key, option) in [(".congestion", "--congestion"), (".grpc.codec", "--layers grpc,grpc-direct")] {
+            if let Some(setting) = args.broker_set.iter().find(|setting| setting.contains(key)) {
+                return Err(super::TransportsError::BySetting(setting.clone(), option).into());
+            }
         }
         let (binary, version) = binary(args.broker_binary.as_deref())?;
         Ok(Self {

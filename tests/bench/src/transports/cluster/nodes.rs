@@ -102,6 +102,10 @@ impl Nodes {
                 settings
                     .extend(self.layer.congestion.map(|it| format!("{plane}.{transport}.congestion={}", it.name())));
             }
+            // The default is not set, because a `--broker-binary` of an earlier release refuses the key.
+            if self.layer.is_direct {
+                settings.push(format!("{plane}.grpc.codec=direct"));
+            }
             if self.layer.transport == Transport::Quic {
                 settings.push(format!("{plane}.quic.mtu_bytes={}", self.layer.mtu_bytes));
             }

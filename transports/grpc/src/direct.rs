@@ -1,26 +1,31 @@
-//! gRPC messages in HTTP/2 bodies: a flag, a length, and that many bytes of the stream of frames.
+//! The codec "direct": writes gRPC messages to HTTP/2 bodies and reads them from there. A message is a flag, a length, and that
+//! many bytes of the stream of frames.
 //!
-//! tonic is not used because its codecs copy each message to a separate buffer on both sides, and its channels accept
-//! bodies only in one piece, so that each slice would become a separate HTTP/2 frame. Here long slices go from the
-//! log's buffers to the socket without a copy, many in one frame, and received bodies are slices of HTTP/2's buffers.
+//! Long slices go from the log's buffers to the socket without a copy, many in one frame, and received bodies are slices of
+//! HTTP/2's buffers.
 //! No memory is allocated based on a received length; HTTP/2's windows limit the memory used for a peer.
 
+use crate::call::{self, Caller, ORIGIN, PATH, broken, refusal};
+use crate::lane::{MESSAGE_BYTES_MAX, Outgoing, Piece};
 use async_trait::async_trait;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chronik_link::LinkError;
 use chronik_link::pieces::Source;
+use futures_util::Stream;
+use http::{HeaderMap, HeaderValue, header};
 use http_body::Body;
 use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use std::collections::VecDeque;
 use std::error::Error;
 use std::io::{self, IoSlice};
-use tonic::{Code, Status};
-
-/// Maximum length of a message: gRPC's default.
-pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tonic::Status;
+use tonic::metadata::GRPC_CONTENT_TYPE;
 
 /// Length of a message's prefix: the compression flag, which is always zero, and the length.
-const PREFIX_BYTES: usize = 5;
+pub const PREFIX_BYTES: usize = 5;
 
 /// Shorter slices are copied together, because HTTP/2 combines at most 16 slices in one write.
 const COPIED_BELOW_BYTES: usize = 4 << 10;
@@ -28,8 +33,55 @@ const COPIED_BELOW_BYTES: usize = 4 << 10;
 /// ends have a fixed cost for each frame.
 const TOGETHER_BYTES_MAX: usize = 1 << 20;
 
-/// A message as slices, of at most [`MESSAGE_BYTES_MAX`] bytes in total.
-pub type Piece = Vec<Bytes>;
+/// Opens a call that sends `outgoing`, and returns its incoming messages.
+pub async fn call(caller: Caller, outgoing: Outgoing) -> Result<Messages<Incoming>, LinkError> {
+    let request = http::Request::post(format!("{ORIGIN}{PATH}"))
+        .header(header::TE, "trailers")
+        .header(header::CONTENT_TYPE, GRPC_CONTENT_TYPE)
+        .body(Encoded { outgoing, parts: VecDeque::new(), trailers: None }.boxed_unsync())
+        .map_err(broken)?;
+    Ok(Messages::new(caller.send(request).await.map_err(broken)?.into_body()))
+}
+
+/// Answers a call. `open` takes its incoming messages, and returns the outgoing ones.
+pub fn answer(
+    request: http::Request<Incoming>,
+    open: impl FnOnce(Messages<Incoming>) -> Result<Outgoing, Status>,
+) -> http::Response<call::Body> {
+    open(Messages::new(request.into_body())).map_or_else(Status::into_http, |outgoing| {
+        let trailers = Some(HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]));
+        let mut response = http::Response::new(Encoded { outgoing, parts: VecDeque::new(), trailers }.boxed_unsync());
+        response.headers_mut().insert(header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
+        response
+    })
+}
+
+/// A lane's messages as the body of a request or response.
+struct Encoded {
+    outgoing: Outgoing,
+    /// The rest of the current message, which HTTP/2 has not requested yet.
+    parts: VecDeque<Bytes>,
+    trailers: Option<HeaderMap>,
+}
+
+impl Body for Encoded {
+    type Data = Parts;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<http_body::Frame<Parts>, Status>>> {
+        if self.parts.is_empty() {
+            self.parts = ready!(Pin::new(&mut self.outgoing).poll_next(cx)).map(parts_of).unwrap_or_default();
+        }
+        let frame = match Parts::next_of(&mut self.parts) {
+            Some(parts) => Some(http_body::Frame::data(parts)),
+            None => self.trailers.take().map(http_body::Frame::trailers),
+        };
+        Poll::Ready(frame.map(Ok))
+    }
+}
 
 /// The content of an HTTP/2 frame: slices that are written with one gather-write or a few.
 #[derive(Debug, Default)]
@@ -40,7 +92,7 @@ pub struct Parts {
 
 impl Parts {
     /// Takes the next slices that fit into one frame. A longer slice is sent alone, so that it arrives in one piece.
-    pub fn next_of(from: &mut VecDeque<Bytes>) -> Option<Self> {
+    fn next_of(from: &mut VecDeque<Bytes>) -> Option<Self> {
         let mut parts = Parts::default();
         while let Some(slice) =
             from.pop_front_if(|slice| parts.slices.is_empty() || parts.bytes + slice.len() <= TOGETHER_BYTES_MAX)
@@ -49,6 +101,12 @@ impl Parts {
             parts.slices.push_back(slice);
         }
         (!parts.slices.is_empty()).then_some(parts)
+    }
+}
+
+impl From<Bytes> for Parts {
+    fn from(slice: Bytes) -> Self {
+        Self { bytes: slice.len(), slices: [slice].into() }
     }
 }
 
@@ -80,7 +138,7 @@ impl Buf for Parts {
 }
 
 /// Encodes a message. Slices shorter than [`COPIED_BELOW_BYTES`] are **copied** once.
-pub fn parts_of(piece: Piece) -> VecDeque<Bytes> {
+fn parts_of(piece: Piece) -> VecDeque<Bytes> {
     let is_short = |slice: &&Bytes| slice.len() < COPIED_BELOW_BYTES;
     let bytes: usize = piece.iter().map(Bytes::len).sum();
     let short_bytes: usize = piece.iter().filter(is_short).map(Bytes::len).sum();
@@ -122,7 +180,7 @@ where
     B: Body<Data = Bytes> + Send + Unpin,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    pub fn new(body: B) -> Self {
+    fn new(body: B) -> Self {
         Self { body, received: Bytes::new(), prefix: [0; PREFIX_BYTES], prefix_filled: 0, left: 0, is_finished: false }
     }
 
@@ -188,16 +246,6 @@ where
         }
         Ok(None)
     }
-}
-
-/// The reason for a refused call, from its headers or trailers.
-pub fn refusal(said: &http::HeaderMap) -> Option<Status> {
-    Status::from_header_map(said).filter(|status| status.code() != Code::Ok)
-}
-
-/// The error for a call that has ended or could not be made.
-pub fn broken(why: impl Into<Box<dyn Error + Send + Sync>>) -> LinkError {
-    LinkError::Broken(io::Error::other(why))
 }
 
 #[cfg(test)]

@@ -41,6 +41,10 @@ impl<'a> Zstd<'a> {
         let context = self.context.as_mut().ok_or(ErrorKind::OutOfMemory)?;
         while self.is_in_frame || self.rest.pos() < self.rest.src.len() {
             let read = self.rest.pos();
+            // Whether the library reads these formats depends on the features that other crates of the build ask for.
+            if (read == 0 || !self.is_in_frame) && matches!(self.rest.src[read..], [0..0x28, 0xb5, 0x2f, 0xfd, ..]) {
+                return Err(malformed("the frame has a format from before zstd 0.8"));
+            }
             let mut out = OutBuffer::around(out.room(PIECE_BYTES)?);
             let hint = context.decompress_stream(&mut out, &mut self.rest).map_err(failure)?;
             self.is_in_frame = hint != 0;
@@ -52,5 +56,20 @@ impl<'a> Zstd<'a> {
             }
         }
         Ok(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frames_from_before_the_standard_are_refused() {
+        let present = zstd::bulk::compress(b"", 1).expect("it is compressed");
+        let of_0_7: &[u8] = &[0x27, 0xb5, 0x2f, 0xfd, 0, 0, 0xc0, 0, 0];
+        for frames in [of_0_7, &[&present, of_0_7].concat()] {
+            let read = Zstd::new(&mut None, frames).next(&mut Buffer::default());
+            assert!(read.as_ref().is_err_and(|why| why.to_string().contains("before zstd 0.8")), "{read:?}");
+        }
     }
 }

@@ -77,9 +77,14 @@ const SENT: [MessageType; 13] = {
 /// Checks the number of entries and all types, without allocating memory.
 fn check(message: &[u8]) -> Result<(), NotAMessage> {
     const ENTRIES: u32 = 7;
+    const SNAPSHOT: u32 = 9;
+    /// The snapshot's metadata, and the members in that.
+    const IN_SNAPSHOT: [u32; 2] = [2, 1];
     let (mut entries, mut unknown) = (0, None);
     let kind = kind_of(message, |tag, entry| {
-        if tag == ENTRIES {
+        if tag == SNAPSHOT {
+            check_nesting(entry, &IN_SNAPSHOT)?;
+        } else if tag == ENTRIES {
             entries += 1;
             let kind = kind_of(entry, |_, _| Ok(()))?;
             if !(EntryType::EntryNormal as i32..=EntryType::EntryConfChangeV2 as i32).contains(&kind) {
@@ -95,6 +100,12 @@ fn check(message: &[u8]) -> Result<(), NotAMessage> {
         return Err(NotAMessage::Kind(kind));
     }
     unknown.map_or(Ok(()), |kind| Err(NotAMessage::Kind(kind)))
+}
+
+/// Refuses deeply nested groups in a message and in those along `path`. They overflow the stack of the original `protobuf`.
+fn check_nesting(message: &[u8], path: &[u32]) -> Result<(), NotAMessage> {
+    let inner = |tag, field: &[u8]| path.strip_prefix(&[tag]).map_or(Ok(()), |rest| check_nesting(field, rest));
+    kind_of(message, inner).map(drop)
 }
 
 /// The type of a message or an entry. Calls `inner` with the tag and the content of each field that has a length.
@@ -170,6 +181,23 @@ mod tests {
         assert_eq!(decode(empty(ENTRIES_MAX + 1)), Err(NotAMessage::Entries(ENTRIES_MAX + 1)));
         // The type is invalid too, but this is checked only after the number of entries.
         assert_eq!(decode(empty(ENTRIES_MAX)), Err(NotAMessage::Kind(0)));
+    }
+
+    #[test]
+    fn deeply_nested_groups_are_refused_before_the_message_is_parsed() {
+        for path in [&[][..], &[7], &[9], &[9, 2], &[9, 2, 1]] {
+            let nested = |depth| {
+                let groups = [[0x7b].repeat(depth), [0x7c].repeat(depth)].concat();
+                let fields = path.iter().rfold(groups, |inner, tag| {
+                    let mut outer = Vec::new();
+                    prost::encoding::bytes::encode(*tag, &inner, &mut outer);
+                    outer
+                });
+                check(&[&encode(&full())[..], &fields].concat())
+            };
+            assert_eq!(nested(3), Ok(()), "{path:?}");
+            assert!(matches!(nested(1_000), Err(NotAMessage::Malformed(_))), "{path:?}");
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! and troubleshooting.
 //!
 //! - [`serve`]: runs the broker as a process.
-//! - [`config`], [`bench`]: tools that need no broker.
+//! - [`config`], [`mod@bench`]: tools that need no broker.
 //! - [`dev`], [`cluster`]: runs a local cluster; shows and changes clusters, and creates certificates.
 //! - [`chronik_commands`]: the commands that only talk to a cluster.
 //! - [`backup`]: creates, checks and restores backups.

@@ -61,6 +61,13 @@ impl Service for Port {
     }
 }
 
+impl From<Refusal> for (StatusCode, String) {
+    fn from(refusal: Refusal) -> Self {
+        let Error(status, why) = refusal.into();
+        (status, why)
+    }
+}
+
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
         match refusal {

@@ -32,6 +32,13 @@ impl Dev {
         let bootstrap = self.printed.iter().find_map(|line| line.trim().strip_prefix("bootstrap"));
         bootstrap.unwrap_or_else(|| panic!("it has not started: {:?}", self.printed)).trim().split(',').collect()
     }
+
+    /// `kill -9` for one of its nodes.
+    pub fn kill(&self, node: u64) {
+        let (parent, config) = (self.process.id().to_string(), format!("node-{node}.toml"));
+        let killed = Command::new("pkill").args(["-KILL", "--parent", &parent, "--full", &config]).status();
+        assert!(killed.expect("pkill runs").success(), "node {node} does not run");
+    }
 }
 
 impl Drop for Dev {

@@ -74,8 +74,13 @@ pub fn gaps(from: Instant, mut events: Vec<(Instant, i32)>) -> BTreeMap<i32, Dur
 
 /// The common configuration of all clients.
 pub fn client(cluster: &Cluster) -> ClientConfig {
+    client_of(&cluster.bootstrap())
+}
+
+/// The same for these addresses.
+pub fn client_of(bootstrap: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", cluster.bootstrap());
+    config.set("bootstrap.servers", bootstrap);
     config.set("reconnect.backoff.max.ms", "500").set("topic.metadata.refresh.interval.ms", "1000");
     // A paused node neither responds nor closes its connections. After this timeout the client sends its requests to
     // another node.

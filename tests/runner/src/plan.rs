@@ -75,6 +75,11 @@ pub const PARTS: &[Part] = &[
     command("lints", Ci, "cargo clippy --locked $PACKAGES --all-targets -- -D warnings"),
     Part { needs: &["deny"], ..command("dependencies", Ci,
         r#""$CHRONIK_E2E_CACHE/deny/bin/cargo-deny" check --config .deny.toml --hide-inclusion-graph bans licenses sources"#) },
+    // Links to private items work, because those are documented. The comments of keys are also printed, so their URLs stay plain.
+    command("docs", Ci, "RUSTDOCFLAGS='-D warnings -A rustdoc::private_intra_doc_links -A rustdoc::bare_urls' \
+        cargo doc --locked --workspace --no-deps --document-private-items --keep-going"),
+    command("released-interface", Ci, "tests/released/interface check"),
+    command("released-copies", Ci, "cargo check --locked -p chronik-released --examples --features copies"),
     command("workflows", Ci, "tests/workflows"),
     command("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 20 --without moves,sessions,shares,schemas"#),
     command("mirror-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 100 --seeds 20 --without unmirrored-runs"#),
@@ -157,6 +162,7 @@ pub const PARTS: &[Part] = &[
     real("cluster", Ci, 1, Tests(e2e!["cluster::", "kills::", "broken_disk::", "handing_over::", "restarts::"])),
     Part { variables: GRPC, ..real("cluster-grpc", Ci, 1, Again(FIRST_CLUSTER)) },
     Part { variables: QUIC, ..real("cluster-quic", Ci, 1, Again(FIRST_CLUSTER)) },
+    Part { needs: &["grpc", "nginx"], clients: &[], ..real("grpc", Ci, 1, Tests(e2e!["grpc::"])) },
     real("transactions", Ci, 1, Tests(e2e!["transactions::"])),
     Part { clients: WITH_PROMETHEUS, ..real("mistakes", Ci, 3, Tests(e2e!["mistakes::"])) },
     real("logins", Ci, 1, Tests(e2e!["clients_sasl::"])),
@@ -213,7 +219,8 @@ pub const PARTS: &[Part] = &[
     // Parts that run alone wait for all commands, so they stand at the end.
     // A round trip has up to six JVMs, and its clients time out without a processor of their own.
     Part { load: Alone, needs: &["kafka", "java", "go", "python"], ..real("mirror-from-kafka", Full, 1, Tests(e2e!["mirror::"])) },
-    // It measures times.
+    // These measure times.
+    Part { load: Alone, needs: &["namespaces"], clients: &["prometheus"], ..real("transport-limits", Full, 1, Tests(e2e!["transport_limits::"])) },
     Part { load: Alone, ..real("failover", Full, 1, Tests(e2e!["failover::"])) },
     // It replaces the unoptimised programs, so it comes last.
     Part { load: Alone, ..command("portable", Full, "tests/run --quick --portable") },

@@ -119,10 +119,7 @@ fn errors_of_each_node(cluster: &Cluster) -> Vec<Option<ErrorCode>> {
 #[test]
 #[ignore = "run by tests/run"]
 fn both_command_lines_work_before_during_and_after_an_upgrade() {
-    let (earlier, present) = (client::cache().join("releases/earlier/chronik"), binary());
-    if !client::run(&[&*earlier.display().to_string(), "remote", "--help"].map(String::from), b"").ok {
-        return eprintln!("the earlier release does not have these commands");
-    }
+    let (earlier, present) = (client::cache().join("releases/before-last/chronik"), binary());
     let mut cluster = Cluster::start_release(3, &earlier);
     let replace = |cluster: &mut Cluster, id, program| {
         cluster.terminate(id);

@@ -1,4 +1,4 @@
-//! Nodes of the last release and of this one connect over each transport, in both directions.
+//! Nodes of earlier releases and of this one connect over each transport and each codec of gRPC, in both directions.
 
 use chronik_e2e::broker::binary;
 use chronik_e2e::client;
@@ -7,14 +7,24 @@ use chronik_e2e::workload::writer::Writer;
 use chronik_e2e::workload::{check, create_topic};
 use std::time::Duration;
 
-/// Longer than a lane of this release may be silent. The last release sends no pings on most lanes.
+/// Longer than a lane of this release may be silent. `8d91dee` sends no pings on most lanes.
 const IDLE: Duration = Duration::from_secs(8);
 
-/// The node with the lower id dials a change of the transport. So the last release dials node 2, and node 2 dials it.
 #[test]
 #[ignore = "run by tests/run"]
 fn nodes_of_the_last_release_connect_over_each_transport() {
-    let mut cluster = Cluster::start_release(3, &client::cache().join("releases/last/chronik"));
+    connect_over_each_transport("last");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn nodes_of_the_release_before_it_connect_over_each_transport() {
+    connect_over_each_transport("before-last");
+}
+
+/// The node with the lower id dials a change of the transport. So the earlier release dials node 2, and node 2 dials it.
+fn connect_over_each_transport(release: &str) {
+    let mut cluster = Cluster::start_release(3, &client::cache().join(format!("releases/{release}/chronik")));
     create_topic(&cluster);
     let restart_with = |cluster: &mut Cluster, setting| {
         cluster.terminate(2);
@@ -26,10 +36,17 @@ fn nodes_of_the_last_release_connect_over_each_transport() {
     restart_with(&mut cluster, "replication.lanes=2");
     let writer = Writer::start_with_pause(&cluster, Duration::from_millis(10));
     let (bootstrap, admin) = (cluster.bootstrap(), cluster.admin(2));
-    let succeeds = |words: &[&str]| cluster.wait(&format!("{words:?} succeeds"), |cluster| cluster.run(words).0);
-    succeeds(&["cluster", "check-links", "--admin", &admin]);
-    for name in ["quic", "grpc", "tcp"] {
-        succeeds(&["cluster", "transport", name, "--bootstrap", &bootstrap, "--admin", &admin]);
+    let succeeds = |cluster: &Cluster, words: &[&str]| {
+        cluster.wait(&format!("{words:?} succeeds"), |cluster| cluster.run(words).0)
+    };
+    succeeds(&cluster, &["cluster", "check-links", "--admin", &admin]);
+    for (step, name) in ["quic", "grpc", "tcp", "grpc", "tcp"].into_iter().enumerate() {
+        // Until here node 2 uses tonic.
+        if step == 3 {
+            cluster.set(2, "raft.grpc.codec=direct");
+            restart_with(&mut cluster, "replication.grpc.codec=direct");
+        }
+        succeeds(&cluster, &["cluster", "transport", name, "--bootstrap", &bootstrap, "--admin", &admin]);
         let knows = |id| ["raft", "replication"].iter().all(|plane| cluster.transports(id, plane) == [name; 3]);
         cluster.wait(&format!("all links use {name}"), |cluster| cluster.ids().all(knows) && cluster.is_whole());
         writer.goes_on(name);
@@ -43,7 +60,7 @@ fn nodes_of_the_last_release_connect_over_each_transport() {
     let written = writer.finish();
     std::thread::sleep(IDLE);
     assert!(!cluster.log(2).contains("was silent for"), "{}", cluster.log(2));
-    // The last release refuses another number of lanes, but this one accepts it.
+    // `8d91dee` refuses another number of lanes, but this one accepts it.
     restart_with(&mut cluster, "replication.lanes=3");
     check(&cluster, &[written]);
 }

@@ -10,11 +10,14 @@ use std::collections::BTreeSet;
 const COUNT_MAX: usize = 1_000;
 /// The most characters, classes and groups that counted repetitions may add. The time for a match increases with them.
 pub const COPIES_MAX: usize = 5_000;
+/// The most ranges of characters in all classes `\p{…}` together. `\pL` has about 700, and `regex` needs memory for each before it
+/// applies its own limit.
+const RANGES_MAX: usize = 20_000;
 
 /// The characters of the texts that an expression is compared with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Alphabet {
-    /// Most classes of the form `\p{…}` are refused, because the program lacks their tables.
+    /// `\p{Cs}` and `\p{Unknown}` are refused, because the program lacks their tables.
     Unicode,
     /// Letters and digits of ASCII, `.`, `_` and `-`.
     TopicNames,
@@ -111,6 +114,8 @@ struct Parser<'a> {
     /// The characters, classes and groups so far, and how many of them are copies.
     items: usize,
     copies: usize,
+    /// Counted for [`RANGES_MAX`].
+    ranges: usize,
     group_names: BTreeSet<&'a str>,
 }
 
@@ -125,6 +130,7 @@ pub fn translate(pattern: &str, alphabet: Alphabet) -> Result<String, String> {
         last: None,
         items: 0,
         copies: 0,
+        ranges: 0,
         group_names: BTreeSet::new(),
     };
     let mut follows_repetition = false;
@@ -366,7 +372,12 @@ impl<'a> Parser<'a> {
         let name = name.unwrap_or_default();
         is_negated ^= name.starts_with('^');
         let class = self.unicode_class(name.strip_prefix('^').unwrap_or(&name));
-        Ok(Some(self.with_cases(class.ok_or(r"a class \p{…} has an unknown or unsupported name")?, is_negated)))
+        let class = class.ok_or(r"a class \p{…} has an unknown or unsupported name")?;
+        self.ranges += class.ranges().len();
+        if self.alphabet == Alphabet::Unicode && self.ranges > RANGES_MAX {
+            return Err(format!(r"the classes \p{{…}} have more than {RANGES_MAX} ranges of characters: use fewer"));
+        }
+        Ok(Some(self.with_cases(class, is_negated)))
     }
 
     fn unicode_class(&self, name: &str) -> Option<ClassUnicode> {
@@ -376,6 +387,8 @@ impl<'a> Parser<'a> {
             Alphabet::Unicode if name == "Any" => Some(between(0, char::MAX.into())),
             Alphabet::Unicode => match regex_syntax::parse(&format!(r"\p{{{name}}}")).ok()?.into_kind() {
                 HirKind::Class(Class::Unicode(class)) => Some(class),
+                // A class of one character.
+                HirKind::Literal(only) => Some(ranges(&String::from_utf8_lossy(&only.0).repeat(2))),
                 _ => None,
             },
         }

@@ -13,7 +13,7 @@ fn generated_expressions_are_valid_and_match_as_in_re2j() {
     let names: Vec<&str> = lines.next().expect("the names").split(' ').collect();
     let mut differences = Vec::new();
     for (expected, pattern) in lines.map(|line| line.split_once(' ').expect("two fields")) {
-        let has_tables = !pattern.to_lowercase().contains(r"\p");
+        let has_tables = !pattern.contains("{Cs}") && !pattern.contains("{Unknown}");
         for alphabet in [Alphabet::TopicNames].into_iter().chain(has_tables.then_some(Alphabet::Unicode)) {
             let found: String = match compile(pattern, alphabet) {
                 Ok(regex) => names.iter().map(|name| if regex.is_match(name) { '1' } else { '0' }).collect(),
@@ -36,8 +36,17 @@ fn counted_repetitions_are_limited_together() {
 }
 
 #[test]
-fn other_texts_than_topic_names_have_few_classes_of_unicode() {
-    assert!(compile(r"\p{Lu}\p{Greek}", Alphabet::Unicode).is_ok_and(|regex| regex.is_match("Üα")));
-    assert!([r"\p{Cs}", r"\p{Zl}", r"\p{Zp}"].iter().all(|class| compile(class, Alphabet::Unicode).is_err()));
+fn classes_of_unicode_are_limited_together() {
+    assert!(translate(&r"\pL".repeat(20), Alphabet::Unicode).is_ok());
+    let many = r"\pL".repeat(10_000);
+    for pattern in [format!("[{many}]"), many] {
+        assert!(translate(&pattern, Alphabet::Unicode).is_err_and(|why| why.contains("20000 ranges")));
+    }
+}
+
+#[test]
+fn other_texts_than_topic_names_have_the_classes_of_unicode() {
+    assert!(compile(r"\p{Lu}\p{Greek}\p{Zl}", Alphabet::Unicode).is_ok_and(|regex| regex.is_match("Üα\u{2028}")));
+    assert!([r"\p{Cs}", r"\p{Unknown}"].iter().all(|class| compile(class, Alphabet::Unicode).is_err()));
     assert!(compile(r"\p{Any}\p{Nd}", Alphabet::Unicode).is_ok_and(|regex| regex.is_match("ü٣")));
 }

@@ -177,7 +177,7 @@ class Describer:
             return write.function(inner)
         if item.kind in ("constant", "assoc_const", "static"):
             text = f"{'static' if item.kind == 'static' else 'const'} {write.type(inner['type'])}"
-            return re.sub(r"; [^;\]]+\]$", "; _]", text) if item.name == "ALL" else text
+            return re.sub(r"; [^;\]]+\]$", "; _]", text) if item.name in ("ALL", "LOGGERS", "TRANSPORTS") else text
         if item.kind in ("type_alias", "assoc_type"):
             parameters, conditions = write.generics(inner["generics"])
             value = f" = {write.type(inner['type'])}" if inner["type"] else ""

@@ -22,6 +22,7 @@ CLOSED = (
     "chronik_link::path",
     "chronik_link::port",
     "chronik_link::tcp",
+    "chronik_link::tls::Certified",
 )
 
 

@@ -123,8 +123,8 @@ fn link(
                 congestion: of_kernel(grpc.congestion)?,
             };
             let codec = match grpc.codec {
-                GrpcCodec::Tonic => chronik_link_grpc::Codec::Tonic,
                 GrpcCodec::Direct => chronik_link_grpc::Codec::Direct,
+                _ => chronik_link_grpc::Codec::Tonic,
             };
             Arc::new(GrpcLink::new(tls, options).with_codec(codec))
         }

@@ -23,7 +23,7 @@ pub fn announce_as_kafka(config: &Config, up: &Up) {
 
 /// What the messages of `cargo run` say about the build.
 pub const UNOPTIMISED: Option<&str> = if cfg!(debug_assertions) {
-    Some("unoptimised, not for measurements; for those, use cargo run --release")
+    Some("unoptimised, not for measurements; for those, use cargo run --release -p chronik")
 } else {
     None
 };

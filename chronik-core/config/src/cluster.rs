@@ -215,7 +215,7 @@ section! {
 
 choice! {
     /// An implementation of gRPC's calls and messages.
-    #[doc(hidden)]
+    #[non_exhaustive]
     pub enum GrpcCodec {
         Tonic = "tonic",
         Direct = "direct",

@@ -15,7 +15,7 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Debug, thiserror::Error)]
 pub enum BrokerError {
     #[error(
-        "{path} cannot be started: {source} (build it with `cargo build --release`, or name one with --broker-binary)"
+        "{path} cannot be started: {source} (build it with `cargo build --release -p chronik`, or name one with --broker-binary)"
     )]
     Start { path: PathBuf, source: std::io::Error },
     #[error("the broker was not ready within {} s", READY_WITHIN.as_secs())]

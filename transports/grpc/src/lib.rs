@@ -74,7 +74,7 @@ impl Default for Options {
 }
 
 /// What makes calls and encodes their messages. Both have the same format, so the ends of a lane may differ.
-#[doc(hidden)]
+#[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Codec {
     #[default]
@@ -82,7 +82,7 @@ pub enum Codec {
     Direct,
 }
 
-/// The codec is not a field of [`Options`], because other crates construct those.
+/// The codec is not a field of [`Options`], so that programs which name all of its fields still compile.
 #[derive(Clone, Copy)]
 struct Settings {
     options: Options,
@@ -117,7 +117,7 @@ impl GrpcLink {
         Self { tls, settings: Settings { options, codec: Codec::default() } }
     }
 
-    #[doc(hidden)]
+    /// The default is tonic.
     pub fn with_codec(mut self, codec: Codec) -> Self {
         self.settings.codec = codec;
         self

@@ -177,6 +177,7 @@ impl TransportsArgs {
     fn name(&self, layer: Layer, reported: &str) -> String {
         let name = match self.level {
             _ if reported == layer.label() => layer.to_string(),
+            Level::Cluster if layer.is_direct => reported.replace("grpc", "grpc-direct"),
             Level::Cluster => reported.to_owned(),
             Level::Link | Level::Both => format!("{layer} (cluster: {reported})"),
         };

@@ -8,6 +8,7 @@ use std::process::Command;
 /// A line `NAME VERSION [FEATURES]` for each crate that these packages need.
 fn crates(packages: &[&str], edges: &str) -> BTreeSet<String> {
     let mut cargo = Command::new("cargo");
+    cargo.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     cargo.args(["tree", "--locked", "--prefix=none", "--format={p} [{f}]", "--edges", edges]);
     let tree = output(cargo.args(packages.iter().flat_map(|package| ["-p", package]))).expect("cargo shows it");
     tree.lines().filter(|line| !line.is_empty()).map(|line| line.replace(" (*)", "")).collect()

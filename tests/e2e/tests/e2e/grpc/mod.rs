@@ -30,8 +30,13 @@ fn files_of(certs: &Path, node: i32) -> [PathBuf; 3] {
     ["ca.pem".into(), format!("node-{node}.pem"), format!("node-{node}.key")].map(|name| certs.join(name))
 }
 
-fn served_by(codec: &str) -> Value {
-    json!({"check": "SERVING", "unknown": "NOT_FOUND", "watch": "SERVING", "lane": "node 1 over grpc: OK", "codec": codec})
+/// A new node may connect to the Raft plane. The handshake of the replication plane refuses it until it has registered.
+fn served_by(plane: &str, codec: &str) -> Value {
+    let lane = match plane {
+        "raft" => "node 1 over grpc: OK",
+        _ => "node 7 is no broker of this cluster, as far as is known here yet",
+    };
+    json!({"check": "SERVING", "unknown": "NOT_FOUND", "watch": "SERVING", "lane": lane, "codec": codec})
 }
 
 /// The node's own transport is TCP: every node accepts gRPC.
@@ -39,8 +44,8 @@ fn served_by(codec: &str) -> Value {
 #[ignore = "run by tests/run"]
 fn grpcio_checks_the_health_and_opens_a_lane() {
     let cluster = Cluster::start(1, &[&WITHOUT_TLS[..], &["raft.grpc.codec=direct"]].concat());
-    assert_eq!(grpcio(cluster.planes(1).raft, "raft", 7, &[]), served_by("direct"));
-    assert_eq!(grpcio(cluster.planes(1).replication, "replication", 7, &[]), served_by("tonic"));
+    assert_eq!(grpcio(cluster.planes(1).raft, "raft", 7, &[]), served_by("raft", "direct"));
+    assert_eq!(grpcio(cluster.planes(1).replication, "replication", 7, &[]), served_by("replication", "tonic"));
 }
 
 #[test]
@@ -53,7 +58,7 @@ fn with_tls_grpcio_needs_the_certificate_of_a_node() {
     let (files, mut foreign) = (files_of(&cluster.certs(), 7), files_of(&other_certs, 7));
     foreign[0] = files[0].clone();
     for (port, plane, codec) in [(ports.raft, "raft", "tonic"), (ports.replication, "replication", "direct")] {
-        assert_eq!(grpcio(port, plane, 7, &files), served_by(codec));
+        assert_eq!(grpcio(port, plane, 7, &files), served_by(plane, codec));
         assert_eq!(grpcio(port, plane, 8, &files)["lane"], "it says it is node 8, and its certificate is node 7's");
         for wrong in [&[], &files[..1], &foreign] {
             let results = grpcio(port, plane, 7, wrong);

@@ -425,6 +425,9 @@ fn check_peer(certified: Option<NodeId>, own: &Identity, cluster_id: &str, peer:
     {
         return Err(format!("it says it is node {}, and its certificate is node {certified}'s", peer.node));
     }
+    if peer.node == own.node && peer.process == own.process {
+        return Err(format!("the address leads back to node {}: the configured addresses are mixed up", own.node));
+    }
     if peer.node == own.node {
         return Err(format!("it says it is node {}, which is this one: two nodes have the same node.id", peer.node));
     }

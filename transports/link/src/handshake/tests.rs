@@ -81,6 +81,10 @@ fn an_invalid_hello_is_refused_with_a_reason() {
     refused(hello(), Some(NodeId(3)), "it says it is node 2, and its certificate is node 3's");
     let same = Hello { node_id: 1, ..hello() };
     refused(same, None, "it says it is node 1, which is this one: two nodes have the same node.id");
+    let dialler = own();
+    let itself = Hello { node_id: 1, to: 3, process: dialler.process, ..hello() };
+    let why = "the address leads back to node 1: the configured addresses are mixed up";
+    assert_eq!(check_hello(&itself, None, &dialler, "mine", |_, _| Ok(())), Err(why.into()));
     let other = Hello { to: 4, ..hello() };
     refused(other, None, "this is node 1, and not node 4: the configured addresses are mixed up");
     refused(Hello { lane: 3, ..hello() }, None, "there is no lane 3 of 3");

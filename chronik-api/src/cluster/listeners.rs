@@ -8,7 +8,7 @@ use crate::config::Config;
 use chronik_core::causes::with_causes;
 use chronik_link::handshake::Plane;
 use chronik_link::hub::{Hub, Transports};
-use chronik_link::port::{self, Port, PortTls};
+use chronik_link::port::{self, Port, PortTls, RefusesPlaintext};
 use chronik_link::{Incoming, Link, LinkError};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -20,6 +20,7 @@ pub struct Listeners {
     certificates: NodeCertificates,
     pub address: SocketAddr,
     tls: PortTls,
+    refuses_plaintext: RefusesPlaintext,
     transports: Transports,
     incoming: Vec<Box<dyn Incoming>>,
 }
@@ -49,6 +50,7 @@ pub async fn bind(
         certificates: certificates.clone(),
         address,
         tls: port::fixed(tls),
+        refuses_plaintext: Arc::default(),
         transports: Transports { links, accepted: Vec::new(), ends_plaintext: false },
         incoming: Vec::new(),
     };
@@ -67,7 +69,7 @@ impl Listeners {
             return link.listen(self.address).await.inspect(|_| accepted.push(link.name()));
         }
         let (names, protocols): (Vec<_>, _) = links.iter().filter_map(|it| Some((it.name(), it.over_tcp()?))).unzip();
-        let port = Port::listen(self.address, protocols, self.tls.clone())?;
+        let port = Port::listen_with(self.address, protocols, self.tls.clone(), self.refuses_plaintext.clone())?;
         accepted.extend(names);
         Ok(Box::new(port))
     }
@@ -92,6 +94,7 @@ impl Listeners {
 
     /// Lets the plane use all transports, also those that certificates make possible later.
     pub fn serve(mut self, hub: &Arc<Hub>) {
+        self.refuses_plaintext.get_or_init(|| hub.refuses_plaintext());
         self.hand_over(hub);
         if self.tls.get().is_none() {
             hub.spawn(self.await_certificates(Arc::downgrade(hub)));

@@ -47,7 +47,10 @@ impl Caller {
         match (refusal(response.headers()), response.status()) {
             (Some(status), _) => Err(status.into()),
             (None, http::StatusCode::OK) => Ok(response),
-            (None, status) => Err(format!("a proxy or another HTTP server has answered with {status}").into()),
+            (None, status) => Err(format!(
+                "the node does not run, or the route to it is wrong: a proxy or web server has answered with {status}"
+            )
+            .into()),
         }
     }
 }

@@ -84,7 +84,7 @@ pub struct Hub {
     transports: Mutex<Transports>,
     preferences: OnceLock<Arc<dyn Preferences>>,
     /// Set when [`Transports::ends_plaintext`] has taken effect.
-    refuses_plaintext: AtomicBool,
+    refuses_plaintext: Arc<AtomicBool>,
     checks: probing::Checks,
     own: Identity,
     settings: Settings,
@@ -114,7 +114,7 @@ impl Hub {
             configured,
             transports: Mutex::new(transports),
             preferences: OnceLock::new(),
-            refuses_plaintext: AtomicBool::new(false),
+            refuses_plaintext: Arc::default(),
             checks: probing::Checks::default(),
             own,
             settings,
@@ -172,10 +172,15 @@ impl Hub {
     /// Checks a new lane before anything is read from it.
     fn check_encryption(&self, lane: &Lane) -> Result<(), HandshakeError> {
         if lane.certified.is_none() && self.refuses_plaintext.load(Ordering::Acquire) {
-            let why = "the other node uses no TLS, and this cluster has changed to it: give that node certificates in cluster.tls";
-            return Err(HandshakeError::Refused(why.into()));
+            return Err(HandshakeError::Refused(crate::tls::REQUIRED.into()));
         }
         Ok(())
+    }
+
+    /// Becomes true when all links have changed to TLS.
+    #[doc(hidden)]
+    pub fn refuses_plaintext(&self) -> Arc<AtomicBool> {
+        self.refuses_plaintext.clone()
     }
 
     pub fn identity(&self) -> &Identity {

@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use chronik_core::causes::with_causes;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -64,6 +65,10 @@ pub trait Protocol: Send + Sync + 'static {
 /// The TLS of a port. It may be set while the port is open.
 pub type PortTls = Arc<OnceLock<Tls>>;
 
+/// Once this flag is set and true, a port whose TLS was optional requires it. The port opens before the flag's owner exists.
+#[doc(hidden)]
+pub type RefusesPlaintext = Arc<OnceLock<Arc<AtomicBool>>>;
+
 /// The TLS of a port that never changes.
 pub fn fixed(tls: Option<Tls>) -> PortTls {
     Arc::new(tls.map_or_else(OnceLock::new, OnceLock::from))
@@ -79,6 +84,16 @@ pub struct Port {
 impl Port {
     /// The first protocol also gets connections that fit none. Must be called inside a Tokio runtime.
     pub fn listen(at: SocketAddr, protocols: Vec<Arc<dyn Protocol>>, tls: PortTls) -> Result<Self, LinkError> {
+        Self::listen_with(at, protocols, tls, Arc::default())
+    }
+
+    #[doc(hidden)]
+    pub fn listen_with(
+        at: SocketAddr,
+        protocols: Vec<Arc<dyn Protocol>>,
+        tls: PortTls,
+        refuses_plaintext: RefusesPlaintext,
+    ) -> Result<Self, LinkError> {
         let bind = || -> io::Result<TcpListener> {
             let socket = if at.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
             // Allows binding the port right after its last owner was killed.
@@ -90,7 +105,8 @@ impl Port {
         let listener = bind().map_err(LinkError::Unreachable)?;
         let address = listener.local_addr().map_err(LinkError::Broken)?;
         let (sender, lanes) = mpsc::channel(LANES_WAITING);
-        let accepting = tokio::spawn(accept(listener, Arc::new(Server { protocols, tls, lanes: sender })));
+        let accepting =
+            tokio::spawn(accept(listener, Arc::new(Server { protocols, tls, refuses_plaintext, lanes: sender })));
         Ok(Self { address, lanes, accepting })
     }
 }
@@ -115,6 +131,7 @@ impl Incoming for Port {
 struct Server {
     protocols: Vec<Arc<dyn Protocol>>,
     tls: PortTls,
+    refuses_plaintext: RefusesPlaintext,
     lanes: mpsc::Sender<Lane>,
 }
 
@@ -150,9 +167,11 @@ impl Server {
             return Err(LinkError::Ended);
         }
         let uses_tls = first[0] == TLS_HANDSHAKE;
+        let refuses_plaintext = self.refuses_plaintext.get().is_some_and(|flag| flag.load(Ordering::Acquire));
         let (stream, is_http2) = match self.tls.get() {
             None if uses_tls => return Err(LinkError::TlsOnPlaintext),
-            Some(tls) if uses_tls || !tls.optional => self.encrypt(tls, stream).await?,
+            Some(tls) if uses_tls => self.encrypt(tls, stream).await?,
+            Some(tls) if !tls.optional || refuses_plaintext => return Err(LinkError::Layer(tls::REQUIRED.into())),
             _ => (Stream::Plain(stream), first[0] == HTTP2_BEGIN),
         };
         let protocol = self.protocols.iter().find(|protocol| protocol.is_http2() == is_http2);

@@ -119,6 +119,10 @@ pub fn may_lack_tls(tls_is_optional: bool, why: &LinkError) -> bool {
     tls_is_optional && !matches!(why, LinkError::Untrusted(_) | LinkError::NotTrusted(_))
 }
 
+/// Why a connection without TLS is refused.
+pub(crate) const REQUIRED: &str = "the other node uses no TLS, which this port requires: give that node certificates in cluster.tls. \
+    A health check needs them, too, and a proxy must not terminate TLS";
+
 /// The type of the first TLS record (RFC 8446, section 5.1). The major version 3 follows it.
 pub(crate) const TLS_HANDSHAKE: u8 = 22;
 

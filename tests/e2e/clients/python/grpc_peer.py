@@ -103,4 +103,6 @@ def main(address: str, plane: str, own: str, other: str, *files: str) -> None:
 
 
 if __name__ == "__main__":
+    if len(sys.argv) < 5:
+        sys.exit(__doc__)
     main(*sys.argv[1:])

@@ -272,7 +272,7 @@ impl Hub {
             return String::new();
         }
         let transport = self.transport_to(peer);
-        format!("; does a firewall let {transport} through to node {peer}, and is TLS the same on both?")
+        format!("; does a firewall or proxy let {transport} through to node {peer}, and is TLS the same on both?")
     }
 }
 

@@ -69,6 +69,23 @@ fn with_tls_grpcio_needs_the_certificate_of_a_node() {
 
 #[test]
 #[ignore = "run by tests/run"]
+fn the_health_check_needs_a_certificate_after_tls_is_switched_on() {
+    let mut cluster = Cluster::start(2, &WITHOUT_TLS);
+    for id in cluster.ids() {
+        for (key, file) in ["ca", "cert", "key"].iter().zip(files_of(&cluster.certs(), id as i32)) {
+            cluster.set(id, &format!("cluster.tls.{key}={}", file.display()));
+        }
+        cluster.reload(id);
+    }
+    cluster.wait("both planes require TLS", |cluster| cluster.log(1).matches("all links use TLS").count() == 2);
+    for (port, plane) in [(cluster.planes(1).raft, "raft"), (cluster.planes(1).replication, "replication")] {
+        assert_eq!(grpcio(port, plane, 7, &[])["check"], "UNAVAILABLE");
+        assert_eq!(grpcio(port, plane, 7, &files_of(&cluster.certs(), 2))["check"], "SERVING");
+    }
+}
+
+#[test]
+#[ignore = "run by tests/run"]
 fn a_trial_cluster_on_tonic_loses_no_record_when_a_leader_is_killed() {
     let options = "--nodes 3 --transport grpc --set raft.grpc.codec=tonic --set replication.grpc.codec=tonic";
     let dev = Dev::start(&Vec::from_iter(options.split(' ')));

@@ -136,18 +136,23 @@ fn a_proxy_that_terminates_tls_cannot_open_a_lane_for_a_node() {
     make_certs(&cluster.certs(), "7,9");
     let [_, cert, key] = files_of(&cluster.certs(), 9).map(|file| file.display().to_string());
     let own_certificate = format!("grpc_ssl_certificate {cert}; grpc_ssl_certificate_key {key};");
-    for (scheme, more, expected) in [
-        ("grpc", "", ["UNAVAILABLE"; 2]),
-        ("grpcs", "", ["UNAVAILABLE"; 2]),
-        ("grpcs", &own_certificate, ["SERVING", "it says it is node 7, and its certificate is node 9's"]),
-    ] {
+    let through = |scheme: &str, more: &str| {
         let (proxy, node) = (free_port(), cluster.planes(1).raft);
         let server = format!(
             "server {{ listen 127.0.0.1:{proxy} ssl http2; ssl_certificate {cert}; ssl_certificate_key {key};
              grpc_ssl_protocols TLSv1.3; {more} location / {{ grpc_pass {scheme}://127.0.0.1:{node}; }} }}"
         );
         let _nginx = Nginx::start("http", &server);
-        let results = grpcio(proxy, "raft", 7, &files_of(&cluster.certs(), 7));
-        assert_eq!([&results["check"], &results["lane"]], expected, "{server}");
+        grpcio(proxy, "raft", 7, &files_of(&cluster.certs(), 7))
+    };
+    for (scheme, reason) in [("grpc", "a proxy must not terminate TLS"), ("grpcs", "peer sent no certificates")] {
+        let results = through(scheme, "");
+        // nginx answers with 502 and resets the call. grpcio reports either.
+        let has_failed = |call: &str| results[call] == "UNAVAILABLE" || results[call] == "INTERNAL";
+        assert!(has_failed("check") && has_failed("lane"), "{results}");
+        cluster.wait(reason, |cluster| cluster.log(1).contains(reason));
     }
+    let results = through("grpcs", &own_certificate);
+    assert_eq!(results["check"], "SERVING");
+    assert_eq!(results["lane"], "it says it is node 7, and its certificate is node 9's");
 }

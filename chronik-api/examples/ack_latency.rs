@@ -41,6 +41,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         throttling: Throttling::default(),
         sampling: Arc::new(Sampling::new(stages.clone())),
         runtime: Runtime::tokio(clock)?,
+        totals: Default::default(),
         no_room: Default::default(),
         observer: None,
     };

@@ -7,7 +7,7 @@ use crate::config::Config;
 use async_trait::async_trait;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::{Change, Delta, Image};
-use chronik_core::replication::{Event, Message, ReplicationChannel};
+use chronik_core::replication::{Event, Message, Permit, ReplicationChannel};
 use chronik_host::metadata::{MetadataListener, MetadataLog};
 use chronik_host::partitions::PartitionTable;
 use chronik_link::Endpoint;
@@ -27,6 +27,10 @@ impl ReplicationChannel for Channel {
         // Panic instead of dropping the message: its sender would wait for the answer until the session ends.
         let lanes = self.0.get().expect("there are lanes before there is a session");
         lanes.send(to, log, message);
+    }
+
+    fn send_with_permit(&self, to: NodeId, log: LogId, message: Message, permit: Permit) {
+        self.0.get().expect("there are lanes before there is a session").send_with_permit(to, log, message, permit);
     }
 
     fn round_trip(&self, to: NodeId) -> Option<std::time::Duration> {

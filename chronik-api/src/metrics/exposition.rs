@@ -236,6 +236,8 @@ impl Scrape {
         out.gauges("chronik_second_logs", "Logs of shadows and of moves to another storage engine", phases)?;
         out.gauge("chronik_storage_logs", "Logs the engine keeps", usage.logs)?;
         out.gauge("chronik_stray_logs", "Logs that the metadata does not name", self.snapshot.stray_logs)?;
+        let help = "Memory of records that were read for followers and not sent yet";
+        out.gauge("chronik_replication_memory_bytes", help, self.snapshot.sending_bytes)?;
         out.gauge("chronik_storage_bytes", "Bytes the logs occupy", usage.bytes)?;
         let help = "Bytes kept so that deletions can be undone";
         out.gauge("chronik_storage_kept_bytes", help, self.snapshot.kept_bytes)?;

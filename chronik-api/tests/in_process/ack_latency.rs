@@ -159,6 +159,7 @@ impl Three {
                 throttling: Throttling::default(),
                 sampling: Arc::new(Sampling::new(stages.clone())),
                 runtime: Runtime::tokio(clock).expect("a thread"),
+                totals: Default::default(),
                 no_room: Default::default(),
                 observer: None,
             };

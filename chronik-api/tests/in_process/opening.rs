@@ -68,6 +68,7 @@ fn context(channel: Arc<NearLeader>) -> PartitionContext {
         throttling: Throttling::default(),
         sampling: Arc::default(),
         runtime: Runtime::tokio(Clock::start()).expect("a thread"),
+        totals: Default::default(),
         no_room: Default::default(),
         observer: None,
     }

@@ -131,6 +131,7 @@ async fn a_partition_recovers_from_a_sync_that_failed_on_a_full_disk() {
         throttling: Throttling::default(),
         sampling: Arc::default(),
         runtime: Runtime::tokio(clock).expect("a thread"),
+        totals: Default::default(),
         no_room: Default::default(),
         observer: None,
     };

@@ -133,6 +133,7 @@ impl Cluster {
             throttling: Throttling::default(),
             sampling: Arc::default(),
             runtime: Runtime::tokio(self.clock).expect("a thread"),
+            totals: Default::default(),
             no_room: Default::default(),
             observer: None,
         };

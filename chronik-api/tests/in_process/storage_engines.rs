@@ -66,6 +66,7 @@ async fn logs_in_memory_are_reported_as_lost_at_every_start() {
         throttling: Throttling::default(),
         sampling: Arc::default(),
         runtime: Runtime::tokio(Clock::start()).expect("a thread"),
+        totals: Default::default(),
         no_room: Default::default(),
         observer: None,
     };

@@ -15,6 +15,7 @@ use crate::batch::Batch;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use crate::wal::FileInfo;
 use bytes::Bytes;
+use std::sync::Arc;
 
 /// Sent by a follower to open a stream from its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,12 +111,71 @@ pub enum Event {
     },
 }
 
+/// Counts the bytes of permits. The calls are made under locks, and must not block.
+#[doc(hidden)]
+pub trait Account: Send + Sync {
+    fn take(&self, bytes: u64);
+    fn give_back(&self, bytes: u64);
+}
+
+/// The part of the node's memory that one message to a follower may use, until the permit is dropped.
+#[doc(hidden)]
+pub struct Permit {
+    account: Option<Arc<dyn Account>>,
+    bytes: u64,
+    /// The follower is not in sync, so messages of other partitions may go first.
+    pub is_catch_up: bool,
+}
+
+impl Permit {
+    pub fn new(account: Arc<dyn Account>, bytes: u64, is_catch_up: bool) -> Self {
+        account.take(bytes);
+        Self { account: Some(account), bytes, is_catch_up }
+    }
+
+    pub fn unlimited() -> Self {
+        Self { account: None, bytes: u64::MAX, is_catch_up: false }
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The message has this size. A single batch may be larger than what was permitted.
+    pub fn resize(&mut self, bytes: u64) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        match &self.account {
+            Some(account) if bytes > before => account.take(bytes - before),
+            Some(account) if bytes < before => account.give_back(before - bytes),
+            _ => {}
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+impl std::fmt::Debug for Permit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "a permit for {} bytes", self.bytes)
+    }
+}
+
 /// An ordered, reliable session per pair of nodes. Events go to a bounded inbox that is set at construction.
 pub trait ReplicationChannel: Send + Sync {
     /// Sends within the current session with the peer. Without a session the message is dropped, and [`Event::Down`]
     /// reports the end of the session. Progress and watermarks that were not sent yet are replaced by later ones.
     /// Credit bounds the records.
     fn send(&self, to: NodeId, log: LogId, message: Message);
+
+    /// Like [`ReplicationChannel::send`]. A channel with a queue keeps the permit until the message has left the queue.
+    #[doc(hidden)]
+    fn send_with_permit(&self, to: NodeId, log: LogId, message: Message, _permit: Permit) {
+        self.send(to, log, message);
+    }
 
     /// The shortest round trip of the current session with the peer. If it is known, a leader may send more than its credit, to
     /// fill a long path.

@@ -121,6 +121,9 @@ section! {
         /// Streams to each other node. Partitions are spread over them; one stream can use one core. If two nodes differ,
         /// the number of the one that dials applies.
         lanes: u32 = 2, 1..=64;
+        /// Memory for records that leaders have read for followers and not sent yet. A quarter is for followers that catch up. At
+        /// the limit, leaders wait with further reads.
+        memory_bytes: ByteSize = ByteSize::mib(128), ByteSize::MIB..=4096 * ByteSize::MIB;
         /// A replica leaves the in-sync set if it lacks records for this time.
         replica_lag_max_ms: Millis = Millis::seconds(10), 100..=I32_MAX;
         /// Options of the transport "tcp".

@@ -12,8 +12,9 @@ struct Limit {
     of: fn(&mut Config) -> &mut ByteSize,
 }
 
-/// At most four fifths of the memory in total. The rest is for connections, partitions and the program itself.
-const LIMITS: [Limit; 10] = [
+/// No workload reaches all limits at once. Those of writes, reads and replication leave room for connections, partitions and the
+/// program itself.
+const LIMITS: [Limit; 11] = [
     // Half of the memory for all requests, which is an eighth.
     Limit { key: "limits.request_bytes", part: 16, of: |config| &mut config.limits.request_bytes },
     Limit { key: "limits.fetch_bytes", part: 16, of: |config| &mut config.limits.fetch_bytes },
@@ -29,6 +30,7 @@ const LIMITS: [Limit; 10] = [
         of: |config| &mut config.storage.segment.tail_cache_bytes,
     },
     Limit { key: "groups.share.memory_bytes", part: 16, of: |config| &mut config.groups.share.memory_bytes },
+    Limit { key: "replication.memory_bytes", part: 16, of: |config| &mut config.replication.memory_bytes },
     Limit { key: "remote.memory_bytes", part: 8, of: |config| &mut config.remote.memory_bytes },
     Limit { key: "storage.memory.bytes", part: 4, of: |config| &mut config.storage.memory.bytes },
 ];

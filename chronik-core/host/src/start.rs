@@ -28,6 +28,7 @@ use crate::partitions::ack_latency::Sampling;
 use crate::partitions::partition::PartitionContext;
 use crate::partitions::table::{kept, marking, reopening};
 use crate::partitions::throttle::Throttling;
+use crate::partitions::totals::Totals;
 use crate::partitions::{PartitionTable, compaction, maintenance};
 use crate::remote::Remote;
 use crate::runtime::memory_budget::MemoryBudget;
@@ -142,6 +143,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             node,
             channel,
             throttling: Throttling::default(),
+            totals: Arc::new(Totals::new(&config)),
             sampling: Arc::new(Sampling::new(metrics.ack_stages.clone())),
             runtime: runtime.clone(),
             no_room: no_room.clone(),

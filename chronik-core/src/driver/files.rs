@@ -7,7 +7,7 @@
 use super::{HostEffect, PartitionDriver, Role};
 use crate::ids::{NodeId, Offset};
 use crate::partition::follower::files::{BatchInFile, FileStep};
-use crate::replication::{FilePart, Message};
+use crate::replication::{FilePart, Message, Permit};
 use crate::time::Now;
 use crate::wal::{Chunk, SealedFile, Wal, WalError};
 
@@ -15,8 +15,8 @@ use crate::wal::{Chunk, SealedFile, Wal, WalError};
 pub(super) struct Sending {
     /// Segments that begin before this offset are sent as batches.
     from: Offset,
-    /// The file that is being sent, and the number of bytes that were sent.
-    file: Option<(Box<dyn SealedFile>, u64)>,
+    /// The file that is being sent, the number of bytes that were sent, and the permit for the file.
+    file: Option<(Box<dyn SealedFile>, u64, Permit)>,
 }
 
 /// What is read next for a follower.
@@ -33,17 +33,27 @@ impl Sending {
     }
 
     /// `next` is the first offset that was not sent.
-    pub fn next(&mut self, log: &dyn Wal, next: Offset, high_watermark: Offset, log_end: Offset) -> Next<'_> {
+    pub fn next(
+        &mut self,
+        log: &dyn Wal,
+        next: Offset,
+        high_watermark: Offset,
+        log_end: Offset,
+        permit: impl FnOnce() -> Option<Permit>,
+    ) -> Next<'_> {
         // A follower that is in sync has all committed records, so its reads do not pay for the search.
         if self.file.is_none() && next < high_watermark {
             let found = log.segmented().and_then(|log| log.sealed_file(next.max(self.from)));
             match found.filter(|file| file.info().end <= high_watermark) {
-                Some(file) if file.info().base == next => self.file = Some((file, 0)),
+                Some(file) if file.info().base == next => match permit() {
+                    Some(permit) => self.file = Some((file, 0, permit)),
+                    None => return Next::Batches(file.info().end),
+                },
                 Some(file) => return Next::Batches(file.info().base),
                 None => {}
             }
         }
-        self.file.as_ref().map_or(Next::Batches(log_end), |(file, position)| Next::File(&**file, *position))
+        self.file.as_ref().map_or(Next::Batches(log_end), |(file, position, _)| Next::File(&**file, *position))
     }
 
     pub fn has_file(&self) -> bool {
@@ -54,9 +64,9 @@ impl Sending {
 impl<K> PartitionDriver<K> {
     /// Sends a part of a file that was read. After an error, the segment is sent as batches, whose reads show whether the log is
     /// damaged.
-    pub(super) fn has_read_file(&mut self, to: NodeId, outcome: Result<Chunk, WalError>, now: Now) {
+    pub(super) fn has_read_file(&mut self, to: NodeId, outcome: Result<Chunk, WalError>, permit: Permit, now: Now) {
         let (Role::Leader(leader), Some(sending)) = (&mut self.role, self.sending.get_mut(&to)) else { return };
-        let Some((source, position)) = sending.file.take() else { return };
+        let Some((source, position, of_file)) = sending.file.take() else { return };
         let file = source.info();
         let Ok(chunk) = outcome else {
             sending.from = file.end;
@@ -66,12 +76,12 @@ impl<K> PartitionDriver<K> {
         let sent = position + bytes.len() as u64;
         leader.sent_file_part(now.monotonic, to, bytes.len() as u64);
         if sent < file.bytes {
-            sending.file = Some((source, sent));
+            sending.file = Some((source, sent, of_file));
         } else {
             leader.end_stream(to);
         }
         let part = FilePart { epoch: leader.epoch(), file, position, bytes };
-        self.outward.push(HostEffect::Send { to, message: Message::FilePart(part) });
+        self.send(to, Message::FilePart(part), Some(permit));
     }
 
     /// The follower's credit bounds the queue.

@@ -9,6 +9,7 @@
 //! broker's throttle before the read and corrected when the size of the result is known. A cancelled read returns its
 //! bytes.
 
+use super::budget::Urgency;
 use super::files::{Next, Sending};
 use super::{AppendError, Completion, Found, HostEffect, PartitionDriver, Placed, Role};
 use crate::batch::{self, Batch, CheckedBatch};
@@ -20,7 +21,7 @@ use crate::partition::producers::MarkerRequest;
 use crate::partition::stream::LogBounds;
 use crate::partition::verification::{Unverified, Verification, VerificationToken};
 use crate::pending::{Done, Started};
-use crate::replication::{Message, Records};
+use crate::replication::{Message, Permit, Records};
 use crate::time::Now;
 use crate::wal::{Cause, Chunk, ReadRange, Refused, WalError};
 
@@ -29,12 +30,13 @@ use crate::wal::{Cause, Chunk, ReadRange, Refused, WalError};
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 
 /// A read in progress for a follower.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Reading {
     token: u64,
     from: Offset,
     /// Bytes that the throttle granted for this read; `None` if it is not throttled.
     given: Option<u64>,
+    permit: Permit,
 }
 
 impl<K> PartitionDriver<K> {
@@ -201,7 +203,7 @@ impl<K> PartitionDriver<K> {
         let followers: smallvec::SmallVec<[NodeId; 8]> = leader.replicas().streams().collect();
         for to in followers {
             let Role::Leader(leader) = &mut self.role else { return busy };
-            if self.reads.contains_key(&to) {
+            if self.reads.contains_key(&to) || self.permits.is_awaited(leader.replicas(), to) {
                 continue;
             }
             let Some(due) = leader.due(now.monotonic, to) else { continue };
@@ -209,10 +211,12 @@ impl<K> PartitionDriver<K> {
             if due.bytes_max == 0 {
                 let bounds = leader.bounds();
                 leader.sent(now.monotonic, to, due.from, 0, bounds);
-                self.send_records(to, bounds, Vec::new());
+                self.send_records(to, bounds, Vec::new(), None);
                 continue;
             }
-            let mut bytes_max = due.bytes_max.min(MESSAGE_BYTES_MAX);
+            let wanted = due.bytes_max.min(MESSAGE_BYTES_MAX);
+            let Some(permit) = self.permits.ask(to, Urgency::of(leader.replicas(), to), wanted) else { continue };
+            let mut bytes_max = wanted.min(permit.bytes());
             let mut given = None;
             if self.throttled && leader.replicas().is_catching_up(to) {
                 match self.throttles.leader.ask(now.monotonic, bytes_max) {
@@ -226,10 +230,12 @@ impl<K> PartitionDriver<K> {
             }
             self.next_token += 1;
             let token = self.next_token;
-            self.reads.insert(to, Reading { token, from: due.from, given });
+            self.reads.insert(to, Reading { token, from: due.from, given, permit });
             let done = Done::new(self.inboxes.read.clone(), token);
             let next = match self.sending.get_mut(&to) {
-                Some(sending) => sending.next(&*self.log, due.from, leader.high_watermark(), leader.log_end()),
+                Some(sending) => sending.next(&*self.log, due.from, leader.high_watermark(), leader.log_end(), || {
+                    self.permits.ask_for_file(to)
+                }),
                 None => Next::Batches(leader.log_end()),
             };
             let started = match next {
@@ -247,18 +253,19 @@ impl<K> PartitionDriver<K> {
 
     /// Handles a completed read. A read without an entry was for a stream that has ended.
     pub(super) fn has_read(&mut self, token: u64, outcome: Result<Chunk, WalError>, now: Now) {
-        let Some((to, reading)) = self.reads.iter().find(|(_, reading)| reading.token == token) else { return };
-        let (to, reading) = (*to, *reading);
-        self.reads.remove(&to);
-        self.correct_throttle(reading, outcome.as_ref().map_or(0, |chunk| chunk.bytes.len() as u64));
+        let Some((to, mut reading)) = self.reads.extract_if(.., |_, reading| reading.token == token).next() else {
+            return;
+        };
+        let bytes = outcome.as_ref().map_or(0, |chunk| chunk.bytes.len() as u64);
+        self.correct_throttle(&reading, bytes);
+        reading.permit.resize(bytes);
         if self.sending.get(&to).is_some_and(Sending::has_file) {
-            return self.has_read_file(to, outcome, now);
+            return self.has_read_file(to, outcome, reading.permit, now);
         }
         let Role::Leader(leader) = &mut self.role else { return };
         let bounds = leader.bounds();
         match outcome {
             Ok(chunk) => {
-                let bytes = chunk.bytes.len() as u64;
                 match batch::batches(&chunk.bytes).collect::<Result<Vec<_>, _>>() {
                     Ok(mut found) if !found.is_empty() => {
                         if found[0].header.base_offset < reading.from {
@@ -266,7 +273,7 @@ impl<K> PartitionDriver<K> {
                         }
                         let next = found.last().map_or(reading.from, |batch| batch.header.next_offset());
                         leader.sent(now.monotonic, to, next, bytes, bounds);
-                        self.send_records(to, bounds, found);
+                        self.send_records(to, bounds, found, Some(reading.permit));
                     }
                     // The stored records were valid, and the range was not empty: the log is damaged.
                     _ => self.fail(WalError::Corrupt { offset: reading.from }),
@@ -279,7 +286,7 @@ impl<K> PartitionDriver<K> {
                 leader.trimmed(start.min(leader.high_watermark()));
                 leader.end_stream(to);
                 let bounds = leader.bounds();
-                self.send_records(to, bounds, Vec::new());
+                self.send_records(to, bounds, Vec::new(), None);
             }
             Err(cause) => self.fail(cause),
         }
@@ -289,27 +296,34 @@ impl<K> PartitionDriver<K> {
     pub(super) fn forget_read(&mut self, to: NodeId) {
         self.sending.remove(&to);
         if let Some(reading) = self.reads.remove(&to) {
-            self.correct_throttle(reading, 0);
+            self.correct_throttle(&reading, 0);
         }
     }
 
     pub(super) fn forget_reads(&mut self) {
         self.sending.clear();
         for reading in std::mem::take(&mut self.reads).into_values() {
-            self.correct_throttle(reading, 0);
+            self.correct_throttle(&reading, 0);
         }
     }
 
-    fn correct_throttle(&self, reading: Reading, used: u64) {
+    fn correct_throttle(&self, reading: &Reading, used: u64) {
         if let Some(given) = reading.given {
             self.throttles.leader.settle(given, used);
         }
     }
 
-    fn send_records(&mut self, to: NodeId, bounds: LogBounds, batches: Vec<Batch>) {
+    fn send_records(&mut self, to: NodeId, bounds: LogBounds, batches: Vec<Batch>, permit: Option<Permit>) {
         let Role::Leader(leader) = &self.role else { return };
         let LogBounds { high_watermark, log_start } = bounds;
         let records = Records { epoch: leader.epoch(), high_watermark, log_start, batches };
-        self.outward.push(HostEffect::Send { to, message: Message::Records(records) });
+        self.send(to, Message::Records(records), permit);
+    }
+
+    pub(super) fn send(&mut self, to: NodeId, message: Message, permit: Option<Permit>) {
+        self.outward.push(match permit.filter(|_| self.permits.are_counted()) {
+            Some(permit) => HostEffect::SendWithPermit { to, message, permit },
+            None => HostEffect::Send { to, message },
+        });
     }
 }

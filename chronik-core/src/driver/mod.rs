@@ -9,6 +9,8 @@
 //! previous one ([`PartitionDriver::become_role`]). While a follower's log is being truncated or gets a received file,
 //! the next role waits until that is complete.
 
+#[doc(hidden)]
+pub mod budget;
 #[cfg(test)]
 mod failed_log_tests;
 mod files;
@@ -30,7 +32,7 @@ use crate::partition::recovery::Recovered;
 use crate::partition::replicas::{InSyncRequest, Membership, Replicas};
 use crate::pending::Inbox;
 use crate::remote::Floor;
-use crate::replication::{Attached, Message};
+use crate::replication::{Attached, Message, Permit};
 use crate::throttle::Throttles;
 use crate::time::{Monotonic, Now, Timestamp};
 use crate::wal::{Appended, Chunk, Refused, Wal, WalError};
@@ -68,6 +70,13 @@ pub enum HostEffect<K> {
     Send {
         to: NodeId,
         message: Message,
+    },
+    /// Like [`HostEffect::Send`], for the records of a driver with a budget.
+    #[doc(hidden)]
+    SendWithPermit {
+        to: NodeId,
+        message: Message,
+        permit: Permit,
     },
     /// Truncate the follower's log, recover its state, and report with [`PartitionDriver::cut`].
     Cut(Cut),
@@ -231,6 +240,7 @@ pub struct PartitionDriver<K> {
     /// See [`RoleChange::throttled`].
     throttled: bool,
     throttles: Throttles,
+    permits: budget::Permits,
     log: Arc<dyn Wal>,
     failed: bool,
     offline_until: Option<OfflineUntil>,
@@ -269,6 +279,7 @@ impl<K> PartitionDriver<K> {
             role,
             throttled,
             throttles,
+            permits: budget::Permits::default(),
             log,
             failed: false,
             offline_until: None,
@@ -472,7 +483,9 @@ impl<K> PartitionDriver<K> {
     pub fn deadline(&self) -> Option<Monotonic> {
         match &self.role {
             Role::Follower(follower, _) => follower.deadline(),
-            Role::Leader(leader) => leader.deadline(|to| self.reads.contains_key(&to)),
+            Role::Leader(leader) => {
+                leader.deadline(|to| self.reads.contains_key(&to) || self.permits.is_awaited(leader.replicas(), to))
+            }
         }
     }
 

@@ -47,8 +47,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// Bytes of records that may be in transit to one follower per partition. Enough to keep a stream busy over a round trip of
-/// some milliseconds, and small enough that hundreds of partitions can catch up at the same time with ordinary memory. On long
-/// and fast paths the leader adds an overdraft.
+/// some milliseconds. On long and fast paths the leader adds an overdraft. The leader's node bounds the sum of all partitions.
 pub const CREDIT_BYTES: u64 = 4 << 20;
 /// If there is nothing else to report, new credit is reported when this much has accumulated, long before the leader
 /// runs out of credit.

@@ -262,6 +262,7 @@ impl Scenario {
             disk_sizes: None,
             // Drawn from a copy, so that the rest of the scenario does not depend on it.
             tiers: Tiers::of(&mut rng.clone().fork(), administers),
+            tiny_bytes: Some(rng.clone().fork().fork().between(6, 17)).filter(|bits| *bits < 12).map(|bits| 1 << bits),
         };
         let stormy = rng.once_in(2);
         let link_conditions = LinkConditions {

@@ -10,9 +10,14 @@
 //!
 //! **Waiting records are combined.** Successive records of a stream that wait in the queue become one frame. The busier
 //! the lane, the fewer frames, and no record is delayed to wait for others.
+//!
+//! **Catching up yields.** One call of the transport gets only a small part of the records for followers that are not in sync.
+//! Frames of other streams overtake the rest.
 
 use crate::link::{Frame, LaneSender, LinkError};
 use crate::{in_place, lock};
+use chronik_core::replication::Permit;
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hash;
 use std::sync::{Mutex, MutexGuard};
@@ -20,6 +25,11 @@ use std::task::{Poll, Waker};
 
 /// Maximum number of frames passed to the transport in one call.
 const GATHER_FRAMES: usize = 64;
+
+/// One call gets no further frame for a follower that catches up when it has this many bytes of them.
+const CATCH_UP_BYTES: usize = 256 << 10;
+/// The frames that one call passes over at most, which bounds the time under the lock.
+const OVERTAKEN_MAX: usize = 128;
 
 /// Maximum size of a combined frame, since frames of other streams wait behind it.
 const JOINED_BYTES_MAX: usize = 1 << 20;
@@ -88,6 +98,7 @@ struct Waiting<S> {
     frame: Frame,
     bytes: usize,
     order: Order<S>,
+    permits: SmallVec<[Permit; 1]>,
 }
 
 impl<S: Copy + Eq + Hash> Outbox<S> {
@@ -106,6 +117,11 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
 
     /// Adds a frame. A refused frame changes nothing. Once the queue is closed, frames are dropped.
     pub fn push(&self, frame: Frame, order: Order<S>) -> Result<(), SendError> {
+        self.push_with(frame, order, None)
+    }
+
+    /// Like [`Outbox::push`]. The permit is dropped when the transport has taken the frame.
+    pub(crate) fn push_with(&self, frame: Frame, order: Order<S>, mut permit: Option<Permit>) -> Result<(), SendError> {
         let bytes = frame.body_bytes();
         if bytes > self.frame_bytes_max {
             return Err(SendError::TooLarge { bytes, max: self.frame_bytes_max });
@@ -115,13 +131,15 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
             return Ok(());
         }
         let frame = match order {
-            Order::Joined(stream, kind) => match queue.join(frame, bytes, stream, kind, self.bound.bytes) {
-                Some(frame) => frame,
-                None => {
-                    wake_sender(queue);
-                    return Ok(());
+            Order::Joined(stream, kind) => {
+                match queue.join(frame, &mut permit, bytes, stream, kind, self.bound.bytes) {
+                    Some(frame) => frame,
+                    None => {
+                        wake_sender(queue);
+                        return Ok(());
+                    }
                 }
-            },
+            }
             _ => frame,
         };
         let earlier = match order {
@@ -161,7 +179,7 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
             Order::Latest(stream, kind) => drop(queue.latest.insert((stream, kind), number)),
         }
         queue.bytes = before + bytes;
-        queue.waiting.insert(number, Waiting { frame, bytes, order });
+        queue.waiting.insert(number, Waiting { frame, bytes, order, permits: permit.into_iter().collect() });
         wake_sender(queue);
         Ok(())
     }
@@ -178,11 +196,25 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
     }
 
     /// Takes some of the waiting frames. Returns false once closed.
-    fn take(&self, into: &mut VecDeque<Frame>) -> bool {
+    fn take(&self, into: &mut VecDeque<Frame>, held: &mut Vec<Permit>) -> bool {
         let mut queue = lock(&self.queue);
+        let (mut from, mut catch_up_bytes, mut overtaken) = (0, 0, Vec::new());
         while into.len() < GATHER_FRAMES
-            && let Some((number, Waiting { frame, bytes, order })) = queue.waiting.pop_first()
+            && overtaken.len() < OVERTAKEN_MAX
+            && let Some((&number, next)) = queue.waiting.range(from..).next()
         {
+            from = number + 1;
+            let is_catch_up = next.permits.last().is_some_and(|permit| permit.is_catch_up);
+            if let Order::Each(stream) | Order::Latest(stream, _) | Order::Joined(stream, _) = next.order
+                && catch_up_bytes >= CATCH_UP_BYTES
+                && (is_catch_up || overtaken.contains(&stream))
+            {
+                overtaken.push(stream);
+                continue;
+            }
+            let Some(Waiting { frame, bytes, order, permits }) = queue.waiting.remove(&number) else { break };
+            catch_up_bytes += if is_catch_up { bytes } else { 0 };
+            held.extend(permits);
             queue.bytes -= bytes;
             match order {
                 Order::Alone => {}
@@ -200,12 +232,13 @@ impl<S: Copy + Eq + Hash> Outbox<S> {
 
     /// Sends frames until the queue is closed or the lane fails.
     pub async fn send_all(&self, lane: &mut dyn LaneSender) -> Result<(), LinkError> {
-        let mut frames = VecDeque::new();
-        while self.take(&mut frames) {
+        let (mut frames, mut permits) = (VecDeque::new(), Vec::new());
+        while self.take(&mut frames, &mut permits) {
             if frames.is_empty() {
                 self.changed().await;
             } else {
                 lane.send(&mut frames).await?;
+                permits.clear();
             }
         }
         Ok(())
@@ -235,7 +268,15 @@ fn wake_sender<S>(queue: MutexGuard<'_, Queue<S>>) {
 
 impl<S: Copy + Eq + Hash> Queue<S> {
     /// Combines a frame with the last one of its stream if both have the same kind; otherwise returns it.
-    fn join(&mut self, frame: Frame, bytes: usize, stream: S, kind: u8, bytes_max: usize) -> Option<Frame> {
+    fn join(
+        &mut self,
+        frame: Frame,
+        permit: &mut Option<Permit>,
+        bytes: usize,
+        stream: S,
+        kind: u8,
+        bytes_max: usize,
+    ) -> Option<Frame> {
         let is_its_kind = |order| matches!(order, Order::Joined(_, of) if of == kind);
         let last = self.last.get(&stream).and_then(|number| self.waiting.get_mut(number));
         let Some(last) = last.filter(|last| is_its_kind(last.order)) else { return Some(frame) };
@@ -245,6 +286,7 @@ impl<S: Copy + Eq + Hash> Queue<S> {
         if !fits {
             return Some(frame);
         }
+        last.permits.extend(permit.take());
         let mut parts = frame.body.into_iter();
         if let (Some(first), Some(new)) = (last.frame.body.first_mut(), parts.next()) {
             let before = first.len();
@@ -272,7 +314,7 @@ mod tests {
 
     fn numbers(outbox: &Outbox<char>) -> Vec<u64> {
         let mut frames = VecDeque::new();
-        outbox.take(&mut frames);
+        outbox.take(&mut frames, &mut Vec::new());
         frames.iter().map(|frame| frame.number).collect()
     }
 
@@ -292,6 +334,20 @@ mod tests {
         assert_eq!(numbers(&outbox), [5, 2, 3, 4]);
         outbox.push(frame(6, 10), Latest('a', 0)).expect("there is room");
         assert_eq!(numbers(&outbox), [6], "a frame that was taken must not be replaced");
+    }
+
+    #[test]
+    fn other_streams_overtake_records_that_catch_up() {
+        use Order::{Each, Joined, Latest};
+        let outbox = Outbox::new(Bound { frames: 10, bytes: 10 << 20 }, 1 << 20);
+        let queue =
+            [(Each('a'), true), (Each('b'), true), (Latest('b', 0), false), (Each('c'), true), (Joined('d', 0), false)];
+        for (number, (order, is_catch_up)) in (1..).zip(queue) {
+            let mut permit = Permit::unlimited();
+            permit.is_catch_up = is_catch_up;
+            outbox.push_with(frame(number, CATCH_UP_BYTES), order, Some(permit)).expect("there is room");
+        }
+        assert_eq!([(); 3].map(|()| numbers(&outbox)), [&[1, 5][..], &[2, 3], &[4]]);
     }
 
     #[test]
@@ -331,7 +387,7 @@ mod tests {
             outbox.push(frame, order).expect("there is room");
         }
         let mut frames = VecDeque::new();
-        outbox.take(&mut frames);
+        outbox.take(&mut frames, &mut Vec::new());
         let texts = |frames: &VecDeque<Frame>| -> Vec<String> {
             frames.iter().map(|frame| String::from_utf8_lossy(&frame.clone().into_body()).into_owned()).collect()
         };
@@ -346,7 +402,7 @@ mod tests {
         outbox.push(of(["3", "asks"]), Each('x')).expect("there is room");
         outbox.push(of(["4", "b"]), Joined('x', 1)).expect("there is room");
         frames.clear();
-        outbox.take(&mut frames);
+        outbox.take(&mut frames, &mut Vec::new());
         assert_eq!(texts(&frames), ["1a", "3asks", "4b"], "records must replace the update");
         assert_eq!(lock(&outbox.queue).bytes, 0);
     }
@@ -359,7 +415,7 @@ mod tests {
             outbox.push(half, Order::Joined('x', 1)).expect("there is room");
         }
         let mut frames = VecDeque::new();
-        outbox.take(&mut frames);
+        outbox.take(&mut frames, &mut Vec::new());
         let bytes: Vec<_> = frames.iter().map(Frame::body_bytes).collect();
         assert_eq!(bytes, [JOINED_BYTES_MAX - 1, JOINED_BYTES_MAX / 2]);
         for _ in 0..JOINED_PARTS_MAX {
@@ -367,7 +423,7 @@ mod tests {
             outbox.push(small, Order::Joined('x', 1)).expect("there is room");
         }
         frames.clear();
-        outbox.take(&mut frames);
+        outbox.take(&mut frames, &mut Vec::new());
         assert_eq!(frames.len(), 2);
     }
 

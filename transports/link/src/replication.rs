@@ -4,8 +4,8 @@
 //! log: whole batches after some fixed fields. The receiver's records are slices of the frame. Updates of offsets, and
 //! messages without records, replace earlier ones that still wait.
 //!
-//! If more data waits than the limit allows, the session ends. Both sides then start a new session and continue from
-//! their logs.
+//! Records keep their permits while they wait, so a slow lane makes the leaders read less. All other messages are answers or
+//! updates, of which a partition has only a few waiting.
 
 use crate::handshake::{Identity, Peer, Plane};
 use crate::hub::Hub;
@@ -15,7 +15,9 @@ use crate::session::{Owner, PeerStatus, Session, Settings};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chronik_core::batch::Batch;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
-use chronik_core::replication::{Attach, Attached, Event, FilePart, Message, Progress, Records, ReplicationChannel};
+use chronik_core::replication::{
+    Attach, Attached, Event, FilePart, Message, Permit, Progress, Records, ReplicationChannel,
+};
 use chronik_core::wal::FileInfo;
 pub use chronik_proto_cluster::frames::{ATTACH, ATTACHED, FILE_PART, PROGRESS, RECORDS};
 use chronik_proto_cluster::greeting::FILES_SINCE;
@@ -28,8 +30,8 @@ pub fn settings(lanes: u32) -> Settings {
         lanes,
         // A batch is sent as one frame and may be as large as a produce request.
         frame_bytes_max: 128 << 20,
-        // Flow control limits each partition; this limit is for thousands of partitions together.
-        bound: Bound { frames: 1 << 20, bytes: 1 << 30 },
+        // Permits bound the records. Only a peer that asks without reading the answers reaches these limits.
+        bound: Bound { frames: 1 << 22, bytes: 2 << 30 },
         ..Settings::default()
     }
 }
@@ -77,10 +79,8 @@ impl ReplicationLanes {
     pub fn stop(&self) {
         self.hub.stop();
     }
-}
 
-impl ReplicationChannel for ReplicationLanes {
-    fn send(&self, to: NodeId, log: LogId, mut message: Message) {
+    fn queue(&self, to: NodeId, log: LogId, mut message: Message, permit: Option<Permit>) {
         let Some(session) = self.hub.session(to) else { return };
         if let Message::Attach(attach) = &mut message {
             attach.files_from.take_if(|_| session.peer.protocol_revision < FILES_SINCE);
@@ -91,10 +91,20 @@ impl ReplicationChannel for ReplicationLanes {
             Message::Records(_) => Order::Joined(log, RECORDS),
             _ => Order::Each(log),
         };
-        if let Err(why) = session.send(lane_of(&log), encode(&log, message), order) {
+        if let Err(why) = session.outbox(lane_of(&log)).push_with(encode(&log, message), order, permit) {
             tracing::warn!(node = to.0, "closing the connection to node {to}: {why}");
             session.end();
         }
+    }
+}
+
+impl ReplicationChannel for ReplicationLanes {
+    fn send(&self, to: NodeId, log: LogId, message: Message) {
+        self.queue(to, log, message, None);
+    }
+
+    fn send_with_permit(&self, to: NodeId, log: LogId, message: Message, permit: Permit) {
+        self.queue(to, log, message, Some(permit));
     }
 
     fn round_trip(&self, to: NodeId) -> Option<Duration> {

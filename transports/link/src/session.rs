@@ -133,7 +133,11 @@ impl Session {
 
     /// Queues a frame on a lane.
     pub fn send(&self, lane: usize, frame: Frame, order: Order<LogId>) -> Result<(), SendError> {
-        self.lanes[lane % self.lanes.len()].push(frame, order)
+        self.outbox(lane).push(frame, order)
+    }
+
+    pub(crate) fn outbox(&self, lane: usize) -> &Outbox<LogId> {
+        &self.lanes[lane % self.lanes.len()]
     }
 
     /// Ends the session.

@@ -197,6 +197,7 @@ impl Broker {
             storage: Some(self.partitions.engines().usage()),
             kept_bytes: self.partitions.kept_bytes().values().flat_map(|topics| topics.values()).sum(),
             stray_logs: self.partitions.engines().strays().len() as u64,
+            sending_bytes: self.partitions.totals().sending_bytes(),
             second_logs: self.partitions.second_logs.phases(),
             remote: self.remote.sample(),
             throttles: self.partitions.throttling().samples().to_vec(),

@@ -28,6 +28,9 @@ pub struct Snapshot {
     pub kept_bytes: u64,
     /// The number of logs that are kept although the metadata does not name them.
     pub stray_logs: u64,
+    /// The used part of `replication.memory_bytes`.
+    #[doc(hidden)]
+    pub sending_bytes: u64,
     /// The number of shadows and copies of moves in each phase.
     pub second_logs: Vec<(&'static str, usize)>,
     pub remote: super::RemoteSample,

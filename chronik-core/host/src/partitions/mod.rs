@@ -7,6 +7,7 @@
 //! - [`recovery`]: recovers a log.
 //! - [`second_logs`]: shadows, and moves to another storage engine.
 //! - [`throttle`]: limits the rate of replicas that catch up.
+//! - `totals`: the budgets and lists of all replicas together. `send_budget`: the memory for records on their way to followers.
 //! - [`timer`]: the timer of a partition's next deadline.
 //! - [`compaction`]: compacts logs in the background.
 //! - [`maintenance`]: periodic retention, segment rolling, checkpoints and expiry of producers.
@@ -20,9 +21,12 @@ pub mod maintenance;
 pub mod partition;
 pub mod recovery;
 pub mod second_logs;
+mod send_budget;
 pub mod table;
 pub mod throttle;
 pub mod timer;
+#[doc(hidden)]
+pub mod totals;
 
 pub use partition::Partition;
 pub use table::PartitionTable;

@@ -8,7 +8,7 @@
 //! is released, except messages to other nodes: these are sent under the lock, since receivers rely on their order.
 //!
 //! **Lock order.** No two locks are held at the same time, except the driver's and then one of these: the watchers',
-//! that of a lane's queue, or that of the [`AckSampler`]. The lock of [`turns`] is taken before the driver's.
+//! that of a lane's queue, those of the node's [`Totals`], or that of the [`AckSampler`]. The lock of [`turns`] is taken before the driver's.
 //!
 //! - [`appending`]: batches and markers for the log of a leader.
 //! - [`effects`]: the effects of the driver.
@@ -40,6 +40,7 @@ use self::turns::Turns;
 use super::ack_latency::{AckSampler, Sampling};
 use super::throttle::Throttling;
 use super::timer::Timer;
+use super::totals::Totals;
 use crate::metrics::{Count, TopicMetrics};
 use crate::observer::{Observer, ReplicaObserver};
 use crate::runtime::{Runtime, lock};
@@ -77,6 +78,8 @@ pub struct PartitionContext {
     pub node: NodeId,
     pub channel: Arc<dyn ReplicationChannel>,
     pub throttling: Throttling,
+    #[doc(hidden)]
+    pub totals: Arc<Totals>,
     pub sampling: Arc<Sampling>,
     pub runtime: Runtime,
     /// Notified when a log has refused records because there is no room.
@@ -198,7 +201,9 @@ impl Partition {
         // Completions that arrived earlier are still in the queue.
         let _ = partition.completions.partition.set(Arc::downgrade(&partition));
         partition.completions.scheduled.store(false, Ordering::Release);
-        partition.change(|_, _| ());
+        let budget =
+            partition.context.totals.sending.access(Arc::<Self>::downgrade(&partition), partition.runtime().clone());
+        partition.change(|driver, _| driver.set_send_budget(budget));
         partition.drain();
         partition
     }

@@ -19,6 +19,7 @@ use super::Partition;
 use super::partition::PartitionContext;
 use super::second_logs::SecondLogs;
 use super::throttle::Throttling;
+use super::totals::Totals;
 use crate::engines::{Engines, LogError};
 use crate::metrics::TopicMetrics;
 use crate::runtime::{Runtime, lock};
@@ -193,6 +194,10 @@ impl PartitionTable {
     /// The rate limits of throttled replicas.
     pub fn throttling(&self) -> &Throttling {
         &self.context.throttling
+    }
+
+    pub(crate) fn totals(&self) -> &Totals {
+        &self.context.totals
     }
 
     /// All replicas, ordered by id.

@@ -37,6 +37,7 @@ pub(crate) fn context(clock: Clock) -> PartitionContext {
         throttling: Throttling::default(),
         sampling: Arc::default(),
         runtime: Runtime::tokio(clock).expect("a thread"),
+        totals: Default::default(),
         no_room: Default::default(),
         observer: None,
     }

@@ -207,7 +207,7 @@ impl Node {
                     self.driver.trimmed(self.log.state().start, self.now);
                 }
             }
-            HostEffect::Send { message, .. } => {
+            HostEffect::Send { message, .. } | HostEffect::SendWithPermit { message, .. } => {
                 self.said |= match &message {
                     Message::Attach(_) => 4,
                     Message::Attached(_) => 8,

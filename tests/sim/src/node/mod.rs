@@ -123,6 +123,8 @@ pub struct NodeSettings {
     /// Set if disks are balanced.
     pub disk_sizes: Option<DiskSizes>,
     pub tiers: Tiers,
+    /// The scale of the node's budgets, if they are so small that a run reaches them.
+    pub tiny_bytes: Option<i64>,
 }
 
 /// The disks of a node, for metadata and for records.
@@ -203,6 +205,9 @@ fn config(node: NodeId, settings: &NodeSettings, nodes: &[NodeId]) -> Config {
         config.topics.retention_check_interval_ms = millis(every);
     }
     config.replication.replica_lag_max_ms = millis(settings.lag_max);
+    if let Some(bytes) = settings.tiny_bytes {
+        config.replication.memory_bytes = ByteSize(16 * bytes);
+    }
     config.groups.offsets_partitions = 2;
     config.transactions.state_partitions = 2;
     config.topics.min_insync_replicas = 2;
@@ -454,7 +459,11 @@ impl Node {
         } else {
             let (metadata, joined) = self.join(directory, &config, &settings, &launch, &metrics).await?;
             (cluster, forwarded) = (Some(joined.parts), Some(joined.forwarded));
-            channel = Arc::new(SimChannel { reporter: context.reporter.clone(), reachable: context.net.reachable() });
+            channel = Arc::new(SimChannel {
+                reporter: context.reporter.clone(),
+                reachable: context.net.reachable(),
+                runtime: settings.tiny_bytes.map(|_| runtime.clone()),
+            });
             metadata
         };
         self.started.borrow_mut().metadata = Some(metadata.clone());

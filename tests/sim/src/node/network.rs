@@ -120,12 +120,27 @@ impl RaftNetwork for SimNetwork {
 pub struct SimChannel {
     pub reporter: Reporter,
     pub reachable: Arc<Reachable>,
+    /// Set if lanes are slow.
+    pub runtime: Option<chronik_host::runtime::Runtime>,
 }
+
+/// How long a slow lane keeps the permit of a message.
+const LANE_DELAY: std::time::Duration = std::time::Duration::from_micros(300);
 
 impl ReplicationChannel for SimChannel {
     fn send(&self, to: NodeId, log: LogId, message: replication::Message) {
         if !self.reporter.is_former.load(Ordering::Relaxed) {
             self.reachable.send(Outgoing::Replication { from: self.reporter.node, to, log, message });
+        }
+    }
+
+    fn send_with_permit(&self, to: NodeId, log: LogId, message: replication::Message, permit: replication::Permit) {
+        self.send(to, log, message);
+        if let Some(runtime) = self.runtime.clone() {
+            runtime.clone().spawn(async move {
+                runtime.sleep(LANE_DELAY).await;
+                drop(permit);
+            });
         }
     }
 }

@@ -1,22 +1,36 @@
 //! Carries out the effects of the driver.
 
 use super::{Partition, Waiter};
+use crate::partitions::send_budget::Resume;
 use chronik_core::driver::HostEffect;
-use chronik_core::replication::Message;
+use chronik_core::driver::budget::Urgency;
+use chronik_core::ids::NodeId;
+use chronik_core::replication::{Message, Permit};
 use chronik_core::wal::WalError;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+impl Resume for Partition {
+    fn resume(self: Arc<Self>, to: NodeId, urgency: Urgency, permit: Permit) {
+        self.change(|driver, now| driver.resume_stream(to, urgency, permit, now));
+    }
+}
 
 impl Partition {
     /// Queues messages for other nodes and returns the other effects. Called under the driver's lock, so that messages
     /// of successive changes keep their order.
     pub(super) fn send(&self, mut outward: Vec<HostEffect<Waiter>>) -> Vec<HostEffect<Waiter>> {
-        for effect in outward.extract_if(.., |effect| matches!(effect, HostEffect::Send { .. })) {
-            if let HostEffect::Send { to, message } = effect {
-                if let Message::Records(records) = &message {
-                    self.ack_sampler.sent(&records.batches);
+        let sends = |effect: &mut _| matches!(effect, HostEffect::Send { .. } | HostEffect::SendWithPermit { .. });
+        for effect in outward.extract_if(.., sends) {
+            match effect {
+                HostEffect::SendWithPermit { to, message, permit } => {
+                    if let Message::Records(records) = &message {
+                        self.ack_sampler.sent(&records.batches);
+                    }
+                    self.context.channel.send_with_permit(to, self.id, message, permit);
                 }
-                self.context.channel.send(to, self.id, message);
+                HostEffect::Send { to, message } => self.context.channel.send(to, self.id, message),
+                _ => {}
             }
         }
         outward
@@ -32,7 +46,7 @@ impl Partition {
                 HostEffect::WatermarkAdvanced { .. } => wake = true,
                 HostEffect::NoRoom => self.report_no_room(),
                 // Sent by [`Self::send`].
-                HostEffect::Send { .. } => {}
+                HostEffect::Send { .. } | HostEffect::SendWithPermit { .. } => {}
                 HostEffect::Cut(cut) => {
                     let partition = self.clone();
                     self.context.runtime.spawn(async move { partition.cut(cut).await });

@@ -238,6 +238,11 @@ impl Scrape {
         out.gauge("chronik_stray_logs", "Logs that the metadata does not name", self.snapshot.stray_logs)?;
         let help = "Memory of records that were read for followers and not sent yet";
         out.gauge("chronik_replication_memory_bytes", help, self.snapshot.sending_bytes)?;
+        let [used, limit] = self.snapshot.producers_bytes;
+        out.gauge("chronik_producers_memory_bytes", "Memory of the idempotent producers of all replicas", used)?;
+        out.gauge("chronik_producers_memory_limit_bytes", "The memory from which new producers must retry", limit)?;
+        let help = "Replicas that keep failing to delete old records or to save a checkpoint";
+        out.gauge("chronik_maintenance_failing_partitions", help, self.snapshot.unmaintained)?;
         out.gauge("chronik_storage_bytes", "Bytes the logs occupy", usage.bytes)?;
         let help = "Bytes kept so that deletions can be undone";
         out.gauge("chronik_storage_kept_bytes", help, self.snapshot.kept_bytes)?;

@@ -14,7 +14,7 @@ struct Limit {
 
 /// No workload reaches all limits at once. Those of writes, reads and replication leave room for connections, partitions and the
 /// program itself.
-const LIMITS: [Limit; 11] = [
+const LIMITS: [Limit; 12] = [
     // Half of the memory for all requests, which is an eighth.
     Limit { key: "limits.request_bytes", part: 16, of: |config| &mut config.limits.request_bytes },
     Limit { key: "limits.fetch_bytes", part: 16, of: |config| &mut config.limits.fetch_bytes },
@@ -23,6 +23,7 @@ const LIMITS: [Limit; 11] = [
     // One such buffer per processor can be in use.
     Limit { key: "limits.inflated_batch_bytes", part: 16, of: |config| &mut config.limits.inflated_batch_bytes },
     Limit { key: "limits.compaction_memory_bytes", part: 16, of: |config| &mut config.limits.compaction_memory_bytes },
+    Limit { key: "limits.producers_memory_bytes", part: 8, of: |config| &mut config.limits.producers_memory_bytes },
     Limit { key: "storage.segment.unwritten_bytes", part: 8, of: |config| &mut config.storage.segment.unwritten_bytes },
     Limit {
         key: "storage.segment.tail_cache_bytes",

@@ -382,6 +382,9 @@ section! {
         /// The maximum number of idempotent producers that a partition remembers. Beyond it, the one that was silent
         /// longest is forgotten.
         producers_per_partition: u32 = 10_000, 1..=10_000_000;
+        /// Memory for the idempotent producers of all replicas: 512 bytes for each producer in each partition. Near the limit,
+        /// producers are forgotten after 15 idle minutes. At the limit, producers that are new to a partition must retry.
+        producers_memory_bytes: ByteSize = ByteSize::mib(512), ByteSize::MIB..=i64::MAX;
         /// The maximum decompressed size of a batch that the broker must hold in memory: to store it with another
         /// codec, or to look up a timestamp in it. Checking a batch needs no such memory.
         inflated_batch_bytes: ByteSize = ByteSize::mib(128), ByteSize::KIB..=I32_MAX;

@@ -235,6 +235,19 @@ impl ReplicaManager {
         }
     }
 
+    /// The maintenance reads the published image, so a visit after the assignment may have come too early.
+    fn wake_maintenance(&self, image: &Image, change: &Change) {
+        let wake =
+            |log: LogId| self.partitions.get(log.topic, log.partition).iter().for_each(|it| it.wake_maintenance());
+        match *change {
+            Change::PartitionAdded { topic, partition }
+            | Change::PartitionChanged { topic, partition }
+            | Change::Remote(LogId { topic, partition }) => wake(LogId { topic, partition }),
+            Change::TopicConfig(id) => image.topic_by_id(id).into_iter().flat_map(|topic| logs(topic)).for_each(wake),
+            _ => {}
+        }
+    }
+
     fn reconfigure(&self, topic: &Topic) {
         for partition in 0..i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX) {
             let Some(replica) = self.partitions.get(topic.id, partition) else { continue };
@@ -340,6 +353,7 @@ impl MetadataListener for ReplicaManager {
     async fn published(&self, image: &Arc<Image>, delta: &Delta) {
         let (mut coordinators_left, mut restored) = (false, Vec::new());
         for change in &delta.changes {
+            self.wake_maintenance(image, change);
             match change {
                 // Updates may have been merged, so only the image tells what has become of the topic.
                 Change::TopicDeleted(topic) | Change::TopicErased(topic) => match image.existing_or_kept(topic.id) {

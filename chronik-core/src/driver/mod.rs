@@ -15,6 +15,7 @@ pub mod budget;
 mod failed_log_tests;
 mod files;
 mod following;
+mod in_sync;
 mod leading;
 pub mod reopening;
 mod repair;
@@ -29,7 +30,7 @@ use crate::partition::follower::{self, Follower};
 use crate::partition::leader::{self, Abandoned, Durability, Leader};
 use crate::partition::producers::Producers;
 use crate::partition::recovery::Recovered;
-use crate::partition::replicas::{InSyncRequest, Membership, Replicas};
+use crate::partition::replicas::{Membership, Replicas};
 use crate::pending::Inbox;
 use crate::remote::Floor;
 use crate::replication::{Attached, Message, Permit};
@@ -538,32 +539,6 @@ impl<K> PartitionDriver<K> {
         self.run(now);
     }
 
-    /// Returns a request to the controller if the in-sync set should change. From then on, the high watermark waits for
-    /// both sets. `hindered`: followers that cannot replicate at present. `may_join`: whether the controller would accept one.
-    pub fn next_in_sync_request(
-        &mut self,
-        now: Now,
-        hindered: &BTreeSet<NodeId>,
-        may_join: impl Fn(NodeId) -> bool,
-    ) -> Option<InSyncRequest> {
-        let Role::Leader(leader) = &mut self.role else { return None };
-        let wanted = leader.wanted_in_sync(now.monotonic, hindered, may_join)?;
-        let request = leader.ask(wanted, hindered);
-        // Followers in the requested set are no longer throttled.
-        self.run(now);
-        Some(request)
-    }
-
-    /// The controller has finally refused the request.
-    pub fn in_sync_request_refused(&mut self, request: &InSyncRequest, now: Now) {
-        if let Role::Leader(leader) = &mut self.role
-            && leader.epoch() == request.leader_epoch
-        {
-            leader.in_sync_request_refused(request);
-        }
-        self.run(now);
-    }
-
     /// The state to save, so that a restart does not need to read the log below its current end. The log must have made
     /// its records durable before the checkpoint is useful. `None` while the log is being truncated or has failed,
     /// because the state may then not match the log.
@@ -596,6 +571,15 @@ impl<K> PartitionDriver<K> {
         match &mut self.role {
             Role::Leader(leader) => leader.expire_producers(horizon, count_max),
             Role::Follower(follower, _) => follower.expire_producers(horizon, count_max),
+        }
+    }
+
+    /// See [`Producers::evict`].
+    #[doc(hidden)]
+    pub fn evict_producers(&mut self, horizon: Timestamp) {
+        match &mut self.role {
+            Role::Leader(leader) => leader.evict_producers(horizon),
+            Role::Follower(follower, _) => follower.evict_producers(horizon),
         }
     }
 

@@ -367,6 +367,17 @@ impl Follower {
         self.all_producers().for_each(|producers| producers.expire(horizon, count_max));
     }
 
+    pub(crate) fn evict_producers(&mut self, horizon: Timestamp) {
+        let high_watermark = self.high_watermark;
+        self.all_producers().for_each(|producers| producers.evict(horizon, high_watermark));
+    }
+
+    /// The offset of the last [`Effect::Trim`], until the log starts there.
+    #[doc(hidden)]
+    pub fn wanted_start(&self) -> Option<Offset> {
+        (self.trim_asked > self.log_start && !self.is_cutting()).then_some(self.trim_asked)
+    }
+
     /// The producer states of the log, and those of the log with the file that is being received.
     fn all_producers(&mut self) -> impl Iterator<Item = &mut Producers> {
         std::iter::once(&mut self.producers).chain(self.receiving.as_mut().map(|receiving| &mut receiving.producers))

@@ -604,6 +604,14 @@ impl<K> Leader<K> {
         self.verifications.expire(horizon, count_max);
     }
 
+    pub(crate) fn evict_producers(&mut self, horizon: Timestamp) {
+        self.producers.evict(horizon, self.high_watermark);
+    }
+
+    pub(crate) fn pause_checks(&mut self) {
+        self.replicas.pause_checks();
+    }
+
     /// The state to save, so that a restart does not need to read the log below its current end. The log must have made
     /// its records durable before the checkpoint is useful; recovery ignores a checkpoint about lost records.
     pub fn checkpoint(&self) -> Checkpoint {

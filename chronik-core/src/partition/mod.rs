@@ -12,7 +12,7 @@
 //! - [`stream`]: what the leader sends to one follower, and when.
 //! - [`recovery`]: rebuilds the state from the log after a restart.
 //! - [`retention`]: which segments are deleted.
-//! - [`checkpoint`]: the format in which the state is saved.
+//! - [`checkpoint`]: the format in which the state is saved. `saving`: when it is saved.
 //!
 //! [`crate::driver`] turns the decisions into calls on a log.
 
@@ -28,6 +28,8 @@ pub mod producers;
 pub mod recovery;
 pub mod replicas;
 pub mod retention;
+#[doc(hidden)]
+pub mod saving;
 #[cfg(test)]
 mod simulation;
 pub mod stream;

@@ -452,6 +452,14 @@ impl Producers {
         }
     }
 
+    /// Removes producers that were last seen before `horizon`, but none with an open transaction or an uncommitted batch.
+    #[doc(hidden)]
+    pub fn evict(&mut self, horizon: Timestamp, high_watermark: Offset) {
+        let is_uncommitted =
+            |producer: &Producer| producer.batches.back().is_some_and(|it| it.last_offset >= high_watermark);
+        self.by_id.retain(|_, it| it.last_seen >= horizon || it.open.is_some() || is_uncommitted(it));
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &Producer)> {
         self.by_id.iter().map(|(id, producer)| (*id, producer))
     }

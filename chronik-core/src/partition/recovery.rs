@@ -13,6 +13,7 @@ pub struct Recovering {
     state: Checkpoint,
     replacement: Option<Checkpoint>,
     log: LogState,
+    replayed_bytes: u64,
 }
 
 impl Recovering {
@@ -24,7 +25,7 @@ impl Recovering {
         let mut state = saved.clone().unwrap_or_default().cut(log.end);
         let replacement = saved.is_some_and(|saved| saved != state).then(|| state.clone());
         state.upto = state.upto.max(log.start);
-        Self { state, replacement, log }
+        Self { state, replacement, log, replayed_bytes: 0 }
     }
 
     /// A checkpoint that must durably replace the saved one before anything is appended. The saved one includes records
@@ -55,6 +56,13 @@ impl Recovering {
         self.state.producers.note_again(header, marker, header.max_timestamp, high_watermark);
         self.state.epochs.note(header.leader_epoch, header.base_offset);
         self.state.upto = header.next_offset();
+        self.replayed_bytes += header.size_bytes() as u64;
+    }
+
+    /// The size of the batches that the checkpoint did not cover.
+    #[doc(hidden)]
+    pub fn replayed_bytes(&self) -> u64 {
+        self.replayed_bytes
     }
 
     /// Skips a range without batches (a gap at the end).

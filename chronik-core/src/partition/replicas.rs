@@ -37,7 +37,7 @@ use crate::time::{Monotonic, PauseDetector};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A leader checks its followers every 50 ms, and less often while the controller decides its request. Longer gaps
+/// A leader checks unsettled followers every 50 ms, and less often while the controller decides its request. Longer gaps
 /// between two checks do not count as lag of the followers.
 const CHECK_GAP_MAX: Duration = Duration::from_millis(500);
 
@@ -101,6 +101,8 @@ pub struct Replicas {
     asked: Option<BTreeSet<NodeId>>,
     followers: BTreeMap<NodeId, Replica>,
     pauses: PauseDetector,
+    /// The last check has found the replicas settled, and no check was needed until shortly before the next one.
+    was_settled: bool,
 }
 
 /// The replicas of a partition according to the metadata.
@@ -147,6 +149,7 @@ impl Replicas {
             asked: None,
             followers: BTreeMap::new(),
             pauses: PauseDetector::default(),
+            was_settled: false,
         };
         replicas.applied(membership, now);
         replicas
@@ -373,9 +376,26 @@ impl Replicas {
         Some(counted.map(|node| end_of(node).unwrap_or(Offset::ZERO)).min().map_or(own_end, |least| least.min(own_end)))
     }
 
+    /// Whether no time that passes can change the in-sync set: its followers have all records, and no other one has a stream.
+    pub(crate) fn is_settled(&self, log_end: Offset) -> bool {
+        let is_settled = |(node, replica): (&NodeId, &Replica)| match self.in_sync.contains(node) {
+            true => replica.stream.is_some() && replica.written_end >= log_end,
+            false => replica.stream.is_none(),
+        };
+        self.asked.is_none() && self.followers.iter().all(is_settled)
+    }
+
+    /// The replicas are settled, and the time until the next check does not count as lag.
+    pub(crate) fn pause_checks(&mut self) {
+        self.was_settled = true;
+    }
+
     /// Updates when each follower was last caught up. A follower without missing records sends no reports, however long
     /// ago it caught up.
     fn update_caught_up(&mut self, now: Monotonic, log_end: Offset) {
+        if std::mem::take(&mut self.was_settled) {
+            self.followers.values_mut().for_each(|replica| replica.caught_up_at = now);
+        }
         let missed = self.pauses.missed(now, CHECK_GAP_MAX);
         for replica in self.followers.values_mut() {
             let has_everything = replica.stream.is_some() && replica.written_end >= log_end;

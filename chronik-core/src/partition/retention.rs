@@ -77,13 +77,25 @@ pub struct Rolling {
 impl Rolling {
     /// Whether a segment whose first record was appended at `first_append` or later can be due.
     pub fn can_be_due(&self, first_append: Timestamp, now: Timestamp) -> bool {
-        now.0.saturating_sub(first_append.0) > self.segment_ms - self.jitter_ms.clamp(0, self.segment_ms)
+        now > self.earliest(first_append)
+    }
+
+    /// The time after which [`Rolling::can_be_due`] is true.
+    #[doc(hidden)]
+    pub fn earliest(&self, first_append: Timestamp) -> Timestamp {
+        Timestamp(first_append.0.saturating_add(self.segment_ms - self.jitter_ms.clamp(0, self.segment_ms)))
     }
 
     /// Whether the last segment of a log must be rolled. It begins at `base` and got its first record at
     /// `first_append`.
     pub fn is_due(&self, log: LogId, base: Offset, first_append: Timestamp, now: Timestamp) -> bool {
-        now.0.saturating_sub(first_append.0) > self.segment_ms - self.share_of_jitter(log, base)
+        now > self.deadline(log, base, first_append)
+    }
+
+    /// The time after which [`Rolling::is_due`] is true.
+    #[doc(hidden)]
+    pub fn deadline(&self, log: LogId, base: Offset, first_append: Timestamp) -> Timestamp {
+        Timestamp(first_append.0.saturating_add(self.segment_ms - self.share_of_jitter(log, base)))
     }
 
     /// As in Kafka, each segment is rolled earlier by a different part of the jitter. It is derived from the log id and

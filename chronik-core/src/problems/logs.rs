@@ -1,4 +1,4 @@
-//! The logs that nodes do not serve.
+//! The logs that nodes do not serve or cannot maintain.
 
 use super::words::have;
 use super::{Facts, Kind, Problem};
@@ -6,6 +6,10 @@ use crate::ids::NodeId;
 use crate::metadata::Broker;
 use crate::metadata::engines::BUILT_IN;
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A replica whose maintenance has failed for this time is reported.
+pub const MAINTENANCE_FAILING_MAX: Duration = Duration::from_mins(1);
 
 /// Logs, each with its name and the reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,6 +19,12 @@ pub struct LogFacts {
     /// Logs that the metadata does not name, by their ids.
     pub strays: Vec<(String, String)>,
     pub plugins: Vec<MissingPlugin>,
+    /// Replicas that keep failing to delete old records or to save a checkpoint.
+    #[doc(hidden)]
+    pub unmaintained: Vec<(String, String)>,
+    /// `limits.producers_memory_bytes` is used up.
+    #[doc(hidden)]
+    pub refuses_producers: bool,
 }
 
 /// A storage plug-in that replicas of this node need.
@@ -53,7 +63,22 @@ pub(super) fn find_offline(facts: &Facts<'_>, node: NodeId, broker: &Broker, fou
 }
 
 pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
-    let (node, LogFacts { refused, strays, plugins }) = (facts.node, &facts.logs);
+    let (node, LogFacts { refused, strays, plugins, unmaintained, refuses_producers }) = (facts.node, &facts.logs);
+    if let Some((_, why)) = unmaintained.first() {
+        let names: Vec<String> = unmaintained.iter().map(|(name, _)| name.clone()).collect();
+        let what =
+            format!("{} failed to delete old records or to save a checkpoint on node {node}: {why}.", have(&names));
+        let todo = "Remove the cause before the disk is full. The node retries, and its log has the reason for each partition.";
+        found.push(Problem::new(Kind::MaintenanceFails, false, what, todo));
+    }
+    if *refuses_producers {
+        let what = format!(
+            "Node {node} refuses new producers: those of the last 15 minutes use all of limits.producers_memory_bytes."
+        );
+        let todo =
+            "Look for an application that creates a producer for each record, or raise the limit and restart the node.";
+        found.push(Problem::new(Kind::TooManyProducers, true, what, todo));
+    }
     for MissingPlugin { name, why, is_restarting, partitions } in plugins {
         let (state, todo) = match is_restarting {
             true => ("does not run", "The node starts it again. The node's log has the messages of the plug-in."),

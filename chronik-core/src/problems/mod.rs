@@ -15,6 +15,8 @@ mod transports;
 mod upgrade;
 pub(crate) mod words;
 
+#[doc(hidden)]
+pub use logs::MAINTENANCE_FAILING_MAX;
 pub use logs::{LogFacts, MissingPlugin};
 pub use mirrors::{COPIER_SILENT_MAX, MIRROR_BEHIND_MAX, MirrorFacts, WRITES_PAUSED_MAX, of_mirrors};
 pub use remote::{REMOTE_FAILING_MAX, RemoteFacts, UPLOAD_LAG_MAX};
@@ -85,10 +87,12 @@ pub enum Kind {
     MirrorWritesPaused,
     SourceWrittenAfterSwitch,
     GroupOnBothSides,
+    MaintenanceFails,
+    TooManyProducers,
 }
 
 impl Kind {
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 35] = [
         Self::NoController,
         Self::NotReady,
         Self::NoLeader,
@@ -122,6 +126,8 @@ impl Kind {
         Self::MirrorWritesPaused,
         Self::SourceWrittenAfterSwitch,
         Self::GroupOnBothSides,
+        Self::MaintenanceFails,
+        Self::TooManyProducers,
     ];
 
     /// The name in `/cluster`, and the alert rule in `alerts.yml` that fires for the same problem.
@@ -160,6 +166,8 @@ impl Kind {
             Self::MirrorWritesPaused => ("mirror_writes_paused", Some("ChronikMirrorWritesPaused")),
             Self::SourceWrittenAfterSwitch => ("source_written_after_switch", Some("ChronikMirrorSourceWritten")),
             Self::GroupOnBothSides => ("group_on_both_sides", Some("ChronikMirrorGroupOnBothSides")),
+            Self::MaintenanceFails => ("maintenance_fails", Some("ChronikMaintenanceFails")),
+            Self::TooManyProducers => ("too_many_producers", Some("ChronikTooManyProducers")),
         }
     }
 

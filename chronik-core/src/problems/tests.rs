@@ -93,12 +93,27 @@ fn logs_that_are_not_served_are_reported_with_the_reason() {
     let image = image(&[], &[]);
     let one = |name: &str| vec![(name.to_owned(), "it belongs to node 2".to_owned())];
     let found = find(&Facts {
-        logs: LogFacts { refused: one("t-0"), strays: one("07-0"), plugins: Vec::new() },
+        logs: LogFacts { refused: one("t-0"), strays: one("07-0"), ..LogFacts::default() },
         ..healthy(&image)
     });
     let [refused @ Problem { kind: Kind::LogsFailed, .. }, stray] = &found[..] else { panic!("{found:?}") };
     assert_eq!(refused.what, "Partition t-0 has no usable log on node 1: it belongs to node 2.");
     assert!(stray.kind == Kind::StrayLogs && !stray.urgent && stray.what.contains("the log 07-0"), "{stray:?}");
+}
+
+#[test]
+fn failing_maintenance_and_refused_producers_are_reported() {
+    let (image, unmaintained) = (image(&[], &[]), vec![("t-0".to_owned(), "no space".to_owned())]);
+    let found = find(&Facts {
+        logs: LogFacts { unmaintained, refuses_producers: true, ..LogFacts::default() },
+        ..healthy(&image)
+    });
+    let of = |kind| found.iter().find(|problem| problem.kind == kind).expect("it is reported");
+    assert_eq!(
+        of(Kind::MaintenanceFails).what,
+        "Partition t-0 has failed to delete old records or to save a checkpoint on node 1: no space."
+    );
+    assert!(of(Kind::TooManyProducers).urgent);
 }
 
 #[test]

@@ -55,6 +55,11 @@ const MAGIC: [u8; 4] = *b"cRi1";
 const SUMMARY_BYTES: usize = 56;
 const ENTRY_BYTES: usize = 32;
 
+/// The largest size of an index file that covers so many bytes.
+pub(crate) fn file_bytes(covered_bytes: u64) -> u64 {
+    SUMMARY_BYTES as u64 + covered_bytes.div_ceil(BLOCK_BYTES) * ENTRY_BYTES as u64
+}
+
 pub fn encode(covered: &Covered, entries: &[Entry]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(SUMMARY_BYTES + entries.len() * ENTRY_BYTES);
     bytes.extend_from_slice(&MAGIC);

@@ -45,6 +45,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps {{ $value }} logs that the metadata does not name"
           action: "the broker's log names them and the reason; see the manual's page on recovery"
+      - alert: ChronikMaintenanceFails
+        expr: chronik_maintenance_failing_partitions > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} partitions cannot delete old records or save a checkpoint on {{ $labels.instance }}"
+          action: "the broker's status and log name them and the reason; remove it before the disk is full"
+      - alert: ChronikTooManyProducers
+        expr: chronik_producers_memory_bytes / chronik_producers_memory_limit_bytes > 0.95
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has almost no memory left for new producers"
+          action: "look for an application that creates a producer for each record, or raise limits.producers_memory_bytes"
       - alert: ChronikUncleanElection
         expr: increase(chronik_unclean_leader_elections_total[10m]) > 0
         labels: { severity: critical }

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the leaders are checked for requested changes.
+/// How often the leaders that are not settled are checked for requested changes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Partitions of one request. Others follow in the next one.
 const PARTITIONS_PER_REQUEST: usize = 5_000;
@@ -45,6 +45,10 @@ pub async fn run(
     let mut seq = 0;
     loop {
         partitions.runtime().sleep(CHECK_INTERVAL).await;
+        let unsettled = partitions.totals().unsettled.take();
+        if unsettled.is_empty() {
+            continue;
+        }
         let mut requested: BTreeMap<LogId, InSyncRequest> = BTreeMap::new();
         let obstacles = controller_client.obstacles();
         let hindered = obstacles.hindered_followers(node);
@@ -54,9 +58,10 @@ pub async fn run(
         let eligible: BTreeMap<_, _> =
             image.brokers().iter().filter(|(_, it)| it.is_active() && is_current(it)).collect();
         let mut lacking = Vec::new();
-        for partition in partitions.all() {
+        for partition in unsettled.into_iter().filter_map(|id| partitions.get(id.topic, id.partition)) {
             if requested.len() + lacking.len() >= PARTITIONS_PER_REQUEST {
-                break;
+                partition.end_in_sync_check();
+                continue;
             }
             let log = partition.id();
             let may_join = |follower| eligible.get(&follower).is_some_and(|broker| broker.serves(log));
@@ -67,6 +72,7 @@ pub async fn run(
             let epoch = partition.epoch_of_lacking_leader();
             lacking
                 .extend(epoch.filter(|epoch| can_replace_leader(&image, node, log, *epoch)).map(|epoch| (log, epoch)));
+            partition.end_in_sync_check();
         }
         report_lacking_leaders(&controller_client, lacking).await;
         if requested.is_empty() {
@@ -100,7 +106,10 @@ pub async fn run(
             match controller_client.send(&request, REQUEST_TIMEOUT).await {
                 // Another process has registered as this node. The heartbeat task reports that.
                 Ok(Answer::Refused(RequestError::StaleBrokerEpoch)) => return,
-                Ok(Answer::AlterPartitions(decided)) => answer = Some(decided),
+                Ok(Answer::AlterPartitions(decided)) => {
+                    answer =
+                        Some(BTreeSet::from_iter(decided.into_iter().filter(|(_, it)| it.is_ok()).map(|(log, _)| log)));
+                }
                 Ok(_) | Err(_) => {}
             }
             // Wait for the decision in the metadata. If it does not arrive, repeat the request.
@@ -113,7 +122,7 @@ pub async fn run(
         }
         let image = metadata.image();
         let decided = |log: &LogId, in_sync_request: &InSyncRequest| match &answer {
-            Some(answer) => answer.iter().any(|(of, outcome)| of == log && outcome.is_ok()),
+            Some(accepted) => accepted.contains(log),
             // The response was lost; the metadata shows the decision.
             None => image.partition(log.topic, log.partition).is_some_and(|now| {
                 now.partition_epoch != in_sync_request.partition_epoch

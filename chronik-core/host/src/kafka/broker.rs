@@ -187,6 +187,7 @@ impl Broker {
                 compaction: self.compactions.sample(partition.id(), now),
             }
         };
+        let totals = self.partitions.totals();
         Snapshot {
             partitions: self.partitions.all().into_iter().map(sample).collect(),
             groups: self.groups.samples(&image),
@@ -197,7 +198,9 @@ impl Broker {
             storage: Some(self.partitions.engines().usage()),
             kept_bytes: self.partitions.kept_bytes().values().flat_map(|topics| topics.values()).sum(),
             stray_logs: self.partitions.engines().strays().len() as u64,
-            sending_bytes: self.partitions.totals().sending_bytes(),
+            sending_bytes: totals.sending_bytes(),
+            producers_bytes: [totals.producers.bytes() as u64, totals.producers.bytes_max as u64],
+            unmaintained: totals.failures.lasting(now).len() as u64,
             second_logs: self.partitions.second_logs.phases(),
             remote: self.remote.sample(),
             throttles: self.partitions.throttling().samples().to_vec(),

@@ -31,6 +31,12 @@ pub struct Snapshot {
     /// The used part of `replication.memory_bytes`.
     #[doc(hidden)]
     pub sending_bytes: u64,
+    /// The used part of `limits.producers_memory_bytes`, and that limit.
+    #[doc(hidden)]
+    pub producers_bytes: [u64; 2],
+    /// The number of replicas whose maintenance keeps failing.
+    #[doc(hidden)]
+    pub unmaintained: u64,
     /// The number of shadows and copies of moves in each phase.
     pub second_logs: Vec<(&'static str, usize)>,
     pub remote: super::RemoteSample,

@@ -1,14 +1,20 @@
 //! Periodic maintenance of partitions: retention, segment rolling, checkpoints, and expiry of producers.
 //!
-//! [`chronik_core::partition::retention`] decides what to do; this module contains the timers and carries it out.
+//! [`chronik_core::partition::retention`] decides what to do; this module carries it out.
 //! Retention runs at the configured interval, so that records with old timestamps can be read for at least that long
 //! after they were written. It also runs within a second when a topic's limits change, and when a follower is elected after
-//! such a change. The other tasks have their own, shorter intervals.
+//! such a change. The other tasks follow changes and deadlines: see [`schedule`] and [`visit`].
 //!
 //! An engine in memory is small compared with a segment and with what is written in an interval. So its segments cover only a part of
 //! the retention time, and retention runs every second while more than half of the engine is used.
 //!
 //! With a remote tier, only the local limits apply here, and also after each upload. [`crate::remote`] applies the others.
+
+mod schedule;
+mod visit;
+
+pub use schedule::run;
+pub(crate) use visit::Failures;
 
 use super::table::kept::Kept;
 use super::{Partition, PartitionTable};
@@ -18,25 +24,21 @@ use chronik_core::metadata::Image;
 use chronik_core::metadata::topic_config::Tiering;
 use chronik_core::metadata::undo::{Hidden, Lowered};
 use chronik_core::partition::retention::{AppendTimes, Retention, Rolling, drop_old, is_outgrown, keep_newest};
+use chronik_core::partition::saving::{self, Unsaved};
 use chronik_core::pending::Pending;
 use chronik_core::remote::Pointer;
-use chronik_core::time::Timestamp;
+use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::{SegmentInfo, SegmentTimes, Segmented, Survives, WalError};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use visit::Visit;
 
-/// Bytes appended to a partition after which a checkpoint is saved. Recovery after a crash reads at most this much.
-pub const CHECKPOINT_EVERY_BYTES: u64 = 32 << 20;
-/// The interval of checkpoints. Records appended in the meantime are also read after a crash.
-const CHECKPOINT_WITHIN: Duration = Duration::from_secs(10);
-/// The maximum delay of rolling a segment.
-const ROLL_WITHIN: Duration = Duration::from_secs(1);
+/// Bytes appended to a partition after which a checkpoint is saved.
+pub const CHECKPOINT_EVERY_BYTES: u64 = saving::EVERY_BYTES;
 /// The first retention run after a start is not later than this, whatever the interval: otherwise a broker that is
 /// restarted often would never delete anything. Equal to Kafka's default interval.
 pub(crate) const FIRST_RETENTION_WITHIN: Duration = Duration::from_secs(5 * 60);
-/// Longer intervals have no practical effect, and timers cannot represent all of them.
-const RETENTION_EVERY_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// In an engine in memory, the retention time is spread over at least this many segments.
 const SEGMENTS_IN_MEMORY_MIN: i64 = 8;
@@ -113,7 +115,7 @@ impl Rules {
 }
 
 /// How long producer state is kept, and for how many producers.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub producer_expiration_ms: i64,
     pub producers_per_partition_max: usize,
@@ -133,6 +135,13 @@ struct Known {
     is_outdated: bool,
     /// That run was a follower's. The leader may have failed before it applied the limits.
     is_outdated_as_leader: bool,
+    /// The interval has passed since that run.
+    is_retention_due: bool,
+    unsaved: Unsaved,
+    /// The earliest time of the next search for producers to forget.
+    producers_at: Monotonic,
+    /// The last visit has failed. Nothing is deleted or saved before this time.
+    retry_at: Option<Monotonic>,
 }
 
 impl Known {
@@ -143,73 +152,6 @@ impl Known {
             Some(before) => before != limits,
             None => rules.lowered.is_some() || rules.have_changed_for(partition),
         };
-    }
-}
-
-/// The timer that has fired.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Due {
-    Retention,
-    Rolling,
-    Rest,
-}
-
-/// Maintains all partitions, forever. `rules` returns `None` if the topic was deleted.
-/// `settings` may change.
-pub async fn run(
-    table: Arc<PartitionTable>,
-    retention_every: Duration,
-    settings: impl Fn() -> Settings,
-    rules: impl Fn(LogId) -> Option<Rules>,
-) {
-    let retention_every = retention_every.min(RETENTION_EVERY_MAX);
-    let (runtime, now) = (table.runtime().clone(), table.runtime().monotonic());
-    let mut retention = runtime.interval(now + retention_every.min(FIRST_RETENTION_WITHIN), retention_every);
-    let mut rolling = runtime.interval(now, retention_every.min(ROLL_WITHIN));
-    let mut rest = runtime.interval(now, retention_every.min(CHECKPOINT_WITHIN));
-    let mut logs: BTreeMap<LogId, Known> = BTreeMap::new();
-    loop {
-        let due = tokio::select! {
-            biased;
-            _ = retention.tick() => Due::Retention,
-            _ = rolling.tick() => Due::Rolling,
-            _ = rest.tick() => Due::Rest,
-        };
-        let partitions = table.all();
-        logs.retain(|id, _| partitions.binary_search_by_key(id, |partition| partition.id()).is_ok());
-        let in_full_memory = if due == Due::Rolling { logs_in_half_full_memory(&table) } else { BTreeSet::new() };
-        for partition in partitions {
-            let Some(rules) = rules(partition.id()) else { continue };
-            if partition.is_closed() || partition.has_failed() {
-                continue;
-            }
-            let known = logs.entry(partition.id()).or_default();
-            let now = runtime.wall();
-            let replica = (&partition, &table.kept);
-            let done = match due {
-                Due::Retention => retain(replica, &rules, known, now).await,
-                Due::Rolling => {
-                    roll_if_due(&partition, &rules.rolling, known, now).await;
-                    // A full disk may have refused the markers.
-                    partition.abort_after_restore();
-                    known.is_outdated |= in_full_memory.contains(&partition.id());
-                    retain_if_outdated(replica, &rules, known, now).await
-                }
-                Due::Rest => save_state(&partition, &settings(), now).await,
-            };
-            // Errors of a partition that was closed in the meantime are expected: its topic is being deleted, or the
-            // broker is stopping.
-            if let Err(failure) = done
-                && !partition.is_closed()
-            {
-                tracing::warn!(
-                    topic = partition.topic(),
-                    partition = partition.index(),
-                    error = &failure as &dyn std::error::Error,
-                    "maintenance of a partition failed; retrying"
-                );
-            }
-        }
     }
 }
 
@@ -225,7 +167,7 @@ fn logs_in_half_full_memory(table: &PartitionTable) -> BTreeSet<LogId> {
     assigned.into_iter().filter(|replica| names.contains(&replica.storage.as_str())).map(|replica| replica.id).collect()
 }
 
-/// Applies changed limits without waiting for the interval.
+/// Applies the limits if they have changed, or if the interval has passed.
 async fn retain_if_outdated(
     replica @ (partition, _): (&Arc<Partition>, &Kept),
     rules: &Rules,
@@ -237,9 +179,11 @@ async fn retain_if_outdated(
     known.is_outdated |= has_erased_records(partition, rules);
     if known.is_outdated {
         known.is_outdated_as_leader = !partition.stored_status().leads;
+    }
+    if known.is_outdated || known.is_retention_due {
         // The next call retries after an error: a full disk may have room in a moment.
         retain(replica, rules, known, now).await?;
-        known.is_outdated = false;
+        (known.is_outdated, known.is_retention_due) = (false, false);
     } else if let Some(pointer) = rules.tier.filter(|pointer| known.tier != Some(*pointer)) {
         // Rolls nothing, or each upload could cause the next one.
         let status = partition.stored_status();
@@ -381,33 +325,23 @@ async fn expired_by_age(
     Ok(young.unwrap_or(state.end))
 }
 
-async fn save_state(partition: &Arc<Partition>, settings: &Settings, now: Timestamp) -> Result<(), WalError> {
-    let horizon = Timestamp(now.0.saturating_sub(settings.producer_expiration_ms));
-    partition.expire_producers(horizon, settings.producers_per_partition_max);
-    // A checkpoint also stores the high watermark: at the next start, a log that ends below it has lost committed
-    // records.
-    if partition.uncheckpointed_bytes() >= CHECKPOINT_EVERY_BYTES {
-        partition.save_checkpoint().await?;
+/// Runs on every replica, since followers delete whole segments, too. Returns when the last segment will be due.
+async fn roll_if_due(partition: &Partition, rolling: &Rolling, known: &mut Known, now: Timestamp) -> Option<Timestamp> {
+    if let Some((_, first_append)) = known.last_segment.filter(|(_, first)| !rolling.can_be_due(*first, now)) {
+        return Some(rolling.earliest(first_append));
     }
-    Ok(())
-}
-
-/// Runs on every replica, since followers delete whole segments, too.
-async fn roll_if_due(partition: &Partition, rolling: &Rolling, known: &mut Known, now: Timestamp) {
-    if known.last_segment.is_some_and(|(_, first_append)| !rolling.can_be_due(first_append, now)) {
-        return;
-    }
-    let last = partition.log().segmented().and_then(|segmented| segmented.segments().pop());
-    let Some(last) = last.filter(|last| last.end > last.base) else { return };
+    let last = partition.log().segmented()?.segments().pop().filter(|last| last.end > last.base)?;
     let first_append = match known.last_segment {
         Some((base, first_append)) if base == last.base => first_append,
         // The segment may have been started by a previous process.
         _ => times(partition, last.base).await.first_append.unwrap_or(now),
     };
     known.last_segment = Some((last.base, first_append));
-    if rolling.is_due(partition.id(), last.base, first_append, now) {
-        partition.roll().await;
+    if !rolling.is_due(partition.id(), last.base, first_append, now) {
+        return Some(rolling.deadline(partition.id(), last.base, first_append));
     }
+    partition.roll().await;
+    None
 }
 
 pub(crate) async fn times(partition: &Partition, base: Offset) -> SegmentTimes {

@@ -4,6 +4,7 @@
 //! - [`partition`]: one replica: its lock, log completions and waiting requests.
 //! - [`table`]: all replicas by log id. Opens them, assigns their roles and deletes them as the metadata specifies.
 //! - `gathering`: one write for the batches of several requests.
+//! - `lists`: the replicas that need attention.
 //! - [`recovery`]: recovers a log.
 //! - [`second_logs`]: shadows, and moves to another storage engine.
 //! - [`throttle`]: limits the rate of replicas that catch up.
@@ -17,6 +18,7 @@ pub mod compaction;
 #[cfg(test)]
 pub(crate) mod failing;
 pub(crate) mod gathering;
+mod lists;
 pub mod maintenance;
 pub mod partition;
 pub mod recovery;

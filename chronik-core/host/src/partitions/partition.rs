@@ -15,6 +15,7 @@
 //! - [`compacting`]: what compaction needs.
 //! - [`turns`]: the order of transactional batches while their transaction is being verified.
 //! - [`completions`]: the queue of the log's completions.
+//! - [`listing`]: the lists and totals of the node.
 //! - [`mirrored`]: batches of another cluster, and the records that a return needs.
 //! - [`receiving`]: sealed segments that a follower receives as files.
 //! - [`tier`]: the records in an object store.
@@ -25,6 +26,7 @@ mod appending;
 mod compacting;
 mod completions;
 mod effects;
+mod listing;
 mod mirrored;
 mod receiving;
 mod tier;
@@ -60,7 +62,7 @@ use chronik_core::partition::transactions::AbortedTransaction;
 use chronik_core::pending::Pending;
 use chronik_core::remote::Pointer;
 use chronik_core::replication::{Message, ReplicationChannel};
-use chronik_core::time::{Monotonic, Now, Timestamp};
+use chronik_core::time::{Monotonic, Now};
 use chronik_core::wal::{Chunk, ChunkInFiles, LogState, ReadRange, Wal, WalError};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -132,6 +134,9 @@ pub struct Partition {
     mirrored: Mutex<Option<MirroredLog>>,
     /// The log has refused records because there is no room.
     has_refused: AtomicBool,
+    /// The follower has not deleted what its leader has deleted.
+    has_trim_failed: AtomicBool,
+    listed: listing::Listed,
     /// The retention when the replica was created. The maintenance may look at it only after a change.
     pub(crate) first_limits: OnceLock<[Retention; 2]>,
 }
@@ -195,6 +200,8 @@ impl Partition {
             is_tiered: AtomicBool::new(false),
             mirrored: Mutex::default(),
             has_refused: AtomicBool::new(false),
+            has_trim_failed: AtomicBool::new(false),
+            listed: Default::default(),
             first_limits: OnceLock::new(),
         });
         partition.note_durability(durability, flush);
@@ -288,7 +295,7 @@ impl Partition {
     pub fn stay_offline(&self, until: OfflineUntil) {
         let mut driver = lock(&self.driver);
         driver.stay_offline(until);
-        self.may_be_offline.store(true, Ordering::Release);
+        self.list_as_offline();
     }
 
     /// The epoch that must end before this replica can have a role again.
@@ -363,6 +370,7 @@ impl Partition {
 
     /// Called under the driver's lock.
     fn observe(&self, driver: &PartitionDriver<Waiter>) {
+        self.update_lists(driver);
         if let Some(observer) = &self.observer {
             observer.changed(driver.status());
         }
@@ -399,10 +407,6 @@ impl Partition {
         self.change(|driver, now| driver.set_throttled(epoch, throttled, now));
     }
 
-    pub fn expire_producers(&self, horizon: Timestamp, count_max: usize) {
-        lock(&self.driver).expire_producers(horizon, count_max);
-    }
-
     pub fn session_up(self: &Arc<Self>, peer: NodeId) {
         self.change(|driver, now| driver.session_up(peer, now));
     }
@@ -413,12 +417,12 @@ impl Partition {
 
     /// Handles a message of another replica.
     pub fn received(self: &Arc<Self>, from: NodeId, message: Message) {
-        let brings_records = matches!(&message, Message::Records(records) if !records.batches.is_empty());
+        let mut record_bytes = 0;
         let now = self.context.runtime.now();
         if let Message::Records(records) = &message {
             self.ack_sampler.received(now.monotonic, &records.batches);
             let bytes: usize = records.batches.iter().map(|batch| batch.header.size_bytes()).sum();
-            self.uncheckpointed_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+            record_bytes = bytes as u64;
         }
         let round_trip =
             matches!(message, Message::Progress(_)).then(|| self.context.channel.round_trip(from)).flatten();
@@ -428,7 +432,8 @@ impl Partition {
             }
             driver.received(from, message, now);
         });
-        if brings_records {
+        if record_bytes > 0 {
+            self.add_uncheckpointed(record_bytes);
             self.write();
             if self.ack_sampler.awaits_frame() {
                 // An engine that writes synchronously reports no completion.

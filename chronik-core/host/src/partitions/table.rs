@@ -45,6 +45,8 @@ use std::time::Duration;
 
 /// Logs that are opened concurrently: enough to keep a disk busy, and few enough to bound memory during recovery.
 const OPENING_MAX: usize = 32;
+/// Logs that save their checkpoints concurrently at a stop, so that they share syncs.
+const STOPPING_MAX: usize = 256;
 /// Time between two messages about the progress. Many large logs take minutes after a crash.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
@@ -321,7 +323,7 @@ impl PartitionTable {
 
     /// Adds a replica with its opened log, and closes the replica whose log had failed.
     fn add_opened(&self, id: LogId, opened: Opened) {
-        let Opened { wanted, log, recovered, offline_until } = opened;
+        let Opened { wanted, log, recovered, replayed_bytes, offline_until } = opened;
         lock(&self.unopened).remove(&id);
         lock(&self.retries).forget(id);
         self.kept.forget(id);
@@ -342,6 +344,7 @@ impl PartitionTable {
         let mut replicas = self.replicas.write().unwrap_or_else(PoisonError::into_inner);
         let topic = (topic, storage, metrics);
         let partition = Partition::open(id, topic, log, recovered, role_change, known, context);
+        partition.add_uncheckpointed(replayed_bytes);
         partition.set_marks(wanted.marks);
         partition.set_tier(wanted.tier);
         partition.set_mirrored(wanted.mirrored);
@@ -412,8 +415,9 @@ impl PartitionTable {
     /// Logs that have failed or could not be opened, ordered by id. The controller uses them to choose leaders.
     pub fn offline(&self) -> Vec<LogId> {
         let mut offline: BTreeSet<LogId> = lock(&self.unopened).keys().copied().collect();
-        let replicas = self.replicas.read().unwrap_or_else(PoisonError::into_inner);
-        offline.extend(replicas.values().filter(|partition| partition.is_offline()).map(|partition| partition.id()));
+        offline.extend(
+            self.may_be_offline().iter().filter(|partition| partition.is_offline()).map(|partition| partition.id()),
+        );
         offline.into_iter().collect()
     }
 
@@ -424,8 +428,7 @@ impl PartitionTable {
 
     /// Replicas whose log has failed, or that are still offline after their log was reopened.
     fn may_be_offline(&self) -> Vec<Arc<Partition>> {
-        let replicas = self.replicas.read().unwrap_or_else(PoisonError::into_inner);
-        replicas.values().filter(|partition| partition.may_be_offline()).cloned().collect()
+        self.listed(&self.totals().offline, Partition::may_be_offline)
     }
 
     /// Another replica is the leader, and this one is neither in sync nor eligible, and cannot become so while the
@@ -462,6 +465,8 @@ impl PartitionTable {
         lock(&self.wanted).remove(&id);
         lock(&self.retries).forget(id);
         self.second_logs.forget(id);
+        self.totals().refusing.remove(id);
+        self.totals().hiding.remove(id);
     }
 
     fn remove(&self, id: LogId) {
@@ -489,8 +494,8 @@ impl PartitionTable {
             self.is_stopping.store(true, Ordering::Relaxed);
             let _guard = self.assigning.lock().await;
             self.second_logs.forget_all();
-            self.mark(self.engines.to_mark(0), OPENING_MAX).await;
-            for partition in self.all() {
+            self.mark(self.engines.to_mark(0), STOPPING_MAX).await;
+            let save = |partition: Arc<Partition>| async move {
                 if partition.uncheckpointed_bytes() > 0
                     && let Err(failure) = partition.save_checkpoint().await
                 {
@@ -502,7 +507,8 @@ impl PartitionTable {
                         "no checkpoint was saved"
                     );
                 }
-            }
+            };
+            futures_util::stream::iter(self.all()).for_each_concurrent(STOPPING_MAX, save).await;
             self.engines.close().await
         })
     }

@@ -1,16 +1,44 @@
 //! The budgets and lists that all replicas of a node have together.
 
+use super::lists::List;
+use super::maintenance::Failures;
 use super::send_budget::Budget;
 use chronik_config::Config;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// The memory that one producer uses in one replica.
+const PRODUCER_BYTES: usize = 512;
+/// Producers that have been idle for this time are forgotten near the total. Clients retry a batch for 2 to 5 minutes.
+pub(super) const PRODUCER_IDLE_MIN: Duration = Duration::from_mins(15);
 
 pub struct Totals {
     pub(super) sending: Arc<Budget>,
+    pub(crate) producers: ProducerTotal,
+    /// The replicas that have changed since the maintenance has visited them.
+    pub(super) changed: List,
+    /// See [`chronik_core::driver::PartitionDriver::is_settled`].
+    pub(crate) unsettled: List,
+    /// The replicas that may be offline, that hide records, and whose logs have refused records for lack of room.
+    pub(super) offline: List,
+    pub(super) hiding: List,
+    pub(crate) refusing: List,
+    pub(crate) failures: Failures,
 }
 
 impl Totals {
     pub fn new(config: &Config) -> Self {
-        Self { sending: Arc::new(Budget::new(config.replication.memory_bytes.as_u64())) }
+        Self {
+            sending: Arc::new(Budget::new(config.replication.memory_bytes.as_u64())),
+            producers: ProducerTotal { count: 0.into(), bytes_max: config.limits.producers_memory_bytes.as_usize() },
+            changed: List::default(),
+            unsettled: List::default(),
+            offline: List::default(),
+            hiding: List::default(),
+            refusing: List::default(),
+            failures: Failures::default(),
+        }
     }
 
     /// The bytes of `replication.memory_bytes` that are in use.
@@ -22,5 +50,31 @@ impl Totals {
 impl Default for Totals {
     fn default() -> Self {
         Self::new(&Config::default())
+    }
+}
+
+/// The producers of all replicas. Followers, recovery and mirrors add to it without a limit.
+pub(crate) struct ProducerTotal {
+    count: AtomicUsize,
+    pub bytes_max: usize,
+}
+
+impl ProducerTotal {
+    pub(super) fn replace(&self, before: usize, now: usize) {
+        self.count.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.count.load(Ordering::Relaxed) * PRODUCER_BYTES
+    }
+
+    /// Idle producers are forgotten. That begins below the total, so that no producer is refused while there are idle ones.
+    pub(super) fn is_nearly_full(&self) -> bool {
+        self.bytes() >= self.bytes_max / 10 * 9
+    }
+
+    /// Leaders refuse new producers.
+    pub fn is_full(&self) -> bool {
+        self.bytes() >= self.bytes_max
     }
 }

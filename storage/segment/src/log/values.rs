@@ -6,6 +6,8 @@ use super::{Answer, SegmentLog};
 use crate::control::{Control, VALUES_BYTES_MAX};
 use crate::disk::Shortage;
 use crate::extent::TABLES_SINCE;
+use crate::index;
+use crate::segment::Segment;
 use crate::threads::Lane;
 use bytes::Bytes;
 use chronik_base::pending::{Done, Started};
@@ -114,6 +116,7 @@ impl SegmentLog {
             let answer = match stored {
                 Ok(()) => {
                     self.inner().values.stored = values;
+                    self.index_for_checkpoint();
                     Ok(())
                 }
                 Err(error) => match Shortage::of(&error) {
@@ -127,6 +130,18 @@ impl SegmentLog {
             };
             fitting.into_iter().for_each(|put| outcomes.other(put.done, answer.clone()));
             outcomes.deliver();
+        }
+    }
+
+    /// The broker stores a value so that the next start need not read the records. The engine should not read them either. An index
+    /// file is written whole, so it waits until the new data is larger than the file.
+    fn index_for_checkpoint(&self) {
+        let is_due = |last: &Segment| {
+            last.boundary.header - last.covered_bytes > index::file_bytes(last.covered_bytes).max(index::BLOCK_BYTES)
+        };
+        let is_due = self.inner().segments.back().is_some_and(is_due);
+        if is_due && self.is_usable() {
+            self.write_indexes();
         }
     }
 

@@ -209,3 +209,27 @@ fn a_read_takes_little_more_from_the_file_than_its_offsets_need() {
         check(&open());
     }
 }
+
+#[test]
+fn a_start_does_not_read_what_was_durable_when_a_value_was_stored() {
+    let read_after_kill = |stores_value: bool| {
+        let options = SegmentOptions { checkpoint_bytes: 64 << 20, write_ahead_bytes: 0, ..options() };
+        let bench = Bench::open_with(&SimDisk::default(), 1, options.clone()).expect("an empty disk is usable");
+        bench.log.segmented().expect("the engine has segments").set_segment_bytes(1 << 30);
+        while bench.log.state().bytes < 1 << 20 {
+            bench.fill(100);
+        }
+        bench.sync().expect("the disk works");
+        if stores_value {
+            let stored = Pending::start(|done| bench.log.meta_put(vec![("key".into(), Some("value".into()))], done));
+            bench.threads.drive(stored).expect("the disk works");
+        }
+        let disk = bench.disk.if_killed();
+        let before = disk.read_bytes();
+        let again = Bench::open_with(&disk, 1, options).expect("the log is intact");
+        assert_eq!(again.log.state().end, bench.log.state().end);
+        disk.read_bytes() - before
+    };
+    assert!(read_after_kill(false) >= 1 << 20);
+    assert!(read_after_kill(true) < 100 << 10);
+}

@@ -10,6 +10,9 @@ tests:
       - { series: 'chronik_under_min_isr_partitions{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_offline_partitions{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_stray_logs{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_maintenance_failing_partitions{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_producers_memory_bytes{job="chronik",instance="a"}', values: 96+0x30 }
+      - { series: 'chronik_producers_memory_limit_bytes{job="chronik",instance="a"}', values: 100+0x30 }
       - { series: 'chronik_unclean_leader_elections_total{job="chronik",instance="a"}', values: 0+1x30 }
       - { series: 'chronik_ready{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_storage_device_free_bytes{job="chronik",instance="a"}', values: 9+0x30 }
@@ -60,6 +63,8 @@ tests:
           - { labels: '{alertname="ChronikPartitionsUnwritable"}', value: 1 }
           - { labels: '{alertname="ChronikLogsFailed"}', value: 1 }
           - { labels: '{alertname="ChronikStrayLogs"}', value: 1 }
+          - { labels: '{alertname="ChronikMaintenanceFails"}', value: 1 }
+          - { labels: '{alertname="ChronikTooManyProducers"}', value: 1 }
           - { labels: '{alertname="ChronikUncleanElection"}', value: 1 }
           - { labels: '{alertname="ChronikNotReady"}', value: 1 }
           - { labels: '{alertname="ChronikDiskNearlyFull"}', value: 1 }
@@ -101,6 +106,9 @@ tests:
       - { series: 'chronik_under_min_isr_partitions{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_offline_partitions{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_stray_logs{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_maintenance_failing_partitions{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_producers_memory_bytes{job="chronik",instance="a"}', values: 91+0x30 }
+      - { series: 'chronik_producers_memory_limit_bytes{job="chronik",instance="a"}', values: 100+0x30 }
       - { series: 'chronik_unclean_leader_elections_total{job="chronik",instance="a"}', values: 3+0x30 }
       - { series: 'chronik_ready{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_storage_device_free_bytes{job="chronik",instance="a"}', values: 10+0x30 }

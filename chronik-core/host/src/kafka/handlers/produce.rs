@@ -382,6 +382,15 @@ fn append_one(
     now: Now,
 ) -> Result<Stored, PartitionError> {
     first_batches::check(broker, partition, batch.header(), now.monotonic)?;
+    let header = batch.header();
+    if broker.partitions.totals().producers.is_full()
+        && header.is_idempotent()
+        && !partition.knows_producer(header.producer_id)
+    {
+        // All clients retry this error. librdkafka gives up after THROTTLING_QUOTA_EXCEEDED.
+        let words = "the broker has no memory for a further producer: retry, or raise limits.producers_memory_bytes";
+        return Err(refused(broker, partition, header, PartitionError::new(ErrorCode::REQUEST_TIMED_OUT, words)));
+    }
     let appended = match partition.append_measured(measured, batch.clone(), options, now) {
         Err(AppendError::Log(Refused::Busy)) => {
             // Too many bytes are queued: write them and retry once.

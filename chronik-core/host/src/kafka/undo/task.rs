@@ -113,7 +113,10 @@ async fn hide(broker: &Broker) {
 
 /// The storage engines that have refused records since the last call.
 fn refusing_engines<'a>(broker: &Broker, image: &'a Image) -> BTreeSet<&'a str> {
-    let refusing = broker.partitions.all().into_iter().filter(|partition| partition.take_refusal());
+    let listed = broker.partitions.totals().refusing.take().into_iter();
+    let refusing = listed
+        .filter_map(|id| broker.partitions.get(id.topic, id.partition))
+        .filter(|partition| partition.take_refusal());
     refusing.filter_map(|partition| Some(image.topic_by_id(partition.id().topic)?.config.storage.as_str())).collect()
 }
 

@@ -4,7 +4,7 @@ use super::completions::WRITING;
 use super::{AckReceiver, Partition};
 use crate::partitions::ack_latency::{AckSampleSlot, AppendedBatch};
 use crate::runtime::lock;
-use chronik_core::batch::{CheckedBatch, Header};
+use chronik_core::batch::{CheckedBatch, HEADER_BYTES, Header};
 use chronik_core::driver::{AppendError, Found, Placed};
 use chronik_core::ids::{LeaderEpoch, ProducerId};
 use chronik_core::partition::leader::{Acks, Leader};
@@ -13,7 +13,6 @@ use chronik_core::partition::verification::VerificationToken;
 use chronik_core::time::Now;
 use chronik_core::wal::Refused;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 use tokio::sync::oneshot;
 
@@ -111,7 +110,7 @@ impl Partition {
     #[inline]
     pub(super) fn count_appended(&self, header: &Header) {
         let bytes = header.size_bytes() as u64;
-        self.uncheckpointed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.add_uncheckpointed(bytes);
         self.metrics.produced_batches.one();
         self.metrics.produced_bytes.add(bytes);
         self.traffic[0].add(bytes);
@@ -152,6 +151,7 @@ impl Partition {
             driver.append_marker(request, Some(sender), now)
         });
         let placed = placed.map_err(|why| self.refusal(why))?;
+        self.add_uncheckpointed(HEADER_BYTES as u64);
         Ok((placed, Some(receiver)))
     }
 

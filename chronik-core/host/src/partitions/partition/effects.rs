@@ -58,8 +58,9 @@ impl Partition {
                 HostEffect::Trim { upto } => {
                     let partition = self.clone();
                     self.context.runtime.spawn(async move {
-                        if let Err(cause) = partition.trim(upto).await {
-                            partition.warn(&cause, "failed to delete records that the leader has deleted");
+                        if partition.trim(upto).await.is_err() {
+                            // The maintenance repeats it, and reports the reason.
+                            partition.note_failed_trim();
                         }
                     });
                 }
@@ -69,7 +70,7 @@ impl Partition {
                     if is_damaged {
                         self.set_damaged();
                     }
-                    self.may_be_offline.store(true, Ordering::Release);
+                    self.list_as_offline();
                     let message = match is_damaged {
                         true => "the partition's log is damaged: this replica is offline",
                         false => {
@@ -103,7 +104,7 @@ impl Partition {
     }
 
     pub(super) fn report_no_room(&self) {
-        self.has_refused.store(true, Ordering::Relaxed);
+        self.context.totals.refusing.add_once(self.id, &self.has_refused);
         self.context.no_room.notify_one();
     }
 }

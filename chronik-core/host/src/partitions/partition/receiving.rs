@@ -8,7 +8,6 @@ use chronik_core::pending::Pending;
 use chronik_core::replication::FilePart;
 use chronik_core::wal::{Cause, IncomingFile, Wal, WalError};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 pub(super) type Incoming = Option<Box<dyn IncomingFile>>;
 
@@ -49,7 +48,7 @@ impl Partition {
         match installed.await {
             Ok(end) => {
                 let bytes = self.log.state().bytes.saturating_sub(before.bytes);
-                self.uncheckpointed_bytes.fetch_add(bytes, Ordering::Relaxed);
+                self.add_uncheckpointed(bytes);
                 tracing::info!(
                     topic = self.topic,
                     partition = self.id.partition,

@@ -78,7 +78,9 @@ impl Partition {
             Cut::All { start, .. } => Pending::start(|done| log.reset(start, done)),
         };
         cut.await.map_err(RecoverError::Log)?;
-        recovery::recover(log).await.map(|recovering| recovering.finish(self.context.runtime.wall()))
+        let recovering = recovery::recover(log).await?;
+        self.add_uncheckpointed(recovering.replayed_bytes().saturating_sub(self.uncheckpointed_bytes()));
+        Ok(recovering.finish(self.context.runtime.wall()))
     }
 
     /// After a compaction, a batch without records may stand for several batches of the leader. If the log must be
@@ -137,14 +139,15 @@ impl Partition {
     /// truncation.
     pub async fn save_checkpoint(&self) -> Result<bool, WalError> {
         let _guard = self.saving.lock().await;
+        let covered = self.uncheckpointed_bytes();
         let Some(checkpoint) = lock(&self.driver).checkpoint() else { return Ok(false) };
         let upto = checkpoint.upto;
         let checkpoint = checkpoint.encode();
-        self.uncheckpointed_bytes.store(0, Ordering::Relaxed);
         // Sync first: the log must contain all records that the checkpoint covers.
         Pending::start(|done| self.log.sync(upto, done)).await?;
         let entries = vec![(META_KEY.to_owned(), Some(Bytes::from(checkpoint)))];
         Pending::start(|done| self.log.meta_put(entries, done)).await?;
+        self.uncheckpointed_bytes.fetch_sub(covered, Ordering::Relaxed);
         Ok(true)
     }
 
@@ -159,6 +162,14 @@ impl Partition {
     /// Bytes appended since the last checkpoint.
     pub fn uncheckpointed_bytes(&self) -> u64 {
         self.uncheckpointed_bytes.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(in crate::partitions) fn add_uncheckpointed(&self, bytes: u64) {
+        if bytes > 0 {
+            self.uncheckpointed_bytes.fetch_add(bytes, Ordering::SeqCst);
+            self.wake_maintenance();
+        }
     }
 
     /// Starts a new segment with the next append.

@@ -17,8 +17,13 @@ impl Partition {
         let before = std::mem::replace(&mut *lock(&self.marks), marks);
         self.hides.store(marks.hidden.is_some(), Ordering::Release);
         if before.hidden != marks.hidden {
+            self.context.totals.hiding.add(self.id);
             self.wake_watchers();
         }
+    }
+
+    pub(in crate::partitions) fn hides(&self) -> bool {
+        self.hides.load(Ordering::Acquire)
     }
 
     /// The status for clients: the log starts after the hidden records.

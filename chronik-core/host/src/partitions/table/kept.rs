@@ -205,7 +205,7 @@ impl PartitionTable {
             *all.entry(storage.to_owned()).or_default().entry(id.topic).or_default() += bytes;
         };
         lock(&self.kept.logs).iter().for_each(|(id, log)| add(&log.storage, *id, lock(&log.known).bytes));
-        for partition in self.all() {
+        for partition in self.listed(&self.totals().hiding, Partition::hides) {
             if let bytes @ 1.. = partition.hidden_bytes()
                 && let Some(wanted) = lock(&self.wanted).get(&partition.id())
             {

@@ -29,6 +29,8 @@ pub(super) struct Opened {
     pub wanted: Assignment,
     pub log: Arc<dyn Wal>,
     pub recovered: Recovered,
+    /// The next start would read them again without a new checkpoint.
+    pub replayed_bytes: u64,
     pub offline_until: Option<OfflineUntil>,
 }
 
@@ -105,7 +107,11 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
         Err(source) => return Err(OpenError::Engine { topic, index, source }),
     };
     match recovery::recover(&log).await {
-        Ok(recovering) => Ok(Opened { wanted, log, recovered: recovering.finish(now), offline_until: None }),
+        Ok(recovering) => {
+            // The stored checkpoint must show a loss until that is reported.
+            let replayed_bytes = if recovering.is_damaged() { 0 } else { recovering.replayed_bytes() };
+            Ok(Opened { wanted, log, recovered: recovering.finish(now), replayed_bytes, offline_until: None })
+        }
         Err(RecoverError::Log(source)) => Err(OpenError::Log { topic, index, source }),
         Err(RecoverError::NotBatches(what)) => Err(OpenError::NotBatches { topic, index, what }),
     }

@@ -32,7 +32,13 @@ impl PartitionTable {
             self.engines.processes.ended(&replica.storage).into_iter().for_each(|why| add(&replica, why, true));
         }
         let strays = self.engines.strays().into_iter().map(|(id, why)| (id.to_string(), why.to_string()));
-        LogFacts { refused, strays: strays.collect(), plugins: plugins.into_values().collect() }
+        LogFacts {
+            refused,
+            strays: strays.collect(),
+            plugins: plugins.into_values().collect(),
+            unmaintained: self.totals().failures.lasting(self.runtime().monotonic()),
+            refuses_producers: self.totals().producers.is_full(),
+        }
     }
 
     /// The report on the shadow or the move of a topic. Refused replicas are among its failures.

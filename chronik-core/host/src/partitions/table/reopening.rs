@@ -119,7 +119,7 @@ impl Reopen {
             ),
         }
         let wanted = Assignment { role_change: first, ..wanted };
-        Ok(Opened { wanted, log: opened.log, recovered, offline_until })
+        Ok(Opened { wanted, recovered, offline_until, ..opened })
     }
 }
 

@@ -1,0 +1,50 @@
+//! Lists of the replicas that need attention, so that no periodic task visits the others.
+
+use super::{Partition, PartitionTable};
+use crate::runtime::lock;
+use chronik_core::ids::LogId;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+/// Has at most one entry for each replica. Its lock is held with no other one.
+#[derive(Default)]
+pub(crate) struct List(Mutex<BTreeSet<LogId>>);
+
+impl List {
+    pub fn add(&self, id: LogId) {
+        lock(&self.0).insert(id);
+    }
+
+    /// Adds a replica unless its flag is set. Whoever takes the replica clears the flag.
+    #[inline]
+    pub fn add_once(&self, id: LogId, is_listed: &AtomicBool) {
+        if !is_listed.load(Ordering::SeqCst) && !is_listed.swap(true, Ordering::SeqCst) {
+            self.add(id);
+        }
+    }
+
+    pub fn remove(&self, id: LogId) {
+        lock(&self.0).remove(&id);
+    }
+
+    pub fn take(&self) -> BTreeSet<LogId> {
+        std::mem::take(&mut *lock(&self.0))
+    }
+}
+
+impl PartitionTable {
+    /// The listed replicas for which `holds`. Removes the others. A replica must be added after `holds` has become true.
+    pub(crate) fn listed(&self, list: &List, holds: impl Fn(&Partition) -> bool) -> Vec<Arc<Partition>> {
+        let find = |id: LogId| self.get(id.topic, id.partition).filter(|partition| holds(partition));
+        let find_or_remove = |id| {
+            find(id).or_else(|| {
+                list.remove(id);
+                // It may have been added in between.
+                find(id).inspect(|_| list.add(id))
+            })
+        };
+        let ids = lock(&list.0).clone();
+        ids.into_iter().filter_map(find_or_remove).collect()
+    }
+}

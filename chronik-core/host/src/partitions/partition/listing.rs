@@ -1,0 +1,93 @@
+//! Enters a replica in the lists and totals of its node.
+
+use super::{Partition, Waiter};
+use crate::runtime::lock;
+use chronik_core::driver::PartitionDriver;
+use chronik_core::ids::Offset;
+use chronik_core::time::Timestamp;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+#[derive(Default)]
+pub(super) struct Listed {
+    as_changed: AtomicBool,
+    as_unsettled: AtomicBool,
+    /// Its part of the node's producers. Changed under the driver's lock.
+    producers: AtomicUsize,
+}
+
+impl Partition {
+    /// Called under the driver's lock after each change. A busy replica takes a list's lock once for each round of that list.
+    pub(super) fn update_lists(&self, driver: &PartitionDriver<Waiter>) {
+        self.wake_maintenance();
+        if !self.listed.as_unsettled.load(Ordering::Relaxed) && !driver.is_settled() {
+            self.context.totals.unsettled.add_once(self.id, &self.listed.as_unsettled);
+        }
+        self.count_producers(driver);
+    }
+
+    fn count_producers(&self, driver: &PartitionDriver<Waiter>) {
+        let count = if self.is_closed() { 0 } else { driver.producers().len() };
+        if self.listed.producers.load(Ordering::Relaxed) != count {
+            self.context.totals.producers.replace(self.listed.producers.swap(count, Ordering::Relaxed), count);
+        }
+    }
+
+    /// Ends a check of the in-sync set. The replica is listed again, unless it is settled.
+    pub(crate) fn end_in_sync_check(&self) {
+        let mut driver = lock(&self.driver);
+        let is_settled = driver.pause_in_sync_checks();
+        self.listed.as_unsettled.store(!is_settled, Ordering::Relaxed);
+        if !is_settled {
+            self.context.totals.unsettled.add(self.id);
+        }
+    }
+
+    /// The maintenance visits this replica in its next round.
+    pub(crate) fn wake_maintenance(&self) {
+        self.context.totals.changed.add_once(self.id, &self.listed.as_changed);
+    }
+
+    /// Later changes cause another visit.
+    pub(in crate::partitions) fn begin_maintenance(&self) {
+        self.listed.as_changed.store(false, Ordering::SeqCst);
+    }
+
+    pub(super) fn list_as_offline(&self) {
+        self.may_be_offline.store(true, Ordering::Release);
+        self.context.totals.offline.add(self.id);
+    }
+
+    pub fn expire_producers(&self, horizon: Timestamp, count_max: usize) {
+        self.remove_producers(|driver| driver.expire_producers(horizon, count_max));
+    }
+
+    /// See [`chronik_core::partition::producers::Producers::evict`].
+    pub(in crate::partitions) fn evict_producers(&self, horizon: Timestamp) {
+        self.remove_producers(|driver| driver.evict_producers(horizon));
+    }
+
+    fn remove_producers(&self, remove: impl FnOnce(&mut PartitionDriver<Waiter>)) {
+        let mut driver = lock(&self.driver);
+        let before = driver.producers().len();
+        remove(&mut driver);
+        // Without a new checkpoint, they would return at the next start.
+        self.add_uncheckpointed((before - driver.producers().len()) as u64);
+        self.count_producers(&driver);
+    }
+
+    /// The earliest last append of the producers without an open transaction.
+    pub(in crate::partitions) fn oldest_producer(&self) -> Option<Timestamp> {
+        let driver = lock(&self.driver);
+        driver.producers().iter().filter(|(_, it)| it.open.is_none()).map(|(_, it)| it.last_seen).min()
+    }
+
+    /// The leader's log start, if this follower has failed to delete the records below it.
+    pub(in crate::partitions) fn take_failed_trim(&self) -> Option<Offset> {
+        self.has_trim_failed.swap(false, Ordering::SeqCst).then(|| lock(&self.driver).follower()?.wanted_start())?
+    }
+
+    pub(in crate::partitions) fn note_failed_trim(&self) {
+        self.has_trim_failed.store(true, Ordering::SeqCst);
+        self.wake_maintenance();
+    }
+}

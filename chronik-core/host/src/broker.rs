@@ -129,12 +129,12 @@ impl ReplicaManager {
             }
         }
         self.partitions.keep(kept, self.is_alone).await;
-        self.delete_logs(&topic.name, &topic.config.storage, moved).await;
+        self.delete_logs(&topic.config.storage, moved).await;
     }
 
     /// Deletes the logs of a topic whose deletion is final, and what the coordinators know of it.
     async fn delete(&self, image: &Image, topic: &Topic) {
-        self.delete_logs(&topic.name, &topic.config.storage, logs(topic).collect()).await;
+        self.delete_logs(&topic.config.storage, logs(topic).collect()).await;
         if let Some(groups) = self.groups.get() {
             if topic.undo.deleted.is_none() {
                 groups.topic_deleted(&topic.name, topic.id);
@@ -151,13 +151,13 @@ impl ReplicaManager {
         }
     }
 
-    async fn delete_logs(&self, topic: &str, storage: &str, logs: Vec<LogId>) {
-        if let Err(failure) = self.partitions.delete(storage, logs).await {
-            tracing::error!(
-                topic,
-                error = &failure as &dyn std::error::Error,
-                "a log that was deleted or moved to other nodes could not be removed: its space is freed later"
-            );
+    async fn delete_logs(&self, storage: &str, logs: Vec<LogId>) {
+        if !logs.is_empty() {
+            self.partitions.delete_soon(storage, logs).await;
+        }
+        // A single broker has no change of a leader that would wait.
+        if self.is_alone {
+            self.partitions.wait_for_backlog().await;
         }
     }
 
@@ -165,7 +165,7 @@ impl ReplicaManager {
     /// this node. No listener sees the changes in between.
     async fn delete_former(&self, image: &Image) {
         for former in self.partitions.assigned(|log| image.replica_of(self.node, log).is_none()) {
-            self.delete_logs(&former.topic, &former.storage, vec![former.id]).await;
+            self.delete_logs(&former.storage, vec![former.id]).await;
             if image.topic(&former.topic).is_none() {
                 self.metrics.forget_topic(&former.topic);
             }
@@ -275,6 +275,7 @@ impl MetadataListener for ReplicaManager {
             tracing::warn!("--serve-copy {topic} has no effect: there is no such topic");
         }
         self.delete_former(image).await;
+        self.partitions.wait_for_backlog().await;
         engines.find_unnamed().await;
         self.partitions.settle_unnamed().await;
         // The coordinators start with their logs.
@@ -338,13 +339,15 @@ impl MetadataListener for ReplicaManager {
                 | Change::ProducerIds => {}
             }
         }
-        let new: Vec<LogId> = assigned.keys().copied().filter(|log| !self.partitions.is_assigned(*log)).collect();
-        self.assign(assigned.into_values().collect()).await;
-        for log in new {
-            if let Some((replica, rules)) = self.partitions.get(log.topic, log.partition).zip(Rules::of(image, log)) {
-                replica.first_limits.get_or_init(|| rules.limits());
-            }
+        for log in assigned.keys().filter(|log| !self.partitions.is_assigned(**log)) {
+            Rules::of(image, *log).into_iter().for_each(|rules| self.partitions.set_first_limits(*log, rules.limits()));
         }
+        // The coordinators start with their logs.
+        let waits =
+            |it: &Assignment| self.is_alone || image.topic_by_id(it.id.topic).is_some_and(|it| has_coordinators(it));
+        let (awaited, others) = assigned.into_values().partition(waits);
+        self.partitions.assign_soon(others);
+        self.assign(awaited).await;
         if coordinators_moved {
             self.update_coordinators(image);
         }
@@ -352,6 +355,7 @@ impl MetadataListener for ReplicaManager {
 
     async fn published(&self, image: &Arc<Image>, delta: &Delta) {
         let (mut coordinators_left, mut restored) = (false, Vec::new());
+        let mut moved = BTreeMap::<&str, Vec<LogId>>::new();
         for change in &delta.changes {
             self.wake_maintenance(image, change);
             match change {
@@ -376,10 +380,13 @@ impl MetadataListener for ReplicaManager {
                         continue;
                     }
                     coordinators_left |= has_coordinators(of);
-                    self.delete_logs(&of.name, &of.config.storage, vec![log]).await;
+                    moved.entry(&of.config.storage).or_default().push(log);
                 }
                 _ => {}
             }
+        }
+        for (storage, logs) in moved {
+            self.delete_logs(storage, logs).await;
         }
         // After the deletions: the offsets of a replaced topic must make room.
         if let Some(groups) = self.groups.get() {
@@ -388,6 +395,10 @@ impl MetadataListener for ReplicaManager {
         if coordinators_left {
             self.update_coordinators(image);
         }
+    }
+
+    async fn wait_for_logs(&self) {
+        self.partitions.wait_for_backlog().await;
     }
 }
 

@@ -55,6 +55,8 @@ const CREDIT_REPORT_BYTES: u64 = CREDIT_BYTES / 4;
 /// Delay before a follower attaches again to a leader that was not ready. The leader's metadata is rarely further
 /// behind.
 pub const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// A leader that creates thousands of logs takes seconds. The delay then grows to a quarter of the time waited, and at most to this.
+const ATTACH_RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
 /// Delay before appending again after the log has refused an append. Usually the disk is full, and space must be freed.
 pub const APPEND_RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -150,6 +152,8 @@ pub struct Follower {
     cut_at: Option<Offset>,
     /// The log has refused an append: after the truncation, the follower waits until then.
     pause_until: Option<Monotonic>,
+    /// The first failed attempt to attach since the last stream.
+    waits_since: Option<Monotonic>,
     producers: Producers,
     epochs: Epochs,
     /// Total bytes that the leader may send since the follower attached.
@@ -200,6 +204,7 @@ impl Follower {
             trim_asked: Offset::ZERO,
             cut_at: None,
             pause_until: None,
+            waits_since: None,
             producers: Producers::default(),
             epochs: Epochs::default(),
             credit_bytes: 0,
@@ -441,6 +446,7 @@ impl Follower {
         match answer {
             Attached::Stream { epoch, high_watermark } if epoch == self.epoch => {
                 self.phase = Phase::Streaming;
+                self.waits_since = None;
                 if self.leader_may_lack_committed() {
                     // A leader whose log this replica never matched may have discarded records that are committed here,
                     // even if the current leader has them again. So this leader decides what is committed.
@@ -636,7 +642,9 @@ impl Follower {
 
     fn wait(&mut self, now: Now) {
         self.discard_file();
-        self.phase = Phase::Waiting { until: now.monotonic + ATTACH_RETRY_DELAY };
+        let waited = now.monotonic.0.saturating_sub(self.waits_since.get_or_insert(now.monotonic).0);
+        self.phase =
+            Phase::Waiting { until: now.monotonic + (waited / 4).clamp(ATTACH_RETRY_DELAY, ATTACH_RETRY_DELAY_MAX) };
     }
 
     /// Whether the leader may lack records that are committed here. This is settled if the log has records of the

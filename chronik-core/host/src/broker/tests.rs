@@ -130,6 +130,7 @@ impl Cluster {
         let image = Arc::new(self.image.clone());
         node.applied(&image, &delta).await;
         node.published(&image, &delta).await;
+        node.wait_for_logs().await;
     }
 
     /// Writes a log while the node is down. It has this many records, and this role in a move.
@@ -220,6 +221,24 @@ async fn a_replica_that_has_left_and_returned_unseen_begins_empty() {
         stop(node).await;
         assert_eq!(end(&cluster.start().await), Some(Offset(1)), "the new copy continues after a restart");
     }
+}
+
+/// With one thread, the background task cannot run between the two changes.
+#[tokio::test]
+async fn changes_do_not_wait_for_the_disk_and_a_log_is_deleted_before_it_is_created_again() {
+    let mut cluster = Cluster::new(&[2, 1]);
+    let node = cluster.start().await;
+    add_record(&node).await;
+    for replicas in [&[2][..], &[2, 1]] {
+        let (delta, image) = (cluster.reassign(replicas), Arc::new(cluster.image.clone()));
+        node.applied(&image, &delta).await;
+        node.published(&image, &delta).await;
+        assert!(end(&node).is_none() && cluster.has("segment", ""));
+    }
+    assert!(node.partitions.is_being_opened(LOG));
+    node.wait_for_logs().await;
+    assert!(end(&node) == Some(Offset(0)) && !cluster.has("segment", ".damaged"));
+    add_record(&node).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,10 +3,14 @@
 //! Listeners may take long, for example to open or truncate logs. So they run in a task of the runtime that serves
 //! clients, one update after the other, while the Raft thread continues. **Bounded**: if the task falls behind, updates
 //! are merged into one with the newest image.
+//!
+//! A new topic is published when its logs exist, and a deletion is answered when they are gone. Both waits end as soon as another kind
+//! of change is queued, such as a new leader.
 
 use crate::metadata::MetadataListener;
 use crate::metadata::writer::{Outcome, Proposal};
 use crate::runtime::watch;
+use chronik_core::ids::Offset;
 use chronik_core::metadata::{Change, Delta, Image};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -33,24 +37,31 @@ pub struct Publisher {
     items: mpsc::Sender<Item>,
     pending: Option<Update>,
     images: watch::Receiver<Arc<Image>>,
+    /// The position after the last change that must not wait for logs.
+    urgent: watch::Sender<Offset>,
 }
 
 /// The task that calls the listeners.
 pub struct PublisherTask {
     items: mpsc::Receiver<Item>,
     publish: watch::Sender<Arc<Image>>,
+    urgent: watch::Receiver<Offset>,
 }
 
 /// Creates both halves, with an initial image.
 pub fn channel(image: Arc<Image>) -> (Publisher, PublisherTask, watch::Receiver<Arc<Image>>) {
     let (sender, items) = mpsc::channel(UPDATES_MAX);
     let (publish, images) = watch::channel(image);
-    let publisher = Publisher { items: sender, pending: None, images: images.clone() };
-    (publisher, PublisherTask { items, publish }, images)
+    let (urgent, last_urgent) = watch::channel(Offset::ZERO);
+    let publisher = Publisher { items: sender, pending: None, images: images.clone(), urgent };
+    (publisher, PublisherTask { items, publish, urgent: last_urgent }, images)
 }
 
 impl Publisher {
     pub fn push(&mut self, update: Update) {
+        if !update.delta.changes.is_empty() && !may_wait_for_logs(&update.delta) {
+            self.urgent.send_replace(update.image.position().next);
+        }
         match &mut self.pending {
             Some(pending) => {
                 pending.image = update.image;
@@ -86,7 +97,29 @@ impl Publisher {
     }
 }
 
+/// Whether the change creates or deletes partitions, and changes no other one.
+fn may_wait_for_logs(delta: &Delta) -> bool {
+    let needs_disk =
+        |it: &Change| matches!(it, Change::PartitionAdded { .. } | Change::TopicDeleted(_) | Change::TopicErased(_));
+    delta.changes.iter().any(needs_disk)
+        && !delta.changes.iter().any(|it| matches!(it, Change::PartitionChanged { .. }))
+}
+
 impl PublisherTask {
+    async fn wait_for_logs(&mut self, listeners: &[Arc<dyn MetadataListener>], image: &Image, delta: &Delta) {
+        if !may_wait_for_logs(delta) {
+            return;
+        }
+        let position = image.position().next;
+        for listener in listeners {
+            tokio::select! {
+                biased;
+                () = listener.wait_for_logs() => {}
+                () = async { drop(self.urgent.wait_for(|urgent| *urgent >= position).await) } => return,
+            }
+        }
+    }
+
     /// Runs until the Raft thread has ended.
     pub fn run(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
@@ -105,12 +138,14 @@ impl PublisherTask {
                                 listener.applied(&image, &delta).await;
                             }
                         }
+                        self.wait_for_logs(&listeners, &image, &delta).await;
                         self.publish.send_replace(image.clone());
                         if !delta.changes.is_empty() {
                             for listener in &listeners {
                                 listener.published(&image, &delta).await;
                             }
                         }
+                        self.wait_for_logs(&listeners, &image, &delta).await;
                         answers.into_iter().for_each(|(proposal, outcome)| proposal.answer(outcome));
                     }
                 }
@@ -159,4 +194,41 @@ pub fn difference(before: &Image, after: &Image) -> Delta {
     ];
     changes.extend(others);
     Delta { changes }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_core::ids::{LeaderEpoch, TopicId};
+    use chronik_core::metadata::Position;
+
+    struct HungDisk;
+
+    #[async_trait::async_trait]
+    impl MetadataListener for HungDisk {
+        async fn begin(&self, _: &Arc<Image>) {}
+        async fn applied(&self, _: &Arc<Image>, _: &Delta) {}
+        async fn wait_for_logs(&self) {
+            std::future::pending().await
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn new_topics_wait_for_their_logs_until_a_leader_changes() {
+        let at = |next| {
+            Arc::new(Image::empty(Default::default()).at(Position { next: Offset(next), epoch: LeaderEpoch(1) }))
+        };
+        let (mut publisher, task, images) = channel(at(1));
+        tokio::spawn(task.run());
+        publisher.listen(Arc::new(HungDisk), oneshot::channel().0);
+        let (topic, partition) = (TopicId([7; 16]), 0);
+        let added = || Change::PartitionAdded { topic, partition };
+        for (next, change, published) in
+            [(2, added(), 1), (3, added(), 1), (4, Change::PartitionChanged { topic, partition }, 4), (5, added(), 4)]
+        {
+            publisher.push(Update { image: at(next), delta: Delta { changes: vec![change] }, answers: Vec::new() });
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            assert_eq!(images.borrow().position().next, Offset(published));
+        }
+    }
 }

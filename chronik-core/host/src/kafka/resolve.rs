@@ -73,6 +73,9 @@ pub fn replica(broker: &Broker, topic: &Topic, index: i32) -> Result<Arc<Replica
     match broker.partitions.get(topic.id, index) {
         Some(partition) if !partition.is_closed() => Ok(partition),
         None if broker.partitions.unchecked().is_some() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        None if broker.partitions.is_being_opened(LogId { topic: topic.id, partition: index }) => {
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        }
         // The log could not be opened. Clients retry this error; they would give up after "unknown topic".
         _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
     }

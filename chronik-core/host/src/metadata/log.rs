@@ -177,6 +177,10 @@ pub trait MetadataListener: Send + Sync {
     /// Called after the change was published, to close removed logs. Requests that use them then find the reason in the
     /// published image.
     async fn published(&self, _image: &Arc<Image>, _delta: &Delta) {}
+
+    /// Returns when the logs are created and deleted that the other calls have left to the background. The caller may stop waiting.
+    #[doc(hidden)]
+    async fn wait_for_logs(&self) {}
 }
 
 /// A handle on the metadata. Clones share the same state.

@@ -9,6 +9,7 @@
 //! **Sessions.** Each replica knows all sessions with other nodes from its creation: replicas are added and sessions
 //! are reported under the same lock.
 
+mod backlog;
 pub mod kept;
 pub mod marking;
 mod opening;
@@ -123,7 +124,9 @@ pub struct PartitionTable {
     /// Logs that the controller has recorded as offline on this broker.
     known_offline: Mutex<BTreeSet<LogId>>,
     retries: Mutex<Retries>,
-    /// Held while replicas are opened and get their roles, so that no log is opened twice.
+    backlog: Mutex<backlog::Backlog>,
+    backlog_ended: tokio::sync::Notify,
+    /// Held while logs are opened and deleted, so that no log is opened twice.
     assigning: tokio::sync::Mutex<()>,
     /// [`Self::assign_within`] has returned, and continues in the background.
     is_checking: AtomicBool,
@@ -149,6 +152,8 @@ impl PartitionTable {
             wanted: Mutex::default(),
             known_offline: Mutex::default(),
             retries: Mutex::default(),
+            backlog: Mutex::default(),
+            backlog_ended: tokio::sync::Notify::new(),
             assigning: tokio::sync::Mutex::default(),
             is_checking: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
@@ -215,51 +220,11 @@ impl PartitionTable {
         self.len() == 0
     }
 
-    /// Applies assignments: opens missing replicas, and gives roles to the others. Returns the failures; replicas that
-    /// were opened stay open. Only the last assignment of a replica counts, since two replicas must not use the same
-    /// log.
-    pub async fn assign(&self, assignments: Vec<Assignment>) -> Vec<OpenError> {
-        // Changes of the metadata that concern no replica do not wait for the logs that are being opened.
-        if assignments.is_empty() {
-            return Vec::new();
-        }
-        let _guard = self.assigning.lock().await;
-        let mut waiting = Vec::new();
-        let latest: BTreeMap<LogId, Assignment> = assignments.into_iter().map(|wanted| (wanted.id, wanted)).collect();
-        for wanted in latest.into_values() {
-            lock(&self.wanted).insert(wanted.id, wanted.clone());
-            match self.get(wanted.id.topic, wanted.id.partition) {
-                Some(_) if !self.engines.is_own(wanted.id) => {
-                    self.remove(wanted.id);
-                    waiting.push((wanted, Opening::Existing));
-                }
-                Some(open) if open.is_damaged() && self.is_replaced(&wanted) => {
-                    waiting.push((wanted, Opening::Replace))
-                }
-                Some(open) => {
-                    self.second_logs.assign(&wanted, &open);
-                    open.set_marks(wanted.marks);
-                    open.set_tier(wanted.tier);
-                    open.set_mirrored(wanted.mirrored);
-                    apply_assignment(&open, wanted.role_change);
-                    open.abort_after_restore();
-                }
-                None => waiting.push((wanted, Opening::Existing)),
-            }
-        }
-        self.open(waiting).await
-    }
-
     /// Like [`Self::assign`], but logs the failures, and returns after `wait` if there are more logs than are opened at a
     /// time. Each of the remaining replicas is then served as soon as its log is checked.
     pub async fn assign_within(self: &Arc<Self>, assignments: Vec<Assignment>, wait: Option<Duration>) {
         let (table, wait) = (self.clone(), wait.filter(|_| assignments.len() > OPENING_MAX));
-        let mut assigning = Box::pin(async move {
-            for failure in table.assign(assignments).await {
-                // The other partitions are served. Clients of this one get a storage error until the cause is fixed.
-                tracing::error!(error = &failure as &dyn std::error::Error, "a partition is offline");
-            }
-        });
+        let mut assigning = Box::pin(async move { backlog::report(table.assign(assignments).await) });
         let Some(wait) = wait else { return assigning.await };
         if self.runtime().timeout(wait, &mut assigning).await.is_err() {
             self.is_checking.store(true, Ordering::Relaxed);
@@ -335,6 +300,7 @@ impl PartitionTable {
             );
             lock(&self.damaged).push(wanted.id);
         }
+        let mut backlog = lock(&self.backlog);
         let sessions = lock(&self.sessions);
         let Assignment { topic, storage, metrics, role_change, .. } = wanted.clone();
         let known = sessions.keys().copied().collect();
@@ -354,6 +320,8 @@ impl PartitionTable {
         drop(sessions);
         partition.abort_after_restore();
         self.second_logs.assign(&wanted, &partition);
+        self.catch_up(&mut backlog, &partition, &wanted);
+        drop(backlog);
         if let Some(previous) = previous {
             previous.close();
         }
@@ -442,28 +410,11 @@ impl PartitionTable {
         lock(&self.sessions).get(&peer).copied()
     }
 
-    /// Deletes replicas that the metadata has removed from this broker, with their logs. A log whose deletion
-    /// fails is deleted later.
-    pub async fn delete(&self, storage: &str, ids: impl IntoIterator<Item = LogId>) -> Result<(), LogError> {
-        // Wait for replicas that are being reopened: they would outlive their logs.
-        let _guard = self.assigning.lock().await;
-        let mut result = Ok(());
-        for id in ids {
-            self.remove(id);
-            self.unassign(id);
-            if let Some(kept) = self.kept.get(id) {
-                kept.abandon().await;
-            }
-            result = result.and(self.engines.delete(storage, id).await);
-            self.kept.forget(id);
-        }
-        result
-    }
-
     fn unassign(&self, id: LogId) {
         lock(&self.unopened).remove(&id);
         lock(&self.wanted).remove(&id);
         lock(&self.retries).forget(id);
+        lock(&self.backlog).first_limits.remove(&id);
         self.second_logs.forget(id);
         self.totals().refusing.remove(id);
         self.totals().hiding.remove(id);
@@ -494,6 +445,8 @@ impl PartitionTable {
             self.is_stopping.store(true, Ordering::Relaxed);
             let _guard = self.assigning.lock().await;
             self.second_logs.forget_all();
+            // The next start would keep those that have no marks yet.
+            self.delete_next(usize::MAX).await;
             self.mark(self.engines.to_mark(0), STOPPING_MAX).await;
             let save = |partition: Arc<Partition>| async move {
                 if partition.uncheckpointed_bytes() > 0
@@ -511,19 +464,5 @@ impl PartitionTable {
             futures_util::stream::iter(self.all()).for_each_concurrent(STOPPING_MAX, save).await;
             self.engines.close().await
         })
-    }
-}
-
-fn apply_assignment(partition: &Arc<Partition>, wanted: RoleChange) {
-    let membership = match &wanted.part {
-        Part::Lead { membership, .. } => Some((wanted.epoch, membership.clone())),
-        Part::Follow { .. } => None,
-    };
-    let RoleChange { epoch, durability, flush, throttled, .. } = wanted;
-    partition.become_role(wanted);
-    partition.set_durability(durability, flush);
-    partition.set_throttled(epoch, throttled);
-    if let Some((epoch, membership)) = membership {
-        partition.applied(epoch, membership);
     }
 }

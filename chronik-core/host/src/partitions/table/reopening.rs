@@ -8,7 +8,7 @@
 //! eligible.
 
 use super::opening::{Opened, Opening, open_existing};
-use super::{Assignment, OpenError, PartitionTable};
+use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
 use crate::engines::{Engines, LogError};
 use crate::metadata::MetadataLog;
 use crate::runtime::lock;
@@ -221,12 +221,14 @@ impl PartitionTable {
             self.may_be_offline().iter().filter(|partition| partition.has_failed()).map(|partition| partition.id()),
         );
         due.retain(|id| lock(&self.retries).is_due(*id, now));
-        if due.is_empty() {
-            return (0, Vec::new());
+        let (mut attempts, mut failures) = (0, Vec::new());
+        for round in due.chunks(OPENING_MAX) {
+            let _guard = self.assigning.lock().await;
+            let opening: Vec<_> = round.iter().filter_map(|id| self.opening(*id)).collect();
+            attempts += opening.len();
+            failures.extend(self.open(opening).await);
         }
-        let _guard = self.assigning.lock().await;
-        let opening: Vec<_> = due.into_iter().filter_map(|id| self.opening(id)).collect();
-        (opening.len(), self.open(opening).await)
+        (attempts, failures)
     }
 
     /// Replicas that need a new leader epoch before they can have a role again, with their current epoch.

@@ -1,0 +1,238 @@
+//! Applies assignments. Open replicas get their roles at once. In a cluster, logs are created and deleted in the background, so
+//! that the next change of a leader does not wait for them.
+//!
+//! The background task holds `assigning` for one round at a time. It opens a log with the latest assignment of its replica, and
+//! only after a queued deletion of the same log.
+
+use super::opening::Opening;
+use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
+use crate::engines::LogError;
+use crate::partitions::Partition;
+use crate::runtime::lock;
+use chronik_core::driver::{Part, RoleChange};
+use chronik_core::ids::LogId;
+use chronik_core::partition::retention::Retention;
+use futures_util::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Has at most one entry of each kind for a log. Its lock also makes it one step to read an assignment and to apply it.
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// The replicas whose latest assignment may need the disk.
+    to_assign: BTreeSet<LogId>,
+    /// The logs of former replicas, with their engines.
+    to_delete: BTreeMap<LogId, String>,
+    /// [`Partition::first_limits`] of the replicas that are not open yet.
+    pub first_limits: BTreeMap<LogId, [Retention; 2]>,
+    has_task: bool,
+}
+
+impl PartitionTable {
+    /// Applies assignments: opens missing replicas, and gives roles to the others. Returns the failures; replicas that
+    /// were opened stay open. Only the last assignment of a replica counts, since two replicas must not use the same
+    /// log.
+    pub async fn assign(&self, assignments: Vec<Assignment>) -> Vec<OpenError> {
+        let others = self.assign_to_open(assignments);
+        if others.is_empty() {
+            return Vec::new();
+        }
+        let _guard = self.assigning.lock().await;
+        self.assign_latest(others).await
+    }
+
+    /// Like [`Self::assign`], without waiting for the disk.
+    pub(crate) fn assign_soon(self: &Arc<Self>, assignments: Vec<Assignment>) {
+        let others = self.assign_to_open(assignments);
+        self.add_to_backlog(|backlog| backlog.to_assign.extend(others));
+    }
+
+    /// Stores the assignments, and applies those of working replicas. Returns the others.
+    fn assign_to_open(&self, assignments: Vec<Assignment>) -> Vec<LogId> {
+        let latest: BTreeMap<LogId, Assignment> = assignments.into_iter().map(|wanted| (wanted.id, wanted)).collect();
+        let mut others = Vec::new();
+        for (id, wanted) in latest {
+            let _in_order = lock(&self.backlog);
+            // Before the check: a log that fails later is reopened with this assignment.
+            lock(&self.wanted).insert(id, wanted.clone());
+            let open = self.get(id.topic, id.partition).filter(|_| self.engines.is_own(id));
+            others.extend(open.as_ref().is_none_or(|open| open.has_failed()).then_some(id));
+            open.into_iter().for_each(|open| self.apply(&open, wanted.clone()));
+        }
+        others
+    }
+
+    /// The caller holds `assigning`.
+    async fn assign_latest(&self, ids: Vec<LogId>) -> Vec<OpenError> {
+        self.delete_queued(&ids).await;
+        let mut waiting = Vec::new();
+        for id in ids {
+            let _in_order = lock(&self.backlog);
+            let Some(wanted) = lock(&self.wanted).get(&id).cloned() else { continue };
+            match self.get(id.topic, id.partition) {
+                Some(_) if !self.engines.is_own(id) => {
+                    self.remove(id);
+                    waiting.push((wanted, Opening::Existing));
+                }
+                Some(open) if open.is_damaged() && self.is_replaced(&wanted) => {
+                    waiting.push((wanted, Opening::Replace))
+                }
+                Some(open) => self.apply(&open, wanted),
+                None => waiting.push((wanted, Opening::Existing)),
+            }
+        }
+        self.open(waiting).await
+    }
+
+    /// Applies what has changed while the log of this replica was being opened.
+    pub(super) fn catch_up(&self, backlog: &mut Backlog, partition: &Arc<Partition>, opened_with: &Assignment) {
+        let id = partition.id();
+        if let Some(limits) = backlog.first_limits.remove(&id) {
+            partition.first_limits.get_or_init(|| limits);
+        }
+        let Some(latest) = lock(&self.wanted).get(&id).cloned() else { return };
+        if latest.segment_bytes != opened_with.segment_bytes {
+            partition.log().segmented().into_iter().for_each(|log| log.set_segment_bytes(latest.segment_bytes));
+        }
+        if backlog.to_assign.contains(&id) && self.engines.is_own(id) {
+            self.apply(partition, latest);
+        }
+    }
+
+    fn apply(&self, partition: &Arc<Partition>, wanted: Assignment) {
+        self.second_logs.assign(&wanted, partition);
+        partition.set_marks(wanted.marks);
+        partition.set_tier(wanted.tier);
+        partition.set_mirrored(wanted.mirrored);
+        let membership = match &wanted.role_change.part {
+            Part::Lead { membership, .. } => Some(membership.clone()),
+            Part::Follow { .. } => None,
+        };
+        let RoleChange { epoch, durability, flush, throttled, .. } = wanted.role_change;
+        partition.become_role(wanted.role_change);
+        partition.set_durability(durability, flush);
+        partition.set_throttled(epoch, throttled);
+        if let Some(membership) = membership {
+            partition.applied(epoch, membership);
+        }
+        partition.abort_after_restore();
+    }
+
+    /// Notes the retention of a replica that is about to be created.
+    pub(crate) fn set_first_limits(&self, id: LogId, limits: [Retention; 2]) {
+        lock(&self.backlog).first_limits.insert(id, limits);
+    }
+
+    /// Whether a replica that is not open may still be in the backlog.
+    pub(crate) fn is_being_opened(&self, id: LogId) -> bool {
+        let has_task = lock(&self.backlog).has_task;
+        has_task && self.is_assigned(id) && !lock(&self.unopened).contains_key(&id)
+    }
+
+    /// Deletes replicas that the metadata has removed from this broker, with their logs. A log whose deletion
+    /// fails is deleted later.
+    pub async fn delete(&self, storage: &str, ids: impl IntoIterator<Item = LogId>) -> Result<(), LogError> {
+        let ids = Vec::from_iter(ids);
+        let _guard = self.drop_replicas(&ids).await;
+        self.delete_logs(ids.into_iter().map(|id| (id, storage.to_owned())).collect()).await
+    }
+
+    /// Like [`Self::delete`], but only the replicas are gone on return.
+    pub(crate) async fn delete_soon(self: &Arc<Self>, storage: &str, ids: Vec<LogId>) {
+        let _guard = self.drop_replicas(&ids).await;
+        self.add_to_backlog(|backlog| backlog.to_delete.extend(ids.into_iter().map(|id| (id, storage.to_owned()))));
+    }
+
+    async fn drop_replicas(&self, ids: &[LogId]) -> tokio::sync::MutexGuard<'_, ()> {
+        // Wait for replicas that are being opened: they would outlive their logs.
+        let guard = self.assigning.lock().await;
+        for id in ids {
+            self.remove(*id);
+            self.unassign(*id);
+        }
+        guard
+    }
+
+    /// The caller holds `assigning`. Deletions at the same time share syncs.
+    async fn delete_logs(&self, logs: Vec<(LogId, String)>) -> Result<(), LogError> {
+        let mut result = Ok(());
+        for logs in logs.chunks(OPENING_MAX) {
+            let deleted = join_all(logs.iter().map(|(id, storage)| self.delete_log(storage, *id))).await;
+            result = result.and(deleted.into_iter().collect());
+        }
+        result
+    }
+
+    async fn delete_log(&self, storage: &str, id: LogId) -> Result<(), LogError> {
+        if let Some(kept) = self.kept.get(id) {
+            kept.abandon().await;
+        }
+        let deleted = self.engines.delete(storage, id).await;
+        self.kept.forget(id);
+        deleted
+    }
+
+    /// Carries out the queued deletions among these. The caller holds `assigning`.
+    async fn delete_queued(&self, ids: &[LogId]) {
+        let queued = ids.iter().filter_map(|id| lock(&self.backlog).to_delete.remove_entry(id)).collect();
+        if let Err(failure) = self.delete_logs(queued).await {
+            tracing::error!(
+                error = &failure as &dyn Error,
+                "a log that was deleted or moved to other nodes could not be removed: its space is freed later"
+            );
+        }
+    }
+
+    /// Carries out at most so many queued deletions. The caller holds `assigning`.
+    pub(super) async fn delete_next(&self, count: usize) {
+        let ids = Vec::from_iter(lock(&self.backlog).to_delete.keys().copied().take(count));
+        self.delete_queued(&ids).await;
+    }
+
+    fn add_to_backlog(self: &Arc<Self>, add: impl FnOnce(&mut Backlog)) {
+        let mut backlog = lock(&self.backlog);
+        add(&mut backlog);
+        if backlog.has_work() && !std::mem::replace(&mut backlog.has_task, true) {
+            self.runtime().spawn(self.clone().work_off());
+        }
+    }
+
+    async fn work_off(self: Arc<Self>) {
+        loop {
+            let _guard = self.assigning.lock().await;
+            let ids = {
+                let mut backlog = lock(&self.backlog);
+                backlog.has_task = backlog.has_work() && !self.is_stopping.load(Ordering::Relaxed);
+                if !backlog.has_task {
+                    return self.backlog_ended.notify_waiters();
+                }
+                std::iter::from_fn(|| backlog.to_assign.pop_first()).take(OPENING_MAX).collect()
+            };
+            self.delete_next(OPENING_MAX).await;
+            report(self.assign_latest(ids).await);
+        }
+    }
+
+    /// Returns when no log waits to be created or deleted.
+    pub(crate) async fn wait_for_backlog(&self) {
+        let ended = self.backlog_ended.notified();
+        if lock(&self.backlog).has_task {
+            ended.await;
+        }
+    }
+}
+
+impl Backlog {
+    fn has_work(&self) -> bool {
+        !self.to_assign.is_empty() || !self.to_delete.is_empty()
+    }
+}
+
+/// The other partitions are served. Clients of these get a storage error until the cause is fixed.
+pub(super) fn report(failures: Vec<OpenError>) {
+    for failure in failures {
+        tracing::error!(error = &failure as &dyn Error, "a partition is offline");
+    }
+}

@@ -6,6 +6,7 @@
 
 pub use crate::metadata::restoring::{RestoreError, check_is_free};
 
+use crate::engines::checkpoints::{WHOLE_BYTES_MAX, stand_in};
 use crate::metadata::restoring::{RestoringLog, append, sync};
 use bytes::Bytes;
 use chronik_core::batch::{Batch, EndMarker};
@@ -103,7 +104,9 @@ impl RestoredLog {
             Pending::start(|done| log.truncate_prefix(start, done)).await?;
         }
         (state.upto, state.high_watermark) = (log.state().end, log.state().end);
-        let checkpoint = vec![(META_KEY.to_owned(), Some(Bytes::from(state.encode())))];
+        // The first start rebuilds a large state from the records, all of which are there.
+        let whole = Some(Bytes::from(state.encode())).filter(|whole| whole.len() <= WHOLE_BYTES_MAX);
+        let checkpoint = vec![(META_KEY.to_owned(), Some(whole.unwrap_or_else(|| stand_in(&state))))];
         Pending::start(|done| log.meta_put(checkpoint, done)).await?;
         Pending::start(|done| log.close(done)).await?;
         Ok(markers.len())

@@ -10,7 +10,7 @@ mod remote;
 
 use super::controller::*;
 use super::features::LOG_FORMAT;
-use super::features::{OPERATIONS, SCHEMAS};
+use super::features::{CHECKPOINTS, OPERATIONS, SCHEMAS};
 use super::history::MARKS;
 use super::image::{ClusterDefaults, Image, Listener};
 use super::mirror::MIRROR;
@@ -44,7 +44,7 @@ impl Cluster {
     fn with_format_1(brokers: &[i32]) -> Self {
         Self::starting_with(
             brokers,
-            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE, MARKS, OPERATIONS, SCHEMAS, MIRROR].contains(&&*it.name)),
+            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE, MARKS, OPERATIONS, SCHEMAS, MIRROR, CHECKPOINTS].contains(&&*it.name)),
         )
     }
 

@@ -32,6 +32,9 @@ pub const LOG_FORMAT: &str = "chronik.log.format";
 pub const OPERATIONS: &str = "chronik.operations";
 /// The feature that enables the schema registry.
 pub const SCHEMAS: &str = "chronik.schemas";
+/// The feature that lets replicas store large checkpoints in parts.
+#[doc(hidden)]
+pub const CHECKPOINTS: &str = "chronik.checkpoints";
 /// The lowest `metadata.version` with the new consumer groups and configurations of groups.
 pub const GROUPS_SINCE: i16 = 34;
 
@@ -109,6 +112,13 @@ pub const FEATURES: &[Feature] = &[
     Feature { name: OPERATIONS, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "typed requests between nodes" },
     Feature { name: SCHEMAS, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "the schema registry" },
     Feature { name: MIRROR, min: 0, latest: 1, requires: GROUPS_SINCE, enables: "topics that follow another cluster" },
+    Feature {
+        name: CHECKPOINTS,
+        min: 0,
+        latest: 1,
+        requires: GROUPS_SINCE,
+        enables: "retention in partitions with many producers or aborted transactions",
+    },
 ];
 
 impl Feature {
@@ -118,7 +128,7 @@ impl Feature {
 
     /// Whether this level stays for good once it is finalized.
     pub fn is_permanent(&self, level: i16) -> bool {
-        (self.name == LOG_FORMAT && level > 1) || (self.name == MARKS && level > 0)
+        (self.name == LOG_FORMAT && level > 1) || ([MARKS, CHECKPOINTS].contains(&self.name) && level > 0)
     }
 }
 

@@ -12,7 +12,7 @@
 //! - [`stream`]: what the leader sends to one follower, and when.
 //! - [`recovery`]: rebuilds the state from the log after a restart.
 //! - [`retention`]: which segments are deleted.
-//! - [`checkpoint`]: the format in which the state is saved. `saving`: when it is saved.
+//! - [`checkpoint`]: the format in which the state is saved. `parts`: that of a large state. `saving`: when it is saved.
 //!
 //! [`crate::driver`] turns the decisions into calls on a log.
 
@@ -24,6 +24,8 @@ pub mod in_sync;
 pub mod leader;
 pub mod mirrored;
 mod overdraft;
+#[doc(hidden)]
+pub mod parts;
 pub mod producers;
 pub mod recovery;
 pub mod replicas;

@@ -289,6 +289,7 @@ impl Engines {
             }
         }
         result?;
+        self.delete_checkpoint_log(id).await;
         lock(&replica.mark).take();
         lock(&self.owner.unnamed).remove(&id);
         lock(&self.absent.doubtful).remove(&id);

@@ -8,10 +8,12 @@
 //! - [`paired_log`], [`pairing`]: a log that passes its changes to a second engine.
 //! - [`mark`]: which of a replica's logs has its records.
 //! - [`absent`]: replicas whose records may be in an engine that this process lacks.
+//! - [`checkpoints`]: the checkpoints of replicas, of any size.
 //! - [`later`]: engines that are added, and processes of engines that end, while the broker runs.
 //! - [`owner`], [`strays`]: whether a log belongs to a replica, and what becomes of the others.
 
 mod absent;
+pub(crate) mod checkpoints;
 mod later;
 mod logs;
 mod mark;
@@ -31,8 +33,9 @@ use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::engines::{Added, EngineTraits, StorageEngines};
 use chronik_core::metadata::log_marks::Stray;
 use chronik_core::metadata::second_engine::Shadow;
+use chronik_core::partition::parts::is_checkpoint_log;
 use chronik_core::wal::{EngineError, Survives, Usage, WalEngine};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicI16;
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -116,6 +119,9 @@ pub struct Engines {
     replicas: Mutex<BTreeMap<LogId, Arc<logs::Replica>>>,
     /// The format that the logs of replicas may use.
     format: AtomicI16,
+    /// The replicas that may have a checkpoint log.
+    checkpoint_logs: Mutex<BTreeSet<LogId>>,
+    whole_checkpoint_bytes_max: usize,
     owner: owner::Owner,
     absent: absent::Absent,
     pub orders: Orders,
@@ -180,6 +186,8 @@ impl Engines {
             metadata: engine,
             replicas: Mutex::default(),
             format: AtomicI16::new(0),
+            checkpoint_logs: Mutex::default(),
+            whole_checkpoint_bytes_max: checkpoints::WHOLE_BYTES_MAX,
             owner: owner::Owner::default(),
             absent: absent::Absent::default(),
             orders: Orders::default(),
@@ -227,7 +235,7 @@ impl Engines {
 
     /// Records the engine in which these logs were found at the start.
     pub fn set_found(&mut self, engine: &str, logs: impl IntoIterator<Item = LogId>) {
-        for log in logs {
+        for log in logs.into_iter().filter(|log| !is_checkpoint_log(*log)) {
             lock(&self.replica(log).kept_by).insert(engine.to_owned());
         }
     }

@@ -8,6 +8,7 @@ use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::history::Standing;
 use chronik_core::metadata::log_marks::{Stray, Verdict};
+use chronik_core::partition::parts::{counterpart, is_checkpoint_log};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions};
 
@@ -37,7 +38,9 @@ impl Engines {
                 Vec::new()
             });
             for id in logs.into_iter().filter(|id| id.topic != TopicId::METADATA) {
-                if image.replica_of(node, id).is_none() {
+                if is_checkpoint_log(id) {
+                    lock(&self.checkpoint_logs).insert(counterpart(id));
+                } else if image.replica_of(node, id).is_none() {
                     let (text, replica) = (id.to_string(), self.replica(id));
                     to_delete.retain(|ordered| **ordered != text);
                     lock(&replica.kept_by).insert(name.to_owned());
@@ -47,6 +50,14 @@ impl Engines {
                         *state = Unnamed::Removed;
                     }
                 }
+            }
+        }
+        // A crash has left these after their replicas' logs were deleted, unless an absent engine has those.
+        let mut left = lock(&self.checkpoint_logs).clone();
+        left.retain(|id| image.replica_of(node, *id).is_none() && !lock(&self.owner.unnamed).contains_key(id));
+        if lock(&self.absent.engines).is_empty() {
+            for id in left {
+                self.delete_checkpoint_log(id).await;
             }
         }
         for id in to_delete {
@@ -114,6 +125,9 @@ impl Engines {
                     tracing::info!(log = %id, engine = name, "the log of a former replica was deleted");
                 }
             }
+        }
+        if kept.is_none() {
+            self.delete_checkpoint_log(id).await;
         }
         let mut unnamed = lock(&self.owner.unnamed);
         match kept {

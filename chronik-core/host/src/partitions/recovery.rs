@@ -1,8 +1,7 @@
 //! Recovers a log, as [`chronik_core::partition::recovery`] requests.
 
-use bytes::Bytes;
+use crate::engines::checkpoints::Saved;
 use chronik_core::batch::{self, EndMarker, HEADER_BYTES, Header};
-use chronik_core::partition::checkpoint::META_KEY;
 use chronik_core::partition::recovery::Recovering;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{InFile, ReadRange, Wal, WalError};
@@ -25,12 +24,15 @@ pub enum RecoverError {
 
 /// Recovers a log from its checkpoint, or from its start if there is none.
 pub async fn recover(log: &Arc<dyn Wal>) -> Result<Recovering, RecoverError> {
-    let saved = Pending::start(|done| log.meta_get(META_KEY, done)).await.map_err(RecoverError::Log)?;
-    let state = log.state();
-    let mut recovering = Recovering::new(state, saved.as_deref());
+    recover_from(Saved { log: &**log, of: None }).await
+}
+
+pub(crate) async fn recover_from(saved: Saved<'_>) -> Result<Recovering, RecoverError> {
+    let checkpoint = saved.load().await.map_err(RecoverError::Log)?;
+    let (log, state) = (saved.log, saved.log.state());
+    let mut recovering = Recovering::new(state, checkpoint.as_deref());
     if let Some(replacement) = recovering.replacement() {
-        let entries = vec![(META_KEY.to_owned(), Some(Bytes::from(replacement.encode())))];
-        Pending::start(|done| log.meta_put(entries, done)).await.map_err(RecoverError::Log)?;
+        saved.store(replacement, Vec::new()).await.map_err(RecoverError::Log)?;
     }
     while let Some(from) = recovering.next_read() {
         let range = ReadRange { from, upto: state.end, max_bytes: READ_BYTES, min_one: true };

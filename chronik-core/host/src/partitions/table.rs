@@ -140,6 +140,7 @@ pub struct PartitionTable {
 
 impl PartitionTable {
     pub fn new(engines: Arc<Engines>, context: PartitionContext) -> Self {
+        context.totals.engines.get_or_init(|| Arc::downgrade(&engines));
         Self {
             second_logs: SecondLogs::new(engines.clone(), context.runtime.clone()),
             engines,

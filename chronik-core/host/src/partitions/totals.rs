@@ -3,9 +3,10 @@
 use super::lists::List;
 use super::maintenance::Failures;
 use super::send_budget::Budget;
+use crate::engines::Engines;
 use chronik_config::Config;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 /// The memory that one producer uses in one replica.
@@ -25,6 +26,8 @@ pub struct Totals {
     pub(super) hiding: List,
     pub(crate) refusing: List,
     pub(crate) failures: Failures,
+    /// For the checkpoint logs. Set by the table of the replicas.
+    pub(super) engines: OnceLock<Weak<Engines>>,
 }
 
 impl Totals {
@@ -38,6 +41,7 @@ impl Totals {
             hiding: List::default(),
             refusing: List::default(),
             failures: Failures::default(),
+            engines: OnceLock::new(),
         }
     }
 

@@ -39,7 +39,12 @@ impl SegmentLog {
         } else if run.bytes.len() > run_bytes_max {
             Some(Refused::TooLarge { max: run_bytes_max })
         } else {
-            match self.shared.space_budget.take(frame_bytes, self.id.topic == TopicId::METADATA) {
+            // Logs with negative partitions have the checkpoints that are needed before records are deleted.
+            match self
+                .shared
+                .space_budget
+                .take(frame_bytes, self.id.topic == TopicId::METADATA || self.id.partition < 0)
+            {
                 Ok(()) => None,
                 Err(NoSpace::Memory) => Some(Refused::Busy),
                 Err(NoSpace::Device) => {

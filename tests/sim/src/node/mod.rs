@@ -341,6 +341,9 @@ impl Node {
             records = Arc::new(SizedEngine { inner: records, node: context.node, sizes });
         }
         let mut engines = Engines::only(ENGINE, records);
+        if let Some(bytes) = settings.tiny_bytes {
+            engines.set_whole_checkpoint_bytes_max(bytes as usize / 4);
+        }
         engines.observer = Some(Box::new(RecordsObserver {
             reporter: context.reporter.clone(),
             logs: self.observer.logs.clone(),

@@ -1,13 +1,15 @@
 //! Truncating, trimming and rolling a partition's log, and the checkpoints that go with it.
 
 use super::Partition;
+use crate::engines::Engines;
+use crate::engines::checkpoints::Saved;
 use crate::partitions::recovery::{self, RecoverError};
 use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::compaction::{Progress, progress};
 use chronik_core::driver::Cut;
 use chronik_core::ids::Offset;
-use chronik_core::partition::checkpoint::META_KEY;
+use chronik_core::partition::checkpoint::Checkpoint;
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Cause, ReadRange, WalError};
@@ -60,17 +62,18 @@ impl Partition {
         let log = &self.log;
         self.truncations.fetch_add(1, Ordering::Release);
         let cut = self.at_boundary(cut).await;
-        let get = |key| Pending::start(|done| log.meta_get(key, done));
-        let mut entries = Vec::new();
-        if let Some(checkpoint) = cut.checkpoint(get(META_KEY).await.map_err(RecoverError::Log)?.as_deref()) {
-            entries.push((META_KEY.to_owned(), Some(Bytes::from(checkpoint.encode()))));
-        }
+        let engines = self.engines();
+        let (saved, mut entries) = (self.saved(engines.as_deref()), Vec::new());
+        let checkpoint = cut.checkpoint(saved.load().await.map_err(RecoverError::Log)?.as_deref());
         let (Cut::From(end) | Cut::All { start: end, .. }) = &cut;
-        let compacted = get(progress::META_KEY).await.map_err(RecoverError::Log)?;
+        let compacted =
+            Pending::start(|done| log.meta_get(progress::META_KEY, done)).await.map_err(RecoverError::Log)?;
         if let Some(progress) = Progress::cut(compacted.as_deref(), *end) {
             entries.push((progress::META_KEY.to_owned(), Some(Bytes::from(progress.encode()))));
         }
-        if !entries.is_empty() {
+        if let Some(checkpoint) = checkpoint {
+            saved.store(&checkpoint, entries).await.map_err(RecoverError::Log)?;
+        } else if !entries.is_empty() {
             Pending::start(|done| log.meta_put(entries, done)).await.map_err(RecoverError::Log)?;
         }
         let cut = match cut {
@@ -78,7 +81,7 @@ impl Partition {
             Cut::All { start, .. } => Pending::start(|done| log.reset(start, done)),
         };
         cut.await.map_err(RecoverError::Log)?;
-        let recovering = recovery::recover(log).await?;
+        let recovering = recovery::recover_from(saved).await?;
         self.add_uncheckpointed(recovering.replayed_bytes().saturating_sub(self.uncheckpointed_bytes()));
         Ok(recovering.finish(self.context.runtime.wall()))
     }
@@ -98,11 +101,26 @@ impl Partition {
 
     /// Deletes all records below `upto`. Saves a checkpoint first, since it contains state of the deleted records.
     pub async fn trim(self: &Arc<Self>, upto: Offset) -> Result<Offset, WalError> {
-        if !self.save_checkpoint().await? {
-            return Err(WalError::Failed(Cause::new(
+        match self.save_checkpoint().await {
+            Ok(true) => self.trim_saved(upto).await,
+            Ok(false) => Err(WalError::Failed(Cause::new(
                 "the log's state is unknown during a truncation, so nothing is deleted",
-            )));
+            ))),
+            // The records that the last checkpoint covers can still make room.
+            Err(WalError::Full) => {
+                let _guard = self.saving.lock().await;
+                let last = self.saved(self.engines().as_deref()).load().await?;
+                let covered = last.as_deref().and_then(Checkpoint::decode).map_or(Offset::ZERO, |last| last.upto);
+                if covered > self.log.state().start {
+                    self.trim_saved(upto.min(covered)).await?;
+                }
+                Some(self.log.state().start).filter(|start| *start >= upto).ok_or(WalError::Full)
+            }
+            Err(why) => Err(why),
         }
+    }
+
+    async fn trim_saved(self: &Arc<Self>, upto: Offset) -> Result<Offset, WalError> {
         let before = self.log.state().start;
         let trimmed = {
             let _serialised = lock(&self.driver);
@@ -141,14 +159,19 @@ impl Partition {
         let _guard = self.saving.lock().await;
         let covered = self.uncheckpointed_bytes();
         let Some(checkpoint) = lock(&self.driver).checkpoint() else { return Ok(false) };
-        let upto = checkpoint.upto;
-        let checkpoint = checkpoint.encode();
         // Sync first: the log must contain all records that the checkpoint covers.
-        Pending::start(|done| self.log.sync(upto, done)).await?;
-        let entries = vec![(META_KEY.to_owned(), Some(Bytes::from(checkpoint)))];
-        Pending::start(|done| self.log.meta_put(entries, done)).await?;
+        Pending::start(|done| self.log.sync(checkpoint.upto, done)).await?;
+        self.saved(self.engines().as_deref()).store(&checkpoint, Vec::new()).await?;
         self.uncheckpointed_bytes.fetch_sub(covered, Ordering::Relaxed);
         Ok(true)
+    }
+
+    pub(super) fn engines(&self) -> Option<Arc<Engines>> {
+        self.context.totals.engines.get()?.upgrade()
+    }
+
+    pub(super) fn saved<'a>(&'a self, engines: Option<&'a Engines>) -> Saved<'a> {
+        Saved { log: &*self.log, of: engines.map(|engines| (engines, self.id)) }
     }
 
     /// Finds out whether the log has failed. A replica without appends would not notice, and its log would not be reopened.

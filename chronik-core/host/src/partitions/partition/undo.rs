@@ -2,11 +2,10 @@
 
 use super::Partition;
 use crate::runtime::lock;
-use bytes::Bytes;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::Offset;
 use chronik_core::metadata::undo::{Hidden, Marks};
-use chronik_core::partition::checkpoint::{Checkpoint, META_KEY};
+use chronik_core::partition::checkpoint::Checkpoint;
 use chronik_core::pending::Pending;
 use chronik_core::wal::WalError;
 use std::sync::Arc;
@@ -102,9 +101,8 @@ impl Partition {
         if let Some(checkpoint) = checkpoint
             && Pending::start(|done| self.log.sync(checkpoint.upto, done)).await.is_ok()
         {
-            let entries = vec![(META_KEY.to_owned(), Some(Bytes::from(checkpoint.encode())))];
             // Without it, the next opening only takes longer.
-            let _ = Pending::start(|done| self.log.meta_put(entries, done)).await;
+            let _ = self.saved(self.engines().as_deref()).store(&checkpoint, Vec::new()).await;
         }
         Pending::start(|done| self.log.close(done)).await
     }

@@ -7,7 +7,7 @@ use chronik_core::batch::batches;
 use chronik_core::compaction::progress;
 use chronik_core::ids::Offset;
 use chronik_core::metadata::log_marks;
-use chronik_core::partition::checkpoint;
+use chronik_core::partition::{checkpoint, parts};
 use chronik_core::pending::{Done, Pending, Started};
 use chronik_core::wal::{Chunk, LogState, ReadRange, Refused, Run, Wal, WalError};
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// The pause after the second log was too busy for an append.
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
 /// The values that the broker stores with a log.
-const KEYS: [&str; 3] = [checkpoint::META_KEY, progress::META_KEY, log_marks::META_KEY];
+const KEYS: [&str; 4] = [checkpoint::META_KEY, parts::META_KEY, progress::META_KEY, log_marks::META_KEY];
 
 /// Why the work on a second log has stopped.
 #[derive(Debug)]

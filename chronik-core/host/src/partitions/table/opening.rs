@@ -3,6 +3,7 @@
 use super::kept::KeptLog;
 use super::reopening::Reopen;
 use super::{Assignment, OpenError};
+use crate::engines::checkpoints::Saved;
 use crate::engines::{Engines, LogError, Unsynced};
 use crate::partitions::recovery::{self, RecoverError};
 use chronik_core::driver::RoleChange;
@@ -106,7 +107,7 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
         }
         Err(source) => return Err(OpenError::Engine { topic, index, source }),
     };
-    match recovery::recover(&log).await {
+    match recovery::recover_from(Saved { log: &*log, of: Some((engines, wanted.id)) }).await {
         Ok(recovering) => {
             // The stored checkpoint must show a loss until that is reported.
             let replayed_bytes = if recovering.is_damaged() { 0 } else { recovering.replayed_bytes() };

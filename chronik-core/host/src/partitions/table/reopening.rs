@@ -9,15 +9,14 @@
 
 use super::opening::{Opened, Opening, open_existing};
 use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
+use crate::engines::checkpoints::Saved;
 use crate::engines::{Engines, LogError};
 use crate::metadata::MetadataLog;
 use crate::runtime::lock;
-use bytes::Bytes;
 use chronik_core::causes::with_causes;
 use chronik_core::driver::reopening::{ConfirmedState, Others, Resumed};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::controller;
-use chronik_core::partition::checkpoint::META_KEY;
 use chronik_core::pending::Pending;
 use chronik_core::time::{Backoff, Monotonic, Timestamp};
 use chronik_core::wal::{EngineError, Survives, Wal, WalError};
@@ -103,8 +102,9 @@ impl Reopen {
         };
         if lost_from.is_some() {
             // The stored checkpoint has a higher watermark, and would report the loss again at the next start.
-            let entries = vec![(META_KEY.to_owned(), Some(Bytes::from(recovered.checkpoint.encode())))];
-            let saved = Pending::start(|done| opened.log.meta_put(entries, done)).await;
+            let saved = Saved { log: &*opened.log, of: Some((engines, wanted.id)) }
+                .store(&recovered.checkpoint, Vec::new())
+                .await;
             saved.map_err(|source| OpenError::Log { topic: topic.clone(), index, source })?;
         }
         match lost_from {

@@ -2,10 +2,10 @@
 
 use super::super::opening::{Opened, open_existing};
 use super::super::{Assignment, PartitionTable};
+use crate::engines::Engines;
+use crate::engines::checkpoints::Saved;
 use crate::runtime::lock;
-use bytes::Bytes;
 use chronik_core::ids::{LogId, Offset};
-use chronik_core::partition::checkpoint::META_KEY;
 use chronik_core::pending::Pending;
 use chronik_core::time::Monotonic;
 use chronik_core::wal::WalError;
@@ -36,7 +36,7 @@ impl PartitionTable {
         let before = lock(&kept.known).bytes;
         let outcome = match open_existing(&self.engines, Assignment::clone(&wanted), runtime.wall()).await {
             Ok(opened) => {
-                let trimmed = trim(&opened, uploaded).await;
+                let trimmed = trim(&self.engines, &opened, uploaded).await;
                 lock(&kept.known).bytes = opened.log.state().bytes;
                 trimmed.and(Pending::start(|done| opened.log.close(done)).await).map_err(|why| why.to_string())
             }
@@ -52,7 +52,11 @@ impl PartitionTable {
     }
 }
 
-async fn trim(Opened { log, recovered, .. }: &Opened, uploaded: Offset) -> Result<(), WalError> {
+async fn trim(
+    engines: &Engines,
+    Opened { wanted, log, recovered, .. }: &Opened,
+    uploaded: Offset,
+) -> Result<(), WalError> {
     let checkpoint = &recovered.checkpoint;
     // Later records of this replica may differ from the uploaded ones.
     let start = uploaded.min(checkpoint.high_watermark);
@@ -61,7 +65,6 @@ async fn trim(Opened { log, recovered, .. }: &Opened, uploaded: Offset) -> Resul
     }
     // The checkpoint has the state of the producers of the deleted records.
     Pending::start(|done| log.sync(checkpoint.upto, done)).await?;
-    let entries = vec![(META_KEY.to_owned(), Some(Bytes::from(checkpoint.encode())))];
-    Pending::start(|done| log.meta_put(entries, done)).await?;
+    Saved { log: &**log, of: Some((engines, wanted.id)) }.store(checkpoint, Vec::new()).await?;
     Pending::start(|done| log.truncate_prefix(start, done)).await
 }

@@ -1,0 +1,237 @@
+//! Stores the checkpoints of replicas.
+//!
+//! A small one is a value of the replica's log. Engines limit these values and write them whole. So a large one is stored in
+//! [`parts`], in a checkpoint log of the built-in engine, whichever engine serves the replica. The parts are durable before the
+//! replica's log names them, and are deleted only when it names others.
+//!
+//! The replica's log then also has a [`stand_in`]. It is used if the checkpoint log is lost or damaged.
+
+use super::Engines;
+use crate::runtime::lock;
+use bytes::Bytes;
+use chronik_core::causes::with_causes;
+use chronik_core::crc32c::crc32c_append;
+use chronik_core::ids::{LeaderEpoch, LogId, Offset};
+use chronik_core::metadata::features::CHECKPOINTS;
+use chronik_core::partition::checkpoint::{Checkpoint, META_KEY};
+use chronik_core::partition::parts::{self, Head, counterpart};
+use chronik_core::pending::{Done, Pending};
+use chronik_core::time::Timestamp;
+use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, ReadRange, Refused, Run, Survives, Wal, WalError};
+use std::sync::Arc;
+
+/// Larger checkpoints are stored in parts: from about 1,200 producers, or 20,000 aborted transactions.
+pub(crate) const WHOLE_BYTES_MAX: usize = 128 << 10;
+/// All parts are written again when their log is this many times as large as the checkpoint.
+const GROWTH_MAX: u64 = 3;
+const SEGMENT_BYTES: u64 = 64 << 20;
+
+type Values = Vec<(String, Option<Bytes>)>;
+
+/// A checkpoint with which the state is rebuilt from all records of the log. It still shows whether committed ones are missing.
+pub(crate) fn stand_in(of: &Checkpoint) -> Bytes {
+    Checkpoint { high_watermark: of.high_watermark, ..Checkpoint::default() }.encode().into()
+}
+
+/// The checkpoint of one replica.
+#[derive(Clone, Copy)]
+pub(crate) struct Saved<'a> {
+    pub log: &'a dyn Wal,
+    /// `None` for a log that no broker has opened. It has no checkpoint log.
+    pub of: Option<(&'a Engines, LogId)>,
+}
+
+impl Saved<'_> {
+    pub async fn load(self) -> Result<Option<Bytes>, WalError> {
+        if let Some((engines, id)) = self.of
+            && let Some(head) = self.head().await?
+        {
+            let parts = match engines.checkpoint_log(id, OpenMode::Existing).await? {
+                Some(log) => read_parts(&*log, head).await?,
+                None => None,
+            };
+            if let Some(parts) = parts {
+                return Ok(Some(Vec::from_iter(parts.iter().map(|(part, _)| &part[..])).concat().into()));
+            }
+            tracing::error!(
+                log = %id,
+                "the checkpoint log {} is missing, damaged or of another time: the state is rebuilt from the records, without the \
+                 producers of deleted ones",
+                counterpart(id)
+            );
+            // The parts must not be used if they return after a truncation.
+            Pending::start(|done| self.log.meta_put(vec![(parts::META_KEY.to_owned(), None)], done)).await?;
+        }
+        Pending::start(|done| self.log.meta_get(META_KEY, done)).await
+    }
+
+    /// Replaces the checkpoint together with other values. Atomic, and durable on return.
+    pub async fn store(self, checkpoint: &Checkpoint, others: Values) -> Result<(), WalError> {
+        let bytes = Bytes::from(checkpoint.encode());
+        let Some((engines, id)) = self.of else { return self.put(bytes, None, others).await };
+        let is_large = bytes.len() > engines.whole_checkpoint_bytes_max && engines.keeps_parts_of(id);
+        let has_parts = self.head().await?.is_some();
+        if !is_large && !has_parts {
+            return self.put(bytes, None, others).await;
+        }
+        if !has_parts && engines.metadata().is_none_or(|(_, image)| image.feature_level(CHECKPOINTS) == 0) {
+            return self.put(bytes.clone(), None, others).await.map_err(|why| needs_feature(why, bytes.len()));
+        }
+        // Excludes the deletion of the replica, and the replica that follows this one after a failure.
+        let replica = lock(&engines.replicas).get(&id).cloned().ok_or(WalError::Closed)?;
+        let _turn = replica.turn.lock().await;
+        if !is_large {
+            self.put(bytes, None, others).await?;
+            engines.delete_checkpoint_log(id).await;
+            return Ok(());
+        }
+        match engines.append_parts(id, self.head().await?, bytes.clone()).await {
+            Ok((log, head, start)) => {
+                self.put(stand_in(checkpoint), Some(head), others).await?;
+                let _is_repeated_by_the_next_one = Pending::start(|done| log.truncate_prefix(start, done)).await;
+                Ok(())
+            }
+            // A value may use the last room of a disk, or may be on another disk.
+            Err(why) => {
+                self.put(bytes, None, others).await.map_err(|_| why)?;
+                engines.delete_checkpoint_log(id).await;
+                Ok(())
+            }
+        }
+    }
+
+    async fn head(self) -> Result<Option<Head>, WalError> {
+        Ok(Pending::start(|done| self.log.meta_get(parts::META_KEY, done)).await?.as_deref().and_then(Head::decode))
+    }
+
+    async fn put(self, checkpoint: Bytes, head: Option<Head>, mut values: Values) -> Result<(), WalError> {
+        values.push((META_KEY.to_owned(), Some(checkpoint)));
+        values.push((parts::META_KEY.to_owned(), head.map(|head| head.encode())));
+        Pending::start(|done| self.log.meta_put(values, done)).await
+    }
+}
+
+fn needs_feature(why: WalError, bytes: usize) -> WalError {
+    let WalError::Io(cause) = why else { return why };
+    let mib = bytes.div_ceil(1 << 20);
+    WalError::Io(Cause::new(format!(
+        "{cause}. A checkpoint of up to {mib} MiB needs the feature {CHECKPOINTS}: run `chronik cluster upgrade --finalize`"
+    )))
+}
+
+/// A failure of the checkpoint log is none of the replica's log.
+fn of_checkpoint_log(why: WalError) -> WalError {
+    match why {
+        WalError::Full => why,
+        _ => WalError::Io(Cause::new(format!("the checkpoint log cannot be used: {}", with_causes(&why)))),
+    }
+}
+
+/// `None` if the run is missing or damaged.
+async fn read_run(log: &dyn Wal, from: Offset) -> Result<Option<Bytes>, WalError> {
+    let range = ReadRange { from, upto: log.state().end, max_bytes: 0, min_one: true };
+    match Pending::start(|done| log.read(range, done)).await {
+        // A copy, since the bytes of a read may keep a larger buffer.
+        Ok(chunk) => Ok((!chunk.bytes.is_empty()).then(|| Bytes::copy_from_slice(&chunk.bytes.to_bytes()))),
+        Err(WalError::OutOfRange { .. } | WalError::Corrupt { .. }) => Ok(None),
+        Err(why) => Err(of_checkpoint_log(why)),
+    }
+}
+
+/// `None` unless the log has all parts of this head.
+async fn read_parts(log: &dyn Wal, head: Head) -> Result<Option<Vec<(Bytes, Offset)>>, WalError> {
+    let Some(list) = read_run(log, head.list).await? else { return Ok(None) };
+    let (mut found, mut crc) = (Vec::new(), 0);
+    for offset in parts::decode_list(&list) {
+        let Some(part) = read_run(log, offset).await? else { return Ok(None) };
+        crc = crc32c_append(crc, &part);
+        found.push((part, offset));
+    }
+    Ok((crc == head.crc).then_some(found))
+}
+
+/// Durable on return. The engine's threads write the runs.
+async fn append_runs(log: &dyn Wal, runs: Vec<Bytes>) -> Result<(), WalError> {
+    let sync = || Pending::start(|done| log.sync(log.state().end, done));
+    for bytes in runs {
+        let (base, epoch, max_timestamp) = (log.state().end, LeaderEpoch(0), Timestamp::NONE);
+        let run = Run { base, next_offset: base + 1, epoch, max_timestamp, bytes: bytes.into() };
+        if let Err(rejected) = log.append(run, Done::ignored()) {
+            // That frees the memory of the runs that wait.
+            sync().await?;
+            log.append(rejected.run, Done::ignored()).map_err(|rejected| match rejected.why {
+                // Callers retry this error.
+                Refused::Full | Refused::Busy => WalError::Full,
+                why => WalError::Io(Cause::new(why)),
+            })?;
+        }
+    }
+    sync().await.map(drop)
+}
+
+impl Engines {
+    /// Sets the size above which checkpoints are stored in parts.
+    #[doc(hidden)]
+    pub fn set_whole_checkpoint_bytes_max(&mut self, bytes: usize) {
+        self.whole_checkpoint_bytes_max = bytes;
+    }
+
+    /// Parts must last as long as the records, and need not outlast those in memory.
+    fn keeps_parts_of(&self, id: LogId) -> bool {
+        let serving = self.paired_log(id).and_then(|log| Some(self.stored(&log.serving().engine)?.survives));
+        self.metadata.capabilities().survives == Survives::PowerLoss && serving != Some(Survives::Nothing)
+    }
+
+    /// `None` if the log is missing or damaged.
+    async fn checkpoint_log(&self, id: LogId, mode: OpenMode) -> Result<Option<Arc<dyn Wal>>, WalError> {
+        lock(&self.checkpoint_logs).insert(id);
+        match self.metadata.open(counterpart(id), OpenOptions { mode, segment_bytes: SEGMENT_BYTES }).await {
+            Ok(log) => Ok(Some(log)),
+            Err(EngineError::NotFound(_) | EngineError::Corrupt { .. }) => Ok(None),
+            Err(EngineError::Full) => Err(WalError::Full),
+            Err(why) => Err(WalError::Io(Cause::new(why))),
+        }
+    }
+
+    /// Returns the checkpoint log, the new head, and the first offset that it needs.
+    async fn append_parts(
+        &self,
+        id: LogId,
+        last: Option<Head>,
+        bytes: Bytes,
+    ) -> Result<(Arc<dyn Wal>, Head, Offset), WalError> {
+        let mut log = self.checkpoint_log(id, OpenMode::CreateIfMissing).await?;
+        if log.is_none() {
+            self.delete_checkpoint_log(id).await;
+            log = self.checkpoint_log(id, OpenMode::CreateIfMissing).await?;
+        }
+        let log = log.ok_or_else(|| WalError::Io(Cause::new("the damaged checkpoint log cannot be deleted")))?;
+        let stored = match last.filter(|_| log.state().bytes <= GROWTH_MAX * bytes.len() as u64) {
+            Some(head) => read_parts(&*log, head).await?,
+            None => None,
+        };
+        if stored.is_none() {
+            // So that the earlier segments can be deleted.
+            log.segmented().into_iter().for_each(|log| log.roll());
+        }
+        let end = log.state().end;
+        let update = parts::update(bytes, stored.unwrap_or_default(), end);
+        if let Err(why) = append_runs(&*log, update.runs).await {
+            // Unused parts would take the last room of a full disk.
+            let _is_freed_by_a_later_one = Pending::start(|done| log.truncate_suffix(end, done)).await;
+            return Err(of_checkpoint_log(why));
+        }
+        Ok((log, update.head, update.start))
+    }
+
+    /// After a failure, the log is deleted with its replica, or at the first start after that.
+    pub(super) async fn delete_checkpoint_log(&self, id: LogId) {
+        let may_exist = lock(&self.checkpoint_logs).contains(&id);
+        if may_exist && matches!(self.metadata.delete(counterpart(id)).await, Ok(()) | Err(EngineError::NotFound(_))) {
+            lock(&self.checkpoint_logs).remove(&id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

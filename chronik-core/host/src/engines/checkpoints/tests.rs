@@ -1,0 +1,126 @@
+//! Large checkpoints in the built-in engine, whose values have at most 1 MiB.
+
+use super::*;
+use crate::engines::Unsynced;
+use chronik_core::batch::{Builder, EndMarker, Header, RecordOut};
+use chronik_core::ids::{NodeId, ProducerId, TopicId};
+use chronik_core::metadata::records::{FeatureLevelRecord, METADATA_VERSION, METADATA_VERSION_LATEST};
+use chronik_core::metadata::{Delta, Image, Record};
+use chronik_storage_segment::{SegmentEngine, SegmentOptions};
+use std::ops::Range;
+use std::path::Path;
+
+const ID: LogId = LogId { topic: TopicId([7; 16]), partition: 0 };
+
+struct Node {
+    engines: Engines,
+    log: Arc<dyn Wal>,
+}
+
+impl Node {
+    async fn start(home: &Path, level: i16) -> Self {
+        let engine = SegmentEngine::start(home.to_owned(), SegmentOptions::default()).expect("it starts");
+        let engines = Engines::only("segment", Arc::new(engine));
+        let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: 1 << 20 };
+        let log = engines.open("segment", None, ID, options, Unsynced::Later).await.expect("it opens");
+        let levels = [(METADATA_VERSION, METADATA_VERSION_LATEST), (CHECKPOINTS, level)];
+        let records = levels
+            .map(|(name, level)| Record::FeatureLevel(FeatureLevelRecord { name: name.into(), level: level.into() }));
+        let mut image = Image::empty(Default::default());
+        image.apply_entry(Offset::ZERO, LeaderEpoch(0), &records, &mut Delta::default()).expect("known levels");
+        engines.follow(NodeId(1), &Arc::new(image));
+        Self { engines, log }
+    }
+
+    fn saved(&self) -> Saved<'_> {
+        Saved { log: &*self.log, of: Some((&self.engines, ID)) }
+    }
+
+    async fn store(&self, checkpoint: &Checkpoint) {
+        self.saved().store(checkpoint, Vec::new()).await.expect("stored");
+    }
+
+    async fn load(&self) -> Bytes {
+        self.saved().load().await.expect("read").expect("there is one")
+    }
+
+    async fn logs(&self) -> Vec<LogId> {
+        self.engines.for_metadata().list().await.expect("listed")
+    }
+}
+
+/// Each of these producers writes a record and aborts it.
+fn abort(checkpoint: &mut Checkpoint, producers: Range<i64>) {
+    let (now, marker) = (Timestamp(1 << 40), EndMarker { commits: false, coordinator_epoch: 1 });
+    let mut builder = Builder::new(now).idempotent(ProducerId(0), 0, 0).transactional();
+    builder.push(&RecordOut::default());
+    let batches = [(builder.build().header, None), (marker.to_batch(ProducerId(0), 0, now).header, Some(marker))];
+    for producer_id in producers.map(ProducerId) {
+        for (header, marker) in batches {
+            let base_offset = checkpoint.upto;
+            checkpoint.producers.note(&Header { base_offset, producer_id, ..header }, marker, now, base_offset);
+            (checkpoint.upto, checkpoint.high_watermark) = (base_offset + 1, base_offset + 1);
+        }
+    }
+}
+
+fn with_producers(count: i64) -> Checkpoint {
+    let mut checkpoint = Checkpoint::default();
+    abort(&mut checkpoint, 0..count);
+    checkpoint
+}
+
+#[tokio::test]
+async fn a_large_checkpoint_needs_the_feature_and_survives_a_restart() {
+    let (home, checkpoint) = (tempfile::tempdir().expect("a directory"), with_producers(16_000));
+    let node = Node::start(home.path(), 0).await;
+    let why = node.saved().store(&checkpoint, Vec::new()).await.expect_err("it is too large");
+    assert!(with_causes(&why).contains("upgrade --finalize") && node.logs().await == [ID], "{why:?}");
+    node.engines.close().await.expect("closed");
+    let node = Node::start(home.path(), 1).await;
+    node.store(&checkpoint).await;
+    node.engines.close().await.expect("closed");
+    let node = Node::start(home.path(), 1).await;
+    assert!(node.load().await == checkpoint.encode());
+    node.engines.delete("segment", ID).await.expect("deleted");
+    assert_eq!(node.logs().await, []);
+}
+
+#[tokio::test]
+async fn a_small_change_writes_little_and_unused_parts_are_deleted() {
+    let (home, mut checkpoint) = (tempfile::tempdir().expect("a directory"), with_producers(6_000));
+    let (node, whole) = (Node::start(home.path(), 1).await, checkpoint.encode().len() as u64);
+    let used = || node.engines.usage().bytes;
+    node.store(&checkpoint).await;
+    let before = used();
+    abort(&mut checkpoint, 100..110);
+    node.store(&checkpoint).await;
+    assert!(used() - before < whole / 6, "{} of {whole} bytes", used() - before);
+    assert!(node.load().await == checkpoint.encode());
+    for round in 1..8 {
+        checkpoint.producers.seen_at(Timestamp((1 << 40) + round));
+        node.store(&checkpoint).await;
+        assert!(used() < 5 * whole && node.load().await == checkpoint.encode(), "{} bytes", used());
+    }
+    node.store(&with_producers(3)).await;
+    assert_eq!((node.load().await, node.logs().await), (with_producers(3).encode().into(), vec![ID]));
+}
+
+/// Writes format 1 by hand, with the checksum of `123456789`.
+#[tokio::test]
+async fn format_1_is_read_and_other_parts_give_the_stand_in() {
+    for (second, expected) in [(Some("1234"), "123456789"), (Some("4321"), "stand-in"), (None, "stand-in")] {
+        let home = tempfile::tempdir().expect("a directory");
+        let node = Node::start(home.path(), 1).await;
+        if let Some(second) = second {
+            let options = OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 1 << 20 };
+            let log = node.engines.metadata.open(LogId { partition: -1, ..ID }, options).await.expect("created");
+            let list = Bytes::from_static(b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0");
+            append_runs(&*log, vec!["56789".into(), second.into(), list]).await.expect("appended");
+        }
+        let head = Bytes::from_static(b"\x01\0\0\0\0\0\0\0\x02\xe3\x06\x92\x83");
+        let values = vec![("partition".into(), Some("stand-in".into())), ("partition.parts".into(), Some(head))];
+        Pending::start(|done| node.log.meta_put(values, done)).await.expect("stored");
+        assert_eq!(node.load().await, expected);
+    }
+}

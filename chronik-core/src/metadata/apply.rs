@@ -12,6 +12,8 @@ use super::records::{
     ListenerRecord, LogRecord, METADATA_VERSION, PartitionRecord, Record, RegisterBrokerRecord, RequestRecord,
     TopicRecord,
 };
+use super::topic_config::TOPIC_CONFIGS;
+use super::topics::or_default;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use crate::security::SUPER_USERS;
 use std::ops::RangeInclusive;
@@ -220,23 +222,18 @@ impl Image {
             Record::Partition(partition) => self.apply_partition(partition, delta)?,
             Record::TopicDeleted(deleted) => {
                 let id = topic_id(&deleted.topic_id)?;
-                if let Some(topic) = self.kept_topic(id).cloned() {
-                    Arc::make_mut(&mut self.kept).remove(&id);
-                    delta.changes.push(Change::TopicErased(topic));
+                if let Some(kept) = self.kept.remove(id) {
+                    delta.changes.push(Change::TopicErased(kept.topic));
                     return Ok(());
                 }
-                let topic = Arc::make_mut(&mut self.topics).remove(&id).ok_or_else(|| no_such(id))?;
-                Arc::make_mut(&mut self.topic_ids).remove(&topic.name);
-                self.forget_seen(id);
-                let resource = ConfigResource::Topic(topic.name.to_string());
-                if self.configs.contains_key(&resource) {
-                    Arc::make_mut(&mut self.configs).remove(&resource);
-                }
+                let topic = self.topics.remove(id).ok_or_else(|| no_such(id))?;
+                self.mirrors_seen.remove_mut(&id);
+                self.configs.remove_mut(&ConfigResource::Topic(topic.name.to_string()));
                 delta.changes.push(Change::TopicDeleted(topic));
             }
             Record::Undo(undo) => self.apply_undo(topic_id(&undo.topic_id)?, undo, delta)?,
             Record::Remote(pointer) => self.apply_remote(pointer, delta)?,
-            Record::RemotePurged(topic) => drop(Arc::make_mut(&mut self.remote).remove(&topic_id(&topic.topic_id)?)),
+            Record::RemotePurged(topic) => drop(self.remote.remove_mut(&topic_id(&topic.topic_id)?)),
             Record::History(history) => self.apply_history(history)?,
             Record::Ownership(ownership) => self.apply_ownership(ownership)?,
             Record::Mirror(mirror) => self.apply_mirror(mirror, delta)?,
@@ -315,19 +312,12 @@ impl Image {
         delta.changes.push(Change::BrokerRegistered(id));
         // The new process has lost the in-memory state of the old one, so a new leader epoch begins for all partitions
         // that the broker leads.
-        let leads = |topic: &Topic| topic.partitions.iter().any(|partition| partition.leader == Some(id));
-        if !self.topics.values().any(|topic| leads(topic)) {
-            return Ok(());
-        }
-        for topic in Arc::make_mut(&mut self.topics).values_mut().filter(|topic| leads(topic)) {
-            let topic = Arc::make_mut(topic);
-            for (partition, number) in topic.partitions.iter_mut().zip(0..) {
-                if partition.leader == Some(id) {
-                    partition.leader_epoch.0 = partition.leader_epoch.0.saturating_add(1);
-                    partition.partition_epoch = partition.partition_epoch.saturating_add(1);
-                    delta.changes.push(Change::PartitionChanged { topic: topic.id, partition: number });
-                }
-            }
+        for log in self.partitions_where(|partition| partition.leader == Some(id)) {
+            let Some(mut state) = self.partition(log.topic, log.partition).cloned() else { continue };
+            state.leader_epoch.0 = state.leader_epoch.0.saturating_add(1);
+            state.partition_epoch = state.partition_epoch.saturating_add(1);
+            self.topics.set_partition(log, state);
+            delta.changes.push(Change::PartitionChanged { topic: log.topic, partition: log.partition });
         }
         Ok(())
     }
@@ -380,8 +370,7 @@ impl Image {
             return Err(ApplyError::TopicExists(record.name.clone()));
         }
         let topic = self.new_topic(id, &record.name);
-        Arc::make_mut(&mut self.topic_ids).insert(topic.name.clone(), id);
-        Arc::make_mut(&mut self.topics).insert(id, Arc::new(topic));
+        self.topics.insert(Arc::new(topic));
         delta.changes.push(Change::TopicCreated(id));
         Ok(())
     }
@@ -408,17 +397,11 @@ impl Image {
             unsynced: record.unsynced,
         };
         check_sets(&partition)?;
-        // Changes the topic in place if there is no other reference to it, for example while a topic with many
-        // partitions is being created.
-        let topic = match self.kept.contains_key(&id) {
-            true => Arc::make_mut(&mut self.kept).get_mut(&id).map(|kept| &mut kept.topic),
-            false => Arc::make_mut(&mut self.topics).get_mut(&id),
-        };
-        let topic = topic.ok_or_else(|| no_such(id))?;
-        let name = topic.name.clone();
+        let topic = self.existing_or_kept(id).ok_or_else(|| no_such(id))?;
+        let name = &topic.name;
         let fell = |was, is| ApplyError::EpochFell { topic: name.to_string(), partition: number, was, is };
         let added = topic.partitions.len();
-        match topic.partitions.get(place) {
+        let change = match topic.partitions.get(place) {
             Some(was) if partition.leader_epoch < was.leader_epoch => {
                 Err(fell(was.leader_epoch.0, partition.leader_epoch.0))
             }
@@ -428,18 +411,17 @@ impl Image {
             Some(was) if partition.leader != was.leader && partition.leader_epoch == was.leader_epoch => {
                 Err(fell(was.leader_epoch.0, partition.leader_epoch.0))
             }
-            Some(_) => {
-                Arc::make_mut(topic).partitions[place] = partition;
-                delta.changes.push(Change::PartitionChanged { topic: id, partition: number });
-                Ok(())
-            }
-            None if place == added => {
-                Arc::make_mut(topic).partitions.push(partition);
-                delta.changes.push(Change::PartitionAdded { topic: id, partition: number });
-                Ok(())
-            }
+            Some(_) => Ok(Change::PartitionChanged { topic: id, partition: number }),
+            None if place == added => Ok(Change::PartitionAdded { topic: id, partition: number }),
             None => Err(ApplyError::NoSuchTopic(format!("{name}-{number}"))),
+        };
+        delta.changes.push(change?);
+        let log = LogId { topic: id, partition: number };
+        match topic.undo.deleted {
+            Some(_) => self.kept.set_partition(log, partition),
+            None => self.topics.set_partition(log, partition),
         }
+        Ok(())
     }
 
     fn apply_config(&mut self, record: &ConfigRecord, delta: &mut Delta) -> Result<(), ApplyError> {
@@ -449,14 +431,13 @@ impl Image {
         {
             return Err(ApplyError::NoSuchTopic(name.clone()));
         }
-        let configs = Arc::make_mut(&mut self.configs);
-        let values = Arc::make_mut(configs.entry(resource.clone()).or_default());
+        let values = Arc::make_mut(or_default(&mut self.configs, &resource));
         match &record.value {
             Some(value) => drop(values.insert(record.name.clone(), value.clone())),
             None => drop(values.remove(&record.name)),
         }
         if values.is_empty() {
-            configs.remove(&resource);
+            self.configs.remove_mut(&resource);
         }
         if resource == ConfigResource::AllBrokers && record.name == SUPER_USERS {
             self.access.set_super_users(record.value.as_deref());
@@ -469,28 +450,30 @@ impl Image {
         }
         match &resource {
             ConfigResource::Topic(name) => {
-                let topic = self.topic(name).cloned();
+                let topic = self.topic(name).map(|topic| topic.id);
                 self.refresh_configs(topic.into_iter().collect(), delta);
             }
             ConfigResource::Group(_) => delta.changes.push(Change::GroupConfig),
             ConfigResource::Broker(id) if self.defaults.node != Some(*id) => delta.changes.push(Change::BrokerConfig),
             ConfigResource::Broker(_) | ConfigResource::AllBrokers => {
                 delta.changes.push(Change::BrokerConfig);
-                self.refresh_configs(self.topics().cloned().collect(), delta);
-                self.refresh_kept_configs();
+                if TOPIC_CONFIGS.iter().any(|def| def.synonym() == Some(record.name.as_str())) {
+                    self.refresh_configs(self.topics().map(|topic| topic.id).collect(), delta);
+                    self.refresh_kept_configs();
+                }
             }
         }
         Ok(())
     }
 
     /// Resolves the configurations of these topics again. Changes only the topics whose configuration differs.
-    fn refresh_configs(&mut self, topics: Vec<Arc<Topic>>, delta: &mut Delta) {
-        for topic in topics {
+    fn refresh_configs(&mut self, topics: Vec<TopicId>, delta: &mut Delta) {
+        for id in topics {
+            let Some(topic) = self.topic_by_id(id) else { continue };
             let config = self.effective_config(self.overrides(&ConfigResource::Topic(topic.name.to_string())));
             if config != *topic.config {
                 delta.changes.push(Change::TopicConfig(topic.id));
-                let fresh = Topic { config: Arc::new(config), ..Topic::clone(&topic) };
-                Arc::make_mut(&mut self.topics).insert(topic.id, Arc::new(fresh));
+                self.topics.change(id, |topic| topic.config = Arc::new(config));
             }
         }
     }

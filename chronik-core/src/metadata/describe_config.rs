@@ -280,7 +280,7 @@ mod tests {
         defaults.groups.times[0].heartbeat_interval_ms.default = 6_000;
         let mut image = Image::empty(defaults);
         let own = BTreeMap::from([("consumer.session.timeout.ms".into(), " 46000 ".into())]);
-        image.configs = Arc::new(BTreeMap::from([(ConfigResource::Group("g".into()), Arc::new(own))]));
+        image.configs.insert_mut(ConfigResource::Group("g".into()), Arc::new(own));
         let entries = group_entries(&image, "g");
         let of = |name: &str| described(&entries, name);
         // The answers of Kafka 4.4.

@@ -1,7 +1,7 @@
 //! The cluster's metadata at one position of the log: immutable once published, cheap to clone, and shared.
 //!
-//! All maps are ordered, and each is in its own `Arc`. A clone only copies pointers, and a change only copies the map
-//! that it modifies (copy on write). Readers look up entries by name and by id without locks.
+//! All maps are ordered. A clone only copies pointers. Maps that grow with the topics share all entries that a change
+//! leaves alone; the others are copied on write. Readers look up entries by name and by id without locks.
 //!
 //! Two parts are not replicated: [`ClusterDefaults`], which come from this node's configuration file, and everything
 //! derived from them ([`Topic::config`]). All nodes of a cluster should have the same values in this file.
@@ -18,7 +18,8 @@ use super::mirror::{Mirror, Seen};
 use super::names;
 use super::obstacles::Obstacles;
 use super::topic_config::{self, Durability, InvalidConfig, TOPIC_CONFIGS, TopicConfig, TopicConfigDef, Unit};
-use super::undo::{KeptTopic, Undo};
+use super::topics::{KeptTopics, SharedMap, Topics};
+use super::undo::Undo;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -318,16 +319,13 @@ pub struct Image {
     pub(super) obstacles: Unrecorded<Obstacles>,
     /// Likewise.
     pub(super) rooms: Unrecorded<Option<Arc<super::rooms::Rooms>>>,
-    /// This map has the only reference to each topic, so that a topic can be changed in place while it is being
-    /// created.
-    pub(super) topics: Arc<BTreeMap<TopicId, Arc<Topic>>>,
-    pub(super) topic_ids: Arc<BTreeMap<Arc<str>, TopicId>>,
-    pub(super) configs: Arc<BTreeMap<ConfigResource, Configs>>,
+    pub(super) topics: Topics,
+    pub(super) configs: SharedMap<ConfigResource, Configs>,
     /// Deleted topics that can be restored. They are in none of the other maps.
-    pub(super) kept: Arc<BTreeMap<TopicId, KeptTopic>>,
-    pub(super) remote: Arc<super::remote::Pointers>,
+    pub(super) kept: KeptTopics,
+    pub(super) remote: super::remote::Pointers,
     /// Not part of the topics, so that a report changes no topic.
-    pub(super) mirrors_seen: Arc<BTreeMap<TopicId, Arc<Seen>>>,
+    pub(super) mirrors_seen: SharedMap<TopicId, Arc<Seen>>,
     pub(super) ownership: super::ownership::Ownership,
     /// The parsed value of [`super::moves::DRAIN`].
     pub(super) drained: Arc<BTreeSet<NodeId>>,
@@ -354,12 +352,11 @@ impl Image {
             former_directories: Unrecorded::default(),
             obstacles: Unrecorded::default(),
             rooms: Unrecorded::default(),
-            topics: Arc::default(),
-            topic_ids: Arc::default(),
-            configs: Arc::default(),
-            kept: Arc::default(),
-            remote: Arc::default(),
-            mirrors_seen: Arc::default(),
+            topics: Topics::default(),
+            configs: SharedMap::default(),
+            kept: KeptTopics::default(),
+            remote: SharedMap::default(),
+            mirrors_seen: SharedMap::default(),
             ownership: super::ownership::Ownership::default(),
             drained: Arc::default(),
             rebalancing: Arc::default(),
@@ -425,23 +422,29 @@ impl Image {
 
     /// All topics, in the order of their names.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
-        self.topic_ids.values().filter_map(|id| self.topics.get(id))
+        self.topics.all()
     }
 
     pub fn topics_count(&self) -> usize {
-        self.topics.len()
+        self.topics.count()
     }
 
     pub fn partitions_count(&self) -> usize {
-        self.topics.values().map(|topic| topic.partitions.len()).sum()
+        self.topics.partitions()
+    }
+
+    /// The number of topics and partitions, with the deleted ones that are kept.
+    #[doc(hidden)]
+    pub fn topics_and_partitions(&self) -> usize {
+        self.topics.count() + self.topics.partitions() + self.kept.count() + self.kept.used().partitions
     }
 
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
-        self.topics.get(self.topic_ids.get(name)?)
+        self.topics.named(name)
     }
 
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
-        self.topics.get(&id)
+        self.topics.get(id)
     }
 
     pub fn partition(&self, topic: TopicId, partition: i32) -> Option<&Partition> {

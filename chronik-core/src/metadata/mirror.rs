@@ -348,7 +348,7 @@ impl Topic {
 impl Image {
     /// The mirrored topics, in the order of their names.
     pub fn mirrors(&self) -> impl Iterator<Item = (&Arc<Topic>, &Arc<Mirror>)> {
-        self.topics().filter_map(|topic| Some((topic, topic.mirror.as_ref()?)))
+        self.topics.mirrored().filter_map(|topic| Some((topic, topic.mirror.as_ref()?)))
     }
 
     /// The name of a topic that needs the feature [`MIRROR`]. It may be deleted and kept.

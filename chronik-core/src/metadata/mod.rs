@@ -44,6 +44,7 @@ pub mod snapshot;
 pub mod starts;
 pub mod survivor;
 pub mod topic_config;
+mod topics;
 pub mod transport_rules;
 pub mod undo;
 

@@ -49,6 +49,10 @@ impl Image {
         self.drained.contains(&node)
     }
 
+    pub(super) fn has_drained_replicas(&self) -> bool {
+        self.drained.iter().any(|node| self.topics.has_replicas_on(*node))
+    }
+
     /// The drained nodes that have left the cluster, with their data directories.
     pub fn departed(&self) -> BTreeMap<NodeId, [u8; 16]> {
         self.departures().into_iter().collect()
@@ -93,7 +97,7 @@ impl Image {
 
     /// Whether a node is drained, a topic gets more replicas, or a rebalance runs.
     pub fn has_moves(&self) -> bool {
-        let grows = || self.topics.values().any(|topic| topic.config.replicas.is_some());
+        let grows = || self.topics.growing().next().is_some();
         !self.drained.is_empty() || !self.rebalancing.is_empty() || grows()
     }
 

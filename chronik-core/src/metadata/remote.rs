@@ -8,19 +8,19 @@ use super::controller::Decision;
 use super::image::{Image, Topic};
 use super::records::{LogRecord, Record, TopicDeletedRecord};
 use super::snapshot::log_record;
+use super::topics::{SharedMap, or_default};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use crate::remote::keys::Stamp;
 use crate::remote::{Floor, Head, Pointer};
 use crate::time::Timestamp;
 use prost::Message;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The feature without which no topic has a remote tier. Also the name under which DescribeConfigs reports a broker's uploads.
 pub const REMOTE: &str = "chronik.remote";
 
 /// By topic and partition.
-pub(super) type Pointers = BTreeMap<TopicId, Arc<BTreeMap<i32, Pointer>>>;
+pub(super) type Pointers = SharedMap<TopicId, SharedMap<i32, Pointer>>;
 
 /// A leader's request to change the pointer of its partition. It may be repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,8 +188,8 @@ impl Image {
             return Err(ApplyError::Malformed("the remote tier of a partition, while chronik.remote is not finalized"));
         }
         let Commit { log, start, head, .. } = record.to_commit(log_id(&record.log)?);
-        let of_topic = Arc::make_mut(&mut self.remote).entry(log.topic).or_default();
-        Arc::make_mut(of_topic).insert(log.partition, Pointer { start, head: head.unwrap_or_default() });
+        let of_topic = or_default(&mut self.remote, &log.topic);
+        of_topic.insert_mut(log.partition, Pointer { start, head: head.unwrap_or_default() });
         delta.changes.push(Change::Remote(log));
         Ok(())
     }

@@ -6,7 +6,7 @@
 
 use super::controller::balance::{Device, Loads};
 use super::dynamic_broker_config::definition;
-use super::image::{ConfigResource, Image, Partition, Unrecorded};
+use super::image::{ConfigResource, Image, Unrecorded};
 use super::moves::DISK_PERCENT;
 use crate::ids::{LogId, NodeId};
 use std::collections::BTreeMap;
@@ -145,10 +145,8 @@ impl Image {
 
     /// Whether copies run or wait to which the limit applies.
     pub fn needs_rooms(&self) -> bool {
-        let drains = |partition: &Partition| partition.replicas.iter().any(|node| self.is_drained(*node));
-        let drains = || !self.drained().is_empty() && self.topics.values().any(|it| it.partitions.iter().any(drains));
-        let grows = || self.topics.values().any(|topic| topic.config.replicas.is_some());
-        (self.rebalancing().0.values().any(|step| step.is_copy()) || drains() || grows())
+        let grows = || self.topics.growing().next().is_some();
+        (self.rebalancing().0.values().any(|step| step.is_copy()) || self.has_drained_replicas() || grows())
             && self.disk_percent() < UNLIMITED
     }
 }

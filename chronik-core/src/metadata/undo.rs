@@ -195,7 +195,7 @@ impl Image {
     }
 
     pub fn kept_topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
-        self.kept.get(&id).map(|kept| &kept.topic)
+        self.kept.get(id).map(|kept| &kept.topic)
     }
 
     /// A topic that exists or can be restored.
@@ -205,7 +205,7 @@ impl Image {
 
     /// Everything that can be restored, in no particular order.
     pub fn restorable(&self) -> impl Iterator<Item = Restorable<'_>> {
-        self.kept_topics().chain(self.topics.values()).filter_map(|topic| {
+        self.kept_topics().chain(self.topics.lowered()).filter_map(|topic| {
             let since = topic.undo.deleted.or(topic.undo.lowered.map(|lowered| lowered.at))?;
             Some(Restorable { topic, since })
         })
@@ -219,7 +219,7 @@ impl Image {
 
     /// Whether the metadata has records that need the feature [`UNDO`].
     pub(super) fn has_undo_records(&self) -> bool {
-        self.kept_topics().chain(self.topics.values()).any(|topic| *topic.undo != Undo::default())
+        self.kept_topics().chain(self.topics()).any(|topic| *topic.undo != Undo::default())
     }
 
     pub(super) fn apply_undo(&mut self, id: TopicId, record: &UndoRecord, delta: &mut Delta) -> Result<(), ApplyError> {
@@ -227,37 +227,38 @@ impl Image {
             return Err(ApplyError::Malformed("the undo state of a topic, while chronik.undo is not finalized"));
         }
         let was = self.existing_or_kept(id).ok_or_else(|| ApplyError::NoSuchTopic(id.to_string()))?.clone();
-        let topic = Arc::new(Topic { undo: Arc::new(Undo::of_record(record)), ..Topic::clone(&was) });
-        let resource = ConfigResource::Topic(topic.name.to_string());
-        match (was.undo.deleted, topic.undo.deleted) {
+        let undo = Arc::new(Undo::of_record(record));
+        let changed = |undo| Arc::new(Topic { undo, ..Topic::clone(&was) });
+        let resource = ConfigResource::Topic(was.name.to_string());
+        match (was.undo.deleted, undo.deleted) {
             (None, None) => {
-                Arc::make_mut(&mut self.topics).insert(id, topic);
+                self.topics.change(id, |is| is.undo = undo);
                 delta.changes.push(Change::TopicConfig(id));
             }
             (None, Some(_)) => {
-                Arc::make_mut(&mut self.topics).remove(&id);
-                Arc::make_mut(&mut self.topic_ids).remove(&topic.name);
-                self.forget_seen(id);
-                let configs = Arc::make_mut(&mut self.configs).remove(&resource).unwrap_or_default();
-                Arc::make_mut(&mut self.kept).insert(id, KeptTopic { topic, configs });
+                self.topics.remove(id);
+                self.mirrors_seen.remove_mut(&id);
+                let configs = self.configs.get(&resource).cloned().unwrap_or_default();
+                self.configs.remove_mut(&resource);
+                self.kept.insert(KeptTopic { topic: changed(undo), configs });
                 delta.changes.push(Change::TopicDeleted(was));
             }
             (Some(_), None) => {
-                if self.topic_ids.contains_key(&topic.name) {
+                let topic = changed(undo);
+                if self.topic(&topic.name).is_some() {
                     return Err(ApplyError::TopicExists(topic.name.to_string()));
                 }
-                let kept = Arc::make_mut(&mut self.kept).remove(&id);
+                let kept = self.kept.remove(id);
                 if let Some(kept) = kept.filter(|kept| !kept.configs.is_empty()) {
-                    Arc::make_mut(&mut self.configs).insert(resource, kept.configs);
+                    self.configs.insert_mut(resource, kept.configs);
                 }
                 delta.changes.push(Change::TopicCreated(id));
                 let added = (0..).zip(&topic.partitions).map(|(partition, _)| partition);
                 delta.changes.extend(added.map(|partition| Change::PartitionAdded { topic: id, partition }));
                 delta.changes.push(Change::TopicConfig(id));
-                Arc::make_mut(&mut self.topic_ids).insert(topic.name.clone(), id);
-                Arc::make_mut(&mut self.topics).insert(id, topic);
+                self.topics.insert(topic);
             }
-            (Some(_), Some(_)) => return Err(ApplyError::NoSuchTopic(topic.name.to_string())),
+            (Some(_), Some(_)) => return Err(ApplyError::NoSuchTopic(was.name.to_string())),
         }
         Ok(())
     }
@@ -267,11 +268,9 @@ impl Image {
         let changed = self.kept.values().filter_map(|kept| {
             let config = Some(self.effective_config(&kept.configs)).filter(|config| *config != *kept.topic.config)?;
             let topic = Arc::new(Topic { config: Arc::new(config), ..Topic::clone(&kept.topic) });
-            Some((topic.id, KeptTopic { topic, configs: kept.configs.clone() }))
+            Some(KeptTopic { topic, configs: kept.configs.clone() })
         });
         let changed: Vec<_> = changed.collect();
-        if !changed.is_empty() {
-            Arc::make_mut(&mut self.kept).extend(changed);
-        }
+        changed.into_iter().for_each(|kept| self.kept.insert(kept));
     }
 }

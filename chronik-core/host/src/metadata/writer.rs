@@ -277,9 +277,7 @@ impl Writer {
     /// Older records are deleted only when the whole snapshot is durable. After a crash in between, replay skips the
     /// snapshot.
     async fn snapshot_if_due(&mut self) -> Result<(), String> {
-        let image_facts = self.image.topics_count()
-            + self.image.partitions_count()
-            + self.image.kept_topics().map(|topic| 1 + topic.partitions.len()).sum::<usize>();
+        let image_facts = self.image.topics_and_partitions();
         if self.facts < self.snapshot_after_facts.max(2 * image_facts as u64) {
             return Ok(());
         }

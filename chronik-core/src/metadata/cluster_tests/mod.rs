@@ -17,6 +17,7 @@ mod random_moves;
 mod reduce;
 mod returning;
 mod simulation;
+mod size;
 pub(crate) mod undo;
 
 use super::controller::*;
@@ -228,6 +229,9 @@ impl Cluster {
 
 /// Checks the invariants after an entry.
 fn check(before: &Image, after: &Image, records: &[Record]) {
+    let mut rebuilt = super::topics::Topics::default();
+    after.topics().for_each(|topic| rebuilt.insert(topic.clone()));
+    assert!(rebuilt == after.topics, "the indexes depend only on the topics");
     let excused = records.iter().any(|record| matches!(record, Record::RegisterBroker(_) | Record::Config(_)));
     for topic in after.topics() {
         for (number, is) in (0..).zip(&topic.partitions) {

@@ -278,7 +278,7 @@ fn consequences(image: &Image, records: Vec<Record>) -> Draft {
     records.into_iter().for_each(|record| draft.push(record));
     let matters =
         |config: &TopicConfig| (config.min_insync_replicas, config.durability, config.unclean_leader_election_enable);
-    for was in image.topics() {
+    for was in draft.reconfigured(image) {
         let Some(config) = draft.image().topic_by_id(was.id).map(|topic| topic.config.clone()) else { continue };
         if matters(&config) == matters(&was.config) {
             continue;

@@ -69,32 +69,31 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
     let mut draft = Draft::new(image);
     draft.push(Record::RegisterBroker(RegisterBrokerRecord { fenced: true, ..registration_record(registration) }));
     continue_drain(image, node, registration.directory_id, &mut draft);
+    let (all_damaged, all_missing): (BTreeSet<_>, BTreeSet<_>) =
+        (registration.lost.damaged.iter().collect(), registration.lost.missing.iter().collect());
     for log in draft.partitions_on(&BTreeSet::from([node])) {
         // Without syncs on all replicas, a process that was not shut down cleanly may have lost acknowledged records.
         let unsynced = !registration.clean && is_unsynced(draft.image(), log);
-        let damaged = registration.lost.damaged.contains(&log);
+        let damaged = all_damaged.contains(&log);
         // A missing log may never have been created before the process ended, or it was removed; this cannot be
         // distinguished here. It counts as lost if another replica may have records. Otherwise no replica would be left
         // to recover the partition.
-        let missing =
-            registration.lost.missing.contains(&log) && (damaged || others_may_have_records(draft.image(), log, node));
+        let missing = all_missing.contains(&log) && (damaged || others_may_have_records(draft.image(), log, node));
         // A directory that the controller does not know may be the former one of an unregistered broker.
         let loss = Loss { node, whole: missing || !same_directory && directory.is_some() };
         let loss = (loss.whole || !same_directory || unsynced || damaged).then_some(loss);
-        if loss.is_none() && registration.lost.missing.contains(&log) {
+        if loss.is_none() && all_missing.contains(&log) {
             draft.note_lost_records(log);
         }
         draft.update(log, loss, Lead::Keep);
     }
     // The same for deleted topics that can be restored. Their missing logs always count as lost: nothing is offline meanwhile,
     // and the operator decides at the restore.
-    let (damaged, missing): (BTreeSet<_>, BTreeSet<_>) =
-        (registration.lost.damaged.iter().collect(), registration.lost.missing.iter().collect());
     for topic in image.kept_topics() {
         for (partition, state) in (0..).zip(&topic.partitions).filter(|(_, state)| state.replicas.contains(&node)) {
             let log = LogId { topic: topic.id, partition };
-            let whole = missing.contains(&log) || !same_directory && directory.is_some();
-            if whole || !same_directory || damaged.contains(&log) || !registration.clean && state.unsynced {
+            let whole = all_missing.contains(&log) || !same_directory && directory.is_some();
+            if whole || !same_directory || all_damaged.contains(&log) || !registration.clean && state.unsynced {
                 draft.update_from(log, state.clone(), Some(Loss { node, whole }), Lead::Keep);
             }
         }
@@ -210,12 +209,10 @@ pub fn balance_leaders(image: &Image, moves_max: usize) -> Decision<usize> {
 
 /// Like [`balance_leaders`], for the preferred replicas on these brokers.
 pub fn return_leaders(image: &Image, to: &BTreeSet<NodeId>, moves_max: usize) -> Decision<usize> {
-    let not_preferred = |partition: &Partition| {
-        let preferred = partition.staying().next().filter(|node| to.contains(node));
-        let can = |node: NodeId| partition.isr.contains(&node) && should_lead(image, partition, node);
-        partition.leader.is_some() && partition.leader != preferred && preferred.is_some_and(can)
-    };
-    move_leaders(image, not_preferred, Lead::Prefer, moves_max)
+    let returning = image.topics.returnable().filter(|(_, partition)| {
+        partition.staying().next().is_some_and(|node| to.contains(&node) && should_lead(image, partition, node))
+    });
+    move_leaders(image, returning.map(|(log, _)| log), Lead::Prefer, moves_max)
 }
 
 /// Moves the leadership of partitions away from brokers with an obstacle, if other replicas can lead without one, for at
@@ -226,13 +223,13 @@ pub fn hand_over_leaders(image: &Image, moves_max: usize) -> Decision<usize> {
     }
     let is_hindered =
         |partition: &Partition| partition.leader.is_some_and(|leader| !should_lead(image, partition, leader));
-    move_leaders(image, is_hindered, Lead::Keep, moves_max)
+    move_leaders(image, image.partitions_where(is_hindered), Lead::Keep, moves_max)
 }
 
-fn move_leaders(image: &Image, which: impl Fn(&Partition) -> bool, lead: Lead, moves_max: usize) -> Decision<usize> {
+fn move_leaders(image: &Image, logs: impl IntoIterator<Item = LogId>, lead: Lead, moves_max: usize) -> Decision<usize> {
     let mut draft = Draft::new(image);
     let mut moved = 0;
-    for log in draft.partitions(which) {
+    for log in logs {
         if moved == moves_max {
             break;
         }

@@ -101,8 +101,8 @@ pub(super) fn create_any(
     let mut reply = Vec::with_capacity(wanted.len());
     let mut made = BTreeSet::new();
     let mut partitions_left = image.partitions_left();
-    // Only computed if a valid request needs it, and then once for all its topics.
-    let mut taken_keys: Option<BTreeMap<String, String>> = None;
+    // The names that this request has taken, by their names in metrics.
+    let mut keys: BTreeMap<String, String> = BTreeMap::new();
     for topic in wanted {
         let mut create = || -> Result<CreatedTopic, CreateTopicError> {
             if repeated[topic.name.as_str()] > 1 {
@@ -112,10 +112,9 @@ pub(super) fn create_any(
             if topic.name == names::SCHEMAS && image.feature_level(features::SCHEMAS) > 0 && !is_for_registry {
                 return Err(CreateTopicError::Prohibited(topic.name.clone()));
             }
-            let keys = taken_keys.get_or_insert_with(|| collision_keys(image));
             let key = names::collision_key(&topic.name);
-            if let Some(existing) = keys.get(&key) {
-                return Err(CreateTopicError::Collides { name: topic.name.clone(), existing: existing.clone() });
+            if let Some(existing) = image.topics.with_key(&key).or(keys.get(&key).map(String::as_str)) {
+                return Err(CreateTopicError::Collides { name: topic.name.clone(), existing: existing.to_owned() });
             }
             let id = std::iter::repeat_with(&mut new_id)
                 .find(|&id| {
@@ -162,12 +161,6 @@ fn check_name(image: &Image, name: &str) -> Result<(), CreateTopicError> {
         return Err(CreateTopicError::Exists(name.to_owned()));
     }
     Ok(())
-}
-
-/// The existing names that could collide with a new one, by their names in metrics.
-fn collision_keys(image: &Image) -> BTreeMap<String, String> {
-    let dotted = image.topics().filter(|topic| topic.name.contains(['.', '_']));
-    dotted.map(|topic| (names::collision_key(&topic.name), topic.name.to_string())).collect()
 }
 
 fn placement_of(

@@ -2,9 +2,9 @@
 
 use super::Decision;
 use super::partition_state::{Lead, Loss, next_state};
-use crate::ids::{LogId, NodeId};
-use crate::metadata::apply::Delta;
-use crate::metadata::image::{Broker, Image, Partition};
+use crate::ids::{LogId, NodeId, TopicId};
+use crate::metadata::apply::{Change, Delta};
+use crate::metadata::image::{Broker, Image, Partition, Topic};
 use crate::metadata::records::Record;
 use crate::metadata::schema_ids;
 use crate::metadata::snapshot::{broker_state_record, partition_record};
@@ -14,11 +14,12 @@ use std::collections::BTreeSet;
 pub(super) struct Draft {
     image: Image,
     records: Vec<Record>,
+    reconfigured: BTreeSet<TopicId>,
 }
 
 impl Draft {
     pub fn new(image: &Image) -> Self {
-        Draft { image: image.clone(), records: Vec::new() }
+        Draft { image: image.clone(), records: Vec::new(), reconfigured: BTreeSet::new() }
     }
 
     pub fn image(&self) -> &Image {
@@ -28,10 +29,23 @@ impl Draft {
     /// Adds a record, even if it cannot be applied. The caller applies all records before they are written, and refuses
     /// the decision with the reason.
     pub fn push(&mut self, record: Record) {
-        let at = self.image.position().next;
+        let (at, mut delta) = (self.image.position().next, Delta::default());
         // A refused record does not change the image.
-        let _ = self.image.apply_at(at, &record, &mut Delta::default());
+        let _ = self.image.apply_at(at, &record, &mut delta);
+        for change in delta.changes {
+            if let Change::TopicConfig(id) = change {
+                self.reconfigured.insert(id);
+            }
+        }
         self.records.push(record);
+    }
+
+    /// The topics of `before` whose configuration the records may have changed, in the order of their names.
+    pub fn reconfigured<'a>(&self, before: &'a Image) -> Vec<&'a Topic> {
+        let mut topics: Vec<&Topic> =
+            self.reconfigured.iter().filter_map(|id| Some(&**before.topic_by_id(*id)?)).collect();
+        topics.sort_by(|one, other| one.name.cmp(&other.name));
+        topics
     }
 
     /// Changes the state of a broker. Writes no record if the state stays the same.
@@ -48,16 +62,14 @@ impl Draft {
 
     /// All partitions with a replica on one of these nodes.
     pub fn partitions_on(&self, nodes: &BTreeSet<NodeId>) -> Vec<LogId> {
+        if !nodes.iter().any(|node| self.image.topics.has_replicas_on(*node)) {
+            return Vec::new();
+        }
         self.partitions(|partition| partition.replicas.iter().any(|node| nodes.contains(node)))
     }
 
     pub fn partitions(&self, which: impl Fn(&Partition) -> bool) -> Vec<LogId> {
-        let mut found = Vec::new();
-        for topic in self.image.topics() {
-            let of_topic = (0..).zip(&topic.partitions).filter(|(_, state)| which(state));
-            found.extend(of_topic.map(|(partition, _)| LogId { topic: topic.id, partition }));
-        }
-        found
+        self.image.partitions_where(which)
     }
 
     /// Updates a partition to the current state of its brokers. Returns whether it has changed.

@@ -10,7 +10,7 @@ use crate::time::Monotonic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The limits for the time between two rounds, which is otherwise the delay. A round reads all partitions.
+/// The limits for the time between two rounds, which is otherwise the delay.
 const ROUND_EVERY_MIN: Duration = Duration::from_secs(1);
 const ROUND_EVERY_MAX: Duration = Duration::from_secs(10);
 

@@ -7,7 +7,7 @@ use super::{
 use crate::ids::{LeaderEpoch, Offset, TopicId};
 use crate::metadata::access::{AclRecord, acl, acl_record};
 use crate::metadata::apply::{ApplyError, Change, Delta, topic_id};
-use crate::metadata::image::{Image, Topic};
+use crate::metadata::image::Image;
 use crate::metadata::records::{NotARecord, Record};
 use crate::time::Timestamp;
 use prost::Message;
@@ -321,7 +321,7 @@ impl Image {
             return Err(ApplyError::Malformed("a mirrored topic, while chronik.mirror is not finalized"));
         }
         let (id, mirror) = record.read()?;
-        self.topic_mut(id)?.mirror = Some(Arc::new(mirror));
+        self.set_mirror(id, mirror)?;
         delta.changes.push(Change::TopicConfig(id));
         Ok(())
     }
@@ -336,22 +336,14 @@ impl Image {
             known.push(epoch);
             known.drain(..known.len().saturating_sub(SOURCE_EPOCHS_MAX));
         }
-        self.topic_mut(topic)?.mirror = Some(Arc::new(mirror));
-        Ok(())
+        self.set_mirror(topic, mirror)
     }
 
     pub(in crate::metadata) fn apply_seen(&mut self, record: &SeenRecord) -> Result<(), ApplyError> {
         let (id, seen) = record.read()?;
         self.mirror_of(id)?;
-        Arc::make_mut(&mut self.mirrors_seen).insert(id, Arc::new(seen));
+        self.mirrors_seen.insert_mut(id, Arc::new(seen));
         Ok(())
-    }
-
-    /// Removes the report about a topic that is deleted.
-    pub(in crate::metadata) fn forget_seen(&mut self, id: TopicId) {
-        if self.mirrors_seen.contains_key(&id) {
-            Arc::make_mut(&mut self.mirrors_seen).remove(&id);
-        }
     }
 
     fn mirror_of(&self, id: TopicId) -> Result<&Mirror, ApplyError> {
@@ -359,9 +351,9 @@ impl Image {
         mirror.ok_or_else(|| ApplyError::NoSuchTopic(id.to_string()))
     }
 
-    fn topic_mut(&mut self, id: TopicId) -> Result<&mut Topic, ApplyError> {
-        let topic = Arc::make_mut(&mut self.topics).get_mut(&id);
-        topic.map(Arc::make_mut).ok_or_else(|| ApplyError::NoSuchTopic(id.to_string()))
+    fn set_mirror(&mut self, id: TopicId, mirror: Mirror) -> Result<(), ApplyError> {
+        let changed = self.topics.change(id, |topic| topic.mirror = Some(Arc::new(mirror)));
+        changed.ok_or_else(|| ApplyError::NoSuchTopic(id.to_string()))
     }
 }
 

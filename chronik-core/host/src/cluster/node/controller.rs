@@ -18,7 +18,7 @@ use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{self, Decision, FirstStart, HeartbeatAnswer, LeaderReturn, Liveness};
 use chronik_core::metadata::obstacles::Obstacles;
 use chronik_core::metadata::raft::{Input, Mark, RaftError, RaftId, Role};
-use chronik_core::metadata::records::Facts;
+use chronik_core::metadata::records::{Facts, Record};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::raft_transport::Message;
 use chronik_core::time::Monotonic;
@@ -150,6 +150,13 @@ impl Node {
         });
     }
 
+    /// Proposes records that were decided on the controller's present image, if there are any.
+    fn propose_records(&mut self, what: &'static str, records: Vec<Record>) {
+        if !records.is_empty() {
+            self.propose_internal(what, |_| Decision::new(records, ()));
+        }
+    }
+
     /// The periodic work of the controller.
     pub(super) fn act_as_controller(&mut self) -> Result<(), NodeError> {
         let now = self.now();
@@ -185,40 +192,27 @@ impl Node {
             state.hands_over = true;
             state.moves.wake();
         }
-        // Later changes of a partition take the obstacles into account by themselves.
-        state.hands_over = state.hands_over
-            && !controller::hand_over_leaders(&state.image, controller::LEADER_MOVES_PER_ROUND).records.is_empty();
-        let hands_over = state.hands_over;
-        let returns_to = state.leader_return.due(now, &state.image).filter(|to| {
-            !controller::return_leaders(&state.image, to, controller::LEADER_MOVES_PER_ROUND).records.is_empty()
-        });
+        let returns_to = state.leader_return.due(now, &state.image);
         if !verdict.is_empty() {
             // The verdict may have been written already.
-            let acts = !controller::update_broker_states(&state.image, &verdict).records.is_empty();
-            if acts {
-                for (node, _) in &verdict.fence {
-                    tracing::warn!(
-                        node = node.0,
-                        "node {node} is fenced: it has stopped, or sent no heartbeat for cluster.session_timeout_ms"
-                    );
-                }
-                self.propose_internal("brokers that are fenced, active or stopping", move |image| {
-                    controller::update_broker_states(image, &verdict)
-                });
+            let decision = controller::update_broker_states(&state.image, &verdict);
+            for (node, _) in verdict.fence.iter().filter(|_| !decision.records.is_empty()) {
+                tracing::warn!(
+                    node = node.0,
+                    "node {node} is fenced: it has stopped, or sent no heartbeat for cluster.session_timeout_ms"
+                );
             }
+            self.propose_records("brokers that are fenced, active or stopping", decision.records);
         }
-        if hands_over {
-            self.propose_internal("partitions led by brokers without obstacles", |image| {
-                let Decision { records, .. } = controller::hand_over_leaders(image, controller::LEADER_MOVES_PER_ROUND);
-                Decision::new(records, ())
-            });
+        if let Some(state) = self.controller.as_mut().filter(|state| state.hands_over) {
+            let records = controller::hand_over_leaders(&state.image, controller::LEADER_MOVES_PER_ROUND).records;
+            // Later changes of a partition take the obstacles into account by themselves.
+            state.hands_over = !records.is_empty();
+            self.propose_records("partitions led by brokers without obstacles", records);
         }
-        if let Some(to) = returns_to {
-            self.propose_internal("partitions led by their preferred replicas", move |image| {
-                let Decision { records, .. } =
-                    controller::return_leaders(image, &to, controller::LEADER_MOVES_PER_ROUND);
-                Decision::new(records, ())
-            });
+        if let Some((state, to)) = self.controller.as_ref().zip(returns_to) {
+            let records = controller::return_leaders(&state.image, &to, controller::LEADER_MOVES_PER_ROUND).records;
+            self.propose_records("partitions led by their preferred replicas", records);
         }
         self.move_replicas();
         self.run_effects()

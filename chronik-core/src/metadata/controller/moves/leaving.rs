@@ -24,13 +24,9 @@ pub enum VoteMove {
     Take(NodeId),
 }
 
-fn has_replicas(image: &Image, node: NodeId) -> bool {
-    image.topics().any(|topic| topic.partitions.iter().any(|partition| partition.replicas.contains(&node)))
-}
-
 /// The drained nodes without replicas.
 fn empty_nodes(image: &Image) -> impl Iterator<Item = NodeId> {
-    let is_empty = |node: &NodeId| !has_replicas(image, *node);
+    let is_empty = |node: &NodeId| !image.topics.has_replicas_on(*node);
     image.drained().iter().copied().filter(is_empty)
 }
 
@@ -82,7 +78,7 @@ pub(in crate::metadata::controller) fn continue_drain(
     // A node that is registered and departed has returned under a controller of an earlier release, which has ended its drain.
     let returns = registered.is_none() && departed == Some(directory);
     let is_new = image.is_drained(node) && registered.is_some_and(|former| former != directory);
-    if (returns || is_new) && !has_replicas(image, node) {
+    if (returns || is_new) && !image.topics.has_replicas_on(node) {
         set_drained(draft, node, returns);
     }
     set_departed(draft, node, None);

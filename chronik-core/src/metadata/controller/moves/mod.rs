@@ -92,9 +92,15 @@ pub fn plan_moves(image: &Image, coordinators: &[CoordinatorReplicas]) -> Decisi
         let of_coordinators = coordinators.iter().find(|replicas| topic.internal && replicas.topic == &*topic.name);
         topic.config.replicas.max(of_coordinators.map(|replicas| replicas.wanted(image)))
     };
-    let mut topics: Vec<_> = image.topics().map(|topic| (topic, wanted(topic))).collect();
+    let concerned: Vec<_> = if image.has_drained_replicas() {
+        image.topics().collect()
+    } else {
+        coordinators.iter().filter_map(|replicas| image.topic(replicas.topic)).chain(image.topics.growing()).collect()
+    };
+    let mut topics: Vec<_> = concerned.into_iter().map(|topic| (topic, wanted(topic))).collect();
     topics.retain(|(_, wanted)| wanted.is_some() || !image.drained().is_empty());
-    topics.sort_by_key(|(topic, _)| !topic.internal);
+    topics.sort_by_key(|&(topic, _)| (!topic.internal, &topic.name));
+    topics.dedup_by_key(|(topic, _)| topic.id);
     let all = topics.iter().flat_map(|(topic, wanted)| {
         (0..).zip(&topic.partitions).map(move |(number, partition)| (*topic, number, partition, *wanted))
     });
@@ -118,7 +124,7 @@ pub fn plan_moves(image: &Image, coordinators: &[CoordinatorReplicas]) -> Decisi
             planned.topics.insert(topic.name.clone());
         }
     }
-    for topic in image.topics().filter(|topic| has_its_replicas(image, topic)).take(COMPLETED_PER_ROUND) {
+    for topic in image.topics.growing().filter(|topic| has_its_replicas(image, topic)).take(COMPLETED_PER_ROUND) {
         draft.push(config_record(&ConfigResource::Topic(topic.name.to_string()), REPLICAS, None));
         planned.completed.push(topic.name.clone());
     }
@@ -128,7 +134,7 @@ pub fn plan_moves(image: &Image, coordinators: &[CoordinatorReplicas]) -> Decisi
 fn hand_over_drained(image: &Image) -> Decision<Planned> {
     let mut draft = Draft::new(image);
     let mut planned = Planned::default();
-    if !image.drained().is_empty() {
+    if image.has_drained_replicas() {
         let could = |partition: &Partition| {
             partition.leader.is_some_and(|leader| image.is_drained(leader)) && partition.isr.len() > 1
         };

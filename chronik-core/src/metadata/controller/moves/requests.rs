@@ -120,7 +120,9 @@ pub fn cancel_withdrawn(before: &Image, draft: &mut Draft) {
     if stops_rebalance {
         note_done(before.rebalancing(), draft);
     }
-    for was in before.topics() {
+    let concerned: Vec<_> =
+        if undrained.is_empty() { before.topics.growing().collect() } else { before.topics().collect() };
+    for was in concerned {
         let is_requested = draft.image().topic_by_id(was.id).is_some_and(|is| is.config.replicas.is_some());
         let stops_growing = was.config.replicas.is_some() && !is_requested;
         if !stops_growing && undrained.is_empty() {

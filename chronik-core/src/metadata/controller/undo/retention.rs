@@ -32,7 +32,7 @@ fn removes_more(config: &TopicConfig, former: &Lowered) -> bool {
 pub fn keep_removed_records<R>(image: &Image, decision: Decision<R>, now: Timestamp) -> Decision<R> {
     let mut draft = Draft::new(image);
     decision.records.into_iter().for_each(|record| draft.push(record));
-    for was in image.topics() {
+    for was in draft.reconfigured(image) {
         let mut former = Lowered { at: now, retention: was.config.retention(), policy: was.config.cleanup_policy };
         let is = draft.image().topic_by_id(was.id);
         if !is.is_some_and(|is| removes_more(&is.config, &former) && has_undo(image, is)) {

@@ -13,6 +13,7 @@ use crate::metadata::image::{ConfigResource, Image, Partition, Topic};
 use crate::metadata::names;
 use crate::metadata::records::{Record, TopicDeletedRecord};
 use crate::metadata::topic_config::Durability;
+use crate::metadata::topics::Used;
 use crate::metadata::undo::{Restore, Undo};
 use crate::problems::words;
 use crate::time::Timestamp;
@@ -24,24 +25,18 @@ pub const KEPT_PARTITIONS_MAX: usize = PARTITIONS_PER_REQUEST_MAX;
 /// The size of their configurations, which are part of each snapshot of the metadata.
 pub const KEPT_CONFIG_BYTES_MAX: usize = 1 << 20;
 
-/// What deleted topics use of the limits.
-#[derive(Default)]
-struct Used {
-    partitions: usize,
-    config_bytes: usize,
-}
-
 impl Used {
+    fn fits(self) -> bool {
+        self.partitions <= KEPT_PARTITIONS_MAX && self.config_bytes <= KEPT_CONFIG_BYTES_MAX
+    }
+
     /// Adds a topic if it is within the limits then.
     fn add(&mut self, topic: &Topic, configs: &BTreeMap<String, String>) -> bool {
-        let bytes: usize = configs.iter().map(|(name, value)| topic.name.len() + name.len() + value.len()).sum();
-        let sum =
-            Self { partitions: self.partitions + topic.partitions.len(), config_bytes: self.config_bytes + bytes };
-        let fits = sum.partitions <= KEPT_PARTITIONS_MAX && sum.config_bytes <= KEPT_CONFIG_BYTES_MAX;
-        if fits {
+        let sum = self.with(Self::of(topic, configs));
+        if sum.fits() {
             *self = sum;
         }
-        fits
+        sum.fits()
     }
 }
 
@@ -68,19 +63,22 @@ pub fn keep_deleted_topics<R>(image: &Image, decision: Decision<R>, now: Timesta
             draft.update_from(LogId { topic: topic.id, partition }, target, None, Lead::Keep);
         }
     }
-    let mut earlier: Vec<_> = image.kept.values().filter(|_| used.partitions > 0).collect();
-    earlier.sort_by_key(|kept| std::cmp::Reverse(kept.topic.undo.deleted));
-    let beyond = earlier.into_iter().skip_while(|kept| used.add(&kept.topic, &kept.configs));
-    beyond.for_each(|kept| draft.push(erase(&kept.topic)));
+    let mut all = used.with(image.kept.used());
+    for kept in image.kept.oldest_first() {
+        if used.partitions == 0 || all.fits() {
+            break;
+        }
+        all = all.without(Used::of(&kept.topic, &kept.configs));
+        draft.push(erase(&kept.topic));
+    }
     draft.decide(decision.reply)
 }
 
 pub(super) fn restore(image: &Image, topic: &Topic, how: Restore, now: Timestamp) -> Result<Vec<Record>, UndoError> {
     let name = topic.name.to_string();
     let key = names::collision_key(&name);
-    let collides = |other: &str| *other != *name && other.len() == name.len() && names::collision_key(other) == key;
-    if let Some(other) = image.topics().find(|other| collides(&other.name)) {
-        return Err(UndoError::Collides { name, existing: other.name.to_string() });
+    if let Some(other) = image.topics.with_key(&key).filter(|other| **other != *name) {
+        return Err(UndoError::Collides { name, existing: other.to_owned() });
     }
     let mut draft = Draft::new(image);
     if let Some(present) = image.topic(&name) {

@@ -18,15 +18,17 @@ mod tests;
 use super::maintenance::times;
 use super::{Partition, PartitionTable};
 use crate::metrics::{CompactionObstacle, CompactionSample};
+use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::compaction::Progress;
 use chronik_core::compaction::plan::Extent;
 use chronik_core::ids::{LogId, Offset, TopicId};
+use chronik_core::metadata::Topic;
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::{SegmentInfo, WalError};
 use log::{CompactError, Compacted};
 use pace::Pace;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -109,6 +111,9 @@ impl State {
 pub struct Compactions {
     logs: Mutex<BTreeMap<LogId, State>>,
     configured: Notify,
+    /// The logs whose topics were configured since the last search.
+    changed: Mutex<BTreeSet<LogId>>,
+    has_changed: Notify,
 }
 
 /// A log that is due.
@@ -140,6 +145,14 @@ impl Compactions {
         self.configured.notify_one();
     }
 
+    /// Like [`Self::configured`], but only the logs of this topic are examined.
+    #[doc(hidden)]
+    pub fn topic_configured(&self, topic: &Topic) {
+        let logs = (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition });
+        lock(&self.changed).extend(logs);
+        self.has_changed.notify_one();
+    }
+
     fn with<R>(&self, id: LogId, act: impl FnOnce(&mut State) -> R) -> R {
         act(self.logs().entry(id).or_default())
     }
@@ -155,17 +168,30 @@ impl Compactions {
         let rate = || settings().bytes_per_second;
         let is_any_overdue = || self.is_any_overdue(table.runtime().wall());
         let mut pace = Pace::new(&table, &rate, &is_any_overdue, timing.patience);
+        let mut search_at = table.runtime().monotonic() + timing.check_every;
         loop {
             tokio::select! {
                 biased;
                 () = self.configured.notified() => {}
-                () = table.runtime().sleep(timing.check_every) => {}
+                () = table.runtime().sleep_until(search_at) => {}
+                () = self.has_changed.notified() => {
+                    if !self.is_changed_log_due(&table, &rules).await {
+                        continue;
+                    }
+                }
             }
             while let Some(chosen) = self.choose(&table, &rules, pace.is_delayed()).await {
                 pace.begin(chosen.is_urgent);
                 self.compact(chosen, &settings(), &mut pace).await;
             }
+            search_at = table.runtime().monotonic() + timing.check_every;
         }
+    }
+
+    async fn is_changed_log_due(&self, table: &PartitionTable, rules: impl Fn(TopicId) -> Option<Rules>) -> bool {
+        let changed = std::mem::take(&mut *lock(&self.changed));
+        let partitions: Vec<_> = changed.into_iter().filter_map(|log| table.get(log.topic, log.partition)).collect();
+        self.choose_among(&partitions, rules, false).await.is_some()
     }
 
     fn is_any_overdue(&self, now: Timestamp) -> bool {
@@ -179,15 +205,25 @@ impl Compactions {
         rules: impl Fn(TopicId) -> Option<Rules>,
         only_urgent: bool,
     ) -> Option<Chosen> {
-        let order = |due: &Chosen| (due.is_urgent, due.extent.dirty_ratio());
+        lock(&self.changed).clear();
         let partitions = table.all();
-        let compacted = |id: &LogId| {
-            partitions.binary_search_by_key(id, |partition| partition.id()).is_ok() && rules(id.topic).is_some()
-        };
-        self.logs().retain(|id, _| compacted(id));
+        self.logs().retain(|id, _| partitions.binary_search_by_key(id, |partition| partition.id()).is_ok());
+        self.choose_among(&partitions, rules, only_urgent).await
+    }
+
+    async fn choose_among(
+        &self,
+        partitions: &[Arc<Partition>],
+        rules: impl Fn(TopicId) -> Option<Rules>,
+        only_urgent: bool,
+    ) -> Option<Chosen> {
+        let order = |due: &Chosen| (due.is_urgent, due.extent.dirty_ratio());
         let mut chosen: Option<Chosen> = None;
-        for partition in &partitions {
-            let Some(rules) = rules(partition.id().topic) else { continue };
+        for partition in partitions {
+            let Some(rules) = rules(partition.id().topic) else {
+                self.logs().remove(&partition.id());
+                continue;
+            };
             if partition.is_closed() || partition.has_failed() {
                 continue;
             }

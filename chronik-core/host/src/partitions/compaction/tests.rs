@@ -246,3 +246,14 @@ async fn a_log_whose_progress_cannot_be_read_is_reported() {
     log.compact_all().await;
     assert_eq!((log.obstacle(), log.keys().await.as_str()), (None, "a"));
 }
+
+#[tokio::test]
+async fn a_new_configuration_concerns_only_the_logs_of_its_topic() {
+    let log = Log::open().await;
+    log.put("abbc").await;
+    log.put("d").await;
+    for (topic, is_due) in [(TopicId([7; 16]), false), (LogId::default().topic, true)] {
+        lock(&log.compactions.changed).insert(LogId { topic, partition: 0 });
+        assert_eq!(log.compactions.is_changed_log_due(&log.table, |_| Some(RULES)).await, is_due);
+    }
+}

@@ -26,6 +26,8 @@ use std::time::Duration;
 
 /// Small segments, so that space is freed soon after a snapshot.
 const SEGMENT_BYTES: u64 = 8 << 20;
+/// Appends are queued up to this size, except for a single larger one. The engine refuses appends while too much is unwritten.
+const QUEUED_BYTES_MAX: usize = 8 << 20;
 /// Bytes read at a time.
 const READ_BYTES: usize = 1 << 20;
 /// If the disk fills up after the engine has accepted an append, the append waits for room without an error. Otherwise it is
@@ -350,11 +352,18 @@ impl Disk {
 
     async fn try_to_persist(&self, persist: &Persist, now: Timestamp) -> Result<(), DiskError> {
         let steps = store::plan(persist, self.logs().snapshots.state().end, now);
-        let mut appended = Vec::new();
+        let (mut appended, mut queued_bytes) = (Vec::new(), 0);
         for step in steps {
             match step {
                 // Appends are queued in order. [`Self::written`] waits for all of them with one sync.
-                Step::Append(log, run) => appended.push(self.append(log, run)?),
+                Step::Append(log, run) => {
+                    if queued_bytes + run.bytes.len() > QUEUED_BYTES_MAX {
+                        self.written(&mut appended).await?;
+                        queued_bytes = 0;
+                    }
+                    queued_bytes += run.bytes.len();
+                    appended.push(self.append(log, run)?);
+                }
                 step => {
                     self.written(&mut appended).await?;
                     self.step(step).await?;
@@ -477,4 +486,24 @@ async fn read(log: &dyn Wal, range: Range<Offset>) -> Result<Payload, WalError> 
         all.append(chunk.bytes);
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::clock::Clock;
+    use chronik_storage_segment::{SegmentEngine, SegmentOptions};
+
+    #[tokio::test]
+    async fn a_snapshot_may_be_larger_than_the_queue_of_the_engine() {
+        let runtime = Runtime::tokio(Clock::start()).expect("a thread");
+        let dir = tempfile::tempdir().expect("a directory");
+        let options = SegmentOptions { unwritten_bytes_max: 2 * QUEUED_BYTES_MAX as u64, ..Default::default() };
+        let engine = Arc::new(SegmentEngine::start(dir.path().join("raft"), options).expect("it opens"));
+        let disk = Disk::of(runtime, engine, Arc::new(NoReserve)).await.expect("it opens");
+        let own = Member::new(NodeId(1), [1; 16], "host:1").expect("a member");
+        let image = Bytes::from(vec![7; 3 * QUEUED_BYTES_MAX]);
+        disk.try_to_persist(&Recovered::grown_persist(own, 5, image.clone()), Timestamp(0)).await.expect("written");
+        assert!(disk.recover().await.expect("read").snapshot.is_some_and(|snapshot| snapshot.image == image));
+    }
 }

@@ -8,7 +8,7 @@ use crate::session::{Owner, PeerStatus, Session, Settings};
 use ::raft::eraftpb::MessageType;
 use async_trait::async_trait;
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::raft::Places;
+use chronik_core::metadata::raft::{Places, Settings as RaftSettings};
 use chronik_core::raft_transport::{Event, Message, Peer as RaftPeer, RaftNetwork, RaftTransport, Replaced};
 pub use chronik_proto_cluster::frames::{ANSWER, ASK, RAFT};
 use chronik_proto_cluster::raft;
@@ -24,13 +24,16 @@ const BULK: usize = 2;
 /// Up to this size such a request delays a heartbeat by at most 3 ms at 10 Mbit/s. Transaction markers are smaller, and must
 /// not wait for a snapshot.
 const SMALL_BYTES: usize = 4 << 10;
+/// Enough for the members of a snapshot, and the other fields of its message.
+const BESIDE_IMAGE_BYTES: usize = 2 << 20;
 
 /// The settings of sessions on the Raft plane.
 pub fn settings() -> Settings {
     Settings {
         lanes: 3,
-        // A snapshot is sent as one frame.
-        frame_bytes_max: 64 << 20,
+        // A snapshot is sent as one frame. The receiver's buffer grows as the bytes arrive, and an empty queue takes
+        // a frame of any size.
+        frame_bytes_max: RaftSettings::default().snapshot_bytes_max + BESIDE_IMAGE_BYTES,
         bound: Bound { frames: 4_096, bytes: 64 << 20 },
         ..Settings::default()
     }
@@ -244,5 +247,21 @@ impl Owner for Inbox {
 
     fn gone(&self, peer: NodeId) {
         let _ = self.0.try_send(Event::Gone { peer });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lane::Outbox;
+    use bytes::Bytes;
+
+    #[test]
+    fn a_lane_takes_one_snapshot_of_the_largest_size() {
+        let outbox = Outbox::<()>::new(settings().bound, settings().frame_bytes_max);
+        let parts = (RaftSettings::default().snapshot_bytes_max >> 20) + 1;
+        let frame = std::iter::repeat_n(Bytes::from(vec![0; 1 << 20]), parts).fold(Frame::new(RAFT, 0), Frame::with);
+        assert_eq!(outbox.push(frame.clone(), Order::Alone), Ok(()));
+        assert_eq!(outbox.push(frame, Order::Alone), Err(SendError::Full));
     }
 }

@@ -1,6 +1,7 @@
 //! Runs the metadata's Raft group.
 //!
 //! - [`controller`]: the controller, on the node that leads the group.
+//! - [`large`]: snapshots and entries that grow with the cluster.
 //! - [`members`]: the members of the group and their addresses.
 //! - [`messages`]: what other nodes send.
 //! - [`moves`]: drains, topics that get more replicas, and rebalances.
@@ -11,6 +12,7 @@
 //! writes to the disk and reports back, and another task calls the listeners ([`super::publisher`]).
 
 mod controller;
+mod large;
 mod members;
 mod messages;
 mod moves;
@@ -20,6 +22,7 @@ mod sole_voter;
 pub use self::older_copy::Evidence;
 
 use self::controller::{ControllerState, Reply};
+use self::large::Large;
 use self::members::AddressProbes;
 use self::older_copy::Comparisons;
 use super::alter_partition;
@@ -193,6 +196,7 @@ pub struct Node {
     serving: Runtime,
     persists: VecDeque<Persist>,
     persisting: Option<Persisting>,
+    large: Large,
     /// The result of the last proposal, which Raft reports immediately.
     proposed: Option<(u64, Result<Mark, RaftError>)>,
     next_number: u64,
@@ -231,6 +235,7 @@ impl Node {
         let silence_max = parts.settings.tick * (2 * parts.settings.election_ticks) as u32;
         let is_older_copy =
             parts.recovered.snapshot.is_some() && parts.recovered.node_of(parts.own.directory_id()).is_none();
+        let large = Large::new(&parts.settings);
         let raft = MetadataRaft::open(now, parts.own, parts.settings, seed, parts.recovered, Default::default())?;
         let mut node = Self {
             session: parts.session,
@@ -259,6 +264,7 @@ impl Node {
             failed: None,
             persists: VecDeque::new(),
             persisting: None,
+            large,
             proposed: None,
             next_number: 1,
             heard: BTreeMap::new(),
@@ -321,6 +327,7 @@ impl Node {
                     let number = persisted?;
                     self.raft.handle(self.runtime.monotonic(), Input::Persisted { number });
                 }
+                (index, image) = self.large.encoded() => self.snapshot_encoded(index, image),
                 (requested, answers) = self.address_probes.finished() => self.address_probed(requested, answers),
                 event = self.events.recv() => match event {
                     Some(event) => self.handle_event(event),
@@ -369,7 +376,7 @@ impl Node {
         while let Some(effect) = self.raft.poll_effect() {
             match effect {
                 Effect::Send { to, .. } if !self.is_compared_with(to) => {}
-                Effect::Send { to, message } => self.transport.send(to, Message::Raft(message)),
+                Effect::Send { to, message } => self.send_if_accepted(to, Message::Raft(message)),
                 Effect::Persist(persist) => self.persists.push_back(*persist),
                 Effect::Apply(entries) => self.apply(entries)?,
                 Effect::Install(snapshot) => self.install(&snapshot)?,
@@ -378,14 +385,7 @@ impl Node {
                 // Unused: clients read this node's image, which may be behind.
                 Effect::ReadReady { .. } => {}
                 Effect::Role(role) => self.role(role),
-                Effect::TakeSnapshot => {
-                    let index = self.image.position().next.0 - 1;
-                    let input = match u64::try_from(index) {
-                        Ok(index) => Input::SnapshotTaken { index, image: self.snapshot() },
-                        Err(_) => Input::SnapshotFailed,
-                    };
-                    self.raft.handle(self.now(), input);
-                }
+                Effect::TakeSnapshot => self.take_snapshot(),
                 Effect::SnapshotTooLarge { bytes, max } => {
                     tracing::error!(
                         "a snapshot of the metadata has {bytes} bytes, and may have {max}: its log stays long"
@@ -468,12 +468,6 @@ impl Node {
                 tracing::debug!(error = &why as &dyn std::error::Error, "the cluster's id was not written");
             }
         });
-    }
-
-    /// The image as records, for a Raft snapshot.
-    fn snapshot(&self) -> Bytes {
-        let term = u64::try_from(self.image.position().epoch.0).unwrap_or(0);
-        encode(&self.image, term)
     }
 
     fn report(&mut self) -> Result<(), NodeError> {

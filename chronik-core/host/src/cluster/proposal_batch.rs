@@ -1,7 +1,7 @@
 //! The proposals that the controller writes as one Raft entry.
 
 use crate::metadata::ProposeError;
-use crate::metadata::writer::{BATCH_BYTES, CHANGE_BYTES_MAX, Outcome, Proposal, RECORD_OVERHEAD_BYTES};
+use crate::metadata::writer::{BATCH_BYTES, Outcome, Proposal, measure};
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::metadata::{Delta, Entry, Image, Position, Record};
 
@@ -13,12 +13,13 @@ pub struct ProposalBatch {
     pub decided: Vec<(Box<dyn Proposal>, Outcome)>,
     at: (Offset, LeaderEpoch),
     bytes: usize,
+    bytes_max: usize,
 }
 
 impl ProposalBatch {
-    /// Starts a batch for the entry at this index and term.
-    pub fn new(image: &Image, at: (Offset, LeaderEpoch)) -> Self {
-        Self { image: image.clone(), records: Vec::new(), decided: Vec::new(), at, bytes: 0 }
+    /// Starts a batch for the entry at this index and term, which may have `bytes_max`.
+    pub fn new(image: &Image, at: (Offset, LeaderEpoch), bytes_max: usize) -> Self {
+        Self { image: image.clone(), records: Vec::new(), decided: Vec::new(), at, bytes: 0, bytes_max }
     }
 
     pub fn len(&self) -> usize {
@@ -32,12 +33,8 @@ impl ProposalBatch {
     /// Decides one proposal. It is refused if its records are too large or inconsistent with the image.
     pub fn take(&mut self, mut proposal: Box<dyn Proposal>) {
         let records = proposal.decide(&self.image);
-        let bytes: usize = records.iter().map(|record| record.to_bytes().len() + RECORD_OVERHEAD_BYTES).sum();
-        let outcome = if bytes > CHANGE_BYTES_MAX {
-            Err(ProposeError::TooLarge { bytes, max: CHANGE_BYTES_MAX })
-        } else {
-            self.apply(&records)
-        };
+        let (bytes, fits) = measure(&records, self.bytes_max - self.bytes);
+        let outcome = fits.and_then(|()| self.apply(&records));
         if outcome.is_ok() {
             self.bytes += bytes;
             self.records.extend(records);

@@ -24,7 +24,8 @@ use tokio::sync::{mpsc, oneshot};
 
 /// A batch of proposals takes no more when its records have about this size, which bounds the wait of the first ones.
 pub const BATCH_BYTES: usize = 1 << 20;
-/// The maximum size of one change. Ten thousand partitions with a few replicas need a tenth of it.
+/// The maximum size of one change, without the states of partitions, brokers and undo. These grow with the cluster and
+/// not with the request: a fencing changes all partitions of its broker at once.
 pub const CHANGE_BYTES_MAX: usize = 8 << 20;
 /// The leader epoch of a log on a single node.
 const EPOCH: LeaderEpoch = LeaderEpoch(0);
@@ -147,7 +148,7 @@ impl Writer {
         let image = publish.borrow().clone();
         // An almost full batch still takes one more change, and all of it must fit into one run.
         let batch_bytes = BATCH_BYTES.min(run_bytes_max / 2);
-        let change_bytes_max = CHANGE_BYTES_MAX.min(run_bytes_max - batch_bytes);
+        let change_bytes_max = run_bytes_max - batch_bytes;
         Self {
             storage,
             runtime,
@@ -382,12 +383,8 @@ impl ProposalBatch {
     /// Decides one proposal. It is refused if its records are too large or inconsistent with the image.
     fn take(&mut self, mut proposal: Box<dyn Proposal>, bytes_max: usize) {
         let records = proposal.decide(&self.image);
-        let bytes: usize = records.iter().map(|record| record.to_bytes().len() + RECORD_OVERHEAD_BYTES).sum();
-        let outcome = if bytes > bytes_max {
-            Err(ProposeError::TooLarge { bytes, max: bytes_max })
-        } else {
-            self.apply(&records).map_err(ProposeError::Flawed)
-        };
+        let (bytes, fits) = measure(&records, bytes_max);
+        let outcome = fits.and_then(|()| self.apply(&records).map_err(ProposeError::Flawed));
         if outcome.is_ok() {
             self.bytes += bytes;
             self.records.extend(records);
@@ -416,5 +413,34 @@ impl ProposalBatch {
     }
 }
 
+/// The size of a change, and whether it is within [`CHANGE_BYTES_MAX`] and the `bytes_max` that the log takes at once.
+pub(crate) fn measure(records: &[Record], bytes_max: usize) -> (usize, Outcome) {
+    let (mut bytes, mut requested) = (0, 0);
+    for record in records {
+        let size = record.to_bytes().len() + RECORD_OVERHEAD_BYTES;
+        bytes += size;
+        if !matches!(record, Record::Partition(_) | Record::BrokerState(_) | Record::Undo(_)) {
+            requested += size;
+        }
+    }
+    let max = if requested > CHANGE_BYTES_MAX { CHANGE_BYTES_MAX.min(bytes_max) } else { bytes_max };
+    (bytes, if bytes > max { Err(ProposeError::TooLarge { bytes, max }) } else { Ok(()) })
+}
+
 /// The maximum overhead of a record in a batch.
 pub const RECORD_OVERHEAD_BYTES: usize = 24;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use chronik_core::metadata::records::{ConfigRecord, PartitionRecord};
+
+    #[test]
+    fn only_the_log_limits_the_states_of_partitions() {
+        let states = vec![Record::Partition(PartitionRecord { topic_id: vec![1; 16], ..Default::default() }); 200_000];
+        assert!(matches!(measure(&states, usize::MAX), (CHANGE_BYTES_MAX.., Ok(()))));
+        assert!(measure(&states, CHANGE_BYTES_MAX).1.is_err());
+        let config = Record::Config(ConfigRecord { value: Some("x".repeat(CHANGE_BYTES_MAX)), ..Default::default() });
+        assert!(matches!(measure(&[config], usize::MAX).1, Err(ProposeError::TooLarge { max: CHANGE_BYTES_MAX, .. })));
+    }
+}

@@ -11,6 +11,9 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use std::cell::Cell;
 use std::collections::VecDeque;
 
+/// The size of a snapshot for which the times and intervals of [`super::Settings`] hold.
+const SNAPSHOT_UNIT_BYTES: usize = 8 << 20;
+
 /// The position of an entry: its index and the term in which it was written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
@@ -113,6 +116,11 @@ impl Entries {
 
     pub(super) fn snapshot_index(&self) -> u64 {
         self.snapshot.as_ref().map_or(0, |snapshot| snapshot.at.index)
+    }
+
+    /// The factor by which a large snapshot may take longer to send, and is written less often. At least one.
+    pub(super) fn snapshot_units(&self) -> usize {
+        self.snapshot.as_ref().map_or(0, |snapshot| snapshot.image.len()).div_ceil(SNAPSHOT_UNIT_BYTES).max(1)
     }
 
     /// Size and number of all entries.

@@ -79,7 +79,7 @@ pub struct Settings {
     /// Minimum number of ticks without a leader before an election. The maximum is twice as many. With the defaults, a
     /// new leader is elected within one to two seconds, which leaves three seconds for a broker's session.
     pub election_ticks: usize,
-    /// Number of ticks after which an unanswered snapshot counts as lost.
+    /// Number of ticks after which an unanswered snapshot counts as lost, for each 8 MiB of it.
     pub snapshot_ticks: u32,
     /// Maximum size of a proposal.
     pub entry_bytes_max: usize,
@@ -87,7 +87,7 @@ pub struct Settings {
     pub snapshot_bytes_max: usize,
     /// A snapshot is requested when the entries since the last one have this size …
     pub snapshot_after_bytes: usize,
-    /// … or this number.
+    /// … or this number. Both count for each 8 MiB of the last snapshot.
     pub snapshot_after_entries: usize,
     /// Number of entries that are kept before a snapshot, so that a slightly slower follower does not need the whole
     /// snapshot.
@@ -107,10 +107,10 @@ impl Default for Settings {
             election_ticks: 20,
             // Enough for 8 MiB over a slow connection.
             snapshot_ticks: 200,
-            // 8 MiB of records, and the framing around them.
-            entry_bytes_max: (8 << 20) + (64 << 10),
-            // Enough for some hundred thousand partitions.
-            snapshot_bytes_max: 8 << 20,
+            // An entry is one run of the segment engine, which takes 256 MiB. This is a change of three million partitions.
+            entry_bytes_max: 255 << 20,
+            // Twice what ten million partitions need, the highest value of `limits.partitions`.
+            snapshot_bytes_max: 1 << 30,
             snapshot_after_bytes: 16 << 20,
             snapshot_after_entries: 10_000,
             keep_entries: 1_000,

@@ -406,7 +406,7 @@ impl MetadataRaft {
         for id in under_way {
             let ticks = self.snapshots_sent.entry(id).or_default();
             *ticks += 1;
-            if *ticks > self.settings.snapshot_ticks {
+            if *ticks > self.settings.snapshot_ticks.saturating_mul(self.raft.store().snapshot_units() as u32) {
                 self.snapshots_sent.remove(&id);
                 self.raft.report_snapshot(id, SnapshotStatus::Failure);
             }

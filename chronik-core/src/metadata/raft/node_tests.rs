@@ -436,7 +436,7 @@ fn invalid_proposals_are_refused() {
     let max = Settings::default().entry_bytes_max;
     let bytes = max + 1;
     assert_eq!(refusal(&mut test, vec![0; bytes].into()), Some(RaftError::TooLarge { bytes, max }));
-    let large = Bytes::from(vec![0; max]);
+    let large = Bytes::from(vec![0; 8 << 20]);
     assert!(
         (0..20).any(|_| refusal(&mut test, large.clone()) == Some(RaftError::Busy)),
         "uncommitted entries must be limited"
@@ -461,7 +461,8 @@ fn a_new_member_needs_a_snapshot_that_includes_it() {
     };
     let effects = nothing(&mut test);
     assert!(effects.contains(&Effect::TakeSnapshot), "{effects:?}");
-    let too_large = Bytes::from(vec![0; Settings::default().snapshot_bytes_max + 1]);
+    test.raft.settings.snapshot_bytes_max = 100;
+    let too_large = Bytes::from(vec![0; 101]);
     let effects = test.input(Input::SnapshotTaken { index: 3, image: too_large });
     assert!(matches!(effects[..], [Effect::SnapshotTooLarge { .. }]), "{effects:?}");
     let effects = test.input(Input::SnapshotTaken { index: 3, image: Bytes::from_static(b"image") });
@@ -470,6 +471,19 @@ fn a_new_member_needs_a_snapshot_that_includes_it() {
     // The snapshot is sent after the next heartbeat response.
     let effects = test.receive(4, |message| message.set_msg_type(MessageType::MsgHeartbeatResponse));
     assert_eq!(sent(&effects), [MessageType::MsgSnapshot]);
+}
+
+#[test]
+fn a_large_snapshot_is_stored_and_replaced_less_often() {
+    let mut test = TestNode::leader(3);
+    let effects = test.input(Input::SnapshotTaken { index: 2, image: vec![0; 70 << 20].into() });
+    assert_eq!(persists(&test.complete(effects)).len(), 1);
+    for (index, is_due) in [(3, false), (4, true)] {
+        let effects = test.input(Input::Propose { number: index, data: vec![0; 80 << 20].into() });
+        test.complete(effects);
+        let effects = test.acknowledge(index);
+        assert_eq!((applied(&effects).len(), effects.contains(&Effect::TakeSnapshot)), (1, is_due));
+    }
 }
 
 #[test]

@@ -369,8 +369,9 @@ impl MetadataRaft {
         let since = applied.saturating_sub(self.raft.store().snapshot_index());
         let last_change = self.memberships.keys().next_back().copied().unwrap_or(0);
         let is_wanted = self.out.snapshot_wanted && applied >= last_change;
-        let is_long = self.out.applied_bytes >= self.settings.snapshot_after_bytes
-            || since >= self.settings.snapshot_after_entries as u64;
+        let units = self.raft.store().snapshot_units();
+        let is_long = self.out.applied_bytes / units >= self.settings.snapshot_after_bytes
+            || since / units as u64 >= self.settings.snapshot_after_entries as u64;
         if since > 0 && (is_wanted || is_long) && !self.out.snapshot_asked && self.snapshot_hold_ticks == 0 {
             self.out.snapshot_asked = true;
             self.out.effects.push_back(Effect::TakeSnapshot);

@@ -221,11 +221,11 @@ impl Node {
     /// Decides this proposal and the queued ones, as one entry.
     pub(super) fn propose(&mut self, first: Box<dyn Proposal>) {
         let (index, term) = (self.raft.last_index() + 1, self.raft.role().term);
-        let leader = self.raft.role().leader;
+        let (leader, bytes_max) = (self.raft.role().leader, self.entry_bytes_max());
         let Some(state) = &mut self.controller else {
             return first.answer(Err(ProposeError::NotController { leader }));
         };
-        let mut batch = ProposalBatch::new(&state.image, place(Mark { index, term }));
+        let mut batch = ProposalBatch::new(&state.image, place(Mark { index, term }), bytes_max);
         batch.take(first);
         let mut behind = None;
         while behind.is_none() && !batch.is_full() && batch.len() < PROPOSALS_PER_ENTRY {

@@ -123,7 +123,7 @@ fn describe(error: &dyn std::error::Error) -> Failure {
 fn raise_file_limit(config: &Config) {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let (connections, partitions) = (config.limits.connections, config.limits.partitions);
+    let (connections, partitions) = (config.limits.connections, config.limits.partitions_and_per_node().0);
     let wanted = descriptors::besides_logs(config) + u64::from(partitions);
     // `None` means no limit, which the kernel may refuse.
     let raised = match current == maximum {

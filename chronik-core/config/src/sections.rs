@@ -375,8 +375,8 @@ section! {
         /// The maximum number of partitions in all fetch sessions; about 100 bytes each.
         fetch_session_partitions: u32 = 500_000, 0..=100_000_000;
         /// The maximum number of partitions of all topics. Each uses memory, and a file descriptor once it is
-        /// written to: see the manual's page on sizes.
-        partitions: u32 = 20_000, 1..=10_000_000;
+        /// written to: see the manual's page on sizes. 0: 5,000 for each node, and at least 20,000.
+        partitions: u32 = 0, 0..=10_000_000;
         /// An idempotent producer is forgotten if it writes nothing for this time. Kafka's default.
         producer_id_expiration_ms: Millis = Millis::hours(24), 1..=I32_MAX;
         /// The maximum number of idempotent producers that a partition remembers. Beyond it, the one that was silent
@@ -392,6 +392,18 @@ section! {
         compaction_bytes_per_second: ByteSize = ByteSize(-1), -1..=I64_MAX;
         /// How long a clean stop waits for requests in progress before it closes their connections.
         shutdown_ms: Millis = Millis::seconds(5), 0..=600_000;
+    }
+}
+
+impl Limits {
+    /// The partitions that a cluster of any size may have, and those that a larger one may have for each node.
+    #[doc(hidden)]
+    pub fn partitions_and_per_node(&self) -> (u32, u32) {
+        /// A node with this many replicas needs about 300 MB.
+        const AT_LEAST: u32 = 20_000;
+        /// With three replicas, each node then has fewer than that.
+        const PER_NODE: u32 = 5_000;
+        if self.partitions == 0 { (AT_LEAST, PER_NODE) } else { (self.partitions, 0) }
     }
 }
 

@@ -225,6 +225,9 @@ pub struct ClusterDefaults {
     pub replication_factor: i16,
     /// The maximum number of partitions in the cluster.
     pub partitions_max: usize,
+    /// The maximum is at least this number for each broker that is not drained.
+    #[doc(hidden)]
+    pub partitions_per_broker: usize,
     /// The configured storage engines.
     pub storage: StorageEngines,
     /// `remote.url` is set.
@@ -243,6 +246,7 @@ impl Default for ClusterDefaults {
             partitions: 1,
             replication_factor: 1,
             partitions_max: usize::MAX,
+            partitions_per_broker: 0,
             storage: StorageEngines::default(),
             has_remote_store: false,
             has_registry: false,
@@ -451,9 +455,13 @@ impl Image {
         self.topic_by_id(topic)?.partition(partition)
     }
 
+    pub(super) fn partitions_max(&self) -> usize {
+        self.defaults.partitions_max.max(self.defaults.partitions_per_broker * self.staying_brokers().count())
+    }
+
     /// How many partitions a request may still create, given the limits of a request and of the cluster.
     pub(super) fn partitions_left(&self) -> usize {
-        let room = self.defaults.partitions_max.saturating_sub(self.partitions_count());
+        let room = self.partitions_max().saturating_sub(self.partitions_count());
         room.min(super::controller::PARTITIONS_PER_REQUEST_MAX)
     }
 

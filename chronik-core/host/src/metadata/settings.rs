@@ -27,7 +27,8 @@ pub fn cluster_defaults(config: &Config, engines: &Engines) -> ClusterDefaults {
     defaults.node = Some(NodeId(config.node.id));
     defaults.partitions = topics.default_partitions;
     defaults.replication_factor = factor;
-    defaults.partitions_max = config.limits.partitions as usize;
+    let (partitions, per_node) = config.limits.partitions_and_per_node();
+    (defaults.partitions_max, defaults.partitions_per_broker) = (partitions as usize, per_node as usize);
     defaults.storage = engines.traits();
     defaults.has_remote_store = config.remote.url.is_some();
     defaults.has_registry = config.registry.listen.is_some();

@@ -68,3 +68,14 @@ fn images_share_the_entries_that_did_not_change() {
     assert!(before.topics().chain(before.kept_topics()).all(|topic| Arc::strong_count(topic) == 1));
     assert!(before.configs.values().all(|configs| Arc::strong_count(configs) == 1));
 }
+
+#[test]
+fn the_limit_of_partitions_follows_the_brokers() {
+    let left = |ids: &[i32]| {
+        let mut image = Cluster::of(ids).image;
+        let defaults = Arc::make_mut(&mut image.defaults);
+        (defaults.partitions_max, defaults.partitions_per_broker) = (10, 4);
+        image.partitions_left()
+    };
+    assert_eq!([left(&[1]), left(&[1, 2, 3]), left(&[1, 2, 3, 4])], [10, 12, 16]);
+}

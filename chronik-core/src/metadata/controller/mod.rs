@@ -115,7 +115,7 @@ impl<R> Decision<R> {
 
 /// The error message for too many partitions, for the limit that [`Image::partitions_left`] has applied.
 fn no_room(image: &Image) -> String {
-    let max = image.defaults().partitions_max;
+    let max = image.partitions_max();
     if image.partitions_left() == PARTITIONS_PER_REQUEST_MAX {
         format!(
             "Excessively large number of partitions per request: at most {PARTITIONS_PER_REQUEST_MAX} are possible."

@@ -66,7 +66,8 @@ pub(crate) fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
         in_sync: numbers(&partition.isr),
         eligible: numbers(&partition.elr),
     });
-    let waiting = broker.partitions.all().into_iter().filter_map(|partition| {
+    let replicas = broker.partitions.all();
+    let waiting = replicas.iter().filter_map(|partition| {
         partition.with_leader(|leader| {
             let streams_to_all = leader.replicas().followers().all(|(.., streams)| streams);
             (leader.log_end() > leader.high_watermark() || !streams_to_all).then(|| {
@@ -88,7 +89,7 @@ pub(crate) fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
             })
         })?
     });
-    let held_up = broker.partitions.all().into_iter().filter_map(|partition| {
+    let held_up = replicas.iter().filter_map(|partition| {
         let (epoch, phase) = partition.phase()?;
         let why = match phase {
             Phase::Streaming => return None,

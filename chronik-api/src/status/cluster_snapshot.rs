@@ -19,7 +19,7 @@ use chronik_proto_kafka::api::describe_log_dirs::DescribeLogDirsRequest;
 use chronik_proto_kafka::api::list_groups::ListGroupsRequest;
 use chronik_proto_kafka::api::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use futures_util::future::join_all;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -35,6 +35,15 @@ const GROUPS_PER_REQUEST: usize = 200;
 const SHARE_GROUPS_MAX: usize = 200;
 /// The timeout for the values of share groups, which a broker has in memory.
 const SHARES_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What a snapshot contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// For the page.
+    All,
+    /// For the status and the history: devices, groups, and the ends of the logs that groups read. Starts and sizes are 0.
+    Lags,
+}
 
 /// The log of a partition on its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,14 +120,16 @@ impl Lag<'_> {
 
 impl ClusterSnapshot {
     /// Requests the data of all brokers, at their addresses for the listener `listener`.
-    pub async fn take(broker: &Broker, brokers: &Brokers, listener: &str) -> Self {
+    pub async fn take(broker: &Broker, brokers: &Brokers, listener: &str, scope: Scope) -> Self {
         let image = broker.metadata.image();
         let requests = image.brokers().iter().map(|(&id, known)| {
             let (address, image) = (address(known, listener), image.clone());
             async move {
                 let data = match id == broker.node {
-                    true => Ok(data_of_this_broker(broker)),
-                    false => brokers.ask(id, &address, TIMEOUT, move |client| fetch_data(client, &image, id)).await,
+                    true => Ok(data_of_this_broker(broker, scope)),
+                    false => {
+                        brokers.ask(id, &address, TIMEOUT, move |client| fetch_data(client, &image, id, scope)).await
+                    }
                 };
                 (id, Node { address, data })
             }
@@ -155,6 +166,35 @@ impl ClusterSnapshot {
         brokers.retain(&self.nodes.values().map(|node| node.address.clone()).collect::<Vec<_>>());
     }
 
+    /// Adds the ends of the logs in which groups have offsets.
+    pub async fn add_ends(&mut self, broker: &Broker, brokers: &Brokers) {
+        let groups = self.nodes.values().flat_map(|node| &node.data).flat_map(|data| &data.groups);
+        let read: BTreeSet<&(String, i32)> = groups.flat_map(|group| group.progress.keys()).collect();
+        let mut by_leader: BTreeMap<NodeId, Vec<Led>> = BTreeMap::new();
+        for (name, partition) in read {
+            let Some(topic) = self.image.topic(name) else { continue };
+            let Some(leader) = topic.partition(*partition).and_then(|it| it.leader) else { continue };
+            let (id, topic) = (LogId { topic: topic.id, partition: *partition }, topic.name.clone());
+            by_leader.entry(leader).or_default().push(Led { id, topic, leader: leader.0, epoch: -1 });
+        }
+        let own_end = |led: &Led| {
+            let status = broker.partitions.get(led.id.topic, led.id.partition)?.status();
+            status.leads.then_some((led.id, status.high_watermark.0))
+        };
+        let mut requests = Vec::new();
+        for (&id, Node { address, data }) in &mut self.nodes {
+            let (Ok(data), Some(led)) = (data, by_leader.remove(&id)) else { continue };
+            requests.push(async move {
+                let ends = match id == broker.node {
+                    true => Ok(led.iter().filter_map(own_end).collect()),
+                    false => brokers.ask(id, address, TIMEOUT, move |client| offsets(client, &led, LATEST)).await,
+                };
+                data.logs = ends.into_iter().flatten().map(|(id, end)| (id, Log { start: 0, end, bytes: 0 })).collect();
+            });
+        }
+        join_all(requests).await;
+    }
+
     /// Adds the progress of the moves to another storage engine. The requests of `brokers` pass between the nodes.
     pub async fn add_storage_moves(&mut self, broker: &Broker, brokers: &Brokers) {
         let topics = Vec::from_iter(storage_moves(&self.image).map(|(topic, _)| (topic.id, topic.name.to_string())));
@@ -177,7 +217,7 @@ impl ClusterSnapshot {
     pub fn of_this_broker(broker: &Broker, listener: &str) -> Self {
         let image = broker.metadata.image();
         let address = image.broker(broker.node).map_or_else(String::new, |known| address(known, listener));
-        let nodes = [(broker.node, Node { address, data: Ok(data_of_this_broker(broker)) })].into();
+        let nodes = [(broker.node, Node { address, data: Ok(data_of_this_broker(broker, Scope::All)) })].into();
         Self { at: Instant::now(), image, nodes }
     }
 
@@ -228,8 +268,9 @@ fn is_copied_to(image: &Image, id: LogId, node: NodeId) -> bool {
     image.partition(id.topic, id.partition).is_some_and(|partition| partition.adding.contains(&node))
 }
 
-fn data_of_this_broker(broker: &Broker) -> BrokerData {
-    let led = broker.partitions.all().into_iter().filter_map(|partition| {
+fn data_of_this_broker(broker: &Broker, scope: Scope) -> BrokerData {
+    let replicas = if scope == Scope::All { broker.partitions.all() } else { Vec::new() };
+    let led = replicas.iter().filter_map(|partition| {
         let status = partition.status();
         let bytes = i64::try_from(partition.log_state().bytes).unwrap_or(i64::MAX);
         let log = Log { start: status.log_start.0, end: status.high_watermark.0, bytes };
@@ -246,7 +287,7 @@ fn data_of_this_broker(broker: &Broker) -> BrokerData {
             .collect(),
     });
     let image = broker.metadata.image();
-    let incoming = broker.partitions.all().into_iter().filter(|it| is_copied_to(&image, it.id(), broker.node));
+    let incoming = replicas.iter().filter(|it| is_copied_to(&image, it.id(), broker.node));
     let usage = broker.partitions.engines().usage();
     BrokerData {
         logs: led.collect(),
@@ -259,13 +300,18 @@ fn data_of_this_broker(broker: &Broker) -> BrokerData {
 }
 
 /// Requests the data of another broker.
-fn fetch_data(client: &mut Client, image: &Image, node: NodeId) -> Result<BrokerData, ClientError> {
+fn fetch_data(client: &mut Client, image: &Image, node: NodeId, scope: Scope) -> Result<BrokerData, ClientError> {
     let mut data = BrokerData::default();
-    let (starts, ends) = (offsets(client, image, node, EARLIEST)?, offsets(client, image, node, LATEST)?);
-    for (id, end) in ends {
-        data.logs.insert(id, Log { start: starts.get(&id).copied().unwrap_or(0), end, bytes: 0 });
+    if scope == Scope::All {
+        let led = partitions_of(image).filter(|led| led.leader == node.0);
+        let led = Vec::from_iter(led.map(|led| Led { epoch: -1, ..led }));
+        let starts = offsets(client, &led, EARLIEST)?;
+        for (id, end) in offsets(client, &led, LATEST)? {
+            data.logs.insert(id, Log { start: starts.get(&id).copied().unwrap_or(0), end, bytes: 0 });
+        }
     }
-    let directories = client.ask(To::Any, &DescribeLogDirsRequest::default())?;
+    let topics = (scope == Scope::Lags).then(Vec::new);
+    let directories = client.ask(To::Any, &DescribeLogDirsRequest { topics })?;
     for directory in &directories.results {
         let device = u64::try_from(directory.total_bytes).ok().zip(u64::try_from(directory.usable_bytes).ok());
         data.device = data.device.or(device);
@@ -286,17 +332,10 @@ fn fetch_data(client: &mut Client, image: &Image, node: NodeId) -> Result<Broker
     Ok(data)
 }
 
-/// The offset for `timestamp` of each partition that the broker leads. Partitions that return an error are omitted, for
+/// The offset for `timestamp` of these partitions of one leader. Partitions that return an error are omitted, for
 /// example after a change of the leader.
-fn offsets(
-    client: &mut Client,
-    image: &Image,
-    node: NodeId,
-    timestamp: i64,
-) -> Result<BTreeMap<LogId, i64>, ClientError> {
-    let led =
-        Vec::from_iter(partitions_of(image).filter(|led| led.leader == node.0).map(|led| Led { epoch: -1, ..led }));
-    let found = client.offsets_at(&Vec::from_iter(&led), timestamp, Isolation::ReadUncommitted)?;
+fn offsets(client: &mut Client, led: &[Led], timestamp: i64) -> Result<BTreeMap<LogId, i64>, ClientError> {
+    let found = client.offsets_at(&Vec::from_iter(led), timestamp, Isolation::ReadUncommitted)?;
     Ok(led.iter().zip(found).filter_map(|(led, offset)| Some((led.id, offset.ok()?))).collect())
 }
 

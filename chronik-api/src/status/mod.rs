@@ -24,7 +24,7 @@ use chronik_client::status::Problem;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::lock;
-use cluster_snapshot::{ClusterSnapshot, Lag};
+use cluster_snapshot::{ClusterSnapshot, Lag, Scope};
 use drains::DrainStarts;
 use history::History;
 use serde_json::Value;
@@ -58,6 +58,8 @@ struct Samples {
     before: Option<Arc<Sample>>,
     /// Replaces `before` when it is old enough.
     next_before: Option<Arc<Sample>>,
+    /// The newest sample of any scope.
+    of_lags: Option<Arc<Sample>>,
 }
 
 /// Takes samples when they are asked for.
@@ -118,7 +120,7 @@ impl Sampler {
             if !broker.groups.topic_exists() {
                 continue;
             }
-            let sample = self.samples(broker).await.now;
+            let sample = self.sample_of_lags(broker).await;
             let known = |lag: &Lag<'_>| lag.total().filter(|_| lag.unknown == 0);
             let lags = sample.cluster.lags().map(|lag| (lag.group.name.as_str(), known(&lag)));
             lock(&self.history).add(broker.runtime.wall().0, lags);
@@ -129,10 +131,10 @@ impl Sampler {
     pub async fn findings(self: &Arc<Self>) -> (Vec<Problem>, Option<Vec<Value>>) {
         let Some(broker) = self.observed.broker() else { return (Vec::from_iter(self.problem_at_start()), None) };
         let (sampler, asking) = (self.clone(), broker.clone());
-        let sampling = tokio::spawn(async move { sampler.samples(&asking).await.now });
+        let sampling = tokio::spawn(async move { sampler.sample_of_lags(&asking).await });
         let sample = match tokio::time::timeout(PROBLEMS_TIMEOUT, sampling).await {
             Ok(Ok(sample)) => Some(sample),
-            _ => lock(&self.samples).now.clone(),
+            _ => lock(&self.samples).of_lags.clone(),
         };
         let cluster = match &sample {
             Some(sample) => &sample.cluster,
@@ -143,7 +145,35 @@ impl Sampler {
 
     /// Lets the next request take a new sample.
     pub fn expire(&self) {
-        lock(&self.samples).now = None;
+        let mut samples = lock(&self.samples);
+        (samples.now, samples.of_lags) = (None, None);
+    }
+
+    async fn take(&self, broker: &Arc<Broker>, scope: Scope) -> Arc<Sample> {
+        let mut cluster = ClusterSnapshot::take(broker, &self.brokers, &self.listener, scope).await;
+        let has_started = self.observed.node_requests().is_some();
+        if has_started {
+            cluster.add_shares(broker, &self.coordinators).await;
+        }
+        if scope == Scope::Lags {
+            cluster.add_ends(broker, &self.brokers).await;
+        } else if has_started {
+            cluster.add_storage_moves(broker, &self.coordinators).await;
+        }
+        let transport = self.observed.links().map(|links| links.replication_transport(broker));
+        let sample = Arc::new(Sample { cluster, stages: Stages::now(&self.metrics.ack_stages, transport) });
+        lock(&self.samples).of_lags = Some(sample.clone());
+        sample
+    }
+
+    /// Returns a recent sample with at least [`Scope::Lags`].
+    async fn sample_of_lags(&self, broker: &Arc<Broker>) -> Arc<Sample> {
+        let _sampling = self.sampling.lock().await;
+        let cached = lock(&self.samples).of_lags.clone();
+        match cached.filter(|sample| sample.cluster.at.elapsed() < CACHE_FOR) {
+            Some(sample) => sample,
+            None => self.take(broker, Scope::Lags).await,
+        }
     }
 
     /// Returns the newest sample, and an earlier one for rates if there is one.
@@ -155,13 +185,7 @@ impl Sampler {
                 return Recent { now: now.clone(), before: samples.before.clone() };
             }
         }
-        let mut cluster = ClusterSnapshot::take(broker, &self.brokers, &self.listener).await;
-        if self.observed.node_requests().is_some() {
-            cluster.add_shares(broker, &self.coordinators).await;
-            cluster.add_storage_moves(broker, &self.coordinators).await;
-        }
-        let transport = self.observed.links().map(|links| links.replication_transport(broker));
-        let now = Arc::new(Sample { cluster, stages: Stages::now(&self.metrics.ack_stages, transport) });
+        let now = self.take(broker, Scope::All).await;
         let mut samples = lock(&self.samples);
         let is_old = |sample: &Option<Arc<Sample>>| {
             sample.as_ref().is_none_or(|sample| sample.cluster.at.elapsed() >= RATES_MIN_TIME)

@@ -369,7 +369,15 @@ async fn show_cluster(tls: ServerTls) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
+    // The status asks only for the offsets of partitions that groups read.
+    for (asking, asked) in brokers.iter().zip(&brokers[1..]) {
+        data(asking, "/cluster").await;
+        assert!(!get(asked, "/metrics", &[]).await.1.contains(r#"api="ListOffsets""#));
+    }
     commit(&brokers.iter().collect::<Vec<_>>(), "readers", "on-2", 1).await;
+    for broker in &brokers {
+        wait_for_data(broker, "/cluster", |status| status["groups"][0]["lag"] == 1).await;
+    }
     let topic =
         |state: &Value, name: &str| state["topics"].as_array()?.iter().find(|topic| topic["topic"] == name).cloned();
     for broker in &brokers {

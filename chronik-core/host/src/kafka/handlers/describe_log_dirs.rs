@@ -26,7 +26,10 @@ impl Handler for DescribeLogDirsRequest {
             wanted.as_ref().is_none_or(|wanted| wanted.get(topic).is_some_and(|which| which.contains(&partition)))
         };
         let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-        for partition in call.broker.partitions.all() {
+        // The status asks only for the device.
+        let wants_none = wanted.as_ref().is_some_and(BTreeMap::is_empty);
+        let replicas = if wants_none { Vec::new() } else { call.broker.partitions.all() };
+        for partition in replicas {
             if is_wanted(partition.topic(), partition.index()) {
                 topics.entry(partition.topic().to_owned()).or_default().push(DescribeLogDirsPartition {
                     partition_index: partition.index(),

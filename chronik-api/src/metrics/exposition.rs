@@ -1,16 +1,18 @@
 //! Formats all metrics as text for Prometheus.
 
+mod groups;
 mod links;
 mod mirrors;
 mod procedures;
 mod remote;
 mod shares;
+#[cfg(test)]
+mod tests;
 
 use super::formats::{Format, to_text};
 use super::process::{ProcessSample, unix_seconds};
 use chronik_host::metrics::{
-    ApiMetrics, Metrics, MetricsSource, PartitionLag, PartitionSample, Snapshot, ThrottleSample, TopicMetrics,
-    TransactionSample,
+    ApiMetrics, Metrics, MetricsSource, PartitionSample, Snapshot, ThrottleSample, TopicMetrics, TransactionSample,
 };
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
@@ -18,14 +20,12 @@ use prometheus_client::encoding::{
 };
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Registry, Unit};
+use std::cmp::Reverse;
 use std::fmt;
 use std::sync::Arc;
 
 /// The maximum number of partitions with their own series, seven each. It keeps the response below 10 MB.
 const PARTITIONS_MAX: usize = 10_000;
-
-/// The maximum number of group partitions with their own series, two each.
-const GROUP_PARTITIONS_MAX: usize = 20_000;
 
 /// Formats the metrics of one broker.
 pub struct Exposition {
@@ -104,7 +104,7 @@ impl Collector for Scrape {
         self.quotas(&mut families)?;
         self.cluster(&mut families)?;
         self.certificates(&mut families)?;
-        self.groups(&mut families)?;
+        groups::encode(&self.snapshot, self.metrics.groups_expired_offsets.get(), &mut families)?;
         procedures::encode(&self.snapshot, &mut families)?;
         mirrors::encode(&self.snapshot.mirrors, &mut families)?;
         remote::encode(&self.snapshot.remote, &mut families)?;
@@ -260,7 +260,11 @@ impl Scrape {
             count(|sample| sample.under_min_isr),
         )?;
         out.gauge("chronik_offline_partitions", "Partitions whose log failed", count(|sample| sample.offline))?;
-        let omitted = all.len().saturating_sub(PARTITIONS_MAX);
+        let (shown, omitted) = worst(all, PARTITIONS_MAX, |it| {
+            let compaction = it.compaction.unwrap_or_default();
+            let alerts = (it.offline, it.under_min_isr, compaction.obstacle.is_some(), compaction.due_for);
+            (alerts, it.under_replicated, it.leads, it.follower_lag, it.log_bytes)
+        });
         out.gauge("chronik_partitions_omitted", "Partitions too many to be shown one by one", omitted)?;
         let values: [Series<PartitionSample, i64>; 9] = [
             ("chronik_partition_log_start_offset", "First offset that can be read", |sample| sample.log_start),
@@ -278,19 +282,13 @@ impl Scrape {
             ("chronik_partition_offline", "1 if the log failed", |sample| i64::from(sample.offline)),
         ];
         for (name, help, value) in values {
-            out.gauges(name, help, self.shown_partitions().map(|(labels, sample)| (labels, value(sample))))?;
+            out.gauges(name, help, shown.iter().map(|sample| (partition_labels(sample), value(sample))))?;
         }
-        self.compaction(out)
+        Self::compaction(&shown, out)
     }
 
-    /// The partitions with their own series, and their labels.
-    fn shown_partitions(&self) -> impl Iterator<Item = ([(&'static str, String); 2], &PartitionSample)> {
-        let shown = self.snapshot.partitions.iter().take(PARTITIONS_MAX);
-        shown.map(|sample| ([("topic", sample.topic.clone()), ("partition", sample.partition.to_string())], sample))
-    }
-
-    fn compaction(&self, out: &mut Families<'_>) -> fmt::Result {
-        let all: Vec<_> = self.shown_partitions().filter_map(|(labels, it)| Some((labels, it.compaction?))).collect();
+    fn compaction(shown: &[&PartitionSample], out: &mut Families<'_>) -> fmt::Result {
+        let all: Vec<_> = shown.iter().filter_map(|it| it.compaction.map(|log| (partition_labels(it), log))).collect();
         let ratios = all.iter().map(|(labels, log)| (labels.clone(), log.dirty_ratio));
         let help = "Part of a compacted log that was not compacted yet, from 0 to 1";
         out.gauges("chronik_compaction_dirty_ratio", help, ratios)?;
@@ -384,27 +382,6 @@ impl Scrape {
         out.gauges("chronik_certificate_days_left", "Days until a certificate of this node expires", days)
     }
 
-    fn groups(&self, out: &mut Families<'_>) -> fmt::Result {
-        let groups = &self.snapshot.groups;
-        out.gauge("chronik_groups", "Groups of all types", groups.len())?;
-        out.counter(
-            "chronik_group_offsets_expired",
-            "Committed offsets that were dropped for their age",
-            self.metrics.groups_expired_offsets.get(),
-        )?;
-        let members = groups
-            .iter()
-            .take(GROUP_PARTITIONS_MAX)
-            .map(|sample| ([("group", sample.group.clone()), ("state", sample.state.clone())], sample.members));
-        out.gauges("chronik_group_members", "Members of the group, with its state", members)?;
-        let gauges: [Series<PartitionLag, i64>; 2] = [
-            ("chronik_group_lag", "Records the group has still to read", |it| it.lag),
-            ("chronik_group_committed_offset", "Offset the group committed", |it| it.committed),
-        ];
-        let omitted = out.lags(gauges, groups.iter().map(|group| (&group.group, &group.partitions)))?;
-        out.gauge("chronik_group_partitions_omitted", "Group partitions too many to be shown one by one", omitted)
-    }
-
     fn registry(&self, out: &mut Families<'_>) -> fmt::Result {
         let sample = self.snapshot.registry;
         out.gauge("chronik_schema_subjects", "Subjects of the registry, on its leader", sample.size.subjects as i64)?;
@@ -426,6 +403,22 @@ impl Scrape {
         age.encode_gauge(&(oldest_ms as f64 / 1e3))?;
         out.counter("chronik_transactions_timed_out", "Transactions aborted because they took too long", timed_out)
     }
+}
+
+/// The `max` items with the highest rank, and the number of the others. Of equal items the first ones stay, so that their
+/// series continue.
+fn worst<T, R: Ord>(all: impl IntoIterator<Item = T>, max: usize, rank: impl Fn(&T) -> R) -> (Vec<T>, usize) {
+    let mut all = Vec::from_iter(all);
+    let omitted = all.len().saturating_sub(max);
+    if omitted > 0 {
+        all.sort_by_cached_key(|item| Reverse(rank(item)));
+        all.truncate(max);
+    }
+    (all, omitted)
+}
+
+fn partition_labels(sample: &PartitionSample) -> [(&'static str, String); 2] {
+    [("topic", sample.topic.clone()), ("partition", sample.partition.to_string())]
 }
 
 /// Writes one series of a histogram. The count is the sum of the buckets, since values may be added in the meantime and
@@ -485,22 +478,5 @@ impl Families<'_> {
     ) -> fmt::Result {
         let mut family = self.family(name, help, MetricType::Counter)?;
         values.into_iter().try_for_each(|(labels, value)| encode_counter(family.encode_family(&labels)?, value))
-    }
-
-    /// Writes gauges for the partitions of groups. Returns how many partitions are omitted.
-    fn lags<'g>(
-        &mut self,
-        gauges: [Series<PartitionLag, i64>; 2],
-        groups: impl Iterator<Item = (&'g String, &'g Vec<PartitionLag>)> + Clone,
-    ) -> Result<usize, fmt::Error> {
-        let all = groups.flat_map(|(group, partitions)| partitions.iter().map(move |it| (group, it)));
-        for (name, help, value) in gauges {
-            let series = all.clone().take(GROUP_PARTITIONS_MAX).map(|(group, it)| {
-                let partition = it.partition.to_string();
-                ([("group", group.clone()), ("topic", it.topic.clone()), ("partition", partition)], value(it))
-            });
-            self.gauges(name, help, series)?;
-        }
-        Ok(all.count().saturating_sub(GROUP_PARTITIONS_MAX))
     }
 }

@@ -5,7 +5,8 @@
 //! - [`exposition`]: formats all metrics as text, in one of two [`formats`].
 //!
 //! **Invariant: the number of series is limited.** Clients choose the names of topics and groups. So each kind of label
-//! has a limit, above which values are combined under a common name or omitted. A metric reports the omissions.
+//! has a limit, above which values are combined under a common name or only the worst are kept. A metric
+//! reports the omissions.
 
 pub mod exposition;
 pub mod formats;

@@ -3,6 +3,7 @@
 //! The memory is limited. When all points are used, each two adjacent points are merged into one with the greater lag,
 //! so no peak is lost. Each new point then covers twice as many samples.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ pub const SAMPLE_EVERY: Duration = Duration::from_secs(10);
 const POINTS_MAX: usize = 360;
 /// The maximum number of samples per point. With it, the history covers 16 hours, and the oldest points are removed.
 const SAMPLES_PER_POINT_MAX: u32 = 16;
-/// The maximum number of groups with a history. With all points, they use 3 MB.
+/// The maximum number of groups with a history: those with the greatest lag. With all points, they use 3 MB.
 const GROUPS_MAX: usize = 500;
 
 /// The lag at one time; `None` if it is unknown.
@@ -49,19 +50,29 @@ impl History {
         if let Some(last) = self.times.back_mut() {
             *last = now_ms;
         }
+        let mut new = Vec::new();
         for (group, lag) in lags {
-            if !self.groups.contains_key(group) {
-                if self.groups.len() >= GROUPS_MAX {
-                    continue;
-                }
-                self.groups.insert(group.to_owned(), self.times.iter().map(|_| None).collect());
-            }
-            if let Some(last) = self.groups.get_mut(group).and_then(VecDeque::back_mut) {
-                *last = (*last).max(lag);
+            match self.groups.get_mut(group).and_then(VecDeque::back_mut) {
+                Some(last) => *last = (*last).max(lag),
+                None => new.push((group, lag)),
             }
         }
+        self.admit(new);
         // Remove groups without a known lag in the whole history. They were deleted.
         self.groups.retain(|_, points| points.iter().any(Option::is_some));
+    }
+
+    /// Begins the history of further groups. At the limit, each replaces a group with less lag.
+    fn admit(&mut self, mut new: Vec<(&str, Point)>) {
+        new.sort_by_key(|(_, lag)| Reverse(*lag));
+        for (group, lag) in new {
+            if self.groups.len() >= GROUPS_MAX {
+                let least = self.groups.iter().map(|(name, points)| (points.back().copied().flatten(), name)).min();
+                let Some(name) = least.filter(|(least, _)| *least < lag).map(|(_, name)| name.clone()) else { return };
+                self.groups.remove(&name);
+            }
+            self.groups.insert(group.to_owned(), (1..self.times.len()).map(|_| None).chain([lag]).collect());
+        }
     }
 
     fn make_room(&mut self) {
@@ -142,6 +153,9 @@ mod tests {
         assert_eq!(history.of("b"), [(1, None), (2, Some(0))]);
         let names: Vec<String> = (0..GROUPS_MAX + 5).map(|number| format!("group-{number}")).collect();
         history.add(3, names.iter().map(|name| (name.as_str(), Some(0))));
+        history.add(4, names.iter().map(|name| (name.as_str(), Some(0))).chain([("slow", Some(9))]));
         assert_eq!(history.groups.len(), GROUPS_MAX);
+        assert_eq!(history.of("slow"), [(1, None), (2, None), (3, None), (4, Some(9))]);
+        assert_eq!(history.of("group-7")[2..], [(3, Some(0)), (4, Some(0))], "an equal lag replaces no group");
     }
 }

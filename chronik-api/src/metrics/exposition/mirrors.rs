@@ -1,6 +1,6 @@
 //! The metrics of mirrored topics. They come from the metadata, so all nodes report the same values.
 
-use super::{Families, Series};
+use super::{Families, Series, worst};
 use chronik_client::status::MirrorStatus;
 use std::fmt;
 
@@ -8,7 +8,11 @@ use std::fmt;
 const TOPICS_MAX: usize = 5_000;
 
 pub(super) fn encode(mirrors: &[MirrorStatus], out: &mut Families<'_>) -> fmt::Result {
-    let mirrors = || mirrors.iter().take(TOPICS_MAX);
+    let (shown, omitted) = worst(mirrors, TOPICS_MAX, |it| {
+        let seconds = it.lag_seconds.max(it.silent_seconds).max(it.paused_seconds);
+        (it.state == "stopped", it.written_at_source, it.groups_on_both_sides.len(), seconds, it.lag)
+    });
+    let mirrors = || shown.iter().copied();
     let states = mirrors().map(|it| ([("topic", &*it.topic), ("state", &*it.state)], 1));
     out.gauges("chronik_mirror_state", "1 for the state of a mirrored topic", states)?;
     let gauges: [Series<MirrorStatus, Option<u64>>; 6] = [
@@ -28,5 +32,5 @@ pub(super) fn encode(mirrors: &[MirrorStatus], out: &mut Families<'_>) -> fmt::R
     for (name, help, value) in gauges {
         out.gauges(name, help, mirrors().filter_map(|it| Some(([("topic", &*it.topic)], value(it)?))))?;
     }
-    Ok(())
+    out.gauge("chronik_mirror_topics_omitted", "Mirrored topics too many to be shown one by one", omitted)
 }

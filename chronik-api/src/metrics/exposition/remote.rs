@@ -1,6 +1,6 @@
 //! The metrics of tiered storage. Those of topics are sums over the partitions that this broker leads.
 
-use super::{Families, Series};
+use super::{Families, Series, worst};
 use chronik_host::metrics::{RemotePartition, RemoteRequests, RemoteSample};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,11 +25,15 @@ pub(super) fn encode(sample: &RemoteSample, out: &mut Families<'_>) -> fmt::Resu
         ("chronik_remote_copy_lag_bytes", "Size of the sealed segments that are not uploaded", |it| it.lag_bytes),
         ("chronik_remote_copy_lag_segments", "Sealed segments that are not uploaded", |it| it.lag_segments),
     ];
+    let mut topics = BTreeMap::<&str, Vec<&RemotePartition>>::new();
+    sample.partitions.iter().for_each(|it| topics.entry(&it.topic).or_default().push(it));
+    let sum = |of: &[&RemotePartition], value: fn(&RemotePartition) -> u64| of.iter().copied().map(value).sum::<u64>();
+    let (shown, omitted) =
+        worst(topics, TOPICS_MAX, |(_, of)| (sum(of, |it| it.lag_bytes), sum(of, |it| it.remote_bytes)));
     for (name, help, value) in gauges {
-        let mut sums = BTreeMap::<&str, u64>::new();
-        sample.partitions.iter().for_each(|it| *sums.entry(&it.topic).or_default() += value(it));
-        out.gauges(name, help, sums.into_iter().take(TOPICS_MAX).map(|(topic, sum)| ([("topic", topic)], sum)))?;
+        out.gauges(name, help, shown.iter().map(|(topic, of)| ([("topic", *topic)], sum(of, value))))?;
     }
+    out.gauge("chronik_remote_topics_omitted", "Tiered topics too many to be shown one by one", omitted)?;
     let facts = sample.facts();
     let [lag, failing] = [facts.upload_lag, facts.failure.unwrap_or_default().0].map(|it| it.as_secs());
     out.gauge("chronik_remote_copy_lag_seconds", "The longest time for which an upload has been due", lag)?;

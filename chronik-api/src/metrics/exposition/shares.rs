@@ -1,7 +1,7 @@
 //! The metrics of share groups, by group and topic, for the partitions that this broker leads, and the lag of the groups
 //! that it coordinates.
 
-use super::{Families, Series};
+use super::{Families, Series, worst};
 use chronik_host::metrics::{PartitionLag, ShareLags, ShareSample};
 use std::fmt;
 
@@ -13,7 +13,10 @@ fn labels(sample: &ShareSample, more: Option<(&'static str, String)>) -> Vec<(&'
 }
 
 pub(super) fn encode(all: &[ShareSample], out: &mut Families<'_>) -> fmt::Result {
-    let shown = || all.iter().take(PAIRS_MAX);
+    let (shown, omitted) = worst(all, PAIRS_MAX, |it| {
+        (it.counts.lost_letters, it.archiving, it.failing.values().sum::<u64>(), it.acquired)
+    });
+    let shown = || shown.iter().copied();
     let gauges: [Series<ShareSample, u64>; 2] = [
         ("chronik_share_acquired_records", "Records that members of a share group have locked", |it| it.acquired),
         ("chronik_share_dead_letters_waiting", "Failed records that are not in their topic yet", |it| it.archiving),
@@ -31,7 +34,6 @@ pub(super) fn encode(all: &[ShareSample], out: &mut Families<'_>) -> fmt::Result
         counts.named().map(|(event, count)| (labels(sample, Some(("event", event.to_owned()))), *count))
     });
     out.counters("chronik_share_records", "What has happened to the records of a share group", events)?;
-    let omitted = all.len().saturating_sub(PAIRS_MAX);
     out.gauge("chronik_share_topics_omitted", "Topics of share groups too many to be shown one by one", omitted)
 }
 

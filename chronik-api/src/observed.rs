@@ -15,7 +15,7 @@ use chronik_core::problems::Quorum;
 use chronik_core::time::Timestamp;
 use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::own_requests::OwnRequests;
-use chronik_host::kafka::share_lag;
+use chronik_host::kafka::{group_lag, share_lag};
 use chronik_host::metrics::{MetricsSource, Snapshot};
 use serde_json::{Value, json};
 use std::sync::atomic::AtomicBool;
@@ -146,6 +146,7 @@ impl MetricsSource for Observed {
         let mut snapshot = broker.snapshot();
         if let Some(listener) = self.node_requests().and_then(|it| it.serve.listeners.values().next()) {
             let own = OwnRequests::new(broker.clone(), listener.clone());
+            snapshot.groups_without_lag = group_lag::complete(&own, &mut snapshot.groups).await;
             snapshot.share_lags = share_lag::collect(&own, &snapshot.groups).await;
         }
         let image = broker.metadata.image();

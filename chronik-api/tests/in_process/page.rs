@@ -390,6 +390,16 @@ async fn show_cluster(tls: ServerTls) {
         let records = data(broker, "/page/records?name=on-2").await;
         assert_eq!(records["records"].as_array().map(Vec::len), Some(2), "{records}");
     }
+    // The coordinator has a replica of at most one of the group's two topics.
+    commit(&brokers.iter().collect::<Vec<_>>(), "readers", "on-1", 1).await;
+    let has_both = async || {
+        let mut metrics = String::new();
+        for broker in &brokers {
+            metrics += &get(broker, "/metrics", &[]).await.1;
+        }
+        metrics.contains("chronik_group_total_lag{group=\"readers\"} 2\n")
+    };
+    Wait::at_most(TIMEOUT).until_async("the lag in both topics is a metric", has_both).await;
     show_share_group(&brokers, &ids).await;
     let gone = brokers.remove(2);
     let address = gone.addresses[0].to_string();

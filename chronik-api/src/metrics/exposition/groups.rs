@@ -24,6 +24,8 @@ pub(super) fn encode(snapshot: &Snapshot, expired_offsets: u64, out: &mut Famili
     let totals = shown.iter().filter_map(|it| Some(([("group", &*it.group)], total_lag(it)?)));
     out.gauges("chronik_group_total_lag", "Records the group has still to read in all its partitions", totals)?;
     out.gauge("chronik_groups_omitted", "Groups too many to be shown one by one", omitted)?;
+    let help = "Groups whose lag is unknown in some or all partitions";
+    out.gauge("chronik_groups_without_lag", help, snapshot.groups_without_lag)?;
     let gauges: [Series<PartitionLag, i64>; 2] = [
         ("chronik_group_lag", "Records the group has still to read", |it| it.lag),
         ("chronik_group_committed_offset", "Offset the group committed", |it| it.committed),

@@ -190,6 +190,7 @@ impl Broker {
         Snapshot {
             partitions: self.partitions.all().into_iter().map(sample).collect(),
             groups: self.groups.samples(&image),
+            groups_without_lag: 0,
             shares: self.shares.samples(),
             share_lags: Default::default(),
             transactions: self.transactions.sample(),

@@ -13,7 +13,7 @@
 //!   [`commit_hold`]: delays commits for a backup. [`failover`]: delays Metadata responses until a lost node is fenced.
 //!   [`first_batches`]: keeps a new producer's batches in order. [`share_lag`]: the lag of share groups, for metrics.
 //! - [`validation`]: checks produced records against their schemas.
-//! - `internal_topics`: creates the topics of streams groups.
+//! - `internal_topics`: creates the topics of streams groups. `group_lag`: the lag in the partitions of other nodes.
 //! - [`shares`]: the share partitions that this broker leads. [`own_requests`]: requests of this broker itself.
 //! - [`registry`]: asks the schema registry in the name of a client.
 
@@ -35,6 +35,8 @@ pub mod file_parts;
 pub mod first_batches;
 pub mod forwarded;
 mod frames;
+#[doc(hidden)]
+pub mod group_lag;
 pub mod handler;
 pub mod handlers;
 mod internal_topics;

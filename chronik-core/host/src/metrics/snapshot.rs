@@ -19,6 +19,9 @@ pub trait MetricsSource: Send + Sync + 'static {
 pub struct Snapshot {
     pub partitions: Vec<PartitionSample>,
     pub groups: Vec<GroupSample>,
+    /// The number of groups whose lag is unknown in some or all partitions.
+    #[doc(hidden)]
+    pub groups_without_lag: usize,
     pub shares: Vec<ShareSample>,
     pub share_lags: ShareLags,
     pub transactions: TransactionSample,

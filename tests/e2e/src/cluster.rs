@@ -398,7 +398,11 @@ impl Cluster {
     }
 
     fn signal(&self, id: usize, signal: Signal) {
-        self.nodes[id - 1].process.as_ref().expect("a running node").signal(signal);
+        self.process(id).signal(signal);
+    }
+
+    pub fn process(&self, id: usize) -> &Process {
+        self.nodes[id - 1].process.as_ref().expect("a running node")
     }
 
     /// Sends SIGTERM and waits until the process has ended.
@@ -467,7 +471,7 @@ impl Drop for Cluster {
             for id in self.ids().filter(|id| self.is_running(*id)) {
                 let status = self.status(id).unwrap_or_default();
                 for key in ["term", "controller", "nodes", "not_in_sync", "not_following", "waiting_to_be_committed"] {
-                    eprintln!("-- node {id}: {key}: {}", status[key]);
+                    eprintln!("-- node {id}: {key}: {:.LOG_SHOWN_BYTES$}", status[key].to_string());
                 }
             }
         }

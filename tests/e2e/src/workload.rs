@@ -4,6 +4,7 @@
 //! - [`client_writers`]: client programs in other languages.
 //! - [`readers`]: a consumer group that reads the values.
 //! - [`clients`]: all of these together.
+//! - [`wide`]: clients of many topics. [`repeating`]: their threads.
 //! - [`replicas`]: compares the data of all nodes at the end.
 //!
 //! Each writer has a name. It writes numbered values `name:number` to the partitions in turn, with acks=all and
@@ -15,7 +16,9 @@
 pub mod client_writers;
 pub mod clients;
 pub mod readers;
+pub mod repeating;
 pub mod replicas;
+pub mod wide;
 pub mod writer;
 
 pub use chronik_base::rng::Rng;
@@ -142,9 +145,12 @@ pub fn check(cluster: &Cluster, writers: &[Written]) {
 
 /// The same for the cluster that this configuration names.
 pub fn check_with_config(config: ClientConfig, writers: &[Written]) {
-    let read = read_all(config);
+    check_records(&read_all(config), writers);
+}
+
+fn check_records(read: &BTreeMap<i32, Vec<(i64, String)>>, writers: &[Written]) {
     let mut places: BTreeMap<(&str, u64), Vec<Place>> = BTreeMap::new();
-    for (partition, records) in &read {
+    for (partition, records) in read {
         let mut last: BTreeMap<(&str, u64), u64> = BTreeMap::new();
         for (offset, text) in records {
             let (name, number) = text.split_once(':').expect("name:number");

@@ -90,6 +90,17 @@ impl Process {
         self.memory_bytes("VmHWM:")
     }
 
+    /// The open descriptors. Only on Linux.
+    pub fn descriptors(&self) -> u64 {
+        fs::read_dir(format!("/proc/{}/fd", self.pid())).expect("the process runs").count() as u64
+    }
+
+    /// The bytes that were read since the start, also from the page cache. Only on Linux.
+    pub fn read_bytes(&self) -> u64 {
+        let counts = fs::read_to_string(format!("/proc/{}/io", self.pid())).expect("the process runs");
+        counts.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok()).expect("a number")
+    }
+
     fn memory_bytes(&self, field: &str) -> u64 {
         let kib = if cfg!(target_os = "linux") {
             let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the process runs");

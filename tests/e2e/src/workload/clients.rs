@@ -25,18 +25,27 @@ pub struct Clients {
 impl Clients {
     /// Starts all clients. The topic must exist.
     pub fn start(cluster: &Cluster) -> Self {
-        Self::beside(cluster, Writer::start_with_pause(cluster, WRITER_PAUSE))
+        Self::start_with_pause(cluster, WRITER_PAUSE)
+    }
+
+    /// The same with another pause of the writers.
+    pub fn start_with_pause(cluster: &Cluster, pause: Duration) -> Self {
+        Self::start_others(cluster, Writer::start_with_pause(cluster, pause), pause)
     }
 
     /// Starts the other clients beside a writer that runs.
     pub fn beside(cluster: &Cluster, writer: Writer) -> Self {
+        Self::start_others(cluster, writer, WRITER_PAUSE)
+    }
+
+    fn start_others(cluster: &Cluster, writer: Writer, pause: Duration) -> Self {
         let [java, librdkafka] =
             [("java-readers", "java"), ("librdkafka-readers", "librdkafka")].map(|(group, client)| {
                 let mut readers = Readers::new(cluster, group);
                 readers.join(client, Protocol::Classic("range"));
                 readers
             });
-        let clients = Self { writer, others: client_writers::start(cluster, WRITER_PAUSE), java, librdkafka };
+        let clients = Self { writer, others: client_writers::start(cluster, pause), java, librdkafka };
         clients.go_on("at the start");
         // A member that catches up reads one partition after the other, which would look like pauses.
         clients.members().for_each(|member| drop(member.wait_for_each_partition("record", PARTITIONS)));

@@ -19,12 +19,33 @@ const LAG_PAUSE: Duration = Duration::from_millis(200);
 pub const NAME: &str = "librdkafka";
 
 #[derive(Clone, Default)]
-struct DeliveryLog {
+pub(super) struct DeliveryLog {
     /// Each value's position, and the time of its acknowledgement.
     acknowledged: Arc<Mutex<BTreeMap<u64, (Place, Instant)>>>,
     refused: Arc<AtomicU64>,
     /// See [`super::Written::renumbered`].
     renumbered: Arc<AtomicU64>,
+}
+
+impl DeliveryLog {
+    /// An idempotent producer that reports to this log.
+    pub(super) fn producer(&self, mut config: ClientConfig) -> ThreadedProducer<Self> {
+        config.set("enable.idempotence", "true").set("acks", "all");
+        config.set("message.timeout.ms", TIMEOUT.as_millis().to_string());
+        config.set("linger.ms", "2").set("retry.backoff.ms", "50").set("debug", "eos");
+        config.set_log_level(RDKafkaLogLevel::Debug);
+        config.create_with_context(self.clone()).expect("a producer")
+    }
+
+    /// The result after so many values, which must all be acknowledged.
+    pub(super) fn written(&self, name: &'static str, sent: u64) -> Written {
+        assert_eq!(self.refused.load(Ordering::SeqCst), 0, "values were refused");
+        let deliveries = self.acknowledged.lock().expect("no callback panics");
+        assert_eq!(deliveries.len() as u64, sent, "every value is acknowledged");
+        let renumbered = self.renumbered.load(Ordering::SeqCst);
+        let acknowledged = deliveries.iter().map(|(value, (place, _))| (*value, *place)).collect();
+        Written { name, acknowledged, renumbered }
+    }
 }
 
 impl ClientContext for DeliveryLog {
@@ -78,14 +99,9 @@ impl Writer {
     }
 
     /// The same with other addresses and time-outs.
-    pub fn start_with_config(mut config: ClientConfig, pause: Duration) -> Self {
+    pub fn start_with_config(config: ClientConfig, pause: Duration) -> Self {
         let deliveries = DeliveryLog::default();
-        config.set("enable.idempotence", "true").set("acks", "all");
-        config.set("message.timeout.ms", TIMEOUT.as_millis().to_string());
-        config.set("linger.ms", "2").set("retry.backoff.ms", "50").set("debug", "eos");
-        config.set_log_level(RDKafkaLogLevel::Debug);
-        let producer: ThreadedProducer<DeliveryLog> =
-            config.create_with_context(deliveries.clone()).expect("a producer");
+        let producer = deliveries.producer(config);
         let stop = Arc::new(AtomicBool::new(false));
         let next = Arc::new(AtomicU64::new(0));
         let (until, now, answered) = (stop.clone(), next.clone(), deliveries.clone());
@@ -157,13 +173,7 @@ impl Writer {
     /// Stops writing and waits until every value is acknowledged.
     pub fn finish(self) -> Written {
         self.stop.store(true, Ordering::SeqCst);
-        let outcome = self.deliveries.clone();
         let sent = self.thread.join().expect("the writer ends");
-        assert_eq!(outcome.refused.load(Ordering::SeqCst), 0, "values were refused");
-        let deliveries = outcome.acknowledged.lock().expect("no callback panics");
-        assert_eq!(deliveries.len() as u64, sent, "every value is acknowledged");
-        let renumbered = outcome.renumbered.load(Ordering::SeqCst);
-        let acknowledged = deliveries.iter().map(|(value, (place, _))| (*value, *place)).collect();
-        Written { name: NAME, acknowledged, renumbered }
+        self.deliveries.written(NAME, sent)
     }
 }

@@ -1,5 +1,6 @@
 //! The end-to-end tests. They are one program, because each test program takes seconds to build.
 
+mod aging;
 mod applications;
 mod backup;
 mod broken_disk;
@@ -27,6 +28,7 @@ mod handing_over;
 mod image;
 mod java_tools;
 mod kills;
+mod large;
 mod main_job;
 mod metrics;
 mod mirror;

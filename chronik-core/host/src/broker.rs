@@ -243,7 +243,11 @@ impl ReplicaManager {
             Change::PartitionAdded { topic, partition }
             | Change::PartitionChanged { topic, partition }
             | Change::Remote(LogId { topic, partition }) => wake(LogId { topic, partition }),
-            Change::TopicConfig(id) => image.topic_by_id(id).into_iter().flat_map(|topic| logs(topic)).for_each(wake),
+            Change::TopicConfig(id) => {
+                let Some(topic) = image.topic_by_id(id) else { return };
+                logs(topic).for_each(wake);
+                self.compactions.topic_configured(topic);
+            }
             _ => {}
         }
     }
@@ -319,7 +323,6 @@ impl MetadataListener for ReplicaManager {
                 Change::TopicConfig(topic) => {
                     if let Some(topic) = image.topic_by_id(*topic) {
                         self.reconfigure(topic);
-                        self.compactions.configured();
                         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
                         // `min.insync.replicas` may have changed.
                         let all = (0..count).filter_map(|partition| self.assignment(image, topic, partition));

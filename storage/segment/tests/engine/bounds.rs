@@ -221,7 +221,8 @@ fn a_start_does_not_read_what_was_durable_when_a_value_was_stored() {
         }
         bench.sync().expect("the disk works");
         if stores_value {
-            let stored = Pending::start(|done| bench.log.meta_put(vec![("key".into(), Some("value".into()))], done));
+            let stored =
+                Pending::start(|done| bench.log.wal.meta_put(vec![("key".into(), Some("value".into()))], done));
             bench.threads.drive(stored).expect("the disk works");
         }
         let disk = bench.disk.if_killed();

@@ -24,8 +24,13 @@ impl Node {
         let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: 1 << 20 };
         let log = engines.open("segment", None, ID, options, Unsynced::Later).await.expect("it opens");
         let levels = [(METADATA_VERSION, METADATA_VERSION_LATEST), (CHECKPOINTS, level)];
-        let records = levels
-            .map(|(name, level)| Record::FeatureLevel(FeatureLevelRecord { name: name.into(), level: level.into() }));
+        let records = levels.map(|(name, level)| {
+            Record::FeatureLevel(FeatureLevelRecord {
+                name: name.into(),
+                level: level.into(),
+                features_epoch: Default::default(),
+            })
+        });
         let mut image = Image::empty(Default::default());
         image.apply_entry(Offset::ZERO, LeaderEpoch(0), &records, &mut Delta::default()).expect("known levels");
         engines.follow(NodeId(1), &Arc::new(image));

@@ -29,6 +29,8 @@ struct Shared {
     blocked: Option<NodeId>,
     /// The attempts to dial over the first transport that have failed while the peer was down. `None`: it runs.
     failed_attempts: Option<usize>,
+    /// On a busy machine both nodes of a link dial, and the later session replaces the first at any time.
+    only_lower_ids_dial: bool,
     /// The lanes of the second transport, in the order in which they were dialled.
     dialled: Vec<(i32, i32)>,
 }
@@ -88,7 +90,8 @@ impl Link for Named {
     }
 
     async fn dial(&self, to: &Endpoint, class: LaneClass) -> Result<Lane, LinkError> {
-        if self.network.is_down(self.name).await {
+        let is_held_back = self.node > to.node && self.network.state().only_lower_ids_dial;
+        if is_held_back || self.network.is_down(self.name).await {
             return Err(LinkError::Layer("down".into()));
         }
         if self.name != SECOND {
@@ -150,6 +153,7 @@ async fn until_links(nodes: &[Replica], expected: [(&str, bool); 3]) {
 pub async fn of_the_transport_take_turns_and_need_a_probe(setup: &Setup) {
     let (network, first) = (Arc::<Network>::default(), (setup.node)(1).name());
     let nodes = [node(setup, 1, &network).await, node(setup, 2, &network).await, node(setup, 3, &network).await];
+    network.state().only_lower_ids_dial = true;
     for node in &nodes {
         node.lanes.set_peers(nodes.iter().map(|peer| peer.at.clone()).collect());
     }
@@ -163,8 +167,7 @@ pub async fn of_the_transport_take_turns_and_need_a_probe(setup: &Setup) {
         (state.wanted, state.blocked, state.dialled) = (Some(SECOND), Some(NodeId(3)), Vec::new());
     }
     until_links(&nodes, [(SECOND, false), (first, true), (first, true)]).await;
-    // The node with the higher id may check whether its peer has exited.
-    let dialled: Vec<_> = network.state().dialled.iter().copied().filter(|(from, to)| from < to).collect();
+    let dialled = network.state().dialled.clone();
     assert_eq!(
         dialled[..5],
         [(2, 3), (1, 2), (1, 2), (1, 2), (1, 3)],
@@ -174,6 +177,7 @@ pub async fn of_the_transport_take_turns_and_need_a_probe(setup: &Setup) {
     nodes[0].lanes.send(NodeId(2), LOG, progress(7));
     let heard = Event::Message { from: NodeId(1), log: LOG, message: progress(7) };
     nodes[1].events.until("a message over the new session", |all| all.contains(&heard)).await;
+    network.state().only_lower_ids_dial = false;
     let (probes, silent) = nodes[1].lanes.hub().check_links().await;
     let failed =
         probes.iter().filter(|probe| !probe.failure.is_empty()).map(|probe| (probe.from, probe.to, &*probe.transport));

@@ -48,7 +48,9 @@ fn wait_until_clean(cluster: &Cluster) {
         let causes: Vec<&str> = said.lines().filter(|line| line.starts_with("broker ")).collect();
         if !ok && !causes.is_empty() && causes.iter().all(|cause| cause.contains("has not answered a call within")) {
             eprintln!("{said}");
-            must(cluster, &format!("shadow {TOPIC} --restart"));
+            // The report keeps a failure after a restart, so only a new shadow can become clean.
+            must(cluster, &format!("shadow {TOPIC} --stop"));
+            must(cluster, &format!("shadow {TOPIC} fjall"));
             return false;
         }
         assert!(ok, "{said}");

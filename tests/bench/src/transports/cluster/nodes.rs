@@ -244,6 +244,11 @@ impl Nodes {
         Ok(())
     }
 
+    /// The end of each node's log.
+    pub fn logs(&self) -> String {
+        self.nodes.iter().map(|node| format!("\nnode {}:\n{}", node.id, self.log(node.id))).collect()
+    }
+
     fn log(&self, id: i32) -> String {
         let log = std::fs::read(self.home.path().join(format!("node-{id}.log"))).unwrap_or_default();
         String::from_utf8_lossy(&log[log.len().saturating_sub(LOG_SHOWN_BYTES)..]).into_owned()

@@ -72,6 +72,10 @@ impl Cases {
                 Err(BenchError::Requests(why)) if link.is_altered() => {
                     Observation::missing(format!("a request failed: {why}"))
                 }
+                Err(BenchError::Requests(why)) => {
+                    let why = format!("{why}. The logs of the nodes end with:{}", turn.nodes.logs());
+                    return Err(BenchError::Requests(io::Error::other(why)));
+                }
                 shown => shown?,
             });
         }

@@ -440,6 +440,11 @@ impl Producers {
         self.by_id.values_mut().for_each(|producer| producer.last_seen = now);
     }
 
+    /// Makes the idle time of all producers so much shorter.
+    pub(super) fn shorten_idle_times(&mut self, ms: i64, now: Timestamp) {
+        self.by_id.values_mut().for_each(|it| it.last_seen = Timestamp(it.last_seen.0.saturating_add(ms)).min(now));
+    }
+
     /// Removes producers that were last seen before `horizon`, and the longest inactive ones beyond `count_max`, but none
     /// with an open transaction.
     pub fn expire(&mut self, horizon: Timestamp, count_max: usize) {

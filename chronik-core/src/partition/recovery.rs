@@ -14,6 +14,8 @@ pub struct Recovering {
     replacement: Option<Checkpoint>,
     log: LogState,
     replayed_bytes: u64,
+    /// The broker's time at the last append of a producer in the checkpoint.
+    saved_at: Option<Timestamp>,
 }
 
 impl Recovering {
@@ -25,7 +27,8 @@ impl Recovering {
         let mut state = saved.clone().unwrap_or_default().cut(log.end);
         let replacement = saved.is_some_and(|saved| saved != state).then(|| state.clone());
         state.upto = state.upto.max(log.start);
-        Self { state, replacement, log, replayed_bytes: 0 }
+        let saved_at = state.producers.iter().map(|(_, producer)| producer.last_seen).max();
+        Self { state, replacement, log, replayed_bytes: 0, saved_at }
     }
 
     /// A checkpoint that must durably replace the saved one before anything is appended. The saved one includes records
@@ -50,10 +53,9 @@ impl Recovering {
         if header.next_offset() <= self.state.upto {
             return;
         }
-        // The broker's time of the append is not stored, so the record's timestamp is used here. [`Recovering::finish`]
-        // replaces it.
+        // The broker's time of the append is not stored. [`Recovering::finish`] lowers this one to the present.
         let high_watermark = self.state.high_watermark;
-        self.state.producers.note_again(header, marker, header.max_timestamp, high_watermark);
+        self.state.producers.note_again(header, marker, Timestamp(i64::MAX), high_watermark);
         self.state.epochs.note(header.leader_epoch, header.base_offset);
         self.state.upto = header.next_offset();
         self.replayed_bytes += header.size_bytes() as u64;
@@ -75,10 +77,11 @@ impl Recovering {
         self.state.high_watermark > self.log.end
     }
 
-    /// Returns the rebuilt state as of the end of the log. Producers count as seen at `now`, so that a restart does not
-    /// make them expire earlier.
+    /// Returns the rebuilt state as of the end of the log. The time since the checkpoint does not count as idle time,
+    /// since producers may have been retrying. The time before it counts, so they also expire on a node that restarts often.
     pub fn finish(mut self, now: Timestamp) -> Recovered {
-        self.state.producers.seen_at(now);
+        let unknown_ms = self.saved_at.map_or(0, |at| now.0.saturating_sub(at.0).max(0));
+        self.state.producers.shorten_idle_times(unknown_ms, now);
         self.state.producers.trimmed(self.log.start);
         self.state.epochs.truncate_prefix(self.log.start);
         Recovered { checkpoint: self.state, log: self.log, agreed_epoch: None }
@@ -161,6 +164,19 @@ mod tests {
             "the high watermark of 19 is kept"
         );
         assert_eq!(Recovering::new(log(20), Some(&saved)).replacement(), None, "a correct checkpoint is not replaced");
+    }
+
+    #[test]
+    fn producers_keep_the_idle_times_that_they_had_at_the_checkpoint() {
+        let mut saved = Checkpoint { upto: Offset(2), ..Checkpoint::default() };
+        saved.producers.note_again(&header(0, 0), None, Timestamp(100), Offset::ZERO);
+        saved.producers.note_again(&header(1, 1), None, Timestamp(400), Offset::ZERO);
+        for (now, expected) in [(1_000, [700, 1_000, 1_000]), (200, [100, 200, 200])] {
+            let mut recovering = Recovering::new(log(3), Some(&saved.encode()));
+            recovering.replay_parts(&header(2, 2), None);
+            let producers = recovering.finish(Timestamp(now)).checkpoint.producers;
+            assert_eq!(Vec::from_iter(producers.iter().map(|(_, it)| it.last_seen.0)), expected);
+        }
     }
 
     /// The checkpoint of a log with `count` single-record batches by producer 7, of which `committed` are committed.

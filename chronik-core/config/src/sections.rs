@@ -290,7 +290,8 @@ section! {
         /// Replicas of `__consumer_offsets`, at most one per node of the cluster. Groups have no coordinator until
         /// enough brokers are registered. A topic that has fewer replicas gets more. Kafka's default.
         offsets_replication_factor: i32 = 3, 1..=1_000;
-        /// The segment size of `__consumer_offsets`. Smaller segments are recovered sooner. Kafka's default.
+        /// The segment size of `__consumer_offsets`. Smaller segments are recovered sooner. Less than 1 MiB counts as 1 MiB.
+        /// Kafka's default.
         offsets_segment_bytes: ByteSize = ByteSize::mib(100), ByteSize::KIB..=I32_MAX;
         /// The longest text that a client may commit with an offset. Kafka's default.
         offset_metadata_bytes: ByteSize = ByteSize::kib(4), 0..=I32_MAX;
@@ -321,7 +322,8 @@ section! {
         state_replication_factor: i32 = 3, 1..=1_000;
         /// `min.insync.replicas` of `__transaction_state`, set when the topic is created. Kafka's default.
         state_min_insync_replicas: i32 = 2, 1..=1_000;
-        /// The segment size of `__transaction_state`. Smaller segments are recovered sooner. Kafka's default.
+        /// The segment size of `__transaction_state`. Smaller segments are recovered sooner. Less than 1 MiB counts as 1 MiB.
+        /// Kafka's default.
         state_segment_bytes: ByteSize = ByteSize::mib(100), ByteSize::KIB..=I32_MAX;
     }
 }

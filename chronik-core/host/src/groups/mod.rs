@@ -14,7 +14,7 @@ use crate::metrics::{GroupSample, Metrics, PartitionLag};
 use crate::partitions::PartitionTable;
 use crate::runtime::Runtime;
 use bytes::Bytes;
-use chronik_config::{Config, ConsumerGroups as ConsumerGroupsConfig, MigrationPolicy};
+use chronik_config::{ByteSize, Config, ConsumerGroups as ConsumerGroupsConfig, MigrationPolicy};
 use chronik_core::coordinator::snapshot;
 use chronik_core::group::consumer::assignor::Assignor;
 use chronik_core::group::consumer::{self, Migration};
@@ -139,7 +139,7 @@ impl Groups {
         let assignors = settings.consumer.assignors.clone();
         let configs = vec![
             ("cleanup.policy".to_owned(), Some("compact".to_owned())),
-            ("segment.bytes".to_owned(), Some(groups.offsets_segment_bytes.as_u64().to_string())),
+            ("segment.bytes".to_owned(), Some(groups.offsets_segment_bytes.max(ByteSize::mib(1)).as_u64().to_string())),
         ];
         let wanted =
             NewTopic { partitions: groups.offsets_partitions, configs, ..NewTopic::with_defaults(CONSUMER_OFFSETS) };

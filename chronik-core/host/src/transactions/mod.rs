@@ -25,7 +25,7 @@ use crate::metrics::{Count, TransactionSample};
 use crate::partitions::PartitionTable;
 use crate::runtime::Runtime;
 use bytes::Bytes;
-use chronik_config::Config;
+use chronik_config::{ByteSize, Config};
 use chronik_core::coordinator::snapshot;
 use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::Image;
@@ -120,7 +120,7 @@ impl Transactions {
             config_of("compression.type", "uncompressed".to_owned()),
             config_of("unclean.leader.election.enable", "false".to_owned()),
             config_of("min.insync.replicas", transactions.state_min_insync_replicas.to_string()),
-            config_of("segment.bytes", transactions.state_segment_bytes.as_u64().to_string()),
+            config_of("segment.bytes", transactions.state_segment_bytes.max(ByteSize::mib(1)).as_u64().to_string()),
         ];
         let topic = NewTopic {
             partitions: transactions.state_partitions,

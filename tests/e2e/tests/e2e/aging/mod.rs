@@ -39,11 +39,11 @@ const SETTINGS: &[&str] = &[
     "storage.segment.sync_journal_bytes=2MiB",
     "groups.initial_rebalance_delay_ms=0",
     "groups.offsets_partitions=3",
-    "groups.offsets_segment_bytes=1MiB",
+    "groups.offsets_segment_bytes=256KiB",
     "groups.offsets_retention_minutes=1m",
     "groups.offsets_retention_check_interval_ms=1s",
     "transactions.state_partitions=1",
-    "transactions.state_segment_bytes=1MiB",
+    "transactions.state_segment_bytes=256KiB",
     // This limit would hide producers that never expire.
     "limits.producers_per_partition=10000000",
 ];

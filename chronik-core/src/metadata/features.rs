@@ -32,7 +32,7 @@ pub const LOG_FORMAT: &str = "chronik.log.format";
 pub const OPERATIONS: &str = "chronik.operations";
 /// The feature that enables the schema registry.
 pub const SCHEMAS: &str = "chronik.schemas";
-/// The feature that lets replicas store large checkpoints in parts.
+/// The feature that lets replicas store large checkpoints in parts, and allows large Raft entries and snapshots.
 #[doc(hidden)]
 pub const CHECKPOINTS: &str = "chronik.checkpoints";
 /// The lowest `metadata.version` with the new consumer groups and configurations of groups.

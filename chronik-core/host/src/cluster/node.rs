@@ -376,7 +376,7 @@ impl Node {
         while let Some(effect) = self.raft.poll_effect() {
             match effect {
                 Effect::Send { to, .. } if !self.is_compared_with(to) => {}
-                Effect::Send { to, message } => self.send_if_accepted(to, Message::Raft(message)),
+                Effect::Send { to, message } => self.transport.send(to, Message::Raft(message)),
                 Effect::Persist(persist) => self.persists.push_back(*persist),
                 Effect::Apply(entries) => self.apply(entries)?,
                 Effect::Install(snapshot) => self.install(&snapshot)?,

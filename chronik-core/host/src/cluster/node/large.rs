@@ -2,37 +2,26 @@
 //!
 //! A change is one entry at any size. So no node and no later controller sees half of a fencing or of a registration.
 //!
-//! Nodes before [`LARGE_METADATA_SINCE`] drop large entries and snapshots. While one is connected, none is made. A node that
-//! is away does not count, since it must not prevent its own fencing. If it then needs a large one, it must be upgraded.
+//! Earlier releases drop large entries and snapshots, so these wait for the feature [`CHECKPOINTS`].
 
 use super::{Node, encode};
 use bytes::Bytes;
-use chronik_core::ids::NodeId;
+use chronik_core::metadata::features::CHECKPOINTS;
 use chronik_core::metadata::raft::{Input, Settings};
-use chronik_core::raft_transport::Message;
-use chronik_core::time::Monotonic;
-use chronik_proto_cluster::greeting::LARGE_METADATA_SINCE;
 use futures_util::future::BoxFuture;
-use std::time::Duration;
 
 /// The largest change and the largest image that earlier releases make.
 const EARLIER_BYTES_MAX: usize = 8 << 20;
-/// What they accept: an entry with its framing, and a snapshot with its members.
-const EARLIER_ENTRY_BYTES_MAX: usize = EARLIER_BYTES_MAX + (64 << 10);
-const EARLIER_SNAPSHOT_BYTES_MAX: usize = EARLIER_BYTES_MAX + (1 << 20);
-/// Raft repeats a message after each heartbeat, which is too often for the log.
-const LOG_EVERY: Duration = Duration::from_secs(30);
 
 pub(super) struct Large {
     entry_bytes_max: usize,
     /// The snapshot that is being encoded, with its index.
     encoding: Option<BoxFuture<'static, (u64, Bytes)>>,
-    log_at: Monotonic,
 }
 
 impl Large {
     pub(super) fn new(settings: &Settings) -> Self {
-        Self { entry_bytes_max: settings.entry_bytes_max, encoding: None, log_at: Monotonic::default() }
+        Self { entry_bytes_max: settings.entry_bytes_max, encoding: None }
     }
 
     /// Waits for the next snapshot. May be cancelled.
@@ -44,31 +33,13 @@ impl Large {
     }
 }
 
-/// Whether an earlier release would drop the message.
-fn is_large(message: &Message) -> bool {
-    let Message::Raft(message) = message else { return false };
-    message.get_snapshot().data.len() > EARLIER_SNAPSHOT_BYTES_MAX
-        || message.entries.iter().any(|entry| entry.data.len() > EARLIER_ENTRY_BYTES_MAX)
-}
-
 impl Node {
-    fn is_earlier(&self, node: NodeId) -> bool {
-        self.transport.is_up(node) && self.transport.revision(node) < LARGE_METADATA_SINCE
-    }
-
-    fn earlier_member(&self) -> Option<NodeId> {
-        self.raft.membership().members.iter().map(|member| member.node()).find(|node| self.is_earlier(*node))
+    fn allows_large(&self) -> bool {
+        self.image.feature_level(CHECKPOINTS) > 0
     }
 
     pub(super) fn entry_bytes_max(&self) -> usize {
-        self.earlier_member().map_or(self.large.entry_bytes_max, |_| EARLIER_BYTES_MAX)
-    }
-
-    pub(super) fn send_if_accepted(&mut self, to: NodeId, message: Message) {
-        if is_large(&message) && self.is_earlier(to) {
-            return self.log_earlier(to, "it cannot catch up");
-        }
-        self.transport.send(to, message);
+        if self.allows_large() { self.large.entry_bytes_max } else { EARLIER_BYTES_MAX }
     }
 
     /// Encodes the image on another thread, so that Raft's heartbeats do not wait for it.
@@ -82,41 +53,14 @@ impl Node {
     }
 
     pub(super) fn snapshot_encoded(&mut self, index: u64, image: Bytes) {
-        let input = match self.earlier_member().filter(|_| image.len() > EARLIER_BYTES_MAX) {
-            Some(node) => {
-                self.log_earlier(node, "the metadata log stays long, and no node can join");
-                Input::SnapshotFailed
-            }
-            None => Input::SnapshotTaken { index, image },
-        };
-        self.raft.handle(self.now(), input);
-    }
-
-    fn log_earlier(&mut self, node: NodeId, consequence: &str) {
-        if self.large.log_at <= self.now() {
-            self.large.log_at = self.now() + LOG_EVERY;
-            tracing::error!(
-                node = node.0,
-                "the metadata is too large for the release of node {node}: {consequence}. Upgrade that node"
-            );
+        if image.len() <= EARLIER_BYTES_MAX || self.allows_large() {
+            return self.raft.handle(self.now(), Input::SnapshotTaken { index, image });
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn messages_are_large_if_earlier_releases_drop_them() {
-        for (entry, snapshot, expected) in [(8, 9, false), (9, 0, true), (0, 10, true)] {
-            let mut message = Message::Raft(Box::default());
-            if let Message::Raft(raft) = &mut message {
-                raft.mut_snapshot().data = vec![0; snapshot << 20].into();
-                raft.mut_entries().push(Default::default());
-                raft.entries[0].data = vec![0; entry << 20].into();
-            }
-            assert_eq!(is_large(&message), expected);
-        }
+        tracing::error!(
+            "a snapshot of the metadata has {} bytes, which needs the feature {CHECKPOINTS}: the metadata log stays long, and \
+             no node can join. Run `chronik cluster upgrade --finalize`",
+            image.len()
+        );
+        self.raft.handle(self.now(), Input::SnapshotFailed);
     }
 }

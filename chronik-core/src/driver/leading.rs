@@ -214,7 +214,8 @@ impl<K> PartitionDriver<K> {
                 self.send_records(to, bounds, Vec::new(), None);
                 continue;
             }
-            let wanted = due.bytes_max.min(MESSAGE_BYTES_MAX);
+            // A slow read holds its whole permit, which other partitions then lack.
+            let wanted = due.bytes_max.min(MESSAGE_BYTES_MAX).min(leader.replicas().read_bytes(to));
             let Some(permit) = self.permits.ask(to, Urgency::of(leader.replicas(), to), wanted) else { continue };
             let mut bytes_max = wanted.min(permit.bytes());
             let mut given = None;

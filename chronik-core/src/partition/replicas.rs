@@ -305,6 +305,11 @@ impl Replicas {
         stream.due(now, source, self.held_until(node, &stream))
     }
 
+    /// See [`Stream::read_bytes`].
+    pub(crate) fn read_bytes(&self, node: NodeId) -> u64 {
+        self.followers.get(&node).and_then(|it| it.stream.as_ref()).map_or(u64::MAX, Stream::read_bytes)
+    }
+
     /// The latest time at which [`Replicas::due`] returns something for a follower if no records are appended before.
     /// Excludes followers whose next message is already being prepared: it includes the bounds, and they are checked
     /// when it is sent.

@@ -93,6 +93,11 @@ impl Stream {
         self.unsent_bytes = self.unsent_bytes.saturating_add(bytes);
     }
 
+    /// A size for the next read that holds all unsent records, also in an engine that counts its own framing.
+    pub(super) fn read_bytes(&self) -> u64 {
+        self.unsent_bytes.saturating_mul(2).max(GATHER_BYTES)
+    }
+
     /// What must be sent now: records, or updated bounds. `None` if everything was sent, or if it must be sent later
     /// ([`Stream::due_at`]). `held_until` is `None` if the follower may not be throttled.
     pub fn due(&self, now: Monotonic, source: Source, held_until: Option<Monotonic>) -> Option<Due> {

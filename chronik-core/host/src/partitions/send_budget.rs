@@ -9,7 +9,7 @@
 //! batch, which may exceed its permit. Streams that wait are served by their [`Urgency`], and then in turn. While none waits, a permit
 //! takes no lock.
 
-use crate::runtime::{Runtime, lock};
+use crate::runtime::{Runtime, lock, yield_now};
 use chronik_core::driver::budget::{SendBudget, Urgency};
 use chronik_core::ids::NodeId;
 use chronik_core::replication::{Account, Permit};
@@ -147,6 +147,8 @@ impl Pool {
                 if let Some(partition) = partition.upgrade() {
                     partition.resume(to, urgency, share.permit(urgency, bytes));
                 }
+                // Without a session, permits return at once.
+                yield_now().await;
             }
             {
                 let mut queues = lock(&self.queues);

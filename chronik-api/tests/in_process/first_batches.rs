@@ -1,7 +1,7 @@
 //! Tests of the first batch of a producer in a partition: later ones do not overtake it, and running producers go on.
 
 use crate::broker::*;
-use chronik_api::config::Millis;
+use chronik_api::config::{ByteSize, Millis};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::*;
 
@@ -64,6 +64,23 @@ async fn a_running_producer_goes_on_after_its_topic_was_created_again_and_after_
     client.create_topic("t", 1, &[]).await;
     assert_eq!(send(&mut client, "t", producer, &[3]).await, [STORED], "the client has dropped a batch");
     until("its state has expired", async || send(&mut client, "t", producer, &[9]).await == [STORED]).await;
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn at_the_total_of_producers_new_ones_retry_in_order_and_known_ones_go_on() {
+    let broker = start(|config| config.limits.producers_memory_bytes = ByteSize::mib(1)).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 1, &[]).await;
+    client.create_topic("crowd", 1, &[("chronik.durability", "replicated")]).await;
+    assert_eq!(send(&mut client, "t", 0, &[0]).await, [STORED]);
+    for producer in 1..2_048 {
+        assert_eq!(send(&mut client, "crowd", producer, &[0]).await, [STORED]);
+    }
+    assert_eq!(send(&mut client, "t", 1, &[0]).await, [ErrorCode::REQUEST_TIMED_OUT]);
+    assert_eq!(send(&mut client, "t", 0, &[1]).await, [STORED]);
+    delete(&mut client, "crowd").await;
+    assert_eq!(send(&mut client, "t", 1, &[1, 0, 1]).await, [OUT_OF_ORDER, STORED, STORED]);
     broker.stop().await;
 }
 

@@ -19,12 +19,15 @@ use chronik_core::pending::{Done, Pending};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, ReadRange, Refused, Run, Survives, Wal, WalError};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Larger checkpoints are stored in parts: from about 1,200 producers, or 20,000 aborted transactions.
 pub(crate) const WHOLE_BYTES_MAX: usize = 128 << 10;
 /// All parts are written again when their log is this many times as large as the checkpoint.
 const GROWTH_MAX: u64 = 3;
 const SEGMENT_BYTES: u64 = 64 << 20;
+/// On a full disk, a write waits for room. The deletion that would make room must not wait for it.
+const APPEND_MAX: Duration = Duration::from_secs(20);
 
 type Values = Vec<(String, Option<Bytes>)>;
 
@@ -69,7 +72,9 @@ impl Saved<'_> {
     pub async fn store(self, checkpoint: &Checkpoint, others: Values) -> Result<(), WalError> {
         let bytes = Bytes::from(checkpoint.encode());
         let Some((engines, id)) = self.of else { return self.put(bytes, None, others).await };
-        let is_large = bytes.len() > engines.whole_checkpoint_bytes_max && engines.keeps_parts_of(id);
+        // Parts must last as long as the records.
+        let is_large = bytes.len() > engines.whole_checkpoint_bytes_max
+            && engines.metadata.capabilities().survives == Survives::PowerLoss;
         let has_parts = self.head().await?.is_some();
         if !is_large && !has_parts {
             return self.put(bytes, None, others).await;
@@ -85,7 +90,7 @@ impl Saved<'_> {
             engines.delete_checkpoint_log(id).await;
             return Ok(());
         }
-        match engines.append_parts(id, self.head().await?, bytes.clone()).await {
+        match engines.append_parts(id, self, bytes.clone()).await {
             Ok((log, head, start)) => {
                 self.put(stand_in(checkpoint), Some(head), others).await?;
                 let _is_repeated_by_the_next_one = Pending::start(|done| log.truncate_prefix(start, done)).await;
@@ -102,6 +107,12 @@ impl Saved<'_> {
 
     async fn head(self) -> Result<Option<Head>, WalError> {
         Ok(Pending::start(|done| self.log.meta_get(parts::META_KEY, done)).await?.as_deref().and_then(Head::decode))
+    }
+
+    /// Stores the present values again. A write that has failed may still have reached the disk.
+    async fn confirm(self, head: Option<Head>) -> Result<(), WalError> {
+        let present = Pending::start(|done| self.log.meta_get(META_KEY, done)).await?;
+        self.put(present.unwrap_or_else(|| stand_in(&Checkpoint::default())), head, Vec::new()).await
     }
 
     async fn put(self, checkpoint: Bytes, head: Option<Head>, mut values: Values) -> Result<(), WalError> {
@@ -176,12 +187,6 @@ impl Engines {
         self.whole_checkpoint_bytes_max = bytes;
     }
 
-    /// Parts must last as long as the records, and need not outlast those in memory.
-    fn keeps_parts_of(&self, id: LogId) -> bool {
-        let serving = self.paired_log(id).and_then(|log| Some(self.stored(&log.serving().engine)?.survives));
-        self.metadata.capabilities().survives == Survives::PowerLoss && serving != Some(Survives::Nothing)
-    }
-
     /// `None` if the log is missing or damaged.
     async fn checkpoint_log(&self, id: LogId, mode: OpenMode) -> Result<Option<Arc<dyn Wal>>, WalError> {
         lock(&self.checkpoint_logs).insert(id);
@@ -197,7 +202,7 @@ impl Engines {
     async fn append_parts(
         &self,
         id: LogId,
-        last: Option<Head>,
+        saved: Saved<'_>,
         bytes: Bytes,
     ) -> Result<(Arc<dyn Wal>, Head, Offset), WalError> {
         let mut log = self.checkpoint_log(id, OpenMode::CreateIfMissing).await?;
@@ -206,6 +211,13 @@ impl Engines {
             log = self.checkpoint_log(id, OpenMode::CreateIfMissing).await?;
         }
         let log = log.ok_or_else(|| WalError::Io(Cause::new("the damaged checkpoint log cannot be deleted")))?;
+        let last = saved.head().await?;
+        let used_end = last.map_or(Offset::ZERO, |head| head.list + 1).max(log.state().start);
+        if used_end < log.state().end {
+            // The head of these parts was not stored. Each retry would add more.
+            saved.confirm(last).await?;
+            Pending::start(|done| log.truncate_suffix(used_end, done)).await.map_err(of_checkpoint_log)?;
+        }
         let stored = match last.filter(|_| log.state().bytes <= GROWTH_MAX * bytes.len() as u64) {
             Some(head) => read_parts(&*log, head).await?,
             None => None,
@@ -216,7 +228,12 @@ impl Engines {
         }
         let end = log.state().end;
         let update = parts::update(bytes, stored.unwrap_or_default(), end);
-        if let Err(why) = append_runs(&*log, update.runs).await {
+        let appending = append_runs(&*log, update.runs);
+        let appended = match self.runtime.get() {
+            Some(runtime) => runtime.timeout(APPEND_MAX, appending).await.unwrap_or(Err(WalError::Full)),
+            None => appending.await,
+        };
+        if let Err(why) = appended {
             // Unused parts would take the last room of a full disk.
             let _is_freed_by_a_later_one = Pending::start(|done| log.truncate_suffix(end, done)).await;
             return Err(of_checkpoint_log(why));

@@ -122,6 +122,8 @@ pub struct Engines {
     /// The replicas that may have a checkpoint log.
     checkpoint_logs: Mutex<BTreeSet<LogId>>,
     whole_checkpoint_bytes_max: usize,
+    /// For the time limit of checkpoints. Set by the table of the replicas.
+    pub(crate) runtime: std::sync::OnceLock<crate::runtime::Runtime>,
     owner: owner::Owner,
     absent: absent::Absent,
     pub orders: Orders,
@@ -187,6 +189,7 @@ impl Engines {
             replicas: Mutex::default(),
             format: AtomicI16::new(0),
             checkpoint_logs: Mutex::default(),
+            runtime: Default::default(),
             whole_checkpoint_bytes_max: checkpoints::WHOLE_BYTES_MAX,
             owner: owner::Owner::default(),
             absent: absent::Absent::default(),

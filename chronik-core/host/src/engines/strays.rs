@@ -31,10 +31,12 @@ impl Engines {
     pub async fn find_unnamed(&self) {
         let Some((node, image)) = self.metadata() else { return };
         let mut to_delete: Vec<&String> = self.orders.delete_logs.iter().collect();
+        let mut knows_all = lock(&self.absent.engines).is_empty();
         for name in self.names() {
             let Ok(engine) = self.engine(name) else { continue };
             let logs = engine.list().await.unwrap_or_else(|why| {
                 tracing::warn!(engine = name, "former logs stay, because they cannot be listed: {}", with_causes(&why));
+                knows_all = false;
                 Vec::new()
             });
             for id in logs.into_iter().filter(|id| id.topic != TopicId::METADATA) {
@@ -55,7 +57,7 @@ impl Engines {
         // A crash has left these after their replicas' logs were deleted, unless an absent engine has those.
         let mut left = lock(&self.checkpoint_logs).clone();
         left.retain(|id| image.replica_of(node, *id).is_none() && !lock(&self.owner.unnamed).contains_key(id));
-        if lock(&self.absent.engines).is_empty() {
+        if knows_all {
             for id in left {
                 self.delete_checkpoint_log(id).await;
             }

@@ -126,6 +126,7 @@ pub struct PartitionTable {
     retries: Mutex<Retries>,
     backlog: Mutex<backlog::Backlog>,
     backlog_ended: tokio::sync::Notify,
+    claim_ended: tokio::sync::Notify,
     /// Held while logs are opened and deleted, so that no log is opened twice.
     assigning: tokio::sync::Mutex<()>,
     /// [`Self::assign_within`] has returned, and continues in the background.
@@ -140,6 +141,7 @@ pub struct PartitionTable {
 
 impl PartitionTable {
     pub fn new(engines: Arc<Engines>, context: PartitionContext) -> Self {
+        engines.runtime.get_or_init(|| context.runtime.clone());
         context.totals.engines.get_or_init(|| Arc::downgrade(&engines));
         Self {
             second_logs: SecondLogs::new(engines.clone(), context.runtime.clone()),
@@ -155,6 +157,7 @@ impl PartitionTable {
             retries: Mutex::default(),
             backlog: Mutex::default(),
             backlog_ended: tokio::sync::Notify::new(),
+            claim_ended: tokio::sync::Notify::new(),
             assigning: tokio::sync::Mutex::default(),
             is_checking: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
@@ -239,7 +242,7 @@ impl PartitionTable {
         }
     }
 
-    /// Opens these logs, a few at a time. The caller holds `assigning`.
+    /// Opens these logs, a few at a time. The caller holds `assigning`, and has claimed them.
     async fn open(&self, mut waiting: Vec<(Assignment, Opening)>) -> Vec<OpenError> {
         let mut opening = FuturesUnordered::new();
         let mut failures = Vec::new();
@@ -415,7 +418,6 @@ impl PartitionTable {
         lock(&self.unopened).remove(&id);
         lock(&self.wanted).remove(&id);
         lock(&self.retries).forget(id);
-        lock(&self.backlog).first_limits.remove(&id);
         self.second_logs.forget(id);
         self.totals().refusing.remove(id);
         self.totals().hiding.remove(id);

@@ -111,6 +111,19 @@ async fn a_small_change_writes_little_and_unused_parts_are_deleted() {
     assert_eq!((node.load().await, node.logs().await), (with_producers(3).encode().into(), vec![ID]));
 }
 
+#[tokio::test]
+async fn parts_whose_head_was_not_stored_do_not_accumulate() {
+    let (home, checkpoint) = (tempfile::tempdir().expect("a directory"), with_producers(3_000));
+    let node = Node::start(home.path(), 1).await;
+    for _ in 0..4 {
+        let too_large = vec![("other".to_owned(), Some(Bytes::from(vec![0; 2 << 20])))];
+        node.saved().store(&checkpoint, too_large).await.expect_err("the values are refused");
+    }
+    node.store(&checkpoint).await;
+    assert!(node.engines.usage().bytes < 2 * checkpoint.encode().len() as u64);
+    assert!(node.load().await == checkpoint.encode());
+}
+
 /// Writes format 1 by hand, with the checksum of `123456789`.
 #[tokio::test]
 async fn format_1_is_read_and_other_parts_give_the_stand_in() {

@@ -19,6 +19,8 @@ const RETENTION_EVERY_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 const PRODUCERS_EVERY: Duration = Duration::from_secs(10);
 /// Visits at a time. They leave half of the engine's threads to truncations and new logs.
 const VISITS_MAX: usize = 4;
+/// A visit that takes longer counts as a failure until it ends, and makes room for another one.
+const VISIT_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 struct Entry {
@@ -97,12 +99,22 @@ pub async fn run(
     let (mut schedule, mut visits) = (Schedule::default(), FuturesUnordered::new());
     let all = || table.all().into_iter().map(|partition| partition.id());
     let (mut current, mut evicts) = (settings(), false);
+    // The beginning of each visit that is not overdue.
+    let mut running = BTreeMap::<LogId, Monotonic>::new();
     loop {
         tokio::select! {
             biased;
-            Some((id, known, deadline)) = visits.next() => schedule.end(id, known, deadline),
+            Some((id, known, deadline)) = visits.next() => {
+                running.remove(&id);
+                schedule.end(id, known, deadline);
+            }
             _ = retention.tick() => schedule.want(all(), true),
             _ = rounds.tick() => {
+                for (id, began) in running.extract_if(.., |_, began| *began + VISIT_MAX <= runtime.monotonic()) {
+                    if let Some(partition) = table.get(id.topic, id.partition) {
+                        totals.failures.note(&partition, "its storage engine does not answer".to_owned(), began);
+                    }
+                }
                 let (before, has_evicted) = (current, evicts);
                 (current, evicts) = (settings(), totals.producers.is_nearly_full());
                 if current != before || (evicts && !has_evicted) {
@@ -113,7 +125,7 @@ pub async fn run(
                 schedule.want(logs_in_half_full_memory(&table), true);
             }
         }
-        while visits.len() < VISITS_MAX
+        while running.len() < VISITS_MAX
             && let Some((id, mut known, retains)) = schedule.begin()
         {
             let partition = table.get(id.topic, id.partition).inspect(|partition| partition.begin_maintenance());
@@ -130,6 +142,7 @@ pub async fn run(
             known.is_retention_due |= retains;
             let (table, unsaved) = (&*table, schedule.unsaved);
             let visit = Visit { table, partition, rules, settings: current, evicts, producers_every, unsaved };
+            running.insert(id, runtime.monotonic());
             visits.push(async move {
                 let deadline = visit.run(&mut known).await;
                 (id, known, deadline)

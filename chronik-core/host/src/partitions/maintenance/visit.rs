@@ -23,7 +23,7 @@ pub(crate) struct Failures(Mutex<BTreeMap<LogId, (Monotonic, String, String)>>);
 
 impl Failures {
     /// Logs a new reason, and returns the time of the first failure.
-    fn note(&self, partition: &Partition, why: String, now: Monotonic) -> Monotonic {
+    pub(super) fn note(&self, partition: &Partition, why: String, now: Monotonic) -> Monotonic {
         let (topic, index, mut all) = (partition.topic(), partition.index(), lock(&self.0));
         let (since, _, last) =
             all.entry(partition.id()).or_insert_with(|| (now, format!("{topic}-{index}"), String::new()));
@@ -74,9 +74,10 @@ impl Visit<'_> {
         if known.retry_at.is_none_or(|at| at <= now.monotonic) {
             known.retry_at = self.report(self.trim_and_save(known, now).await, now.monotonic);
         }
-        // Whether uploaded records may be deleted also depends on the object store.
+        // Whether uploaded records may be deleted also depends on the object store. Until then, the rules keep all.
+        let keeps_all = self.rules.tiering.is_some_and(|tiering| tiering.local == Default::default());
         let has_uploaded = self.rules.tier.is_some_and(|pointer| pointer.floor() > partition.log_state().start);
-        let polls_at = (has_uploaded && partition.stored_status().leads).then_some(now.monotonic);
+        let polls_at = (keeps_all && has_uploaded && partition.stored_status().leads).then_some(now.monotonic);
         let saves_at = known.retry_at.or(known.unsaved.due_at(self.unsaved));
         [rolls_at, expires_at, polls_at, saves_at].into_iter().flatten().min()
     }

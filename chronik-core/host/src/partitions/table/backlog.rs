@@ -2,7 +2,7 @@
 //! that the next change of a leader does not wait for them.
 //!
 //! The background task holds `assigning` for one round at a time. It opens a log with the latest assignment of its replica, and
-//! only after a queued deletion of the same log.
+//! only after a queued deletion of the same log. The removal of a replica waits only if that replica's log is being opened.
 
 use super::opening::Opening;
 use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
@@ -27,7 +27,19 @@ pub(super) struct Backlog {
     to_delete: BTreeMap<LogId, String>,
     /// [`Partition::first_limits`] of the replicas that are not open yet.
     pub first_limits: BTreeMap<LogId, [Retention; 2]>,
+    /// The replicas whose logs are being opened, and whether their assignments have changed meanwhile.
+    claimed: BTreeMap<LogId, bool>,
     has_task: bool,
+}
+
+/// Ends the claims when it is dropped.
+pub(super) struct Claim<'a>(&'a PartitionTable);
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.backlog).claimed.clear();
+        self.0.claim_ended.notify_waiters();
+    }
 }
 
 impl PartitionTable {
@@ -54,7 +66,8 @@ impl PartitionTable {
         let latest: BTreeMap<LogId, Assignment> = assignments.into_iter().map(|wanted| (wanted.id, wanted)).collect();
         let mut others = Vec::new();
         for (id, wanted) in latest {
-            let _in_order = lock(&self.backlog);
+            let mut backlog = lock(&self.backlog);
+            backlog.claimed.entry(id).and_modify(|has_changed| *has_changed = true);
             // Before the check: a log that fails later is reopened with this assignment.
             lock(&self.wanted).insert(id, wanted.clone());
             let open = self.get(id.topic, id.partition).filter(|_| self.engines.is_own(id));
@@ -66,6 +79,7 @@ impl PartitionTable {
 
     /// The caller holds `assigning`.
     async fn assign_latest(&self, ids: Vec<LogId>) -> Vec<OpenError> {
+        let _claim = self.claim(&ids);
         self.delete_queued(&ids).await;
         let mut waiting = Vec::new();
         for id in ids {
@@ -96,7 +110,7 @@ impl PartitionTable {
         if latest.segment_bytes != opened_with.segment_bytes {
             partition.log().segmented().into_iter().for_each(|log| log.set_segment_bytes(latest.segment_bytes));
         }
-        if backlog.to_assign.contains(&id) && self.engines.is_own(id) {
+        if backlog.claimed.get(&id) == Some(&true) && self.engines.is_own(id) {
             self.apply(partition, latest);
         }
     }
@@ -135,24 +149,47 @@ impl PartitionTable {
     /// fails is deleted later.
     pub async fn delete(&self, storage: &str, ids: impl IntoIterator<Item = LogId>) -> Result<(), LogError> {
         let ids = Vec::from_iter(ids);
-        let _guard = self.drop_replicas(&ids).await;
+        let _guard = self.assigning.lock().await;
+        self.unassign_each(ids.iter().map(|id| (*id, ())).collect(), |_, id, ()| self.remove(id)).await;
         self.delete_logs(ids.into_iter().map(|id| (id, storage.to_owned())).collect()).await
     }
 
     /// Like [`Self::delete`], but only the replicas are gone on return.
     pub(crate) async fn delete_soon(self: &Arc<Self>, storage: &str, ids: Vec<LogId>) {
-        let _guard = self.drop_replicas(&ids).await;
-        self.add_to_backlog(|backlog| backlog.to_delete.extend(ids.into_iter().map(|id| (id, storage.to_owned()))));
+        let queue = |backlog: &mut Backlog, id, storage| {
+            self.remove(id);
+            backlog.to_delete.insert(id, storage);
+        };
+        self.unassign_each(ids.into_iter().map(|id| (id, storage.to_owned())).collect(), queue).await;
+        self.add_to_backlog(|_| ());
     }
 
-    async fn drop_replicas(&self, ids: &[LogId]) -> tokio::sync::MutexGuard<'_, ()> {
-        // Wait for replicas that are being opened: they would outlive their logs.
-        let guard = self.assigning.lock().await;
-        for id in ids {
-            self.remove(*id);
-            self.unassign(*id);
+    /// Keeps these replicas assigned while their logs are opened. The caller holds `assigning`.
+    pub(super) fn claim(&self, ids: &[LogId]) -> Claim<'_> {
+        lock(&self.backlog).claimed.extend(ids.iter().map(|id| (*id, false)));
+        Claim(self)
+    }
+
+    /// Ends each assignment and calls `then`, as one step. Claimed replicas come last, since they would outlive their logs.
+    pub(super) async fn unassign_each<T>(&self, mut left: Vec<(LogId, T)>, then: impl Fn(&mut Backlog, LogId, T)) {
+        loop {
+            let claim_ended = self.claim_ended.notified();
+            for (id, value) in std::mem::take(&mut left) {
+                let mut backlog = lock(&self.backlog);
+                if backlog.claimed.contains_key(&id) {
+                    left.push((id, value));
+                    continue;
+                }
+                backlog.to_assign.remove(&id);
+                backlog.first_limits.remove(&id);
+                self.unassign(id);
+                then(&mut backlog, id, value);
+            }
+            if left.is_empty() {
+                return;
+            }
+            claim_ended.await;
         }
-        guard
     }
 
     /// The caller holds `assigning`. Deletions at the same time share syncs.
@@ -234,5 +271,35 @@ impl Backlog {
 pub(super) fn report(failures: Vec<OpenError>) {
     for failure in failures {
         tracing::error!(error = &failure as &dyn Error, "a partition is offline");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engines::Engines;
+    use crate::partitions::tests::{assignment, context};
+    use crate::runtime::clock::Clock;
+    use chronik_core::wal::WalEngine;
+    use chronik_storage_memory::MemoryEngine;
+    use futures_util::FutureExt;
+
+    #[tokio::test]
+    async fn the_removal_of_a_replica_waits_for_no_other_log() {
+        let engine = Arc::new(MemoryEngine::new(1 << 20));
+        let table =
+            Arc::new(PartitionTable::new(Arc::new(Engines::only("memory", engine.clone())), context(Clock::start())));
+        let all = [0, 1, 2].map(|partition| Assignment { id: LogId { partition, ..LogId::default() }, ..assignment() });
+        assert!(table.assign(all.to_vec()).await.is_empty());
+        let [deleted, kept, reopened] = all;
+        let round = (table.assigning.lock().await, table.claim(&[reopened.id]));
+        table.delete_soon("memory", vec![deleted.id]).now_or_never().expect("it does not wait");
+        table.keep(vec![kept.clone()], false).now_or_never().expect("it does not wait");
+        let mut waiting = Box::pin(table.delete_soon("memory", vec![reopened.id]));
+        assert_eq!(((&mut waiting).now_or_never(), table.len()), (None, 1));
+        drop(round);
+        waiting.await;
+        table.wait_for_backlog().await;
+        assert_eq!((table.len(), engine.list().await.expect("listed")), (0, vec![kept.id]));
     }
 }

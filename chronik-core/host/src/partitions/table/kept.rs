@@ -5,6 +5,7 @@
 
 mod uploaded;
 
+use super::backlog::Backlog;
 use super::opening::{Opened, open_existing};
 use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
 use crate::engines::Engines;
@@ -159,10 +160,9 @@ impl PartitionTable {
     /// Drops the replicas of a deleted topic, and keeps their logs. In a cluster, a log that is not open was never created,
     /// or the controller knows of its problem. With `is_alone` it is inspected later.
     pub async fn keep(&self, replicas: Vec<Assignment>, is_alone: bool) {
-        let _guard = self.assigning.lock().await;
-        for replica in replicas {
-            let (id, storage) = (replica.id, replica.storage.clone());
-            self.unassign(id);
+        let replicas = replicas.into_iter().map(|replica| (replica.id, replica)).collect();
+        let keep = |_: &mut Backlog, id, replica: Assignment| {
+            let storage = replica.storage.clone();
             let trimming = uploaded::Trimming::new(&replica);
             let open = self.replicas.write().unwrap_or_else(PoisonError::into_inner).remove(&id);
             let (next, known) = match open {
@@ -172,7 +172,7 @@ impl PartitionTable {
                         Known { bytes: partition.log_state().bytes, promised: Some(promised), is_missing: false };
                     (Some(Step::Close(partition, checkpoint)), known)
                 }
-                None if self.kept.contains(id) => continue,
+                None if self.kept.contains(id) => return,
                 None if is_alone => {
                     (Some(Step::Inspect(Box::new(replica))), Known { promised: Some(Offset::ZERO), ..Known::default() })
                 }
@@ -180,7 +180,8 @@ impl PartitionTable {
             };
             let log = KeptLog { storage, next: tokio::sync::Mutex::new(next), known: Mutex::new(known), trimming };
             lock(&self.kept.logs).insert(id, Arc::new(log));
-        }
+        };
+        self.unassign_each(replicas, keep).await;
         self.kept.added.notify_one();
         self.kept.changed.notify_one();
     }

@@ -49,7 +49,11 @@ pub async fn run(table: Arc<PartitionTable>) {
     loop {
         table.runtime().sleep(PAUSE).await;
         // Logs that are being created go first.
-        let is_busy = table.runtime().timeout(PAUSE_WHILE_BUSY, table.assigning.lock()).await.is_err();
+        let free = async {
+            table.wait_for_backlog().await;
+            drop(table.assigning.lock().await);
+        };
+        let is_busy = table.runtime().timeout(PAUSE_WHILE_BUSY, free).await.is_err();
         let logs = table.engines.to_mark(if is_busy { 0 } else { EMPTY_PER_ROUND_MAX });
         let is_done = logs.is_empty() && !is_busy;
         let is_marked = table.mark(logs, MARKING_MAX).await;

@@ -224,6 +224,7 @@ impl PartitionTable {
         let (mut attempts, mut failures) = (0, Vec::new());
         for round in due.chunks(OPENING_MAX) {
             let _guard = self.assigning.lock().await;
+            let _claim = self.claim(round);
             let opening: Vec<_> = round.iter().filter_map(|id| self.opening(*id)).collect();
             attempts += opening.len();
             failures.extend(self.open(opening).await);

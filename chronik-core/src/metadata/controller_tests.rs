@@ -132,7 +132,7 @@ fn bootstrapping_happens_only_once() {
     let again = bootstrap(&cluster.image, FirstStart { cluster_id: [1; 16] });
     assert_eq!(again.records, []);
     cluster.start_broker(1);
-    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(13)));
+    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(14)));
 }
 
 #[test]

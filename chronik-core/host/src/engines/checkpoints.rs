@@ -87,7 +87,7 @@ impl Saved<'_> {
         let _turn = replica.turn.lock().await;
         if !is_large {
             self.put(bytes, None, others).await?;
-            engines.delete_checkpoint_log(id).await;
+            let _is_deleted_with_the_replica = engines.delete_checkpoint_log(id).await;
             return Ok(());
         }
         match engines.append_parts(id, self, bytes.clone()).await {
@@ -99,7 +99,7 @@ impl Saved<'_> {
             // A value may use the last room of a disk, or may be on another disk.
             Err(why) => {
                 self.put(bytes, None, others).await.map_err(|_| why)?;
-                engines.delete_checkpoint_log(id).await;
+                let _is_deleted_with_the_replica = engines.delete_checkpoint_log(id).await;
                 Ok(())
             }
         }
@@ -207,7 +207,7 @@ impl Engines {
     ) -> Result<(Arc<dyn Wal>, Head, Offset), WalError> {
         let mut log = self.checkpoint_log(id, OpenMode::CreateIfMissing).await?;
         if log.is_none() {
-            self.delete_checkpoint_log(id).await;
+            self.delete_checkpoint_log(id).await.map_err(|why| WalError::Io(Cause::new(why)))?;
             log = self.checkpoint_log(id, OpenMode::CreateIfMissing).await?;
         }
         let log = log.ok_or_else(|| WalError::Io(Cause::new("the damaged checkpoint log cannot be deleted")))?;
@@ -241,12 +241,14 @@ impl Engines {
         Ok((log, update.head, update.start))
     }
 
-    /// After a failure, the log is deleted with its replica, or at the first start after that.
-    pub(super) async fn delete_checkpoint_log(&self, id: LogId) {
-        let may_exist = lock(&self.checkpoint_logs).contains(&id);
-        if may_exist && matches!(self.metadata.delete(counterpart(id)).await, Ok(()) | Err(EngineError::NotFound(_))) {
-            lock(&self.checkpoint_logs).remove(&id);
+    pub(super) async fn delete_checkpoint_log(&self, id: LogId) -> Result<(), EngineError> {
+        if lock(&self.checkpoint_logs).contains(&id) {
+            match self.metadata.delete(counterpart(id)).await {
+                Ok(()) | Err(EngineError::NotFound(_)) => drop(lock(&self.checkpoint_logs).remove(&id)),
+                Err(why) => return Err(why),
+            }
         }
+        Ok(())
     }
 }
 

@@ -289,7 +289,11 @@ impl Engines {
             }
         }
         result?;
-        self.delete_checkpoint_log(id).await;
+        if let Err(failure) = self.delete_checkpoint_log(id).await {
+            // So that the removal is repeated.
+            lock(&replica.kept_by).insert(name.to_owned());
+            return Err(failure.into());
+        }
         lock(&replica.mark).take();
         lock(&self.owner.unnamed).remove(&id);
         lock(&self.absent.doubtful).remove(&id);

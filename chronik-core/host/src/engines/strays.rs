@@ -58,9 +58,7 @@ impl Engines {
         let mut left = lock(&self.checkpoint_logs).clone();
         left.retain(|id| image.replica_of(node, *id).is_none() && !lock(&self.owner.unnamed).contains_key(id));
         if knows_all {
-            for id in left {
-                self.delete_checkpoint_log(id).await;
-            }
+            lock(&self.owner.unnamed).extend(left.into_iter().map(|id| (id, Unnamed::Removed)));
         }
         for id in to_delete {
             tracing::warn!("--delete-log {id} has no effect: there is no such log, or a replica uses it");
@@ -129,7 +127,7 @@ impl Engines {
             }
         }
         if kept.is_none() {
-            self.delete_checkpoint_log(id).await;
+            self.delete_checkpoint_log(id).await?;
         }
         let mut unnamed = lock(&self.owner.unnamed);
         match kept {

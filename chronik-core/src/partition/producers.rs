@@ -416,10 +416,12 @@ impl Producers {
         let mut all_known = true;
         self.by_id.retain(|_, producer| {
             let kept = producer.batches.len();
+            let has_its_first = producer.batches.front().is_some_and(|it| (it.epoch, it.first_sequence) == (0, 0));
             let some_are_left = producer.cut(end);
             // A producer without remaining batches had none before `end`, unless older batches were already removed
-            // from its state.
-            all_known &= some_are_left || kept < BATCHES_KEPT || (kept < BATCHES_KEPT_MAX && end >= high_watermark);
+            // from its state. A small count does not exclude that: an earlier truncation may have lowered it.
+            let had_no_other = kept < BATCHES_KEPT_MAX && end >= high_watermark && producer.unbroken == 0;
+            all_known &= some_are_left || has_its_first || had_no_other;
             some_are_left
         });
         self.transactions.aborted.truncate_suffix(end);

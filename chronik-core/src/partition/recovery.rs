@@ -209,6 +209,13 @@ mod tests {
     }
 
     #[test]
+    fn a_second_truncation_does_not_forget_a_producer() {
+        let cut = |saved: &[u8], end| Cut::From(Offset(end)).checkpoint(Some(saved)).expect("it changes").encode();
+        let saved = cut(&cut(&saved_checkpoint(20, 19), 19), 10);
+        assert_eq!(Recovering::new(log(10), Some(&saved)).next_read(), Some(Offset(0)));
+    }
+
+    #[test]
     fn a_long_truncation_reads_the_log_again_from_its_start() {
         let saved = saved_checkpoint(100, 90);
         let cut = Cut::From(Offset(50)).checkpoint(Some(&saved)).expect("the checkpoint includes truncated records");

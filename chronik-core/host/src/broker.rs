@@ -306,7 +306,7 @@ impl MetadataListener for ReplicaManager {
             self.set_throttles(image);
         }
         // Creating a topic and setting its configuration may concern the same replica.
-        let mut assigned = BTreeMap::new();
+        let mut changed = BTreeSet::new();
         let mut coordinators_moved = false;
         for change in &delta.changes {
             match change {
@@ -315,18 +315,14 @@ impl MetadataListener for ReplicaManager {
                 | Change::Remote(LogId { topic, partition }) => {
                     let Some(of) = image.topic_by_id(*topic) else { continue };
                     coordinators_moved |= has_coordinators(of);
-                    if let Some(assignment) = self.assignment(image, of, *partition) {
-                        assigned.insert(assignment.id, assignment);
-                    }
+                    changed.insert(LogId { topic: *topic, partition: *partition });
                 }
                 Change::TopicDeleted(topic) => self.metrics.forget_topic(&topic.name),
                 Change::TopicConfig(topic) => {
                     if let Some(topic) = image.topic_by_id(*topic) {
                         self.reconfigure(topic);
-                        let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
                         // `min.insync.replicas` may have changed.
-                        let all = (0..count).filter_map(|partition| self.assignment(image, topic, partition));
-                        assigned.extend(all.map(|assignment| (assignment.id, assignment)));
+                        changed.extend(logs(topic));
                     }
                 }
                 Change::Features => self.set_log_format(image),
@@ -342,14 +338,22 @@ impl MetadataListener for ReplicaManager {
                 | Change::ProducerIds => {}
             }
         }
-        for log in assigned.keys().filter(|log| !self.partitions.is_assigned(**log)) {
-            Rules::of(image, *log).into_iter().for_each(|rules| self.partitions.set_first_limits(*log, rules.limits()));
-        }
-        // The coordinators start with their logs.
-        let waits =
-            |it: &Assignment| self.is_alone || image.topic_by_id(it.id.topic).is_some_and(|it| has_coordinators(it));
-        let (awaited, others) = assigned.into_values().partition(waits);
-        self.partitions.assign_soon(others);
+        let mut awaited = Vec::new();
+        self.partitions.assign_soon(changed.into_iter().filter_map(|log| {
+            let topic = image.topic_by_id(log.topic)?;
+            let assignment = self.assignment(image, topic, log.partition)?;
+            if !self.partitions.is_assigned(log) {
+                Rules::of(image, log)
+                    .into_iter()
+                    .for_each(|rules| self.partitions.set_first_limits(log, rules.limits()));
+            }
+            // The coordinators start with their logs.
+            if self.is_alone || has_coordinators(topic) {
+                awaited.push(assignment);
+                return None;
+            }
+            Some(assignment)
+        }));
         self.assign(awaited).await;
         if coordinators_moved {
             self.update_coordinators(image);

@@ -47,7 +47,7 @@ use crate::metrics::{Count, TopicMetrics};
 use crate::observer::{Observer, ReplicaObserver};
 use crate::runtime::{Runtime, lock};
 use chronik_core::driver::reopening::{ConfirmedState, OfflineUntil};
-use chronik_core::driver::{Environment, Inboxes, PartitionDriver, ReplicaStatus, RoleChange};
+use chronik_core::driver::{Environment, Inboxes, Part, PartitionDriver, ReplicaStatus, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::undo::Marks;
 use chronik_core::partition::epochs::Epochs;
@@ -390,6 +390,21 @@ impl Partition {
         self.write();
         // Fetch requests must check whether this broker is still the leader.
         self.wake_watchers();
+    }
+
+    /// Like [`Self::become_role`], and also applies what has changed within the epoch.
+    pub(super) fn apply_role(self: &Arc<Self>, next: RoleChange) {
+        let RoleChange { epoch, durability, flush, throttled, .. } = next;
+        let membership = match &next.part {
+            Part::Lead { membership, .. } => Some(membership.clone()),
+            Part::Follow { .. } => None,
+        };
+        self.become_role(next);
+        self.change(|driver, now| {
+            driver.set_durability(durability, flush, now);
+            driver.set_throttled(epoch, throttled, now);
+            membership.into_iter().for_each(|membership| driver.applied(epoch, membership, now));
+        });
     }
 
     /// The metadata has changed the replicas or in-sync replicas of this epoch.

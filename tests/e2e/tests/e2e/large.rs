@@ -161,6 +161,8 @@ fn a_cluster_of_production_size_survives_its_procedures() {
     let fourth = cluster.add(&[]);
     cluster.start_node(fourth, &[]);
     WAIT.until("the new node serves", || cluster.is_ready(fourth));
+    // Other data may fill most of this machine's disk.
+    must(&cluster, "broker configure chronik.move.disk.percent=100");
     let said = must(&cluster, "cluster drain 1");
     assert!(said.contains("Node 1 is empty"), "{said}");
     done(&mut watch, &cluster, "drain node 1");

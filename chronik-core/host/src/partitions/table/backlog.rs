@@ -9,7 +9,6 @@ use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
 use crate::engines::LogError;
 use crate::partitions::Partition;
 use crate::runtime::lock;
-use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::LogId;
 use chronik_core::partition::retention::Retention;
 use futures_util::future::join_all;
@@ -47,7 +46,8 @@ impl PartitionTable {
     /// were opened stay open. Only the last assignment of a replica counts, since two replicas must not use the same
     /// log.
     pub async fn assign(&self, assignments: Vec<Assignment>) -> Vec<OpenError> {
-        let others = self.assign_to_open(assignments);
+        let latest: BTreeMap<LogId, Assignment> = assignments.into_iter().map(|wanted| (wanted.id, wanted)).collect();
+        let others = self.assign_to_open(latest.into_values());
         if others.is_empty() {
             return Vec::new();
         }
@@ -56,23 +56,24 @@ impl PartitionTable {
     }
 
     /// Like [`Self::assign`], without waiting for the disk.
-    pub(crate) fn assign_soon(self: &Arc<Self>, assignments: Vec<Assignment>) {
+    pub(crate) fn assign_soon(self: &Arc<Self>, assignments: impl Iterator<Item = Assignment>) {
         let others = self.assign_to_open(assignments);
         self.add_to_backlog(|backlog| backlog.to_assign.extend(others));
     }
 
     /// Stores the assignments, and applies those of working replicas. Returns the others.
-    fn assign_to_open(&self, assignments: Vec<Assignment>) -> Vec<LogId> {
-        let latest: BTreeMap<LogId, Assignment> = assignments.into_iter().map(|wanted| (wanted.id, wanted)).collect();
+    fn assign_to_open(&self, assignments: impl Iterator<Item = Assignment>) -> Vec<LogId> {
         let mut others = Vec::new();
-        for (id, wanted) in latest {
-            let mut backlog = lock(&self.backlog);
+        for wanted in assignments {
+            let (id, mut backlog) = (wanted.id, lock(&self.backlog));
             backlog.claimed.entry(id).and_modify(|has_changed| *has_changed = true);
             // Before the check: a log that fails later is reopened with this assignment.
             lock(&self.wanted).insert(id, wanted.clone());
             let open = self.get(id.topic, id.partition).filter(|_| self.engines.is_own(id));
             others.extend(open.as_ref().is_none_or(|open| open.has_failed()).then_some(id));
-            open.into_iter().for_each(|open| self.apply(&open, wanted.clone()));
+            if let Some(open) = open {
+                self.apply(&open, wanted);
+            }
         }
         others
     }
@@ -120,17 +121,7 @@ impl PartitionTable {
         partition.set_marks(wanted.marks);
         partition.set_tier(wanted.tier);
         partition.set_mirrored(wanted.mirrored);
-        let membership = match &wanted.role_change.part {
-            Part::Lead { membership, .. } => Some(membership.clone()),
-            Part::Follow { .. } => None,
-        };
-        let RoleChange { epoch, durability, flush, throttled, .. } = wanted.role_change;
-        partition.become_role(wanted.role_change);
-        partition.set_durability(durability, flush);
-        partition.set_throttled(epoch, throttled);
-        if let Some(membership) = membership {
-            partition.applied(epoch, membership);
-        }
+        partition.apply_role(wanted.role_change);
         partition.abort_after_restore();
     }
 

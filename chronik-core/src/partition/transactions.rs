@@ -114,9 +114,14 @@ impl AbortedTransactions {
         }
     }
 
-    /// Removes the transactions whose markers are below `start`. A few may remain, which is harmless.
+    /// Removes the transactions whose markers are below `start`.
     pub fn truncate_prefix(&mut self, start: Offset) {
         while self.chunks.pop_front_if(|chunk| chunk.last().is_none_or(|last| last.last < start)).is_some() {}
+        if let Some(chunk) = self.chunks.front_mut()
+            && let removed @ 1.. = chunk.partition_point(|aborted| aborted.last < start)
+        {
+            Arc::make_mut(chunk).drain(..removed);
+        }
     }
 }
 
@@ -268,6 +273,8 @@ mod tests {
         assert_eq!(aborted.iter().count(), 2_500);
         aborted.truncate_prefix(Offset(20_485));
         assert_eq!(aborted.iter().next().map(|first| first.producer), Some(ProducerId(2_048)));
+        aborted.truncate_prefix(Offset(21_005));
+        assert_eq!(aborted.iter().next().map(|first| first.producer), Some(ProducerId(2_100)));
         aborted.truncate_suffix(Offset(0));
         assert!(aborted.is_empty());
         assert_eq!(shared.iter().count(), 3_000, "clones do not change");

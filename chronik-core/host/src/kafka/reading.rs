@@ -33,9 +33,9 @@ pub async fn read(
                 return Ok(read.map(|(chunk, aborted)| (chunk, if read_committed { aborted } else { Vec::new() })));
             }
             Source::Local => {
-                let read = partition.read(range).await.map(|chunk| {
-                    let aborted = read_committed.then(|| partition.aborted(range.from, chunk.next_offset));
-                    Some((chunk, aborted.unwrap_or_default()))
+                let read = partition.read(range).await.and_then(|chunk| {
+                    let aborted = read_committed.then(|| partition.aborted_of_read(range.from, chunk.next_offset));
+                    Ok(Some((chunk, aborted.transpose()?.unwrap_or_default())))
                 });
                 if partition.source(range.from) == Source::Local {
                     return read.map_err(|failure| read_error(broker, partition, failure));
@@ -116,7 +116,7 @@ pub fn read_error(broker: &Broker, partition: &Arc<Partition>, failure: WalError
                 topic = partition.topic(),
                 partition = partition.index(),
                 error = &failure as &dyn std::error::Error,
-                "a read failed"
+                "records could not be read or deleted"
             );
             ErrorCode::KAFKA_STORAGE_ERROR
         }

@@ -478,6 +478,13 @@ impl Partition {
         lock(&self.driver).producers().transactions().aborted.overlapping(from, upto)
     }
 
+    /// Like [`Self::aborted`], for records that were read. Fails if they have been deleted since: their aborts may be unknown now.
+    pub(crate) fn aborted_of_read(&self, from: Offset, upto: Offset) -> Result<Vec<AbortedTransaction>, WalError> {
+        let aborted = self.aborted(from, upto);
+        let LogState { start, end, .. } = self.log.state();
+        if from < start { Err(WalError::OutOfRange { start, end }) } else { Ok(aborted) }
+    }
+
     /// Processes the log's completions until the queue is empty.
     fn drain(self: &Arc<Self>) {
         loop {

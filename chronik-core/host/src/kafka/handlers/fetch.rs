@@ -383,7 +383,7 @@ async fn read(
     let range = ReadRange { from, upto, max_bytes: limit.min(room), min_one };
     let available = |bytes: usize, next: Offset| if next < range.upto { bytes.max(limit) } else { bytes };
     if let Some((records, next)) = in_files(&partition, range, parameters)
-        && let aborted = parameters.read_committed.then(|| partition.aborted(from, next))
+        && let Ok(aborted) = parameters.read_committed.then(|| partition.aborted_of_read(from, next)).transpose()
         && partition.source(from) == Source::Local
     {
         partition.fetched(records.len());

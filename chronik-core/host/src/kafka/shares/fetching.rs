@@ -215,7 +215,9 @@ async fn read_range(
     may_use_files: bool,
 ) -> Result<Option<Batches>, ErrorCode> {
     let replica = &led.replica;
-    let has_aborted = |next: Offset| config.read_committed && !replica.aborted(range.from, next).is_empty();
+    let has_aborted = |next: Offset| {
+        config.read_committed && !replica.aborted_of_read(range.from, next).is_ok_and(|it| it.is_empty())
+    };
     if may_use_files
         && let Some(chunk) = replica.in_files(range).filter(|chunk| !has_aborted(chunk.next_offset))
         && replica.source(range.from) == Source::Local

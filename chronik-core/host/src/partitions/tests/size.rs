@@ -57,6 +57,16 @@ async fn a_quiet_replica_saves_a_checkpoint_and_gets_no_further_visit() {
 }
 
 #[tokio::test]
+async fn records_that_are_deleted_during_a_read_do_not_count_as_committed() {
+    let clock = Clock::start();
+    let (_table, partition) = assigned(Arc::new(MemoryEngine::new(1 << 20)), clock).await;
+    append(&partition, clock, clock.wall()).await;
+    assert!(partition.aborted_of_read(Offset(0), Offset(1)).is_ok());
+    partition.trim(Offset(1)).await.expect("deleted");
+    assert!(matches!(partition.aborted_of_read(Offset(0), Offset(1)), Err(WalError::OutOfRange { .. })));
+}
+
+#[tokio::test]
 async fn what_a_start_has_read_is_covered_by_the_next_checkpoint() {
     let (clock, engine) = (Clock::start(), Arc::new(MemoryEngine::new(1 << 20)));
     let (_crashed, first) = assigned(engine.clone(), clock).await;

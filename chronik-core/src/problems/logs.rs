@@ -75,8 +75,8 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         let what = format!(
             "Node {node} refuses new producers: those of the last 15 minutes use all of limits.producers_memory_bytes."
         );
-        let todo =
-            "Look for an application that creates a producer for each record, or raise the limit and restart the node.";
+        let todo = "Look for an application that creates a producer for each record. Lower producer.id.expiration.ms with \
+                    `chronik broker configure`, or raise the limit and restart the node.";
         found.push(Problem::new(Kind::TooManyProducers, true, what, todo));
     }
     for MissingPlugin { name, why, is_restarting, partitions } in plugins {

@@ -126,7 +126,7 @@ fn needs_feature(why: WalError, bytes: usize) -> WalError {
     let WalError::Io(cause) = why else { return why };
     let mib = bytes.div_ceil(1 << 20);
     WalError::Io(Cause::new(format!(
-        "{cause}. A checkpoint of up to {mib} MiB needs the feature {CHECKPOINTS}: run `chronik cluster upgrade --finalize`"
+        "{cause}. This checkpoint of about {mib} MiB needs the feature {CHECKPOINTS}: run `chronik cluster upgrade --finalize`"
     )))
 }
 

@@ -17,6 +17,8 @@ const ROUND: Duration = Duration::from_secs(1);
 const RETENTION_EVERY_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How often a replica looks for producers to forget at most.
 const PRODUCERS_EVERY: Duration = Duration::from_secs(10);
+/// Clients cause the warning about producers.
+const WARN_EVERY: Duration = Duration::from_mins(1);
 /// Visits at a time. They leave half of the engine's threads to truncations and new logs.
 const VISITS_MAX: usize = 4;
 /// A visit that takes longer counts as a failure until it ends, and makes room for another one.
@@ -98,7 +100,7 @@ pub async fn run(
     let mut rounds = runtime.interval(now, retention_every.min(ROUND));
     let (mut schedule, mut visits) = (Schedule::default(), FuturesUnordered::new());
     let all = || table.all().into_iter().map(|partition| partition.id());
-    let (mut current, mut evicts) = (settings(), false);
+    let (mut current, mut evicts, mut warns_at) = (settings(), false, now);
     // The beginning of each visit that is not overdue.
     let mut running = BTreeMap::<LogId, Monotonic>::new();
     loop {
@@ -117,6 +119,14 @@ pub async fn run(
                 }
                 let (before, has_evicted) = (current, evicts);
                 (current, evicts) = (settings(), totals.producers.is_nearly_full());
+                if totals.producers.is_full() && warns_at <= runtime.monotonic() {
+                    warns_at = runtime.monotonic() + WARN_EVERY;
+                    tracing::warn!(
+                        "new producers are refused: the known ones use all {} bytes of limits.producers_memory_bytes. Look for an \
+                         application that creates a producer for each record, or raise the limit",
+                        totals.producers.bytes_max
+                    );
+                }
                 if current != before || (evicts && !has_evicted) {
                     schedule.want(all(), false);
                 }

@@ -222,12 +222,12 @@ impl Engines {
             Some(head) => read_parts(&*log, head).await?,
             None => None,
         };
-        if stored.is_none() {
+        let end = log.state().end;
+        let update = parts::update(bytes, stored.unwrap_or_default(), end);
+        if update.start > log.state().start {
             // So that the earlier segments can be deleted.
             log.segmented().into_iter().for_each(|log| log.roll());
         }
-        let end = log.state().end;
-        let update = parts::update(bytes, stored.unwrap_or_default(), end);
         let appending = append_runs(&*log, update.runs);
         let appended = match self.runtime.get() {
             Some(runtime) => runtime.timeout(APPEND_MAX, appending).await.unwrap_or(Err(WalError::Full)),

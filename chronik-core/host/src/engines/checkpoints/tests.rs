@@ -93,7 +93,7 @@ async fn a_large_checkpoint_needs_the_feature_and_survives_a_restart() {
 
 #[tokio::test]
 async fn a_small_change_writes_little_and_unused_parts_are_deleted() {
-    let (home, mut checkpoint) = (tempfile::tempdir().expect("a directory"), with_producers(6_000));
+    let (home, mut checkpoint) = (tempfile::tempdir().expect("a directory"), with_producers(10_000));
     let (node, whole) = (Node::start(home.path(), 1).await, checkpoint.encode().len() as u64);
     let used = || node.engines.usage().bytes;
     node.store(&checkpoint).await;
@@ -106,6 +106,15 @@ async fn a_small_change_writes_little_and_unused_parts_are_deleted() {
         checkpoint.producers.seen_at(Timestamp((1 << 40) + round));
         node.store(&checkpoint).await;
         assert!(used() < 5 * whole && node.load().await == checkpoint.encode(), "{} bytes", used());
+    }
+    // Without the aborts, no part is used again.
+    checkpoint.producers.trimmed(checkpoint.upto);
+    for round in 8..15 {
+        checkpoint.producers.seen_at(Timestamp((1 << 40) + round));
+        node.store(&checkpoint).await;
+        let files = std::fs::read_dir(home.path().join(counterpart(ID).to_string())).expect("the checkpoint log");
+        let on_disk: u64 = files.flatten().flat_map(|file| file.metadata()).map(|file| file.len()).sum();
+        assert!(on_disk < 5 * whole, "{on_disk} bytes of files for {whole}");
     }
     node.store(&with_producers(3)).await;
     assert_eq!((node.load().await, node.logs().await), (with_producers(3).encode().into(), vec![ID]));

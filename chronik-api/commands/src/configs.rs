@@ -197,7 +197,7 @@ pub fn configure(owner: Owner<'_>, changes: &ChangeArgs, args: &ClientArgs) -> R
     let attempt = |client: &mut Client, to| alter(client, to, &[owner], &operations, changes.dry_run, &doing);
     client.retry_with(Role::Controller, attempt)?;
     if changes.dry_run {
-        let line = format!("{owner} accepts this change; nothing was changed, because of --dry-run");
+        let line = format!("this change of {owner} is valid; nothing was changed, because of --dry-run");
         return args.say(json!({ "accepted": true, "changed": false }), &line);
     }
     // The controller knows the new values before the other nodes.

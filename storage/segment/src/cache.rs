@@ -12,6 +12,9 @@ use std::sync::{Mutex, PoisonError, Weak};
 const TICKET_BYTES_MAX: u64 = 448 << 10;
 /// An eviction also takes at most one in this many bytes of the budget, so that the cached bytes stay close to it.
 const TICKETS_IN_BUDGET: u64 = 16;
+/// There is at most one ticket for this many bytes of the budget, which is less than any run takes. Tickets outlive deleted runs,
+/// so they would accumulate while the budget is not reached.
+const BYTES_PER_TICKET_MIN: u64 = 128;
 
 /// Permission to evict the runs of a log up to an offset, if they were ordered in `era` or earlier. After a truncation
 /// or reset, the same offsets belong to other runs, which were written more recently.
@@ -50,14 +53,17 @@ impl TailCache {
             return;
         }
         let ticket_bytes = TICKET_BYTES_MAX.min(self.budget_bytes / TICKETS_IN_BUDGET);
-        self.tickets_with(|tickets| match tickets.back_mut() {
-            Some(last) if last.bytes < ticket_bytes && last.era == era && last.log.ptr_eq(log) => {
-                last.upto = last.upto.max(upto);
-                last.bytes += bytes;
+        let mut has_too_many = self.tickets_with(|tickets| {
+            match tickets.back_mut() {
+                Some(last) if last.bytes < ticket_bytes && last.era == era && last.log.ptr_eq(log) => {
+                    last.upto = last.upto.max(upto);
+                    last.bytes += bytes;
+                }
+                _ => tickets.push_back(Ticket { log: log.clone(), upto, era, bytes }),
             }
-            _ => tickets.push_back(Ticket { log: log.clone(), upto, era, bytes }),
+            tickets.len() as u64 > self.budget_bytes / BYTES_PER_TICKET_MIN
         });
-        while self.bytes() > self.budget_bytes {
+        while std::mem::take(&mut has_too_many) || self.bytes() > self.budget_bytes {
             let Some(ticket) = self.tickets_with(VecDeque::pop_front) else { break };
             if let Some(log) = ticket.log.upgrade() {
                 log.evict_tail(ticket.upto, ticket.era);
@@ -72,5 +78,21 @@ impl TailCache {
     fn tickets_with<R>(&self, act: impl FnOnce(&mut VecDeque<Ticket>) -> R) -> R {
         // Single pushes and pops leave the queue valid.
         act(&mut self.tickets.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tickets_of_deleted_runs_do_not_accumulate() {
+        let cache = TailCache::new(12_800);
+        for era in 0..1_000 {
+            cache.count(500);
+            cache.make_room(&Weak::new(), Offset(1), era, 500);
+            cache.give_back(500);
+        }
+        assert_eq!(cache.tickets_with(|tickets| tickets.len()), 100);
     }
 }

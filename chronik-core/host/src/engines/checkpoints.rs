@@ -7,6 +7,7 @@
 //! The replica's log then also has a [`stand_in`]. It is used if the checkpoint log is lost or damaged.
 
 use super::Engines;
+use super::logs::Replica;
 use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_core::causes::with_causes;
@@ -18,6 +19,7 @@ use chronik_core::partition::parts::{self, Head, counterpart};
 use chronik_core::pending::{Done, Pending};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, ReadRange, Refused, Run, Survives, Wal, WalError};
+use futures_util::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +29,7 @@ pub(crate) const WHOLE_BYTES_MAX: usize = 128 << 10;
 const GROWTH_MAX: u64 = 3;
 const SEGMENT_BYTES: u64 = 64 << 20;
 /// On a full disk, a write waits for room. The deletion that would make room must not wait for it.
-const APPEND_MAX: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 type Values = Vec<(String, Option<Bytes>)>;
 
@@ -90,7 +92,7 @@ impl Saved<'_> {
             let _is_deleted_with_the_replica = engines.delete_checkpoint_log(id).await;
             return Ok(());
         }
-        match engines.append_parts(id, self, bytes.clone()).await {
+        match engines.append_parts((id, &replica), self, bytes.clone()).await {
             Ok((log, head, start)) => {
                 self.put(stand_in(checkpoint), Some(head), others).await?;
                 let _is_repeated_by_the_next_one = Pending::start(|done| log.truncate_prefix(start, done)).await;
@@ -201,10 +203,15 @@ impl Engines {
     /// Returns the checkpoint log, the new head, and the first offset that it needs.
     async fn append_parts(
         &self,
-        id: LogId,
+        (id, replica): (LogId, &Replica),
         saved: Saved<'_>,
         bytes: Bytes,
     ) -> Result<(Arc<dyn Wal>, Head, Offset), WalError> {
+        lock(&replica.parts_cut).take_if(|cut| cut.now_or_never().is_some());
+        if lock(&replica.parts_cut).is_some() {
+            // More parts would queue behind the write that waits for room.
+            return Err(WalError::Full);
+        }
         let mut log = self.checkpoint_log(id, OpenMode::CreateIfMissing).await?;
         if log.is_none() {
             self.delete_checkpoint_log(id).await.map_err(|why| WalError::Io(Cause::new(why)))?;
@@ -216,7 +223,7 @@ impl Engines {
         if used_end < log.state().end {
             // The head of these parts was not stored. Each retry would add more.
             saved.confirm(last).await?;
-            Pending::start(|done| log.truncate_suffix(used_end, done)).await.map_err(of_checkpoint_log)?;
+            self.cut_parts(replica, &*log, used_end).await.map_err(of_checkpoint_log)?;
         }
         let stored = match last.filter(|_| log.state().bytes <= GROWTH_MAX * bytes.len() as u64) {
             Some(head) => read_parts(&*log, head).await?,
@@ -228,17 +235,29 @@ impl Engines {
             // So that the earlier segments can be deleted.
             log.segmented().into_iter().for_each(|log| log.roll());
         }
-        let appending = append_runs(&*log, update.runs);
-        let appended = match self.runtime.get() {
-            Some(runtime) => runtime.timeout(APPEND_MAX, appending).await.unwrap_or(Err(WalError::Full)),
-            None => appending.await,
-        };
-        if let Err(why) = appended {
+        if let Err(why) = self.in_time(append_runs(&*log, update.runs)).await.unwrap_or(Err(WalError::Full)) {
             // Unused parts would take the last room of a full disk.
-            let _is_freed_by_a_later_one = Pending::start(|done| log.truncate_suffix(end, done)).await;
+            let _is_freed_by_a_later_one = self.cut_parts(replica, &*log, end).await;
             return Err(of_checkpoint_log(why));
         }
         Ok((log, update.head, update.start))
+    }
+
+    /// `None` after [`WAIT_MAX`].
+    async fn in_time<T>(&self, call: impl Future<Output = T>) -> Option<T> {
+        match self.runtime.get() {
+            Some(runtime) => runtime.timeout(WAIT_MAX, call).await.ok(),
+            None => Some(call.await),
+        }
+    }
+
+    /// Truncates a checkpoint log. The engine does that after the earlier writes, which may wait for room.
+    async fn cut_parts(&self, replica: &Replica, log: &dyn Wal, from: Offset) -> Result<(), WalError> {
+        let mut cut = Pending::start(|done| log.truncate_suffix(from, done));
+        self.in_time(&mut cut).await.unwrap_or_else(|| {
+            *lock(&replica.parts_cut) = Some(cut);
+            Err(WalError::Full)
+        })
     }
 
     pub(super) async fn delete_checkpoint_log(&self, id: LogId) -> Result<(), EngineError> {

@@ -28,6 +28,8 @@ pub(super) struct Replica {
     open: Mutex<Option<Arc<PairedLog>>>,
     /// The mark of the log that was last opened or refused.
     pub(super) mark: Mutex<Option<LogMark>>,
+    /// A truncation of the checkpoint log that did not end in time.
+    pub(super) parts_cut: Mutex<Option<Pending<Result<(), WalError>>>>,
 }
 
 /// An opened log with its marks.

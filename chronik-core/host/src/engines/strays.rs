@@ -11,6 +11,7 @@ use chronik_core::metadata::log_marks::{Stray, Verdict};
 use chronik_core::partition::parts::{counterpart, is_checkpoint_log};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions};
+use std::sync::Arc;
 
 /// Nothing is appended to these logs, so the size of segments has no effect.
 const OPTIONS: OpenOptions = OpenOptions { mode: OpenMode::Existing, segment_bytes: 1 << 30 };
@@ -128,6 +129,11 @@ impl Engines {
         }
         if kept.is_none() {
             self.delete_checkpoint_log(id).await?;
+            let mut replicas = lock(&self.replicas);
+            // A third reference belongs to a task that waits for its turn.
+            if Arc::strong_count(&replica) == 2 && replicas.get(&id).is_some_and(|known| Arc::ptr_eq(known, &replica)) {
+                replicas.remove(&id);
+            }
         }
         let mut unnamed = lock(&self.owner.unnamed);
         match kept {

@@ -2,10 +2,14 @@
 
 use super::*;
 use crate::engines::Unsynced;
+use crate::runtime::Runtime;
+use crate::runtime::clock::Clock;
 use chronik_core::batch::{Builder, EndMarker, Header, RecordOut};
 use chronik_core::ids::{NodeId, ProducerId, TopicId};
 use chronik_core::metadata::records::{FeatureLevelRecord, METADATA_VERSION, METADATA_VERSION_LATEST};
 use chronik_core::metadata::{Delta, Image, Record};
+use chronik_kit::disk::{Kind, SimDisk};
+use chronik_storage_segment::threads::ThreadPools;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::ops::Range;
 use std::path::Path;
@@ -19,7 +23,10 @@ struct Node {
 
 impl Node {
     async fn start(home: &Path, level: i16) -> Self {
-        let engine = SegmentEngine::start(home.to_owned(), SegmentOptions::default()).expect("it starts");
+        Self::with(SegmentEngine::start(home.to_owned(), SegmentOptions::default()).expect("it starts"), level).await
+    }
+
+    async fn with(engine: SegmentEngine, level: i16) -> Self {
         let engines = Engines::only("segment", Arc::new(engine));
         let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: 1 << 20 };
         let log = engines.open("segment", None, ID, options, Unsynced::Later).await.expect("it opens");
@@ -131,6 +138,26 @@ async fn parts_whose_head_was_not_stored_do_not_accumulate() {
     node.store(&checkpoint).await;
     assert!(node.engines.usage().bytes < 2 * checkpoint.encode().len() as u64);
     assert!(node.load().await == checkpoint.encode());
+}
+
+#[tokio::test]
+async fn parts_that_wait_for_room_block_neither_retention_nor_a_deletion() {
+    let (disk, options, mut checkpoint) = (SimDisk::with_holes(), SegmentOptions::default(), with_producers(3_000));
+    let threads = Arc::new(ThreadPools::new(options.read_threads, options.sync.threads));
+    let node = Node::with(SegmentEngine::over(Arc::new(disk.clone()), threads, options).expect("it starts"), 1).await;
+    node.store(&checkpoint).await;
+    let last = checkpoint.encode();
+    abort(&mut checkpoint, 100..110);
+    node.engines.runtime.get_or_init(|| Runtime::tokio_without_writes(Clock::start()));
+    disk.fail(Kind::Write, Some(std::io::ErrorKind::StorageFull));
+    // The limits expire as soon as the test waits. A call without a limit would never return.
+    tokio::time::pause();
+    for _ in 0..3 {
+        assert!(matches!(node.saved().store(&checkpoint, Vec::new()).await, Err(WalError::Full)));
+        assert!(node.load().await == last);
+    }
+    node.engines.delete("segment", ID).await.expect("deleted");
+    assert_eq!(node.logs().await, []);
 }
 
 /// Writes format 1 by hand, with the checksum of `123456789`.

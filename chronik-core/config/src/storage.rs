@@ -238,8 +238,8 @@ section! {
         /// all failures.
         sync_filesystem: SyncFilesystem = SyncFilesystem::IfOwn;
         /// The size of each of the two journal files. The journal makes small writes to many logs durable with one
-        /// sync. 0 disables it; otherwise at least 2 MiB.
-        sync_journal_bytes: ByteSize = ByteSize::mib(16), 0..=ByteSize::MIB << 8;
+        /// sync. 0 disables it; otherwise at least 2 MiB. With little free space, the files are smaller.
+        sync_journal_bytes: ByteSize = ByteSize::mib(64), 0..=ByteSize::MIB << 8;
         /// The longest time that a sync waits for more writes, in microseconds: if many logs share the journal, or if a log
         /// has several batches in flight. A single batch in flight never waits. 0 disables it.
         sync_gather_us: u32 = 1_000, 0..=100_000;

@@ -225,13 +225,12 @@ impl Engine {
     }
 
     /// Runs `act` on a thread that may wait for the device.
-    async fn run_blocking<T: Send + 'static>(&self, act: impl FnOnce() -> T + Send + 'static) -> T {
+    fn run_blocking<T: Send + 'static>(&self, act: impl FnOnce() -> T + Send + 'static) -> Pending<T> {
         let threads = &self.shared.threads;
         Pending::start(|done| {
             threads.run(Lane::Work, Box::new(move || done.complete(act())));
             Started::Later
         })
-        .await
     }
 
     /// Opens a log from its existing directory.
@@ -433,8 +432,13 @@ impl WalEngine for SegmentEngine {
                     Err(EngineError::Io { doing: format!("closing log {}", log.id()), source: Cause::new(error) });
             }
         }
+        let syncs = self.engine.shared.journal.last_syncs(&self.engine.shared);
+        let syncs: Vec<_> = syncs.into_iter().map(|sync| self.engine.run_blocking(sync)).collect();
+        for sync in syncs {
+            sync.await;
+        }
         let worker = self.engine.clone();
-        self.engine.run_blocking(move || worker.shared.journal.close(&*worker.shared.disk)).await;
+        self.engine.run_blocking(move || worker.shared.journal.close(&worker.shared.disk)).await;
         self.engine.shared.disk.release();
         outcome
     }

@@ -170,8 +170,6 @@ struct Syncs {
     waiters: Vec<SyncWaiter>,
     /// The log is in the queue of the syncer, or in a round.
     is_scheduled: bool,
-    /// A sync of the log's own files is running, or its outcome is not processed yet.
-    own_sync: bool,
     /// [`Directory::unsynced`] is not empty. No round begins until then.
     awaits_rewrite: bool,
 }
@@ -321,12 +319,6 @@ impl SegmentLog {
 
     pub fn is_closed(&self) -> bool {
         self.inner().closing.closed
-    }
-
-    /// Whether a sync of the log's files has failed or is still running.
-    pub fn sync_may_have_failed(&self) -> bool {
-        let inner = self.inner();
-        inner.syncs.own_sync || inner.failed.is_some()
     }
 
     pub fn id(&self) -> LogId {

@@ -65,7 +65,7 @@ pub struct SyncPolicy {
     pub filesystem: SyncFilesystem,
     /// Size in bytes of each of the two journal files; zero disables the journal. When a file is full, its logs are
     /// synced once for the preceding several hundred rounds. The files are created when several logs often wait at the
-    /// same time, and are read at startup after a crash.
+    /// same time, and are read at startup after a crash. They are smaller if the disk has little free space.
     pub journal_bytes: u64,
     /// Minimum time between syncs of the journal that many logs share; zero for none. It also limits how long a log
     /// with several runs in flight waits for them. A single run never waits.
@@ -115,7 +115,7 @@ impl Default for SyncPolicy {
             threads: 8,
             filesystem_from_logs: 8,
             filesystem: SyncFilesystem::default(),
-            journal_bytes: 16 * MIB,
+            journal_bytes: 64 * MIB,
             gather_wait: Duration::from_millis(1),
         }
     }

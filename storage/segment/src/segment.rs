@@ -3,6 +3,7 @@
 //! This state is *logical*: it changes when a call is ordered, under the log's lock. The log's writer updates the file
 //! later. So the position of a run in its file is known before the run is written.
 
+use crate::disk::DiskFile;
 use crate::extent::{Boundary, Span};
 use crate::frame::{self, FrameHeader};
 use crate::index::{BLOCK_BYTES, Entry};
@@ -10,8 +11,9 @@ use chronik_base::ids::{LeaderEpoch, LogId, Offset};
 use chronik_base::payload::Payload;
 use chronik_base::time::Timestamp;
 use chronik_base::wal::{Run, SegmentInfo};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Identity and file names of a segment.
 #[derive(Debug)]
@@ -22,11 +24,23 @@ pub struct SegmentFile {
     /// Salt of the frame checksums, see [`frame::salt`].
     pub salt: u32,
     dir: Arc<Path>,
+    /// Held during a sync.
+    has_sync_failed: Mutex<bool>,
 }
 
 impl SegmentFile {
     pub fn new(number: u64, log: LogId, base: Offset, dir: Arc<Path>) -> Self {
-        Self { number, base, salt: frame::salt(log, base), dir }
+        Self { number, base, salt: frame::salt(log, base), dir, has_sync_failed: Mutex::new(false) }
+    }
+
+    /// Syncs the segment through one of its descriptors. The log and the journal both do that, and the kernel may report
+    /// lost data to only one of them. So the syncs of a segment do not overlap, and all fail after the first failure.
+    pub fn sync(&self, file: &dyn DiskFile) -> io::Result<()> {
+        let mut has_failed = self.has_sync_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        if *has_failed {
+            return Err(io::Error::other(format!("an earlier sync of {} has failed", self.path().display())));
+        }
+        file.sync_data().inspect_err(|_| *has_failed = true)
     }
 
     /// Log file name. Names sort in the order of their offsets.

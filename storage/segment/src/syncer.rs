@@ -162,8 +162,8 @@ impl Syncer {
         }
         let mut queue = self.queue();
         queue.in_place.extend(in_place);
-        // If rounds must be synced in their own files, no extra delay is needed.
-        let waits = many && queue.in_place.is_empty();
+        // If rounds must be synced in their own files, or the next batch is full, no extra delay is needed.
+        let waits = many && queue.in_place.is_empty() && queue.waiting.len() < GATHERED_MAX;
         queue.gathering = waits;
         if waits {
             let after = shared.clone();
@@ -194,7 +194,6 @@ impl Syncer {
     /// Syncs a log in its own files.
     fn sync_in_place(shared: &Arc<Shared>, gathered: PendingRound) {
         let PendingRound { log, mut round } = gathered;
-        log.begin_own_sync();
         match round.sync_files(&*shared.disk) {
             Err(error) if Shortage::of(&error).is_some() => {
                 let again = shared.clone();
@@ -206,7 +205,6 @@ impl Syncer {
     }
 
     fn sync_all(shared: &Shared, gathered: Vec<PendingRound>) {
-        gathered.iter().for_each(|gathered| gathered.log.begin_own_sync());
         let outcome = shared.disk.sync_filesystem().map_err(Arc::new);
         for PendingRound { log, mut round } in gathered {
             round.share();

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::SystemTime;
 
 /// Number of idle files that are closed at once: enough for a few calls, while readers keep most of their files.
@@ -20,17 +20,35 @@ const CLOSED_AT_ONCE: usize = 16;
 pub struct CountedDisk {
     disk: Arc<dyn Disk>,
     handles: Arc<Handles>,
-    open: Arc<AtomicUsize>,
+    counts: Arc<Counts>,
+}
+
+#[derive(Default)]
+struct Counts {
+    open: AtomicUsize,
+    failed_syncs: AtomicU64,
+}
+
+impl Counts {
+    fn sync_failed(&self, error: io::Error) -> io::Error {
+        self.failed_syncs.fetch_add(1, Ordering::SeqCst);
+        io::Error::other(SyncFailed(error))
+    }
 }
 
 impl CountedDisk {
     pub fn new(disk: Arc<dyn Disk>, handles: Arc<Handles>) -> Self {
-        Self { disk, handles, open: Arc::default() }
+        Self { disk, handles, counts: Arc::default() }
     }
 
     /// Number of files that the engine has open, including cached ones.
     pub fn open_files(&self) -> usize {
-        self.open.load(Ordering::Relaxed)
+        self.counts.open.load(Ordering::Relaxed)
+    }
+
+    /// Number of syncs that have failed.
+    pub fn failed_syncs(&self) -> u64 {
+        self.counts.failed_syncs.load(Ordering::SeqCst)
     }
 
     /// Closes unused cached files, least recently used first. Returns whether there were any.
@@ -48,8 +66,8 @@ impl CountedDisk {
     }
 
     fn counted(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        self.open.fetch_add(1, Ordering::Relaxed);
-        Arc::new(CountedFile { file, open: self.open.clone() })
+        self.counts.open.fetch_add(1, Ordering::Relaxed);
+        Arc::new(CountedFile { file, counts: self.counts.clone() })
     }
 }
 
@@ -62,10 +80,6 @@ struct SyncFailed(#[source] io::Error);
 pub fn was_disk_full(error: &io::Error) -> bool {
     let sync = error.get_ref().and_then(|inner| inner.downcast_ref::<SyncFailed>());
     Shortage::of(sync.map_or(error, |SyncFailed(inner)| inner)) == Some(Shortage::Space)
-}
-
-fn sync_failed(error: io::Error) -> io::Error {
-    io::Error::other(SyncFailed(error))
 }
 
 impl Disk for CountedDisk {
@@ -105,12 +119,12 @@ impl Disk for CountedDisk {
         // Only opening the directory can run out of descriptors. No sync was attempted in this case.
         self.with_descriptor(|disk| disk.sync_dir(path)).map_err(|error| match Shortage::of(&error) {
             Some(Shortage::Descriptors) => error,
-            _ => sync_failed(error),
+            _ => self.counts.sync_failed(error),
         })
     }
 
     fn sync_filesystem(&self) -> io::Result<()> {
-        self.disk.sync_filesystem().map_err(sync_failed)
+        self.disk.sync_filesystem().map_err(|error| self.counts.sync_failed(error))
     }
 
     fn owns_filesystem(&self) -> bool {
@@ -132,12 +146,12 @@ impl Disk for CountedDisk {
 
 struct CountedFile {
     file: Arc<dyn DiskFile>,
-    open: Arc<AtomicUsize>,
+    counts: Arc<Counts>,
 }
 
 impl Drop for CountedFile {
     fn drop(&mut self) {
-        self.open.fetch_sub(1, Ordering::Relaxed);
+        self.counts.open.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -151,7 +165,7 @@ impl DiskFile for CountedFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data().map_err(sync_failed)
+        self.file.sync_data().map_err(|error| self.counts.sync_failed(error))
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {

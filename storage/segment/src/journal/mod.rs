@@ -17,7 +17,7 @@
 //! - Bytes enter the journal only as they are stored in a file whose name is durable, while no truncation of the log is
 //!   pending, and only if they were not truncated before. So replay restores what the log contained.
 //! - Before bytes of a log are truncated, or its directory is removed, its files are synced, and a void entry in the
-//!   journal invalidates the log's earlier entries. Both happen under the journal's lock, which also protects the
+//!   journal invalidates the log's earlier entries. Both end under the journal's lock, which also protects the
 //!   addition of bytes. So no truncated bytes follow the void entry.
 //! - A journal file is reused only when all its data is synced in the segment files, and never both files at once. So a
 //!   void entry exists as long as the entries that it invalidates.
@@ -27,18 +27,21 @@
 
 mod format;
 mod replay;
+mod segments;
 
-use crate::disk::{Disk, DiskFile, Shortage, Wait, read_full, remove_if_there, write_all};
+use crate::disk::{CountedDisk, Disk, DiskFile, Shortage, Wait, read_full, remove_if_there, write_all};
 use crate::log::{Round, SegmentLog, write_zeros};
 use crate::shared::Shared;
 use crate::threads::Lane;
 use chronik_base::ids::LogId;
 use format::{BLOCK_BYTES, Draft, ENTRY_BYTES};
+use replay::Contents;
+use segments::Entered;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// File names in the root of the data directory.
 const FILES: [&str; 2] = ["journal-0", "journal-1"];
@@ -49,10 +52,9 @@ pub const PART_BYTES_MAX: u64 = 64 << 10;
 /// A batch is built in memory and written with one write.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
 
-/// Maximum number of logs with data in one journal file. Each keeps its own files open until they are synced.
-const LOGS_MAX: usize = 256;
-/// The journal uses at most one in this many of the engine's file descriptors for each of its files.
-const DESCRIPTORS_PART: usize = 8;
+/// The journal keeps segment files open with at most one in this many of the engine's file descriptors. The others remain
+/// for reads, and for logs that are synced individually.
+const DESCRIPTORS_PART: usize = 2;
 
 /// Number of times that several small rounds must wait together before the journal is created. Many brokers never need
 /// one.
@@ -60,6 +62,8 @@ const REQUESTS_MIN: u32 = 64;
 
 /// The journal files may use at most one in this many bytes of the free disk space.
 const ROOM_PART: u64 = 32;
+/// With little free space the files are smaller, down to this size. Below it, they would save few syncs.
+const FILE_BYTES_MIN: u64 = 4 * BATCH_BYTES_MAX;
 
 /// A sync round in progress, and its log.
 pub struct PendingRound {
@@ -84,19 +88,29 @@ pub struct JournalOutcome {
 }
 
 pub struct Journal {
-    /// Size of each of the two files; zero disables the journal.
-    file_bytes: u64,
-    logs_max: usize,
+    /// Size of each of the two files if there is room; zero disables the journal.
+    file_bytes_max: u64,
+    /// Segment files that are kept open.
+    files_max: usize,
     batch_bytes_max: u64,
     ready: AtomicBool,
     requests: AtomicU32,
     state: Mutex<State>,
 }
 
+#[derive(Default)]
 struct State {
+    file_bytes: u64,
     slots: [Slot; 2],
     active: usize,
     next_generation: u64,
+    /// Batches that this process has written.
+    batches: u64,
+    /// See [`Journal::note_refusal`].
+    refusals: usize,
+    batches_before_refusals: u64,
+    /// Has a further reference for each segment file that is kept open.
+    held: Arc<()>,
     /// A sync of the journal failed. Nothing is added until its files are removed.
     failed: bool,
     /// The engine is closed. The files must not be changed any more.
@@ -110,60 +124,14 @@ struct Slot {
     position: u64,
     sequence: u64,
     /// Logs with entries in the file that no later void entry invalidates.
-    logs: BTreeMap<LogId, UnsyncedLog>,
-}
-
-struct UnsyncedLog {
-    log: Weak<SegmentLog>,
-    /// Files by segment number. They are kept open so that a writeback failure is reported.
-    files: BTreeMap<u64, Arc<dyn DiskFile>>,
-    /// All entries are also durable in the log's own files.
-    synced: bool,
-}
-
-impl UnsyncedLog {
-    /// Whether a sync of the files may have failed without being reported here: the kernel reports a failure once and
-    /// then treats the lost data as written. If the log no longer exists, this is unknown.
-    fn may_be_incomplete(&self) -> bool {
-        self.log.upgrade().is_none_or(|log| log.sync_may_have_failed())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.files.values().try_for_each(|file| file.sync_data())
-    }
-
-    /// Processes the outcome of a sync of the log's files. If the files may be incomplete, the entries are replayed. A
-    /// log whose sync failed is marked as failed, even though no data is lost.
-    fn after_sync(&mut self, disk: &dyn Disk, id: LogId, synced: io::Result<()>) -> io::Result<()> {
-        let failed = synced.is_err();
-        if let (Err(error), Some(log)) = (synced, self.log.upgrade()) {
-            log.fail_for(error);
-        }
-        if failed || self.may_be_incomplete() {
-            let left = replay::read(disk, &FILES)?;
-            left.map_or(Ok(()), |left| replay::apply(disk, &left, Some(id)))?;
-        }
-        self.synced = true;
-        self.files.clear();
-        Ok(())
-    }
-
-    fn sync_segments(&mut self, disk: &dyn Disk, id: LogId) -> io::Result<()> {
-        if self.synced {
-            return Ok(());
-        }
-        let synced = self.sync();
-        self.after_sync(disk, id, synced)
-    }
+    logs: BTreeMap<LogId, Entered>,
+    /// Has a further reference for each job that syncs the logs of this generation.
+    jobs: Arc<()>,
 }
 
 impl Slot {
     fn is_synced(&self) -> bool {
-        self.logs.values().all(|log| log.synced)
-    }
-
-    fn sync_segments(&mut self, disk: &dyn Disk) -> io::Result<()> {
-        self.logs.iter_mut().try_for_each(|(&id, unsynced)| unsynced.sync_segments(disk, id))
+        self.logs.values().all(Entered::is_synced)
     }
 
     fn begin(&mut self, generation: u64) {
@@ -171,6 +139,7 @@ impl Slot {
         self.position = 0;
         self.sequence = 0;
         self.logs.clear();
+        self.jobs = Arc::default();
     }
 }
 
@@ -194,35 +163,33 @@ impl Journal {
     /// Replays the journal of an earlier process. No log may be open yet.
     pub fn open(disk: &dyn Disk, file_bytes: u64, descriptors_max: usize) -> io::Result<Self> {
         let file_bytes = file_bytes.next_multiple_of(BLOCK_BYTES);
-        let left = replay::read(disk, &FILES)?;
-        let mut state =
-            State { slots: Default::default(), active: 0, next_generation: 1, failed: false, closed: false };
-        if let Some(left) = &left {
-            let was_empty = left.is_empty() || replay::apply(disk, left, None).map(|()| false)?;
-            state.next_generation = left.highest_generation() + 1;
-            for (slot, generation) in state.slots.iter_mut().zip(left.generations()) {
+        let mut left = Contents::read(disk, None)?;
+        left.apply(disk).into_values().next().map_or(Ok(()), Err)?;
+        let mut state = State { file_bytes, next_generation: left.highest_generation()? + 1, ..State::default() };
+        if file_bytes > 0 && left.sizes() == [Some(file_bytes); 2] {
+            for ((slot, name), generation) in state.slots.iter_mut().zip(FILES).zip(left.generations) {
                 slot.generation = generation.unwrap_or(0);
+                slot.file = Some(disk.open(Path::new(name))?);
             }
-            if left.sizes() == [file_bytes; FILES.len()] {
-                for (slot, name) in state.slots.iter_mut().zip(FILES) {
-                    slot.file = Some(disk.open(Path::new(name))?);
-                }
-                if was_empty {
-                    state.continue_empty();
-                } else {
-                    state.empty()?;
-                }
+            if left.is_empty() {
+                state.continue_empty();
             } else {
-                // A file is missing or has another size. The files are created again on request; their data is already
-                // replayed.
-                let [first, second] = left.generations();
-                remove_files(disk, if first <= second { [0, 1] } else { [1, 0] })?;
+                state.empty()?;
             }
+        } else if left.sizes() != [None; 2] {
+            // A file is missing or has another size. The files are created again on request; their data is already
+            // replayed.
+            remove_files(disk, left.older_first())?;
         }
         let batch_bytes_max = BATCH_BYTES_MAX.min(file_bytes / 2);
-        let ready = AtomicBool::new(state.has_room(file_bytes, batch_bytes_max));
-        let logs_max = LOGS_MAX.min(descriptors_max / DESCRIPTORS_PART);
-        Ok(Self { file_bytes, logs_max, batch_bytes_max, ready, requests: AtomicU32::new(0), state: Mutex::new(state) })
+        Ok(Self {
+            file_bytes_max: file_bytes,
+            files_max: descriptors_max / DESCRIPTORS_PART,
+            batch_bytes_max,
+            ready: AtomicBool::new(state.has_room(batch_bytes_max)),
+            requests: AtomicU32::new(0),
+            state: Mutex::new(state),
+        })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -236,7 +203,7 @@ impl Journal {
     }
 
     fn note_ready(&self, state: &State) {
-        self.ready.store(!state.failed && state.has_room(self.file_bytes, self.batch_bytes_max), Ordering::Relaxed);
+        self.ready.store(!state.failed && state.has_room(self.batch_bytes_max), Ordering::Relaxed);
     }
 
     /// Whether the journal can accept rounds now.
@@ -247,7 +214,7 @@ impl Journal {
     /// Records that several small rounds wait together and no journal accepts them. If this happens often, the journal
     /// is created.
     pub fn request(&self, shared: &Arc<Shared>) {
-        if self.file_bytes > 0 && self.requests.fetch_add(1, Ordering::Relaxed) == REQUESTS_MIN {
+        if self.file_bytes_max > 0 && self.requests.fetch_add(1, Ordering::Relaxed) == REQUESTS_MIN {
             let shared = shared.clone();
             shared.clone().threads.run(Lane::Work, Box::new(move || shared.journal.repair(&shared)));
         }
@@ -258,17 +225,18 @@ impl Journal {
     fn repair(&self, shared: &Arc<Shared>) {
         let disk = &*shared.disk;
         let mut state = self.state();
+        self.note_ready(&state);
         let full = 1 - state.active;
         if state.failed && !state.closed {
             let _tried_again = state.remove_journal(disk);
         } else if !state.slots[full].is_synced() {
-            let generation = state.slots[full].generation;
-            drop(state);
-            self.sync_segments(disk, full, generation);
+            Self::sync_full_file(shared, &mut state);
         } else {
             drop(state);
-            if disk.space().is_ok_and(|space| space.free / ROOM_PART >= 2 * self.file_bytes) {
-                self.make(disk);
+            let room = disk.space().map_or(0, |space| space.free / ROOM_PART / 2);
+            let file_bytes = self.file_bytes_max.min(room - room % BLOCK_BYTES);
+            if file_bytes >= self.file_bytes_max.min(FILE_BYTES_MIN) {
+                self.make(disk, file_bytes);
             }
         }
         self.requests.store(0, Ordering::Relaxed);
@@ -276,11 +244,11 @@ impl Journal {
 
     /// Creates the files with allocated blocks, so that their syncs need not make blocks durable. If the files cannot
     /// be created, there is no journal, and every log is synced individually.
-    fn make(&self, disk: &dyn Disk) {
+    fn make(&self, disk: &dyn Disk, file_bytes: u64) {
         let make = |name: &str| -> io::Result<Arc<dyn DiskFile>> {
             remove_if_there(disk, Path::new(name))?;
             let file = disk.create(Path::new(name))?;
-            write_zeros(&*file, 0..self.file_bytes)?;
+            write_zeros(&*file, 0..file_bytes)?;
             file.sync_data()?;
             Ok(file)
         };
@@ -299,6 +267,7 @@ impl Journal {
                     state.begin(index);
                 }
                 state.active = 0;
+                state.file_bytes = file_bytes;
                 self.note_ready(&state);
             }
             Err(_) => {
@@ -312,7 +281,7 @@ impl Journal {
     /// Makes rounds durable, as many as the journal accepts.
     pub fn write(&self, shared: &Arc<Shared>, gathered: Vec<PendingRound>) -> JournalOutcome {
         let mut outcomes = JournalOutcome::default();
-        let mut parts = Vec::new();
+        let (mut files, failed_syncs) = (Vec::with_capacity(gathered.len()), shared.disk.failed_syncs());
         let wanted: u64 = gathered.iter().map(|one| 2 * ENTRY_BYTES as u64 + one.round.bytes()).sum();
         let mut draft = Draft::with_room(wanted.min(self.batch_bytes_max) as usize);
         let mut state = self.state();
@@ -320,20 +289,24 @@ impl Journal {
             let log = one.log.id();
             let part = one.log.part_of(&one.round).filter(|part| {
                 draft.file_bytes(ENTRY_BYTES * part.ranges().count() + part.bytes() as usize) <= self.batch_bytes_max
-                    && state.may_hold(log, self.logs_max)
             });
-            let taken = part.filter(|part| {
+            let taken = part.and_then(|part| {
+                let Some(held) = state.hold(log, &part, self.files_max) else {
+                    self.note_refusal(shared, &mut state);
+                    return None;
+                };
                 let read = |position, buffer: &mut [u8]| match read_full(&*part.file, buffer, position, Wait::Yes) {
                     Ok(read) if read == buffer.len() => Ok(()),
                     // The log's own sync will report the problem of the file.
                     _ => Err(()),
                 };
-                draft.push_bytes(log, part.segment.base, part.ranges(), read).is_ok()
+                draft.push_bytes(log, part.segment.base, part.ranges(), read).ok()?;
+                Some(held)
             });
             match taken {
-                Some(part) => {
+                Some(file) => {
                     outcomes.durable.push(one);
-                    parts.push(part);
+                    files.push(file);
                 }
                 None => outcomes.left.push(one),
             }
@@ -343,14 +316,8 @@ impl Journal {
         }
         match self.append(shared, &mut state, draft) {
             Ok(()) => {
-                let active = state.active;
-                let logs = &mut state.slots[active].logs;
-                for (one, part) in outcomes.durable.iter().zip(parts) {
-                    let fresh = || UnsyncedLog { log: Weak::new(), files: BTreeMap::new(), synced: false };
-                    let unsynced = logs.entry(one.log.id()).or_insert_with(fresh);
-                    unsynced.log = Arc::downgrade(&one.log);
-                    unsynced.synced = false;
-                    unsynced.files.insert(part.segment.number, part.file);
+                for (one, file) in outcomes.durable.iter().zip(files) {
+                    state.enter(&one.log, file, failed_syncs);
                 }
             }
             Err(_) => outcomes.left.append(&mut outcomes.durable),
@@ -365,8 +332,8 @@ impl Journal {
         }
         let bytes = draft.file_bytes(0);
         let mut overwritten = None;
-        if state.slots[state.active].position + bytes > self.file_bytes {
-            let (full, other) = (state.active, 1 - state.active);
+        if state.slots[state.active].position + bytes > state.file_bytes {
+            let other = 1 - state.active;
             if state.slots[other].file.is_none() || !state.slots[other].is_synced() {
                 self.ready.store(false, Ordering::Relaxed);
                 return Err(NotWritten::Full);
@@ -374,12 +341,7 @@ impl Journal {
             overwritten = Some(std::mem::take(&mut state.slots[other].logs));
             state.begin(other);
             state.active = other;
-            let generation = state.slots[full].generation;
-            let shared = shared.clone();
-            shared
-                .clone()
-                .threads
-                .run(Lane::Work, Box::new(move || shared.journal.sync_segments(&*shared.disk, full, generation)));
+            Self::sync_full_file(shared, state);
         }
         let active = state.active;
         let slot = &mut state.slots[active];
@@ -390,6 +352,7 @@ impl Journal {
             Ok(()) => {
                 slot.position += bytes;
                 slot.sequence += 1;
+                state.batches += 1;
                 Ok(())
             }
             // The affected logs sync their own files, which reports problems of the device.
@@ -407,45 +370,28 @@ impl Journal {
         }
     }
 
-    /// Syncs the log files that have data in a full journal file, so that the journal file can be reused.
-    fn sync_segments(&self, disk: &dyn Disk, index: usize, generation: u64) {
-        let waiting: Vec<_> = {
-            let state = self.state();
-            let slot = &state.slots[index];
-            if slot.generation != generation || state.closed {
-                return;
-            }
-            let waiting_logs = slot.logs.iter().filter(|(_, log)| !log.synced);
-            waiting_logs.map(|(&id, log)| (id, log.files.values().cloned().collect::<Vec<_>>())).collect()
-        };
-        // The syncs run without the lock, so that rounds can continue in the other file.
-        let sync = |files: Vec<Arc<dyn DiskFile>>| files.iter().try_for_each(|file| file.sync_data());
-        let synced: Vec<_> = waiting.into_iter().map(|(id, files)| (id, sync(files))).collect();
-        let mut state = self.state();
-        let slot = &mut state.slots[index];
-        if slot.generation == generation {
-            for (id, synced) in synced {
-                if let Some(unsynced) = slot.logs.get_mut(&id).filter(|unsynced| !unsynced.synced) {
-                    // On an error, the entry remains, and the journal file is not reused until a sync succeeds.
-                    let _kept = unsynced.after_sync(disk, id, synced);
-                }
-            }
-        }
-        self.note_ready(&state);
-    }
-
     /// Invalidates the entries of a log: syncs its files and writes a void entry. Called before bytes of the log are
     /// truncated or its directory is removed. For a removal, files that cannot be synced are ignored.
     pub fn void(&self, shared: &Arc<Shared>, log: LogId, before: Before) -> io::Result<()> {
+        let state = self.state();
+        if !state.may_contain(log) {
+            return Ok(());
+        }
+        let mut due = state.due_of_log(log);
+        if !state.has_room(BLOCK_BYTES) {
+            due.extend(state.due_in(1 - state.active));
+        }
+        drop(state);
+        self.sync_unlocked(&shared.disk, &due);
         let mut state = self.state();
         if !state.may_contain(log) {
             return Ok(());
         }
-        for unsynced in state.slots.iter_mut().filter_map(|slot| slot.logs.get_mut(&log)) {
-            match unsynced.sync_segments(&*shared.disk, log) {
-                Err(error) if before == Before::Cut => return Err(error),
-                _ => unsynced.synced = true,
-            }
+        // Entries may have been added meanwhile.
+        let due = state.due_of_log(log);
+        match state.sync_now(&shared.disk, &due) {
+            Err(error) if before == Before::Cut => return Err(error),
+            _ => state.give_up(log),
         }
         let line = || {
             let mut draft = Draft::new();
@@ -456,8 +402,8 @@ impl Journal {
             Err(NotWritten::Full) => {
                 // This is rare: another thread is syncing the data of the other file. This thread syncs it as well,
                 // after which there is space.
-                let other = 1 - state.active;
-                state.slots[other].sync_segments(&*shared.disk)?;
+                let due = state.due_in(1 - state.active);
+                state.sync_now(&shared.disk, &due)?;
                 self.append(shared, &mut state, line())
             }
             outcome => outcome,
@@ -472,37 +418,17 @@ impl Journal {
             // No void entry can be written, so the journal files must be removed.
             Err(_) => {
                 self.ready.store(false, Ordering::Relaxed);
-                state.remove_journal(&*shared.disk)
+                state.remove_journal(&shared.disk)
             }
         }
-    }
-
-    /// Replays the entries of a log whose own files may be incomplete. The log must not be open.
-    pub fn replay_log(&self, shared: &Shared, log: LogId) -> io::Result<()> {
-        let mut state = self.state();
-        if !state.slots.iter().any(|slot| slot.logs.contains_key(&log)) {
-            return Ok(());
-        }
-        if let Some(left) = replay::read(&*shared.disk, &FILES)? {
-            replay::apply(&*shared.disk, &left, Some(log))?;
-        }
-        for slot in &mut state.slots {
-            if let Some(unsynced) = slot.logs.get_mut(&log) {
-                unsynced.synced = true;
-                unsynced.files.clear();
-            }
-        }
-        self.note_ready(&state);
-        Ok(())
     }
 
     /// Leaves nothing to replay at the next start. All logs are closed. If this fails, the next start replays the
     /// journal.
-    pub fn close(&self, disk: &dyn Disk) {
+    pub fn close(&self, disk: &CountedDisk) {
         let mut state = self.state();
         self.ready.store(false, Ordering::Relaxed);
-        let home = state.slots.iter_mut().try_for_each(|slot| slot.sync_segments(disk));
-        if home.is_ok() && !state.failed {
+        if state.sync_all_now(disk).is_ok() && !state.failed {
             let _read_at_the_next_start = state.empty();
         }
         state.failed = true;
@@ -526,15 +452,10 @@ impl State {
         self.slots[index].begin(generation);
     }
 
-    fn has_room(&self, file_bytes: u64, batch_bytes_max: u64) -> bool {
+    fn has_room(&self, batch_bytes_max: u64) -> bool {
         let (active, other) = (&self.slots[self.active], &self.slots[1 - self.active]);
-        let fits = active.position + batch_bytes_max <= file_bytes;
+        let fits = active.position + batch_bytes_max <= self.file_bytes;
         active.file.is_some() && (fits || other.file.is_some() && other.is_synced())
-    }
-
-    fn may_hold(&self, log: LogId, logs_max: usize) -> bool {
-        let logs = &self.slots[self.active].logs;
-        logs.len() < logs_max || logs.contains_key(&log)
     }
 
     /// The files begin with empty batches, and nothing follows.
@@ -571,9 +492,9 @@ impl State {
     }
 
     /// Syncs the data of all logs in their own files and removes the journal files.
-    fn remove_journal(&mut self, disk: &dyn Disk) -> io::Result<()> {
+    fn remove_journal(&mut self, disk: &CountedDisk) -> io::Result<()> {
         self.failed = true;
-        self.slots.iter_mut().try_for_each(|slot| slot.sync_segments(disk))?;
+        self.sync_all_now(disk)?;
         // If no batch of the active file's current generation was written, the file still contains an older generation
         // than the other file.
         let first = if self.slots[self.active].sequence == 0 { self.active } else { 1 - self.active };

@@ -1,111 +1,269 @@
 //! Reads the journal and writes its entries to their segment files.
+//!
+//! Memory holds only the places of the entries, 24 bytes for each. Their data is read again when it is written.
 
-use super::format::{BLOCK_BYTES, Batches, Entry};
-use crate::disk::{Disk, Wait, read_full, write_all};
+use super::FILES;
+use super::format::{self, BLOCK_BYTES, Entry, HEADER_BYTES, Header};
+use super::segments::WHOLE_FILE;
+use crate::disk::{Disk, DiskFile, Shortage, Wait, read_full, write_all};
 use crate::segment::SegmentFile;
+use chronik_base::crc32c::crc32c;
 use chronik_base::ids::{LogId, Offset};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Larger than any journal file that the options allow.
 const FILE_BYTES_MAX: u64 = 1 << 30;
+/// The size of a read, unless a batch is larger.
+const WINDOW_BYTES: u64 = 1 << 20;
+/// Segments that are written before the first of them is synced: a quarter of the fewest descriptors of an engine.
+const OPEN_MAX: usize = 16;
 
-/// Contents of the journal files. Each file may be missing.
-pub struct JournalContents {
-    files: [Contents; 2],
-}
-
+/// The valid entries of the journal files. Each file may be missing.
 #[derive(Default)]
-struct Contents {
-    /// Only the beginning of the file, if that shows that the file is empty.
-    read: Vec<u8>,
-    file_bytes: u64,
+pub struct Contents {
+    files: [Option<Reader>; 2],
+    /// The generation of each file that begins with a valid batch.
+    pub generations: [Option<u64>; 2],
+    /// In the order in which they were written.
+    places: BTreeMap<LogId, BTreeMap<Offset, Vec<Place>>>,
 }
 
-impl JournalContents {
-    pub fn sizes(&self) -> [u64; 2] {
-        self.files.each_ref().map(|file| file.file_bytes)
+/// The data of an entry.
+struct Place {
+    in_segment: u64,
+    in_journal: u32,
+    bytes: u32,
+    /// After a failed sync, a second read may return other data.
+    crc: u32,
+    file: u8,
+}
+
+/// Reads a journal file from its beginning to its end.
+struct Reader {
+    file: Arc<dyn DiskFile>,
+    file_bytes: u64,
+    window: Vec<u8>,
+    window_at: u64,
+    /// The end of the valid batches that were read.
+    end: u64,
+    /// Whether a batch of the file's generation has entries, even if it is torn.
+    has_entries: bool,
+}
+
+impl Reader {
+    /// Returns nothing if the file ends earlier.
+    fn bytes(&mut self, at: u64, bytes: usize) -> io::Result<&[u8]> {
+        let (end, file_end) = (at + bytes as u64, self.file_bytes.min(FILE_BYTES_MAX));
+        if end > file_end {
+            return Ok(&[]);
+        }
+        if at < self.window_at || end > self.window_at + self.window.len() as u64 {
+            // Two blocks show whether the file is empty, as after a clean shutdown.
+            let ahead = if at == 0 { 2 * BLOCK_BYTES } else { WINDOW_BYTES };
+            self.window.resize(((at + ahead).clamp(end, file_end) - at) as usize, 0);
+            let read = read_full(&*self.file, &mut self.window, at, Wait::Yes)?;
+            self.window[read..].fill(0);
+            self.window_at = at;
+        }
+        Ok(&self.window[(at - self.window_at) as usize..][..bytes])
     }
 
-    /// Whether both files begin with an empty batch and nothing follows.
+    /// The batch at a position, if it is wanted and its checksum is right.
+    fn batch(&mut self, at: u64, is_wanted: impl Fn(&Header) -> bool) -> io::Result<Option<(Header, &[u8])>> {
+        let Some(header) = Header::of(self.bytes(at, HEADER_BYTES)?).filter(is_wanted) else { return Ok(None) };
+        let batch = self.bytes(at, header.batch_bytes)?;
+        Ok(format::is_intact(batch).then_some((header, batch)))
+    }
+
+    /// Whether the file has one empty batch.
+    fn is_empty(&self) -> bool {
+        self.end == BLOCK_BYTES && !self.has_entries
+    }
+}
+
+impl Contents {
+    /// Finds the entries of some or all logs.
+    pub fn read(disk: &dyn Disk, only: Option<&BTreeSet<LogId>>) -> io::Result<Self> {
+        let (entries, mut contents) = (disk.entries(Path::new(""))?, Self::default());
+        for (index, name) in FILES.into_iter().enumerate() {
+            let Some(entry) = entries.iter().find(|entry| entry.name == name && !entry.is_dir) else { continue };
+            let (file, file_bytes) = (disk.open(Path::new(name))?, entry.bytes);
+            let mut reader = Reader { file, file_bytes, window: Vec::new(), window_at: 0, end: 0, has_entries: false };
+            contents.generations[index] = reader.batch(0, |it| it.sequence == 0)?.map(|(first, _)| first.generation);
+            contents.files[index] = Some(reader);
+        }
+        contents.older_first().into_iter().try_for_each(|index| contents.scan(index, only))?;
+        Ok(contents)
+    }
+
+    pub fn older_first(&self) -> [usize; 2] {
+        if self.generations[0] <= self.generations[1] { [0, 1] } else { [1, 0] }
+    }
+
+    /// Valid batches have the generation of the first one, and consecutive sequence numbers.
+    fn scan(&mut self, index: usize, only: Option<&BTreeSet<LogId>>) -> io::Result<()> {
+        let (Some(reader), Some(generation)) = (&mut self.files[index], self.generations[index]) else { return Ok(()) };
+        for sequence in 0.. {
+            let (at, is_next) = (reader.end, |it: &Header| (it.generation, it.sequence) == (generation, sequence));
+            let header = Header::of(reader.bytes(at, HEADER_BYTES)?).filter(is_next);
+            reader.has_entries |= header.is_some_and(|header| header.batch_bytes > HEADER_BYTES);
+            let Some((header, batch)) = reader.batch(at, is_next)? else { break };
+            let Some(entries) = format::entries(batch) else { break };
+            for entry in entries {
+                match entry {
+                    Entry::Void { log } => drop(self.places.remove(&log)),
+                    Entry::Bytes { log, .. } if only.is_some_and(|only| !only.contains(&log)) => {}
+                    Entry::Bytes { log, segment, position, data } => {
+                        self.places.entry(log).or_default().entry(segment).or_default().push(Place {
+                            in_segment: position,
+                            in_journal: (at + data.start as u64) as u32,
+                            bytes: data.len() as u32,
+                            crc: crc32c(&batch[data]),
+                            file: index as u8,
+                        });
+                    }
+                }
+            }
+            reader.end += (header.batch_bytes as u64).next_multiple_of(BLOCK_BYTES);
+        }
+        Ok(())
+    }
+
+    pub fn sizes(&self) -> [Option<u64>; 2] {
+        self.files.each_ref().map(|file| Some(file.as_ref()?.file_bytes))
+    }
+
+    /// Whether both files have one empty batch.
     pub fn is_empty(&self) -> bool {
-        self.files.iter().all(|file| Batches::is_empty(&file.read))
-    }
-
-    /// The generation of each file that begins with a valid batch.
-    pub fn generations(&self) -> [Option<u64>; 2] {
-        self.files.each_ref().map(|file| Batches::generation(&file.read))
+        self.files.iter().all(|file| file.as_ref().is_some_and(Reader::is_empty))
     }
 
     /// No batch that can become readable has a higher generation.
-    pub fn highest_generation(&self) -> u64 {
-        self.files.iter().map(|file| Batches::highest_generation(&file.read)).max().unwrap_or(0)
-    }
-
-    /// The entries that are not invalidated, in the order in which they were written.
-    fn entries(&self) -> Vec<Entry<'_>> {
-        let mut files: Vec<_> = self
-            .files
-            .iter()
-            .filter_map(|file| Some((Batches::generation(&file.read)?, Batches::of(&file.read))))
-            .collect();
-        files.sort_by_key(|(generation, _)| *generation);
-        let entries: Vec<_> = files.into_iter().flat_map(|(_, batches)| batches.flatten()).collect();
-        let mut void_before: BTreeMap<LogId, usize> = BTreeMap::new();
-        for (at, entry) in entries.iter().enumerate() {
-            if let Entry::Void { log } = entry {
-                void_before.insert(*log, at);
+    pub fn highest_generation(&mut self) -> io::Result<u64> {
+        let mut highest = self.generations.into_iter().flatten().max().unwrap_or(0);
+        for reader in self.files.iter_mut().flatten().filter(|reader| !reader.is_empty()) {
+            for at in (reader.end..reader.file_bytes.min(FILE_BYTES_MAX)).step_by(BLOCK_BYTES as usize) {
+                highest = reader.batch(at, |it| it.generation > highest)?.map_or(highest, |(it, _)| it.generation);
             }
         }
-        let counts = |(at, entry): (usize, Entry<'_>)| void_before.get(&entry.log()).is_none_or(|&void| void < at);
-        entries.iter().copied().enumerate().filter(|&one| counts(one)).map(|(_, entry)| entry).collect()
+        Ok(highest)
     }
-}
 
-/// Reads the journal; `None` if there are no files.
-pub fn read(disk: &dyn Disk, names: &[&str; 2]) -> io::Result<Option<JournalContents>> {
-    let entries = disk.entries(Path::new(""))?;
-    let mut left = JournalContents { files: Default::default() };
-    let mut any = false;
-    for (contents, name) in left.files.iter_mut().zip(names) {
-        let Some(entry) = entries.iter().find(|entry| entry.name == *name && !entry.is_dir) else { continue };
-        any = true;
-        contents.file_bytes = entry.bytes;
-        let file = disk.open(Path::new(name))?;
-        let whole = entry.bytes.min(FILE_BYTES_MAX) as usize;
-        // Two blocks show whether the file is empty, as after a clean shutdown.
-        contents.read.resize(whole.min(2 * BLOCK_BYTES as usize), 0);
-        let read = read_full(&*file, &mut contents.read, 0, Wait::Yes)?;
-        if !Batches::is_empty(&contents.read[..read]) {
-            contents.read.resize(whole, 0);
-            read_full(&*file, &mut contents.read[read..], read as u64, Wait::Yes)?;
+    /// Writes the entries to their segments, durably. Returns the logs for which that has failed.
+    pub fn apply(&self, disk: &dyn Disk) -> BTreeMap<LogId, io::Error> {
+        let mut segments = self.places.iter().flat_map(|(log, all)| all.iter().map(|one| (*log, one))).peekable();
+        let mut failures = BTreeMap::new();
+        while segments.peek().is_some() {
+            let mut written = Vec::new();
+            while let Some(&(log, (base, places))) = segments.peek().filter(|_| written.len() < OPEN_MAX) {
+                match self.write(disk, log, *base, places) {
+                    Ok(file) => written.extend(file.map(|file| (log, file))),
+                    Err(error) if Shortage::of(&error) == Some(Shortage::Descriptors) && !written.is_empty() => break,
+                    Err(error) => drop(failures.insert(log, error)),
+                }
+                segments.next();
+            }
+            failures.extend(written.into_iter().filter_map(|(log, file)| Some((log, file.sync_data().err()?))));
         }
+        failures
     }
-    Ok(any.then_some(left))
-}
 
-/// Writes the valid entries of one log or of all logs to their segments, durably. If a segment does not exist, it was
-/// deleted since, because the start of the log has moved.
-pub fn apply(disk: &dyn Disk, left: &JournalContents, only: Option<LogId>) -> io::Result<()> {
-    type Writes<'a> = Vec<(u64, &'a [u8])>;
-    let mut places: BTreeMap<(LogId, Offset), Writes<'_>> = BTreeMap::new();
-    for entry in left.entries() {
-        if let Entry::Bytes { log, segment, position, bytes } = entry
-            && only.is_none_or(|only| only == log)
-        {
-            places.entry((log, segment)).or_default().push((position, bytes));
-        }
-    }
-    for ((log, segment), writes) in places {
-        let path = PathBuf::from(log.to_string()).join(SegmentFile::name(segment));
-        let file = match disk.open(&path) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(error),
+    /// `None` if the segment was deleted since, because the start of the log has moved.
+    fn write(
+        &self,
+        disk: &dyn Disk,
+        log: LogId,
+        base: Offset,
+        places: &[Place],
+    ) -> io::Result<Option<Arc<dyn DiskFile>>> {
+        let file = match disk.open(&PathBuf::from(log.to_string()).join(SegmentFile::name(base))) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file?,
         };
-        writes.into_iter().try_for_each(|(position, bytes)| write_all(&*file, bytes, position))?;
-        file.sync_data()?;
+        let mut data = Vec::new();
+        for place in places {
+            let index = usize::from(place.file);
+            let journal = self.files[index].as_ref().expect("the entry was read from it");
+            data.resize(place.bytes as usize, 0);
+            read_full(&*journal.file, &mut data, place.in_journal.into(), Wait::Yes)?;
+            if crc32c(&data) != place.crc {
+                let what = format!("{} has changed at byte {} since it was checked", FILES[index], place.in_journal);
+                return Err(io::Error::other(what));
+            }
+            write_all(&*file, &data, place.in_segment)?;
+        }
+        file.write_back(WHOLE_FILE);
+        Ok(Some(file))
     }
-    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::HostDisk;
+    use chronik_base::ids::TopicId;
+    use format::Draft;
+
+    const LOG: LogId = LogId { topic: TopicId([7; 16]), partition: 1 };
+
+    fn batch(generation: u64, sequence: u64, bytes: u64) -> Vec<u8> {
+        let mut draft = Draft::new();
+        draft.push_bytes(LOG, Offset(40), Some(9..9 + bytes), |_, _| Ok::<_, ()>(())).expect("it cannot fail");
+        draft.finish(generation, sequence)
+    }
+
+    fn read(files: &[&[Vec<u8>]]) -> Contents {
+        let directory = tempfile::tempdir().expect("a directory for temporary files");
+        let disk = HostDisk::take(directory.path().join("data")).expect("it is new");
+        for (name, batches) in FILES.iter().zip(files) {
+            write_all(&*disk.create(Path::new(name)).expect("it is new"), &batches.concat(), 0).expect("written");
+        }
+        Contents::read(&disk, None).expect("the disk works")
+    }
+
+    /// The lengths of the valid entries.
+    fn lengths(files: &[&[Vec<u8>]]) -> Vec<u32> {
+        read(files).places.get(&LOG).into_iter().flat_map(|it| &it[&Offset(40)]).map(|place| place.bytes).collect()
+    }
+
+    #[test]
+    fn reading_ends_at_the_first_torn_batch() {
+        let file = [batch(3, 0, 3), batch(3, 1, 5000), batch(3, 2, 1_045_000), batch(3, 3, 1)];
+        assert_eq!(lengths(&[&file]), [3, 5000, 1_045_000, 1]);
+        for at in [0, 5, 9, 17, 27, 30, 40, 100, 4999] {
+            let mut torn = file.clone();
+            torn[1][at] ^= 1;
+            assert_eq!(lengths(&[&torn]), [3], "flipped at {at}");
+        }
+    }
+
+    #[test]
+    fn batches_of_another_generation_are_ignored() {
+        assert_eq!(lengths(&[&[batch(4, 0, 1), batch(2, 1, 2)]]), [1]);
+        assert_eq!(lengths(&[&[batch(4, 0, 1), batch(4, 2, 2)]]), [1]);
+        assert!(lengths(&[&[batch(4, 1, 1)], &[vec![0; 8192]]]).is_empty());
+        assert_eq!(read(&[&[batch(4, 0, 1), batch(6, 3, 2)]]).highest_generation().ok(), Some(6));
+    }
+
+    #[test]
+    fn a_void_entry_invalidates_the_earlier_entries_of_both_files() {
+        let mut void = Draft::new();
+        void.push_void(LOG);
+        assert_eq!(lengths(&[&[batch(4, 0, 2), void.finish(4, 1), batch(4, 2, 3)], &[batch(3, 0, 1)]]), [3]);
+    }
+
+    #[test]
+    fn a_file_is_empty_if_no_batch_of_its_generation_follows_an_empty_one() {
+        let (empty, is_empty) = (Draft::new().finish(5, 0), |file: &[Vec<u8>]| read(&[file, file]).is_empty());
+        assert!(is_empty(&[empty.clone(), batch(3, 1, 1)]));
+        assert!(is_empty(&[empty.clone(), vec![0; 4096]]));
+        assert!(!is_empty(&[empty.clone(), batch(5, 1, 1)]));
+        assert!(!is_empty(&[batch(5, 0, 1)]));
+        let mut damaged = batch(5, 1, 1);
+        damaged[40] ^= 1;
+        assert!(!is_empty(&[empty, damaged, batch(5, 2, 1)]), "a new second batch would make the third readable");
+    }
 }

@@ -37,7 +37,7 @@ impl Round {
     /// files.
     pub fn sync_files(&mut self, disk: &dyn Disk) -> io::Result<()> {
         while let Some(dirty) = self.dirty.last() {
-            dirty.file.sync_data()?;
+            dirty.segment.sync(&*dirty.file)?;
             // Closed before the directory is opened, which may need the descriptor.
             self.dirty.pop();
         }
@@ -74,11 +74,6 @@ impl SegmentLog {
         let is_there = || inner.segments.iter().rev().any(|segment| segment.file.number == dirty.segment.number);
         let valid = inner.writer.cuts_pending == 0 && !inner.closing.released && inner.failed.is_none() && is_there();
         valid.then(|| dirty.clone())
-    }
-
-    /// Records that the log's own files are being synced for the current round.
-    pub fn begin_own_sync(&self) {
-        self.inner().syncs.own_sync = true;
     }
 
     /// Marks the log as failed, because the state of its files is unknown after this error. Returns the error for a caller.
@@ -195,7 +190,6 @@ impl SegmentLog {
         self.write_due_indexes();
         let mut inner = self.inner();
         inner.syncs.is_scheduled = false;
-        inner.syncs.own_sync = false;
         self.sync_if_due(inner);
         self.close_if_durable();
         // Closes files that are not used elsewhere, without holding the lock.

@@ -14,6 +14,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+mod many_logs;
+
 const JOURNAL: [&str; 2] = ["journal-0", "journal-1"];
 
 /// Space for a few batches, so that the engine alternates between the two files.
@@ -27,9 +29,13 @@ fn id(partition: i32) -> LogId {
 
 /// A disk with a journal that was created but never used.
 fn disk_with_journal() -> SimDisk {
+    disk_with_journal_of(JOURNAL_BYTES)
+}
+
+fn disk_with_journal_of(file_bytes: u64) -> SimDisk {
     let disk = SimDisk::with_holes();
     for name in JOURNAL {
-        disk.put_file(Path::new(name), vec![0; JOURNAL_BYTES as usize]);
+        disk.put_file(Path::new(name), vec![0; file_bytes as usize]);
     }
     disk
 }
@@ -72,13 +78,17 @@ impl Simulation {
         // Some seeds have slow syncs, after which logs wait for further runs.
         threads.set_clock_step(std::time::Duration::from_millis(seed % 3));
         let engine = start_with(disk, &threads, SegmentOptions { table_from_bytes: 30, ..options_for(seed) });
+        Self::of(engine, threads, LOGS, seed)
+    }
+
+    fn of(engine: SegmentEngine, threads: SimThreads, logs: i32, seed: u64) -> Self {
         let log = |partition| Known {
             wal: open(&engine, &threads, partition, OpenMode::CreateNew),
             runs: Vec::new(),
             durable_end: Offset::ZERO,
             before: None,
         };
-        let logs = (0..LOGS).map(log).collect();
+        let logs = (0..logs).map(log).collect();
         Self { threads, engine, logs, rng: Rng(seed) }
     }
 

@@ -112,6 +112,13 @@ impl SimDisk {
         }
     }
 
+    /// The number of deleted files that are open. A real disk does not free their space.
+    pub fn deleted_open_files(&self) -> usize {
+        let state = self.state();
+        let has_name = |number| state.now.values().any(|files| files.values().any(|named| named == number));
+        state.inodes.iter().filter(|(number, inode)| inode.is_open() && !has_name(*number)).count()
+    }
+
     /// All files, by directory and name.
     pub fn files(&self) -> Vec<PathBuf> {
         let state = self.state();

@@ -1,0 +1,148 @@
+//! The journal with a thousand logs, few descriptors and little space.
+
+use super::*;
+use chronik_storage_segment::disk::Disk;
+
+/// Two rounds of a thousand logs fit into a file, and three do not.
+const FILE_BYTES: u64 = 1200 << 10;
+
+fn simulation(disk: &SimDisk, logs: i32, file_bytes: u64, descriptors_max: usize) -> Simulation {
+    let (threads, mut options) =
+        (SimThreads::new(1), SegmentOptions { descriptors_max, free_bytes_min: 1000, ..options() });
+    options.sync.journal_bytes = file_bytes;
+    let engine = SegmentEngine::over(Arc::new(disk.clone()), Arc::new(threads.clone()), options);
+    let mut sim = Simulation::of(engine.expect("the disk works"), threads, logs, 1);
+    // Makes the names of the files durable, which the journal does not do.
+    sim.round().expect("the disk works");
+    sim
+}
+
+fn in_the_journal(logs: i32, descriptors_max: usize) -> (SimDisk, Simulation) {
+    let disk = disk_with_journal_of(FILE_BYTES);
+    let mut sim = simulation(&disk, logs, FILE_BYTES, descriptors_max);
+    sim.round().expect("the disk works");
+    (disk, sim)
+}
+
+impl Simulation {
+    /// Appends to all logs, and syncs them.
+    fn round(&mut self) -> Result<(), WalError> {
+        let all: Vec<_> = (0..self.logs.len()).collect();
+        all.iter().try_for_each(|log| self.append(*log))?;
+        self.sync(&all)
+    }
+}
+
+#[test]
+fn a_thousand_logs_share_their_syncs() {
+    let (disk, mut sim) = in_the_journal(1000, 2000);
+    let syncs = disk.count(Kind::SyncData);
+    sim.round().expect("the disk works");
+    assert_eq!(disk.count(Kind::SyncData) - syncs, 4);
+}
+
+#[test]
+fn a_thousand_logs_survive_power_failures_while_the_files_are_reused() {
+    for descriptors_max in [64, 2000] {
+        let (disk, mut sim) = in_the_journal(1000, descriptors_max);
+        for round in 1..=6 {
+            sim.round().expect("the disk works");
+            if round % 2 == 0 {
+                let what = format!("{descriptors_max} descriptors, round {round}");
+                sim.check(&disk.if_power_cut(Some(Rng(round))), &what);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_thousand_logs_whose_syncs_failed_are_replayed_together() {
+    for error in [ErrorKind::Other, ErrorKind::StorageFull] {
+        let (disk, mut sim) = in_the_journal(1000, 2000);
+        disk.fail(Kind::SyncData, Some(error));
+        sim.round().expect_err("the syncs fail");
+        sim.threads.settle();
+        disk.fail(Kind::SyncData, None);
+        let before = disk.read_bytes();
+        (0..1000).for_each(|log| drop(open(&sim.engine, &sim.threads, log, OpenMode::Existing)));
+        let read = (disk.read_bytes() - before) as u64;
+        assert!(read < 20 * FILE_BYTES, "{read} bytes were read");
+        let after = disk.if_power_cut(None);
+        JOURNAL.iter().for_each(|name| drop(after.remove_file(Path::new(name))));
+        sim.check(&after, &format!("without the journal, after {error}"));
+    }
+}
+
+#[test]
+fn a_deletion_does_not_read_the_journal() {
+    let (disk, sim) = in_the_journal(4, 2000);
+    let before = disk.read_bytes();
+    sim.threads.drive(sim.engine.delete(id(0))).expect("the disk works");
+    assert_eq!(disk.read_bytes(), before);
+}
+
+#[test]
+fn a_deleted_segment_frees_its_space() {
+    let (disk, mut sim) = in_the_journal(1, 2000);
+    (0..100).for_each(|_| sim.round().expect("the disk works"));
+    let (wal, files) = (sim.logs[0].wal.clone(), disk.files().len());
+    sim.threads.drive(Pending::start(|done| wal.truncate_prefix(wal.state().end, done))).expect("the disk works");
+    sim.threads.settle();
+    assert!(disk.files().len() < files / 2);
+    assert_eq!(disk.deleted_open_files(), 0);
+}
+
+#[test]
+fn the_files_are_smaller_on_a_disk_with_little_space() {
+    let disk = SimDisk::with_holes();
+    disk.set_capacity(Some(330 << 20));
+    let mut sim = simulation(&disk, 100, 64 << 20, 2000);
+    sim.threads.settle();
+    assert_eq!(disk.file(Path::new(JOURNAL[0])).map(|file| file.len() >> 20), Some(5));
+    let syncs = disk.count(Kind::SyncData);
+    sim.round().expect("the disk works");
+    assert_eq!(disk.count(Kind::SyncData) - syncs, 1);
+    sim.check(&disk.if_power_cut(None), "with smaller files");
+}
+
+#[test]
+fn idle_logs_give_their_descriptors_to_busy_ones() {
+    let disk = disk_with_journal_of(FILE_BYTES);
+    let mut sim = simulation(&disk, 60, FILE_BYTES, 64);
+    let mut syncs_of = |logs: std::ops::Range<usize>| {
+        let (before, logs) = (disk.count(Kind::SyncData), Vec::from_iter(logs));
+        logs.iter().try_for_each(|log| sim.append(*log)).and_then(|()| sim.sync(&logs)).expect("the disk works");
+        sim.threads.settle();
+        disk.count(Kind::SyncData) - before
+    };
+    assert_eq!([syncs_of(0..32), syncs_of(32..60)], [1, 28]);
+    assert_eq!([(); 3].map(|()| syncs_of(32..60))[2], 1);
+}
+
+#[test]
+fn a_failure_that_the_journal_gets_also_fails_the_sync_of_the_log() {
+    let disk = disk_with_journal();
+    let mut sim = Simulation::new(&disk, 0);
+    // After the names, three batches fill the first journal file.
+    (0..4).for_each(|_| sim.round().expect("the disk works"));
+    (0..2).for_each(|log| sim.append(log).expect("the disk works"));
+    let (wal, threads, failing) = (sim.logs[0].wal.clone(), sim.threads.clone(), disk.clone());
+    let (report, outcome) = std::sync::mpsc::channel();
+    // The syncs are those of the second journal file, of log 0, and of log 1.
+    disk.meanwhile(Kind::SyncData, move || {
+        failing.clone().meanwhile(Kind::SyncData, move || {
+            failing.fail(Kind::SyncData, Some(ErrorKind::Other));
+            failing.clone().meanwhile(Kind::SyncData, move || {
+                failing.fail(Kind::SyncData, None);
+                // It is too large for the journal.
+                let run = run_of(wal.state().end.0, 1, 0, 0, 70_000);
+                drop(Pending::start(|done| wal.append(run, done).expect("the log has not failed yet")));
+                let synced = threads.drive(Pending::start(|done| wal.sync(wal.state().end, done)));
+                report.send(synced.is_ok()).expect("the test waits");
+            });
+        });
+    });
+    sim.sync(&[1]).expect("the journal works");
+    sim.threads.settle();
+    assert_eq!(outcome.try_recv(), Ok(false));
+}

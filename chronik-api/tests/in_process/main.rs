@@ -25,6 +25,7 @@ mod documentation;
 mod first_batches;
 mod flush;
 mod groups;
+mod idle_partitions;
 mod layers;
 mod many_transactions;
 mod members;

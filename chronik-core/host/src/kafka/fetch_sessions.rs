@@ -1,18 +1,24 @@
 //! Incremental fetch sessions (KIP-227): a consumer sends its list of partitions once and then only changes. Responses
 //! contain only partitions with changes.
 //!
-//! **Limits.** The number of sessions is limited. If all slots are used, a new session replaces one that has been idle
+//! **Limits.** Sessions and their partitions are limited. At a limit, a new session replaces one that has been idle
 //! for [`EVICT_AFTER_MS`], or else a smaller one that is at least that old. Otherwise the consumer is served without a
 //! session, which every client supports.
 //!
 //! **Fairness.** Partitions that returned records move to the end of the session's order, so that all partitions are
 //! served if responses reach their size limit.
 
+mod session;
+
+pub(crate) use session::{Session, View};
+
 use crate::runtime::lock;
 use chronik_core::ids::TopicId;
 use chronik_core::time::Timestamp;
-use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// The minimum age or idle time of a session before it can be replaced. Kafka's
 /// `min.incremental.fetch.session.eviction.ms`.
@@ -79,69 +85,6 @@ pub struct PartitionResult {
     pub must_send: bool,
 }
 
-struct Entry {
-    turn: u64,
-    wanted: FetchPosition,
-    last_sent: Option<(i64, i64)>,
-}
-
-struct Session {
-    epoch: i32,
-    by_topic_id: bool,
-    created: Timestamp,
-    last_used: Timestamp,
-    entries: HashMap<(TopicRef, i32), Entry>,
-    turns: BTreeMap<u64, (TopicRef, i32)>,
-    next_turn: u64,
-}
-
-impl Session {
-    fn new(by_topic_id: bool, now: Timestamp) -> Self {
-        Self {
-            epoch: 1,
-            by_topic_id,
-            created: now,
-            last_used: now,
-            entries: HashMap::new(),
-            turns: BTreeMap::new(),
-            next_turn: 0,
-        }
-    }
-
-    fn turn(&mut self) -> u64 {
-        self.next_turn += 1;
-        self.next_turn
-    }
-
-    fn want(&mut self, target: Target) {
-        let key = (target.topic, target.partition);
-        if let Some(entry) = self.entries.get_mut(&key) {
-            entry.wanted = target.wanted;
-            return;
-        }
-        let turn = self.turn();
-        self.turns.insert(turn, key.clone());
-        self.entries.insert(key, Entry { turn, wanted: target.wanted, last_sent: None });
-    }
-
-    fn forget(&mut self, key: &(TopicRef, i32)) {
-        if let Some(entry) = self.entries.remove(key) {
-            self.turns.remove(&entry.turn);
-        }
-    }
-
-    fn targets(&self) -> Vec<Target> {
-        let in_turn = self.turns.values().filter_map(|key| Some((key, self.entries.get(key)?)));
-        in_turn
-            .map(|((topic, partition), entry)| Target {
-                topic: topic.clone(),
-                partition: *partition,
-                wanted: entry.wanted,
-            })
-            .collect()
-    }
-}
-
 /// A fetch in progress.
 #[derive(Debug)]
 pub struct Fetch {
@@ -152,16 +95,34 @@ pub struct Fetch {
     pub targets: Vec<Target>,
 }
 
+/// Where a request gets its partitions from.
+pub(crate) enum Partitions {
+    Named(Vec<Target>),
+    InSession(InSession),
+}
+
+/// A request's access to its session.
+pub(crate) struct InSession {
+    pub id: i32,
+    pub incremental: bool,
+    pub session: Arc<Mutex<Session>>,
+    /// The epoch that the session has until its next request.
+    pub epoch: i32,
+}
+
 /// All sessions of this broker.
 pub struct FetchSessions {
     slots: usize,
     /// The maximum number of partitions in all sessions together.
     partitions_max: usize,
-    sessions: Mutex<Sessions>,
+    /// Changed only while `sessions` is held.
+    partitions: AtomicUsize,
+    /// Exclusive only to add or remove a session. Taken before the lock of a session.
+    sessions: RwLock<Sessions>,
 }
 
 struct Sessions {
-    by_id: HashMap<i32, Session>,
+    by_id: BTreeMap<i32, Arc<Mutex<Session>>>,
     /// Counts through all positive numbers from a random start, so that a consumer of a previous process does not find
     /// another consumer's session.
     next_id: i32,
@@ -170,56 +131,113 @@ struct Sessions {
 impl FetchSessions {
     pub fn new(slots: usize, partitions_max: usize, seed: u32) -> Arc<Self> {
         let next_id = ((seed & 0x7fff_ffff) as i32).max(1);
-        Arc::new(Self { slots, partitions_max, sessions: Mutex::new(Sessions { by_id: HashMap::new(), next_id }) })
+        let sessions = RwLock::new(Sessions { by_id: BTreeMap::new(), next_id });
+        Arc::new(Self { slots, partitions_max, partitions: AtomicUsize::new(0), sessions })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Sessions> {
-        lock(&self.sessions)
+    fn shared(&self) -> RwLockReadGuard<'_, Sessions> {
+        self.sessions.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn exclusive(&self) -> RwLockWriteGuard<'_, Sessions> {
+        self.sessions.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The number of sessions.
     pub fn len(&self) -> usize {
-        self.lock().by_id.len()
+        self.shared().by_id.len()
     }
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Determines the partitions that a request fetches.
-    pub fn begin(&self, request: SessionRequest, now: Timestamp) -> Result<Fetch, SessionError> {
-        let mut sessions = self.lock();
-        match request.session_epoch {
-            FINAL_EPOCH | INITIAL_EPOCH => {
-                if request.session_id != NO_SESSION {
-                    sessions.by_id.remove(&request.session_id);
-                }
-                let room = sessions.partitions() + request.targets.len() <= self.partitions_max;
-                let create = request.session_epoch == INITIAL_EPOCH && !request.targets.is_empty() && room;
-                let session_id = if create { sessions.create(self.slots, &request, now) } else { NO_SESSION };
-                Ok(Fetch { session_id, incremental: false, targets: request.targets })
-            }
-            epoch => {
-                let room = sessions.partitions() + request.targets.len() <= self.partitions_max;
-                let session = sessions.by_id.get_mut(&request.session_id).ok_or(SessionError::NotFound)?;
-                if !room && !request.targets.is_empty() {
-                    // The consumer sends a full request and is served without a session.
-                    sessions.by_id.remove(&request.session_id);
-                    return Err(SessionError::NotFound);
-                }
-                if session.epoch != epoch {
-                    return Err(SessionError::InvalidEpoch);
-                }
-                if session.by_topic_id != request.by_topic_id {
-                    return Err(SessionError::TopicIds);
-                }
-                session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
-                session.last_used = now;
-                request.forgotten.iter().for_each(|key| session.forget(key));
-                request.targets.into_iter().for_each(|target| session.want(target));
-                Ok(Fetch { session_id: request.session_id, incremental: true, targets: session.targets() })
-            }
+    /// Creates, continues or closes the session of a request.
+    pub(crate) fn open(&self, request: SessionRequest, now: Timestamp) -> Result<Partitions, SessionError> {
+        if !matches!(request.session_epoch, FINAL_EPOCH | INITIAL_EPOCH) {
+            return self.resume(request, now).map(Partitions::InSession);
         }
+        self.close(request.session_id);
+        let is_wanted = request.session_epoch == INITIAL_EPOCH && !request.targets.is_empty();
+        let created = is_wanted.then(|| self.create(&request, now)).flatten();
+        Ok(created.map_or(Partitions::Named(request.targets), Partitions::InSession))
+    }
+
+    fn resume(&self, request: SessionRequest, now: Timestamp) -> Result<InSession, SessionError> {
+        let (id, sessions) = (request.session_id, self.shared());
+        let shared = sessions.by_id.get(&id).ok_or(SessionError::NotFound)?;
+        let mut session = lock(shared);
+        if session.epoch != request.session_epoch {
+            return Err(SessionError::InvalidEpoch);
+        }
+        if session.by_topic_id != request.by_topic_id {
+            return Err(SessionError::TopicIds);
+        }
+        let before = session.partitions();
+        session.epoch = successor(session.epoch);
+        session.last_used = now;
+        request.forgotten.iter().for_each(|key| session.forget(key));
+        request.targets.into_iter().for_each(|target| session.want(target));
+        session.take_changes();
+        if session.partitions() != before {
+            self.partitions.fetch_add(session.partitions().wrapping_sub(before), Ordering::Relaxed);
+        }
+        if session.partitions() > before && !self.has_room_for(0) {
+            drop(session);
+            drop(sessions);
+            // The consumer sends a full request and is served without a session.
+            self.close(id);
+            return Err(SessionError::NotFound);
+        }
+        Ok(InSession { id, incremental: true, session: shared.clone(), epoch: session.epoch })
+    }
+
+    fn has_room_for(&self, partitions: usize) -> bool {
+        self.partitions.load(Ordering::Relaxed) + partitions <= self.partitions_max
+    }
+
+    /// `None` if there is no slot or no room.
+    fn create(&self, request: &SessionRequest, now: Timestamp) -> Option<InSession> {
+        let partitions = request.targets.len();
+        if self.len() >= self.slots || !self.has_room_for(partitions) {
+            let lacking = (self.partitions.load(Ordering::Relaxed) + partitions).saturating_sub(self.partitions_max);
+            let replaced = self.shared().replaceable(lacking..partitions, now)?;
+            self.close(replaced);
+        }
+        let mut session = Session::new(request.by_topic_id, now);
+        request.targets.iter().cloned().for_each(|target| session.want(target));
+        let mut sessions = self.exclusive();
+        if sessions.by_id.len() >= self.slots || !self.has_room_for(partitions) {
+            return None;
+        }
+        let mut id = sessions.next_id;
+        while sessions.by_id.contains_key(&id) {
+            id = successor(id);
+        }
+        sessions.next_id = successor(id);
+        self.partitions.fetch_add(session.partitions(), Ordering::Relaxed);
+        let (epoch, session) = (session.epoch, Arc::new(Mutex::new(session)));
+        sessions.by_id.insert(id, session.clone());
+        Some(InSession { id, incremental: false, session, epoch })
+    }
+
+    fn close(&self, id: i32) {
+        if id != NO_SESSION
+            && let Some(session) = self.exclusive().by_id.remove(&id)
+        {
+            self.partitions.fetch_sub(lock(&session).partitions(), Ordering::Relaxed);
+        }
+    }
+
+    /// Determines the partitions that a request fetches, for a caller that reads all of them.
+    pub fn begin(&self, request: SessionRequest, now: Timestamp) -> Result<Fetch, SessionError> {
+        Ok(match self.open(request, now)? {
+            Partitions::Named(targets) => Fetch { session_id: NO_SESSION, incremental: false, targets },
+            Partitions::InSession(InSession { id, incremental, session, .. }) => {
+                let targets = lock(&session).due().map(|(_, target)| target.clone()).collect();
+                Fetch { session_id: id, incremental, targets }
+            }
+        })
     }
 
     /// Ends a fetch whose response contains no partitions because of a quota. A session that it has created is removed,
@@ -228,75 +246,43 @@ impl FetchSessions {
         if fetch.incremental {
             return fetch.session_id;
         }
-        self.lock().by_id.remove(&fetch.session_id);
+        self.close(fetch.session_id);
         NO_SESSION
     }
 
     /// Stores the result of each partition, and returns which of them the response must contain: all in a full fetch,
     /// otherwise those with changes.
     pub fn finish(&self, fetch: &Fetch, results: impl Iterator<Item = PartitionResult>) -> Vec<bool> {
-        let mut sessions = self.lock();
-        let mut session = sessions.by_id.get_mut(&fetch.session_id);
-        fetch
-            .targets
-            .iter()
-            .zip(results)
-            .map(|(target, results)| {
-                let status = (results.high_watermark, results.log_start);
-                let Some(session) = session.as_deref_mut() else { return true };
-                let key = (target.topic.clone(), target.partition);
-                let turn = session.next_turn + 1;
-                let Some(entry) = session.entries.get_mut(&key) else { return true };
-                let send = results.must_send || !fetch.incremental || entry.last_sent != Some(status);
-                entry.last_sent = Some(status);
-                if results.must_send {
-                    session.turns.remove(&entry.turn);
-                    entry.turn = turn;
-                    session.next_turn = turn;
-                    session.turns.insert(turn, key);
-                }
-                send
-            })
-            .collect()
+        let session = self.shared().by_id.get(&fetch.session_id).cloned();
+        let mut session = session.as_deref().map(lock);
+        let mut has_changed = |target, result: PartitionResult| {
+            let session = session.as_mut()?;
+            let turn = session.turn_of(target)?;
+            let has_changed = session.note_result(turn, result);
+            if result.must_send {
+                session.end_turn(turn);
+            }
+            Some(has_changed || !fetch.incremental)
+        };
+        fetch.targets.iter().zip(results).map(|(target, result)| has_changed(target, result).unwrap_or(true)).collect()
     }
 }
 
 impl Sessions {
-    fn partitions(&self) -> usize {
-        self.by_id.values().map(|session| session.entries.len()).sum()
+    /// The session that a new one may replace. One that is in use must have a size in this range.
+    fn replaceable(&self, sizes: Range<usize>, now: Timestamp) -> Option<i32> {
+        let all = || self.by_id.iter().map(|(id, session)| (*id, lock(session)));
+        let is_old = |time: Timestamp| now.0 - time.0 > EVICT_AFTER_MS;
+        let idle = all().filter(|(_, it)| is_old(it.last_used)).map(|(id, it)| (it.last_used, id));
+        let smaller = all().filter(|(_, it)| sizes.contains(&it.partitions()) && is_old(it.created));
+        let smallest = || smaller.map(|(id, it)| (it.partitions(), id)).min().map(|(_, id)| id);
+        idle.min().map(|(_, id)| id).or_else(smallest)
     }
+}
 
-    /// Creates a session. Returns its id, or zero if there is no slot.
-    fn create(&mut self, slots: usize, request: &SessionRequest, now: Timestamp) -> i32 {
-        if self.by_id.len() >= slots {
-            let silent = |session: &Session| now.0 - session.last_used.0 > EVICT_AFTER_MS;
-            let smaller = |session: &Session| {
-                session.entries.len() < request.targets.len() && now.0 - session.created.0 > EVICT_AFTER_MS
-            };
-            let silent_longest = self.by_id.iter().filter(|(_, s)| silent(s)).min_by_key(|(_, s)| s.last_used);
-            let smallest = || self.by_id.iter().filter(|(_, s)| smaller(s)).min_by_key(|(_, s)| s.entries.len());
-            match silent_longest.or_else(smallest).map(|(id, _)| *id) {
-                Some(evicted) => self.by_id.remove(&evicted),
-                None => return NO_SESSION,
-            };
-        }
-        if slots == 0 {
-            return NO_SESSION;
-        }
-        while self.by_id.contains_key(&self.next_id) {
-            self.advance();
-        }
-        let id = self.next_id;
-        self.advance();
-        let mut session = Session::new(request.by_topic_id, now);
-        request.targets.iter().cloned().for_each(|target| session.want(target));
-        self.by_id.insert(id, session);
-        id
-    }
-
-    fn advance(&mut self) {
-        self.next_id = if self.next_id == i32::MAX { 1 } else { self.next_id + 1 };
-    }
+/// The next id or epoch.
+fn successor(number: i32) -> i32 {
+    number.checked_add(1).unwrap_or(1)
 }
 
 #[cfg(test)]
@@ -387,5 +373,9 @@ mod tests {
         assert_eq!(sessions.begin(request(0, 0, &[0, 1]), now).unwrap().session_id, 0, "two more would be four");
         assert_eq!(sessions.begin(request(a, 1, &[2, 3]), now).unwrap_err(), SessionError::NotFound);
         assert!(sessions.is_empty(), "a session that exceeds the limit is closed");
+        let full = sessions.begin(request(0, 0, &[0, 1, 2]), now).unwrap().session_id;
+        assert!(sessions.begin(request(full, 1, &[0]), now).is_ok(), "a new position needs no room");
+        let later = sessions.begin(request(0, 0, &[0]), Timestamp(EVICT_AFTER_MS + 1)).unwrap();
+        assert_ne!(later.session_id, 0, "an idle session gives up its room");
     }
 }

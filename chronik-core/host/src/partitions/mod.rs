@@ -10,6 +10,7 @@
 //! - [`throttle`]: limits the rate of replicas that catch up.
 //! - `totals`: the budgets and lists of all replicas together. `send_budget`: the memory for records on their way to followers.
 //! - [`timer`]: the timer of a partition's next deadline.
+//! - `watch`: reports changes of replicas to waiting requests and fetch sessions.
 //! - [`compaction`]: compacts logs in the background.
 //! - [`maintenance`]: periodic retention, segment rolling, checkpoints and expiry of producers.
 
@@ -29,6 +30,7 @@ pub mod throttle;
 pub mod timer;
 #[doc(hidden)]
 pub mod totals;
+pub(crate) mod watch;
 
 pub use partition::Partition;
 pub use table::PartitionTable;

@@ -45,6 +45,7 @@ use super::ack_latency::{AckSampler, Sampling};
 use super::throttle::Throttling;
 use super::timer::Timer;
 use super::totals::Totals;
+use super::watch::Watchers;
 use crate::metrics::{Count, TopicMetrics};
 use crate::observer::{Observer, ReplicaObserver};
 use crate::runtime::{Runtime, lock};
@@ -102,9 +103,7 @@ pub struct Partition {
     log: Arc<dyn Wal>,
     driver: Mutex<PartitionDriver<Waiter>>,
     completions: Arc<Completions>,
-    /// Fetch requests to wake at the next change. The list is cleared then, and requests that still wait register
-    /// again.
-    watchers: Mutex<Vec<Arc<Notify>>>,
+    pub(crate) watchers: Watchers,
     /// The log has failed, or the replica was still offline after its log was reopened. Readable without the driver's
     /// lock.
     may_be_offline: AtomicBool,
@@ -182,7 +181,7 @@ impl Partition {
             log,
             driver: Mutex::new(driver),
             completions,
-            watchers: Mutex::new(Vec::new()),
+            watchers: Watchers::default(),
             may_be_offline: AtomicBool::new(false),
             could_not_follow: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
@@ -297,9 +296,13 @@ impl Partition {
     }
 
     fn change_at<R>(self: &Arc<Self>, now: Now, change: impl FnOnce(&mut PartitionDriver<Waiter>, Now) -> R) -> R {
-        let (result, outward, deadline) = {
+        let (result, outward, is_visible, deadline) = {
             let mut driver = lock(&self.driver);
+            let before = driver.status();
             let result = change(&mut driver, now);
+            let after = driver.status();
+            // Consumers do not see that the log grows.
+            let is_visible = after != ReplicaStatus { log_end: before.log_end.max(after.log_end), ..before };
             if self.ack_sampler.is_open()
                 && let Some(leader) = driver.leader()
             {
@@ -309,9 +312,9 @@ impl Partition {
                 self.ack_sampler.update(leader, self.context.node, since);
             }
             self.observe(&driver);
-            (result, self.send(driver.take_host_effects()), driver.deadline())
+            (result, self.send(driver.take_host_effects()), is_visible, driver.deadline())
         };
-        self.run_effects(outward);
+        self.run_effects(outward, is_visible);
         self.set_timer(deadline);
         result
     }
@@ -470,20 +473,12 @@ impl Partition {
     /// Wakes a fetch request at the partition's next change. Register before reading the state, so that no change is
     /// missed.
     pub fn wake_on_change(&self, poll: &Arc<Notify>) {
-        let mut watchers = lock(&self.watchers);
-        if !watchers.iter().any(|known| Arc::ptr_eq(known, poll)) {
-            // Requests that have ended are removed at the next change. Without changes they would accumulate.
-            if watchers.len() == watchers.capacity() {
-                watchers.retain(|known| Arc::strong_count(known) > 1);
-            }
-            watchers.push(poll.clone());
-        }
+        self.watchers.wake_on_change(poll);
     }
 
+    /// Must follow each change of what consumers see: fetch sessions do not read an idle replica again without it.
     pub(crate) fn wake_watchers(&self) {
-        for poll in std::mem::take(&mut *lock(&self.watchers)) {
-            poll.notify_one();
-        }
+        self.watchers.wake();
     }
 
     /// Reads whole batches.

@@ -436,7 +436,7 @@ impl PartitionTable {
         self.all().iter().for_each(|partition| partition.wake_watchers());
     }
 
-    /// Call [`Partition::wake_on_change`] first, so that [`Self::end_fetch_waits`] is not missed.
+    /// Begin to watch the replicas first, so that [`Self::end_fetch_waits`] is not missed.
     pub fn may_fetches_wait(&self) -> bool {
         self.may_fetches_wait.load(Ordering::Acquire)
     }

@@ -98,7 +98,7 @@ impl Partition {
         if placed.found == Found::New {
             self.count_appended(&header);
         }
-        self.run_effects(outward);
+        self.run_effects(outward, false);
         // An engine that writes synchronously reports no completion, which would set the timer.
         self.set_timer(sync_deadline);
         if let Some(ack_sample) = ack_sample {

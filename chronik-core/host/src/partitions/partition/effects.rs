@@ -36,8 +36,8 @@ impl Partition {
         outward
     }
 
-    pub(super) fn run_effects(self: &Arc<Self>, outward: Vec<HostEffect<Waiter>>) {
-        let mut wake = false;
+    /// `wake`: the watchers are woken even if no effect requires it.
+    pub(super) fn run_effects(self: &Arc<Self>, outward: Vec<HostEffect<Waiter>>, mut wake: bool) {
         for effect in outward {
             match effect {
                 // The receiver is dropped if the client has disconnected.

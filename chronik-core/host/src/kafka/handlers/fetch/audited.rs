@@ -2,18 +2,23 @@
 
 use crate::audit::{Kind, Outcome};
 use crate::kafka::audited;
-use crate::kafka::fetch_sessions::{Fetch, TopicRef};
+use crate::kafka::fetch_sessions::{Target, TopicRef};
 use crate::kafka::handler::Call;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeSet;
 
+/// Whether each fetch has an event for each topic of its session, so that idle partitions must be read as well.
+pub(super) fn needs_all_partitions(call: &Call) -> bool {
+    call.broker.audit.wants(Kind::Records, Outcome::of(true))
+}
+
 /// Records one event for each topic, however many of its partitions were read, and however often. `codes` are the results
 /// of the partitions.
-pub(super) fn record(call: &Call, fetch: &Fetch, codes: impl Iterator<Item = ErrorCode>) {
+pub(super) fn record<'a>(call: &Call, codes: impl Iterator<Item = (&'a Target, ErrorCode)>) {
     let log = &*call.broker.audit;
     let mut recorded = BTreeSet::new();
-    for (target, code) in fetch.targets.iter().zip(codes) {
+    for (target, code) in codes {
         let is_allowed = code != ErrorCode::TOPIC_AUTHORIZATION_FAILED;
         if !log.wants(Kind::Records, Outcome::of(is_allowed)) || !recorded.insert(&target.topic) {
             continue;

@@ -1,0 +1,195 @@
+//! Decides which partitions a fetch reads, and when it ends its wait.
+//!
+//! A partition without records for the consumer is idle. It is read again only when its replica or the [`View`] has changed. In a
+//! session, that also holds between requests. So a fetch costs in proportion to the partitions that have something for it.
+//! If a request names a partition twice, only the last entry is watched.
+//!
+//! A consumer that has given up a request may send the next one of its session. The earlier one is then *superseded*: it ends
+//! when it is woken, and leaves the changes and the order of the session to the later one.
+
+use super::{Outcome, Parameters, audited, partition};
+use crate::kafka::fetch_sessions::{Fetch, InSession, PartitionResult, Partitions, Target, View};
+use crate::kafka::handler::Call;
+use crate::partitions::Partition;
+use crate::partitions::watch::{Seen, Watch};
+use crate::runtime::lock;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A fetch without records waits at least this long for a download, whatever it has asked for. Kafka's default.
+const DOWNLOAD_WAIT: Duration = Duration::from_millis(500);
+
+/// The partitions that one request has read or must read.
+pub(super) struct Reads {
+    session: Option<InSession>,
+    watch: Arc<Watch>,
+    /// Ordered by turn.
+    reads: Vec<Read>,
+}
+
+struct Read {
+    turn: u64,
+    target: Target,
+    /// `None` if the partition must be read.
+    outcome: Option<Outcome>,
+    /// The replica, from a read until it is watched.
+    unwatched: Option<(Arc<Partition>, Seen)>,
+}
+
+impl Read {
+    fn new(turn: u64, target: Target) -> Self {
+        Self { turn, target, outcome: None, unwatched: None }
+    }
+
+    fn watch(&mut self, watch: &Arc<Watch>) {
+        if let Some((replica, seen)) = self.unwatched.take() {
+            replica.watchers.watch(watch, self.turn, seen);
+            // It may have been closed between its look-up and the read, and would never change again.
+            if replica.is_closed() {
+                replica.wake_watchers();
+            }
+        }
+    }
+}
+
+impl Reads {
+    /// Reads until there are enough records, a result must be sent immediately, or the deadline has passed.
+    pub async fn collect(call: &Call, partitions: Partitions, parameters: &Parameters) -> Self {
+        let (broker, mut reads) = (&call.broker, Self::new(partitions));
+        let mut view = View {
+            metadata: broker.metadata.image().position(),
+            connection: call.context.connection.number,
+            identity: call.context.identity.clone(),
+            version: call.version(),
+            read_committed: parameters.read_committed,
+            rack: parameters.rack.clone(),
+        };
+        let mut is_new_view = true;
+        loop {
+            let may_wait = reads.select(is_new_view.then_some(&view));
+            reads.read(call, parameters).await;
+            let outcomes = || reads.outcomes().map(|(_, outcome)| outcome);
+            let bytes = outcomes().fold(0, |sum: usize, outcome| sum.saturating_add(outcome.available));
+            let awaits_download = bytes == 0 && outcomes().any(|outcome| outcome.is_downloading);
+            let is_enough = bytes >= parameters.min_bytes && !awaits_download || outcomes().any(Outcome::must_send_now);
+            let deadline =
+                parameters.began + if awaits_download { parameters.wait.max(DOWNLOAD_WAIT) } else { parameters.wait };
+            if is_enough || !may_wait || broker.runtime.monotonic() >= deadline || !broker.partitions.may_fetches_wait()
+            {
+                return reads;
+            }
+            for read in &mut reads.reads {
+                read.watch(&reads.watch);
+                // A waiting fetch must not hold memory.
+                read.outcome.take_if(|outcome| !outcome.is_idle);
+            }
+            // The deadline is checked above.
+            let _ = broker.runtime.timeout_at(deadline, reads.watch.wake.notified()).await;
+            let position = broker.metadata.image().position();
+            is_new_view = std::mem::replace(&mut view.metadata, position) != position;
+        }
+    }
+
+    fn new(partitions: Partitions) -> Self {
+        match partitions {
+            Partitions::Named(targets) => {
+                let reads = (0..).zip(targets).map(|(turn, target)| Read::new(turn, target)).collect();
+                Self { session: None, watch: Arc::default(), reads }
+            }
+            Partitions::InSession(own) => {
+                let watch = lock(&own.session).watch.clone();
+                Self { session: Some(own), watch, reads: Vec::new() }
+            }
+        }
+    }
+
+    /// Finds the partitions that must be read. Returns whether the fetch may wait afterwards.
+    fn select(&mut self, new_view: Option<&View>) -> bool {
+        let reads = &mut self.reads;
+        let Some(own) = &self.session else {
+            // The turns are the places.
+            self.watch.take().into_iter().for_each(|turn| reads[turn as usize].outcome = None);
+            if new_view.is_some() {
+                reads.iter_mut().for_each(|read| read.outcome = None);
+            }
+            return !reads.is_empty();
+        };
+        let mut session = lock(&own.session);
+        let is_latest = session.epoch == own.epoch;
+        let changed = if is_latest {
+            new_view.into_iter().for_each(|view| session.set_view(view));
+            session.take_changes()
+        } else {
+            // This request may have been woken in place of the later one.
+            self.watch.wake.notify_one();
+            Vec::new()
+        };
+        if new_view.is_some() {
+            *reads = session.due().map(|(turn, target)| Read::new(turn, target.clone())).collect();
+        } else if !changed.is_empty() {
+            let known = reads.len();
+            for turn in changed {
+                match reads[..known].binary_search_by_key(&turn, |read| read.turn) {
+                    Ok(place) => reads[place].outcome = None,
+                    Err(_) => reads.extend(session.target(turn).map(|target| Read::new(turn, target.clone()))),
+                }
+            }
+            reads.sort_by_key(|read| read.turn);
+            reads.dedup_by_key(|read| read.turn);
+        }
+        is_latest && session.partitions() > 0
+    }
+
+    /// Reads the partitions without an outcome, in their order, within the limits of the fetch.
+    async fn read(&mut self, call: &Call, parameters: &Parameters) {
+        let mut bytes = 0;
+        for read in &mut self.reads {
+            if read.outcome.is_some() {
+                continue;
+            }
+            let outcome = match partition::find(call, &read.target) {
+                Ok(replica) => {
+                    let (seen, room) = (replica.watchers.seen(), parameters.max_bytes.saturating_sub(bytes));
+                    let outcome = partition::read(call, &replica, &read.target, parameters, room, bytes == 0).await;
+                    read.unwatched = Some((replica, seen));
+                    outcome
+                }
+                Err(code) => Err(code),
+            };
+            bytes += read.outcome.insert(outcome.unwrap_or_else(Outcome::error)).records.len();
+        }
+    }
+
+    pub fn outcomes(&self) -> impl Iterator<Item = (&Target, &Outcome)> {
+        self.reads.iter().filter_map(|read| Some((&read.target, read.outcome.as_ref()?)))
+    }
+
+    /// Ends a fetch whose response has no partitions. Returns its session id.
+    pub fn finish_empty(self, call: &Call) -> i32 {
+        let fetch = |own: InSession| Fetch { session_id: own.id, incremental: own.incremental, targets: Vec::new() };
+        self.session.map_or(0, |own| call.broker.sessions.finish_empty(&fetch(own)))
+    }
+
+    /// Stores the results in the session. Returns its id, and the results that the response must contain.
+    pub fn finish(mut self, call: &Call) -> (i32, impl Iterator<Item = (Target, Outcome)> + use<>) {
+        if let Some(own) = &self.session {
+            let (mut session, reads_all) = (lock(&own.session), audited::needs_all_partitions(call));
+            let is_latest = session.epoch == own.epoch;
+            self.reads.retain_mut(|read| {
+                let Some(outcome) = &read.outcome else { return false };
+                let (Outcome { high_watermark, log_start, is_idle, .. }, must_send) = (outcome, outcome.must_send());
+                let result = PartitionResult { high_watermark: *high_watermark, log_start: *log_start, must_send };
+                let has_changed = session.note_result(read.turn, result);
+                if is_latest && must_send {
+                    session.end_turn(read.turn);
+                } else if is_latest && *is_idle && !reads_all {
+                    read.watch(&self.watch);
+                    session.set_idle(read.turn);
+                }
+                has_changed || !own.incremental
+            });
+        }
+        let results = self.reads.into_iter().filter_map(|read| Some((read.target, read.outcome?)));
+        (self.session.map_or(0, |own| own.id), results)
+    }
+}

@@ -1,7 +1,7 @@
 //! Latency at a fixed rate. Records are sent on schedule, whether or not earlier ones were acknowledged, and are
 //! measured from their planned time: to the acknowledgement, and to a consumer at the end of the log.
 
-use super::{SENDER_NICE, raise_priority};
+use super::{CLIENT_NICE, Timetable, become_sender, joined, raise_priority};
 use crate::BenchError;
 use crate::client::{Producing, consumer, producer};
 use crate::machine::Window;
@@ -17,9 +17,6 @@ use std::time::{Duration, Instant};
 const ANSWERED: Figure = Figure::neither("sent", "1/s");
 const LAG: Figure = Figure::neither("generator late, p99", "µs");
 const CPU: Figure = Figure::lower("broker CPU, per million records", "s");
-
-/// The client's threads have priority over the brokers.
-const CLIENT_NICE: i32 = -10;
 
 /// Time limit for the last records to arrive.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
@@ -43,24 +40,6 @@ pub struct Pacing<'a> {
     /// Whether a consumer also receives the records.
     pub consumed: bool,
     pub pids: &'a [u32],
-}
-
-/// The schedule of the records.
-#[derive(Clone, Copy)]
-struct Timetable {
-    began: Instant,
-    interval: Duration,
-    total: u64,
-}
-
-impl Timetable {
-    fn due(&self, number: u64) -> Instant {
-        self.began + self.interval.mul_f64(number as f64)
-    }
-
-    fn wait_for(&self, number: u64) {
-        std::thread::sleep(self.due(number).saturating_duration_since(Instant::now()));
-    }
 }
 
 fn record(into: &Mutex<Latencies>, took: Duration) {
@@ -121,16 +100,12 @@ impl Pacing<'_> {
     }
 
     fn observe_ahead(&self) -> Result<Observation, BenchError> {
-        let number = |seconds: f64| (seconds * self.per_second).ceil() as u64;
-        let (first, count) = (number(self.warm_up_seconds), number(self.seconds).max(1));
         // The payload begins with the record's number.
         let size = self.size.max(8);
         let consumer = self.consumed.then(|| self.consumer_at_end()).transpose()?;
-        let timetable = Timetable {
-            began: Instant::now() + BEGIN_AFTER,
-            interval: Duration::from_secs_f64(1.0 / self.per_second),
-            total: first + count,
-        };
+        let timetable =
+            Timetable::new(Instant::now() + BEGIN_AFTER, self.per_second, self.warm_up_seconds, self.seconds);
+        let (first, count) = (timetable.first, timetable.total - timetable.first);
         let acknowledged = Arc::<Mutex<Latencies>>::default();
         let (consumed, late) = (Mutex::<Latencies>::default(), Mutex::<Latencies>::default());
         let heard = acknowledged.clone();
@@ -156,9 +131,7 @@ impl Pacing<'_> {
                 window.close()
             });
             let sending = scope.spawn(|| {
-                raise_priority(SENDER_NICE);
-                let exact = std::num::NonZeroU64::new(1);
-                let _ = rustix::thread::set_current_timer_slack(exact);
+                become_sender();
                 let mut payload = vec![b'x'; size];
                 for number in 0..timetable.total {
                     timetable.wait_for(number);
@@ -181,8 +154,8 @@ impl Pacing<'_> {
                     }
                 })
             });
-            sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-            let used = watching.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            joined(sending);
+            let used = joined(watching);
             let flushed = producer.flush(ANSWERS_WITHIN);
             done.store(true, Ordering::Relaxed);
             let _ = polling.join();

@@ -1,7 +1,7 @@
 //! Clients of single records: one at a fixed rate, and one that finds a new leader. They use prepared requests.
 
 use super::SIZE;
-use crate::load::{SENDER_NICE, raise_priority};
+use crate::load::{CLIENT_NICE, Timetable, become_sender, joined, raise_priority};
 use crate::machine::Window;
 use crate::requests::batches::PreparedBatch;
 use crate::requests::connection::{ACKS_ALL, Fetcher, Producer};
@@ -12,15 +12,13 @@ use crate::runner::{Figure, Observation, lag};
 use crate::stats::Latencies;
 use chronik_core::batch::Compression;
 use std::io::{self, Write};
-use std::thread::{ScopedJoinHandle, sleep};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 const SENT: Figure = Figure::neither("sent", "1/s");
 const LAG: Figure = Figure::neither("generator late, p99", "µs");
 const CPU: Figure = Figure::lower("broker CPU, per million records", "s");
 
-/// The threads that read responses have priority over the brokers.
-const CLIENT_NICE: i32 = -10;
 /// Time for the threads to start.
 const BEGIN_AFTER: Duration = Duration::from_millis(20);
 const RETRY_AFTER: Duration = Duration::from_millis(5);
@@ -30,10 +28,6 @@ const WRITABLE_WITHIN: Duration = Duration::from_secs(60);
 fn one_record() -> io::Result<PreparedBatch> {
     // The rest is for the header of the batch.
     PreparedBatch::new(SIZE + 100, Compression::None)
-}
-
-fn joined<T>(thread: ScopedJoinHandle<'_, T>) -> T {
-    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 /// Single records on a schedule, whether or not earlier ones were acknowledged. The topic is empty and has one partition.
@@ -53,34 +47,32 @@ impl Paced<'_> {
         let mut fetcher = Fetcher::open(self.leader, None, self.topic, &work, &batch, 0)?.following();
         let mut producer = Producer::open(self.leader, None, self.topic, &batch, 1, ACKS_ALL)?;
         let (mut socket, request) = producer.sending_half()?;
-        let number = |seconds: f64| (seconds * self.per_second).ceil() as u64;
-        let (first, count) = (number(self.warm_up_seconds), number(self.seconds).max(1));
-        let (total, began) = (first + count, Instant::now() + BEGIN_AFTER);
-        let due = |number: u64| began + Duration::from_secs_f64(number as f64 / self.per_second);
-        let wait_for = |number: u64| sleep(due(number).saturating_duration_since(Instant::now()));
+        let timetable =
+            Timetable::new(Instant::now() + BEGIN_AFTER, self.per_second, self.warm_up_seconds, self.seconds);
+        let Timetable { first, total, .. } = timetable;
+        let count = total - first;
         // `next` returns the number of records that it has completed.
         let timed = |next: &mut dyn FnMut() -> io::Result<u64>| -> io::Result<Latencies> {
             raise_priority(CLIENT_NICE);
             let (mut latencies, mut done) = (Latencies::new(), 0);
             while done < total {
-                if due(done).elapsed() > RESPONSE_WITHIN {
+                if timetable.due(done).elapsed() > RESPONSE_WITHIN {
                     return Err(io::ErrorKind::TimedOut.into());
                 }
                 let end = done + next()?;
-                (done.max(first)..end).for_each(|number| latencies.record(due(number).elapsed()));
+                (done.max(first)..end).for_each(|number| latencies.record(timetable.due(number).elapsed()));
                 done = end;
             }
             Ok(latencies)
         };
         let (late, acknowledged, consumed, used) = std::thread::scope(|scope| {
             let sending = scope.spawn(|| -> io::Result<Latencies> {
-                raise_priority(SENDER_NICE);
-                let _ = rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1));
+                become_sender();
                 let mut late = Latencies::new();
                 for number in 0..total {
-                    wait_for(number);
+                    timetable.wait_for(number);
                     if number >= first {
-                        late.record(due(number).elapsed());
+                        late.record(timetable.due(number).elapsed());
                     }
                     socket.write_all(&request)?;
                 }
@@ -88,9 +80,9 @@ impl Paced<'_> {
             });
             let acknowledging = scope.spawn(|| timed(&mut || producer.response().map(|()| 1)));
             let consuming = scope.spawn(|| timed(&mut || fetcher.proceed().map(|done| done.batches)));
-            wait_for(first);
+            timetable.wait_for(first);
             let window = Window::open(self.pids);
-            wait_for(total);
+            timetable.wait_for(total);
             let used = window.close();
             (joined(sending), joined(acknowledging), joined(consuming), used)
         });

@@ -286,7 +286,7 @@ pub fn legend(names: &[(usize, &str)]) -> String {
     format!("<ul class=\"legend\">{}</ul>", names.iter().map(one).collect::<String>())
 }
 
-fn time(micros: f64) -> String {
+pub fn time(micros: f64) -> String {
     match micros {
         1e6.. => format!("{} s", micros / 1e6),
         1e3.. => format!("{} ms", micros / 1e3),

@@ -81,7 +81,7 @@ pub fn decision_of_sweep(groups: &[CaseGroup], link: Link, sweep: &network::Swee
         ..point.clone()
     };
     let columns = curves.iter().take(1).flat_map(|curve| &curve.points).zip(&values).map(titled).collect();
-    Decision { columns, sweep: Some(Sweep { property, values, curves }), ..Decision::default() }
+    Decision { columns, sweep: Some(Sweep { property, values, curves, is_of_latencies: false }), ..Decision::default() }
 }
 
 /// An algorithm is the same for all transports only if Linux and quinn implement the same specification.

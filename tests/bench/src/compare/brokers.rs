@@ -11,7 +11,7 @@ use clap::Args;
 use std::path::PathBuf;
 
 /// The name of this program's own broker.
-const OWN: &str = "chronik";
+pub const OWN: &str = "chronik";
 
 /// The running brokers, options of the started one, and descriptions.
 #[derive(Args, Clone, Debug)]
@@ -24,13 +24,13 @@ pub struct BrokersArgs {
     about: Vec<About>,
     /// Start no broker; compare only those of --against.
     #[arg(long, requires = "against")]
-    only_against: bool,
+    pub only_against: bool,
     /// The broker to start; by default the `chronik` in the directory of this program.
     #[arg(long, value_name = "FILE", conflicts_with = "only_against")]
-    broker_binary: Option<PathBuf>,
+    pub broker_binary: Option<PathBuf>,
     /// A setting of the started broker, as for `chronik serve --set`; repeatable.
     #[arg(long = "broker-set", value_name = "KEY=VALUE", conflicts_with = "only_against")]
-    broker_set: Vec<String>,
+    pub broker_set: Vec<String>,
     /// Directory for the started broker's data; by default the system's temporary directory.
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "only_against")]
     pub data_dir: Option<PathBuf>,
@@ -61,16 +61,29 @@ impl Brokers {
 
 impl BrokersArgs {
     pub(super) fn running(&self, tls: Option<&Tls>) -> Result<Vec<Peer>, CompareError> {
+        if !self.only_against && self.replicas > 1 {
+            return Err(CompareError::Alone(self.replicas));
+        }
+        self.peers(tls)
+    }
+
+    /// The brokers of `--against`. Checks that they respond.
+    pub fn peers(&self, tls: Option<&Tls>) -> Result<Vec<Peer>, CompareError> {
         let known = |name: &str| self.against.iter().any(|against| against.name == name) || name == OWN;
         if let Some(about) = self.about.iter().find(|about| !known(&about.name)) {
             return Err(CompareError::NobodysAbout(about.name.clone()));
         }
-        if !self.only_against && self.replicas > 1 {
-            return Err(CompareError::Alone(self.replicas));
-        }
         let about = |name: &str| self.about.iter().find(|about| about.name == name).map(|about| about.text.clone());
         let running = self.against.iter();
         running.map(|against| Peer::new(&against.name, &against.bootstrap, about(&against.name), tls)).collect()
+    }
+
+    /// Calls `start` on the processors of the brokers. Afterwards this thread has those of the clients.
+    pub fn placed<T>(&self, start: impl FnOnce() -> T) -> Result<T, CompareError> {
+        match self.broker_processors {
+            Some(count) => Ok(separately(count.into(), start)?),
+            None => Ok(start()),
+        }
     }
 
     /// With further settings of the started broker. Those of the command line override them.
@@ -104,15 +117,8 @@ impl BrokersArgs {
                 .then(|| Local::start(self.broker_binary.as_deref(), self.data_dir.as_deref(), &settings))
                 .transpose()
         };
-        let own = match self.broker_processors {
-            Some(count) => separately(count.into(), start).map_err(CompareError::from)?,
-            None => start(),
-        }?;
-        let of_running = |peer: &Peer| match self.about.iter().find(|about| about.name == peer.name) {
-            Some(about) => format!("{}: as described ({})", peer.name, about.text),
-            None => format!("{}: unknown (--about)", peer.name),
-        };
-        let mut durabilities: Vec<String> = peers.iter().map(of_running).collect();
+        let own = self.placed(start)??;
+        let mut durabilities: Vec<String> = peers.iter().map(Peer::durability).collect();
         if let Some(own) = &own {
             let (_, version) = crate::broker::binary(self.broker_binary.as_deref())?;
             let durability = self.broker_set.iter().rev().find_map(|set| set.strip_prefix("topics.durability="));

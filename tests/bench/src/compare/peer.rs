@@ -74,6 +74,14 @@ impl Peer {
         Self { name, bootstrap, pids: vec![pid], admins, about: Some(about) }
     }
 
+    /// What the report says of the durability of a running broker.
+    pub fn durability(&self) -> String {
+        match &self.about {
+            Some(about) => format!("{}: as described ({about})", self.name),
+            None => format!("{}: unknown (--about)", self.name),
+        }
+    }
+
     /// The description for the report.
     pub fn words(&self) -> String {
         let about = self.about.clone().unwrap_or_else(|| "no description (--about)".to_owned());

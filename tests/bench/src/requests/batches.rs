@@ -21,9 +21,7 @@ pub struct PreparedBatch {
 impl PreparedBatch {
     /// A batch of at most `size_bytes` before its compression.
     pub fn new(size_bytes: usize, codec: Compression) -> io::Result<Self> {
-        // Brokers may refuse timestamps far from their own clock.
-        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-        let mut builder = Builder::new(Timestamp(now.as_millis() as i64));
+        let mut builder = Builder::new(now());
         let mut numbers = Rng(1);
         let mut records = 0;
         loop {
@@ -41,6 +39,12 @@ impl PreparedBatch {
         let bytes = [&batch.header.to_bytes()[..], &batch.records].concat().into();
         Ok(Self { bytes, records })
     }
+}
+
+/// The time for a batch. Brokers may refuse timestamps far from their own clock.
+pub fn now() -> Timestamp {
+    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    Timestamp(now.as_millis() as i64)
 }
 
 /// A value that compresses like the JSON of typical events, to a third or a fourth of its size.

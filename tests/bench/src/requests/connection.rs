@@ -19,9 +19,9 @@ use std::io;
 pub const PRODUCE_VERSION: i16 = 7;
 pub const FETCH_VERSION: i16 = 11;
 /// The default limit of consumers for one partition.
-const PARTITION_BYTES: usize = 1 << 20;
-/// A fetch may wait this long for records; all requested records exist.
-const FETCH_WAIT_MS: i32 = 500;
+pub const PARTITION_BYTES: usize = 1 << 20;
+/// A fetch may wait this long for records. Consumers have the same default.
+pub const FETCH_WAIT_MS: i32 = 500;
 /// An acknowledgement is sent when all in-sync replicas have the records.
 pub const ACKS_ALL: i16 = -1;
 
@@ -32,7 +32,7 @@ pub struct Done {
     pub bytes: u64,
 }
 
-fn check(code: i16, partition: i32) -> io::Result<()> {
+pub fn check(code: i16, partition: i32) -> io::Result<()> {
     match ErrorCode(code) {
         ErrorCode::NONE => Ok(()),
         code => Err(invalid(format!("the broker answered {code} for partition {partition}"))),

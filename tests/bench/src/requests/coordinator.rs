@@ -1,14 +1,18 @@
-//! Finds the coordinators of groups and transactions, and waits until they serve.
+//! Finds the coordinators of groups and transactions, and waits until they serve. Gets the ids of producers.
 
 use super::exchange::Exchange;
 use super::topics::check;
-use chronik_proto_kafka::ErrorCode;
+use chronik_core::ids::ProducerId;
 use chronik_proto_kafka::api::find_coordinator::FindCoordinatorRequest;
+use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
+use chronik_proto_kafka::{ErrorCode, Str};
 use std::io;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 const FIND_VERSION: i16 = 2;
+const INITIALISE_VERSION: i16 = 4;
+const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 /// The types of keys.
 pub const GROUP: i8 = 0;
 pub const TRANSACTION: i8 = 1;
@@ -49,4 +53,21 @@ pub fn find(broker: &mut Exchange, key: &str, key_type: i8) -> io::Result<String
         })
     })?;
     Ok(found)
+}
+
+/// The id and the epoch of a new producer. With a transactional id, the broker must be its coordinator.
+pub fn new_producer(broker: &mut Exchange, transactional_id: Option<Str>) -> io::Result<(ProducerId, i16)> {
+    let request = InitProducerIdRequest {
+        transactional_id,
+        transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
+        ..Default::default()
+    };
+    let mut given = (ProducerId(-1), -1);
+    until_served(|| {
+        broker.ask(INITIALISE_VERSION, &request, |response| {
+            given = (ProducerId(response.producer_id), response.producer_epoch);
+            Ok(response.error_code)
+        })
+    })?;
+    Ok(given)
 }

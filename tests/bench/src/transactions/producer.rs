@@ -10,15 +10,12 @@ use chronik_core::batch::{Batch, sequence_after};
 use chronik_core::ids::ProducerId;
 use chronik_proto_kafka::Str;
 use chronik_proto_kafka::api::end_txn::EndTxnRequest;
-use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use std::io;
 
 /// The first versions with the protocol of KIP-890.
 const PRODUCE_VERSION: i16 = 12;
 const END_VERSION: i16 = 5;
-const INITIALISE_VERSION: i16 = 4;
-const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 
 /// A producer that writes to one partition, in transactions if it has a transactional id.
 pub struct Producer<'a> {
@@ -51,20 +48,8 @@ impl<'a> Producer<'a> {
         if id.is_some() {
             batch.header.attributes = batch.header.attributes.with_transactional();
         }
-        let request = InitProducerIdRequest {
-            transactional_id: id.clone(),
-            transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
-            ..Default::default()
-        };
-        let header = &mut batch.header;
         let asked = coordinator.as_mut().unwrap_or(&mut leader);
-        until_served(|| {
-            asked.ask(INITIALISE_VERSION, &request, |response| {
-                header.producer_id = ProducerId(response.producer_id);
-                header.producer_epoch = response.producer_epoch;
-                Ok(response.error_code)
-            })
-        })?;
+        (batch.header.producer_id, batch.header.producer_epoch) = coordinator::new_producer(asked, id.clone())?;
         Ok(Self { leader, coordinator, id, topic: &topic.name, partition, batch, sequence: 0, in_flight: 0 })
     }
 

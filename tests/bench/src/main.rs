@@ -19,6 +19,7 @@ mod admin;
 mod broker;
 #[cfg(feature = "librdkafka")]
 mod client;
+mod cluster;
 #[cfg(feature = "librdkafka")]
 mod compaction;
 mod compare;
@@ -85,6 +86,8 @@ enum Command {
     /// Measure the time until a broker is ready, its memory and its open files, empty and with many partitions; needs a
     /// local broker.
     Start(Common),
+    /// Measure three nodes with many partitions, producers and consumers: latency over rate, the highest rate, and costs.
+    Cluster(Box<cluster::ClusterArgs>),
     /// Compare the transports between nodes: links, and clusters of three.
     Transports(Box<transports::TransportsArgs>),
     /// Compare two transports in a running cluster, under its own traffic.
@@ -258,6 +261,8 @@ enum BenchError {
     #[error(transparent)]
     Network(#[from] network::NetworkError),
     #[error(transparent)]
+    Cluster(#[from] cluster::ClusterError),
+    #[error(transparent)]
     Compare(#[from] compare::CompareError),
     #[error(transparent)]
     Transports(#[from] transports::TransportsError),
@@ -325,6 +330,7 @@ fn main() -> ExitCode {
         Command::Concurrent(common) => common.measured_by(concurrent::run),
         #[cfg(feature = "librdkafka")]
         Command::Start(common) => common.measured_by(start::run),
+        Command::Cluster(args) => cluster::run(&args),
         Command::Transports(args) => transports::run(&args),
         Command::Live(args) => live::run(&args),
         Command::Storage(args) => storage::run(&args),

@@ -96,7 +96,7 @@ fn is_flat(rates: &[f64]) -> bool {
     let Some(last) = rates.len().checked_sub(ALIKE).map(|from| &rates[from..]) else { return false };
     let highest = last.iter().copied().fold(f64::MIN, f64::max);
     let lowest = last.iter().copied().fold(f64::MAX, f64::min);
-    lowest >= highest * (1.0 - WITHIN)
+    highest.is_finite() && lowest >= highest * (1.0 - WITHIN)
 }
 
 #[cfg(test)]
@@ -107,6 +107,7 @@ mod tests {
     fn three_similar_rates_in_a_row_are_steady() {
         assert!(!is_flat(&[]) && !is_flat(&[1.0, 1.0]));
         assert!(!is_flat(&[100.0, 100.0, 100.0, 120.0]));
+        assert!(!is_flat(&[f64::INFINITY; ALIKE]));
         assert!(is_flat(&[10.0, 100.0, 98.0, 102.0]));
     }
 

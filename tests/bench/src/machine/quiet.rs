@@ -1,7 +1,7 @@
 //! Waits between turns until the previous turn's data is written back and deleted, so that it does not slow down the
 //! next turn.
 
-use super::{number_after, read};
+use super::{Window, number_after, read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,25 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 const KEPT_BYTES_MAX: u64 = 16 << 20;
 /// Time limit for the deletion of files. Brokers that keep deleted topics for minutes are not waited for.
 const DELETED_WITHIN: Duration = Duration::from_secs(5);
+/// A broker without work uses less than this part of a processor.
+const IDLE_SHARE_MAX: f64 = 0.05;
+/// Longer than the second after which the Kafka of `tests/bench/kafka` begins to delete files.
+const IDLE_FOR: Duration = Duration::from_millis(1_500);
+/// Time limit for brokers to become idle. If they stay busy, the report shows it as the time of other processes.
+const IDLE_WITHIN: Duration = Duration::from_secs(60);
+
+/// Waits until these processes use little processor time, up to the time limit. Deleting thousands of partitions takes long.
+pub fn wait_until_idle(pids: &[u32]) {
+    let began = Instant::now();
+    while !pids.is_empty() && began.elapsed() < IDLE_WITHIN && !crate::runner::stop::is_asked() {
+        let window = Window::open(pids);
+        std::thread::sleep(IDLE_FOR);
+        let used = window.close();
+        if used.processes.iter().flatten().all(|spent| spent.cpu_seconds < IDLE_SHARE_MAX * used.seconds) {
+            return;
+        }
+    }
+}
 
 /// Waits until little data remains to be written back. Returns false after the time limit.
 pub fn wait_until_written_back() -> bool {
@@ -56,7 +75,7 @@ impl Room {
 }
 
 /// A log segment that the process has open. All brokers name segments by their first offset.
-fn open_segment(pid: u32) -> Option<PathBuf> {
+pub fn open_segment(pid: u32) -> Option<PathBuf> {
     let files = std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
     files.filter_map(|file| std::fs::read_link(file.path()).ok()).find(|path| is_segment(path))
 }

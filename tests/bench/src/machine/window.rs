@@ -27,6 +27,8 @@ pub struct Used {
     pub machine_busy: f64,
     /// The part used neither by the measured processes nor by this program. It includes the kernel's work for them.
     pub others_busy: f64,
+    /// The part used by this program.
+    pub own_busy: f64,
     /// In the order of the processes; `None` for one that has ended.
     pub processes: Vec<Option<Spent>>,
 }
@@ -66,6 +68,7 @@ impl Window {
             seconds,
             machine_busy: processors.busy_seconds / seconds.max(1e-9),
             others_busy: (processors.busy_seconds - known).max(0.0) / seconds.max(1e-9),
+            own_busy: this / seconds.max(1e-9),
             processes,
         }
     }

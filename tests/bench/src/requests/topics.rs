@@ -24,6 +24,9 @@ const LIST_OFFSETS_VERSION: i16 = 1;
 
 /// The election after a topic's creation takes less than this.
 const SERVED_WITHIN: Duration = Duration::from_secs(30);
+/// Further time for each partition, whose files the brokers create.
+const PARTITION_WITHIN: Duration = Duration::from_millis(50);
+/// The pause between two requests, for each hundred partitions in them.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// The timestamp that stands for the end of the log.
 const LATEST: i64 = -1;
@@ -94,6 +97,22 @@ impl Cluster<'_> {
             .ok_or_else(|| invalid("a partition has no leader"))
     }
 
+    /// Whether all replicas of a topic are in sync.
+    pub fn is_in_sync(&self, topic: &str) -> io::Result<bool> {
+        let metadata = self.metadata(&mut self.connect()?, topic)?;
+        metadata.topics.iter().try_for_each(|topic| check(topic.error_code))?;
+        let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+        Ok(partitions.all(|partition| partition.isr_nodes.len() == partition.replica_nodes.len()))
+    }
+
+    pub fn until_in_sync(&self, topic: &str, partitions: i32) -> io::Result<()> {
+        let began = Instant::now();
+        while !self.is_in_sync(topic)? {
+            wait(began, topic, partitions, "a replica in sync")?;
+        }
+        Ok(())
+    }
+
     fn create_like(&self, name: String, topic: CreatableTopic, partitions: i32) -> io::Result<Topic> {
         let mut exchange = self.connect()?;
         let topic = CreatableTopic { name: name.as_str().into(), ..topic };
@@ -101,18 +120,18 @@ impl Cluster<'_> {
         exchange.ask(CREATE_VERSION, &request, |response| {
             response.topics.iter().try_for_each(|topic| check(topic.error_code))
         })?;
-        let until = Instant::now() + SERVED_WITHIN;
+        let began = Instant::now();
         let leaders = loop {
             let metadata = self.metadata(&mut exchange, &name)?;
             if let Some(leaders) = leaders(&metadata, partitions) {
                 break leaders;
             }
-            wait(until)?;
+            wait(began, &name, partitions, "a leader")?;
         };
         for leader in &leaders {
             let mut exchange = Exchange::open(&leader.address, self.tls)?;
-            while serves(&mut exchange, &name, &leader.partitions).is_err() {
-                wait(until)?;
+            while end_offsets(&mut exchange, &name, &leader.partitions).is_err() {
+                wait(began, &name, partitions, "a leader")?;
             }
         }
         Ok(Topic { name, leaders })
@@ -134,11 +153,16 @@ impl Cluster<'_> {
     }
 }
 
-fn wait(until: Instant) -> io::Result<()> {
-    if Instant::now() > until {
-        return Err(invalid(format!("a new topic had no leaders within {} s", SERVED_WITHIN.as_secs())));
+/// Pauses before the next look at a topic. Fails after the time limit.
+fn wait(began: Instant, topic: &str, partitions: i32, wanted: &str) -> io::Result<()> {
+    let within = SERVED_WITHIN + PARTITION_WITHIN * partitions.unsigned_abs();
+    if began.elapsed() > within {
+        return Err(invalid(format!(
+            "a partition of {topic} lacks {wanted} after {} s: see the logs of the brokers",
+            within.as_secs()
+        )));
     }
-    sleep(LOOK_EVERY);
+    sleep(LOOK_EVERY * partitions.unsigned_abs().div_ceil(100));
     Ok(())
 }
 
@@ -158,14 +182,14 @@ fn leaders(metadata: &MetadataResponse, partitions: i32) -> Option<Vec<Leader>> 
     (found == partitions as usize).then(|| leaders.into_values().collect())
 }
 
-/// Fails unless the leader serves all these partitions.
-fn serves(exchange: &mut Exchange, topic: &str, partitions: &[i32]) -> io::Result<()> {
+/// The end offset of each partition. Fails unless the leader serves all of them.
+pub fn end_offsets(exchange: &mut Exchange, topic: &str, partitions: &[i32]) -> io::Result<BTreeMap<i32, i64>> {
     let partition =
         |&partition_index| ListOffsetsPartition { partition_index, timestamp: LATEST, ..Default::default() };
     let topic = ListOffsetsTopic { name: topic.into(), partitions: partitions.iter().map(partition).collect() };
     let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
     exchange.ask(LIST_OFFSETS_VERSION, &request, |response| {
-        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.try_for_each(|partition| check(partition.error_code))
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.map(|it| check(it.error_code).map(|()| (it.partition_index, it.offset))).collect()
     })
 }

@@ -40,7 +40,7 @@ use work::FRAME_BYTES_MAX;
 const NEAR: i32 = 1;
 const FAR: i32 = 2;
 /// The nodes of a cluster.
-const NODES: [i32; 3] = [1, 2, 3];
+pub const NODES: [i32; 3] = [1, 2, 3];
 /// Warm-up of a link, until windows, buffers and congestion control have reached their size.
 const WARM_UP_SECONDS: f64 = 0.5;
 /// On a link with delay, the warm-up is longer by this many round trips, and a quick turn takes at least twice as many.

@@ -187,6 +187,12 @@ fn invalid_arguments_are_refused_before_the_measurement() {
     refused(&["broker", "--cases", "fetch:1KiB:brotli"], "no codec");
     refused(&["broker", "--durabilities", "fsync", "--broker-set", "topics.durability=replicated"], "leave one out");
     refused(&["broker", "--only-against"], "--against");
+    refused(&["cluster", "--broker-binary", "/nowhere/chronik"], "--broker-binary");
+    refused(&["cluster", "--broker-set", "storage.engine=memory"], "use --engines");
+    refused(&["cluster", "--replicas", "4"], "give at most 3");
+    refused(&["cluster", "--rate-max", "500"], "the fixed rate 1000 is above --rate-max 500");
+    refused(&["cluster", "--rates", "100000", "--seconds", "600"], "fewer --seconds");
+    refused(&["cluster", "--warm-up-max", "5"], "--against");
     if cfg!(feature = "librdkafka") {
         refused(&["compare"], "--against");
         refused(&["compare", "--against", "nobody"], "NAME=HOST:PORT");

@@ -244,6 +244,31 @@ fn bench_transports_measures_every_case_of_a_cluster() {
 
 #[test]
 #[ignore = "run by tests/run"]
+fn bench_cluster_checks_every_record_of_started_and_running_nodes() {
+    let (cluster, home) = (Cluster::start(3, &OVER_TCP), tempfile::tempdir().expect("a directory"));
+    let html = home.path().join("report.html");
+    // The latency is so high that every rate passes, also on a busy machine.
+    let words =
+        "cluster --partitions 14 --rates 100 --rate-max 200 --p99-max 30000 --quick --rounds 1 --seconds 1 --json -";
+    let mut command = bench(&words.split(' ').collect::<Vec<_>>());
+    command.arg(format!("--against=running={}", cluster.bootstrap())).arg("--html").arg(&html);
+    let output = command.output().expect("it runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert_eq!(report["candidates"], serde_json::json!(["running", "chronik"]));
+    for (at, name, records) in [(0, "14 partitions at the limit", 300.0), (1, "14 partitions at 100/s", 150.0)] {
+        assert_eq!(report["cases"][at]["name"], name);
+        for candidate in report["cases"][at]["candidates"].as_array().expect("a list") {
+            let figures = candidate["figures"].as_array().expect("a list");
+            let median = |name: &str| figures.iter().find(|figure| figure["name"] == name)?["median"].as_f64();
+            assert!(median("checked") == Some(records) && median("memory, all brokers") > Some(0.0), "{candidate}");
+        }
+    }
+    assert!(std::fs::read_to_string(html).expect("it was written").contains("<div class=\"curves\">"));
+}
+
+#[test]
+#[ignore = "run by tests/run"]
 fn bench_transports_names_what_the_nodes_use_and_stops_without_remains() {
     stop_bench_transports();
 }

@@ -14,7 +14,7 @@ use crate::comparison::Fact;
 use crate::network::{self, Ends};
 use crate::runner::{Case, CaseGroup, Figure};
 use clap::Args;
-use nodes::Nodes;
+pub use nodes::Nodes;
 use std::path::{Path, PathBuf};
 
 pub const THROUGHPUT: Figure = Figure::higher("throughput", "MB/s");

@@ -1,0 +1,152 @@
+//! The figures of a step, and their places in the report.
+
+use super::ClusterArgs;
+use super::clients::Traffic;
+use super::records::PRODUCERS;
+use crate::ack_stages::Stages;
+use crate::comparison::decision::{Column, Decision};
+use crate::comparison::sweep::{Curve, Sweep};
+use crate::machine::disk::Written;
+use crate::machine::window::{Spent, Used};
+use crate::runner::{Case, CaseGroup, Figure, Observation, lag};
+
+const HIGHEST: Figure = Figure::higher("highest rate", "records/s");
+const RATE: Figure = Figure::neither("acknowledgements", "1/s");
+const CPU: Figure = Figure::lower("CPU, all brokers", "µs/record");
+const SWITCHES: Figure = Figure::lower("context switches, all brokers", "1/record");
+const MEMORY: Figure = Figure::lower("memory, all brokers", "MB");
+const WRITES: Figure = Figure::lower("device writes", "1/record");
+const ALL_WRITES: Figure = Figure::lower("device writes with a final sync", "1/record");
+const ALL_BYTES: Figure = Figure::lower("device bytes with a final sync", "KiB/record");
+const CHECKED: Figure = Figure::neither("checked", "records");
+const LAG: Figure = Figure::neither("generator late, p99", "µs");
+const CLIENT: Figure = Figure::neither("client busy", "CPU s/s");
+const ACKNOWLEDGED: &str = "acknowledged";
+const CONSUMED: &str = "consumed";
+
+/// Late producers do not matter if they cause at most this part of the p99. Near the highest rate all threads are late.
+const LATE_SHARE_MAX: f64 = 0.1;
+
+/// The result of a step.
+pub struct Measured {
+    /// The planned records per second.
+    pub rate: u32,
+    pub traffic: Traffic,
+    /// `None` if the processes were not read at the beginning and at the end of the span.
+    pub used: Option<Used>,
+    pub resident_bytes: Option<u64>,
+    /// In the measured span.
+    pub written: Option<Written>,
+    /// From the first record of the warm-up to the end of a sync after the step.
+    pub written_in_all: Option<Written>,
+    pub stages: Stages,
+    /// Why the cluster has not carried the rate, if so.
+    pub not_carried: Option<String>,
+}
+
+impl Measured {
+    pub fn is_within(&self, p99_ms: u32) -> bool {
+        let p99 = self.traffic.acknowledged.micros(0.99).max(self.traffic.consumed.micros(0.99));
+        self.not_carried.is_none() && p99 <= f64::from(p99_ms) * 1e3
+    }
+
+    /// Divides an amount of the measured span. `None` if no record was acknowledged in it.
+    fn per_record(&self, amount: Option<f64>) -> Option<f64> {
+        Some(amount? / self.used.as_ref()?.seconds / self.traffic.per_second).filter(|each| each.is_finite())
+    }
+
+    fn spent(&self) -> Option<Spent> {
+        self.used.as_ref()?.together()
+    }
+
+    pub fn cpu_micros_per_record(&self) -> Option<f64> {
+        self.per_record(self.spent().map(|spent| spent.cpu_seconds * 1e6))
+    }
+
+    pub fn at_fixed_rate(&self) -> Observation {
+        match &self.not_carried {
+            Some(why) => Observation::missing(why),
+            None => self.observed(RATE, self.traffic.per_second),
+        }
+    }
+
+    /// A short step may stay within the latency while its queues grow. So only what was acknowledged in the span counts.
+    pub fn at_highest_rate(&self) -> Observation {
+        self.observed(HIGHEST, self.traffic.per_second.min(self.rate.into()))
+    }
+
+    fn observed(&self, rate: Figure, per_second: f64) -> Observation {
+        let Traffic { acknowledged, consumed, late, .. } = &self.traffic;
+        let records = self.traffic.records as f64;
+        let shown = Observation::default()
+            .figure(rate, per_second)
+            .figure_if_known(CPU, self.cpu_micros_per_record())
+            .figure_if_known(SWITCHES, self.per_record(self.spent().map(|it| it.context_switches as f64)))
+            .figure_if_known(MEMORY, self.resident_bytes.map(|bytes| bytes as f64 / 1e6))
+            .figure_if_known(WRITES, self.per_record(self.written.map(|it| it.writes as f64)))
+            .figure_if_known(ALL_WRITES, self.written_in_all.map(|it| it.writes as f64 / records))
+            .figure_if_known(ALL_BYTES, self.written_in_all.map(|it| it.bytes as f64 / 1024.0 / records))
+            .figure(CHECKED, records)
+            .figure(LAG, late.micros(0.99));
+        let shown = match &self.used {
+            Some(used) => used.busy(shown.figure(CLIENT, used.own_busy)),
+            None => Observation { missing: Some("the costs were read too late: give more --seconds".into()), ..shown },
+        };
+        let matters = late.micros(0.99) > LATE_SHARE_MAX * acknowledged.micros(0.99);
+        Observation {
+            invalid: lag::judge(late, f64::from(self.rate) / PRODUCERS as f64).filter(|_| matters),
+            latencies: vec![(ACKNOWLEDGED, acknowledged.clone()), (CONSUMED, consumed.clone())],
+            stages: self.stages.clone(),
+            ..shown
+        }
+    }
+}
+
+pub fn counted(partitions: u16) -> String {
+    format!("{partitions} partition{}", if partitions == 1 { "" } else { "s" })
+}
+
+fn at_rate(partitions: u16, rate: u32) -> String {
+    format!("{} at {rate}/s", counted(partitions))
+}
+
+fn at_limit(partitions: u16) -> String {
+    format!("{} at the limit", counted(partitions))
+}
+
+/// The cases of a turn: the highest rate, and then the fixed ones.
+pub fn group(args: &ClusterArgs, partitions: u16) -> CaseGroup {
+    let highest = (!args.no_search).then(|| Case {
+        name: at_limit(partitions),
+        about: format!(
+            "The highest rate with a p99 of at most {} ms, to the acknowledgement and to a consumer.",
+            args.p99_max
+        ),
+    });
+    let fixed = args.rates().into_iter().map(|rate| Case {
+        name: at_rate(partitions, rate),
+        about: format!("{rate} records a second. Latencies count from the planned time of sending."),
+    });
+    CaseGroup { cases: highest.into_iter().chain(fixed).collect() }
+}
+
+/// The first table, and the curves of latency over rate.
+pub fn decision(args: &ClusterArgs) -> Decision {
+    let column =
+        |case: String, figure: &str| Column { title: format!("{case}: {figure}"), case, figure: figure.into() };
+    let latencies = [format!("{ACKNOWLEDGED} p50"), format!("{ACKNOWLEDGED} p99"), format!("{CONSUMED} p99")];
+    let (rates, mut columns, mut curves) = (args.rates(), Vec::new(), Vec::new());
+    for partitions in args.partitions() {
+        columns.extend(match rates.first().filter(|_| args.no_search) {
+            Some(rate) => [&latencies[1], CPU.name, ALL_WRITES.name].map(|it| column(at_rate(partitions, *rate), it)),
+            None => [HIGHEST, CPU, ALL_WRITES].map(|it| column(at_limit(partitions), it.name)),
+        });
+        curves.extend(latencies.iter().map(|figure| Curve {
+            title: format!("{}: {figure}", counted(partitions)),
+            points: rates.iter().map(|rate| column(at_rate(partitions, *rate), figure)).collect(),
+        }));
+    }
+    let values = rates.iter().map(u32::to_string).collect();
+    let sweep = Sweep { property: "records a second".into(), values, curves, is_of_latencies: true };
+    Decision { columns, sweep: Some(sweep), ..Decision::default() }
+}

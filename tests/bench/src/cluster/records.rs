@@ -1,0 +1,191 @@
+//! The records of a topic, and their check.
+//!
+//! A record's number determines its producer, its partition and its value. So producers and consumers share no state.
+
+use crate::stats::Rng;
+use chronik_base::rng::mix;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Instant;
+
+pub const PRODUCERS: u64 = 16;
+pub const VALUE_BYTES: usize = 1024;
+/// A value is the record's number, and then this many random bytes.
+const FILL_BYTES: usize = VALUE_BYTES - size_of::<u64>();
+/// The number of different fills. They overlap, and fit into a processor's cache.
+const FILLS: usize = 1 << 16;
+
+/// What the records of a topic contain, and where they go.
+pub struct Content {
+    partitions: u64,
+    fills: Vec<u8>,
+}
+
+impl Content {
+    pub fn new(partitions: u16) -> Self {
+        Self { partitions: partitions.into(), fills: Rng(1).bytes(FILLS + FILL_BYTES) }
+    }
+
+    /// The first records go to each partition once, and all later ones to random partitions.
+    pub fn partition(&self, number: u64) -> i32 {
+        (if number < self.partitions { number } else { mix(number) % self.partitions }) as i32
+    }
+
+    fn fill(&self, number: u64) -> &[u8] {
+        &self.fills[(mix(number) >> 32) as usize % FILLS..][..FILL_BYTES]
+    }
+
+    pub fn value(&self, number: u64) -> Vec<u8> {
+        [&number.to_be_bytes(), self.fill(number)].concat()
+    }
+
+    /// `None` if no record has this value.
+    pub fn number_of(&self, value: &[u8]) -> Option<u64> {
+        let (number, fill) = value.split_first_chunk()?;
+        Some(u64::from_be_bytes(*number)).filter(|number| fill == self.fill(*number))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    pub partition: i32,
+    pub offset: i64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Acknowledged {
+    pub number: u64,
+    pub place: Place,
+    pub at: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Consumed {
+    /// `None` if the record is damaged.
+    pub number: Option<u64>,
+    pub place: Place,
+    pub at: Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    /// It was acknowledged, and no consumer has read it unchanged.
+    Lost,
+    /// It was read before.
+    Duplicated,
+    /// It follows a later record of its producer, or is not where it was acknowledged.
+    Reordered,
+    /// No producer has sent it so.
+    Changed,
+}
+
+/// For each kind of fault the number of records, and the place of the first one.
+#[derive(Clone, Debug, Default)]
+pub struct Faults(BTreeMap<Fault, (u64, Place)>);
+
+impl Faults {
+    fn add(&mut self, fault: Fault, place: Place) {
+        self.0.entry(fault).or_insert((0, place)).0 += 1;
+    }
+}
+
+impl fmt::Display for Faults {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all = self.0.iter().map(|(fault, (count, Place { partition, offset }))| {
+            let name = format!("{fault:?}").to_lowercase();
+            format!("{count} {name} (first in partition {partition} at offset {offset})")
+        });
+        f.write_str(&all.collect::<Vec<_>>().join(", "))
+    }
+}
+
+/// Compares all records of a step. Numbers below `base` belong to earlier steps, which have passed this check. `consumed` has
+/// the records of each partition in the order of their arrival.
+pub fn check(base: u64, acknowledged: &mut [Acknowledged], consumed: &[Consumed]) -> Result<(), Faults> {
+    acknowledged.sort_unstable_by_key(|record| record.number);
+    let (mut faults, mut is_read) = (Faults::default(), vec![false; acknowledged.len()]);
+    let mut latest: BTreeMap<(i32, u64), u64> = BTreeMap::new();
+    for &Consumed { number, place, .. } in consumed {
+        match number.and_then(|number| acknowledged.binary_search_by_key(&number, |record| record.number).ok()) {
+            None if number.is_some_and(|number| number < base) => faults.add(Fault::Duplicated, place),
+            None => faults.add(Fault::Changed, place),
+            Some(index) if is_read[index] => faults.add(Fault::Duplicated, place),
+            Some(index) => {
+                is_read[index] = true;
+                let sent = acknowledged[index];
+                let before = latest.insert((place.partition, sent.number % PRODUCERS), sent.number);
+                if before > Some(sent.number) || sent.place != place {
+                    faults.add(Fault::Reordered, place);
+                }
+            }
+        }
+    }
+    let unread = acknowledged.iter().zip(is_read).filter(|(_, is_read)| !is_read);
+    unread.for_each(|(record, _)| faults.add(Fault::Lost, record.place));
+    if faults.0.is_empty() { Ok(()) } else { Err(faults) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The faults of a partition that has these numbers from offset 0 on. The step begins with number 10.
+    fn faults(acknowledged: &[u64], consumed: &[u64]) -> String {
+        let (at, place) = (Instant::now(), |offset| Place { partition: 7, offset });
+        let acknowledged =
+            (0..).zip(acknowledged).map(|(offset, &number)| Acknowledged { number, place: place(offset), at });
+        let consumed =
+            (0..).zip(consumed).map(|(offset, &number)| Consumed { number: Some(number), place: place(offset), at });
+        let checked = check(10, &mut acknowledged.collect::<Vec<_>>(), &consumed.collect::<Vec<_>>());
+        checked.err().unwrap_or_default().to_string()
+    }
+
+    #[test]
+    fn records_of_different_producers_may_have_any_order() {
+        assert_eq!(faults(&[11, 10, 10 + PRODUCERS], &[11, 10, 10 + PRODUCERS]), "");
+    }
+
+    #[test]
+    fn lost_records_are_found() {
+        assert_eq!(faults(&[10, 11, 12], &[10]), "2 lost (first in partition 7 at offset 1)");
+    }
+
+    #[test]
+    fn duplicates_of_this_step_and_of_earlier_ones_are_found() {
+        assert_eq!(faults(&[10, 11], &[10, 11, 10, 9]), "2 duplicated (first in partition 7 at offset 2)");
+    }
+
+    #[test]
+    fn records_keep_the_order_of_their_producer_and_their_offsets() {
+        let swapped = [10 + PRODUCERS, 10];
+        assert_eq!(faults(&swapped, &swapped), "1 reordered (first in partition 7 at offset 1)");
+        assert_eq!(faults(&[10, 11], &[11, 10]), "2 reordered (first in partition 7 at offset 0)");
+    }
+
+    #[test]
+    fn damaged_records_and_those_that_nobody_sent_are_changed() {
+        assert_eq!(faults(&[10], &[10, 99]), "1 changed (first in partition 7 at offset 1)");
+        let damaged = Consumed { number: None, place: Place { partition: 0, offset: 0 }, at: Instant::now() };
+        assert!(check(10, &mut [], &[damaged]).is_err_and(|faults| faults.to_string().starts_with("1 changed")));
+    }
+
+    #[test]
+    fn a_change_of_any_byte_is_seen() {
+        let content = Content::new(3);
+        let value = content.value(42);
+        assert_eq!((value.len(), content.number_of(&value)), (VALUE_BYTES, Some(42)));
+        for at in 0..VALUE_BYTES {
+            let mut changed = value.clone();
+            changed[at] ^= 1;
+            assert_eq!((content.number_of(&changed), content.number_of(&value[..at])), (None, None), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn the_first_records_and_each_producer_reach_all_partitions() {
+        let content = Content::new(32);
+        assert!((0..32).map(|number| content.partition(number)).eq(0..32));
+        let of_one = (0..1_000).map(|count| content.partition(count * PRODUCERS));
+        assert_eq!(of_one.collect::<std::collections::BTreeSet<_>>().len(), 32);
+    }
+}

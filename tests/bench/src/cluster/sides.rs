@@ -1,0 +1,196 @@
+//! The sides of the comparison: running clusters, and one for each combination of transport, engine and durability.
+//!
+//! The nodes of a combination exist only during its turn, so they take no processor time from other sides.
+
+use super::ClusterError;
+use crate::compare::brokers::{BrokersArgs, OWN};
+use crate::compare::peer::Peer;
+use crate::comparison::Fact;
+use crate::load::joined;
+use crate::machine::disk::Device;
+use crate::machine::quiet::open_segment;
+use crate::transports::cluster::Nodes;
+use crate::transports::layer::Layer;
+use crate::transports::{NODES, certs};
+use crate::{BenchError, broker, network};
+use clap::Args;
+use std::path::PathBuf;
+
+/// The settings that the options choose.
+const CHOSEN: [(&str, &str); 4] = [
+    ("raft.transport=", "--layers"),
+    ("replication.transport=", "--layers"),
+    ("storage.engine=", "--engines"),
+    ("topics.durability=", "--durabilities"),
+];
+
+#[derive(Args, Clone, Debug)]
+pub struct SidesArgs {
+    /// The transports between the started nodes, named as for `transports`.
+    #[arg(long, value_delimiter = ',', default_value = "tcp", conflicts_with = "only_against")]
+    layers: Vec<Layer>,
+    /// The storage engines of the started nodes: segment, memory, or a plug-in that --broker-set configures.
+    #[arg(long, value_delimiter = ',', default_value = "segment", conflicts_with = "only_against")]
+    engines: Vec<String>,
+    /// The durabilities of the started nodes. The engine memory always has replicated.
+    #[arg(long, value_delimiter = ',', default_value = "fsync", value_parser = ["fsync", "replicated"], conflicts_with = "only_against")]
+    durabilities: Vec<String>,
+}
+
+pub struct Combination {
+    name: String,
+    layer: Layer,
+    engine: String,
+    durability: String,
+}
+
+impl SidesArgs {
+    /// Their names have only what differs between them.
+    fn combinations(&self) -> Vec<Combination> {
+        let (mut all, of_memory) = (Vec::new(), ["replicated".to_owned()]);
+        let counts = [self.layers.len(), self.engines.len(), self.durabilities.len()];
+        for &layer in &self.layers {
+            for engine in &self.engines {
+                for durability in if engine == "memory" { &of_memory[..] } else { &self.durabilities[..] } {
+                    let words = [layer.to_string(), engine.clone(), durability.clone()].into_iter().zip(counts);
+                    let words: Vec<String> = words.filter_map(|(word, count)| (count > 1).then_some(word)).collect();
+                    let name = if words.is_empty() { OWN.to_owned() } else { words.join(" ") };
+                    all.push(Combination { name, layer, engine: engine.clone(), durability: durability.clone() });
+                }
+            }
+        }
+        all
+    }
+}
+
+pub enum Side {
+    Against(Peer),
+    /// With the broker's program.
+    Started(Combination, PathBuf),
+}
+
+impl Side {
+    pub fn name(&self) -> &str {
+        match self {
+            Side::Against(peer) => &peer.name,
+            Side::Started(combination, _) => &combination.name,
+        }
+    }
+}
+
+pub struct Sides<'a> {
+    brokers: &'a BrokersArgs,
+    /// Those of `--against` come first.
+    pub all: Vec<Side>,
+    pub conditions: Vec<Fact>,
+    /// It has the certificates, and is on the device of the started nodes.
+    home: tempfile::TempDir,
+}
+
+impl<'a> Sides<'a> {
+    /// Checks the options, the running clusters and the broker's program.
+    pub fn new(args: &SidesArgs, brokers: &'a BrokersArgs) -> Result<Self, BenchError> {
+        for (key, option) in CHOSEN {
+            if let Some(setting) = brokers.broker_set.iter().find(|setting| setting.starts_with(key)) {
+                return Err(ClusterError::BySetting { setting: setting.clone(), option }.into());
+            }
+        }
+        if !brokers.only_against && brokers.replicas > NODES.len() as i32 {
+            return Err(ClusterError::Replicas(brokers.replicas).into());
+        }
+        let peers = brokers.peers(None)?;
+        let mut conditions: Vec<Fact> = peers.iter().map(|peer| Fact::new(&peer.name, peer.words())).collect();
+        let mut durabilities: Vec<String> = peers.iter().map(Peer::durability).collect();
+        let mut all: Vec<Side> = peers.into_iter().map(Side::Against).collect();
+        if !brokers.only_against {
+            let (binary, version) = broker::binary(brokers.broker_binary.as_deref())?;
+            for combination in args.combinations() {
+                let Combination { name, layer, engine, durability } = &combination;
+                conditions.push(Fact::new(name, format!("{version}, three nodes, {layer}, {engine}, {durability}")));
+                let when = if durability == "fsync" { "synced" } else { "written, not synced" };
+                durabilities.push(format!("{name}: acknowledged when {when}"));
+                all.push(Side::Started(combination, binary.clone()));
+            }
+            let placement = match brokers.broker_processors {
+                Some(count) => format!("share {count} processor(s); the clients have the others"),
+                None => "share the processors with each other and with the clients".to_owned(),
+            };
+            conditions.extend([Fact::new("started nodes", placement), broker::data_in(brokers.data_dir.as_deref())]);
+        }
+        if !brokers.broker_set.is_empty() {
+            conditions.push(Fact::new("broker settings", brokers.broker_set.join(" ")));
+        }
+        conditions.push(Fact::new("durability", durabilities.join("; ")));
+        let home = broker::directory(brokers.data_dir.as_deref())?;
+        certs::make(home.path(), &NODES)?;
+        Ok(Self { brokers, all, conditions, home })
+    }
+
+    /// Calls `work` while a side runs. It has a new thread, because `--broker-processors` binds the thread until it ends.
+    pub fn with<T: Send>(
+        &self,
+        side: &Side,
+        work: impl FnOnce(&Running<'_>) -> Result<T, BenchError> + Send,
+    ) -> Result<T, BenchError> {
+        let turn = || {
+            let running = self.brokers.placed(|| self.start(side))??;
+            let done = work(&running)?;
+            if let (Side::Started(combination, _), Some(nodes)) = (side, &running.nodes) {
+                // Nodes use another transport if theirs fails. Those of older releases report nothing.
+                let (reported, wanted) = (nodes.links(), combination.layer.label());
+                if reported != wanted && !reported.is_empty() {
+                    return Err(ClusterError::OtherLinks { reported, wanted, logs: running.logs() }.into());
+                }
+            }
+            Ok(done)
+        };
+        std::thread::scope(|scope| joined(scope.spawn(turn)))
+    }
+
+    fn start<'s>(&self, side: &'s Side) -> Result<Running<'s>, BenchError> {
+        let name = side.name();
+        Ok(match side {
+            Side::Against(Peer { bootstrap, pids, .. }) => {
+                Running { name, bootstrap: bootstrap.clone(), pids: pids.clone(), nodes: None, device: None }
+            }
+            Side::Started(Combination { layer, engine, durability, .. }, binary) => {
+                let chosen = [format!("storage.engine={engine}"), format!("topics.durability={durability}")];
+                let settings = self.brokers.with_defaults(chosen).broker_set;
+                let (home, parent) = (self.home.path(), self.brokers.data_dir.as_deref());
+                let nodes = Nodes::start(binary, *layer, network::ends(), home, parent, &settings, &NODES)?;
+                let (bootstrap, pids) = (nodes.bootstrap(), nodes.pids());
+                Running { name, bootstrap, pids, nodes: Some(nodes), device: Device::of(home) }
+            }
+        })
+    }
+}
+
+/// A side during its turn.
+pub struct Running<'a> {
+    pub name: &'a str,
+    pub bootstrap: String,
+    /// Empty if the processes are not visible.
+    pub pids: Vec<u32>,
+    /// `None` for a cluster of `--against`.
+    pub nodes: Option<Nodes>,
+    device: Option<Device>,
+}
+
+impl Running<'_> {
+    pub fn admins(&self) -> Vec<String> {
+        self.nodes.as_ref().map(Nodes::admins).unwrap_or_default()
+    }
+
+    /// The device of the data. That of a running cluster is found by an open segment.
+    pub fn device(&self) -> Option<Device> {
+        self.device.or_else(|| self.pids.iter().find_map(|pid| Device::of(&open_segment(*pid)?)))
+    }
+
+    /// The end of an error message.
+    pub fn logs(&self) -> String {
+        match &self.nodes {
+            Some(nodes) => format!("The logs of the nodes end with:{}", nodes.logs()),
+            None => format!("See the logs of the brokers at {}", self.bootstrap),
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Measures steps on a running cluster. Creates the topic for them, and deletes it.
+
+use super::clients::{ANSWER_WITHIN, Clients, Step, StepError};
+use super::figures::Measured;
+use super::records::VALUE_BYTES;
+use super::sides::Running;
+use super::{ClusterArgs, ClusterError};
+use crate::BenchError;
+use crate::ack_stages::Stages;
+use crate::load::{Timetable, number};
+use crate::machine::disk::Device;
+use crate::machine::{Usage, Window, memory, quiet};
+use crate::requests::topics::{Cluster, Topic};
+use std::io;
+use std::time::{Duration, Instant};
+
+/// Time for the threads to start.
+const BEGIN_AFTER: Duration = Duration::from_millis(50);
+/// A step begins with a warm-up of half its span, and at most this.
+const WARM_UP_SECONDS_MAX: f64 = 1.0;
+/// Costs do not count if they are read later than this part of the span. That happens on a busy machine.
+const READ_LATE_SHARE_MAX: f64 = 0.25;
+/// The rate of the first record of each partition.
+const FIRST_PER_SECOND: f64 = 1_000.0;
+/// A topic is replaced before it has more records. This limits the disk space, and fits the default of the engine `memory`.
+const TOPIC_RECORDS_MAX: u64 = 800_000;
+
+pub struct Workload<'a> {
+    args: &'a ClusterArgs,
+    running: &'a Running<'a>,
+    partitions: u16,
+    topic: Option<Topic>,
+    /// `None` before the first step, and after one that has failed.
+    clients: Option<Clients>,
+}
+
+impl<'a> Workload<'a> {
+    /// Calls `work`. The topic is deleted after a failure too. The first failure is reported.
+    pub fn during<T>(
+        args: &'a ClusterArgs,
+        running: &'a Running<'a>,
+        partitions: u16,
+        work: impl FnOnce(&mut Self) -> Result<T, BenchError>,
+    ) -> Result<T, BenchError> {
+        let mut workload = Self { args, running, partitions, topic: None, clients: None };
+        let done = work(&mut workload);
+        // Started nodes are deleted with their data.
+        let deleted = if running.nodes.is_some() { Ok(()) } else { workload.delete() };
+        done.and_then(|done| deleted.map(|()| done).map_err(|why| workload.failed(why.into())))
+    }
+
+    fn cluster(&self) -> Cluster<'a> {
+        Cluster { bootstrap: &self.running.bootstrap, tls: None }
+    }
+
+    fn failed(&self, why: StepError) -> BenchError {
+        let (side, logs) = (self.running.name.to_owned(), self.running.logs());
+        ClusterError::Step { side, partitions: self.partitions, why, logs }.into()
+    }
+
+    fn delete(&mut self) -> io::Result<()> {
+        let closed = self.clients.take().map_or(Ok(()), Clients::close);
+        if let Some(topic) = self.topic.take() {
+            self.cluster().delete(topic)?;
+            quiet::wait_until_idle(&self.running.pids);
+        }
+        closed
+    }
+
+    /// The clients of a topic that has room for these records, and whose replicas are in sync.
+    fn prepared(&mut self, records: u64) -> Result<Clients, StepError> {
+        let clients = match self.clients.take_if(|clients| clients.planned + records <= TOPIC_RECORDS_MAX) {
+            Some(clients) => clients,
+            None => self.create()?,
+        };
+        self.cluster().until_in_sync(&clients.topic, self.partitions.into())?;
+        Ok(clients)
+    }
+
+    /// Replaces the topic. No measured record is the first of its partition, which waits for new files and for followers.
+    fn create(&mut self) -> Result<Clients, StepError> {
+        self.delete()?;
+        let (cluster, name) = (self.cluster(), format!("bench-cluster-{}-{}", std::process::id(), number()));
+        // The topic may also exist after a failure.
+        self.topic = Some(Topic { name: name.clone(), leaders: Vec::new() });
+        let topic = cluster.create(name, self.partitions.into(), self.args.brokers.replicas)?;
+        let mut clients = Clients::open(cluster, &topic, self.partitions)?;
+        let total = self.partitions.into();
+        let once = Timetable { began: Instant::now(), per_second: FIRST_PER_SECOND, first: 0, total };
+        clients.step(once, ANSWER_WITHIN, |_| ())?;
+        Ok(clients)
+    }
+
+    /// Makes a step with a measured span of these seconds.
+    pub fn measure(&mut self, rate: u32, seconds: f64) -> Result<Measured, BenchError> {
+        let timetable = Timetable::new(Instant::now(), rate.into(), (seconds / 2.0).min(WARM_UP_SECONDS_MAX), seconds);
+        let mut clients = self.prepared(timetable.total).map_err(|why| self.failed(why))?;
+        quiet::wait_until_written_back();
+        memory::use_once(timetable.total * VALUE_BYTES as u64 * self.args.brokers.replicas as u64)?;
+        let measured = self.watched(&mut clients, rate, timetable).map_err(|why| self.failed(why))?;
+        self.clients = Some(clients);
+        Ok(measured)
+    }
+
+    fn watched(&self, clients: &mut Clients, rate: u32, timetable: Timetable) -> Result<Measured, StepError> {
+        let (pids, device, patience) = (&self.running.pids, self.running.device(), self.args.patience());
+        let watch = |step: &Step<'_>| {
+            let span = step.span();
+            let is_near = |time: Instant| time.elapsed() < (span.end - span.start).mul_f64(READ_LATE_SHARE_MAX);
+            step.wait_until(span.start);
+            let window = Some(Window::open(pids)).filter(|_| is_near(span.start));
+            let ((), written) = Device::during(device, || step.wait_until(span.end));
+            let used = window.map(Window::close).filter(|_| is_near(span.end));
+            (used, written, pids.iter().map(|pid| Some(Usage::of(*pid)?.resident_bytes)).sum::<Option<u64>>())
+        };
+        let step = || clients.step(Timetable { began: Instant::now() + BEGIN_AFTER, ..timetable }, patience, watch);
+        let ((done, is_synced), in_all) =
+            Device::during(device, || (Stages::during(&self.running.admins(), step), quiet::wait_until_written_back()));
+        let ((traffic, (used, written, resident_bytes)), stages) = done?;
+        let not_carried = if traffic.is_abandoned {
+            Some(format!("at {rate} records a second, an acknowledgement took more than {patience:?}"))
+        } else if !self.cluster().is_in_sync(&clients.topic)? {
+            Some(format!("at {rate} records a second, a follower was not in sync"))
+        } else {
+            None
+        };
+        let (resident_bytes, written_in_all) =
+            (resident_bytes.filter(|_| !pids.is_empty()), in_all.filter(|_| is_synced));
+        Ok(Measured { rate, traffic, used, resident_bytes, written, written_in_all, stages, not_carried })
+    }
+}

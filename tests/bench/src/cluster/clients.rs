@@ -125,6 +125,7 @@ impl Step<'_> {
 }
 
 /// What the clients have seen in a step.
+#[derive(Default)]
 pub struct Traffic {
     /// Including those of the warm-up.
     pub records: u64,

@@ -28,6 +28,7 @@ const CONSUMED: &str = "consumed";
 const LATE_SHARE_MAX: f64 = 0.1;
 
 /// The result of a step.
+#[derive(Default)]
 pub struct Measured {
     /// The planned records per second.
     pub rate: u32,

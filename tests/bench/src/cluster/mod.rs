@@ -232,6 +232,8 @@ impl ClusterArgs {
         if best.rate == self.ceiling() {
             shown.facts.push(("search", format!("ended at its limit of {} records a second", best.rate)));
         }
+        let above = steps.iter().filter(|step| step.rate > best.rate).min_by_key(|step| step.rate);
+        shown.facts.extend(above.and_then(|step| Some(("search", step.not_carried.clone()?))));
         Ok(shown)
     }
 }

@@ -1,5 +1,5 @@
 //! An idempotent producer with the Java client's limits for batches and requests. It has one thread, and a connection to each
-//! leader. It repeats no request: an error ends the turn.
+//! leader. It repeats no request: an error ends the step.
 
 use super::clients::{ANSWER_WITHIN, Step};
 use super::records::{Acknowledged, PRODUCERS, Place};

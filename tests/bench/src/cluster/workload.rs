@@ -10,6 +10,7 @@ use crate::ack_stages::Stages;
 use crate::load::{Timetable, number};
 use crate::machine::disk::Device;
 use crate::machine::{Usage, Window, memory, quiet};
+use crate::requests::exchange::UNAVAILABLE;
 use crate::requests::topics::{Cluster, Topic};
 use std::io;
 use std::time::{Duration, Instant};
@@ -97,9 +98,21 @@ impl<'a> Workload<'a> {
         let mut clients = self.prepared(timetable.total).map_err(|why| self.failed(why))?;
         quiet::wait_until_written_back();
         memory::use_once(timetable.total * VALUE_BYTES as u64 * self.args.brokers.replicas as u64)?;
-        let measured = self.watched(&mut clients, rate, timetable).map_err(|why| self.failed(why))?;
-        self.clients = Some(clients);
-        Ok(measured)
+        match self.watched(&mut clients, rate, timetable) {
+            Ok(measured) => {
+                self.clients = Some(clients);
+                Ok(measured)
+            }
+            // An overloaded node may lose its partitions. The next step gets a new topic, when that node is back.
+            Err(StepError::Request(why)) if why.kind() == UNAVAILABLE => {
+                let why = format!("at {rate} records a second, {why}; the records of that step were not checked");
+                eprintln!("{}: {why}", self.running.name);
+                let recovered = self.cluster().until_in_sync(&clients.topic, self.partitions.into());
+                recovered.and_then(|()| clients.close()).map_err(|why| self.failed(why.into()))?;
+                Ok(Measured { rate, not_carried: Some(why), ..Measured::default() })
+            }
+            Err(why) => Err(self.failed(why)),
+        }
     }
 
     fn watched(&self, clients: &mut Clients, rate: u32, timetable: Timetable) -> Result<Measured, StepError> {

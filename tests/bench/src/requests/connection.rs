@@ -4,7 +4,7 @@
 //! the same length have the same number of batches, and only their lengths are read.
 
 use super::batches::PreparedBatch;
-use super::exchange::{Exchange, RESPONSE_WITHIN, frame, invalid};
+use super::exchange::{Exchange, RESPONSE_WITHIN, frame, invalid, refusal};
 use super::tls::Tls;
 use super::topics::Leader;
 use super::work::Work;
@@ -35,7 +35,7 @@ pub struct Done {
 pub fn check(code: i16, partition: i32) -> io::Result<()> {
     match ErrorCode(code) {
         ErrorCode::NONE => Ok(()),
-        code => Err(invalid(format!("the broker answered {code} for partition {partition}"))),
+        code => Err(refusal(code, format!("the broker answered {code} for partition {partition}"))),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::tls::{Tls, TlsStream};
 use bytes::Bytes;
-use chronik_proto_kafka::{Request, decode_response, encode_request};
+use chronik_proto_kafka::{ErrorCode, Request, decode_response, encode_request};
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -15,6 +15,21 @@ const CLIENT_ID: &str = "chronik-bench";
 
 pub fn invalid(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
+/// The kind of errors that say that a partition has lost its leader or its followers.
+pub const UNAVAILABLE: io::ErrorKind = io::ErrorKind::ResourceBusy;
+
+/// The error for a broker's error code.
+pub fn refusal(code: ErrorCode, why: String) -> io::Error {
+    match code {
+        ErrorCode::NOT_LEADER_OR_FOLLOWER
+        | ErrorCode::LEADER_NOT_AVAILABLE
+        | ErrorCode::NOT_ENOUGH_REPLICAS
+        | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND
+        | ErrorCode::REQUEST_TIMED_OUT => io::Error::new(UNAVAILABLE, why),
+        _ => invalid(why),
+    }
 }
 
 /// A request with its length, as it is sent.

@@ -1,6 +1,6 @@
 //! Topics for turns, created through plain requests, so that an encrypted listener is enough.
 
-use super::exchange::{Exchange, invalid};
+use super::exchange::{Exchange, invalid, refusal};
 use super::tls::Tls;
 use crate::load::NO_UNDO;
 use chronik_proto_kafka::ErrorCode;
@@ -34,7 +34,7 @@ const LATEST: i64 = -1;
 pub fn check(code: i16) -> io::Result<()> {
     match ErrorCode(code) {
         ErrorCode::NONE => Ok(()),
-        code => Err(invalid(format!("the broker answered {code}"))),
+        code => Err(refusal(code, format!("the broker answered {code}"))),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Client quotas over the network: who is slowed down, and who is not.
 
 use crate::broker::{Client, NAMED_FETCH, NAMED_PRODUCE, Running, batch, fetch_from, produce_to, sealed, start};
+use crate::producer::{ID, Producer, Protocol, all_ended};
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{ErrorCode, Request, decode_response, encode_request};
 use std::net::SocketAddr;
@@ -298,5 +299,25 @@ async fn a_listener_has_a_limit_of_its_own() {
     }
     assert!(is_served("127.0.0.1:0", operators).await);
     drop(held);
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn a_commit_that_waited_for_a_pause_does_not_end_the_next_transaction() {
+    let broker = start_with_topic().await;
+    limit_greedy(&broker, "producer_byte_rate", 1_000.0).await;
+    let (mut producer, mut paused) = (Producer::new(&broker, Protocol::V1).await, Named::to(&broker, "greedy").await);
+    let (transactional_id, producer_id, producer_epoch) = (ID.into(), producer.id, producer.epoch);
+    let commit = end_txn::EndTxnRequest { transactional_id, producer_id, producer_epoch, committed: true };
+    producer.write("t", &["committed"]).await;
+    paused.produce(13_000).await;
+    paused.send(4, &commit).await;
+    // The client gives up, and continues on another connection.
+    assert_eq!(producer.end(true).await, ErrorCode::NONE);
+    producer.write("t", &["aborted"]).await;
+    let late = paused.receive::<end_txn::EndTxnRequest>(4).await;
+    assert_eq!(ErrorCode(late.error_code), ErrorCode::CONCURRENT_TRANSACTIONS);
+    assert_eq!(paused.ask(4, &end_txn::EndTxnRequest { committed: false, ..commit }).await.error_code, 0);
+    assert_eq!(all_ended(&mut producer.client, "t", 5).await, [3]);
     broker.stop().await;
 }

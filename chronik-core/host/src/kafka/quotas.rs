@@ -71,6 +71,7 @@ pub struct ConnectionQuotas {
     limits: Mutex<Option<Arc<ClientLimits>>>,
     /// In nanoseconds of the monotonic clock. Zero if there was no pause yet.
     paused_until: AtomicU64,
+    had_long_pause: AtomicBool,
 }
 
 impl std::fmt::Debug for ConnectionQuotas {
@@ -91,6 +92,15 @@ impl ConnectionQuotas {
     fn pause(&self, now: Monotonic, pause: Duration) {
         let until = u64::try_from((now + pause).0.as_nanos()).unwrap_or(u64::MAX);
         self.paused_until.fetch_max(until, Ordering::Relaxed);
+        if pause > REQUEST_PAUSE_MAX {
+            self.had_long_pause.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether there was a pause since the last call in which the client may have given up a request. Pauses for processing
+    /// time are too short to count, so a request that is repeated because of this does not cause another one.
+    pub(crate) fn take_long_pause(&self) -> bool {
+        self.had_long_pause.swap(false, Ordering::Relaxed)
     }
 }
 

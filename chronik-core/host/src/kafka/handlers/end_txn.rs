@@ -34,6 +34,11 @@ impl Handler for EndTxnRequest {
 async fn end(call: &Call, request: &EndTxnRequest) -> Result<Identity, ErrorCode> {
     let id = &request.transactional_id;
     check_id(call, id)?;
+    if call.version() < V2_SINCE && call.context.connection.quotas.take_long_pause() {
+        // The client may have repeated the request on another connection, and this copy would end its next transaction.
+        // A client that still waits sends it again.
+        return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
+    }
     if request.committed {
         call.broker.commit_hold.pass(&call.broker.runtime).await;
     }

@@ -222,6 +222,8 @@ pub const PARTS: &[Part] = &[
     // These measure times.
     Part { load: Alone, needs: &["namespaces"], clients: &["prometheus"], ..real("transport-limits", Full, 1, Tests(e2e!["transport_limits::"])) },
     Part { load: Alone, ..real("failover", Full, 1, Tests(e2e!["failover::"])) },
+    // It takes all processor time. Beside other clusters, nodes would wait for a processor until they are fenced.
+    Part { load: Alone, clients: &[], ..real("full-load", Full, 1, Tests(e2e!["full_load::"])) },
     // Beside other tests, healthy nodes could be fenced, and the work would not be steady.
     Part { load: Alone, limit: Duration::from_mins(30), ..real("large", Full, 1, Tests(e2e!["large::"])) },
     Part { load: Alone, limit: Duration::from_mins(45), clients: &[], ..real("aging", Named, 1, Tests(e2e!["aging::"])) },

@@ -23,6 +23,7 @@ mod compaction;
 mod connect;
 mod failover;
 mod full_disk;
+mod full_load;
 mod grpc;
 mod handing_over;
 mod image;

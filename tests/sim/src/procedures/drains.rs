@@ -4,7 +4,7 @@
 use super::LOOK_EVERY;
 use crate::rt::SIMULATION;
 use crate::simulation::Simulation;
-use chronik_core::ids::NodeId;
+use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::moves::DRAIN;
 use chronik_core::metadata::{Image, Partition};
 use std::cell::RefCell;
@@ -101,13 +101,26 @@ impl Simulation {
     }
 
     /// Whether a partition of the node has no leader, and its topic allows that a single node has committed records. All
-    /// other partitions must do without a dead node.
+    /// other partitions must do without a dead node, except for [`Self::has_last_log`].
     fn may_depend_on(&self, image: &Image, node: NodeId) -> bool {
         image.topics().any(|topic| {
             // An operator may have changed the topic since.
             let allows = self.scenario.administers || self.scenario.unsynced || topic.config.min_insync_replicas == 1;
             let mut waiting = topic.partitions.iter().filter(|it| it.leader.is_none() && it.replicas.contains(&node));
             waiting.any(|partition| allows || partition.replicas.len() == partition.adding.len() + 1)
+        })
+    }
+
+    /// Whether the node is the only eligible replica of a partition, because the other in-sync replica had no log at its start.
+    /// The controller cannot know that this log was never created, so two replicas count as lost.
+    fn has_last_log(&self, image: &Image, node: NodeId) -> bool {
+        let missing = &self.rules.borrow().missing_logs;
+        missing.iter().any(|&(other, LogId { topic, partition })| {
+            image.partition(topic, partition).is_some_and(|it| {
+                // A former in-sync replica that still has a log would be in one of these lists.
+                let is_last = it.leader.is_none() && it.elr == [node] && it.last_known_elr.is_empty();
+                is_last && other != node && it.replicas.contains(&other)
+            })
         })
     }
 
@@ -123,7 +136,9 @@ impl Simulation {
                 self.note("empty node stopped", node);
                 self.take_out(node, false);
             }
-        } else if self.present().into_iter().all(|other| image.is_active(other)) && self.may_depend_on(image, node) {
+        } else if self.present().into_iter().all(|other| image.is_active(other))
+            && (self.may_depend_on(image, node) || self.has_last_log(image, node))
+        {
             self.note("dead node started for records that only it has", node);
             self.bring_in(node);
         }

@@ -665,7 +665,7 @@ pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, 
     }
     simulation.heal();
     let mut deadline = simulation.sim.elapsed() + CONVERGE_WITHIN;
-    let mut read_most = 0;
+    let (mut read_most, mut finished_most) = (0, 0);
     loop {
         let next = simulation.sim.elapsed() + Duration::from_millis(500);
         if !simulation.run_until(next) {
@@ -676,6 +676,10 @@ pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, 
         let read: i64 = simulation.rules.borrow().cluster.committed_offsets.values().map(|offset| offset.0).sum();
         if read > read_most && simulation.group_lacks().as_ref() == Some(&wrong) {
             (read_most, deadline) = (read, deadline.max(next + COMMITS_WITHIN));
+        }
+        let finished = simulation.finished_by_workers();
+        if finished > finished_most && simulation.workers_lack().as_ref() == Some(&wrong) {
+            (finished_most, deadline) = (finished, deadline.max(next + COMMITS_WITHIN));
         }
         if next >= deadline {
             let violation = Violation { rule: "the cluster recovers in time", what: wrong };

@@ -184,6 +184,11 @@ impl Simulation {
         topics.flat_map(logs_of).filter(|log| !self.may_have_lost(*log)).collect()
     }
 
+    /// The sum of the share group's start offsets.
+    pub(crate) fn finished_by_workers(&self) -> i64 {
+        self.image().iter().flat_map(|image| self.to_be_finished(image)).filter_map(|log| self.stored_start(log)).sum()
+    }
+
     /// What the share group has not finished, as text.
     pub fn workers_lack(&self) -> Option<String> {
         let (read, image, rules) = (self.letters_read.get()?, self.image()?, self.rules.borrow());

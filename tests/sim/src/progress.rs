@@ -25,9 +25,6 @@ const RULE: &str = "a partition with enough connected healthy replicas accepts w
 /// Time limit for a write. An election, a session, the removal of a follower that lags, and the time until a mended link
 /// counts again may follow each other.
 const ACCEPTS_WITHIN: Duration = Duration::from_secs(30);
-/// Time limit after a follower has last copied committed records. Segments of 1 KiB take a round trip each, so a catch-up can
-/// exceed any fixed limit.
-const AFTER_CATCH_UP: Duration = Duration::from_secs(5);
 /// Writes that take longer are counted, to show how far they are from the limit.
 const LATE: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -92,26 +89,14 @@ impl Simulation {
         }
     }
 
-    /// The committed records that the running replicas lack together.
-    fn lacking_records(&self, log: LogId) -> i64 {
-        let status = |node: &Rc<Node>| Some(node.broker()?.partitions.get(log.topic, log.partition)?.stored_status());
-        let all: Vec<_> = self.running().iter().filter_map(status).collect();
-        let committed = all.iter().map(|it| it.high_watermark.0).max().unwrap_or(0);
-        all.iter().map(|it| (committed - it.log_end.0).max(0)).sum()
-    }
-
     /// Writes with acks=all until that succeeds, or the partition may refuse it.
     async fn write_during_faults(self: &Rc<Self>, log: LogId) -> Result<(), Violation> {
         let (client, began) = (Client::new(self.clone()), self.sim.elapsed());
-        let (mut attempts, mut limit, mut lacked) = (0, ACCEPTS_WITHIN, i64::MAX);
+        let mut attempts = 0;
         while self.must_accept_writes(log) {
             let partition = self.image().and_then(|image| image.partition(log.topic, log.partition).cloned());
             let waited = self.sim.elapsed() - began;
-            let lacking = self.lacking_records(log);
-            if lacking < lacked {
-                (lacked, limit) = (lacking, limit.max(waited + AFTER_CATCH_UP));
-            }
-            if waited > limit {
+            if waited > ACCEPTS_WITHIN {
                 let what = format!("{log} accepts none for {waited:?}, and is {partition:?}; {}", self.stands(log));
                 return violation(RULE, what);
             }

@@ -31,6 +31,7 @@ pub mod own_engine;
 pub mod procedures;
 mod progress;
 pub mod rebuilt_groups;
+mod recovery;
 pub mod reduction;
 pub mod replaced_nodes;
 pub mod rt;

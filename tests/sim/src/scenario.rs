@@ -19,6 +19,10 @@ use chronik_host::partitions::compaction::Timing;
 use chronik_storage_segment::{SegmentOptions, SyncPolicy};
 use std::time::Duration;
 
+/// Runs with a smaller budget send no files. The budget is the size of a file's parts, and a simulated lane carries about 3,000
+/// messages a second. With smaller parts, followers copy more slowly than producers write, so no time limit holds.
+const FILE_PART_BYTES_MIN: i64 = 512;
+
 /// A kind of fault. The list of a scenario may contain a kind several times, which makes it more frequent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
@@ -329,6 +333,9 @@ impl Scenario {
         // With the first value, followers receive only batches; with the last, they also receive the larger segments as files.
         scenario.node.engine.transfer_from_bytes = rng.pick(&[u64::MAX, 1, 1, 1_000]).copied().unwrap_or(1);
         scenario.node.engine.transfer_runs_below_bytes = u64::MAX;
+        if scenario.node.tiny_bytes.is_some_and(|bytes| bytes < FILE_PART_BYTES_MIN) {
+            scenario.node.engine.transfer_from_bytes = u64::MAX;
+        }
         scenario.procedures = Procedures::of(&mut rng);
         scenario.accidents = Accidents::of(&mut rng.clone().fork().fork().fork());
         scenario.node.has_registry = rng.fork().fork().fork().fork().once_in(3);
@@ -398,7 +405,7 @@ impl Scenario {
     pub fn describe(&self) -> String {
         let faults: Vec<_> = self.faults.iter().map(|fault| fault.name()).collect();
         format!(
-            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}",
+            "{} nodes, {:?} of: {}; a fault every {:?} on average; {} producers with {} in flight{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}{}",
             self.nodes,
             self.span,
             if faults.is_empty() { "no faults".into() } else { faults.join(", ") },
@@ -425,6 +432,7 @@ impl Scenario {
             if self.replaces_sessions { "; sessions are replaced" } else { "" },
             if self.node.moves { "; topics move between storage engines" } else { "" },
             if self.node.tiers.is_on { "; tiered storage" } else { "" },
+            self.node.tiny_bytes.map(|bytes| format!("; a catch-up budget of {bytes} B")).unwrap_or_default(),
             self.procedures.describe() + self.accidents.describe(),
         )
     }

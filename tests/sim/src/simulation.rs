@@ -7,7 +7,7 @@
 use crate::check::{Rules, Violation};
 use crate::clients::transactions::Ledger;
 use crate::facts::{Fact, FactQueue};
-use crate::net::{LinkConditions, Net};
+use crate::net::Net;
 use crate::node::observed::Reporter;
 use crate::node::{self, Disks, Launch, Node, ProcessContext};
 use crate::own_engine::OwnEngine;
@@ -27,10 +27,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time limit for the cluster to recover after the faults have ended.
-const CONVERGE_WITHIN: Duration = Duration::from_secs(90);
-/// Time limit for the next commit of a group that still reads its backlog. A slow object store allows about 70 records a second.
-const COMMITS_WITHIN: Duration = Duration::from_secs(20);
 /// More steps than this per simulated second on average indicate an endless loop.
 const TURNS_PER_SECOND_MAX: u64 = 3_000_000;
 /// More steps than this without progress of time indicate an endless loop, for example a timer that is due and sets
@@ -75,7 +71,7 @@ pub struct Simulation {
     clients: Cell<u64>,
     is_ending: Cell<bool>,
     faults: RefCell<BTreeMap<&'static str, u64>>,
-    producing: Cell<u64>,
+    pub(crate) producing: Cell<u64>,
     pub ledger: RefCell<Ledger>,
     /// The position in the dead-letter topic, once the share group has begun.
     pub letters_read: Cell<Option<Offset>>,
@@ -384,7 +380,7 @@ impl Simulation {
     }
 
     /// Runs until this time. Returns false after a violation or if there are no more events.
-    fn run_until(&self, until: Duration) -> bool {
+    pub(crate) fn run_until(&self, until: Duration) -> bool {
         let began = self.sim.turns();
         self.settle();
         let span = until.saturating_sub(self.sim.elapsed()).as_secs() + 1;
@@ -442,154 +438,6 @@ impl Simulation {
         if !self.is_ending.replace(true) {
             self.heal();
         }
-    }
-
-    fn heal(&self) {
-        self.net.mend_all();
-        self.net.set_link_conditions(LinkConditions::fair());
-        for id in self.ids() {
-            self.with_disks(id, Disks::mend);
-            if let Some(node) = self.node(id) {
-                self.sim.resume(node.context.process);
-                self.sim.set_pace(
-                    node.context.process,
-                    DiskPace { least: Duration::from_micros(50), most: Duration::from_millis(1) },
-                );
-            }
-            self.start(id);
-        }
-        self.reconnect_replaced();
-        self.facts.push(Fact::Healed);
-        self.sim.log(|| "all faults have ended".into());
-    }
-
-    /// Deletes damaged logs and gives up disks that are gone, and restarts the processes, like an operator.
-    fn repair(&self) {
-        for node in self.running() {
-            let id = node.context.node;
-            let refusal = node.quorum().and_then(|quorum| quorum.refusal);
-            if refusal.is_some_and(|why| why.contains("--replace")) {
-                self.sim.log(|| format!("n{id} is started with --replace"));
-                self.rules.borrow_mut().count("disk given up");
-                self.end(id, false, false, false);
-                self.with_slot(id, |slot| slot.replaces = true);
-                self.start(id);
-            }
-        }
-        for node in self.running() {
-            let (Some(broker), id) = (node.broker(), node.context.node) else { continue };
-            let corrupt = broker.partitions.unusable();
-            for log in &corrupt {
-                self.sim.log(|| format!("n{id}'s damaged log {log} is deleted"));
-                self.rules.borrow_mut().count("damaged log replicated again");
-                self.with_disks(id, |disks| disks.of_records().for_each(|disk| disk.throw_away(&log.to_string())));
-                self.spoiled(id, &log.to_string());
-            }
-            if !corrupt.is_empty() {
-                self.end(id, false, false, false);
-                self.start(id);
-            }
-        }
-    }
-
-    /// Describes what is not recovered yet.
-    fn what_is_wrong(&self) -> Option<String> {
-        let Some(image) = self.image() else { return Some("there is no metadata".into()) };
-        if let Some(lacking) = self.procedures_lack(&image) {
-            return Some(lacking);
-        }
-        for node in self.running() {
-            let behind = node.image().is_none_or(|applied| applied.position() != image.position());
-            if behind {
-                return Some(format!("n{} is behind in the metadata", node.context.node));
-            }
-            let is_own = |log: LogId| {
-                image.partition(log.topic, log.partition).is_some_and(|it| it.replicas.contains(&node.context.node))
-            };
-            if let Some(former) = node.broker().and_then(|it| it.partitions.assigned(|log| !is_own(log)).pop()) {
-                return Some(format!("n{} keeps its former replica of {}", node.context.node, former.id));
-            }
-            if let Some(why) = self.former_log(node.context.node, &image) {
-                return Some(why);
-            }
-        }
-        for topic in image.topics() {
-            for (number, partition) in (0..).zip(&topic.partitions) {
-                let log = LogId { topic: topic.id, partition: number };
-                let mut in_sync = partition.isr.clone();
-                in_sync.sort_unstable();
-                let mut replicas = partition.replicas.clone();
-                replicas.sort_unstable();
-                if in_sync != replicas || partition.leader.is_none() || partition.is_reassigning() {
-                    return Some(format!("{log} of {} is {partition:?}; {}", topic.name, self.stands(log)));
-                }
-                if let Some(why) = replicas.iter().find_map(|node| self.unfinished_move(*node, topic, log)) {
-                    return Some(why);
-                }
-                let ends: Vec<_> = replicas
-                    .iter()
-                    .map(|node| {
-                        let status = self.node(*node)?.broker()?.partitions.get(log.topic, log.partition)?.status();
-                        Some((status.log_end, status.high_watermark))
-                    })
-                    .collect();
-                let first = ends.first().copied().flatten();
-                let is_whole = first.is_some_and(|(end, watermark)| end == watermark);
-                if !is_whole || ends.iter().any(|end| *end != first) {
-                    return Some(format!("{log} of {} ends at {ends:?}; {}", topic.name, self.stands(log)));
-                }
-            }
-        }
-        if self.producing.get() > 0 {
-            return Some(format!("{} producers wait to have their batches stored", self.producing.get()));
-        }
-        let group_lacks = if self.scenario.members > 0 { self.group_lacks() } else { None };
-        let group_lacks = group_lacks.or_else(|| self.workers_lack()).or_else(|| self.uploads_lack());
-        group_lacks.or_else(|| if self.scenario.transactions > 0 { self.transactions_lack() } else { None })
-    }
-
-    pub(crate) fn stands(&self, log: LogId) -> String {
-        let one = |node: Rc<Node>| {
-            let Some(partition) = node.broker().and_then(|broker| broker.partitions.get(log.topic, log.partition))
-            else {
-                return format!("n{} has no replica", node.context.node);
-            };
-            let followers = partition.with_leader(|leader| {
-                let replicas = leader.replicas();
-                format!(" asked {:?}, followers {:?}", replicas.asked(), replicas.followers().collect::<Vec<_>>())
-            });
-            let log = partition.log_state();
-            format!(
-                "n{}: {:?} {:?}{} durable {}",
-                node.context.node,
-                partition.status(),
-                partition.phase(),
-                followers.unwrap_or_default(),
-                log.durable_end
-            )
-        };
-        self.running().into_iter().map(one).collect::<Vec<_>>().join("; ")
-    }
-
-    fn same_logs(&self) -> Option<Violation> {
-        let rules = self.rules.borrow();
-        let image = rules.cluster.image.as_ref()?;
-        for topic in image.topics() {
-            for (number, partition) in (0..).zip(&topic.partitions) {
-                let log = LogId { topic: topic.id, partition: number };
-                let Some(history) = rules.cluster.histories.get(&log) else { continue };
-                for node in &partition.replicas {
-                    let Some(known) = rules.cluster.replicas.get(&(*node, log)) else { continue };
-                    for batch in history.batches.range(known.content.start.max(history.start)..) {
-                        if known.content.batches.get(batch.base).is_none_or(|own| own.crc != batch.crc) {
-                            let what = format!("n{node} lacks the committed {batch:?} of {log}");
-                            return Some(Violation { rule: "committed records are kept", what });
-                        }
-                    }
-                }
-            }
-        }
-        None
     }
 
     pub(crate) fn finish(self: Rc<Self>) -> Outcome {
@@ -663,33 +511,7 @@ pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, 
     if simulation.scenario.checks_progress && !simulation.run_check(simulation.clone().check_progress()) {
         return simulation.finish();
     }
-    simulation.heal();
-    let mut deadline = simulation.sim.elapsed() + CONVERGE_WITHIN;
-    let (mut read_most, mut finished_most) = (0, 0);
-    loop {
-        let next = simulation.sim.elapsed() + Duration::from_millis(500);
-        if !simulation.run_until(next) {
-            return simulation.finish();
-        }
-        simulation.repair();
-        let Some(wrong) = simulation.what_is_wrong() else { break };
-        let read: i64 = simulation.rules.borrow().cluster.committed_offsets.values().map(|offset| offset.0).sum();
-        if read > read_most && simulation.group_lacks().as_ref() == Some(&wrong) {
-            (read_most, deadline) = (read, deadline.max(next + COMMITS_WITHIN));
-        }
-        let finished = simulation.finished_by_workers();
-        if finished > finished_most && simulation.workers_lack().as_ref() == Some(&wrong) {
-            (finished_most, deadline) = (finished, deadline.max(next + COMMITS_WITHIN));
-        }
-        if next >= deadline {
-            let violation = Violation { rule: "the cluster recovers in time", what: wrong };
-            simulation.sim.log(|| format!("!! {}: {}", violation.rule, violation.what));
-            simulation.rules.borrow_mut().violation = Some(violation);
-            return simulation.finish();
-        }
-    }
-    if let Some(violation) = simulation.same_logs().or_else(|| simulation.check_workers().err()) {
-        simulation.rules.borrow_mut().violation = Some(violation);
+    if !simulation.recovers() {
         return simulation.finish();
     }
     let reading = simulation.clone();

@@ -7,7 +7,7 @@ use crate::facts::{Fact, Placed, Replica};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::remote::Pointer;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A log's content, by the base offset of each batch.
@@ -130,6 +130,8 @@ pub struct ClusterState {
     pub committed_offsets: BTreeMap<LogId, Offset>,
     /// Number of committed records that were lost by unclean elections.
     pub lost: u64,
+    /// Replicas that were in sync or eligible until their node registered without durable records. They have not rejoined.
+    pub(crate) missing_logs: BTreeSet<(NodeId, LogId)>,
     pub forms: CompactedForms,
     pub sent: SentRecords,
     happened: Vec<&'static str>,
@@ -362,6 +364,18 @@ impl ClusterState {
                 if std::ptr::eq(is, was) || is == was {
                     continue;
                 }
+                let log = LogId { topic: topic.id, partition: number };
+                for node in was.isr.iter().chain(&was.elr) {
+                    let epoch = |image: &Image| image.broker(*node).map(|broker| broker.epoch);
+                    let known = self.replicas.get(&(*node, log));
+                    let has_records = known.is_some_and(|it| !it.is_spoiled && it.content.durable_end > Offset(0));
+                    if epoch(image) != epoch(before) && !has_records {
+                        self.missing_logs.insert((*node, log));
+                    }
+                }
+                for node in is.isr.iter().chain(&is.elr) {
+                    self.missing_logs.remove(&(*node, log));
+                }
                 if is.isr.len() < was.isr.len() {
                     happened.push("in-sync set shrank");
                 }
@@ -383,7 +397,7 @@ impl ClusterState {
                 if is.unclean_epoch != was.unclean_epoch {
                     happened.push("unclean election");
                     let any_may_lead = topic.config.unclean_leader_election_enable;
-                    unclean.push((LogId { topic: topic.id, partition: number }, is.unclean_epoch, any_may_lead));
+                    unclean.push((log, is.unclean_epoch, any_may_lead));
                 }
             }
         }

@@ -18,9 +18,8 @@ pub mod shares;
 
 use crate::facts::Fact;
 use crate::rt::Sim;
-use chronik_core::ids::{LogId, NodeId};
 use cluster_state::ClusterState;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// A broken rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,8 +44,6 @@ pub struct Rules {
     rules: Vec<Box<dyn Rule>>,
     pub shares: shares::Shares,
     pub schemas: schemas::Schemas,
-    /// The logs that a node has reported as missing in a registration.
-    pub(crate) missing_logs: BTreeSet<(NodeId, LogId)>,
     /// The first violation.
     pub violation: Option<Violation>,
     /// Number of events of each kind, to show that a run has tested something.
@@ -83,7 +80,6 @@ impl Default for Rules {
             ],
             shares: shares::Shares::default(),
             schemas: schemas::Schemas::default(),
-            missing_logs: BTreeSet::new(),
             violation: None,
             seen: BTreeMap::new(),
         }

@@ -491,7 +491,6 @@ impl Node {
         .await?;
         if let Some(broker_epoch) = begun.broker_epoch {
             sim.log(|| format!("n{node} is registered in epoch {broker_epoch}"));
-            context.rules.borrow_mut().missing_logs.extend(begun.partitions.missing().iter().map(|log| (node, *log)));
             let admits =
                 Rc::new(move |peer, epoch| metadata.image().broker(peer).is_some_and(|broker| broker.epoch == epoch));
             let partitions = begun.partitions.clone();

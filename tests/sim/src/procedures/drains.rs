@@ -114,7 +114,7 @@ impl Simulation {
     /// Whether the node is the only eligible replica of a partition, because the other in-sync replica had no log at its start.
     /// The controller cannot know that this log was never created, so two replicas count as lost.
     fn has_last_log(&self, image: &Image, node: NodeId) -> bool {
-        let missing = &self.rules.borrow().missing_logs;
+        let missing = &self.rules.borrow().cluster.missing_logs;
         missing.iter().any(|&(other, LogId { topic, partition })| {
             image.partition(topic, partition).is_some_and(|it| {
                 // A former in-sync replica that still has a log would be in one of these lists.

@@ -108,8 +108,18 @@ pub fn run(args: &ClusterArgs) -> Result<(), BenchError> {
     for side in &sides.all {
         let Side::Against(peer) = side else { continue };
         for &count in &partitions {
-            sides
-                .with(side, |running| Workload::during(args, running, count, |it| args.warm(&run, peer, count, it)))?;
+            let warm = || {
+                sides
+                    .with(side, |running| Workload::during(args, running, count, |it| args.warm(&run, peer, count, it)))
+            };
+            match warm() {
+                // A broker that is not warm yet may be too slow to keep its partitions.
+                Err(BenchError::Cluster(failure @ ClusterError::Step { why: StepError::Request(_), .. })) => {
+                    eprintln!("the warm-up is repeated once: {failure}");
+                    warm()?;
+                }
+                outcome => outcome?,
+            }
         }
     }
     let clients = format!(

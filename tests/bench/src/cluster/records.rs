@@ -26,9 +26,10 @@ impl Content {
         Self { partitions: partitions.into(), fills: Rng(1).bytes(FILLS + FILL_BYTES) }
     }
 
-    /// The first records go to each partition once, and all later ones to random partitions.
+    /// The first records of each producer go to each partition once, and all later ones to random partitions.
     pub fn partition(&self, number: u64) -> i32 {
-        (if number < self.partitions { number } else { mix(number) % self.partitions }) as i32
+        let turn = number / PRODUCERS;
+        (if turn < self.partitions { turn } else { mix(number) % self.partitions }) as i32
     }
 
     fn fill(&self, number: u64) -> &[u8] {
@@ -184,8 +185,8 @@ mod tests {
     #[test]
     fn the_first_records_and_each_producer_reach_all_partitions() {
         let content = Content::new(32);
-        assert!((0..32).map(|number| content.partition(number)).eq(0..32));
-        let of_one = (0..1_000).map(|count| content.partition(count * PRODUCERS));
+        assert!((0..PRODUCERS).all(|own| (0..32).map(|count| content.partition(count * PRODUCERS + own)).eq(0..32)));
+        let of_one = (32..1_000).map(|count| content.partition(count * PRODUCERS));
         assert_eq!(of_one.collect::<std::collections::BTreeSet<_>>().len(), 32);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::clients::{ANSWER_WITHIN, Clients, Step, StepError};
 use super::figures::Measured;
-use super::records::VALUE_BYTES;
+use super::records::{PRODUCERS, VALUE_BYTES};
 use super::sides::Running;
 use super::{ClusterArgs, ClusterError};
 use crate::BenchError;
@@ -21,8 +21,8 @@ const BEGIN_AFTER: Duration = Duration::from_millis(50);
 const WARM_UP_SECONDS_MAX: f64 = 1.0;
 /// Costs do not count if they are read later than this part of the span. That happens on a busy machine.
 const READ_LATE_SHARE_MAX: f64 = 0.25;
-/// The rate of the first record of each partition.
-const FIRST_PER_SECOND: f64 = 1_000.0;
+/// The rate of the first record of each producer in each partition.
+const FIRST_PER_SECOND: f64 = 4_000.0;
 /// A topic is replaced before it has more records. This limits the disk space, and fits the default of the engine `memory`.
 const TOPIC_RECORDS_MAX: u64 = 800_000;
 
@@ -78,7 +78,7 @@ impl<'a> Workload<'a> {
         Ok(clients)
     }
 
-    /// Replaces the topic. No measured record is the first of its partition, which waits for new files and for followers.
+    /// Replaces the topic. No measured record is the first of its producer in a partition, which needs new files and state.
     fn create(&mut self) -> Result<Clients, StepError> {
         self.delete()?;
         let (cluster, name) = (self.cluster(), format!("bench-cluster-{}-{}", std::process::id(), number()));
@@ -86,7 +86,7 @@ impl<'a> Workload<'a> {
         self.topic = Some(Topic { name: name.clone(), leaders: Vec::new() });
         let topic = cluster.create(name, self.partitions.into(), self.args.brokers.replicas)?;
         let mut clients = Clients::open(cluster, &topic, self.partitions)?;
-        let total = self.partitions.into();
+        let total = u64::from(self.partitions) * PRODUCERS;
         let once = Timetable { began: Instant::now(), per_second: FIRST_PER_SECOND, first: 0, total };
         clients.step(once, ANSWER_WITHIN, |_| ())?;
         Ok(clients)

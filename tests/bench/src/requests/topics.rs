@@ -121,20 +121,19 @@ impl Cluster<'_> {
             response.topics.iter().try_for_each(|topic| check(topic.error_code))
         })?;
         let began = Instant::now();
-        let leaders = loop {
-            let metadata = self.metadata(&mut exchange, &name)?;
-            if let Some(leaders) = leaders(&metadata, partitions) {
-                break leaders;
+        let serves = |leader: &Leader| {
+            Exchange::open(&leader.address, self.tls)
+                .map(|mut own| end_offsets(&mut own, &name, &leader.partitions).is_ok())
+        };
+        loop {
+            // Leaders can change while many logs are created.
+            if let Some(leaders) = leaders(&self.metadata(&mut exchange, &name)?, partitions)
+                && !leaders.iter().map(serves).collect::<io::Result<Vec<_>>>()?.contains(&false)
+            {
+                return Ok(Topic { name, leaders });
             }
             wait(began, &name, partitions, "a leader")?;
-        };
-        for leader in &leaders {
-            let mut exchange = Exchange::open(&leader.address, self.tls)?;
-            while end_offsets(&mut exchange, &name, &leader.partitions).is_err() {
-                wait(began, &name, partitions, "a leader")?;
-            }
         }
-        Ok(Topic { name, leaders })
     }
 
     pub fn delete(&self, topic: Topic) -> io::Result<()> {

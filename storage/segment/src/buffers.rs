@@ -9,8 +9,11 @@ use std::cell::Cell;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Maximum size of all free buffers together: a few consumers that read at the same time find one each.
+/// Maximum size of the free buffers of a pool: a few consumers that read at the same time find one each.
 const FREE_BYTES_MAX: usize = 8 << 20;
+/// Each pool has its own lock. Their number follows the threads for reads, up to 64 MiB of free buffers for the engine.
+const THREADS_PER_POOL: usize = 4;
+const POOLS_MAX: usize = 8;
 /// Larger buffers are not kept. A fetch of one partition normally needs a little more than 1 MiB.
 const BUFFER_BYTES_MAX: usize = 2 << 20;
 /// Size of a scratch buffer: a whole block of small frames. Each thread keeps one.
@@ -23,6 +26,10 @@ pub struct ReadBuffers {
 }
 
 impl ReadBuffers {
+    pub fn pools(read_threads: usize) -> Box<[Arc<Self>]> {
+        (0..(read_threads / THREADS_PER_POOL).clamp(1, POOLS_MAX)).map(|_| Arc::default()).collect()
+    }
+
     /// Reads from the file, up to its end or, with [`Wait::No`], up to the end of the cached data.
     pub fn read(self: &Arc<Self>, file: &dyn DiskFile, bytes: usize, position: u64, wait: Wait) -> io::Result<Bytes> {
         let mut buffer = self.take(bytes);

@@ -2,9 +2,9 @@
 
 use crate::log::SegmentLog;
 use chronik_base::ids::Offset;
-use std::collections::VecDeque;
+use crossbeam_queue::SegQueue;
+use std::sync::Weak;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, PoisonError, Weak};
 
 /// Maximum number of bytes of one log that are evicted together. Each eviction takes locks and runs code that is not in
 /// the processor's cache. This is seven buffers of 64 KiB, as many of one size as glibc's allocator accepts back into
@@ -25,16 +25,24 @@ struct Ticket {
     bytes: u64,
 }
 
+impl Ticket {
+    fn evict(self) {
+        if let Some(log) = self.log.upgrade() {
+            log.evict_tail(self.upto, self.era);
+        }
+    }
+}
+
 pub struct TailCache {
     budget_bytes: u64,
     /// Signed, because a log may evict a run before its writer has counted it.
     cached_bytes: AtomicI64,
-    tickets: Mutex<VecDeque<Ticket>>,
+    tickets: SegQueue<Ticket>,
 }
 
 impl TailCache {
     pub fn new(budget_bytes: u64) -> Self {
-        Self { budget_bytes, cached_bytes: AtomicI64::new(0), tickets: Mutex::default() }
+        Self { budget_bytes, cached_bytes: AtomicI64::new(0), tickets: SegQueue::new() }
     }
 
     pub fn bytes(&self) -> u64 {
@@ -52,32 +60,29 @@ impl TailCache {
         if bytes == 0 {
             return;
         }
+        self.tickets.push(Ticket { log: log.clone(), upto, era, bytes });
+        if self.tickets.len() as u64 > self.budget_bytes / BYTES_PER_TICKET_MIN {
+            self.tickets.pop().into_iter().for_each(Ticket::evict);
+        }
         let ticket_bytes = TICKET_BYTES_MAX.min(self.budget_bytes / TICKETS_IN_BUDGET);
-        let mut has_too_many = self.tickets_with(|tickets| {
-            match tickets.back_mut() {
-                Some(last) if last.bytes < ticket_bytes && last.era == era && last.log.ptr_eq(log) => {
-                    last.upto = last.upto.max(upto);
-                    last.bytes += bytes;
+        while self.bytes() > self.budget_bytes {
+            let Some(mut oldest) = self.tickets.pop() else { break };
+            while oldest.bytes < ticket_bytes
+                && let Some(next) = self.tickets.pop()
+            {
+                if next.era != oldest.era || !next.log.ptr_eq(&oldest.log) {
+                    // A ticket cannot be put back.
+                    std::mem::replace(&mut oldest, next).evict();
+                    break;
                 }
-                _ => tickets.push_back(Ticket { log: log.clone(), upto, era, bytes }),
+                (oldest.upto, oldest.bytes) = (oldest.upto.max(next.upto), oldest.bytes + next.bytes);
             }
-            tickets.len() as u64 > self.budget_bytes / BYTES_PER_TICKET_MIN
-        });
-        while std::mem::take(&mut has_too_many) || self.bytes() > self.budget_bytes {
-            let Some(ticket) = self.tickets_with(VecDeque::pop_front) else { break };
-            if let Some(log) = ticket.log.upgrade() {
-                log.evict_tail(ticket.upto, ticket.era);
-            }
+            oldest.evict();
         }
     }
 
     pub fn give_back(&self, bytes: u64) {
         self.cached_bytes.fetch_sub(bytes.cast_signed(), Ordering::Relaxed);
-    }
-
-    fn tickets_with<R>(&self, act: impl FnOnce(&mut VecDeque<Ticket>) -> R) -> R {
-        // Single pushes and pops leave the queue valid.
-        act(&mut self.tickets.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -93,6 +98,6 @@ mod tests {
             cache.make_room(&Weak::new(), Offset(1), era, 500);
             cache.give_back(500);
         }
-        assert_eq!(cache.tickets_with(|tickets| tickets.len()), 100);
+        assert_eq!(cache.tickets.len(), 100);
     }
 }

@@ -8,7 +8,8 @@
 use crate::disk::DiskFile;
 use crate::index::Entry;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 
 /// Maximum number of cached index entries: 16 MiB, enough for the indexes of 16 GiB of segments that are read at
 /// random.
@@ -36,7 +37,7 @@ impl Handle {
 /// Open segment files by segment number. Numbers are never reused.
 pub struct Handles {
     files_max: usize,
-    open: Mutex<Open>,
+    open: RwLock<Open>,
 }
 
 #[derive(Default)]
@@ -50,23 +51,25 @@ struct Open {
 struct Slot {
     handle: Arc<Handle>,
     /// Whether the file was used since it was last considered for closing.
-    used: bool,
+    used: AtomicBool,
 }
 
 impl Handles {
     pub fn new(files_max: usize) -> Self {
-        Self { files_max, open: Mutex::default() }
+        Self { files_max, open: RwLock::default() }
     }
 
-    fn open(&self) -> MutexGuard<'_, Open> {
+    fn open(&self) -> RwLockWriteGuard<'_, Open> {
         // The map only changes by single inserts and removals. The next insert corrects the counts.
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn get(&self, number: u64) -> Option<Arc<Handle>> {
-        let mut open = self.open();
-        let slot = open.by_number.get_mut(&number)?;
-        slot.used = true;
+        let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
+        let slot = open.by_number.get(&number)?;
+        if !slot.used.load(Ordering::Relaxed) {
+            slot.used.store(true, Ordering::Relaxed);
+        }
         Some(slot.handle.clone())
     }
 
@@ -76,9 +79,9 @@ impl Handles {
         let Open { by_number, order, .. } = &mut *open;
         let slot = by_number.entry(number).or_insert_with(|| {
             order.push_back(number);
-            Slot { handle: Arc::new(Handle::new(file)), used: false }
+            Slot { handle: Arc::new(Handle::new(file)), used: false.into() }
         });
-        slot.used = true;
+        slot.used = true.into();
         let handle = slot.handle.clone();
         let closed = open.shrink(self.files_max);
         drop(open);
@@ -159,8 +162,8 @@ impl Open {
             let Some(number) = self.order.pop_front() else { break };
             match self.by_number.get_mut(&number) {
                 None => {}
-                Some(slot) if slot.used || !may_close(slot) => {
-                    slot.used = false;
+                Some(slot) if slot.used.load(Ordering::Relaxed) || !may_close(slot) => {
+                    slot.used = false.into();
                     self.order.push_back(number);
                 }
                 Some(_) => closed.extend(self.remove(number)),

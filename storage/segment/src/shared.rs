@@ -13,6 +13,7 @@ use crate::options::{SegmentOptions, SyncFilesystem};
 use crate::segment::SegmentFile;
 use crate::syncer::Syncer;
 use crate::threads::{Lane, Threads};
+use chronik_base::ids::LogId;
 use rustix::io::Errno;
 use std::io;
 use std::path::Path;
@@ -49,7 +50,7 @@ pub struct Shared {
     pub logs: Logs,
     failures: Failures,
     pub cache: TailCache,
-    pub read_buffers: Arc<ReadBuffers>,
+    read_buffers: Box<[Arc<ReadBuffers>]>,
     pub space_budget: SpaceBudget,
     pub syncer: Syncer,
     pub journal: Journal,
@@ -81,7 +82,7 @@ impl Shared {
             logs: Logs::new(),
             failures: Failures::default(),
             cache: TailCache::new(options.tail_cache_bytes),
-            read_buffers: Arc::default(),
+            read_buffers: ReadBuffers::pools(options.read_threads),
             space_budget,
             syncer: Syncer::new(
                 options.sync.threads,
@@ -98,6 +99,12 @@ impl Shared {
             threads,
             options,
         })
+    }
+
+    /// The pool for reads of a log.
+    pub fn read_buffers(&self, log: LogId) -> &Arc<ReadBuffers> {
+        let spread = usize::from(log.topic.0[15]).wrapping_add(log.partition as usize);
+        &self.read_buffers[spread % self.read_buffers.len()]
     }
 
     /// Returns a segment number that was not used before.

@@ -5,15 +5,22 @@ use crate::runtime::lock;
 use chronik_core::ids::LogId;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Has at most one entry for each replica. Its lock is held with no other one.
+/// Parts of a list, each with its own lock. With many partitions, most batches enter their replica in a list.
+const PARTS: usize = 16;
+
+/// Has at most one entry for each replica. Each of its locks is held with no other one.
 #[derive(Default)]
-pub(crate) struct List(Mutex<BTreeSet<LogId>>);
+pub(crate) struct List([Mutex<BTreeSet<LogId>>; PARTS]);
 
 impl List {
+    fn part(&self, id: LogId) -> MutexGuard<'_, BTreeSet<LogId>> {
+        lock(&self.0[usize::from(id.topic.0[15]).wrapping_add(id.partition as usize) % PARTS])
+    }
+
     pub fn add(&self, id: LogId) {
-        lock(&self.0).insert(id);
+        self.part(id).insert(id);
     }
 
     /// Adds a replica unless its flag is set. Whoever takes the replica clears the flag.
@@ -25,11 +32,11 @@ impl List {
     }
 
     pub fn remove(&self, id: LogId) {
-        lock(&self.0).remove(&id);
+        self.part(id).remove(&id);
     }
 
     pub fn take(&self) -> BTreeSet<LogId> {
-        std::mem::take(&mut *lock(&self.0))
+        self.0.iter().flat_map(|part| std::mem::take(&mut *lock(part))).collect()
     }
 }
 
@@ -44,7 +51,7 @@ impl PartitionTable {
                 find(id).inspect(|_| list.add(id))
             })
         };
-        let ids = lock(&list.0).clone();
+        let ids: BTreeSet<LogId> = list.0.iter().flat_map(|part| lock(part).clone()).collect();
         ids.into_iter().filter_map(find_or_remove).collect()
     }
 }

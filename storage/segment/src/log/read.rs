@@ -376,7 +376,7 @@ impl SegmentLog {
                     Ok::<_, LookupError>((frames, Bytes::copy_from_slice(&scratch[..needed])))
                 })?
             } else {
-                let buffer = self.shared.read_buffers.read(&*handle.file, bytes as usize, at, wait)?;
+                let buffer = self.shared.read_buffers(self.id()).read(&*handle.file, bytes as usize, at, wait)?;
                 (find(&buffer)?, buffer)
             };
             if let Some(end) = frames.last.map(|last| last.after()) {

@@ -8,15 +8,15 @@
 //! **Limits.** A pipe belongs to a response until its bytes are sent. Clients that accept nothing hold at most
 //! [`WAITING_MAX`] pipes. Without a pipe, a response is sent with `sendfile`.
 
-use crate::runtime::lock;
 use bytes::Bytes;
 use chronik_proto_kafka::{InFile, Part};
+use crossbeam_queue::ArrayQueue;
 use rustix::io::{Errno, retry_on_intr};
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::Mutex;
+use std::sync::LazyLock;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -30,7 +30,7 @@ const FREE_MAX: usize = 32;
 /// processes of a user without privileges.
 const WAITING_MAX: usize = 24;
 
-static FREE: Mutex<Vec<Pipe>> = Mutex::new(Vec::new());
+static FREE: LazyLock<ArrayQueue<Pipe>> = LazyLock::new(|| ArrayQueue::new(FREE_MAX));
 static WAITING: Semaphore = Semaphore::const_new(WAITING_MAX);
 
 struct Pipe {
@@ -41,7 +41,7 @@ struct Pipe {
 impl Pipe {
     /// An empty pipe, or `None` if the process may have no more pipes of this size.
     fn take() -> Option<Self> {
-        if let Some(free) = lock(&FREE).pop() {
+        if let Some(free) = FREE.pop() {
             return Some(free);
         }
         let (from, into) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).ok()?;
@@ -51,10 +51,7 @@ impl Pipe {
 
     /// The pipe must be empty.
     fn put_back(self) {
-        let mut free = lock(&FREE);
-        if free.len() < FREE_MAX {
-            free.push(self);
-        }
+        let _closed_if_there_are_enough = FREE.push(self);
     }
 
     /// Returns the number of bytes that fit.

@@ -1,15 +1,16 @@
 //! Keeps slow writes, which run inside tasks, from delaying all connections.
 //!
 //! A worker of the runtime that blocks in a write may be the one that polls the sockets, while the other workers sleep.
-//! Waking another worker before each write would cost more than most writes. So a thread checks every [`STALL`], and
-//! wakes a worker with an empty task only if a write has lasted that long. After [`QUIET`] without a write the thread
-//! sleeps until the next one.
+//! Waking another worker before each write would cost more than most writes. So a thread checks every [`CHECK`], and
+//! wakes a worker with an empty task only if a write has lasted [`STALL`]. For [`SLOW_FOR`] after such a write, it checks
+//! every [`STALL`]. After [`QUIET`] without a write the thread sleeps until the next one.
 //!
 //! This does not help if there is no other worker, or if all are blocked. So for [`SLOW_FOR`] after a write that has
 //! lasted [`SLOW`], each write first hands the other tasks of its worker to another thread, since a slow disk usually
 //! stays slow for a while. Shorter writes do not count: on a busy machine a thread may wait some milliseconds for a
 //! processor, and the broker would then hand over at every write.
 
+use crossbeam_utils::CachePadded;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::Thread;
@@ -17,6 +18,8 @@ use std::time::{Duration, Instant};
 
 /// Writes longer than this noticeably delay other connections.
 const STALL: Duration = Duration::from_millis(2);
+/// The interval of checks while writes are fast. At low rates, more checks take a noticeable part of the processor time.
+const CHECK: Duration = Duration::from_millis(10);
 /// Longer than any wait for a processor, and than any write to a healthy disk.
 const SLOW: Duration = Duration::from_millis(100);
 /// How long further slow writes are expected after a slow one.
@@ -32,7 +35,9 @@ const PLACES: usize = 64;
 pub struct StallWatch {
     start: Instant,
     /// When each thread's current write began, in microseconds since `start`; zero if there is none.
-    began_us: [AtomicU64; PLACES],
+    began_us: [CachePadded<AtomicU64>; PLACES],
+    /// A write has begun since the last check.
+    has_written: AtomicBool,
     asleep: AtomicBool,
     /// Until when slow writes are expected, in microseconds since `start`.
     slow_until_us: AtomicU64,
@@ -57,7 +62,8 @@ impl StallWatch {
         })?;
         let watch = Arc::new(Self {
             start: Instant::now(),
-            began_us: [const { AtomicU64::new(0) }; PLACES],
+            began_us: [const { CachePadded::new(AtomicU64::new(0)) }; PLACES],
+            has_written: AtomicBool::new(false),
             asleep: AtomicBool::new(false),
             slow_until_us: AtomicU64::new(0),
             thread: thread.thread().clone(),
@@ -72,6 +78,9 @@ impl StallWatch {
         let place = PLACE.with(|place| &self.began_us[*place]);
         let now_us = self.now_us();
         place.store(now_us.max(1), Ordering::SeqCst);
+        if !self.has_written.load(Ordering::Relaxed) {
+            self.has_written.store(true, Ordering::Relaxed);
+        }
         if self.asleep.load(Ordering::SeqCst) && self.asleep.swap(false, Ordering::SeqCst) {
             self.thread.unpark();
         }
@@ -108,9 +117,12 @@ fn has_workers() -> bool {
 }
 
 fn look(watch: &Weak<StallWatch>, runtime: &tokio::runtime::Handle) {
-    let mut last_write = Instant::now();
+    let (mut last_write, mut last_stall) = (Instant::now(), None);
     loop {
         let Some(watch) = watch.upgrade() else { return };
+        if watch.has_written.swap(false, Ordering::Relaxed) {
+            last_write = Instant::now();
+        }
         match watch.longest() {
             Some(lasted) => {
                 last_write = Instant::now();
@@ -118,6 +130,7 @@ fn look(watch: &Weak<StallWatch>, runtime: &tokio::runtime::Handle) {
                     watch.expect_slow_writes();
                 }
                 if lasted >= STALL {
+                    last_stall = Some(last_write);
                     drop(runtime.spawn(async {}));
                 }
             }
@@ -133,7 +146,7 @@ fn look(watch: &Weak<StallWatch>, runtime: &tokio::runtime::Handle) {
             None => {}
         }
         drop(watch);
-        std::thread::sleep(STALL);
+        std::thread::sleep(if last_stall.is_some_and(|at| at.elapsed() < SLOW_FOR) { STALL } else { CHECK });
     }
 }
 

@@ -10,13 +10,16 @@ pub mod remote;
 use crate::config::{ByteSize, Config, Congestion, GrpcCodec, Raft, Replication, SyncFilesystem as Wanted, Transport};
 use crate::platform::CONGESTION_ADVICE;
 use chronik_core::wal::EngineError;
+use chronik_host::partitions::partition::complete_together;
 use chronik_link::Link;
 use chronik_link::handshake::Plane;
+use chronik_link::in_place;
 use chronik_link::tls::{Tls, TlsError};
 use chronik_link_grpc::GrpcLink;
 use chronik_link_quic::QuicLink;
 use chronik_link_tcp::TcpLink;
 use chronik_storage_segment::disk::HostDisk;
+use chronik_storage_segment::threads::ThreadPools;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions, StartError, SyncFilesystem, SyncPolicy};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -40,7 +43,11 @@ pub fn segment_engine(
     purpose: Purpose,
 ) -> Result<SegmentEngine, StartError> {
     match purpose {
-        Purpose::Serve => SegmentEngine::start(directory, options),
+        Purpose::Serve => {
+            let threads = ThreadPools::new(options.read_threads, options.sync.threads)
+                .reporting_with(|report| complete_together(report, |task| Box::pin(in_place::scope(task))));
+            SegmentEngine::start_with(threads, directory, options)
+        }
         Purpose::Trial => SegmentEngine::try_out(directory, options),
     }
 }

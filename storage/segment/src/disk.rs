@@ -90,6 +90,11 @@ pub trait DiskFile: Send + Sync {
     /// block while the device is busy.
     fn write_back(&self, _range: Range<u64>) {}
 
+    /// Removes the synced data of the file from the page cache. Best effort. Large reads and writes leave large pages there,
+    /// and each later small write or sync would process a whole page.
+    #[doc(hidden)]
+    fn drop_cached(&self) {}
+
     /// Sets the time of the last write. Best effort.
     fn set_modified(&self, _time: SystemTime) {}
 

@@ -9,11 +9,12 @@
 //! is synced. Jobs of the syncer wait only for the device.
 
 use crate::disk::{Disk, Shortage};
-use crate::journal::PendingRound;
+use crate::journal::{JournalOutcome, PendingRound};
 use crate::log::SegmentLog;
 use crate::shared::Shared;
 use crate::threads::{Job, Lane};
 use std::collections::VecDeque;
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -148,15 +149,28 @@ impl Syncer {
     /// Begins the rounds of these logs, makes the small ones durable together, and queues the others to be synced in
     /// their own files.
     fn gather(&self, shared: &Arc<Shared>, logs: Vec<Arc<SegmentLog>>) {
-        let (small, mut in_place): (Vec<_>, Vec<_>) =
+        let (mut small, mut in_place): (Vec<_>, Vec<_>) =
             logs.into_iter().map(PendingRound::begin).partition(|gathered| gathered.round.is_small());
-        let mut outcomes = shared.journal.write(shared, small);
-        if outcomes.durable.len() > 1 {
-            outcomes.durable.iter_mut().for_each(|gathered| gathered.round.share());
+        let (mut batches, mut many) = (0, false);
+        while !small.is_empty() {
+            let JournalOutcome { mut durable, left, next_batch } = shared.journal.write(shared, small);
+            batches += 1;
+            if durable.len() > 1 || batches > 1 {
+                durable.iter_mut().for_each(|gathered| gathered.round.share());
+            }
+            many = batches == 1 && durable.len() >= WAIT_FROM_LOGS && !self.gather_wait.is_zero();
+            Self::end_rounds(shared, durable, Ok(()));
+            in_place.extend(left);
+            small = next_batch;
+            if !small.is_empty() && !self.is_many(in_place.len()) {
+                // Other threads sync these while further batches are written.
+                for round in in_place.drain(..) {
+                    let mut queue = self.queue();
+                    queue.in_place.push_back(round);
+                    self.start(shared, queue);
+                }
+            }
         }
-        let many = outcomes.durable.len() >= WAIT_FROM_LOGS && !self.gather_wait.is_zero();
-        outcomes.durable.into_iter().for_each(|PendingRound { log, round }| log.end_round(round, Ok(())));
-        in_place.extend(outcomes.left);
         if self.is_many(in_place.len()) {
             Self::sync_all(shared, std::mem::take(&mut in_place));
         }
@@ -200,15 +214,23 @@ impl Syncer {
                 let resume = move || Self::sync_in_place(&again, PendingRound { log, round });
                 shared.run_later(Lane::Sync, resume);
             }
-            outcome => log.end_round(round, outcome.map_err(Arc::new)),
+            outcome => {
+                log.report_round(&round, outcome.map_err(Arc::new));
+                log.end_round(round);
+            }
         }
     }
 
-    fn sync_all(shared: &Shared, gathered: Vec<PendingRound>) {
-        let outcome = shared.disk.sync_filesystem().map_err(Arc::new);
-        for PendingRound { log, mut round } in gathered {
-            round.share();
-            log.end_round(round, outcome.clone());
-        }
+    fn sync_all(shared: &Shared, mut gathered: Vec<PendingRound>) {
+        gathered.iter_mut().for_each(|gathered| gathered.round.share());
+        Self::end_rounds(shared, gathered, shared.disk.sync_filesystem().map_err(Arc::new));
+    }
+
+    /// Ends the rounds of one sync. All are reported before any log writes its index.
+    fn end_rounds(shared: &Shared, rounds: Vec<PendingRound>, outcome: Result<(), Arc<io::Error>>) {
+        shared.threads.report_together(&mut || {
+            rounds.iter().for_each(|PendingRound { log, round }| log.report_round(round, outcome.clone()));
+        });
+        rounds.into_iter().for_each(|PendingRound { log, round }| log.end_round(round));
     }
 }

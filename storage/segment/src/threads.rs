@@ -36,6 +36,13 @@ pub trait Threads: Send + Sync {
     fn now(&self) -> Option<Duration> {
         None
     }
+
+    /// Calls `report` once. It reports the outcomes of one sync for many logs, and does not block. Their receiver may
+    /// collect them, and process them together afterwards.
+    #[doc(hidden)]
+    fn report_together(&self, report: &mut dyn FnMut()) {
+        report();
+    }
 }
 
 /// Time after which a thread without work ends. It is long enough for steady traffic and short enough that an idle
@@ -102,6 +109,7 @@ pub struct ThreadPools {
     sync: Arc<Pool>,
     work: Arc<Pool>,
     started: Instant,
+    report_together: fn(&mut dyn FnMut()),
 }
 
 impl ThreadPools {
@@ -116,7 +124,15 @@ impl ThreadPools {
             sync: Pool::new("wal-sync", sync_threads, starter.clone()),
             work: Pool::new("wal-work", WORK_THREADS, starter),
             started: Instant::now(),
+            report_together: |report| report(),
         }
+    }
+
+    /// Replaces [`Threads::report_together`].
+    #[doc(hidden)]
+    pub fn reporting_with(mut self, report_together: fn(&mut dyn FnMut())) -> Self {
+        self.report_together = report_together;
+        self
     }
 
     fn pool(&self, lane: Lane) -> &Arc<Pool> {
@@ -139,6 +155,10 @@ impl Threads for ThreadPools {
 
     fn now(&self) -> Option<Duration> {
         Some(self.started.elapsed())
+    }
+
+    fn report_together(&self, report: &mut dyn FnMut()) {
+        (self.report_together)(report);
     }
 }
 

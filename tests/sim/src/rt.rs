@@ -200,6 +200,10 @@ pub struct Lanes {
 }
 
 impl chronik_storage_segment::threads::Threads for Lanes {
+    fn report_together(&self, report: &mut dyn FnMut()) {
+        chronik_host::partitions::partition::complete_together(report, |task| task);
+    }
+
     fn run(&self, lane: Lane, job: Job) {
         lock(&self.shared.queues).put.push(Put { of: self.of, lane, wait: None, job });
     }

@@ -2,7 +2,7 @@
 //!
 //! **Without contention no other task is involved.** The task that appends also writes ([`Wal::write_queued`]) and then
 //! processes the log's completions, so the result of acks=1 is available when it returns. Completed syncs are reported
-//! by the log's sync thread. They are queued, and one task processes them.
+//! by the log's sync thread. They are queued, and one task processes those of a shared sync.
 //!
 //! **Order of effects.** The driver returns its effects in order, under its lock. They are carried out after the lock
 //! is released, except messages to other nodes: these are sent under the lock, since receivers rely on their order.
@@ -37,6 +37,8 @@ pub mod turns;
 mod undo;
 
 pub use self::appending::AppendOptions;
+#[doc(hidden)]
+pub use self::completions::complete_together;
 pub use self::tier::Source;
 
 use self::completions::{Completions, DurableInbox, ReadInbox, WrittenInbox};
@@ -438,16 +440,18 @@ impl Partition {
 
     /// Processes the log's completions until the queue is empty.
     fn drain(self: &Arc<Self>) {
-        loop {
-            self.completions.scheduled.store(false, Ordering::Release);
-            let completions = std::mem::take(&mut *lock(&self.completions.queue));
-            if completions.is_empty() {
-                return;
-            }
-            self.change(|driver, now| {
-                completions.into_iter().for_each(|completion| driver.complete(completion, now));
-            });
+        while self.drain_once() {}
+    }
+
+    /// Returns whether the queue had completions. Later ones start another task.
+    fn drain_once(self: &Arc<Self>) -> bool {
+        self.completions.scheduled.store(false, Ordering::Release);
+        let completions = std::mem::take(&mut *lock(&self.completions.queue));
+        if completions.is_empty() {
+            return false;
         }
+        self.change(|driver, now| completions.into_iter().for_each(|completion| driver.complete(completion, now)));
+        true
     }
 
     fn warn(&self, cause: &(dyn std::error::Error + 'static), what: &str) {

@@ -1,5 +1,6 @@
 //! Tests of a partition with a failing log, and of the periodic maintenance.
 
+mod shared_sync;
 mod size;
 
 use super::failing::FailingEngine;

@@ -142,6 +142,7 @@ struct HostFile {
 
 impl HostFile {
     fn new(file: File) -> Self {
+        platform::keep_access_time(&file);
         Self { file, can_refuse_to_wait: AtomicBool::new(true) }
     }
 }
@@ -184,6 +185,10 @@ impl DiskFile for HostFile {
 
     fn freed_bytes(&self) -> u64 {
         platform::freed_bytes(&self.file)
+    }
+
+    fn drop_cached(&self) {
+        platform::drop_cached(&self.file);
     }
 
     fn write_back(&self, range: Range<u64>) {

@@ -180,6 +180,10 @@ impl DiskFile for CountedFile {
         self.file.freed_bytes()
     }
 
+    fn drop_cached(&self) {
+        self.file.drop_cached();
+    }
+
     fn write_back(&self, range: Range<u64>) {
         self.file.write_back(range);
     }

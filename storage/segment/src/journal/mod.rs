@@ -48,6 +48,9 @@ const FILES: [&str; 2] = ["journal-0", "journal-1"];
 
 /// Largest round that is copied. For larger rounds, copying costs more than a sync.
 pub const PART_BYTES_MAX: u64 = 64 << 10;
+/// Largest round that waits for the next batch if one is full: a producer's batch of the default size, with headers. Many larger
+/// rounds are faster in parallel syncs of their own files.
+const NEXT_BATCH_PART_BYTES_MAX: u64 = 20 << 10;
 
 /// A batch is built in memory and written with one write.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
@@ -85,6 +88,8 @@ pub struct JournalOutcome {
     pub durable: Vec<PendingRound>,
     /// To be synced in their own files.
     pub left: Vec<PendingRound>,
+    /// The batch had no room for them. These are never all rounds.
+    pub next_batch: Vec<PendingRound>,
 }
 
 pub struct Journal {
@@ -169,7 +174,7 @@ impl Journal {
         if file_bytes > 0 && left.sizes() == [Some(file_bytes); 2] {
             for ((slot, name), generation) in state.slots.iter_mut().zip(FILES).zip(left.generations) {
                 slot.generation = generation.unwrap_or(0);
-                slot.file = Some(disk.open(Path::new(name))?);
+                slot.file.insert(disk.open(Path::new(name))?).drop_cached();
             }
             if left.is_empty() {
                 state.continue_empty();
@@ -250,6 +255,7 @@ impl Journal {
             let file = disk.create(Path::new(name))?;
             write_zeros(&*file, 0..file_bytes)?;
             file.sync_data()?;
+            file.drop_cached();
             Ok(file)
         };
         if !self.state().slots.iter().all(|slot| slot.file.is_none() && slot.logs.is_empty()) {
@@ -287,9 +293,14 @@ impl Journal {
         let mut state = self.state();
         for one in gathered {
             let log = one.log.id();
-            let part = one.log.part_of(&one.round).filter(|part| {
-                draft.file_bytes(ENTRY_BYTES * part.ranges().count() + part.bytes() as usize) <= self.batch_bytes_max
+            let mut part = one.log.part_of(&one.round);
+            let excess = part.take_if(|part| {
+                draft.file_bytes(ENTRY_BYTES * part.ranges().count() + part.bytes() as usize) > self.batch_bytes_max
             });
+            if excess.is_some_and(|part| part.bytes() <= NEXT_BATCH_PART_BYTES_MAX) && !draft.is_empty() {
+                outcomes.next_batch.push(one);
+                continue;
+            }
             let taken = part.and_then(|part| {
                 let Some(held) = state.hold(log, &part, self.files_max) else {
                     self.note_refusal(shared, &mut state);
@@ -316,11 +327,12 @@ impl Journal {
         }
         match self.append(shared, &mut state, draft) {
             Ok(()) => {
-                for (one, file) in outcomes.durable.iter().zip(files) {
+                for (one, file) in outcomes.durable.iter_mut().zip(files) {
+                    one.round.is_in_journal = true;
                     state.enter(&one.log, file, failed_syncs);
                 }
             }
-            Err(_) => outcomes.left.append(&mut outcomes.durable),
+            Err(_) => outcomes.left.extend(outcomes.durable.drain(..).chain(outcomes.next_batch.drain(..))),
         }
         outcomes
     }

@@ -65,6 +65,11 @@ impl Preallocation {
         };
     }
 
+    /// Records that the journal has made a round durable. Zeros do not make such a sync faster.
+    pub(super) fn note_journal(&mut self) {
+        self.small_rounds = 0;
+    }
+
     /// Range to fill with zeros when the segment's data ends at `end`.
     pub(super) fn due(
         &mut self,

@@ -30,6 +30,7 @@ pub struct Round {
     era: u64,
     /// When the round began, unless it shares its sync with other logs.
     began: Option<Duration>,
+    pub is_in_journal: bool,
 }
 
 impl Round {
@@ -154,15 +155,20 @@ impl SegmentLog {
             upto: inner.offsets.written_end,
             era: inner.era,
             began,
+            is_in_journal: false,
         }
     }
 
-    pub fn end_round(&self, round: Round, outcome: Result<(), Arc<io::Error>>) {
+    /// Completes the calls that wait for a round. Does not block. [`Self::end_round`] must follow.
+    pub fn report_round(&self, round: &Round, outcome: Result<(), Arc<io::Error>>) {
         let mut outcomes = Outcomes::default();
         let took = round.began.zip(self.shared.threads.now()).map(|(began, now)| now.saturating_sub(began));
         let wait_max = took.unwrap_or_default().min(self.shared.options.sync.gather_wait);
         let mut inner = self.inner();
         let wait = inner.syncs.pacing.end_round(wait_max);
+        if round.is_in_journal {
+            inner.writer.preallocation.note_journal();
+        }
         let fails = outcome.is_err();
         match outcome {
             Ok(()) if inner.failed.is_none() => {
@@ -187,6 +193,10 @@ impl SegmentLog {
             let expire = move || log.upgrade().into_iter().for_each(|log| log.end_wait(wait));
             self.shared.syncer.set_timer(&self.shared, wait_max, Box::new(expire));
         }
+    }
+
+    /// Allows the next round. May wait for the device.
+    pub fn end_round(&self, round: Round) {
         self.write_due_indexes();
         let mut inner = self.inner();
         inner.syncs.is_scheduled = false;

@@ -97,9 +97,14 @@ impl Simulation {
     }
 
     fn append(&mut self, log: usize) -> Result<(), WalError> {
+        let (records, bytes) = (1 + self.rng.below(3) as i64, self.rng.below(700) as usize);
+        self.append_run(log, records, bytes)
+    }
+
+    fn append_run(&mut self, log: usize, records: i64, bytes: usize) -> Result<(), WalError> {
         let known = &mut self.logs[log];
         let base = known.wal.state().end.0;
-        let run = run_of(base, 1 + self.rng.below(3) as i64, 0, base, self.rng.below(700) as usize);
+        let run = run_of(base, records, 0, base, bytes);
         let wal = known.wal.clone();
         let mut refused = None;
         let (run_, refused_) = (run.clone(), &mut refused);

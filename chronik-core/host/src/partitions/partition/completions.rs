@@ -2,13 +2,18 @@
 
 use super::Partition;
 use crate::partitions::ack_latency::AckSampler;
-use crate::runtime::{Runtime, lock};
+use crate::runtime::{Runtime, Work, lock};
 use chronik_core::driver::Completion;
 use chronik_core::ids::Offset;
 use chronik_core::pending::Inbox;
 use chronik_core::wal::{Appended, Chunk, WalError};
+use std::cell::RefCell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
+
+/// A partition takes a few microseconds. So a task does not delay others, and several workers share a large sync.
+const PARTITIONS_PER_TASK_MAX: usize = 64;
 
 /// The completions that the log has reported. The reference to the partition is weak, since the partition holds the log
 /// and the log holds this.
@@ -36,8 +41,42 @@ impl Completions {
             return;
         }
         let Some(partition) = self.partition.get().and_then(Weak::upgrade) else { return };
-        self.runtime.spawn(async move { partition.drain() });
+        let alone = COLLECTED.with_borrow_mut(|collected| match collected {
+            Some(collected) => {
+                collected.push(partition);
+                None
+            }
+            None => Some(partition),
+        });
+        if let Some(partition) = alone {
+            self.runtime.spawn(async move { partition.drain() });
+        }
     }
+}
+
+/// Calls `report`, in which logs of one node report completions. One task then processes those of many partitions, so that
+/// their messages to another node share a system call. Each task passes through `wrap`.
+pub fn complete_together(report: &mut dyn FnMut(), wrap: fn(Work) -> Work) {
+    /// Starts the tasks, also after a panic.
+    struct Collecting(fn(Work) -> Work);
+
+    impl Drop for Collecting {
+        fn drop(&mut self) {
+            for partitions in COLLECTED.take().unwrap_or_default().chunks(PARTITIONS_PER_TASK_MAX) {
+                let (runtime, partitions) = (partitions[0].runtime(), partitions.to_vec());
+                runtime.spawn(self.0(Box::pin(async move {
+                    for partition in partitions {
+                        // The panic has been printed, and must not stop the other partitions.
+                        let _ = catch_unwind(AssertUnwindSafe(|| partition.drain_once()));
+                    }
+                })));
+            }
+        }
+    }
+
+    COLLECTED.with_borrow_mut(|collected| *collected = collected.take().or(Some(Vec::new())));
+    let _collecting = Collecting(wrap);
+    report();
 }
 
 impl Inbox<Result<Appended, WalError>> for WrittenInbox {
@@ -72,6 +111,8 @@ impl Inbox<Result<Chunk, WalError>> for ReadInbox {
 }
 
 thread_local! {
+    /// Inside [`complete_together`]: the partitions that need a task.
+    static COLLECTED: RefCell<Option<Vec<Arc<Partition>>>> = const { RefCell::new(None) };
     /// This thread is inside [`Partition::write`], which processes the queue when the write returns. An inline write
     /// concerns one log only, so all completions that this thread reports meanwhile belong to that log.
     pub(super) static WRITING: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };

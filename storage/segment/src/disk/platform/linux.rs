@@ -3,7 +3,7 @@
 mod mounts;
 
 pub use mounts::is_own_filesystem;
-use rustix::fs::{FallocateFlags, SeekFrom};
+use rustix::fs::{Advice, FallocateFlags, OFlags, SeekFrom};
 use rustix::io::{ReadWriteFlags, Result};
 use std::fs::{self, File};
 use std::io::IoSliceMut;
@@ -34,6 +34,15 @@ pub fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> Result<usiz
 pub fn free(file: &File, range: Range<u64>) -> Result<()> {
     let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
     rustix::fs::fallocate(file, flags, range.start, range.end - range.start)
+}
+
+pub fn drop_cached(file: &File) {
+    let _only_advice = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
+}
+
+/// By default, each read after a write changes the inode. The journal makes such a read for each round.
+pub fn keep_access_time(file: &File) {
+    let _only_the_owner_may = rustix::fs::fcntl_setfl(file, OFlags::NOATIME);
 }
 
 pub fn freed_bytes(file: &File) -> u64 {

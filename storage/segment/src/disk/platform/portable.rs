@@ -33,6 +33,10 @@ pub fn free(_file: &File, _range: Range<u64>) -> Result<()> {
     Err(Errno::NOSYS)
 }
 
+pub fn drop_cached(_file: &File) {}
+
+pub fn keep_access_time(_file: &File) {}
+
 pub fn freed_bytes(_file: &File) -> u64 {
     0
 }

@@ -146,3 +146,27 @@ fn a_failure_that_the_journal_gets_also_fails_the_sync_of_the_log() {
     sim.threads.settle();
     assert_eq!(outcome.try_recv(), Ok(false));
 }
+
+#[test]
+fn rounds_that_exceed_a_batch_share_the_next_one() {
+    // A batch has half of a file.
+    let disk = disk_with_journal_of(256 << 10);
+    let mut sim = simulation(&disk, 100, 256 << 10, 2000);
+    (0..100).try_for_each(|log| sim.append_run(log, 1, 2000)).expect("the disk works");
+    let syncs = disk.count(Kind::SyncData);
+    sim.sync(&Vec::from_iter(0..100)).expect("the disk works");
+    assert_eq!(disk.count(Kind::SyncData) - syncs, 2);
+    sim.check(&disk.if_power_cut(None), "after two batches");
+}
+
+#[test]
+fn only_logs_that_are_synced_alone_get_zeros_ahead() {
+    let is_preallocated = |disk: SimDisk, file_bytes| {
+        let mut sim = simulation(&disk, 1, file_bytes, 2000);
+        (0..8).try_for_each(|_| sim.append_run(0, 1, 50).and_then(|()| sim.sync(&[0]))).expect("the disk works");
+        let mut segments = disk.files().into_iter().filter(|path| path.extension().is_some_and(|it| it == "log"));
+        segments.any(|path| disk.file(&path).is_some_and(|bytes| bytes.ends_with(&[0; 100])))
+    };
+    assert!(is_preallocated(SimDisk::with_holes(), 0));
+    assert!(!is_preallocated(disk_with_journal_of(FILE_BYTES), FILE_BYTES));
+}

@@ -1,5 +1,7 @@
 //! Share groups over the network.
 
+mod idle;
+
 use crate::broker::{self, Client, Running, batch, now_ms, produce_to, sealed, until, warnings};
 use crate::group_test::on_disk;
 use crate::producer::{Producer, Protocol, all_ended, coordinator};

@@ -1,4 +1,4 @@
-//! Tells waiting requests and fetch sessions that a replica has changed.
+//! Tells waiting requests and fetch sessions that a replica or a share partition has changed.
 //!
 //! A registration ends with the first change. So a replica has at most one for each request or session, and a [`Watch`] has at
 //! most one key for each of its registrations.
@@ -67,14 +67,14 @@ impl Watchers {
         }
     }
 
-    pub(super) fn wake_on_change(&self, wake: &Arc<Notify>) {
+    pub fn wake_on_change(&self, wake: &Arc<Notify>) {
         let mut registered = lock(&self.registered);
         if !registered.iter().any(|watcher| matches!(watcher, Watcher::Request(known) if Arc::ptr_eq(known, wake))) {
             add(&mut registered, Watcher::Request(wake.clone()));
         }
     }
 
-    pub(super) fn wake(&self) {
+    pub fn wake(&self) {
         let woken = {
             let mut registered = lock(&self.registered);
             self.changes.fetch_add(1, Ordering::Release);

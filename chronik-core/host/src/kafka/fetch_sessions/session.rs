@@ -5,6 +5,7 @@
 
 use super::{PartitionResult, Target, TopicRef};
 use crate::identity::Identity;
+use crate::kafka::handler::Call;
 use crate::partitions::watch::Watch;
 use chronik_core::metadata::Position;
 use chronik_core::time::Timestamp;
@@ -20,6 +21,19 @@ pub(crate) struct View {
     pub version: i16,
     pub read_committed: bool,
     pub rack: String,
+}
+
+impl View {
+    pub fn of(call: &Call, read_committed: bool, rack: String) -> Self {
+        Self {
+            metadata: call.broker.metadata.image().position(),
+            connection: call.context.connection.number,
+            identity: call.context.identity.clone(),
+            version: call.version(),
+            read_committed,
+            rack,
+        }
+    }
 }
 
 struct Entry {

@@ -150,7 +150,7 @@ impl Handler for ShareFetchRequest {
         };
         let (image, logs) = (broker.metadata.image(), session.turns());
         // One event for each topic in the audit log. The fetch checks the right again whenever it reads.
-        for topic in logs.iter().map(|log| log.topic).collect::<BTreeSet<_>>() {
+        for topic in logs.topics() {
             let _ = resolve::authorized_topic(&call, &image, &TopicRef::Id(topic), Operation::Read);
         }
         let quota_bytes = broker.quotas.of_client(&call.context).map_or(usize::MAX, |quotas| quotas.fetch_bytes_max());

@@ -5,10 +5,11 @@
 //! its files. Batches from files are not searched for [`gaps`]. So they are used only for first deliveries, and only if nothing
 //! shows that the log was compacted.
 
+use super::due::Due;
 use super::gaps;
 use super::partition::Led;
 use super::sessions::{Session, Turns};
-use crate::kafka::fetch_sessions::TopicRef;
+use crate::kafka::fetch_sessions::{TopicRef, View};
 use crate::kafka::handler::Call;
 use crate::kafka::reading::{self, sent_from_files, with_permit};
 use crate::kafka::resolve;
@@ -25,7 +26,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::sync::Notify;
 
 /// The most bytes from one partition, apart from a first batch that is larger. This much memory is reserved for a read.
 const PARTITION_BYTES_MAX: usize = 2 << 20;
@@ -79,12 +79,20 @@ struct Room {
 /// Waits until records are acquired, a partition has an error, the session is closed, or the deadline has passed. Omits
 /// partitions without a result.
 pub async fn fetch(call: &Call, wanted: &Wanted) -> BTreeMap<LogId, Result<Fetched, ErrorCode>> {
-    let (runtime, wake) = (&call.broker.runtime, Arc::new(Notify::new()));
+    let mut due = wanted.session.take_due(&wanted.logs);
+    let results = fetch_due(call, wanted, &mut due).await;
+    wanted.session.keep_due(due);
+    results
+}
+
+async fn fetch_due(call: &Call, wanted: &Wanted, due: &mut Due) -> BTreeMap<LogId, Result<Fetched, ErrorCode>> {
+    let runtime = &call.broker.runtime;
     loop {
         let (mut results, mut reads) = (BTreeMap::new(), Vec::new());
         let mut room = Room { records: wanted.max_records, bytes: wanted.max_bytes, is_first: true };
-        for log in wanted.logs.iter() {
-            match read(call, wanted, *log, room, &wake).await {
+        let view = View::of(call, wanted.config.read_committed, String::new());
+        for (place, log) in due.select(view, &wanted.config, runtime.monotonic(), wanted.logs.first) {
+            match read(call, wanted, log, room, due, place).await {
                 Ok(Some(read)) => {
                     let (records, bytes) =
                         (room.records - read.available, room.bytes.saturating_sub(read.batches.records.len()));
@@ -92,7 +100,7 @@ pub async fn fetch(call: &Call, wanted: &Wanted) -> BTreeMap<LogId, Result<Fetch
                     reads.push(read);
                 }
                 Ok(None) => {}
-                Err(code) => drop(results.insert(*log, Err(code))),
+                Err(code) => drop(results.insert(log, Err(code))),
             }
         }
         let is_due = !results.is_empty()
@@ -104,8 +112,8 @@ pub async fn fetch(call: &Call, wanted: &Wanted) -> BTreeMap<LogId, Result<Fetch
         if !is_due && !is_enough {
             // A waiting fetch must not hold memory.
             drop(reads);
-            wanted.session.wake_when_closed(&wake);
-            let _ = runtime.timeout_at(wanted.deadline, wake.notified()).await;
+            wanted.session.wake_when_closed(&due.watch);
+            let _ = runtime.timeout_at(wanted.deadline, due.watch.wake.notified()).await;
             continue;
         }
         if call.broker.quotas.of_client(&call.context).is_some_and(|quotas| !quotas.may_fetch(bytes)) {
@@ -153,22 +161,28 @@ async fn read(
     wanted: &Wanted,
     log: LogId,
     room: Room,
-    wake: &Arc<Notify>,
+    due: &mut Due,
+    place: usize,
 ) -> Result<Option<Read>, ErrorCode> {
     let (broker, image) = (&call.broker, call.broker.metadata.image());
     let may_read = |name: &str| call.shows(Operation::Read, Resource::Topic(name));
     let topic = resolve::topic_if(&image, &TopicRef::Id(log.topic), may_read)?;
     let replica = resolve::replica(broker, topic, log.partition)?;
-    // Registered before the status is read, so that no change is missed.
-    replica.wake_on_change(wake);
+    due.watch(place, &replica.watchers);
     let status = replica.status();
     if !status.leads {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let led = broker.shares.open(call, &wanted.group, &replica, status.epoch)?;
     let readable = status.readable_end(wanted.config.read_committed);
-    let planned = led.plan(broker.runtime.monotonic(), wake, |records, has_room| {
+    due.watch(place, &led.watchers);
+    let planned = led.plan_watched(broker.runtime.monotonic(), |records, has_room| {
         records.skip(0..status.log_start.0);
+        // Whatever room the fetch and the node have. A closed replica reports no change.
+        if records.next(readable.0, 1, &wanted.config.limits).is_none() && !replica.is_closed() {
+            due.set_idle(place);
+            return None;
+        }
         let end = if has_room { readable.0 } else { readable.0.min(records.end()) };
         let (available, next) = records.next(end, room.records, &wanted.config.limits)?;
         Some((available, next.start >= records.end(), next))

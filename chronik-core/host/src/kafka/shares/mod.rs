@@ -1,7 +1,7 @@
 //! The share partitions that this broker leads, and the sessions of their members (KIP-932).
 //!
 //! - [`sessions`]: which member fetches which partitions.
-//! - [`fetching`]: reads and acquires records. `gaps`: the offsets that it leaves out.
+//! - [`fetching`]: reads and acquires records. `due`: the partitions that it reads. `gaps`: the offsets that it leaves out.
 //! - [`acknowledging`]: applies acknowledgements.
 //! - [`partition`]: runs one share partition: loads it, stores its changes, and lets its locks expire.
 //! - [`dead_letters`]: writes failed records to their topic.
@@ -15,6 +15,7 @@
 pub mod acknowledging;
 pub mod changes;
 pub mod dead_letters;
+mod due;
 pub mod fetching;
 mod gaps;
 pub mod partition;
@@ -39,7 +40,7 @@ use chronik_core::share::partition::Counts;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// The most pairs of group and topic whose counts are kept while none of their partitions is loaded.
 const COUNTS_MAX: usize = 10_000;
@@ -60,7 +61,7 @@ pub struct Shares {
     /// The partitions of all sessions, without foreign ones.
     named: AtomicUsize,
     budget: Arc<Budget>,
-    state: Mutex<State>,
+    state: RwLock<State>,
 }
 
 #[derive(Default)]
@@ -112,13 +113,21 @@ impl Shares {
             partitions_max: config.max_partitions as usize,
             named: AtomicUsize::new(0),
             budget: Arc::new(Budget::new(config.memory_bytes.as_usize())),
-            state: Mutex::default(),
+            state: RwLock::default(),
         })
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The share partition, if it is loaded in this leader epoch.
     pub fn find(&self, group: &str, log: LogId, epoch: LeaderEpoch) -> Option<Arc<Led>> {
-        let state = lock(&self.state);
+        let state = self.read();
         let running = state.groups.get(group)?.partitions.get(&log)?;
         (running.led.epoch == epoch).then(|| running.led.clone())
     }
@@ -132,7 +141,10 @@ impl Shares {
         epoch: LeaderEpoch,
     ) -> Result<Arc<Led>, ErrorCode> {
         let log = replica.id();
-        let mut state = lock(&self.state);
+        if let Some(led) = self.find(group, log, epoch) {
+            return Ok(led);
+        }
+        let mut state = self.write();
         let known = state.groups.get(group).and_then(|group| group.partitions.get(&log));
         match known {
             Some(running) if running.led.epoch >= epoch => return Ok(running.led.clone()),
@@ -157,8 +169,12 @@ impl Shares {
     }
 
     /// Unloads a share partition if the condition holds. Its argument tells whether the group has sessions.
-    fn unload_if(&self, led: &Led, condition: impl FnOnce(bool) -> bool) -> bool {
-        let mut state = lock(&self.state);
+    fn unload_if(&self, led: &Led, condition: impl Fn(bool) -> bool) -> bool {
+        // The usual result, after each write of acknowledgements, needs no exclusive lock.
+        if self.read().groups.get(&led.key.group).is_some_and(|group| !condition(!group.sessions.is_empty())) {
+            return false;
+        }
+        let mut state = self.write();
         let Some(group) = state.groups.get_mut(&led.key.group) else { return true };
         if !condition(!group.sessions.is_empty()) {
             return false;
@@ -173,12 +189,12 @@ impl Shares {
 
     /// Unloads all share partitions.
     pub fn stop(&self) {
-        *lock(&self.state) = State { is_stopped: true, ..State::default() };
+        *self.write() = State { is_stopped: true, ..State::default() };
     }
 
     /// The values of each group and topic, for metrics.
     pub fn samples(&self) -> Vec<ShareSample> {
-        let (image, mut state) = (self.metadata.image(), lock(&self.state));
+        let (image, mut state) = (self.metadata.image(), self.write());
         state.counts.retain(|(_, topic), _| image.topic_by_id(*topic).is_some());
         let sample = |((group, topic), counts): (&(String, TopicId), &Arc<Mutex<Counts>>)| {
             let name = image.topic_by_id(*topic)?.name.to_string();

@@ -7,6 +7,7 @@ use super::{dead_letters, states};
 use crate::kafka::own_requests::OwnRequests;
 use crate::metrics::ShareSample;
 use crate::partitions::Partition;
+use crate::partitions::watch::Watchers;
 use crate::runtime::lock;
 use chronik_core::ids::LeaderEpoch;
 use chronik_core::metadata::group_config::offset_reset::OffsetReset;
@@ -48,6 +49,8 @@ pub struct Led {
     /// Whether a read has found batches that compaction has changed.
     pub(super) is_compacted: AtomicBool,
     state: Mutex<State>,
+    /// Must be woken whenever records may have become available.
+    pub(super) watchers: Watchers,
     /// Wakes the task, and its part that writes dead letters.
     changed: Notify,
     failed: Notify,
@@ -65,8 +68,6 @@ struct State {
     is_failing: bool,
     /// The acknowledgements that wait for a version, in order.
     waiting: VecDeque<(u64, oneshot::Sender<ErrorCode>)>,
-    /// The fetches to wake at the next change.
-    fetches: Vec<Arc<Notify>>,
     last_fetch: Monotonic,
     /// When the task wakes up at the latest.
     timer: Option<Monotonic>,
@@ -75,10 +76,6 @@ struct State {
 }
 
 impl State {
-    fn wake_fetches(&mut self) {
-        self.fetches.drain(..).for_each(|fetch| fetch.notify_one());
-    }
-
     fn answer(&mut self, upto: u64, code: ErrorCode) {
         while let Some((_, sender)) = self.waiting.pop_front_if(|(version, _)| *version <= upto) {
             // The client may have disconnected.
@@ -97,8 +94,8 @@ impl Led {
     ) -> Self {
         let state = Mutex::new(State { last_fetch: replica.runtime().monotonic(), ..State::default() });
         let (record_bytes, is_compacted) = (AtomicUsize::new(0), AtomicBool::new(false));
-        let (changed, failed) = (Notify::new(), Notify::new());
-        Self { key, replica, epoch, record_bytes, is_compacted, state, changed, failed, budget, counts }
+        let (watchers, changed, failed) = (Watchers::default(), Notify::new(), Notify::new());
+        Self { key, replica, epoch, record_bytes, is_compacted, state, watchers, changed, failed, budget, counts }
     }
 
     /// Changes the records, if they are loaded.
@@ -116,7 +113,7 @@ impl Led {
         self.budget.records.fetch_add(window - std::mem::replace(&mut state.window, window), Ordering::Relaxed);
         self.count(counts);
         if is_changed {
-            state.wake_fetches();
+            self.watchers.wake();
         }
         if is_changed || expires_earlier {
             self.wake_task();
@@ -154,14 +151,21 @@ impl Led {
         wake: &Arc<Notify>,
         plan: impl FnOnce(&mut SharePartition, bool) -> Option<R>,
     ) -> Option<R> {
+        self.watchers.wake_on_change(wake);
+        self.plan_watched(now, plan)
+    }
+
+    /// Like [`Led::plan`], for a fetch that has registered with the watchers.
+    pub(super) fn plan_watched<R>(
+        &self,
+        now: Monotonic,
+        plan: impl FnOnce(&mut SharePartition, bool) -> Option<R>,
+    ) -> Option<R> {
         let mut state = lock(&self.state);
         state.last_fetch = now;
         let has_room = self.budget.records.load(Ordering::Relaxed) < self.budget.records_max;
         let planned =
             if state.is_failing { None } else { self.change_in(&mut state, |it| plan(it, has_room)).flatten() };
-        // Fetches that have ended are removed here, since there may be no change for a long time.
-        state.fetches.retain(|known| Arc::strong_count(known) > 1 && !Arc::ptr_eq(known, wake));
-        state.fetches.push(wake.clone());
         if !has_room {
             tracing::warn!(
                 "share groups get no new records: their locks have reached groups.share.memory_bytes; raise it"
@@ -198,7 +202,7 @@ impl Led {
         state.records = None;
         self.budget.records.fetch_sub(std::mem::take(&mut state.window), Ordering::Relaxed);
         state.answer(u64::MAX, code);
-        state.wake_fetches();
+        self.watchers.wake();
     }
 
     pub(super) fn add_to(&self, sample: &mut ShareSample) {
@@ -251,7 +255,7 @@ impl Led {
                 Ok((state_epoch, stored)) => {
                     let mut state = lock(&self.state);
                     state.records = Some(SharePartition::new(&stored));
-                    state.wake_fetches();
+                    self.watchers.wake();
                     return Some(state_epoch);
                 }
                 Err(ErrorCode::INVALID_REQUEST) => tracing::warn!(
@@ -329,7 +333,7 @@ impl Led {
                     state.stored = version;
                     state.answer(version, ErrorCode::NONE);
                     if std::mem::take(&mut state.is_failing) {
-                        state.wake_fetches();
+                        self.watchers.wake();
                     }
                     self.failed.notify_one();
                 }

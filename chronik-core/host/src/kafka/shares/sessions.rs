@@ -1,23 +1,25 @@
 //! Share sessions. A member has one on each leader, with the partitions that it fetches there. When the session is closed or its
 //! connection ends, the member's records are released.
 //!
-//! The lock of [`Shares`] is held only to find a session and to check its epoch. Each session has a lock of its own for its
-//! partitions. That lock is taken second.
+//! The lock of [`Shares`] is held only to find a session and to check its epoch. Requests that continue a session share it.
+//! Each session has a lock of its own for its partitions. That lock is taken second.
 
+use super::due::Due;
 use super::{Shares, State};
 use crate::kafka::coordination::Refusal;
 use crate::kafka::handler::Call;
 use crate::kafka::limits::with_warning;
+use crate::partitions::watch::Watch;
 use crate::runtime::lock;
-use chronik_core::ids::LogId;
+use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::group_config::ShareGroupConfig;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, Weak};
-use tokio::sync::Notify;
 
 /// The epochs that open and close a session.
 pub const OPEN: i32 = 0;
@@ -31,8 +33,16 @@ pub const FOREIGN_PARTITIONS_MAX: usize = 500;
 pub(super) struct Entry {
     connection: u64,
     /// The epoch of the next request.
-    epoch: i32,
+    epoch: AtomicI32,
     session: Arc<Session>,
+}
+
+impl Entry {
+    /// Returns whether this is the expected epoch. That is never [`OPEN`] or [`CLOSE`].
+    fn advance(&self, epoch: i32) -> bool {
+        let next = epoch.checked_add(1).unwrap_or(1);
+        self.epoch.compare_exchange(epoch, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+    }
 }
 
 /// What the requests of a session share.
@@ -55,7 +65,9 @@ struct Content {
     /// The group's configuration, and the image that it is from.
     config: Option<(Weak<Image>, Arc<ShareGroupConfig>)>,
     /// The fetches to wake when the session is closed.
-    fetches: Vec<Weak<Notify>>,
+    fetches: Vec<Weak<Watch>>,
+    /// `None` while a fetch has it.
+    due: Option<Due>,
 }
 
 impl Content {
@@ -69,12 +81,19 @@ impl Content {
 #[derive(Default)]
 pub struct Turns {
     partitions: Arc<BTreeSet<LogId>>,
-    first: LogId,
+    pub(super) first: LogId,
 }
 
 impl Turns {
     pub fn iter(&self) -> impl Iterator<Item = &LogId> {
         self.partitions.range(self.first..).chain(self.partitions.range(..self.first))
+    }
+
+    /// Each topic once, in a time that does not depend on its partitions.
+    pub(crate) fn topics(&self) -> impl Iterator<Item = TopicId> {
+        let after =
+            |log: &&LogId| self.partitions.range((Excluded(LogId { partition: i32::MAX, ..**log }), Unbounded)).next();
+        std::iter::successors(self.partitions.first(), after).map(|log| log.topic)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -88,6 +107,15 @@ impl Session {
         // Otherwise workers that end after one fetch would all read the same partition.
         let any = || content.partitions.iter().nth(self.seed as usize % content.partitions.len().max(1)).copied();
         Turns { partitions: content.partitions.clone(), first: content.first.or_else(any).unwrap_or_default() }
+    }
+
+    pub(super) fn take_due(&self, turns: &Turns) -> Due {
+        let earlier = lock(&self.content).due.take();
+        Due::new(&turns.partitions, earlier)
+    }
+
+    pub(super) fn keep_due(&self, due: Due) {
+        lock(&self.content).due = Some(due);
     }
 
     /// This partition was the first of a fetch that had records. The next fetch reads it last, so each one gets its turn.
@@ -107,12 +135,12 @@ impl Session {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    pub(super) fn wake_when_closed(&self, wake: &Arc<Notify>) {
+    pub(super) fn wake_when_closed(&self, watch: &Arc<Watch>) {
         let mut content = lock(&self.content);
-        content.fetches.retain(|known| known.strong_count() > 0 && known.as_ptr() != Arc::as_ptr(wake));
-        content.fetches.push(Arc::downgrade(wake));
+        content.fetches.retain(|known| known.strong_count() > 0 && known.as_ptr() != Arc::as_ptr(watch));
+        content.fetches.push(Arc::downgrade(watch));
         if self.is_closed() {
-            wake.notify_one();
+            watch.wake.notify_one();
         }
     }
 }
@@ -136,7 +164,7 @@ pub struct ConnectionGuard {
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         let Some(shares) = self.shares.upgrade() else { return };
-        let mut state = lock(&shares.state);
+        let mut state = shares.write();
         let mut own = Vec::new();
         for (id, group) in &state.groups {
             let members = group.sessions.iter().filter(|(_, entry)| entry.connection == self.connection);
@@ -166,7 +194,14 @@ impl Shares {
     }
 
     fn find_session(self: &Arc<Self>, call: &Call, request: &SessionRequest<'_>) -> Result<Arc<Session>, ErrorCode> {
-        let mut state = lock(&self.state);
+        if let Some(own) = call.context.connection.share_sessions.get()
+            && let Some(entry) = self.read().groups.get(request.group).and_then(|it| it.sessions.get(request.member))
+            && entry.connection == own.connection
+            && entry.advance(request.epoch)
+        {
+            return Ok(entry.session.clone());
+        }
+        let mut state = self.write();
         let State { groups, sessions, connections, opened, .. } = &mut *state;
         let ConnectionGuard { connection, .. } = *call.context.connection.share_sessions.get_or_init(|| {
             *connections += 1;
@@ -176,8 +211,8 @@ impl Shares {
             // The member keeps its records. A fetch of its former session gets no more.
             Some(entry) if request.epoch == OPEN => self.end(&entry.session),
             Some(entry) if request.epoch == CLOSE => return Ok(entry.session.clone()),
-            Some(entry) if request.epoch == entry.epoch => {
-                (entry.connection, entry.epoch) = (connection, entry.epoch.checked_add(1).unwrap_or(1));
+            Some(entry) if entry.advance(request.epoch) => {
+                entry.connection = connection;
                 return Ok(entry.session.clone());
             }
             Some(_) => return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
@@ -193,7 +228,7 @@ impl Shares {
             is_closed: AtomicBool::new(false),
             content: Mutex::default(),
         });
-        let entry = Entry { connection, epoch: 1, session: session.clone() };
+        let entry = Entry { connection, epoch: 1.into(), session: session.clone() };
         groups.entry(request.group.to_owned()).or_default().sessions.insert(session.member.clone(), entry);
         Ok(session)
     }
@@ -252,7 +287,7 @@ impl Shares {
 
     /// Removes a session, and releases the records of its member.
     pub fn close_session(&self, group: &str, session: &Arc<Session>) {
-        self.close_in(&mut lock(&self.state), group, session);
+        self.close_in(&mut self.write(), group, session);
     }
 
     fn close_in(&self, state: &mut State, id: &str, session: &Arc<Session>) {
@@ -278,6 +313,6 @@ impl Shares {
         session.is_closed.store(true, Ordering::Release);
         let content = std::mem::take(&mut *lock(&session.content));
         self.named.fetch_sub(content.counted(), Ordering::Relaxed);
-        content.fetches.iter().filter_map(Weak::upgrade).for_each(|fetch| fetch.notify_one());
+        content.fetches.iter().filter_map(Weak::upgrade).for_each(|fetch| fetch.wake.notify_one());
     }
 }

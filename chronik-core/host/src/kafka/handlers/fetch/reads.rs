@@ -56,14 +56,7 @@ impl Reads {
     /// Reads until there are enough records, a result must be sent immediately, or the deadline has passed.
     pub async fn collect(call: &Call, partitions: Partitions, parameters: &Parameters) -> Self {
         let (broker, mut reads) = (&call.broker, Self::new(partitions));
-        let mut view = View {
-            metadata: broker.metadata.image().position(),
-            connection: call.context.connection.number,
-            identity: call.context.identity.clone(),
-            version: call.version(),
-            read_committed: parameters.read_committed,
-            rack: parameters.rack.clone(),
-        };
+        let mut view = View::of(call, parameters.read_committed, parameters.rack.clone());
         let mut is_new_view = true;
         loop {
             let may_wait = reads.select(is_new_view.then_some(&view));

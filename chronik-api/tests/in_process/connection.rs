@@ -556,3 +556,31 @@ async fn requests_that_exceed_the_memory_together_are_read_one_after_the_other()
     }
     assert!(budget.try_take(1 << 20).is_some(), "all memory is released");
 }
+
+#[tokio::test]
+async fn a_client_that_is_faster_than_the_broker_lets_other_tasks_run() {
+    const FRAME_BYTES: usize = 64 << 10;
+    struct Slow(mpsc::UnboundedSender<()>);
+
+    impl Dispatch for Slow {
+        fn dispatch(&mut self, _: Bytes) -> Result<Answer, Close> {
+            std::thread::sleep(Duration::from_millis(1));
+            self.0.send(()).expect("the test waits");
+            Ok(Answer::Nothing)
+        }
+    }
+
+    let (report, mut dispatched) = mpsc::unbounded_channel();
+    let mut client = connect(Slow(report), |_| {}).await.0.into_std().expect("a socket");
+    client.set_nonblocking(false).expect("a socket");
+    let frame = [&(FRAME_BYTES as i32).to_be_bytes()[..], &[0; FRAME_BYTES]].concat();
+    std::thread::spawn(move || client.write_all(&frame.repeat(400)));
+    let other = tokio::spawn(async move {
+        let mut all = Vec::new();
+        while let frames @ 1.. = dispatched.recv_many(&mut all, 400).await {
+            assert!(frames <= 20, "{frames} frames without a pause");
+        }
+        all.len()
+    });
+    assert_eq!(other.await.expect("it had its turns"), 400);
+}

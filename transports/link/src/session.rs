@@ -269,12 +269,16 @@ async fn receive_all(
     mut receiver: Box<dyn LaneReceiver>,
     frame_bytes_max: usize,
 ) -> Result<(), LinkError> {
+    // Tokio lets other tasks run after a number of operations of any size. A full lane must do so after 1 MiB.
+    const OPERATIONS_PER_POLL: usize = 128;
+    const BYTES_PER_OPERATION: usize = (1 << 20) / OPERATIONS_PER_POLL;
     receiver.set_frame_bytes_max(frame_bytes_max);
     while let Some(frame) = receiver.receive().await? {
         if session.ended.load(Ordering::Acquire) {
             return Ok(());
         }
         session.heard_ms[lane].store(session.began.elapsed().as_millis() as u64, Ordering::Relaxed);
+        let operations = (frame.body_bytes() / BYTES_PER_OPERATION).min(OPERATIONS_PER_POLL);
         match frame.kind {
             PING if lane > 0 => {}
             PING => drop(session.send(0, Frame::new(PONG, frame.number), Order::Alone)),
@@ -285,6 +289,9 @@ async fn receive_all(
             }
             ANNOUNCEMENT | CHECK | CHECKED => about_transports(&session, frame),
             _ => owner.frame(&session, lane, frame),
+        }
+        for _ in 0..operations {
+            tokio::task::coop::consume_budget().await;
         }
     }
     Ok(())

@@ -19,6 +19,7 @@ use crate::partitions::gathering;
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::sasl::newcomers::Newcomer;
 use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -26,6 +27,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
+
+/// Tokio lets other tasks run after 128 operations of any size. With this, it does so after 1 MiB. Otherwise fast producers on
+/// a busy machine delay the heartbeats, and the broker is fenced.
+const BYTES_PER_OPERATION: usize = 8 << 10;
 
 /// The limits of one connection.
 #[derive(Clone, Debug)]
@@ -113,8 +118,10 @@ async fn run(
     limits: Limits,
     memory: MemoryBudget,
     metrics: &Metrics,
-    mut shutdown: Pin<&mut (dyn Future<Output = ()> + Send)>,
+    shutdown: Pin<&mut (dyn Future<Output = ()> + Send)>,
 ) -> Ended {
+    // It is polled only when it was woken, since a poll takes a lock that the connections share.
+    let mut shutdown = FuturesUnordered::from_iter([shutdown]);
     let mut reader = FrameReader::new(limits.request_bytes_max, memory.clone());
     if let Ok(Some(newcomer)) = dispatch.newcomer() {
         reader.restrict(newcomer);
@@ -214,11 +221,14 @@ async fn run(
                     if !inside_frame {
                         (frame_began, first_read) = (last_byte, last_byte);
                     }
+                    for _ in 0..bytes / BYTES_PER_OPERATION {
+                        tokio::task::coop::consume_budget().await;
+                    }
                 }
                 Err(ended) => return ended,
             },
             () = end(pause), if !pause.is_zero() => {}
-            () = &mut shutdown, if !shutting_down => shutting_down = true,
+            _ = shutdown.next(), if !shutting_down => shutting_down = true,
             close = overdue(newcomer) => return close.into(),
             ended = expire(deadline), if wait_for == WaitFor::Bytes => return ended,
         }

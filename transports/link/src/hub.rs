@@ -38,7 +38,7 @@ use chronik_proto_cluster::frames::{ANNOUNCEMENT, CHECK};
 use prost::Message;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockWriteGuard, Weak};
 use std::time::Instant;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -89,7 +89,7 @@ pub struct Hub {
     own: Identity,
     settings: Settings,
     owner: Arc<dyn Owner>,
-    peers: Mutex<Peers>,
+    peers: RwLock<Peers>,
     /// Sessions whose lanes are not complete yet, with the lanes received so far.
     incomplete: Mutex<HashMap<(NodeId, u64), IncompleteSession>>,
     /// Serialises the establishment of sessions.
@@ -119,7 +119,7 @@ impl Hub {
             own,
             settings,
             owner,
-            peers: Mutex::default(),
+            peers: RwLock::default(),
             incomplete: Mutex::default(),
             establishing: tokio::sync::Mutex::default(),
             changed: Notify::new(),
@@ -197,7 +197,7 @@ impl Hub {
                 of_peer.push(endpoint);
             }
         }
-        let mut peers = lock(&self.peers);
+        let mut peers = self.peers();
         let mut before = std::mem::take(&mut peers.dialled);
         for (node, endpoints) in wanted {
             let dialled = match before.remove(&node) {
@@ -230,7 +230,7 @@ impl Hub {
     /// Ends sessions with data directories that are no longer members of the quorum, if another directory of the same
     /// node is.
     pub fn end_replaced(&self) {
-        let peers = lock(&self.peers);
+        let peers = self.peers();
         let replaced = |session: &&Arc<Session>| {
             let peer = &session.peer;
             self.own.has_place(peer.node) && !self.own.takes_part(peer.node, &peer.directory_id)
@@ -240,13 +240,17 @@ impl Hub {
         ended.for_each(|session| session.end());
     }
 
-    /// The current session with a peer.
+    fn peers(&self) -> RwLockWriteGuard<'_, Peers> {
+        self.peers.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The current session with a peer. It is needed for each frame, so callers do not wait for each other.
     pub fn session(&self, peer: NodeId) -> Option<Arc<Session>> {
-        lock(&self.peers).live.get(&peer).cloned()
+        self.peers.read().unwrap_or_else(PoisonError::into_inner).live.get(&peer).cloned()
     }
 
     pub fn status(&self) -> Vec<PeerStatus> {
-        let peers = lock(&self.peers);
+        let peers = self.peers();
         let up = |session: &Session, address| PeerStatus {
             node: session.peer.node,
             address,
@@ -288,7 +292,7 @@ impl Hub {
     pub fn stop(&self) {
         self.stopped.store(true, Ordering::Release);
         lock(&self.tasks).drain(..).for_each(|task| task.abort());
-        let mut peers = lock(&self.peers);
+        let mut peers = self.peers();
         std::mem::take(&mut peers.dialled).values().for_each(|dialled| dialled.task.abort());
         peers.live.values().for_each(|session| session.end());
     }
@@ -299,7 +303,7 @@ impl Hub {
     }
 
     fn is_up(&self, peer: NodeId) -> bool {
-        lock(&self.peers).live.contains_key(&peer)
+        self.peers().live.contains_key(&peer)
     }
 
     /// Checks whether a session with the peer may begin. The error is the reason for a refusal.
@@ -345,7 +349,7 @@ impl Hub {
         }
         let session = Arc::new(Session::new(number, peer, &lanes, &self.settings)?);
         {
-            let mut peers = lock(&self.peers);
+            let mut peers = self.peers();
             if self.stopped.load(Ordering::Acquire) {
                 return None;
             }
@@ -399,7 +403,7 @@ impl Hub {
         // not mistaken for the one that has ended.
         self.owner.down(&session);
         {
-            let mut peers = lock(&self.peers);
+            let mut peers = self.peers();
             if peers.live.get(&session.peer.node).is_some_and(|live| Arc::ptr_eq(live, &session)) {
                 peers.live.remove(&session.peer.node);
             }

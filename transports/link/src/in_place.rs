@@ -22,6 +22,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
 /// Maximum number of senders that one scope runs: enough for two lanes to each of two followers, with three tasks each.
+/// A node with more lanes has workers to run the others in parallel.
 const SENDERS_MAX: usize = 12;
 /// Maximum number of successive polls of a sender that is woken while it runs.
 const POLLS_MAX: usize = 4;

@@ -6,11 +6,13 @@ use chronik_core::batch::{Batch, Builder, RecordOut};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::replication::{Event, Message, Progress, Records, ReplicationChannel};
 use chronik_core::time::Timestamp;
-use chronik_link::Endpoint;
 use chronik_link::handshake::Plane;
 use chronik_link::lane::Bound;
 use chronik_link::replication::{Events, ReplicationLanes, encode, settings};
 use chronik_link::session::Settings;
+use chronik_link::tls::Credentials;
+use chronik_link::{Endpoint, Incoming, Lane, LaneClass, Link, LinkError};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -164,6 +166,38 @@ pub async fn works_between_nodes_with_different_numbers_of_lanes(setup: &Setup) 
         }
         [one, two].iter().for_each(|node| node.lanes.stop());
     }
+}
+
+/// A transport whose connections take half a second, as between continents.
+struct Distant(Arc<dyn Link>);
+
+#[async_trait::async_trait]
+impl Link for Distant {
+    fn name(&self) -> &'static str {
+        self.0.name()
+    }
+
+    async fn listen(&self, at: SocketAddr) -> Result<Box<dyn Incoming>, LinkError> {
+        self.0.listen(at).await
+    }
+
+    async fn dial(&self, to: &Endpoint, class: LaneClass) -> Result<Lane, LinkError> {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        self.0.dial(to, class).await
+    }
+
+    fn credentials(&self) -> Option<&Credentials> {
+        self.0.credentials()
+    }
+}
+
+pub async fn connects_many_lanes_to_a_distant_node(setup: &Setup) {
+    let two = replica(setup, 2, settings(8)).await;
+    let (link, own) = (Arc::new(Distant((setup.node)(1))), identity(1, Plane::Replication, "c"));
+    let one = ReplicationLanes::new(link, own, settings(8), Arc::new(EventLog::default()));
+    one.set_peers(vec![two.at.clone()]);
+    two.events.until("a session", |all| !all.is_empty()).await;
+    [one, two.lanes].iter().for_each(|lanes| lanes.stop());
 }
 
 /// Sends a request to its leader once when the session begins, like a follower.

@@ -103,7 +103,7 @@ impl Hub {
     /// Records the reason for a refusal: the peer may be unreachable for the same reason. Ignored if there is a
     /// session, since the refused node is then a different one.
     fn record_refusal(&self, node: NodeId, words: String) {
-        let mut peers = lock(&self.peers);
+        let mut peers = self.peers();
         if peers.live.contains_key(&node) {
             return;
         }

@@ -92,19 +92,19 @@ impl Hub {
 
     /// The reason and the time of the last attempt, if it has failed.
     fn failure(&self, peer: NodeId, goal: Goal) -> Option<(String, Instant)> {
-        let peers = lock(&self.peers);
+        let peers = self.peers();
         let failure = peers.dialled.get(&peer)?.failed_change.as_ref().filter(|failure| failure.goal == goal)?;
         Some((failure.why.clone(), failure.at))
     }
 
     pub(super) fn sessions(&self) -> Vec<Arc<Session>> {
-        lock(&self.peers).live.values().cloned().collect()
+        self.peers().live.values().cloned().collect()
     }
 
     fn state_of(&self, session: &Session) -> LinkState {
         let (own, peer, goal) = (self.own.node, session.peer.node, self.goal(session));
         let why = goal.and_then(|goal| self.obstacle(session, goal).or_else(|| Some(self.failure(peer, goal)?.0)));
-        let changed_at = lock(&self.peers).dialled.get(&peer).map(|dialled| dialled.changed_at);
+        let changed_at = self.peers().dialled.get(&peer).map(|dialled| dialled.changed_at);
         // Only a peer that is dialled has a task that changes its link.
         let is_changing = changed_at
             .is_some_and(|at| (goal.is_some() && why.is_none()) || at.is_some_and(|at| at.elapsed() < SETTLING));
@@ -150,7 +150,7 @@ impl Hub {
         let (Ready { goal, at }, peer) = (proven, old.peer.node);
         match self.in_time(self.dial(goal.transport, &at)).await {
             Ok((known, number, lanes)) => {
-                if let Some(dialled) = lock(&self.peers).dialled.get_mut(&peer) {
+                if let Some(dialled) = self.peers().dialled.get_mut(&peer) {
                     (dialled.failed_change, dialled.changed_at) = (None, Some(Instant::now()));
                 }
                 if let Some(new) = self.establish(known, number, lanes).await {
@@ -168,7 +168,7 @@ impl Hub {
             let (plane, now) = (self.own.plane.name(), described(session));
             tracing::warn!(plane, node = peer.0, "the link to node {peer} stays on {now}: {why}");
         }
-        if let Some(dialled) = lock(&self.peers).dialled.get_mut(&peer) {
+        if let Some(dialled) = self.peers().dialled.get_mut(&peer) {
             dialled.failed_change = Some(Failure { goal, why, at: Instant::now() });
         }
     }
@@ -188,7 +188,7 @@ impl Hub {
         let Some(preferences) = self.preferences.get().filter(|_| lock(&self.transports).ends_plaintext) else {
             return;
         };
-        let peers = lock(&self.peers);
+        let peers = self.peers();
         let is_done = peers.dialled.keys().all(|node| peers.live.contains_key(node) || !preferences.is_member(*node))
             && peers.live.values().all(|session| session.is_encrypted());
         if is_done && !self.refuses_plaintext.swap(true, Ordering::AcqRel) {

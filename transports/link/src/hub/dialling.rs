@@ -147,7 +147,7 @@ async fn find_other_transport(hub: &Weak<Hub>, node: NodeId, endpoints: &[Endpoi
                 if !hub.is_up_within(node, OTHER_TRANSPORT_AFTER + began.elapsed() * hub.settings.lanes).await {
                     let (plane, other) = (hub.own.plane.name(), link.name());
                     tracing::info!(plane, node = node.0, "node {node} answers over {other}, but not over {failing}");
-                    lock(&hub.peers).dialled.entry(node).and_modify(|dialled| dialled.transport = other);
+                    hub.peers().dialled.entry(node).and_modify(|dialled| dialled.transport = other);
                     return;
                 }
             }
@@ -173,13 +173,13 @@ impl Hub {
     }
 
     fn transport_to(&self, peer: NodeId) -> &'static str {
-        lock(&self.peers).dialled.get(&peer).map_or(self.configured, |dialled| dialled.transport)
+        self.peers().dialled.get(&peer).map_or(self.configured, |dialled| dialled.transport)
     }
 
     /// The address that the peer has announced, or else the first of its possible ones.
     pub(super) fn endpoint(&self, peer: NodeId) -> Option<Endpoint> {
         let announced = self.session(peer).and_then(|session| Endpoint::parse(peer, &session.peer.address));
-        announced.or_else(|| lock(&self.peers).dialled.get(&peer)?.endpoints.first().cloned())
+        announced.or_else(|| self.peers().dialled.get(&peer)?.endpoints.first().cloned())
     }
 
     async fn dial_lane(&self, transport: &str, to: &Endpoint, class: LaneClass) -> Result<Lane, HandshakeError> {
@@ -192,19 +192,20 @@ impl Hub {
     /// Connects all lanes of a session.
     pub(super) async fn dial(&self, transport: &str, to: &Endpoint) -> Result<(Peer, u64, Vec<Lane>), HandshakeError> {
         let number = random();
-        let mut made = Vec::new();
-        let mut known: Option<Peer> = None;
-        for lane in 0..self.settings.lanes {
+        let greeted = |lane| async move {
             let place = Place { session: number, lane, lanes: self.settings.lanes, is_probe: false };
             let mut dialled = self.dial_lane(transport, to, self.own.plane.class(lane)).await?;
-            let peer = handshake::greet(&mut dialled, &self.own, to, place).await?;
-            if known.as_ref().is_some_and(|known| *known != peer) {
+            handshake::greet(&mut dialled, &self.own, to, place).await.map(|peer| (peer, dialled))
+        };
+        // A refusal takes one connection. The other lanes connect together, since both nodes limit the time for all of them.
+        let (peer, first) = greeted(0).await?;
+        let mut made = vec![first];
+        for (other, lane) in futures_util::future::try_join_all((1..self.settings.lanes).map(greeted)).await? {
+            if other != peer {
                 return Err(HandshakeError::Refused("its lanes lead to different nodes".into()));
             }
-            known = Some(peer);
-            made.push(dialled);
+            made.push(lane);
         }
-        let peer = known.ok_or(HandshakeError::Link(LinkError::Ended))?;
         self.admits(&peer).map_err(HandshakeError::Refused)?;
         Ok((peer, number, made))
     }
@@ -235,7 +236,7 @@ impl Hub {
         let Some((at, why)) = failures.iter().max_by_key(|(_, why)| detail_of(why)) else { return };
         let words = self.explain_failure(peer, why).unwrap_or_else(|| with_causes(why) + &self.hint(peer, why));
         {
-            let mut peers = lock(&self.peers);
+            let mut peers = self.peers();
             let Some(dialled) = peers.dialled.get_mut(&peer) else { return };
             if dialled.trouble.as_ref() != Some(&words) {
                 // Logged only when the reason changes, because the peer is dialled repeatedly.
@@ -256,7 +257,7 @@ impl Hub {
 
     /// The reason that the peer was given when it dialled this node. Used if the transport's error has little detail.
     fn explain_failure(&self, peer: NodeId, why: &HandshakeError) -> Option<String> {
-        let (when, words) = lock(&self.peers).dialled.get(&peer)?.refusal.clone()?;
+        let (when, words) = self.peers().dialled.get(&peer)?.refusal.clone()?;
         (detail_of(why) <= LITTLE_DETAIL && when.elapsed() < REFUSAL_VALID_FOR).then_some(words)
     }
 

@@ -136,7 +136,7 @@ impl Hub {
 
     /// Tests all transports from this node to all of its peers.
     async fn probe_all(self: Arc<Self>) -> Vec<Probed> {
-        let peers: Vec<NodeId> = lock(&self.peers).dialled.keys().copied().collect();
+        let peers: Vec<NodeId> = self.peers().dialled.keys().copied().collect();
         let links = lock(&self.transports).links.clone();
         let mut probes = JoinSet::new();
         for (to, link) in peers.into_iter().flat_map(|peer| links.iter().map(move |link| (peer, link.clone()))) {
@@ -180,7 +180,7 @@ impl Hub {
     pub async fn check_links(self: &Arc<Self>) -> (Vec<Probed>, Vec<NodeId>) {
         let _one_at_a_time = self.checks.own.lock().await;
         lock(&self.checks.awaited).clear();
-        let peers: Vec<NodeId> = lock(&self.peers).dialled.keys().copied().collect();
+        let peers: Vec<NodeId> = self.peers().dialled.keys().copied().collect();
         let ask = |peer: NodeId| {
             let (number, (sender, answer)) = (random(), oneshot::channel());
             if let Some(session) = self.session(peer).filter(|session| session.knows_transports()) {

@@ -119,7 +119,7 @@ section! {
         /// The transport for records: "tcp", "grpc" or "quic". `chronik cluster transport` takes precedence.
         transport: Transport = Transport::Tcp;
         /// Streams to each other node. Partitions are spread over them; one stream can use one core. If two nodes differ,
-        /// the number of the one that dials applies.
+        /// the number of the one that dials applies. The default grows with `node.worker_threads`.
         lanes: u32 = 2, 1..=64;
         /// Memory for records that leaders have read for followers and not sent yet. A quarter is for followers that catch up. At
         /// the limit, leaders wait with further reads.

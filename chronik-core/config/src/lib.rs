@@ -24,6 +24,7 @@ pub mod memory_limit;
 mod platform;
 mod principal_rules;
 mod problem;
+mod processors;
 pub mod properties;
 pub mod reach;
 mod registry;
@@ -142,7 +143,10 @@ fn read(layers: sources::Layers, memory: Option<Memory>) -> Result<Loaded, Confi
         }
     }
     if let Some(memory) = memory {
+        let raised = processors::adapt(&mut config, &origins);
         memory::adapt(&mut config, memory, &mut origins);
+        // The memory may have lowered a value again.
+        origins = raised.into_iter().chain(origins).collect();
     }
     if problems.is_empty() {
         Ok(Loaded { config, memory, notes, additions, warnings, origins })

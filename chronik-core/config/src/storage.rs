@@ -211,7 +211,7 @@ section! {
     /// Options of the engine that keeps logs in files.
     pub struct SegmentOptions {
         /// Memory for the newest records of all logs together. Consumers at the end of a log read from it; others
-        /// read from the page cache.
+        /// read from the page cache. The default grows with `node.worker_threads`.
         tail_cache_bytes: ByteSize = ByteSize::mib(8), 0..=ByteSize::GIB << 10;
         /// Bytes of all logs together that may wait to be written. At this limit producers are slowed down.
         unwritten_bytes: ByteSize = ByteSize::mib(64), ByteSize::MIB..=ByteSize::GIB << 10;
@@ -222,7 +222,7 @@ section! {
         /// A log is synced at the latest after this many bytes. It limits what a start after a crash must read and may
         /// have to write again.
         checkpoint_bytes: ByteSize = ByteSize::mib(64), ByteSize::MIB..=ByteSize::GIB << 10;
-        /// Threads for reads that wait for the device.
+        /// Threads for reads that wait for the device. The default grows with `node.worker_threads`.
         read_threads: u32 = 4, 1..=1_024;
         /// Whether the kernel may send records to consumers directly from a file, if this process has written or
         /// verified them and they are still in memory. This saves about two thirds of the processor time. If false,

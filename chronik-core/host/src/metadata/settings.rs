@@ -165,7 +165,7 @@ pub fn broker_settings(
     set("max.connection.creation.rate", &limits.connections_per_second);
     set("max.connections", &limits.connections);
     set("max.connections.per.ip", &limits.connections_per_ip);
-    set("num.network.threads", &worker_threads(config));
+    set("num.network.threads", &config.worker_threads());
     set("process.roles", if votes || !config.is_cluster() { &"broker,controller" } else { &"broker" });
     set("producer.id.expiration.ms", &limits.producer_id_expiration_ms.0);
     set("remote.log.storage.system.enable", &config.remote.url.is_some());
@@ -236,14 +236,6 @@ fn listener_settings(listener: &Listener) -> Vec<(&'static str, Option<String>)>
         ("ssl.truststore.password", None),
         ("ssl.truststore.type", Some("PEM".into())),
     ]
-}
-
-/// The number of worker threads of the runtime that serves requests.
-fn worker_threads(config: &Config) -> usize {
-    match config.node.worker_threads {
-        0 => std::thread::available_parallelism().map_or(1, usize::from),
-        threads => threads as usize,
-    }
 }
 
 /// The absolute path of a directory, if the working directory is known.

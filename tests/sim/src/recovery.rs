@@ -46,10 +46,10 @@ impl Simulation {
             let Some(wrong) = self.what_is_wrong() else {
                 break self.same_logs().map_or_else(|| self.check_workers(), Err);
             };
-            let committed = self.rules.borrow().cluster.committed_offsets.values().map(|offset| offset.0).sum();
+            let committed: i64 = self.rules.borrow().cluster.committed_offsets.values().map(|offset| offset.0).sum();
             let is_awaited = |lacks: Option<String>| lacks.as_ref() == Some(&wrong);
-            let group_reads = group.advances_to(committed) && is_awaited(self.group_lacks());
-            let workers_read = workers.advances_to(self.finished_by_workers()) && is_awaited(self.workers_lack());
+            let group_reads = committed > 0 && is_awaited(self.group_lacks()) && group.advances_to(committed);
+            let workers_read = is_awaited(self.workers_lack()) && workers.advances_to(self.finished_by_workers());
             if group_reads || workers_read {
                 deadline = deadline.max(now + STEP_WITHIN);
             }

@@ -19,8 +19,8 @@ use chronik_host::partitions::compaction::Timing;
 use chronik_storage_segment::{SegmentOptions, SyncPolicy};
 use std::time::Duration;
 
-/// Runs with a smaller budget send no files. The budget is the size of a file's parts, and a simulated lane carries about 3,000
-/// messages a second. With smaller parts, followers copy more slowly than producers write, so no time limit holds.
+/// Runs with a smaller budget send no files. A part of a file holds a follower's whole budget for `LANE_DELAY`, so a node gets
+/// about 3,000 parts a second. With smaller parts, followers copy more slowly than producers write.
 const FILE_PART_BYTES_MIN: i64 = 512;
 
 /// A kind of fault. The list of a scenario may contain a kind several times, which makes it more frequent.

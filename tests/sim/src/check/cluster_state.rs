@@ -130,7 +130,7 @@ pub struct ClusterState {
     pub committed_offsets: BTreeMap<LogId, Offset>,
     /// Number of committed records that were lost by unclean elections.
     pub lost: u64,
-    /// Replicas that were in sync or eligible until their node registered without durable records. They have not rejoined.
+    /// Replicas that were in sync or eligible until their node registered without their log. They have not rejoined.
     pub(crate) missing_logs: BTreeSet<(NodeId, LogId)>,
     pub forms: CompactedForms,
     pub sent: SentRecords,
@@ -368,8 +368,9 @@ impl ClusterState {
                 for node in was.isr.iter().chain(&was.elr) {
                     let epoch = |image: &Image| image.broker(*node).map(|broker| broker.epoch);
                     let known = self.replicas.get(&(*node, log));
-                    let has_records = known.is_some_and(|it| !it.is_spoiled && it.content.durable_end > Offset(0));
-                    if epoch(image) != epoch(before) && !has_records {
+                    let has_log =
+                        known.is_some_and(|it| it.is_open || !it.is_spoiled && it.content.durable_end > Offset(0));
+                    if epoch(image) != epoch(before) && !has_log {
                         self.missing_logs.insert((*node, log));
                     }
                 }

@@ -25,12 +25,16 @@ impl Consumer {
     async fn idle(broker: &Running) -> (Self, Client) {
         let mut other = Client::to(broker).await;
         other.create_topic("t", PARTITIONS, &[]).await;
+        (Self::of(broker).await, other)
+    }
+
+    async fn of(broker: &Running) -> Self {
         let mut consumer =
             Self { client: Client::to(broker).await, session_id: 0, session_epoch: 0, max_bytes: 1 << 20 };
         let all: Vec<_> = (0..PARTITIONS).map(|partition| (partition, 0)).collect();
         assert_eq!(consumer.fetch(&all).await.len(), all.len());
         assert!(consumer.fetch(&[]).await.is_empty());
-        (consumer, other)
+        consumer
     }
 
     /// `moved` are partitions with their new offsets.
@@ -38,7 +42,7 @@ impl Consumer {
         let Self { session_id, session_epoch, max_bytes, .. } = *self;
         let mut request =
             fetch::FetchRequest { session_id, session_epoch, max_bytes, ..fetch_from("t", 0, max_wait_ms) };
-        let first = request.topics[0].partitions.remove(0);
+        let first = fetch::FetchPartition { current_leader_epoch: 0, ..request.topics[0].partitions.remove(0) };
         for &(partition, fetch_offset) in moved {
             request.topics[0].partitions.push(fetch::FetchPartition { partition, fetch_offset, ..first.clone() });
         }
@@ -118,6 +122,36 @@ async fn a_new_log_start_and_a_deletion_arrive() {
     other.ask(delete_topics::DeleteTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() }).await;
     assert_eq!(codes(&consumer.receive().await), [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION; PARTITIONS as usize]);
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_ends_the_wait() {
+    use alter_partition_reassignments::{AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic};
+    let home = tempfile::tempdir().expect("a directory");
+    let brokers = crate::new_leader::three(home.path()).await;
+    let mut other = Client::to(&brokers[0]).await;
+    let assignment = |partition_index| create_topics::CreatableReplicaAssignment { partition_index, broker_ids: vec![1, 2] };
+    let topic = create_topics::CreatableTopic {
+        name: "t".into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: (0..PARTITIONS).map(assignment).collect(),
+        ..Default::default()
+    };
+    let created = other.ask(create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() }).await;
+    assert_eq!(created.topics[0].error_code, 0);
+    until("node 1 leads", async || other.offset_at(7, "t", -1).await.error_code == 0).await;
+    let partitions = vec![ReassignablePartition { partition_index: 5, replicas: Some(vec![2, 1]) }];
+    let topics = vec![ReassignableTopic { name: "t".into(), partitions }];
+    let reordered = other.ask(AlterPartitionReassignmentsRequest { topics, ..Default::default() }).await;
+    assert_eq!(reordered.responses[0].partitions[0].error_code, 0);
+
+    let mut consumer = Consumer::of(&brokers[0]).await;
+    consumer.send(&[], LONG_MS).await;
+    other.fetch("t", 0, 100).await;
+    other.ask(elect_leaders::ElectLeadersRequest { topic_partitions: None, ..Default::default() }).await;
+    let answer = consumer.receive().await;
+    assert_eq!((codes(&answer), answer[0].partition_index), (vec![ErrorCode::FENCED_LEADER_EPOCH], 5));
 }
 
 #[tokio::test]

@@ -74,6 +74,28 @@ fn a_thousand_logs_whose_syncs_failed_are_replayed_together() {
 }
 
 #[test]
+fn a_thousand_logs_keep_their_durable_records_after_a_fault_inside_a_round() {
+    type Inject = fn(&SimDisk);
+    let faults: [(&str, Inject); 3] = [
+        ("a power failure", |disk| disk.stop_at(Some(disk.operations() + 1))),
+        ("failed syncs", |disk| disk.fail(Kind::SyncData, Some(ErrorKind::Other))),
+        ("a full disk", |disk| disk.fail(Kind::Write, Some(ErrorKind::StorageFull))),
+    ];
+    for ((fault, inject), descriptors_max) in faults.into_iter().flat_map(|it| [(it, 64), (it, 2000)]) {
+        let (disk, mut sim) = in_the_journal(1000, descriptors_max);
+        before_the_second_sync(&disk, inject);
+        let what = format!("{fault}, {descriptors_max} descriptors");
+        assert!(sim.round().and_then(|()| sim.round()).is_err(), "{what}");
+        sim.check(&disk.if_power_cut(Some(Rng(1))), &what);
+    }
+}
+
+fn before_the_second_sync(disk: &SimDisk, act: fn(&SimDisk)) {
+    let own = disk.clone();
+    disk.meanwhile(Kind::SyncData, move || own.clone().meanwhile(Kind::SyncData, move || act(&own)));
+}
+
+#[test]
 fn a_deletion_does_not_read_the_journal() {
     let (disk, sim) = in_the_journal(4, 2000);
     let before = disk.read_bytes();
@@ -157,6 +179,21 @@ fn rounds_that_exceed_a_batch_share_the_next_one() {
     sim.sync(&Vec::from_iter(0..100)).expect("the disk works");
     assert_eq!(disk.count(Kind::SyncData) - syncs, 2);
     sim.check(&disk.if_power_cut(None), "after two batches");
+}
+
+#[test]
+fn a_failed_batch_reports_neither_its_rounds_nor_later_ones_as_durable() {
+    for is_second in [false, true] {
+        let disk = disk_with_journal_of(256 << 10);
+        let mut sim = simulation(&disk, 100, 256 << 10, 2000);
+        (0..100).try_for_each(|log| sim.append_run(log, 1, 2000)).expect("the disk works");
+        let fail: fn(&SimDisk) = |disk| disk.fail(Kind::SyncData, Some(ErrorKind::Other));
+        if is_second { before_the_second_sync(&disk, fail) } else { fail(&disk) }
+        sim.sync(&Vec::from_iter(0..100)).expect_err("the syncs fail");
+        let durable = sim.logs.iter().filter(|it| it.durable_end == it.wal.state().end).count();
+        assert!(if is_second { (1..100).contains(&durable) } else { durable == 0 }, "{durable} logs are durable");
+        sim.check(&disk.if_power_cut(None), "after a failed batch");
+    }
 }
 
 #[test]

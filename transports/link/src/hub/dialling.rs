@@ -143,8 +143,8 @@ async fn find_other_transport(hub: &Weak<Hub>, node: NodeId, endpoints: &[Endpoi
                     continue;
                 }
                 attempts.has_answered.notify_one();
-                // The peer may be far away: a session takes about as long as a probe for each lane.
-                if !hub.is_up_within(node, OTHER_TRANSPORT_AFTER + began.elapsed() * hub.settings.lanes).await {
+                // The peer may be far away: a session takes about as long as one probe, and as two with several lanes.
+                if !hub.is_up_within(node, OTHER_TRANSPORT_AFTER + began.elapsed() * hub.settings.lanes.min(2)).await {
                     let (plane, other) = (hub.own.plane.name(), link.name());
                     tracing::info!(plane, node = node.0, "node {node} answers over {other}, but not over {failing}");
                     hub.peers().dialled.entry(node).and_modify(|dialled| dialled.transport = other);

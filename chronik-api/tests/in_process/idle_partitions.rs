@@ -130,7 +130,8 @@ async fn a_new_leader_ends_the_wait() {
     let home = tempfile::tempdir().expect("a directory");
     let brokers = crate::new_leader::three(home.path()).await;
     let mut other = Client::to(&brokers[0]).await;
-    let assignment = |partition_index| create_topics::CreatableReplicaAssignment { partition_index, broker_ids: vec![1, 2] };
+    let assignment =
+        |partition_index| create_topics::CreatableReplicaAssignment { partition_index, broker_ids: vec![1, 2] };
     let topic = create_topics::CreatableTopic {
         name: "t".into(),
         num_partitions: -1,

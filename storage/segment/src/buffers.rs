@@ -26,8 +26,10 @@ pub struct ReadBuffers {
 }
 
 impl ReadBuffers {
-    pub fn pools(read_threads: usize) -> Box<[Arc<Self>]> {
-        (0..(read_threads / THREADS_PER_POOL).clamp(1, POOLS_MAX)).map(|_| Arc::default()).collect()
+    /// Several pools keep no more than the tail cache, whose default follows the container's memory.
+    pub fn pools(read_threads: usize, tail_cache_bytes: u64) -> Box<[Arc<Self>]> {
+        let count = (read_threads / THREADS_PER_POOL).min((tail_cache_bytes / FREE_BYTES_MAX as u64) as usize);
+        (0..count.clamp(1, POOLS_MAX)).map(|_| Arc::default()).collect()
     }
 
     /// Reads from the file, up to its end or, with [`Wait::No`], up to the end of the cached data.
@@ -117,6 +119,11 @@ mod tests {
         assert_ne!(buffers.take(100_000).bytes.as_ptr(), address, "a slice still uses it");
         drop(slice);
         assert_eq!(buffers.take(90_000).bytes.as_ptr(), address);
+    }
+
+    #[test]
+    fn a_small_tail_cache_limits_the_pools() {
+        assert_eq!([2, 16, 128].map(|mib| ReadBuffers::pools(32, mib << 20).len()), [1, 2, 8]);
     }
 
     #[test]

@@ -188,7 +188,11 @@ fn a_failed_batch_reports_neither_its_rounds_nor_later_ones_as_durable() {
         let mut sim = simulation(&disk, 100, 256 << 10, 2000);
         (0..100).try_for_each(|log| sim.append_run(log, 1, 2000)).expect("the disk works");
         let fail: fn(&SimDisk) = |disk| disk.fail(Kind::SyncData, Some(ErrorKind::Other));
-        if is_second { before_the_second_sync(&disk, fail) } else { fail(&disk) }
+        if is_second {
+            before_the_second_sync(&disk, fail)
+        } else {
+            fail(&disk)
+        }
         sim.sync(&Vec::from_iter(0..100)).expect_err("the syncs fail");
         let durable = sim.logs.iter().filter(|it| it.durable_end == it.wal.state().end).count();
         assert!(if is_second { (1..100).contains(&durable) } else { durable == 0 }, "{durable} logs are durable");

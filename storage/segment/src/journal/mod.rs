@@ -36,7 +36,7 @@ use crate::threads::Lane;
 use chronik_base::ids::LogId;
 use format::{BLOCK_BYTES, Draft, ENTRY_BYTES};
 use replay::Contents;
-use segments::Entered;
+use segments::{Entered, Postponed};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -132,6 +132,7 @@ struct Slot {
     logs: BTreeMap<LogId, Entered>,
     /// Has a further reference for each job that syncs the logs of this generation.
     jobs: Arc<()>,
+    postponed: Postponed,
 }
 
 impl Slot {
@@ -145,6 +146,7 @@ impl Slot {
         self.sequence = 0;
         self.logs.clear();
         self.jobs = Arc::default();
+        self.postponed = Postponed::default();
     }
 }
 
@@ -352,10 +354,11 @@ impl Journal {
             }
             overwritten = Some(std::mem::take(&mut state.slots[other].logs));
             state.begin(other);
+            state.slots[state.active].postponed = Postponed::new(state.due_in(state.active));
             state.active = other;
-            Self::sync_full_file(shared, state);
         }
         let active = state.active;
+        Self::sync_postponed(shared, state, state.slots[active].position + bytes);
         let slot = &mut state.slots[active];
         let Some(file) = slot.file.clone() else { return Err(NotWritten::Full) };
         let batch = draft.finish(slot.generation, slot.sequence);

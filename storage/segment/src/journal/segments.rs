@@ -22,6 +22,8 @@ const JOBS_MAX: usize = 4;
 /// Files whose writeback is started before the first of them is synced. More would delay the journal's own syncs in the
 /// queue of the device.
 const WRITTEN_BACK_TOGETHER: usize = 32;
+/// The fewest postponed files for which a job is started.
+const STEP_FILES: usize = 4;
 pub(super) const WHOLE_FILE: Range<u64> = 0..i64::MAX as u64;
 
 /// An open segment file. Both journal files may refer to it.
@@ -72,6 +74,27 @@ pub(super) struct Due {
     batch: u64,
     /// Weak, so that a segment that is deleted meanwhile frees its space.
     held: Weak<Held>,
+}
+
+/// The files of the full journal file whose syncs have not begun. They begin in steps while the first half of the other journal
+/// file fills. All at once, they would occupy the device, and acknowledgements would wait.
+#[derive(Default)]
+pub(super) struct Postponed {
+    files: Vec<Due>,
+    total: usize,
+}
+
+impl Postponed {
+    pub(super) fn new(files: Vec<Due>) -> Self {
+        Self { total: files.len(), files }
+    }
+
+    /// The files whose turn has come at this position in the other journal file.
+    fn take(&mut self, position: u64, file_bytes: u64) -> Vec<Due> {
+        let turn = (2 * position * self.total as u64).div_ceil(file_bytes) as usize;
+        let later = self.total.saturating_sub(turn.next_multiple_of(STEP_FILES));
+        self.files.split_off(later.min(self.files.len()))
+    }
 }
 
 fn split(due: &[Due], jobs: usize) -> impl Iterator<Item = &[Due]> {
@@ -190,15 +213,25 @@ impl State {
 }
 
 impl Journal {
-    /// Starts the syncs after which the full journal file can be reused, unless they are running.
+    /// Starts all syncs after which the full journal file can be reused, unless they are running.
     pub(super) fn sync_full_file(shared: &Arc<Shared>, state: &mut State) {
         let full = 1 - state.active;
         if Arc::strong_count(&state.slots[full].jobs) > 1 {
             return;
         }
-        let due = state.due_in(full);
-        for due in split(&due, JOBS_MAX) {
-            let (sync, running) = (Self::sync_job(shared, due), state.slots[full].jobs.clone());
+        state.slots[full].postponed = Postponed::new(state.due_in(full));
+        Self::sync_postponed(shared, state, state.file_bytes);
+    }
+
+    /// Starts the syncs that are due at this position in the active file, unless all jobs are running.
+    pub(super) fn sync_postponed(shared: &Arc<Shared>, state: &mut State, position: u64) {
+        let full = &mut state.slots[1 - state.active];
+        let jobs = (JOBS_MAX + 1).saturating_sub(Arc::strong_count(&full.jobs));
+        if jobs == 0 {
+            return;
+        }
+        for due in split(&full.postponed.take(position, state.file_bytes), jobs) {
+            let (sync, running) = (Self::sync_job(shared, due), full.jobs.clone());
             let job = move || {
                 sync();
                 drop(running);
@@ -214,6 +247,8 @@ impl Journal {
         if state.refusals < self.files_max {
             return;
         }
+        // The active file may not fill at all while the postponed files have the descriptors.
+        Self::sync_postponed(shared, state, state.file_bytes);
         let mut idle = state.due_in(state.active);
         idle.retain(|due| due.batch <= state.batches_before_refusals);
         (state.refusals, state.batches_before_refusals) = (0, state.batches);

@@ -41,6 +41,22 @@ fn a_thousand_logs_share_their_syncs() {
     assert_eq!(disk.count(Kind::SyncData) - syncs, 4);
 }
 
+/// Writes to log 0 alone. Returns the number of segments that were synced besides the journal.
+fn segment_syncs_of_a_batch(disk: &SimDisk, sim: &mut Simulation) -> usize {
+    let before = disk.count(Kind::SyncData);
+    sim.append_run(0, 1, 1).and_then(|()| sim.sync(&[0])).expect("the disk works");
+    sim.threads.settle();
+    disk.count(Kind::SyncData) - before - 1
+}
+
+#[test]
+fn the_segments_of_a_full_file_are_synced_in_steps() {
+    let (disk, mut sim) = in_the_journal(200, 2000);
+    // A batch takes one of a file's 300 blocks.
+    let syncs: Vec<usize> = (0..460).map(|_| segment_syncs_of_a_batch(&disk, &mut sim)).collect();
+    assert!(syncs.iter().sum::<usize>() >= 200 && syncs.iter().all(|count| *count <= 8), "{syncs:?}");
+}
+
 #[test]
 fn a_thousand_logs_survive_power_failures_while_the_files_are_reused() {
     for descriptors_max in [64, 2000] {
@@ -83,9 +99,12 @@ fn a_thousand_logs_keep_their_durable_records_after_a_fault_inside_a_round() {
     ];
     for ((fault, inject), descriptors_max) in faults.into_iter().flat_map(|it| [(it, 64), (it, 2000)]) {
         let (disk, mut sim) = in_the_journal(1000, descriptors_max);
+        (0..1000).try_for_each(|log| sim.append(log)).expect("the disk works");
+        sim.threads.settle();
         before_the_second_sync(&disk, inject);
         let what = format!("{fault}, {descriptors_max} descriptors");
-        assert!(sim.round().and_then(|()| sim.round()).is_err(), "{what}");
+        // If the journal cannot be written, the logs sync their own files.
+        assert_eq!(sim.sync(&Vec::from_iter(0..1000)).is_ok(), fault == "a full disk", "{what}");
         sim.check(&disk.if_power_cut(Some(Rng(1))), &what);
     }
 }

@@ -358,7 +358,6 @@ impl Journal {
             state.active = other;
         }
         let active = state.active;
-        Self::sync_postponed(shared, state, state.slots[active].position + bytes);
         let slot = &mut state.slots[active];
         let Some(file) = slot.file.clone() else { return Err(NotWritten::Full) };
         let batch = draft.finish(slot.generation, slot.sequence);
@@ -368,6 +367,7 @@ impl Journal {
                 slot.position += bytes;
                 slot.sequence += 1;
                 state.batches += 1;
+                Self::sync_postponed(shared, state);
                 Ok(())
             }
             // The affected logs sync their own files, which reports problems of the device.

@@ -10,7 +10,7 @@ use crate::log::{Dirty, SegmentLog};
 use crate::segment::SegmentFile;
 use crate::shared::Shared;
 use crate::threads::{Job, Lane};
-use chronik_base::ids::LogId;
+use chronik_base::ids::{LogId, Offset};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
@@ -89,11 +89,17 @@ impl Postponed {
         Self { total: files.len(), files }
     }
 
-    /// The files whose turn has come at this position in the other journal file.
-    fn take(&mut self, position: u64, file_bytes: u64) -> Vec<Due> {
-        let turn = (2 * position * self.total as u64).div_ceil(file_bytes) as usize;
-        let later = self.total.saturating_sub(turn.next_multiple_of(STEP_FILES));
-        self.files.split_off(later.min(self.files.len()))
+    /// Makes all files due, whatever the position.
+    fn hurry(&mut self) {
+        self.total = 0;
+    }
+
+    /// The next files that are due at this position in the other journal file.
+    fn take(&mut self, position: u64, file_bytes: u64) -> Option<Vec<Due>> {
+        let due = (2 * position * self.total as u64).div_ceil(file_bytes) as usize;
+        let later = self.total.saturating_sub(due.next_multiple_of(STEP_FILES));
+        let kept = later.max(self.files.len().saturating_sub(WRITTEN_BACK_TOGETHER));
+        (kept < self.files.len()).then(|| self.files.split_off(kept))
     }
 }
 
@@ -220,21 +226,30 @@ impl Journal {
             return;
         }
         state.slots[full].postponed = Postponed::new(state.due_in(full));
-        Self::sync_postponed(shared, state, state.file_bytes);
+        state.slots[full].postponed.hurry();
+        Self::sync_postponed(shared, state);
     }
 
-    /// Starts the syncs that are due at this position in the active file, unless all jobs are running.
-    pub(super) fn sync_postponed(shared: &Arc<Shared>, state: &mut State, position: u64) {
+    /// Starts jobs for the postponed files that are due. A job that ends starts the next ones.
+    pub(super) fn sync_postponed(shared: &Arc<Shared>, state: &mut State) {
+        let position = state.slots[state.active].position;
         let full = &mut state.slots[1 - state.active];
-        let jobs = (JOBS_MAX + 1).saturating_sub(Arc::strong_count(&full.jobs));
-        if jobs == 0 {
-            return;
-        }
-        for due in split(&full.postponed.take(position, state.file_bytes), jobs) {
-            let (sync, running) = (Self::sync_job(shared, due), full.jobs.clone());
+        while Arc::strong_count(&full.jobs) <= JOBS_MAX
+            && let Some(due) = full.postponed.take(position, state.file_bytes)
+        {
+            let (own, running) = (shared.clone(), full.jobs.clone());
             let job = move || {
-                sync();
+                let failed_syncs = own.disk.failed_syncs();
+                own.journal.sync_unlocked(&own.disk, &due);
                 drop(running);
+                let state = &mut *own.journal.state();
+                // Each step that fails reads the whole journal, so the steps must be large.
+                if own.disk.failed_syncs() != failed_syncs {
+                    state.slots[1 - state.active].postponed.hurry();
+                }
+                if !state.closed {
+                    Self::sync_postponed(&own, state);
+                }
             };
             shared.threads.run(Lane::Work, Box::new(job));
         }
@@ -248,7 +263,8 @@ impl Journal {
             return;
         }
         // The active file may not fill at all while the postponed files have the descriptors.
-        Self::sync_postponed(shared, state, state.file_bytes);
+        state.slots[1 - state.active].postponed.hurry();
+        Self::sync_postponed(shared, state);
         let mut idle = state.due_in(state.active);
         idle.retain(|due| due.batch <= state.batches_before_refusals);
         (state.refusals, state.batches_before_refusals) = (0, state.batches);
@@ -279,9 +295,10 @@ impl Journal {
     }
 
     /// Syncs and closes a segment that is about to be deleted. An open file would keep its space.
-    pub fn release(&self, disk: &CountedDisk, log: LogId, segment: u64) {
+    pub fn release(&self, disk: &CountedDisk, log: LogId, base: Offset) {
         let mut due = self.state().due_of_log(log);
-        due.retain(|due| due.segment == segment);
+        // A segment gets another number when its log is opened again.
+        due.retain(|due| due.held.upgrade().is_some_and(|held| held.segment.base == base));
         self.sync_unlocked(disk, &due);
     }
 

@@ -298,7 +298,7 @@ impl SegmentLog {
     }
 
     pub(super) fn remove_segment(&self, segment: &SegmentFile) -> io::Result<()> {
-        self.shared.journal.release(&self.shared.disk, self.id, segment.number);
+        self.shared.journal.release(&self.shared.disk, self.id, segment.base);
         self.shared.handles.forget(segment.number);
         remove_if_there(&*self.shared.disk, &segment.index_path())?;
         remove_if_there(&*self.shared.disk, &segment.path())

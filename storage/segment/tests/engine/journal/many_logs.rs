@@ -58,6 +58,18 @@ fn the_segments_of_a_full_file_are_synced_in_steps() {
 }
 
 #[test]
+fn the_syncs_of_a_full_file_continue_without_further_writes() {
+    let (disk, mut sim) = in_the_journal(1000, 4000);
+    while segment_syncs_of_a_batch(&disk, &mut sim) < 4 {}
+    let before = disk.count(Kind::SyncData);
+    // Two batches fill more than half of the file. Each begins at most four jobs.
+    (1..=300).try_for_each(|log| sim.append_run(log, 1, 2300)).expect("the disk works");
+    sim.sync(&Vec::from_iter(1..=300)).expect("the disk works");
+    sim.threads.settle();
+    assert!(disk.count(Kind::SyncData) - before > 980, "{} syncs", disk.count(Kind::SyncData) - before);
+}
+
+#[test]
 fn a_thousand_logs_survive_power_failures_while_the_files_are_reused() {
     for descriptors_max in [64, 2000] {
         let (disk, mut sim) = in_the_journal(1000, descriptors_max);
@@ -92,20 +104,29 @@ fn a_thousand_logs_whose_syncs_failed_are_replayed_together() {
 #[test]
 fn a_thousand_logs_keep_their_durable_records_after_a_fault_inside_a_round() {
     type Inject = fn(&SimDisk);
-    let faults: [(&str, Inject); 3] = [
+    let faults: [(&str, Inject); 2] = [
         ("a power failure", |disk| disk.stop_at(Some(disk.operations() + 1))),
         ("failed syncs", |disk| disk.fail(Kind::SyncData, Some(ErrorKind::Other))),
-        ("a full disk", |disk| disk.fail(Kind::Write, Some(ErrorKind::StorageFull))),
     ];
     for ((fault, inject), descriptors_max) in faults.into_iter().flat_map(|it| [(it, 64), (it, 2000)]) {
         let (disk, mut sim) = in_the_journal(1000, descriptors_max);
-        (0..1000).try_for_each(|log| sim.append(log)).expect("the disk works");
-        sim.threads.settle();
         before_the_second_sync(&disk, inject);
         let what = format!("{fault}, {descriptors_max} descriptors");
-        // If the journal cannot be written, the logs sync their own files.
-        assert_eq!(sim.sync(&Vec::from_iter(0..1000)).is_ok(), fault == "a full disk", "{what}");
+        sim.round().expect_err(&what);
         sim.check(&disk.if_power_cut(Some(Rng(1))), &what);
+    }
+}
+
+#[test]
+fn a_thousand_logs_sync_their_own_files_if_a_full_disk_refuses_the_journal() {
+    for descriptors_max in [64, 2000] {
+        let (disk, mut sim) = in_the_journal(1000, descriptors_max);
+        (0..1000).try_for_each(|log| sim.append(log)).expect("the disk works");
+        disk.fail(Kind::Write, Some(ErrorKind::StorageFull));
+        let before = disk.count(Kind::SyncData);
+        sim.sync(&Vec::from_iter(0..1000)).expect("the records are written");
+        assert!(disk.count(Kind::SyncData) - before > 20);
+        sim.check(&disk.if_power_cut(None), &format!("{descriptors_max} descriptors"));
     }
 }
 

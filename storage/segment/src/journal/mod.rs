@@ -21,7 +21,8 @@
 //!   addition of bytes. So no truncated bytes follow the void entry.
 //! - A journal file is reused only when all its data is synced in the segment files, and never both files at once. So a
 //!   void entry exists as long as the entries that it invalidates.
-//! - A block that was durable is overwritten only by a new generation.
+//! - A block that was durable is overwritten only by a new generation. Its first batch has one block. A larger one could be
+//!   torn so that the former generation keeps its first entries and loses their void entries.
 //! - After a failed sync, the contents of the journal are unknown. It is removed before bytes of any log are truncated,
 //!   or when a journal is requested again, and is then created anew.
 
@@ -171,8 +172,9 @@ impl Journal {
     pub fn open(disk: &dyn Disk, file_bytes: u64, descriptors_max: usize) -> io::Result<Self> {
         let file_bytes = file_bytes.next_multiple_of(BLOCK_BYTES);
         let mut left = Contents::read(disk, None)?;
-        left.apply(disk).into_values().next().map_or(Ok(()), Err)?;
         let mut state = State { file_bytes, next_generation: left.highest_generation()? + 1, ..State::default() };
+        left.apply(disk).into_values().next().map_or(Ok(()), Err)?;
+        left.sync()?;
         if file_bytes > 0 && left.sizes() == [Some(file_bytes); 2] {
             for ((slot, name), generation) in state.slots.iter_mut().zip(FILES).zip(left.generations) {
                 slot.generation = generation.unwrap_or(0);
@@ -239,6 +241,8 @@ impl Journal {
         } else if !state.slots[full].is_synced() {
             Self::sync_full_file(shared, &mut state);
         } else {
+            // A client that knew the generation could write a record that looks like a batch.
+            state.next_generation += shared.threads.now().map_or(0, |now| now.subsec_nanos().into());
             drop(state);
             let room = disk.space().map_or(0, |space| space.free / ROOM_PART / 2);
             let file_bytes = self.file_bytes_max.min(room - room % BLOCK_BYTES);
@@ -357,8 +361,22 @@ impl Journal {
             state.slots[state.active].postponed = Postponed::new(state.due_in(state.active));
             state.active = other;
         }
-        let active = state.active;
-        let slot = &mut state.slots[active];
+        if state.slots[state.active].position == 0 && state.slots[1 - state.active].position > 0 && bytes > BLOCK_BYTES
+        {
+            self.write_batch(shared, state, Draft::new(), overwritten.take())?;
+        }
+        self.write_batch(shared, state, draft, overwritten)
+    }
+
+    /// `overwritten` are the logs of the file's former generation.
+    fn write_batch(
+        &self,
+        shared: &Arc<Shared>,
+        state: &mut State,
+        draft: Draft,
+        overwritten: Option<BTreeMap<LogId, Entered>>,
+    ) -> Result<(), NotWritten> {
+        let (slot, bytes) = (&mut state.slots[state.active], draft.file_bytes(0));
         let Some(file) = slot.file.clone() else { return Err(NotWritten::Full) };
         let batch = draft.finish(slot.generation, slot.sequence);
         let written = write_all(&*file, &batch, slot.position);
@@ -485,7 +503,8 @@ impl State {
     /// file must come first, because the newer one may contain void entries for it.
     fn empty(&mut self) -> io::Result<()> {
         let mut indexes = [0, 1];
-        indexes.sort_by_key(|&index| self.slots[index].generation);
+        // A file without a batch of its generation still has an older one.
+        indexes.sort_by_key(|&index| (self.slots[index].sequence > 0, self.slots[index].generation));
         for index in indexes {
             self.begin(index);
             let slot = &mut self.slots[index];

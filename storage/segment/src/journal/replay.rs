@@ -2,9 +2,9 @@
 //!
 //! Memory holds only the places of the entries, 24 bytes for each. Their data is read again when it is written.
 
-use super::FILES;
 use super::format::{self, BLOCK_BYTES, Entry, HEADER_BYTES, Header};
 use super::segments::WHOLE_FILE;
+use super::{BATCH_BYTES_MAX, FILES};
 use crate::disk::{Disk, DiskFile, Shortage, Wait, read_full, write_all};
 use crate::segment::SegmentFile;
 use chronik_base::crc32c::crc32c;
@@ -84,6 +84,15 @@ impl Reader {
     }
 }
 
+fn damaged(name: &str, position: u64) -> io::Error {
+    let what = format!(
+        "{name} is damaged at byte {position}, so logs may lack acknowledged records. If other nodes have all partitions, start \
+         this node with an empty data directory. Otherwise restore a backup, or delete {} to accept the loss",
+        FILES.join(" and ")
+    );
+    io::Error::new(io::ErrorKind::InvalidData, what)
+}
+
 impl Contents {
     /// Finds the entries of some or all logs.
     pub fn read(disk: &dyn Disk, only: Option<&BTreeSet<LogId>>) -> io::Result<Self> {
@@ -132,6 +141,11 @@ impl Contents {
         Ok(())
     }
 
+    /// Makes what was read durable. Otherwise a power failure could bring an earlier generation back.
+    pub fn sync(&self) -> io::Result<()> {
+        self.files.iter().flatten().try_for_each(|reader| reader.file.sync_data())
+    }
+
     pub fn sizes(&self) -> [Option<u64>; 2] {
         self.files.each_ref().map(|file| Some(file.as_ref()?.file_bytes))
     }
@@ -142,11 +156,30 @@ impl Contents {
     }
 
     /// No batch that can become readable has a higher generation.
+    ///
+    /// Fails if an intact batch follows one that cannot be read. That one was durable then, so it is damaged and not torn. It
+    /// cannot be skipped, because it may have void entries.
     pub fn highest_generation(&mut self) -> io::Result<u64> {
-        let mut highest = self.generations.into_iter().flatten().max().unwrap_or(0);
-        for reader in self.files.iter_mut().flatten().filter(|reader| !reader.is_empty()) {
-            for at in (reader.end..reader.file_bytes.min(FILE_BYTES_MAX)).step_by(BLOCK_BYTES as usize) {
-                highest = reader.batch(at, |it| it.generation > highest)?.map_or(highest, |(it, _)| it.generation);
+        let newest = self.generations.into_iter().flatten().max().unwrap_or(0);
+        let mut highest = newest;
+        let newer = self.files[self.older_first()[1]].as_ref();
+        let is_newer_full = newer.is_some_and(|reader| reader.end + BATCH_BYTES_MAX > reader.file_bytes);
+        for ((reader, generation), name) in self.files.iter_mut().zip(self.generations).zip(FILES) {
+            let Some(reader) = reader.as_mut().filter(|reader| !reader.is_empty()) else { continue };
+            let (end, mut at) = (reader.end, reader.end);
+            // Earlier releases begin to overwrite the older file with a batch of any size.
+            let may_be_torn = is_newer_full && end < BATCH_BYTES_MAX && generation.is_some_and(|own| own < newest);
+            while at < reader.file_bytes.min(FILE_BYTES_MAX) {
+                let Some((found, _)) = reader.batch(at, |_| true)? else {
+                    at += BLOCK_BYTES;
+                    continue;
+                };
+                if !may_be_torn && generation.map_or(found.generation > newest, |own| found.generation == own) {
+                    return Err(damaged(name, end));
+                }
+                highest = highest.max(found.generation);
+                // Its records may look like a batch.
+                at += (found.batch_bytes as u64).next_multiple_of(BLOCK_BYTES);
             }
         }
         Ok(highest)

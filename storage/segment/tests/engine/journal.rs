@@ -14,6 +14,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+mod damage;
 mod many_logs;
 
 const JOURNAL: [&str; 2] = ["journal-0", "journal-1"];

@@ -6,7 +6,7 @@ use chronik_storage_segment::disk::Disk;
 /// Two rounds of a thousand logs fit into a file, and three do not.
 const FILE_BYTES: u64 = 1200 << 10;
 
-fn simulation(disk: &SimDisk, logs: i32, file_bytes: u64, descriptors_max: usize) -> Simulation {
+pub(super) fn simulation(disk: &SimDisk, logs: i32, file_bytes: u64, descriptors_max: usize) -> Simulation {
     let (threads, mut options) =
         (SimThreads::new(1), SegmentOptions { descriptors_max, free_bytes_min: 1000, ..options() });
     options.sync.journal_bytes = file_bytes;

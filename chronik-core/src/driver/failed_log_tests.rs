@@ -307,3 +307,17 @@ fn appends_that_survive_a_truncation_are_still_completed() {
     test.deliver_reports();
     assert_eq!(test.ends(), (2, 2));
 }
+
+#[test]
+fn appends_that_complete_during_the_recovery_count_as_written() {
+    let mut test = LeaderTest::new();
+    (0..2).for_each(|_| test.append());
+    test.follow(1);
+    let before = LogState { end: Offset(2), ..LogState::default() };
+    *test.calls.state.lock().expect("one thread") = LogState { written_end: Offset(2), ..before };
+    test.write(2);
+    test.deliver_reports();
+    test.driver.cut(Recovered::empty(before), NOW);
+    test.become_role(2, lead());
+    assert_eq!(test.ends(), (2, 0));
+}

@@ -500,6 +500,9 @@ impl<K> PartitionDriver<K> {
     /// The log was truncated as requested by an [`HostEffect::Cut`], and its state recovered.
     pub fn cut(&mut self, recovered: Recovered, now: Now) {
         self.cuts += 1;
+        // Earlier appends may have completed during the recovery. They are not reported again.
+        let written_end = self.log.state().written_end.min(recovered.log.end).max(recovered.log.written_end);
+        let recovered = Recovered { log: crate::wal::LogState { written_end, ..recovered.log }, ..recovered };
         self.log_changed(|follower| follower.cut(recovered), now);
     }
 

@@ -48,8 +48,8 @@ struct Waiting {
     began: Monotonic,
     /// When the first log answered.
     answered: Option<Monotonic>,
-    /// The value of [`State::cuts`] at the call.
-    cuts: u64,
+    /// The lowest offset at which the log was truncated since the call. Its result applies only below.
+    cut: Option<Offset>,
     outcomes: [Option<Outcome>; 2],
     caller: Option<Caller>,
 }
@@ -67,8 +67,6 @@ struct State {
     limits: bool,
     written_end: Offset,
     durable_end: Offset,
-    /// The number of truncations of the suffix. Ends that earlier calls report no longer apply.
-    cuts: u64,
 }
 
 /// The calls of two paired logs.
@@ -102,8 +100,8 @@ impl Pairing {
         let began = self.runtime.monotonic();
         let state = &mut *lock(&self.state);
         state.next += 1;
-        let (cuts, outcomes, caller) = (state.cuts, [None, None], Some(caller));
-        state.waiting.insert(state.next, Waiting { call, began, answered: None, cuts, outcomes, caller });
+        let (outcomes, caller) = ([None, None], Some(caller));
+        state.waiting.insert(state.next, Waiting { call, began, answered: None, cut: None, outcomes, caller });
         (state.next, state.serving, state.ended.is_none())
     }
 
@@ -115,7 +113,7 @@ impl Pairing {
     /// The suffix from this offset on is about to be removed.
     pub(super) fn cut(&self, from: Offset) {
         let state = &mut *lock(&self.state);
-        state.cuts += 1;
+        state.waiting.values_mut().for_each(|waiting| waiting.cut = Some(waiting.cut.unwrap_or(from).min(from)));
         (state.written_end, state.durable_end) = (state.written_end.min(from), state.durable_end.min(from));
     }
 
@@ -151,10 +149,11 @@ impl Pairing {
             (Some(Ok(_)), _) if self.waits && !is_alone => return,
             (Some(outcome), _) => outcome.clone(),
         };
-        if let (Ok(end), true) = (&outcome, waiting.cuts == state.cuts) {
-            state.written_end = state.written_end.max(*end);
+        if let Ok(end) = &outcome {
+            let end = waiting.cut.unwrap_or(*end).min(*end);
+            state.written_end = state.written_end.max(end);
             if waiting.call == Call::Sync {
-                state.durable_end = state.durable_end.max(*end);
+                state.durable_end = state.durable_end.max(end);
             }
         }
         if let Some(caller) = waiting.caller.take() {
@@ -278,6 +277,16 @@ mod tests {
         both.0.answered(number, 1, Err(WalError::Full));
         assert_eq!(seen(&both), (vec![Some(7), Some(9), Some(12)], 100));
         assert!(!both.0.begin_handover());
+    }
+
+    #[tokio::test]
+    async fn a_call_from_before_a_truncation_counts_for_the_remaining_records() {
+        let both = pairing(true);
+        let number = sync(&both, 9);
+        both.0.cut(Offset(5));
+        both.0.cut(Offset(8));
+        both.0.answered(number, 1, Ok(Offset(9)));
+        assert_eq!(seen(&both).1, 5);
     }
 
     #[tokio::test]

@@ -256,9 +256,12 @@ impl PairedLog {
         let call = |log: &dyn Wal, done| Ok(call(log, done));
         let _never_rejected = match &logs.second {
             Second::Paired(second, pairing) => {
-                cut.into_iter().for_each(|from| pairing.cut(from));
                 let caller = Box::new(move |outcome: Outcome| ended(outcome.map(drop)));
-                call_both((&logs.serving, second, pairing), (Call::Change, caller, |()| Offset::ZERO), call)
+                let begun =
+                    call_both((&logs.serving, second, pairing), (Call::Change, caller, |()| Offset::ZERO), call);
+                // Until now, a sync could report the former end.
+                cut.into_iter().for_each(|from| pairing.cut(from));
+                begun
             }
             _ => start(|done| call(&*logs.serving.log, done), ended),
         };
@@ -304,6 +307,7 @@ impl Wal for PairedLog {
                 Ok(started)
             }
             Second::Paired(second, pairing) => {
+                pairing.before_append(|| logs.serving.log.state().end);
                 let caller = Box::new(|end: Outcome| done.complete(end.map(|written_end| Appended { written_end })));
                 let call = (Call::Append, caller as Caller, (|it| it.written_end) as fn(Appended) -> Offset);
                 call_both((&logs.serving, second, pairing), call, |log, done| log.append(run.clone(), done))?;

@@ -63,6 +63,8 @@ struct State {
     /// Why the second log receives no more calls.
     ended: Option<String>,
     is_handing_over: bool,
+    /// Whether the logs were truncated since the last append.
+    is_cut: bool,
     /// Whether the next two are the ends that may be reported.
     limits: bool,
     written_end: Offset,
@@ -110,8 +112,21 @@ impl Pairing {
         lock(&self.state).waiting.remove(&number);
     }
 
-    /// The suffix from this offset on is about to be removed.
+    /// Both logs have begun to remove the suffix from this offset on. No append has followed yet.
     pub(super) fn cut(&self, from: Offset) {
+        self.lower_ends(from);
+        lock(&self.state).is_cut = true;
+    }
+
+    /// A log that was truncated after a gap ends before the gap. An isolated plug-in reports that only on completion.
+    pub(super) fn before_append(&self, end: impl FnOnce() -> Offset) {
+        let is_cut = std::mem::take(&mut lock(&self.state).is_cut);
+        if is_cut {
+            self.lower_ends(end());
+        }
+    }
+
+    fn lower_ends(&self, from: Offset) {
         let state = &mut *lock(&self.state);
         state.waiting.values_mut().for_each(|waiting| waiting.cut = Some(waiting.cut.unwrap_or(from).min(from)));
         (state.written_end, state.durable_end) = (state.written_end.min(from), state.durable_end.min(from));

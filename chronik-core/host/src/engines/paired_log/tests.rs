@@ -1,4 +1,4 @@
-//! A received file and a second log exclude each other, whichever is complete first.
+//! Received files and truncations that overlap other calls of a paired log.
 
 use super::*;
 use crate::runtime::clock::Clock;
@@ -13,6 +13,36 @@ async fn open(engine: &dyn WalEngine) -> NamedLog {
     NamedLog { engine: String::new(), log: log.expect("a new log") }
 }
 
+fn run(base: i64) -> Run {
+    let (base, bytes) = (Offset(base), Bytes::from_static(b"run").into());
+    Run { base, next_offset: base + 1, epoch: LeaderEpoch(0), max_timestamp: Timestamp(1), bytes }
+}
+
+#[tokio::test]
+async fn truncated_offsets_do_not_count_as_held_by_both_logs() {
+    // The second case has a gap.
+    for from in [1, 5] {
+        let engines = [(); 2].map(|()| MemoryEngine::new(1 << 20));
+        let log = PairedLog::new(open(&engines[0]).await);
+        log.collect();
+        let how = (Runtime::tokio_without_writes(Clock::start()), true, Arc::default());
+        let pairing = log.pair(open(&engines[1]).await, 0, how).expect("nothing has changed");
+        for base in [0, from] {
+            log.append(run(base), Done::ignored()).expect("accepted");
+        }
+        log.converge().await.expect("synced");
+        let before = log.state();
+        let sync_and_truncate = |one: &dyn Wal, done| {
+            let _started = log.sync(log.state().end, Done::ignored());
+            one.truncate_suffix(Offset(from), done)
+        };
+        Pending::start(|done| log.change(Some(Offset(from)), done, sync_and_truncate)).await.expect("truncated");
+        assert_eq!(pairing.limit(before).durable_end, Offset(from));
+        log.append(run(1), Done::ignored()).expect("accepted");
+        assert_eq!(pairing.limit(before).durable_end, Offset(1), "from {from}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_log_never_lacks_a_received_file() {
     for commits_first in [true, false] {
@@ -22,10 +52,7 @@ async fn a_second_log_never_lacks_a_received_file() {
         let engines =
             ["a", "b"].map(|name| SegmentEngine::start(home.path().join(name), options.clone()).expect("starts"));
         let sender = open(&engines[0]).await.log;
-        let bytes = Bytes::from_static(b"run").into();
-        let run =
-            Run { base: Offset(0), next_offset: Offset(1), epoch: LeaderEpoch(0), max_timestamp: Timestamp(1), bytes };
-        sender.append(run, Done::ignored()).expect("accepted");
+        sender.append(run(0), Done::ignored()).expect("accepted");
         Pending::start(|done| sender.sync(Offset(1), done)).await.expect("synced");
         let segments = sender.segmented().expect("segments");
         segments.roll();

@@ -190,7 +190,7 @@ impl Journal {
             // replayed.
             remove_files(disk, left.older_first())?;
         }
-        let batch_bytes_max = BATCH_BYTES_MAX.min(file_bytes / 2);
+        let batch_bytes_max = batch_bytes_max(file_bytes);
         Ok(Self {
             file_bytes_max: file_bytes,
             files_max: descriptors_max / DESCRIPTORS_PART,
@@ -467,6 +467,11 @@ impl Journal {
         state.failed = true;
         state.closed = true;
     }
+}
+
+/// The largest batch in a file of this size.
+fn batch_bytes_max(file_bytes: u64) -> u64 {
+    BATCH_BYTES_MAX.min(file_bytes / 2)
 }
 
 /// Removes the files durably, one after the other. The older file must go first, because the newer one may contain void

@@ -4,7 +4,7 @@
 
 use super::format::{self, BLOCK_BYTES, Entry, HEADER_BYTES, Header};
 use super::segments::WHOLE_FILE;
-use super::{BATCH_BYTES_MAX, FILES};
+use super::{FILES, batch_bytes_max};
 use crate::disk::{Disk, DiskFile, Shortage, Wait, read_full, write_all};
 use crate::segment::SegmentFile;
 use chronik_base::crc32c::crc32c;
@@ -105,7 +105,20 @@ impl Contents {
             contents.files[index] = Some(reader);
         }
         contents.older_first().into_iter().try_for_each(|index| contents.scan(index, only))?;
+        if let Some(torn) = contents.torn_by_reuse() {
+            let all = contents.places.values_mut().flat_map(BTreeMap::values_mut);
+            all.for_each(|places| places.retain(|place| usize::from(place.file) != torn));
+        }
         Ok(contents)
+    }
+
+    /// The older file, if its valid batches end early although the newer file is full. Earlier releases begin to overwrite it
+    /// with a batch of any size. Its remaining entries are synced in their segments, and may have lost their void entries.
+    fn torn_by_reuse(&self) -> Option<usize> {
+        let [index, other] = self.older_first();
+        let (older, newer) = (self.files[index].as_ref()?, self.files[other].as_ref()?);
+        let batch = batch_bytes_max(newer.file_bytes);
+        ((1..batch).contains(&older.end) && newer.end + batch > newer.file_bytes).then_some(index)
     }
 
     pub fn older_first(&self) -> [usize; 2] {
@@ -162,19 +175,16 @@ impl Contents {
     pub fn highest_generation(&mut self) -> io::Result<u64> {
         let newest = self.generations.into_iter().flatten().max().unwrap_or(0);
         let mut highest = newest;
-        let newer = self.files[self.older_first()[1]].as_ref();
-        let is_newer_full = newer.is_some_and(|reader| reader.end + BATCH_BYTES_MAX > reader.file_bytes);
+        let torn = self.torn_by_reuse().map(|index| FILES[index]);
         for ((reader, generation), name) in self.files.iter_mut().zip(self.generations).zip(FILES) {
             let Some(reader) = reader.as_mut().filter(|reader| !reader.is_empty()) else { continue };
             let (end, mut at) = (reader.end, reader.end);
-            // Earlier releases begin to overwrite the older file with a batch of any size.
-            let may_be_torn = is_newer_full && end < BATCH_BYTES_MAX && generation.is_some_and(|own| own < newest);
             while at < reader.file_bytes.min(FILE_BYTES_MAX) {
                 let Some((found, _)) = reader.batch(at, |_| true)? else {
                     at += BLOCK_BYTES;
                     continue;
                 };
-                if !may_be_torn && generation.map_or(found.generation > newest, |own| found.generation == own) {
+                if torn != Some(name) && generation.map_or(found.generation > newest, |own| found.generation == own) {
                     return Err(damaged(name, end));
                 }
                 highest = highest.max(found.generation);
@@ -285,7 +295,20 @@ mod tests {
     fn a_void_entry_invalidates_the_earlier_entries_of_both_files() {
         let mut void = Draft::new();
         void.push_void(LOG);
-        assert_eq!(lengths(&[&[batch(4, 0, 2), void.finish(4, 1), batch(4, 2, 3)], &[batch(3, 0, 1)]]), [3]);
+        let older = [batch(3, 0, 1), batch(3, 1, 5000)];
+        assert_eq!(lengths(&[&[batch(4, 0, 2), void.finish(4, 1), batch(4, 2, 3)], &older]), [3]);
+    }
+
+    #[test]
+    fn entries_of_a_partly_overwritten_file_are_ignored() {
+        let full = |generation| [0, 1, 2, 3].map(|sequence| batch(generation, sequence, generation));
+        let (mut older, mut newer) = (full(3), full(4));
+        assert_eq!(lengths(&[&older, &newer]), [3, 3, 3, 3, 4, 4, 4, 4]);
+        older[1] = batch(5, 0, 5000).split_off(4096);
+        assert_eq!(lengths(&[&older, &newer]), [4; 4]);
+        assert_eq!(read(&[&newer, &older]).highest_generation().ok(), Some(4));
+        newer[2..].fill(vec![0; 4096]);
+        assert!(read(&[&older, &newer]).highest_generation().is_err(), "the newer file had room for that batch");
     }
 
     #[test]

@@ -445,6 +445,7 @@ fn all_conflicts_are_reported_together() {
     assert_eq!(keys(&format!("{optional}authorization.enabled = true\n")), ["authorization.enabled"]);
     assert_eq!(keys(&format!("{optional}raft.listen = '10.0.0.1:9093'\n")), ["raft.listen"]);
     assert_eq!(keys("audit = { file = 'audit.log', topic = 'audit log' }\n"), ["audit.topic", "audit.topic"]);
+    assert_eq!(keys("storage.segment.sync_journal_bytes = '1MiB'\n"), ["storage.segment.sync_journal_bytes"]);
     assert_eq!(keys("log.level = 'loud,inf'\n"), ["log.level", "log.level"]);
     let voters = refused("cluster.voters = ['a:1', '2@b']\n", &[]).remove(0).what;
     assert!(

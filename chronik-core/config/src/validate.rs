@@ -205,6 +205,12 @@ impl Config {
     }
 
     fn engine_conflicts(&self, found: &mut Vec<Conflict>) {
+        let journal = self.storage.segment.sync_journal_bytes;
+        if (1..2 << 20).contains(&journal.as_u64()) && (self.storage.engine != Engine::Memory || self.is_cluster()) {
+            let what = format!("is {journal}, which is too small for a journal");
+            let suggestion = "Write at least 2MiB, or 0 to disable the journal.";
+            found.push(Conflict::new(&["storage.segment.sync_journal_bytes"], what, suggestion));
+        }
         let plugins = self.storage.configured_plugins();
         let mut names = BTreeSet::new();
         for ConfiguredPlugin { at, engine, options } in &plugins {

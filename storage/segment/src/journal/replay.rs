@@ -154,6 +154,13 @@ impl Contents {
         Ok(())
     }
 
+    /// Fails unless the valid batches of a file reach a position up to which this process has synced them.
+    pub fn check_reaches(&self, index: usize, generation: u64, position: u64) -> io::Result<()> {
+        let reader = self.files[index].as_ref().filter(|_| self.generations[index] == Some(generation));
+        let end = reader.map_or(0, |reader| reader.end);
+        if end < position { Err(damaged(FILES[index], end)) } else { Ok(()) }
+    }
+
     /// Makes what was read durable. Otherwise a power failure could bring an earlier generation back.
     pub fn sync(&self) -> io::Result<()> {
         self.files.iter().flatten().try_for_each(|reader| reader.file.sync_data())

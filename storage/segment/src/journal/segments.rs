@@ -207,7 +207,15 @@ impl State {
             .flat_map(|slot| &slot.logs)
             .filter(|(_, it)| it.awaits_replay() || it.may_be_incomplete(disk));
         let logs: BTreeSet<LogId> = others.map(|(log, _)| log).chain(wanted).copied().collect();
-        let mut failures = Contents::read(disk, Some(&logs))?.apply(disk);
+        let contents = Contents::read(disk, Some(&logs))?;
+        for (index, slot) in self.slots.iter().enumerate() {
+            // The removal of a failed journal may have stopped after a file.
+            let is_removed = self.failed && slot.is_synced() && contents.sizes()[index].is_none();
+            if !is_removed {
+                contents.check_reaches(index, slot.generation, slot.position)?;
+            }
+        }
+        let mut failures = contents.apply(disk);
         for log in logs.into_iter().filter(|log| !failures.contains_key(log)) {
             for entered in self.entered(log) {
                 entered.files.clear();

@@ -23,6 +23,33 @@ fn a_damaged_batch_before_an_intact_one_refuses_the_start() {
 }
 
 #[test]
+fn a_failed_log_is_not_reopened_from_a_damaged_journal() {
+    for block in [0, 4096, 8192, 12288] {
+        let disk = disk_with_journal_of(2 << 20);
+        let mut sim = many_logs::simulation(&disk, 1, 2 << 20, 2000);
+        (0..3).try_for_each(|_| sim.append_run(0, 1, 50).and_then(|()| sim.sync(&[0]))).expect("the disk works");
+        let name = Path::new(JOURNAL[0]);
+        let intact = disk.file(name).expect("it exists");
+        let mut damaged = intact.clone();
+        damaged[block + 9] ^= 1;
+        disk.put_file(name, damaged);
+        disk.fail(Kind::SyncData, Some(ErrorKind::Other));
+        sim.append_run(0, 1, 50).and_then(|()| sim.sync(&[0])).expect_err("the syncs fail");
+        sim.threads.settle();
+        disk.fail(Kind::SyncData, None);
+
+        let how = OpenOptions { mode: OpenMode::Existing, segment_bytes: 4000 };
+        let error = sim.threads.drive(sim.engine.open(id(0), how)).map(drop).expect_err("records would be missing");
+        let cause = std::error::Error::source(&error).expect("it has a cause").to_string();
+        assert!(cause.starts_with(&format!("journal-0 is damaged at byte {block},")), "{cause}");
+        // The device returns the right bytes again.
+        disk.put_file(name, intact);
+        open(&sim.engine, &sim.threads, 0, OpenMode::Existing);
+        sim.check(&disk.if_power_cut(None), &format!("block {block}"));
+    }
+}
+
+#[test]
 fn a_torn_beginning_of_a_generation_brings_no_truncated_records_back() {
     for operation in 1..20 {
         let disk = disk_with_journal();

@@ -85,8 +85,8 @@ fn a_thousand_logs_survive_power_failures_while_the_files_are_reused() {
 
 #[test]
 fn a_thousand_logs_whose_syncs_failed_are_replayed_together() {
-    for error in [ErrorKind::Other, ErrorKind::StorageFull] {
-        let (disk, mut sim) = in_the_journal(1000, 2000);
+    for (error, descriptors_max) in [(ErrorKind::Other, 64), (ErrorKind::Other, 2000), (ErrorKind::StorageFull, 2000)] {
+        let (disk, mut sim) = in_the_journal(1000, descriptors_max);
         disk.fail(Kind::SyncData, Some(error));
         sim.round().expect_err("the syncs fail");
         sim.threads.settle();
@@ -97,7 +97,7 @@ fn a_thousand_logs_whose_syncs_failed_are_replayed_together() {
         assert!(read < 20 * FILE_BYTES, "{read} bytes were read");
         let after = disk.if_power_cut(None);
         JOURNAL.iter().for_each(|name| drop(after.remove_file(Path::new(name))));
-        sim.check(&after, &format!("without the journal, after {error}"));
+        sim.check(&after, &format!("without the journal, after {error} with {descriptors_max} descriptors"));
     }
 }
 
@@ -128,6 +128,44 @@ fn a_thousand_logs_sync_their_own_files_if_a_full_disk_refuses_the_journal() {
         assert!(disk.count(Kind::SyncData) - before > 20);
         sim.check(&disk.if_power_cut(None), &format!("{descriptors_max} descriptors"));
     }
+}
+
+#[test]
+fn a_thousand_logs_continue_when_a_full_disk_has_space_again() {
+    for descriptors_max in [64, 2000] {
+        let (disk, mut sim) = in_the_journal(1000, descriptors_max);
+        let used: usize = disk.files().iter().filter_map(|name| disk.file(name)).map(|bytes| bytes.len()).sum();
+        disk.set_capacity(Some(used as u64 + 100_000));
+        let mut appends = Vec::new();
+        for known in &mut sim.logs {
+            let run = run_of(known.wal.state().end.0, 1, 0, 0, 500);
+            appends.push(Pending::start(|done| known.wal.append(run.clone(), done).expect("nothing is written yet")));
+            known.runs.push(run);
+        }
+        sim.logs.iter().for_each(|known| known.wal.write_queued());
+        sim.threads.settle();
+        let written = sim.logs.iter().map(|known| known.wal.state()).filter(|it| it.written_end == it.end).count();
+        assert!((1..1000).contains(&written), "{written} logs are written");
+        sim.check(&disk.if_power_cut(Some(Rng(1))), &format!("full, {descriptors_max} descriptors"));
+
+        disk.set_capacity(None);
+        appends.into_iter().try_for_each(|append| sim.threads.drive(append).map(drop)).expect("there is space");
+        sim.round().expect("there is space");
+        sim.check(&disk.if_power_cut(None), &format!("with space, {descriptors_max} descriptors"));
+    }
+}
+
+#[test]
+fn a_replay_closes_its_segments_if_no_descriptor_is_left() {
+    let (disk, sim) = in_the_journal(1000, 2000);
+    let left = disk.if_power_cut(None);
+    let own = left.clone();
+    // Only one segment can be open, until that one is synced.
+    left.meanwhile(Kind::Write, move || {
+        own.fail_as(Kind::Open, libc::EMFILE);
+        own.clone().meanwhile(Kind::SyncData, move || own.fail(Kind::Open, None));
+    });
+    sim.check(&left, "after a replay with one descriptor");
 }
 
 fn before_the_second_sync(disk: &SimDisk, act: fn(&SimDisk)) {

@@ -2,6 +2,7 @@
 
 use crate::broker::Local;
 use crate::client::create_topic;
+use crate::machine::process::open_files;
 use crate::report::{Report, Row};
 use crate::{BenchError, Common};
 
@@ -14,7 +15,7 @@ fn row(variant: &str, local: &Local) -> Result<Row, BenchError> {
         figures: vec![
             ("ms to ready", Some(local.ready_after.as_secs_f64() * 1000.0)),
             ("MB memory", Some(usage.resident_bytes as f64 / 1e6)),
-            ("open files", usage.open_files.map(|count| count as f64)),
+            ("open files", open_files(local.pid()).map(|count| count as f64)),
             ("MB on disk", Some(local.disk_bytes() as f64 / 1e6)),
         ],
     })

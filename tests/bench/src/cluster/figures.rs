@@ -13,6 +13,7 @@ use crate::runner::{Case, CaseGroup, Figure, Observation, lag};
 const HIGHEST: Figure = Figure::higher("highest rate", "records/s");
 const RATE: Figure = Figure::neither("acknowledgements", "1/s");
 const CPU: Figure = Figure::lower("CPU, all brokers", "µs/record");
+const COMPILERS: Figure = Figure::neither("JVM compilers", "% of CPU");
 const SWITCHES: Figure = Figure::lower("context switches, all brokers", "1/record");
 const MEMORY: Figure = Figure::lower("memory, all brokers", "MB");
 const WRITES: Figure = Figure::lower("device writes", "1/record");
@@ -26,6 +27,9 @@ const CONSUMED: &str = "consumed";
 
 /// Late producers do not matter if they cause at most this part of the p99. Near the highest rate all threads are late.
 const LATE_SHARE_MAX: f64 = 0.1;
+/// JVMs are not warm while compilers use more than this part of their processor time. That time can be steady
+/// nevertheless: compilers use all idle processors.
+const COMPILER_SHARE_MAX: f64 = 0.1;
 
 /// The result of a step.
 #[derive(Default)]
@@ -56,12 +60,33 @@ impl Measured {
         Some(amount? / self.used.as_ref()?.seconds / self.traffic.per_second).filter(|each| each.is_finite())
     }
 
-    fn spent(&self) -> Option<Spent> {
-        self.used.as_ref()?.together()
+    /// The load continues while the processes are read, so their amounts belong to a longer time than the span.
+    fn spent_per_record(&self, amount: impl Fn(Spent) -> f64) -> Option<f64> {
+        let used = self.used.as_ref()?;
+        self.per_record(Some(amount(used.together()?) * used.seconds / used.seconds_between_readings))
     }
 
-    pub fn cpu_micros_per_record(&self) -> Option<f64> {
-        self.per_record(self.spent().map(|spent| spent.cpu_seconds * 1e6))
+    fn cpu_micros_per_record(&self) -> Option<f64> {
+        self.spent_per_record(|spent| spent.cpu_seconds * 1e6)
+    }
+
+    fn compiler_share(&self) -> Option<f64> {
+        let spent = self.used.as_ref()?.together()?;
+        (spent.cpu_seconds > 0.0).then(|| spent.compiler_seconds / spent.cpu_seconds)
+    }
+
+    /// The value that must become steady in a warm-up, or why the cluster is not warm.
+    pub fn warm_value(&self, has_visible_processes: bool) -> Result<f64, String> {
+        if let Some(why) = &self.not_carried {
+            return Err(why.clone());
+        }
+        match self.compiler_share() {
+            _ if !has_visible_processes => Ok(self.traffic.acknowledged.micros(0.5)),
+            Some(share) if share > COMPILER_SHARE_MAX => {
+                Err(format!("JVM compilers use {:.0} % of the processor time", share * 100.0))
+            }
+            _ => self.cpu_micros_per_record().ok_or_else(|| "the processor time was not read".to_owned()),
+        }
     }
 
     pub fn at_fixed_rate(&self) -> Observation {
@@ -82,7 +107,8 @@ impl Measured {
         let shown = Observation::default()
             .figure(rate, per_second)
             .figure_if_known(CPU, self.cpu_micros_per_record())
-            .figure_if_known(SWITCHES, self.per_record(self.spent().map(|it| it.context_switches as f64)))
+            .figure_if_known(COMPILERS, self.compiler_share().map(|share| share * 100.0))
+            .figure_if_known(SWITCHES, self.spent_per_record(|it| it.context_switches as f64))
             .figure_if_known(MEMORY, self.resident_bytes.map(|bytes| bytes as f64 / 1e6))
             .figure_if_known(WRITES, self.per_record(self.written.map(|it| it.writes as f64)))
             .figure_if_known(ALL_WRITES, self.written_in_all.map(|it| it.writes as f64 / records))
@@ -150,4 +176,36 @@ pub fn decision(args: &ClusterArgs) -> Decision {
     let values = rates.iter().map(u32::to_string).collect();
     let sweep = Sweep { property: "records a second".into(), values, curves, is_of_latencies: true };
     Decision { columns, sweep: Some(sweep), ..Decision::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// 100 records a second. The nodes have used 2.5 s of processor time between two readings, which were 2.5 s apart.
+    fn step(compiler_seconds: f64) -> Measured {
+        let spent = Spent { cpu_seconds: 2.5, compiler_seconds, context_switches: 0, peak_bytes: 0 };
+        let used = Used {
+            seconds: 2.0,
+            seconds_between_readings: 2.5,
+            machine_busy: 1.0,
+            others_busy: 0.0,
+            own_busy: 0.0,
+            processes: vec![Some(spent)],
+        };
+        let mut step = Measured { used: Some(used), ..Measured::default() };
+        step.traffic.per_second = 100.0;
+        step
+    }
+
+    #[test]
+    fn slow_readings_do_not_raise_the_cost_of_a_record() {
+        assert_eq!(step(0.0).cpu_micros_per_record(), Some(10_000.0));
+    }
+
+    #[test]
+    fn a_cluster_that_compiles_is_not_warm() {
+        assert_eq!(step(0.2).warm_value(true), Ok(10_000.0));
+        assert_eq!(step(1.0).warm_value(true), Err("JVM compilers use 40 % of the processor time".to_owned()));
+    }
 }

@@ -202,17 +202,13 @@ impl ClusterArgs {
         warm::until_steady(run, &name, unit, self.warm_up.limit(quick, self.partitions().len()), || {
             self.fixed_steps(run, workload)?;
             let step = workload.measure(self.rates()[0], seconds)?;
-            let value =
-                if is_visible { step.cpu_micros_per_record() } else { Some(step.traffic.acknowledged.micros(0.5)) };
-            // An infinite value is never steady.
-            Ok(value.filter(|_| step.not_carried.is_none()).unwrap_or(f64::INFINITY))
+            let value = step.warm_value(is_visible).inspect_err(|why| eprintln!("{name} is not warm: {why}"));
+            Ok(value.unwrap_or(f64::INFINITY))
         })
     }
 
     /// The observations for the cases of [`figures::group`].
     fn turn(&self, run: &Run<'_>, workload: &mut Workload<'_>) -> Result<Vec<Observation>, BenchError> {
-        // Brokers are slow for some time after a change of topics, so this step does not count.
-        workload.measure(self.rates()[0], self.comparing.seconds().min(WATCHED_SECONDS))?;
         let steps = self.fixed_steps(run, workload)?;
         let mut shown: Vec<Observation> = steps.iter().map(Measured::at_fixed_rate).collect();
         shown.resize(self.rates().len(), Observation::missing("not tried, because a lower rate was too high"));

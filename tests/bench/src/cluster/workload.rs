@@ -23,8 +23,15 @@ const WARM_UP_SECONDS_MAX: f64 = 1.0;
 const READ_LATE_SHARE_MAX: f64 = 0.25;
 /// The rate of the first record of each producer in each partition.
 const FIRST_PER_SECOND: f64 = 4_000.0;
+/// The longest span of the step that follows those records, and does not count.
+const SETTLING_SECONDS_MAX: f64 = 10.0;
 /// A topic is replaced before it has more records. This limits the disk space, and fits the default of the engine `memory`.
 const TOPIC_RECORDS_MAX: u64 = 800_000;
+
+/// A warm-up, and a span of these seconds.
+fn timetable(rate: u32, seconds: f64) -> Timetable {
+    Timetable::new(Instant::now(), rate.into(), (seconds / 2.0).min(WARM_UP_SECONDS_MAX), seconds)
+}
 
 pub struct Workload<'a> {
     args: &'a ClusterArgs,
@@ -89,12 +96,16 @@ impl<'a> Workload<'a> {
         let total = u64::from(self.partitions) * PRODUCERS;
         let once = Timetable { began: Instant::now(), per_second: FIRST_PER_SECOND, first: 0, total };
         clients.step(once, ANSWER_WITHIN, |_| ())?;
+        quiet::wait_until_written_back();
+        // Brokers are slow for some time after a change of topics.
+        let settling = timetable(self.args.rates()[0], self.args.comparing.seconds().min(SETTLING_SECONDS_MAX));
+        clients.step(settling, self.args.patience(), |_| ())?;
         Ok(clients)
     }
 
     /// Makes a step with a measured span of these seconds.
     pub fn measure(&mut self, rate: u32, seconds: f64) -> Result<Measured, BenchError> {
-        let timetable = Timetable::new(Instant::now(), rate.into(), (seconds / 2.0).min(WARM_UP_SECONDS_MAX), seconds);
+        let timetable = timetable(rate, seconds);
         let mut clients = self.prepared(timetable.total).map_err(|why| self.failed(why))?;
         quiet::wait_until_written_back();
         memory::use_once(timetable.total * VALUE_BYTES as u64 * self.args.brokers.replicas as u64)?;

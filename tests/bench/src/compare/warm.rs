@@ -38,7 +38,8 @@ impl WarmUpArgs {
     }
 }
 
-/// Repeats a turn until its rate is steady, and adds the result to the report. `turn` returns the rate in `unit`.
+/// Repeats a turn until its rate is steady, and adds the result to the report. `turn` returns the rate in `unit`, or
+/// infinity if the turn does not count.
 pub fn until_steady(
     run: &Run<'_>,
     name: &str,
@@ -52,12 +53,15 @@ pub fn until_steady(
         rates.push(rate);
         let took = began.elapsed();
         let end = End::after(&rates, took, limit);
-        let last: Vec<String> = rates[rates.len().saturating_sub(ALIKE)..].iter().copied().map(readable).collect();
+        let shown = |rate: &f64| if rate.is_finite() { readable(*rate) } else { "(not counted)".to_owned() };
+        let last: Vec<String> = rates[rates.len().saturating_sub(ALIKE)..].iter().map(shown).collect();
         let why = end.map_or("not finished".to_owned(), End::words);
         let about =
             format!("{} turns in {} s, the last with {} {unit}; {why}", rates.len(), took.as_secs(), last.join(", "));
         run.warmed(Warmed { name: name.to_owned(), about, is_unsteady: end == Some(End::Time) });
-        eprintln!("warming {name}: {} {unit}", readable(rate));
+        if rate.is_finite() {
+            eprintln!("warming {name}: {} {unit}", readable(rate));
+        }
         if end.is_some() {
             return Ok(());
         }

@@ -74,7 +74,9 @@ pub fn table(report: &Report) -> Option<Table> {
             let interval = figure.interval.map(|it| format!("{} to {}", readable(it.low), readable(it.high)));
             let scale = chart::scale(case, &column.figure, report.decision.off_scale.as_deref(), |it| it.median);
             let share = if scale > 0.0 { figure.median / scale } else { 0.0 };
-            Cell { text: readable(figure.median) + &judged, verdict, interval, share }
+            let (counted, all) = (figure.values.iter().flatten().count(), figure.values.len());
+            let partly = if counted < all { format!(" in {counted} of {all} rounds") } else { String::new() };
+            Cell { text: readable(figure.median) + &partly + &judged, verdict, interval, share }
         }
         missing => {
             let why = missing.map_or("not measured", |(_, candidate, _)| candidate.why_missing());
@@ -125,6 +127,13 @@ fn encryption(report: &Report) -> Option<String> {
 mod tests {
     use super::*;
     use crate::comparison::html::tests::report;
+
+    #[test]
+    fn a_median_of_fewer_rounds_says_so() {
+        let rows = table(&report()).expect("it has a decision").rows;
+        let [whole, partial] = [0, 1].map(|candidate| &rows[candidate].1[2].text);
+        assert!(!whole.contains("rounds") && partial.contains(" in 11 of 12 rounds"), "{whole}; {partial}");
+    }
 
     #[test]
     fn the_table_has_verdicts_reasons_and_the_cost_of_encryption() {

@@ -5,17 +5,19 @@ use std::path::Path;
 
 /// The unit of times in /proc/PID/stat.
 const TICKS_PER_SECOND: f64 = 100.0;
+/// The names of the JVM's compiler threads, as the kernel shortens them.
+const COMPILERS: [&str; 2] = ["C1 CompilerThre", "C2 CompilerThre"];
 
 /// The resources that a process has used since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Usage {
     pub cpu_seconds: f64,
+    /// The part of `cpu_seconds` that a JVM's present compiler threads have used.
+    pub compiler_seconds: f64,
     pub resident_bytes: u64,
     pub peak_bytes: u64,
     /// Voluntary and involuntary context switches.
     pub context_switches: u64,
-    /// `None` without the permission to read it.
-    pub open_files: Option<usize>,
 }
 
 impl Usage {
@@ -28,23 +30,32 @@ impl Usage {
         let status = std::fs::read_to_string(directory.join("status")).ok()?;
         // The nanoseconds on the CPU of all threads are more precise than ticks. Ended threads are only included in the
         // ticks.
-        let (mut cpu_ns, mut context_switches) = (0u64, 0);
+        let (mut cpu_ns, mut compiler_ns, mut context_switches) = (0u64, 0u64, 0);
         for task in std::fs::read_dir(directory.join("task")).ok()?.flatten() {
             let stat = read(task.path().join("schedstat"));
-            cpu_ns += stat.split_whitespace().next().and_then(|ns| ns.parse::<u64>().ok()).unwrap_or(0);
+            let ns = stat.split_whitespace().next().and_then(|ns| ns.parse::<u64>().ok()).unwrap_or(0);
             let status = read(task.path().join("status"));
+            cpu_ns += ns;
+            if status.lines().next().is_some_and(|name| COMPILERS.iter().any(|it| name.ends_with(it))) {
+                compiler_ns += ns;
+            }
             context_switches += number_after(&status, "voluntary_ctxt_switches:")
                 + number_after(&status, "nonvoluntary_ctxt_switches:");
         }
         let ticks = ticks(&read(directory.join("stat"))) / TICKS_PER_SECOND;
         Some(Self {
             cpu_seconds: ticks.max(cpu_ns as f64 / 1e9),
+            compiler_seconds: compiler_ns as f64 / 1e9,
             resident_bytes: number_after(&status, "VmRSS:") * 1024,
             peak_bytes: number_after(&status, "VmHWM:") * 1024,
             context_switches,
-            open_files: std::fs::read_dir(directory.join("fd")).ok().map(Iterator::count),
         })
     }
+}
+
+/// `None` without the permission to read it. Not a part of [`Usage`], because counting would disturb a measured process.
+pub fn open_files(pid: u32) -> Option<usize> {
+    std::fs::read_dir(format!("/proc/{pid}/fd")).ok().map(Iterator::count)
 }
 
 /// User and system time, including ended threads.
@@ -67,9 +78,24 @@ mod tests {
     }
 
     #[test]
+    fn compiler_threads_are_counted_separately() {
+        let process = tempfile::tempdir().expect("there is room");
+        std::fs::write(process.path().join("status"), "").expect("it is written");
+        for (seconds, name) in [(1, "C1 CompilerThre"), (2, "C2 CompilerThre"), (4, "data-plane-kafk")] {
+            let task = process.path().join(format!("task/{seconds}"));
+            std::fs::create_dir_all(&task).expect("it is created");
+            std::fs::write(task.join("status"), format!("Name:\t{name}\nUmask:\t0022\n")).expect("it is written");
+            std::fs::write(task.join("schedstat"), format!("{seconds}000000000 5 6\n")).expect("it is written");
+        }
+        let usage = Usage::at(process.path()).expect("it is there");
+        assert_eq!((usage.cpu_seconds, usage.compiler_seconds), (7.0, 3.0));
+    }
+
+    #[test]
     fn only_existing_processes_have_a_usage() {
         let usage = Usage::of(std::process::id()).expect("it is there");
-        assert!(usage.resident_bytes > 0 && usage.peak_bytes >= usage.resident_bytes && usage.open_files > Some(2));
+        assert!(usage.resident_bytes > 0 && usage.peak_bytes >= usage.resident_bytes);
+        assert!(open_files(std::process::id()) > Some(2));
         assert_eq!(Usage::of(u32::MAX), None);
     }
 }

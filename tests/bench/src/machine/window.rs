@@ -12,6 +12,8 @@ pub const OTHERS: Figure = Figure::neither("others busy", "CPU s/s");
 /// Opened when the measured work is in progress.
 pub struct Window {
     pids: Vec<u32>,
+    /// Before the processes were read.
+    opened: Instant,
     began: Instant,
     processors: Processors,
     before: Vec<Option<Usage>>,
@@ -23,6 +25,8 @@ pub struct Window {
 #[derive(Clone, Debug)]
 pub struct Used {
     pub seconds: f64,
+    /// The time between the two readings of a process. It exceeds `seconds` if the processes have many threads or files.
+    pub seconds_between_readings: f64,
     /// CPU seconds per second of all processes together.
     pub machine_busy: f64,
     /// The part used neither by the measured processes nor by this program. It includes the kernel's work for them.
@@ -37,6 +41,8 @@ pub struct Used {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spent {
     pub cpu_seconds: f64,
+    /// The part of `cpu_seconds` in which a JVM has compiled.
+    pub compiler_seconds: f64,
     pub context_switches: u64,
     /// The peak since the process's start, not only in the window.
     pub peak_bytes: u64,
@@ -44,18 +50,21 @@ pub struct Spent {
 
 impl Window {
     pub fn open(pids: &[u32]) -> Self {
+        let opened = Instant::now();
         let before = pids.iter().map(|pid| Usage::of(*pid)).collect();
         let own = Usage::of(std::process::id());
-        Self { pids: pids.to_vec(), before, own, processors: Processors::now(), began: Instant::now() }
+        Self { pids: pids.to_vec(), opened, before, own, processors: Processors::now(), began: Instant::now() }
     }
 
     pub fn close(self) -> Used {
         let seconds = self.began.elapsed().as_secs_f64();
+        let seconds_between_readings = self.opened.elapsed().as_secs_f64();
         let processors = Processors::now().since(&self.processors);
         let spent = |(pid, before): (&u32, &Option<Usage>)| {
             let (before, after) = ((*before)?, Usage::of(*pid)?);
             Some(Spent {
                 cpu_seconds: (after.cpu_seconds - before.cpu_seconds).max(0.0),
+                compiler_seconds: (after.compiler_seconds - before.compiler_seconds).max(0.0),
                 context_switches: after.context_switches.saturating_sub(before.context_switches),
                 peak_bytes: after.peak_bytes,
             })
@@ -66,6 +75,7 @@ impl Window {
         let known = this + processes.iter().flatten().map(|spent| spent.cpu_seconds).sum::<f64>();
         Used {
             seconds,
+            seconds_between_readings,
             machine_busy: processors.busy_seconds / seconds.max(1e-9),
             others_busy: (processors.busy_seconds - known).max(0.0) / seconds.max(1e-9),
             own_busy: this / seconds.max(1e-9),
@@ -88,6 +98,7 @@ impl Used {
             let one = one?;
             Some(Spent {
                 cpu_seconds: sum.cpu_seconds + one.cpu_seconds,
+                compiler_seconds: sum.compiler_seconds + one.compiler_seconds,
                 context_switches: sum.context_switches + one.context_switches,
                 peak_bytes: sum.peak_bytes + one.peak_bytes,
             })

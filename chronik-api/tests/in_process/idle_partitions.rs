@@ -50,6 +50,12 @@ impl Consumer {
         self.client.send(NAMED_FETCH, 1, &request).await;
     }
 
+    /// Sends a fetch, and returns when a later one has waited and timed out.
+    async fn begin_to_wait(&mut self, other: &mut Client) {
+        self.send(&[], LONG_MS).await;
+        other.fetch("t", 0, 100).await;
+    }
+
     async fn receive(&mut self) -> Vec<fetch::PartitionData> {
         let answer = self.client.receive::<fetch::FetchRequest>(NAMED_FETCH);
         let (_, answer) = tokio::time::timeout(Duration::from_secs(20), answer).await.expect("the fetch must be woken");
@@ -117,7 +123,7 @@ async fn a_new_log_start_and_a_deletion_arrive() {
     let starts: Vec<_> = consumer.fetch(&[]).await.iter().map(|it| (it.partition_index, it.log_start_offset)).collect();
     assert_eq!(starts, [(3, 1)]);
 
-    consumer.send(&[], LONG_MS).await;
+    consumer.begin_to_wait(&mut other).await;
     let topics = vec![delete_topics::DeleteTopicState { name: Some("t".into()), ..Default::default() }];
     other.ask(delete_topics::DeleteTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() }).await;
     assert_eq!(codes(&consumer.receive().await), [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION; PARTITIONS as usize]);
@@ -148,8 +154,7 @@ async fn a_new_leader_ends_the_wait() {
     assert_eq!(reordered.responses[0].partitions[0].error_code, 0);
 
     let mut consumer = Consumer::of(&brokers[0]).await;
-    consumer.send(&[], LONG_MS).await;
-    other.fetch("t", 0, 100).await;
+    consumer.begin_to_wait(&mut other).await;
     other.ask(elect_leaders::ElectLeadersRequest { topic_partitions: None, ..Default::default() }).await;
     let answer = consumer.receive().await;
     assert_eq!((codes(&answer), answer[0].partition_index), (vec![ErrorCode::FENCED_LEADER_EPOCH], 5));
@@ -167,7 +172,7 @@ async fn a_revoked_right_arrives_for_all_partitions() {
         .await;
         let (mut consumer, mut other) = Consumer::idle(&broker).await;
         if waits {
-            consumer.send(&[], LONG_MS).await;
+            consumer.begin_to_wait(&mut other).await;
         }
         let only_writing = create_acls::AclCreation {
             resource_type: 2,
@@ -200,8 +205,7 @@ async fn a_request_that_was_given_up_takes_no_change_from_the_next_one() {
     other.fetch("t", 0, 100).await;
     let given_up = std::mem::replace(&mut consumer.client, Client::to(&broker).await);
     assert!(consumer.fetch(&[]).await.is_empty());
-    consumer.send(&[], LONG_MS).await;
-    other.fetch("t", 0, 100).await;
+    consumer.begin_to_wait(&mut other).await;
     produce(&mut other, 5).await;
     assert_eq!(values(&consumer.receive().await[0]), ["v"]);
     drop(given_up);

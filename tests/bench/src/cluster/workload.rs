@@ -33,6 +33,10 @@ fn timetable(rate: u32, seconds: f64) -> Timetable {
     Timetable::new(Instant::now(), rate.into(), (seconds / 2.0).min(WARM_UP_SECONDS_MAX), seconds)
 }
 
+fn has_room(clients: &Clients, records: u64) -> bool {
+    clients.planned + records <= TOPIC_RECORDS_MAX
+}
+
 pub struct Workload<'a> {
     args: &'a ClusterArgs,
     running: &'a Running<'a>,
@@ -77,7 +81,7 @@ impl<'a> Workload<'a> {
 
     /// The clients of a topic that has room for these records, and whose replicas are in sync.
     fn prepared(&mut self, records: u64) -> Result<Clients, StepError> {
-        let clients = match self.clients.take_if(|clients| clients.planned + records <= TOPIC_RECORDS_MAX) {
+        let clients = match self.clients.take_if(|clients| has_room(clients, records)) {
             Some(clients) => clients,
             None => self.create()?,
         };
@@ -96,16 +100,22 @@ impl<'a> Workload<'a> {
         let total = u64::from(self.partitions) * PRODUCERS;
         let once = Timetable { began: Instant::now(), per_second: FIRST_PER_SECOND, first: 0, total };
         clients.step(once, ANSWER_WITHIN, |_| ())?;
-        quiet::wait_until_written_back();
-        // Brokers are slow for some time after a change of topics.
-        let settling = timetable(self.args.rates()[0], self.args.comparing.seconds().min(SETTLING_SECONDS_MAX));
-        clients.step(settling, self.args.patience(), |_| ())?;
         Ok(clients)
     }
 
     /// Makes a step with a measured span of these seconds.
     pub fn measure(&mut self, rate: u32, seconds: f64) -> Result<Measured, BenchError> {
-        let timetable = timetable(rate, seconds);
+        let measured = timetable(rate, seconds);
+        if !self.clients.as_ref().is_some_and(|clients| has_room(clients, measured.total)) {
+            self.clients = Some(self.create().map_err(|why| self.failed(why))?);
+            // Brokers are slow for some time after a change of topics, so this step does not count.
+            let lowest = self.args.rates()[0];
+            self.step(lowest, timetable(lowest, seconds.min(SETTLING_SECONDS_MAX)))?;
+        }
+        self.step(rate, measured)
+    }
+
+    fn step(&mut self, rate: u32, timetable: Timetable) -> Result<Measured, BenchError> {
         let mut clients = self.prepared(timetable.total).map_err(|why| self.failed(why))?;
         quiet::wait_until_written_back();
         memory::use_once(timetable.total * VALUE_BYTES as u64 * self.args.brokers.replicas as u64)?;

@@ -128,3 +128,8 @@ pub enum Failure {
 pub fn bytes_of(runs: &[Run]) -> Payload {
     runs.iter().flat_map(|run| run.bytes.clone()).collect()
 }
+
+/// The length of all files together.
+pub fn used_bytes(disk: &SimDisk) -> usize {
+    disk.files().iter().filter_map(|name| disk.file(name)).map(|bytes| bytes.len()).sum()
+}

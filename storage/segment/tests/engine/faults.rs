@@ -131,7 +131,7 @@ fn a_write_to_a_full_disk_waits_for_space_and_is_not_lost() {
         let bench = Bench::open(&disk, room).expect("an empty disk is usable");
         let mut runs = bench.fill(8);
         // Another program has used the space since the engine's last sample.
-        let used: usize = disk.files().iter().filter_map(|name| disk.file(name)).map(|bytes| bytes.len()).sum();
+        let used = crate::bench::used_bytes(&disk);
         disk.set_capacity(Some(used as u64 + room));
         let end = bench.log.state().end.0;
         let late: Vec<_> = (0..3).map(|more| run_of(end + more, 1, 0, 0, 500)).collect();

@@ -179,7 +179,7 @@ fn a_replacement_leaves_the_space_for_appends_that_wait_to_be_written() {
     // The engine still remembers the space of the empty disk, so it takes the run.
     let run = run_of(bench.log.state().end.0, 1, 0, 0, 1000);
     let ordered = bench.log.order(run).expect("there is memory");
-    let used: usize = disk.files().iter().filter_map(|name| disk.file(name)).map(|bytes| bytes.len()).sum();
+    let used = crate::bench::used_bytes(&disk);
     disk.set_capacity(Some(used as u64 + first.bytes + 999));
     assert!(matches!(replace(), Err(WalError::Full)));
     bench.log.wal.write_queued();

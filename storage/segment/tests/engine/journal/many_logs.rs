@@ -134,7 +134,7 @@ fn a_thousand_logs_sync_their_own_files_if_a_full_disk_refuses_the_journal() {
 fn a_thousand_logs_continue_when_a_full_disk_has_space_again() {
     for descriptors_max in [64, 2000] {
         let (disk, mut sim) = in_the_journal(1000, descriptors_max);
-        let used: usize = disk.files().iter().filter_map(|name| disk.file(name)).map(|bytes| bytes.len()).sum();
+        let used = crate::bench::used_bytes(&disk);
         disk.set_capacity(Some(used as u64 + 100_000));
         let mut appends = Vec::new();
         for known in &mut sim.logs {

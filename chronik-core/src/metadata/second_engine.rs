@@ -177,13 +177,7 @@ pub(super) fn check_change(image: &Image, before: &Configs, after: &Configs) -> 
     let Some(is) = &is else { return Ok(()) };
     require_level(image, SINCE).map_err(Refusal::Level)?;
     let text_of = |def: &TopicConfigDef| after.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));
-    if definition("cleanup.policy").is_some_and(|def| split_list(&text_of(def)).iter().any(|it| it == "compact")) {
-        return conflict(
-            "A compacted topic cannot have a second storage engine, because compaction rewrites the log of one engine only. \
-             Copy its records to a new topic with the other engine instead"
-                .to_owned(),
-        );
-    }
+    check_not_compacted(text_of)?;
     if let Some(target) = target {
         engines.check_is_there(target)?;
         if engines.traits(target).is_some_and(|traits| traits.survives == Survives::Nothing) {
@@ -193,11 +187,32 @@ pub(super) fn check_change(image: &Image, before: &Configs, after: &Configs) -> 
     match is {
         SecondEngine::Shadow(shadow) if was.as_ref() != Some(is) => engines.check_is_configured(&shadow.engine)?,
         SecondEngine::Shadow(_) => {}
-        // Either engine may serve a replica.
-        SecondEngine::Move(moves) => {
-            let other = moves.other_than(new);
-            engines.check_promises(|def| if def.name == STORAGE { other.to_owned() } else { text_of(def) })?;
-        }
+        SecondEngine::Move(_) => check_promises(image, after, text_of)?,
     }
     Ok(())
+}
+
+fn check_not_compacted(text_of: impl Fn(&TopicConfigDef) -> String) -> Result<(), InvalidConfig> {
+    if definition("cleanup.policy").is_some_and(|def| split_list(&text_of(def)).iter().any(|it| it == "compact")) {
+        return Err(InvalidConfig::Conflict(
+            "A compacted topic cannot have a second storage engine, because compaction rewrites the log of one engine only. \
+             Copy its records to a new topic with the other engine instead"
+                .to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// Checks that the second engine of a topic with the configurations `own`, if it has one, supports these effective values.
+pub(super) fn check_promises(
+    image: &Image,
+    own: &Configs,
+    text_of: impl Fn(&TopicConfigDef) -> String,
+) -> Result<(), InvalidConfig> {
+    let Some(second) = second(own).unwrap_or_default() else { return Ok(()) };
+    check_not_compacted(&text_of)?;
+    let SecondEngine::Move(moves) = second else { return Ok(()) };
+    // Either engine may serve a replica.
+    let other = moves.other_than(storage(own));
+    image.defaults().storage.check_promises(|def| if def.name == STORAGE { other.to_owned() } else { text_of(def) })
 }

@@ -466,14 +466,26 @@ fn difference(
             })?;
             // Check the topics that use these defaults. If a configuration was already unsupported before, for example
             // because the name now refers to another engine, this change is not the reason and is not refused.
-            for topic in image.topics() {
-                let own = image.overrides(&ConfigResource::Topic(topic.name.to_string()));
+            let check = |own: &BTreeMap<String, String>| {
                 let kept = |all: &BTreeMap<String, String>| {
-                    engines.check_promises(|def| own.get(def.name).cloned().unwrap_or_else(|| default_by(all, def)))
+                    let text_of =
+                        |def: &TopicConfigDef| own.get(def.name).cloned().unwrap_or_else(|| default_by(all, def));
+                    engines.check_promises(text_of)?;
+                    second_engine::check_promises(image, own, text_of)
                 };
-                if let (Err(why), Ok(())) = (kept(after), kept(before)) {
-                    return Err(InvalidConfig::Conflict(format!("for topic {}: {why}", topic.name)).into());
-                }
+                if kept(before).is_ok() { kept(after) } else { Ok(()) }
+            };
+            for topic in image.topics() {
+                check(image.overrides(&ConfigResource::Topic(topic.name.to_string())))
+                    .map_err(|why| InvalidConfig::Conflict(format!("for topic {}: {why}", topic.name)))?;
+            }
+            for deleted in image.kept.values() {
+                let name = &deleted.topic.name;
+                check(&deleted.configs).map_err(|why| {
+                    InvalidConfig::Conflict(format!(
+                        "for the deleted topic {name}: {why}. Restore and configure it, or run `chronik topic erase {name}`"
+                    ))
+                })?;
             }
         }
     }

@@ -257,6 +257,10 @@ fn topics_are_not_created_with_invalid_configurations() {
 
 /// A broker with three storage engines. The default one has no segments.
 fn with_engines() -> Cluster {
+    with_default_engine("plain")
+}
+
+fn with_default_engine(name: &str) -> Cluster {
     let of = |label: &str, survives, segments| {
         Ok(EngineTraits { label: label.into(), survives, segments, replaces_segments: segments })
     };
@@ -266,7 +270,7 @@ fn with_engines() -> Cluster {
         ("plain".to_owned(), of("plain", Survives::PowerLoss, false)),
     ]);
     let mut defaults = ClusterDefaults::default();
-    defaults.storage = StorageEngines::new("plain", configured);
+    defaults.storage = StorageEngines::new(name, configured);
     let mut cluster = with_defaults(defaults);
     cluster.start_broker(1);
     cluster
@@ -370,6 +374,33 @@ fn defaults_that_an_existing_topic_does_not_support_are_refused() {
     assert!(why.starts_with("for topic follows: chronik.durability=fsync cannot be kept"), "{why}");
     cluster.alter(2, "follows", &[("chronik.durability", set("replicated"))]).expect("altered");
     cluster.alter(4, "", &[("chronik.durability", AlterOp::Delete)]).expect("the topic has its own value now");
+}
+
+#[test]
+fn defaults_that_a_deleted_topic_does_not_support_are_refused() {
+    let mut cluster = with_engines();
+    cluster.alter(4, "", &[("chronik.durability", set("replicated"))]).expect("altered");
+    cluster.create(configured("t", &[("chronik.storage", "memory")])).expect("created");
+    let deletion = delete_topics(&cluster.image, &[TopicRef { name: Some("t".into()), id: TopicId::NONE }]);
+    cluster.carry_out(keep_deleted_topics(&cluster.image, deletion, crate::time::Timestamp(1)));
+    let why = cluster.alter(4, "", &[("chronik.durability", set("fsync"))]).expect_err("refused").to_string();
+    assert!(why.starts_with("for the deleted topic t: chronik.durability=fsync cannot be kept"), "{why}");
+}
+
+#[test]
+fn defaults_that_a_moving_topic_does_not_support_are_refused() {
+    let mut cluster = with_default_engine("segment");
+    cluster.alter(4, "", &[("chronik.durability", set("replicated"))]).expect("altered");
+    cluster.create(configured("t", &[("chronik.storage", "memory")])).expect("created");
+    cluster.alter(2, "t", &[("chronik.storage.move", set("memory,segment"))]).expect("the move begins");
+    cluster.alter(2, "t", &[("chronik.storage", set("segment"))]).expect("the replicas may change their engine");
+    let defaults = [("chronik.durability", set("fsync")), ("log.cleanup.policy", set("compact"))];
+    for (default, reason) in defaults.iter().zip(["chronik.durability=fsync cannot", "A compacted topic cannot"]) {
+        let why = cluster.alter(4, "", std::slice::from_ref(default)).expect_err("refused").to_string();
+        assert!(why.starts_with(&format!("for topic t: {reason}")), "{why}");
+    }
+    cluster.alter(2, "t", &[("chronik.storage.move", AlterOp::Delete)]).expect("the move ends");
+    cluster.alter(4, "", &defaults).expect("altered");
 }
 
 #[test]

@@ -259,7 +259,7 @@ impl PairedLog {
                 let caller = Box::new(move |outcome: Outcome| ended(outcome.map(drop)));
                 let begun =
                     call_both((&logs.serving, second, pairing), (Call::Change, caller, |()| Offset::ZERO), call);
-                // Until now, a sync could report the former end.
+                // A sync that began before this call may report the former end.
                 cut.into_iter().for_each(|from| pairing.cut(from));
                 begun
             }

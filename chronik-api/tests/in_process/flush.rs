@@ -1,4 +1,4 @@
-//! Tests of `flush.messages` and `flush.ms` with the durability `replicated`. The metrics show what is synced.
+//! Tests of `flush.messages`, of `flush.ms`, and of a change from `replicated` to `fsync`. The metrics show what is synced.
 
 use crate::broker::{Client, Running, batch, sealed, start};
 use chronik_api::config::{Durability, Engine};
@@ -71,6 +71,14 @@ async fn records_are_synced_as_configured_for_the_topic_or_the_cluster() {
     set(&mut client, BROKER, "", "log.flush.interval.messages", "1").await;
     is_synced_when_acknowledged(&broker, &mut client, "default", 1).await;
     set(&mut client, BROKER, "", "log.flush.interval.messages", "1000000").await;
+
+    for (topic, kind, resource) in [("own", TOPIC, "own"), ("inherited", BROKER, "")] {
+        client.create_topic(topic, 1, &[]).await;
+        assert_eq!(client.produce(topic, -1, sealed(batch(&["a"]))).await.error_code, 0);
+        set(&mut client, kind, resource, "chronik.durability", "fsync").await;
+        is_synced_when_acknowledged(&broker, &mut client, topic, -1).await;
+        set(&mut client, kind, resource, "chronik.durability", "replicated").await;
+    }
 
     client.create_topic("soon", 1, &[("flush.ms", "50")]).await;
     for end in 1..=3 {

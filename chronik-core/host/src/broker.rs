@@ -18,6 +18,7 @@ use chronik_core::metadata::dynamic_broker_config::DynamicBrokerConfig;
 use chronik_core::metadata::features::LOG_FORMAT;
 use chronik_core::metadata::undo::Undo;
 use chronik_core::metadata::{Change, Delta, Image, Topic};
+use chronik_core::partition::flush::Flush;
 use chronik_core::partition::leader::Durability;
 use chronik_core::partition::mirrored::MirroredLog;
 use chronik_core::partition::replicas::Membership;
@@ -75,10 +76,14 @@ impl ReplicaManager {
         } else {
             Part::Follow { leader: facts.leader, unclean_epoch: facts.unclean_epoch }
         };
-        // After a change of the durability, records that were acknowledged under the previous one are only durable once
-        // all in-sync replicas have synced them. Until then the partition stays `replicated`.
-        let durability =
-            if facts.is_unsynced(&topic.config) { Durability::Replicated } else { topic.config.durability };
+        let (durability, flush) = match (topic.config.durability, topic.config.flush()) {
+            // After a change to `fsync`, each replica syncs all records before it reports them. The leader cannot count durable
+            // ends yet: followers of earlier releases do not sync in this state.
+            (Durability::Fsync, flush) if facts.unsynced && !self.is_alone => {
+                (Durability::Replicated, Flush { messages: 1, ..flush })
+            }
+            configured => configured,
+        };
         // The leader and its followers use different lists. In-sync replicas are never throttled.
         let moves = image.throttles_move(topic, facts);
         let throttled = if facts.leader == Some(self.node) {
@@ -94,13 +99,7 @@ impl ReplicaManager {
             second_engine: topic.config.second_engine.clone(),
             // Another topic may have the name of a deleted one.
             metrics: if topic.undo.deleted.is_some() { Arc::default() } else { self.metrics.topic(&topic.name) },
-            role_change: RoleChange {
-                epoch: facts.leader_epoch,
-                durability,
-                flush: topic.config.flush(),
-                throttled,
-                part,
-            },
+            role_change: RoleChange { epoch: facts.leader_epoch, durability, flush, throttled, part },
             segment_bytes: topic.config.segment_bytes,
             is_replaceable: facts.leader.is_some_and(|leader| leader != self.node) && !facts.depends_on(self.node),
             may_create: true,

@@ -24,6 +24,14 @@ impl<K> PartitionDriver<K> {
         Some(request)
     }
 
+    /// Returns a request for the unchanged in-sync set, if its members have synced all committed records. Until the request is
+    /// decided, only synced records are committed. It completes a change of the durability to `fsync`.
+    #[doc(hidden)]
+    pub fn next_synced_request(&mut self) -> Option<InSyncRequest> {
+        let Role::Leader(leader) = &mut self.role else { return None };
+        leader.ask_as_synced()
+    }
+
     /// The controller has finally refused the request.
     pub fn in_sync_request_refused(&mut self, request: &InSyncRequest, now: Now) {
         if let Role::Leader(leader) = &mut self.role

@@ -113,7 +113,7 @@ pub struct Partition {
     /// offline instead.
     pub unclean_epoch: Option<LeaderEpoch>,
     /// Records were acknowledged while `chronik.durability=replicated` was in effect, and are not known to be synced by
-    /// all in-sync replicas. Until the leader reports this, the partition still uses `replicated`.
+    /// all in-sync replicas. Until the leader reports this, elections treat the partition as `replicated`.
     pub unsynced: bool,
 }
 

@@ -383,7 +383,7 @@ impl<K> Leader<K> {
 
     /// The end of this leader's log that counts for the topic's durability.
     fn own_end(&self) -> Offset {
-        match self.durability {
+        match self.replicas.required(self.durability) {
             Durability::Fsync => self.durable_end,
             Durability::Replicated => self.flushing.accepted_end(),
         }
@@ -578,6 +578,11 @@ impl<K> Leader<K> {
         self.replicas.ask(wanted, hindered)
     }
 
+    /// See [`crate::driver::PartitionDriver::next_synced_request`].
+    pub(crate) fn ask_as_synced(&mut self) -> Option<InSyncRequest> {
+        if self.failed { None } else { self.replicas.ask_as_synced(self.high_watermark, self.durable_end) }
+    }
+
     /// The controller has finally refused the request.
     pub fn in_sync_request_refused(&mut self, request: &InSyncRequest) {
         self.replicas.refused(request);
@@ -639,7 +644,7 @@ impl<K> Leader<K> {
             self.effects.push_back(Effect::Acknowledge { key });
         }
         let own = self.own_end();
-        if let Some(committed) = self.replicas.committed(self.durability, own)
+        if let Some(committed) = self.replicas.committed(self.replicas.required(self.durability), own)
             && committed > self.high_watermark
         {
             self.high_watermark = committed;

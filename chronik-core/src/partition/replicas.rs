@@ -99,6 +99,8 @@ pub struct Replicas {
     partition_epoch: i32,
     /// The requested in-sync set that the controller has not decided yet.
     asked: Option<BTreeSet<NodeId>>,
+    /// That request reports that all committed records are synced.
+    asked_as_synced: bool,
     followers: BTreeMap<NodeId, Replica>,
     pauses: PauseDetector,
     /// The last check has found the replicas settled, and no check was needed until shortly before the next one.
@@ -147,6 +149,7 @@ impl Replicas {
             in_sync: BTreeSet::new(),
             partition_epoch: 0,
             asked: None,
+            asked_as_synced: false,
             followers: BTreeMap::new(),
             pauses: PauseDetector::default(),
             was_settled: false,
@@ -441,7 +444,7 @@ impl Replicas {
 
     /// Creates the request for a new in-sync set. From now on the high watermark waits for both sets.
     pub fn ask(&mut self, wanted: BTreeSet<NodeId>, hindered: &BTreeSet<NodeId>) -> InSyncRequest {
-        self.asked = Some(wanted.clone());
+        (self.asked, self.asked_as_synced) = (Some(wanted.clone()), false);
         let joins = wanted.difference(&self.in_sync).map(|node| (*node, true, InSyncCause::CaughtUp));
         let leaves = self.in_sync.difference(&wanted).map(|node| {
             let streams = self.followers.get(node).is_some_and(|replica| replica.stream.is_some());
@@ -456,6 +459,22 @@ impl Replicas {
         let moves = joins.chain(leaves).map(|(node, joins, cause)| InSyncMove { node, joins, cause }).collect();
         let (leader_epoch, partition_epoch) = (self.epoch, self.partition_epoch);
         InSyncRequest { leader_epoch, partition_epoch, in_sync: wanted, moves }
+    }
+
+    /// Creates a request for the current in-sync set, if its members have synced all records that any leader may have committed.
+    pub(super) fn ask_as_synced(&mut self, high_watermark: Offset, own_durable_end: Offset) -> Option<InSyncRequest> {
+        let synced_end = self.committed(Durability::Fsync, own_durable_end)?;
+        if self.asked.is_some() || synced_end < high_watermark.max(self.epoch_start) {
+            return None;
+        }
+        let request = self.ask(self.in_sync.clone(), &BTreeSet::new());
+        self.asked_as_synced = true;
+        Some(request)
+    }
+
+    /// The durability that commits require. The controller may have accepted an open request already.
+    pub(super) fn required(&self, configured: Durability) -> Durability {
+        if self.asked_as_synced && self.asked.is_some() { Durability::Fsync } else { configured }
     }
 
     /// The controller has finally refused a request.

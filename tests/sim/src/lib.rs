@@ -16,6 +16,8 @@ pub mod check;
 pub mod cli;
 pub mod clients;
 pub mod compacted_logs;
+#[cfg(test)]
+mod durability_tests;
 pub mod facts;
 #[cfg(test)]
 mod failed_metadata_tests;

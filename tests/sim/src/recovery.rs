@@ -138,7 +138,8 @@ impl Simulation {
                 in_sync.sort_unstable();
                 let mut replicas = partition.replicas.clone();
                 replicas.sort_unstable();
-                if in_sync != replicas || partition.leader.is_none() || partition.is_reassigning() {
+                let is_changing = partition.is_reassigning() || partition.unsynced;
+                if in_sync != replicas || partition.leader.is_none() || is_changing {
                     return Some(format!("{log} of {} is {partition:?}; {}", topic.name, self.stands(log)));
                 }
                 if let Some(why) = replicas.iter().find_map(|node| self.unfinished_move(*node, topic, log)) {

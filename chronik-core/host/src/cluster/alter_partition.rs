@@ -5,6 +5,7 @@
 //! the metadata decides the outcome, not a response that may be lost.
 //!
 //! Followers whose leader lacks committed records are found in the same round, and ask for an election.
+//! After a change of the durability to `fsync`, leaders also report when the earlier records are synced.
 //!
 //! **Each change of an in-sync set is logged once**, with its reason: by this broker if its leader requested the
 //! change, otherwise by the controller.
@@ -18,6 +19,7 @@ use chronik_core::metadata::controller::{AlterPartitions, WantedInSync, can_repl
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::metadata::{Broker, Image};
 use chronik_core::partition::in_sync::{InSyncCause, InSyncMove};
+use chronik_core::partition::leader::Durability;
 use chronik_core::partition::replicas::InSyncRequest;
 use chronik_proto_cluster::greeting::COPIES_SINCE;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +28,8 @@ use std::time::Duration;
 
 /// How often the leaders that are not settled are checked for requested changes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Every so many checks, the metadata of all partitions is searched for changes of the durability.
+const CHECKS_PER_SEARCH: u64 = 10;
 /// Partitions of one request. Others follow in the next one.
 const PARTITIONS_PER_REQUEST: usize = 5_000;
 /// Partitions that one log line names.
@@ -43,10 +47,11 @@ pub async fn run(
     metrics: Arc<Metrics>,
 ) {
     let mut seq = 0;
-    loop {
+    for check in 0u64.. {
         partitions.runtime().sleep(CHECK_INTERVAL).await;
         let unsettled = partitions.totals().unsettled.take();
-        if unsettled.is_empty() {
+        let unsynced = if check % CHECKS_PER_SEARCH == 0 { unsynced_logs(&metadata.image(), node) } else { Vec::new() };
+        if unsettled.is_empty() && unsynced.is_empty() {
             continue;
         }
         let mut requested: BTreeMap<LogId, InSyncRequest> = BTreeMap::new();
@@ -74,6 +79,11 @@ pub async fn run(
                 .extend(epoch.filter(|epoch| can_replace_leader(&image, node, log, *epoch)).map(|epoch| (log, epoch)));
             partition.end_in_sync_check();
         }
+        let report = |log: LogId| Some((log, partitions.get(log.topic, log.partition)?.next_synced_request()?));
+        let unsynced = unsynced.into_iter().filter(|log| !requested.contains_key(log));
+        let synced: BTreeMap<_, _> =
+            unsynced.filter_map(report).take(PARTITIONS_PER_REQUEST - requested.len()).collect();
+        requested.extend(synced.clone());
         report_lacking_leaders(&controller_client, lacking).await;
         if requested.is_empty() {
             continue;
@@ -93,7 +103,7 @@ pub async fn run(
                 leader_epoch: in_sync_request.leader_epoch,
                 partition_epoch: in_sync_request.partition_epoch,
                 isr: in_sync_request.in_sync.iter().map(epoch).collect(),
-                synced: false,
+                synced: synced.contains_key(log),
             }
         };
         let request = AlterPartitions { broker_epoch, seq, partitions: requested.iter().map(wanted).collect() };
@@ -142,6 +152,15 @@ pub async fn run(
             }
         }
     }
+}
+
+/// The partitions that this node leads, and whose change to `fsync` is not complete.
+fn unsynced_logs(image: &Image, node: NodeId) -> Vec<LogId> {
+    let topics = image.topics().filter(|topic| topic.config.durability == Durability::Fsync);
+    let all = topics.flat_map(|topic| {
+        (0..).zip(&topic.partitions).map(|(partition, state)| (LogId { topic: topic.id, partition }, state))
+    });
+    all.filter(|(_, state)| state.unsynced && state.leader == Some(node)).map(|(log, _)| log).collect()
 }
 
 /// Asks the controller for elections. The next round repeats the request until the metadata shows them.

@@ -421,6 +421,11 @@ impl Partition {
         self.change(|driver, now| driver.next_in_sync_request(now, hindered, may_join))
     }
 
+    /// See [`PartitionDriver::next_synced_request`].
+    pub(crate) fn next_synced_request(self: &Arc<Self>) -> Option<InSyncRequest> {
+        self.change(|driver, _| driver.next_synced_request())
+    }
+
     /// The controller has refused the requested in-sync set.
     pub fn in_sync_request_refused(self: &Arc<Self>, request: &InSyncRequest) {
         self.change(|driver, now| driver.in_sync_request_refused(request, now));

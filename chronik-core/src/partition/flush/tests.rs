@@ -7,7 +7,7 @@ use crate::partition::follower::{self, Follower};
 use crate::partition::leader::{self, Acks, Admitted, Leader};
 use crate::partition::recovery::Recovered;
 use crate::partition::replicas::{Membership, Replicas};
-use crate::replication::{Attached, Message, Records};
+use crate::replication::{Attach, Attached, Message, Progress, Records};
 use crate::time::{Now, Timestamp};
 use crate::wal::LogState;
 use std::collections::BTreeSet;
@@ -148,6 +148,34 @@ fn a_configuration_change_does_not_affect_committed_records() {
     assert_eq!(leader_effects(&mut leader), "sync 2");
     leader.set_durability(Durability::Replicated, Flush::default());
     assert_eq!(leader_effects(&mut leader), "hw 2, ack after", "no sync is required any more");
+}
+
+#[test]
+fn only_synced_records_are_committed_while_a_sync_is_being_reported() {
+    let (other, zero) = (NodeId(2), Offset(0));
+    for (own, others) in [(zero, Offset(1)), (Offset(1), zero)] {
+        let both = BTreeSet::from([NodeId(1), other]);
+        let mut leader = leader(Durability::Replicated, Flush::default());
+        leader.applied(Membership { replicas: both.clone(), in_sync: both, in_sync_min: 1, partition_epoch: 1 }, at(0));
+        let request = leader.ask_as_synced().expect("nothing is unsynced");
+        append(&mut leader, Acks::All, "a");
+        leader.written(Offset(1));
+        leader.durable(own);
+        let (epoch, log_start, log_end, credit_bytes) = (EPOCH, zero, Offset(1), 100);
+        leader.attach(
+            at(0),
+            other,
+            Attach { epoch, log_start, log_end, last_epoch: Some(EPOCH), credit_bytes, files_from: None },
+        );
+        leader.progress(
+            at(0),
+            other,
+            Progress { epoch, log_start, written_end: log_end, durable_end: others, credit_bytes },
+        );
+        assert_eq!(leader_effects(&mut leader), "");
+        leader.in_sync_request_refused(&request);
+        assert_eq!(leader_effects(&mut leader), "hw 1, ack a");
+    }
 }
 
 #[test]

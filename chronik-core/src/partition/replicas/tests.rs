@@ -387,3 +387,21 @@ fn a_follower_that_lacks_much_gets_records_without_delay() {
     assert_eq!(replicas.due(at(9), B, source(21, bounds)), None, "no credit");
     assert_eq!(replicas.due_at(source(21, bounds), |_| false), None, "no deadline without credit");
 }
+
+#[test]
+fn a_sync_is_reported_when_all_committed_records_are_durable() {
+    let with = |durable, in_sync_min| {
+        let mut replicas = replicas(&[ME, B], in_sync_min);
+        replicas.attach(at(0), B, attach(20, Some(4)), log(&epochs()));
+        replicas.progress(at(0), B, progress(20, durable), Offset(20));
+        replicas
+    };
+    assert_eq!(with(11, 2).ask_as_synced(Offset(12), Offset(20)), None, "the follower has not synced");
+    assert_eq!(with(20, 2).ask_as_synced(Offset(12), Offset(11)), None, "the leader has not synced");
+    assert_eq!(with(9, 2).ask_as_synced(Offset(8), Offset(20)), None, "an earlier leader may have committed more");
+    assert_eq!(with(20, 3).ask_as_synced(Offset(12), Offset(20)), None, "eligible replicas may not have synced");
+    let mut replicas = with(12, 2);
+    let request = replicas.ask_as_synced(Offset(12), Offset(12)).expect("both have synced");
+    assert_eq!((request.in_sync, request.moves), (set(&[ME, B]), vec![]));
+    assert_eq!(replicas.ask_as_synced(Offset(12), Offset(12)), None, "one request at a time");
+}

@@ -170,3 +170,15 @@ fn a_shadow_is_killed_restarted_and_removed() {
     run(&broker, "topic create c --config cleanup.policy=compact", "");
     assert!(refused(&broker, "topic shadow c plain").contains("A compacted topic cannot have a second storage engine"));
 }
+
+#[test]
+fn a_move_from_memory_says_that_records_are_not_synced() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let broker = start(dir.path(), &[]);
+    run(&broker, "topic create t --config chronik.storage=memory", "");
+    run(&broker, "topic move-storage t segment --without-shadow", "");
+    let (ok, _, notes) = run_with(&broker, "topic move-storage t --confirm", "");
+    let remedy = "topic configure t chronik.durability=fsync";
+    assert!(ok && notes.contains(remedy), "{notes}");
+    run(&broker, remedy, "");
+}

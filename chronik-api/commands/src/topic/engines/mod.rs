@@ -11,7 +11,7 @@ use chronik_client::operations::RestartShadow;
 use chronik_core::metadata::engines::STORAGE;
 use chronik_core::metadata::second_engine::{MOVE, Move, SHADOW, SecondEngine, Shadow};
 use clap::Args;
-use report::Report;
+use report::{DURABILITY, Report};
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -163,6 +163,13 @@ pub(super) fn move_storage(args: &MoveArgs) -> Result<(), Failure> {
             }
             change(&mut client, name, &[(MOVE, Operation::Delete)])?;
             let other = moves.other_than(storage);
+            // A topic in memory gets this durability without asking for it.
+            if other == "memory" && report.is_unsynced {
+                output::note(&format!(
+                    "topic {name} still has {DURABILITY}=replicated, so a power failure can lose its latest records. \
+                     To sync them: chronik topic configure {name} {DURABILITY}=fsync"
+                ));
+            }
             match report.is_served_by_its_engine() {
                 true => format!("topic {name} is kept by {storage} alone; its records in {other} are deleted"),
                 false => format!(

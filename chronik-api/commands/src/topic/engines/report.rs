@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
+pub(super) const DURABILITY: &str = "chronik.durability";
+
 /// What one broker reports.
 struct Node {
     replicas: u64,
@@ -24,6 +26,8 @@ pub(super) struct Report {
     /// The topic's engine.
     pub storage: String,
     pub second: Option<SecondEngine>,
+    /// Records are acknowledged without a sync.
+    pub is_unsynced: bool,
     nodes: BTreeMap<i32, Node>,
 }
 
@@ -33,7 +37,7 @@ impl Report {
         let doing = format!("asking for the storage of topic {topic}");
         // The controller knows a change first.
         let values = client.retry_at(Place::Controller, |client, to| {
-            configs::describe(client, to, Owner::Topic(topic), &[STORAGE, MOVE, SHADOW], &doing)
+            configs::describe(client, to, Owner::Topic(topic), &[STORAGE, MOVE, SHADOW, DURABILITY], &doing)
         })?;
         let value = |name: &str| values.iter().find(|it| *it.name == *name).and_then(|it| it.value.as_deref());
         let (moves, shadow) = (value(MOVE).unwrap_or_default(), value(SHADOW).unwrap_or_default());
@@ -52,7 +56,9 @@ impl Report {
             (node, Node { replicas, report })
         };
         let nodes = replicas.into_iter().map(ask).collect();
-        Ok(Self { topic: topic.to_owned(), storage: value(STORAGE).unwrap_or(BUILT_IN).to_owned(), second, nodes })
+        let storage = value(STORAGE).unwrap_or(BUILT_IN).to_owned();
+        let is_unsynced = value(DURABILITY) == Some("replicated");
+        Ok(Self { topic: topic.to_owned(), storage, second, is_unsynced, nodes })
     }
 
     fn reports(&self) -> impl Iterator<Item = (i32, &SecondLogs)> {

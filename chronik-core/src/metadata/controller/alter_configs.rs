@@ -470,10 +470,9 @@ fn difference(
                 let kept = |all: &BTreeMap<String, String>| {
                     let text_of =
                         |def: &TopicConfigDef| own.get(def.name).cloned().unwrap_or_else(|| default_by(all, def));
-                    engines.check_promises(text_of)?;
-                    second_engine::check_promises(image, own, text_of)
+                    [engines.check_promises(text_of), second_engine::check_promises(image, own, text_of)]
                 };
-                if kept(before).is_ok() { kept(after) } else { Ok(()) }
+                std::iter::zip(kept(before), kept(after)).filter(|(was, _)| was.is_ok()).try_for_each(|(_, is)| is)
             };
             for topic in image.topics() {
                 check(image.overrides(&ConfigResource::Topic(topic.name.to_string())))
@@ -483,7 +482,8 @@ fn difference(
                 let name = &deleted.topic.name;
                 check(&deleted.configs).map_err(|why| {
                     InvalidConfig::Conflict(format!(
-                        "for the deleted topic {name}: {why}. Restore and configure it, or run `chronik topic erase {name}`"
+                        "for the deleted topic {name}: {why}. Restore and configure it, or run \
+                         `chronik topic erase {name} --id ID` with its id from `chronik topic list --deleted`"
                     ))
                 })?;
             }

@@ -163,11 +163,11 @@ pub(super) fn move_storage(args: &MoveArgs) -> Result<(), Failure> {
             }
             change(&mut client, name, &[(MOVE, Operation::Delete)])?;
             let other = moves.other_than(storage);
-            // A topic in memory gets this durability without asking for it.
-            if other == "memory" && report.is_unsynced {
+            // A topic in a volatile engine gets this durability without asking for it.
+            if args.confirm && report.is_unsynced {
                 output::note(&format!(
                     "topic {name} still has {DURABILITY}=replicated, so a power failure can lose its latest records. \
-                     To sync them: chronik topic configure {name} {DURABILITY}=fsync"
+                     If its engine can sync: chronik topic configure {name} {DURABILITY}=fsync"
                 ));
             }
             match report.is_served_by_its_engine() {

@@ -1,6 +1,9 @@
 //! The resources that a process has used, from /proc.
 
+use super::window::Spent;
 use super::{number_after, read};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::Path;
 
 /// The unit of times in /proc/PID/stat.
@@ -9,15 +12,21 @@ const TICKS_PER_SECOND: f64 = 100.0;
 const COMPILERS: [&str; 2] = ["C1 CompilerThre", "C2 CompilerThre"];
 
 /// The resources that a process has used since its start.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Usage {
     pub cpu_seconds: f64,
-    /// The part of `cpu_seconds` that a JVM's present compiler threads have used.
-    pub compiler_seconds: f64,
     pub resident_bytes: u64,
     pub peak_bytes: u64,
-    /// Voluntary and involuntary context switches.
-    pub context_switches: u64,
+    /// By id. These counters end with their thread, so their sum can decrease.
+    threads: BTreeMap<OsString, Thread>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct Thread {
+    /// The processor time of a JVM's compiler thread; zero for other threads.
+    compiler_ns: u64,
+    /// Voluntary and involuntary ones.
+    context_switches: u64,
 }
 
 impl Usage {
@@ -30,26 +39,37 @@ impl Usage {
         let status = std::fs::read_to_string(directory.join("status")).ok()?;
         // The nanoseconds on the CPU of all threads are more precise than ticks. Ended threads are only included in the
         // ticks.
-        let (mut cpu_ns, mut compiler_ns, mut context_switches) = (0u64, 0u64, 0);
+        let (mut cpu_ns, mut threads) = (0u64, BTreeMap::new());
         for task in std::fs::read_dir(directory.join("task")).ok()?.flatten() {
             let stat = read(task.path().join("schedstat"));
             let ns = stat.split_whitespace().next().and_then(|ns| ns.parse::<u64>().ok()).unwrap_or(0);
             let status = read(task.path().join("status"));
             cpu_ns += ns;
-            if status.lines().next().is_some_and(|name| COMPILERS.iter().any(|it| name.ends_with(it))) {
-                compiler_ns += ns;
-            }
-            context_switches += number_after(&status, "voluntary_ctxt_switches:")
+            let compiles = status.lines().next().is_some_and(|name| COMPILERS.iter().any(|it| name.ends_with(it)));
+            let context_switches = number_after(&status, "voluntary_ctxt_switches:")
                 + number_after(&status, "nonvoluntary_ctxt_switches:");
+            threads.insert(task.file_name(), Thread { compiler_ns: if compiles { ns } else { 0 }, context_switches });
         }
         let ticks = ticks(&read(directory.join("stat"))) / TICKS_PER_SECOND;
         Some(Self {
             cpu_seconds: ticks.max(cpu_ns as f64 / 1e9),
-            compiler_seconds: compiler_ns as f64 / 1e9,
             resident_bytes: number_after(&status, "VmRSS:") * 1024,
             peak_bytes: number_after(&status, "VmHWM:") * 1024,
-            context_switches,
+            threads,
         })
+    }
+
+    /// What the process has used since an earlier reading. Of threads that have ended, only the processor time counts.
+    pub(super) fn since(&self, before: &Self) -> Spent {
+        let growth = |of: fn(&Thread) -> u64| -> u64 {
+            self.threads.iter().map(|(id, now)| of(now).saturating_sub(before.threads.get(id).map_or(0, of))).sum()
+        };
+        Spent {
+            cpu_seconds: (self.cpu_seconds - before.cpu_seconds).max(0.0),
+            compiler_seconds: growth(|it| it.compiler_ns) as f64 / 1e9,
+            context_switches: growth(|it| it.context_switches),
+            peak_bytes: self.peak_bytes,
+        }
     }
 }
 
@@ -88,7 +108,17 @@ mod tests {
             std::fs::write(task.join("schedstat"), format!("{seconds}000000000 5 6\n")).expect("it is written");
         }
         let usage = Usage::at(process.path()).expect("it is there");
-        assert_eq!((usage.cpu_seconds, usage.compiler_seconds), (7.0, 3.0));
+        assert_eq!((usage.cpu_seconds, usage.since(&Usage::default()).compiler_seconds), (7.0, 3.0));
+    }
+
+    #[test]
+    fn an_ended_thread_does_not_hide_the_context_switches_of_others() {
+        let usage = |counts: [(&str, u64); 2]| {
+            let threads = counts.map(|(id, context_switches)| (id.into(), Thread { compiler_ns: 0, context_switches }));
+            Usage { threads: threads.into(), ..Usage::default() }
+        };
+        let (before, after) = (usage([("1", 10), ("2", 900)]), usage([("1", 30), ("3", 4)]));
+        assert_eq!(after.since(&before).context_switches, 24);
     }
 
     #[test]

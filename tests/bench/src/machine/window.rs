@@ -60,15 +60,7 @@ impl Window {
         let seconds = self.began.elapsed().as_secs_f64();
         let seconds_between_readings = self.opened.elapsed().as_secs_f64();
         let processors = Processors::now().since(&self.processors);
-        let spent = |(pid, before): (&u32, &Option<Usage>)| {
-            let (before, after) = ((*before)?, Usage::of(*pid)?);
-            Some(Spent {
-                cpu_seconds: (after.cpu_seconds - before.cpu_seconds).max(0.0),
-                compiler_seconds: (after.compiler_seconds - before.compiler_seconds).max(0.0),
-                context_switches: after.context_switches.saturating_sub(before.context_switches),
-                peak_bytes: after.peak_bytes,
-            })
-        };
+        let spent = |(pid, before): (&u32, &Option<Usage>)| Some(Usage::of(*pid)?.since(before.as_ref()?));
         let processes: Vec<Option<Spent>> = self.pids.iter().zip(&self.before).map(spent).collect();
         let this = self.own.zip(Usage::of(std::process::id()));
         let this = this.map_or(0.0, |(before, after)| (after.cpu_seconds - before.cpu_seconds).max(0.0));

@@ -61,6 +61,11 @@ impl Rule for Watermarks {
                     );
                 }
             }
+            // An unclean leader may discard its log and begin after the remote tier. It is settled at its next status.
+            Fact::Reset { replica, start } if cluster.is_unsettled(replica) => {
+                let known = self.known.entry((replica.node, replica.life, replica.log));
+                known.and_modify(|(high_watermark, _)| *high_watermark = (*high_watermark).min(*start));
+            }
             Fact::Deleted { replica } | Fact::Opened { replica, .. } => {
                 self.known.remove(&(replica.node, replica.life, replica.log));
             }

@@ -68,9 +68,14 @@ impl Obstacles {
         if self.cut_links.is_empty() {
             return false;
         }
-        let reached = |one: NodeId| replicas.iter().filter(|other| !self.is_cut(one, **other)).count();
+        let reached = |one: NodeId| self.reached(one, replicas);
         let own = reached(node);
         2 * own <= replicas.len() && replicas.iter().any(|other| reached(*other) > own)
+    }
+
+    /// How many of these replicas a replica reaches, including itself.
+    pub(super) fn reached(&self, node: NodeId, replicas: &[NodeId]) -> usize {
+        replicas.iter().filter(|other| !self.is_cut(node, **other)).count()
     }
 
     fn is_cut(&self, one: NodeId, other: NodeId) -> bool {

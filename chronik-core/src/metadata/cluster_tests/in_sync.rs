@@ -393,3 +393,14 @@ fn in_sync_changes_have_a_reason_unless_the_leader_requested_them() {
     };
     assert_eq!(change(&mut cluster, &mut |cluster| stop(cluster)), [(1, false, Stopping)]);
 }
+
+#[test]
+fn an_unclean_election_prefers_an_older_replica_to_one_that_is_being_added() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let log = LogId { topic: cluster.topic("t", &[&[1, 2]], &[]), partition: 0 };
+    cluster.in_sync(log, &[1]);
+    cluster.reassign("t", Some(&[3, 2])).expect("it begins");
+    cluster.fence(&[1]);
+    cluster.elect(ElectionKind::Unclean, "t").expect("elected");
+    assert_eq!(cluster.state(log).leader, Some(NodeId(2)));
+}

@@ -115,3 +115,18 @@ fn the_next_controller_keeps_obstacles_until_brokers_report_others() {
     assert_eq!(report(2, BrokerObstacles::new()), [1]);
     assert_eq!(report(1, BrokerObstacles::new()), [0; 0]);
 }
+
+#[test]
+fn a_cut_off_leader_hands_over_to_an_eligible_replica_with_more_links() {
+    let mut cluster = Cluster::of(&[1, 2, 3, 4]);
+    let log = cluster.one(&[1, 2, 3, 4], MIN_2);
+    cluster.in_sync(log, &[1, 2]);
+    cluster.in_sync(log, &[1]);
+    // 3 has the most links, but lacks records.
+    let cut = [(1, 2), (1, 3), (1, 4), (2, 4)];
+    assert_eq!(cluster.hinder(&[2], &cut), 0, "the disk of 2 is full");
+    assert_eq!((cluster.hinder(&[], &cut), cluster.leader(log)), (1, 2));
+    assert_eq!(cluster.hinder(&[], &cut), 0, "the decision is stable");
+    cluster.in_sync(log, &[2, 3]);
+    assert_eq!(cluster.leader(log), 3);
+}

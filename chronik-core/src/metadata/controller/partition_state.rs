@@ -15,7 +15,7 @@
 //!   the only one in sync; neither loses records. Replicas on brokers without obstacles ([`Obstacles`]) are preferred: a
 //!   leader with one hands over to such an in-sync replica, and stays if there is none. So does one that is drained. A leader that its followers
 //!   cannot reach also hands over to an eligible replica, because none can be in sync with it. Otherwise, if the configuration or the request prefers lost records
-//!   to an offline partition, any available replica is elected, preferably the last leader. This is recorded as an
+//!   to an offline partition, any available replica is elected: preferably the last leader, and last one that is being added. This is recorded as an
 //!   unclean election ([`Partition::unclean_epoch`]). With `chronik.durability=replicated`, the last leader is elected
 //!   in this way automatically, when both sets are empty.
 //! - **Lost logs.** The other replicas truncate their logs to the leader's. If the last leader's whole log is lost and no
@@ -90,7 +90,13 @@ pub(super) fn next_state(
     let stays = was.leader.filter(|leader| is.isr.contains(leader));
     let mut leader = preferred.or_else(|| stays.filter(fit)).or_else(|| first(&is.isr).filter(fit));
     if leader.is_none() && stays.is_some_and(|leader| active(&leader) && obstacles.is_cut_off(leader, &available)) {
-        leader = first(&eligible).filter(fit);
+        // The replica with the most links may lack records. It gets them from an eligible one with more links than the leader.
+        let reached = |node: NodeId| obstacles.reached(node, &available);
+        let is_better = |node: &NodeId| {
+            let is_unhindered = active(node) && !image.is_drained(*node) && !obstacles.brokers.contains_key(node);
+            is_unhindered && was.elr.contains(node) && stays.is_some_and(|leader| reached(*node) > reached(leader))
+        };
+        leader = first(&eligible).filter(fit).or_else(|| eligible.iter().copied().find(is_better));
         if leader.is_some() {
             is.isr.clear();
             is.isr.extend(leader);
@@ -114,7 +120,10 @@ pub(super) fn next_state(
         if leader.is_none() {
             let last = last_leader.filter(|last| is.replicas.contains(last) && serves(last));
             leader = if lead == Lead::AnyReplica || config.unclean_leader_election_enable {
-                last.or_else(|| first(&fallbacks)).or_else(|| first(&is.replicas))
+                // A replica that is being added may still be empty.
+                let is_older = |node: &NodeId| !is.adding.contains(node) && has_log(node);
+                let older: Vec<_> = is.replicas.iter().copied().filter(is_older).collect();
+                last.or_else(|| first(&fallbacks)).or_else(|| first(&older)).or_else(|| first(&is.replicas))
             } else if !eligible.is_empty() {
                 None
             } else if last_leader.is_none() {

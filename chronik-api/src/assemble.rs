@@ -3,6 +3,7 @@
 pub mod descriptors;
 pub mod engines;
 pub mod isolated;
+pub(crate) mod notes;
 pub mod owners;
 pub mod plugin;
 pub mod remote;

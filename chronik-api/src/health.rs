@@ -5,7 +5,7 @@
 
 use crate::observed::Observed;
 use crate::readiness::Readiness;
-use crate::status::Sampler;
+use crate::status::{Sampler, findings};
 use chronik_client::health::{Health, NodeHealth};
 use chronik_client::operations::{ClusterHealth, DescribeHealth, Operation};
 use chronik_core::ids::NodeId;
@@ -13,6 +13,7 @@ use chronik_core::metadata::features::OPERATIONS;
 use chronik_core::metadata::health::{self, NodeAnswer, Reason, Survey, Voter};
 use chronik_core::metadata::names::CLUSTER_METADATA;
 use chronik_core::metadata::requests::Answer;
+use chronik_core::problems::Kind;
 use chronik_core::security::{self, Resource};
 use chronik_host::cluster::forward::{self, Peers};
 use chronik_host::error_codes::with_message;
@@ -65,13 +66,13 @@ pub fn check<'a>(
             let text = format!("Node {} is not ready, and does not know the cluster: {why}.", observed.node());
             return Health::new(Some(observed.node()), vec![Reason::unknown_state(text)]);
         };
-        let controller_client = broker.cluster.as_ref().map(|cluster| cluster.controller_client.clone());
-        let peers = Peers { own: broker.node, controller_client };
+        let peers = broker.peers();
         let mut asked = Vec::new();
         for other in broker.metadata.image().brokers().values().filter(|other| other.id != broker.node) {
             asked.push(ask(broker, &peers, other.id, other.features.contains_key(OPERATIONS)));
         }
-        let mut reports: BTreeMap<NodeId, NodeHealth> = join_all(asked).await.into_iter().flatten().collect();
+        let (reports, findings) = tokio::join!(join_all(asked), findings::all(broker, STEP_TIMEOUT));
+        let mut reports: BTreeMap<NodeId, NodeHealth> = reports.into_iter().flatten().collect();
         reports.insert(broker.node, own_health(broker, readiness));
         let applied = reports.values().map(|report| report.applied).max().unwrap_or_default();
         let (voters, doubt) = match catch_up(broker, &peers, applied).await {
@@ -86,7 +87,19 @@ pub fn check<'a>(
         let survey = Survey::new(&image, &voters, &reports.into_iter().map(answer).collect(), &obstacles);
         let partitions = health::replicas(&image, &|topic| if shows(topic) { topic } else { "(hidden)" });
         let reasons = doubt.into_iter().chain(survey.reasons(&partitions, can_stop.map(NodeId)));
-        Health::new(Some(broker.node.0), reasons.collect())
+        // The node that is to stop may have the only intact copy of another node's damaged records.
+        let others = findings.iter().filter(|(node, _)| Some(node.0) != can_stop);
+        let findings = others.filter_map(|(node, findings)| {
+            let counts = |name: &str| {
+                can_stop.is_none() || [Kind::RecordsDamaged, Kind::SlowStorage].map(Kind::name).contains(&name)
+            };
+            let name = &findings.problems.iter().find(|it| it.urgent && counts(&it.problem))?.problem;
+            Some(Reason {
+                name: "node",
+                text: format!("Node {node} has the problem {name}: see `chronik cluster status`."),
+            })
+        });
+        Health::new(Some(broker.node.0), reasons.chain(findings).collect())
     })
 }
 
@@ -111,8 +124,7 @@ async fn ask(broker: &Broker, peers: &Peers, node: NodeId, has_operations: bool)
         let runs = matches!(answer, Answer::Forwarded { .. }) || broker.partitions.session(node).is_some();
         return runs.then(|| (node, NodeHealth::default()));
     }
-    let response = peers.call(node, &DescribeHealth {}.encode(), 0, STEP_TIMEOUT).await?;
-    Some((node, DescribeHealth::decode(&response, DescribeHealth::NAME).ok()?))
+    Some((node, peers.operate(node, &DescribeHealth {}, STEP_TIMEOUT).await?))
 }
 
 /// Waits until this node has applied the metadata up to `applied`, and all that the controller has committed. Returns the voters.

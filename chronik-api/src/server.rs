@@ -9,6 +9,7 @@
 //! pending ones, and syncs and closes everything.
 
 mod bind;
+mod client_port;
 mod clients;
 mod copies;
 mod monitoring;

@@ -16,9 +16,10 @@
 //! - [`raft_transport`]: messages between nodes about metadata.
 //! - [`compaction`]: removes records that have a later record with the same key.
 //! - [`remote`]: older records in an object store.
+//! - [`repair`]: what may take the place of damaged records.
 //! - [`mirror`]: topics that follow another cluster, and the moves of their clients.
 //! - [`problems`]: what is wrong with the cluster, and what to do.
-//! - [`room`]: whether a broker has room for records.
+//! - [`room`]: whether a broker has room for records. [`vitals`]: whether a node works as well as its peers.
 //! - [`throttle`]: rate limits for replicas that catch up. [`quota`]: rate limits for clients.
 //! - [`security`]: identities of clients and what they may do.
 //! - [`coordinator`]: what all coordinators have in common. [`record_fields`]: the encoding of their records.
@@ -40,6 +41,8 @@ pub mod quota;
 pub mod raft_transport;
 pub mod record_fields;
 pub mod remote;
+#[doc(hidden)]
+pub mod repair;
 #[cfg(test)]
 mod rng;
 pub mod room;
@@ -48,6 +51,8 @@ pub mod security;
 pub mod share;
 pub mod throttle;
 pub mod txn;
+#[doc(hidden)]
+pub mod vitals;
 
 pub use chronik_base::{batch, causes, crc32c, ids, payload, pending, replication, text, time, wal};
 

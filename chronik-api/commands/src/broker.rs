@@ -47,12 +47,18 @@ pub fn run(command: BrokerCommand) -> Result<(), Failure> {
     }
 }
 
-fn list(args: &ClientArgs) -> Result<(), Failure> {
+/// All brokers by their ids, the fenced ones too.
+pub(crate) fn all(client: &mut chronik_client::Client) -> Result<Vec<DescribeClusterBroker>, Failure> {
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-    let mut brokers = args.connect()?.call(Role::Fixed(To::Any), &request, |answer| {
+    let mut brokers = client.call(Role::Fixed(To::Any), &request, |answer| {
         check(answer.error_code, answer.error_message.as_ref(), || "listing brokers".into()).map(|()| answer.brokers)
     })?;
     brokers.sort_by_key(|broker| broker.broker_id);
+    Ok(brokers)
+}
+
+fn list(args: &ClientArgs) -> Result<(), Failure> {
+    let brokers = all(&mut args.connect()?)?;
     let row = |DescribeClusterBroker { broker_id, host, port, rack, is_fenced }: &DescribeClusterBroker| {
         let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         let state = if *is_fenced { "fenced" } else { "active" };

@@ -1,8 +1,9 @@
-//! `chronik transaction list|describe|abort`: transactional ids and their transactions.
+//! `chronik transaction list|describe|abort|complete`: transactional ids and their transactions.
 
 use super::announce::DryRun;
 use super::output::{self, Failure, Table, counted};
 use super::{ClientArgs, acl, values};
+use chronik_client::operations::CompleteTransaction;
 use chronik_client::{Client, ClientError, Role, To, check};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::describe_producers::{DescribeProducersRequest, ProducerState, TopicRequest};
@@ -28,6 +29,15 @@ pub enum TransactionCommand {
     },
     /// Abort an open transaction
     Abort(AbortArgs),
+    /// End a decided transaction whose marker a partition refuses because of the coordinator's epoch
+    ///
+    /// `chronik cluster status` names such transactions. The decision to commit or abort stays. Afterwards, give the producer a
+    /// new transactional.id.
+    Complete {
+        id: String,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -58,6 +68,7 @@ pub fn run(command: TransactionCommand) -> Result<(), Failure> {
         TransactionCommand::Abort(AbortArgs { topic: Some(topic), partition, offset, dry_run, client, .. }) => {
             abort_in_partition(&topic, partition.unwrap_or_default(), offset.unwrap_or_default(), dry_run, &client)
         }
+        TransactionCommand::Complete { id, client } => complete(&id, &client),
         TransactionCommand::Abort(_) => Err(Failure::usage("name a transactional id, or a partition and an offset")),
     }
 }
@@ -163,6 +174,30 @@ fn abort(id: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
         check(answer.error_code, None, || format!("aborting the transaction of {id}"))
     })?;
     output::line(&format!("aborted the transaction of {id} in {} partitions", partitions(&state).len()))
+}
+
+fn complete(id: &str, args: &ClientArgs) -> Result<(), Failure> {
+    let (mut client, request) = (args.connect()?, CompleteTransaction { id: id.to_owned() });
+    let (before, doing) = (state_of(&mut client, id)?, format!("completing the transaction of {id}"));
+    if !client.retry_with(Role::Transaction(id), |client, to| client.operate_at(to, &request, &doing))? {
+        return Err(Failure::failed(format!(
+            "nothing was changed: {id} is in the state {}, and no partition has been refusing its marker because of the \
+             coordinator's epoch. See `chronik cluster status`",
+            before.transaction_state
+        )));
+    }
+    client.retry(|client| match state_of(client, id)? {
+        now if (&now.transaction_state, now.transaction_start_time_ms)
+            != (&before.transaction_state, before.transaction_start_time_ms) =>
+        {
+            Ok(())
+        }
+        _ => Err(ClientError::refused(&doing, ErrorCode::REQUEST_TIMED_OUT, "its markers are not written yet")),
+    })?;
+    args.say(
+        json!({ "id": id }),
+        &format!("completed the transaction of {id}; give its producer a new transactional.id"),
+    )
 }
 
 /// Aborts a transaction in a partition without its coordinator.

@@ -7,8 +7,8 @@ use super::plugin::{self, PLUGIN_DIRECTORY, PLUGINS_DIRECTORY, PluginStartError}
 use crate::config::{Config, Engine, PluginOptions};
 use chronik_host::engines::Engines;
 use serde_json::{Value, json};
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 const FORMAT: u64 = 1;
@@ -44,15 +44,9 @@ impl Owner {
 
     /// A failure is only logged, so that a broker starts with a full disk. The next start tries again.
     fn write(&self, directory: &Path) {
-        let (path, new) = (file(directory), directory.with_extension("owner.new"));
-        let write = || {
-            let mut out = File::create(&new)?;
-            writeln!(out, "{}", json!({ "format": FORMAT, "plugin": self.plugin, "cluster": self.cluster }))?;
-            out.sync_all()?;
-            fs::rename(&new, &path)?;
-            File::open(path.parent().unwrap_or(directory))?.sync_all()
-        };
-        if let Err(why) = write() {
+        let (path, content) =
+            (file(directory), json!({ "format": FORMAT, "plugin": self.plugin, "cluster": self.cluster }));
+        if let Err(why) = super::notes::replace(&path, format!("{content}\n").as_bytes()) {
             tracing::warn!("{} cannot be written: {why}", path.display());
         }
     }

@@ -161,8 +161,8 @@ struct ServeArgs {
     /// variable, and $$ is $
     #[arg(long, value_name = "FILE")]
     options_file: Option<PathBuf>,
-    /// Serve the copy that a move of this topic has left, because the storage engine with its records is gone. Records that
-    /// the copy lacks are lost
+    /// Serve what is left of this topic: the copy of a move whose other engine is gone, a log whose damage keeps it offline, or
+    /// an empty log for a missing one. The other records are lost
     #[arg(long, value_name = "TOPIC")]
     serve_copy: Vec<String>,
     /// Delete this log, which the broker keeps although the metadata does not name it

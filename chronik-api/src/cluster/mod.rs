@@ -34,7 +34,9 @@ use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::metadata::controller::FirstUser;
+use chronik_core::metadata::raft::OpenError;
 use chronik_core::metadata::raft::{Member, Role};
+use chronik_core::wal::{EngineError, WalError};
 use chronik_host::cluster::controller_client::ControllerClient;
 use chronik_host::cluster::disk::{Disk, DiskError};
 use chronik_host::cluster::growth::{Growth, GrowthError};
@@ -71,6 +73,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct StartOptions {
     /// `--bootstrap`: create the configured cluster.
     pub bootstrap: bool,
+    /// The node has logs of partitions, so it must not create a cluster.
+    #[doc(hidden)]
+    pub has_logs: bool,
     /// `--first-user`: the first user of a new cluster.
     pub first_user: Option<FirstUser>,
     /// `--replace`: the node's previous data directory is lost for good.
@@ -119,6 +124,29 @@ pub enum ClusterError {
     Thread(#[from] std::io::Error),
     #[error("the metadata thread has ended")]
     Ended,
+    #[doc(hidden)]
+    #[error(
+        "{0}. If the other voters run with a majority, move the folder `{METADATA_DIRECTORY}` out of the data directory of this node \
+         only, and start it: it joins again and keeps its logs. Otherwise, see the manual's page on recovery"
+    )]
+    Damaged(String),
+}
+
+impl ClusterError {
+    /// Adds the remedy if the metadata log is damaged.
+    fn advised(self) -> Self {
+        match self {
+            Self::Disk(
+                DiskError::Damaged(_)
+                | DiskError::Open(EngineError::Corrupt { .. })
+                | DiskError::Log(WalError::Corrupt { .. }),
+            )
+            | Self::Opening(OpeningError::Node(NodeError::Open(OpenError::Damaged(_)))) => {
+                Self::Damaged(with_causes(&self))
+            }
+            other => other,
+        }
+    }
 }
 
 /// A running node of the cluster.
@@ -200,7 +228,7 @@ pub async fn start(
         let ended = runtime.block_on(async {
             match set_up(config, defaults, growth, context, options, quorum_monitor, failures).await {
                 Err(why) => {
-                    let _ = send_started.send(Err(why));
+                    let _ = send_started.send(Err(why.advised()));
                     Ok(())
                 }
                 Ok((node, cluster, publisher_task)) => {
@@ -269,6 +297,7 @@ async fn set_up(
         events,
         channels,
         bootstrap: options.bootstrap,
+        has_logs: options.has_logs,
         first_user: options.first_user,
         replace: options.replace,
         is_for_controller,

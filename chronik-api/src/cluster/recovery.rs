@@ -11,6 +11,7 @@ use chronik_core::wal::{EngineError, WalEngine};
 use chronik_host::cluster::disk::{Disk, DiskError, NoReserve};
 use chronik_host::cluster::opening;
 use chronik_host::cluster::recovery::{RecoveryError, Remains};
+use chronik_host::engines::notes;
 use chronik_host::runtime::Runtime;
 use chronik_host::runtime::clock::Clock;
 use chronik_link::Endpoint;
@@ -35,6 +36,9 @@ pub enum RecoverError {
     Disk(#[from] DiskError),
     #[error("its logs cannot be listed")]
     Logs(#[from] EngineError),
+    #[doc(hidden)]
+    #[error("its list of logs cannot be written")]
+    Note(#[source] std::io::Error),
 }
 
 /// The open metadata of a stopped node.
@@ -102,6 +106,9 @@ impl<'a> StoppedNode<'a> {
 
     /// Makes the node a cluster of one, and returns its metadata.
     pub async fn recover(self) -> Result<Image, RecoverError> {
+        // The operator has confirmed that missing logs are given up. The next start records the others again.
+        let notes = assemble::notes::NoteFiles(self.config.node.data_dir.clone());
+        notes::forget_created(&notes).map_err(RecoverError::Note)?;
         let own = (NodeId(self.config.node.id), own_address(self.config));
         let image = self.remains.recover(&self.runtime, &self.disk, own, &opening::settings(self.config)).await?;
         self.disk.close(false).await?;

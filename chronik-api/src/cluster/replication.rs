@@ -7,6 +7,7 @@ use crate::config::Config;
 use async_trait::async_trait;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::{Change, Delta, Image};
+use chronik_core::pending::{Done, Started};
 use chronik_core::replication::{Event, Message, Permit, ReplicationChannel};
 use chronik_host::metadata::{MetadataListener, MetadataLog};
 use chronik_host::partitions::PartitionTable;
@@ -35,6 +36,10 @@ impl ReplicationChannel for Channel {
 
     fn round_trip(&self, to: NodeId) -> Option<std::time::Duration> {
         self.0.get()?.round_trip(to)
+    }
+
+    fn passes_large_packets(&self, to: NodeId, done: Done<Option<bool>>) -> Started<Option<bool>> {
+        self.0.get().map_or(Started::Now(None), |lanes| lanes.passes_large_packets(to, done))
     }
 }
 

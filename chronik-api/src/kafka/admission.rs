@@ -77,6 +77,8 @@ pub struct Admission {
     by_address: Mutex<HashMap<IpAddr, usize>>,
     quotas: Mutex<Arc<ClientQuotas>>,
     accepted_by_address: UsageTable<IpAddr, Rate>,
+    /// True while all connections are closed, so that clients ask other nodes.
+    pub(crate) turns_away: tokio::sync::watch::Sender<bool>,
 }
 
 /// The limits of a broker.
@@ -136,6 +138,7 @@ impl Admission {
             broker: Limited::new(configured.all),
             per_address_max: AtomicUsize::new(configured.per_address_max),
             by_address: Mutex::default(),
+            turns_away: Default::default(),
             quotas: Mutex::default(),
             accepted_by_address: UsageTable::default(),
         })

@@ -12,6 +12,7 @@ use chronik_host::kafka::stream::ClientStream;
 use chronik_host::metrics::Metrics;
 use chronik_host::runtime::memory_budget::MemoryBudget;
 use chronik_host::sasl::user_connections::TooManyOfUser;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -68,6 +69,7 @@ pub async fn run<D: Dispatch>(
         };
         // A socket on `[::]` reports a client of IPv4 as `::ffff:a.b.c.d`.
         match accepted.map(|(stream, peer)| (stream, SocketAddr::new(peer.ip().to_canonical(), peer.port()))) {
+            Ok(_) if *shared.admission.turns_away.borrow() => {}
             Ok((stream, peer)) => match admission.admit(peer.ip()) {
                 Ok((place, wait)) => {
                     shared.metrics.connections_accepted.one();
@@ -162,9 +164,16 @@ fn serve<D: Dispatch>(
                 return;
             }
         };
-        let Shared { limits, memory, metrics, mut shutdown, .. } = shared;
+        let Shared { limits, memory, metrics, mut shutdown, admission, .. } = shared;
+        let mut turns_away = admission.turns_away.subscribe();
+        // It is polled only when it was woken, since a poll takes a lock that the connections share.
+        let mut turned_away = FuturesUnordered::from_iter([stopped(&mut turns_away)]);
         let serving = connection::serve(stream, dispatch, limits, memory, &metrics, stopped(&mut shutdown));
-        let ended = chronik_link::in_place::scope(serving).await;
+        let ended = tokio::select! {
+            biased;
+            ended = chronik_link::in_place::scope(serving) => ended,
+            _ = turned_away.next() => Ended::ShuttingDown,
+        };
         metrics.connections.add(-1);
         drop(place);
         match &ended {

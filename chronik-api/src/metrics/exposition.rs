@@ -1,5 +1,6 @@
 //! Formats all metrics as text for Prometheus.
 
+mod findings;
 mod groups;
 mod links;
 mod mirrors;
@@ -106,6 +107,7 @@ impl Collector for Scrape {
         self.certificates(&mut families)?;
         groups::encode(&self.snapshot, self.metrics.groups_expired_offsets.get(), &mut families)?;
         procedures::encode(&self.snapshot, &mut families)?;
+        findings::encode(&self.snapshot, &mut families)?;
         mirrors::encode(&self.snapshot.mirrors, &mut families)?;
         remote::encode(&self.snapshot.remote, &mut families)?;
         shares::encode(&self.snapshot.shares, &mut families)?;
@@ -243,6 +245,7 @@ impl Scrape {
         out.gauge("chronik_producers_memory_limit_bytes", "The memory from which new producers must retry", limit)?;
         let help = "Replicas that keep failing to delete old records or to save a checkpoint";
         out.gauge("chronik_maintenance_failing_partitions", help, self.snapshot.unmaintained)?;
+
         out.gauge("chronik_storage_bytes", "Bytes the logs occupy", usage.bytes)?;
         let help = "Bytes kept so that deletions can be undone";
         out.gauge("chronik_storage_kept_bytes", help, self.snapshot.kept_bytes)?;

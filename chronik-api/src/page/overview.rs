@@ -189,6 +189,7 @@ fn node(
         "rack": known.rack,
         "replicas": replicas,
         "leads": data.map(|data| data.logs.len()),
+        "scrub": snapshot.findings.get(&id).map(|findings| &findings.scrub),
         "device_bytes": data.and_then(|data| data.device).map(|(total, _)| total),
         "free_bytes": data.and_then(|data| data.device).map(|(_, free)| free),
     })

@@ -6,6 +6,7 @@ use super::clients::{self, BoundListener};
 use crate::assemble::Purpose;
 use crate::assemble::engines::{self, Engines};
 use crate::assemble::isolated::Plugins;
+use crate::assemble::notes::NoteFiles;
 use crate::certificates::Certificates;
 use crate::cluster::links::ClusterLinks;
 use crate::cluster::quorum_monitor::QuorumMonitor;
@@ -15,7 +16,7 @@ use crate::config::Config;
 use crate::kafka::admission::{Admission, AlteredLimits};
 use crate::shadow::ShadowProcesses;
 use crate::tls::credentials::ServerCredentials;
-use chronik_core::ids::NodeId;
+use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::replication::ReplicationChannel;
 use chronik_host::cluster::growth::Growth;
@@ -65,7 +66,7 @@ pub async fn open(
     watch_certificates(config, bound);
     let registered: Vec<_> = bound.listeners.iter().map(BoundListener::registered).collect();
     let (joined, metadata) = if let Some(quorum_monitor) = &bound.monitoring.quorum_monitor {
-        let joining = join(config, defaults, growth, bound, quorum_monitor);
+        let joining = join(config, defaults, growth, &engines, bound, quorum_monitor);
         let joined = tokio::select! {
             () = &mut shutdown => return Ok(None),
             joined = joining => joined,
@@ -90,7 +91,7 @@ pub async fn open(
             handles: ClusterHandles {
                 controller_client: joined.cluster.controller_client.clone(),
                 status: joined.cluster.status.clone(),
-                obstacles: Arc::default(),
+                obstacles: joined.cluster.controller_client.own_obstacles.clone(),
             },
             directory_id: joined.cluster.directory_id,
             incarnation: joined.cluster.incarnation,
@@ -149,6 +150,8 @@ async fn open_engines(
     bound: &Bound,
 ) -> Result<(Arc<Engines>, ClusterDefaults, Option<Growth>), ServeError> {
     let config = &plugins.config;
+    let notes =
+        config.has_data_dir().then(|| NoteFiles(config.node.data_dir.clone())).inspect(NoteFiles::remove_emptied_logs);
     let mut engines = engines::start_all(plugins, Purpose::Serve, bound.memory.clone()).await?;
     let defaults = metadata::settings::cluster_defaults(config, &engines);
     let growth = directory::check(config, &engines, &defaults, Purpose::Serve).await;
@@ -158,6 +161,7 @@ async fn open_engines(
     }
     let growth = growth?;
     engines.orders = bound.options.orders.clone();
+    engines.notes = notes.map(|notes| Arc::new(notes) as _);
     if let Some(program) = &bound.options.program {
         engines.shadows = Some(Box::new(ShadowProcesses::with(program.clone(), plugins.clone())));
     }
@@ -182,10 +186,15 @@ async fn join(
     config: &Config,
     defaults: ClusterDefaults,
     growth: Option<Growth>,
+    engines: &Engines,
     bound: &Bound,
     quorum_monitor: &Arc<QuorumMonitor>,
 ) -> Result<Joined, ServeError> {
-    let options = bound.options.clone();
+    let mut options = bound.options.clone();
+    if options.bootstrap {
+        let built_in = engines.for_metadata().list().await?;
+        options.has_logs = engines.has_found_logs() || built_in.iter().any(|log| log.topic != TopicId::METADATA);
+    }
     let replication = replication::bind(config, &options.node_certificates).await?;
     let watching = tokio::spawn(quorum_monitor.clone().watch());
     let context = ProcessContext { clock: bound.clock, serving: bound.runtime.clone(), metrics: bound.metrics.clone() };

@@ -1,6 +1,7 @@
 //! The third phase: serves clients.
 
 use super::bind::Bound;
+use super::client_port;
 use super::open::Opened;
 use super::{ServeError, Up, clients, topics, users};
 use crate::cluster::node_requests::NodeRequests;
@@ -35,8 +36,8 @@ pub struct Serving {
     stops_early: bool,
     /// Why clients are not served.
     failure: Option<ServeError>,
-    /// Read the keys of OAuth providers. Dropping them stops the tasks.
-    _providers: JoinSet<()>,
+    /// Read the keys of OAuth providers, and watch the listeners. Dropping them stops the tasks.
+    tasks: JoinSet<()>,
 }
 
 /// Accepts clients, once the cluster knows this broker.
@@ -59,6 +60,7 @@ pub async fn serve(
     monitoring.sampler.serve_operations(broker);
     health::serve_operations(broker, &monitoring.sampler);
     monitoring.bundle.serve_operation(broker);
+    client_port::serve_operation(broker);
 
     let contexts = clients::contexts(&bound.listeners);
     let mut stops_early = false;
@@ -92,8 +94,7 @@ pub async fn serve(
         }
     }
     let admission = opened.admission.clone();
-    let mut serving =
-        Serving { accepting: Vec::new(), admission, readiness, stops_early, failure, _providers: providers };
+    let mut serving = Serving { accepting: Vec::new(), admission, readiness, stops_early, failure, tasks: providers };
     if serving.stops_early || serving.failure.is_some() {
         return serving;
     }
@@ -118,6 +119,13 @@ pub async fn serve(
     };
     if let Some(cluster) = &broker.cluster {
         tokio::spawn(clients::watch_hosts(clients::tls_hosts(&listeners), cluster.obstacles.clone()));
+        let (mut turns_away, admission) = (broker.turns_away.clone(), opened.admission.clone());
+        serving.tasks.spawn(async move {
+            while turns_away.changed().await.is_ok() {
+                admission.turns_away.send_replace(*turns_away.borrow());
+            }
+        });
+        serving.tasks.spawn(client_port::watch(broker.clone(), cluster.obstacles.clone()));
     }
     serving.accepting = clients::accept(listeners, &contexts, &shared, broker, up.control.as_ref());
     serving.accepting.extend(bound.registry.take().map(|registry| registry.serve(broker.clone())));

@@ -8,6 +8,7 @@ use crate::cluster::moves::storage_moves;
 use crate::config::ListenAddress;
 use chronik_client::leaders::{Led, partitions_of};
 use chronik_client::offsets::{BY_NAME, Offsets, Progress, ProgressByPartition, offsets_in};
+use chronik_client::operations::repair::NodeFindings;
 use chronik_client::operations::{DescribeSecondLogs, reports::SecondLogs};
 use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, To, check};
 use chronik_core::ids::{LogId, NodeId, TopicId};
@@ -99,6 +100,8 @@ pub struct ClusterSnapshot {
     pub at: Instant,
     pub image: Arc<Image>,
     pub nodes: BTreeMap<NodeId, Node>,
+    #[doc(hidden)]
+    pub findings: BTreeMap<NodeId, NodeFindings>,
 }
 
 /// The lag of a group.
@@ -136,7 +139,7 @@ impl ClusterSnapshot {
         });
         let nodes = BTreeMap::from_iter(join_all(requests).await);
         brokers.retain(&nodes.values().map(|node| node.address.clone()).collect::<Vec<_>>());
-        Self { at: Instant::now(), image, nodes }
+        Self { at: Instant::now(), image, nodes, findings: BTreeMap::new() }
     }
 
     /// Adds the offsets and the values of share groups. `brokers` has connections of its own: a coordinator asks other nodes for
@@ -218,7 +221,7 @@ impl ClusterSnapshot {
         let image = broker.metadata.image();
         let address = image.broker(broker.node).map_or_else(String::new, |known| address(known, listener));
         let nodes = [(broker.node, Node { address, data: Ok(data_of_this_broker(broker, Scope::All)) })].into();
-        Self { at: Instant::now(), image, nodes }
+        Self { at: Instant::now(), image, nodes, findings: BTreeMap::new() }
     }
 
     pub fn data_of(&self, node: NodeId) -> Option<&BrokerData> {

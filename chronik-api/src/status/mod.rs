@@ -2,13 +2,14 @@
 //!
 //! - [`cluster_snapshot`]: the state of all brokers; [`brokers`]: the connections to them. [`shares`]: the sums of share groups.
 //! - [`problems`]: what problems are found from. [`history`]: the lag of groups since this process started.
-//! - [`drains`]: the size of each drain at its start.
+//! - [`drains`]: the size of each drain at its start. `findings`: the problems that each node finds itself.
 //! - [`acks`]: the time that acknowledgements spend in each stage. [`operations`]: the status for commands that log in.
 
 pub mod acks;
 pub mod brokers;
 pub mod cluster_snapshot;
 pub mod drains;
+pub(crate) mod findings;
 pub mod history;
 mod operations;
 pub mod problems;
@@ -150,7 +151,9 @@ impl Sampler {
     }
 
     async fn take(&self, broker: &Arc<Broker>, scope: Scope) -> Arc<Sample> {
-        let mut cluster = ClusterSnapshot::take(broker, &self.brokers, &self.listener, scope).await;
+        let taking = ClusterSnapshot::take(broker, &self.brokers, &self.listener, scope);
+        let (mut cluster, findings) = tokio::join!(taking, findings::all(broker, PROBLEMS_TIMEOUT / 2));
+        cluster.findings = findings;
         let has_started = self.observed.node_requests().is_some();
         if has_started {
             cluster.add_shares(broker, &self.coordinators).await;

@@ -3,7 +3,7 @@
 //! They need Alter on the cluster. That right can create any ACL, so it is as strong as the token of the admin endpoint.
 
 use super::Sampler;
-use chronik_client::operations::{CheckLinks, ClusterStatus};
+use chronik_client::operations::{CheckLinks, ClusterStatus, DescribeFindings};
 use chronik_client::status::Status;
 use chronik_core::security::acl::WILDCARD;
 use chronik_core::security::{Operation, Resource};
@@ -31,6 +31,7 @@ impl Sampler {
                 Ok(as_shown(Status { problems: Some(problems), groups, ..status }, &call))
             }
         });
+        broker.operations.serve(|call, DescribeFindings {}| async move { Ok(super::findings::own(&call.broker)) });
         broker.operations.serve(move |_, CheckLinks {}| {
             let sampler = for_links.upgrade();
             async move {

@@ -16,7 +16,7 @@ use chronik_host::partitions::Partition;
 use std::sync::Arc;
 use std::time::Duration;
 
-fn report(Problem { kind, urgent, what, todo, command }: Problem) -> status::Problem {
+pub(super) fn report(Problem { kind, urgent, what, todo, command }: Problem) -> status::Problem {
     status::Problem { problem: kind.name().into(), alert: kind.alert().map(Into::into), urgent, what, todo, command }
 }
 
@@ -65,7 +65,11 @@ impl Sampler {
             free_bytes_min: broker.config.storage.segment.free_bytes_min.as_u64(),
             status_command: self.status_command.clone(),
         });
-        found.into_iter().map(report).collect()
+        let others = snapshot.findings.iter().filter(|(node, _)| **node != broker.node);
+        let mut all = Vec::from_iter(found.into_iter().map(report).chain(super::findings::own(broker).problems));
+        all.extend(others.flat_map(|(_, findings)| findings.problems.clone()));
+        all.sort_by_key(|problem| !problem.urgent);
+        all
     }
 }
 

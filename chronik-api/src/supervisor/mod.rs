@@ -4,6 +4,7 @@
 //! process stay failed. The partition table opens them again, and compares them with what their replicas had confirmed.
 
 mod setup;
+mod trial;
 
 pub use setup::Setup;
 
@@ -20,6 +21,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
+use trial::Trial;
 
 /// The logger is named after the public module.
 const LOGGER: &str = "chronik_api::isolation::supervisor";
@@ -194,6 +196,10 @@ impl Supervisor {
             }
             std::mem::replace(&mut current.process, Err(why.clone()))
         };
+        let trial = match &former {
+            Ok(former) => Trial::choose(former).await,
+            Err(_) => Trial::default(),
+        };
         if let Ok(former) = former
             && let Err(why) = former.stop(Some(self.launch.setup.sent.lifecycle_timeout()), why.clone()).await
         {
@@ -201,7 +207,14 @@ impl Supervisor {
             tracing::warn!(target: LOGGER, engine, "the former process of a storage plug-in was killed: {why}");
         }
         self.set(Err(why));
-        match self.start(setup.clone()).await {
+        let mut started = self.start(setup.clone()).await;
+        if let Ok(process) = &started
+            && let Err(why) = trial.run(process).await
+        {
+            let _it_may_have_crashed = process.stop(None, Failure::failed(why.clone())).await;
+            started = Err(why);
+        }
+        match started {
             Ok(process) => {
                 lock(&self.current).description = process.description.clone();
                 self.launch.setup = setup;

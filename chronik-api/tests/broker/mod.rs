@@ -49,12 +49,16 @@ pub fn is_kafka() -> bool {
 }
 
 pub async fn start(adjust: impl FnOnce(&mut Config)) -> Running {
+    run(adjusted(adjust)).await
+}
+
+pub fn adjusted(adjust: impl FnOnce(&mut Config)) -> Config {
     let mut config = Config::default();
     config.storage.engine = Engine::Memory;
     config.kafka.listen.port = 0;
     config.admin.enabled = false;
     adjust(&mut config);
-    run(config).await
+    config
 }
 
 /// Starts a broker with this configuration. A node of a cluster creates it together with the others, or joins it again.

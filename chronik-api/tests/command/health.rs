@@ -98,10 +98,14 @@ fn a_node_without_a_controller_tells_a_new_producer_to_retry() {
     let cluster = Cluster::start();
     [2, 3].into_iter().for_each(|node| cluster.process(node).kill());
     let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-    let mut stream = TcpStream::connect(cluster.address(1, 0)).expect("it listens");
-    stream.write_all(&encode_request(&request, 5, 1, None).concat()).expect("it reads");
     let mut length = [0; 4];
-    stream.read_exact(&mut length).expect("it answers");
+    // The node may turn its clients away for some time.
+    let mut stream =
+        chronik_kit::wait::Wait::at_most(crate::executable::TIMEOUT).pause_ms(500).until("it answers", || {
+            let mut stream = TcpStream::connect(cluster.address(1, 0))?;
+            stream.write_all(&encode_request(&request, 5, 1, None).concat())?;
+            stream.read_exact(&mut length).map(|()| stream)
+        });
     let mut body = vec![0; u32::from_be_bytes(length) as usize];
     stream.read_exact(&mut body).expect("it answers");
     let (_, response) = decode_response::<InitProducerIdRequest>(body.into(), 5).expect("a response");

@@ -35,6 +35,7 @@ mod produced;
 mod profiles;
 mod records_by_command;
 mod registry_listener;
+mod repairs;
 mod replicas_by_command;
 mod schema_commands;
 mod secure_commands;
@@ -52,4 +53,5 @@ mod signals;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod small_container;
 mod stray_logs;
+mod stuck_markers;
 mod upgrade;

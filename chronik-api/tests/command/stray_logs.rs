@@ -162,3 +162,41 @@ fn the_directory_of_an_engine_is_only_for_its_plugin_and_its_cluster() {
     fs::write(dir.join("data/plugins/cold.owner"), owner).expect("written");
     assert_eq!(run(&start(dir, &[]), CONSUME, ""), "record\n");
 }
+
+#[test]
+fn a_missing_log_is_offline_until_it_is_back_or_given_up() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (dir, log) = (dir.path(), dir.path().join("data/logs").join(with_topic(dir.path())));
+    // As after an upgrade: the log is adopted.
+    fs::remove_file(dir.join("data/created-logs.json")).expect("it was written");
+    let broker = start(dir, &[]);
+    chronik_kit::wait::Wait::at_most(TIMEOUT).until("it is adopted", || dir.join("data/created-logs.json").exists());
+    drop(broker);
+    fs::rename(&log, dir.join("saved")).expect("moved");
+    assert!(is_offline(&start(dir, &[])) && !log.exists());
+    copy(&dir.join("saved"), &log);
+    assert_eq!(run(&start(dir, &[]), CONSUME, ""), "record\n");
+    start(dir, &[]).stop();
+    fs::remove_dir_all(&log).and_then(|()| fs::create_dir(&log)).expect("emptied");
+    assert!(is_offline(&start(dir, &[])));
+    run(&start(dir, &["--serve-copy", "t"]), "produce t", "new\n");
+    assert_eq!(run(&start(dir, &[]), CONSUME, ""), "new\n");
+}
+
+#[test]
+fn the_template_keeps_the_records_of_a_log_that_it_does_not_find() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    configure(dir, Some(&plugin(dir, "mine")));
+    let broker = start(dir, &[]);
+    run(&broker, "topic create t --config chronik.storage=cold", "");
+    run(&broker, "produce t", "record\n");
+    broker.stop();
+    let files = || fs::read_dir(dir.join("data/plugins/cold")).expect("it is there").flatten().map(|it| it.path());
+    files()
+        .filter(|it| it.extension().is_some_and(|it| it == "meta"))
+        .for_each(|it| fs::remove_file(it).expect("removed"));
+    assert!(is_offline(&start(dir, &[])));
+    run(&start(dir, &["--serve-copy", "t"]), "produce t", "new\n");
+    assert!(files().any(|file| String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).contains("record")));
+}

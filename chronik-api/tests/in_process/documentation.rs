@@ -148,8 +148,9 @@ fn the_rights_of_every_api_are_documented() {
 fn alert_rules_match_problems() {
     // They are about something that no running node can show: that it does not run, and events in the past or their absence.
     // The page shows backups and blocked moves in sections of their own.
-    const WITHOUT_PROBLEM: [&str; 8] = [
+    const WITHOUT_PROBLEM: [&str; 9] = [
         "ChronikBackupOld",
+        "ChronikDamageFound",
         "ChronikDeadLettersLost",
         "ChronikDeadLettersWait",
         "ChronikDown",
@@ -165,6 +166,7 @@ fn alert_rules_match_problems() {
     let names: BTreeSet<&str> = Kind::ALL.into_iter().map(Kind::name).collect();
     assert_eq!(names.len(), Kind::ALL.len(), "two kinds have one name");
     for limit in [
+        format!("chronik_storage_wait_seconds > {}", problems::findings::STORAGE_WAIT_MAX.as_secs()),
         format!("chronik_storage_device_free_bytes / chronik_storage_device_bytes < {}", problems::FREE_SHARE_MIN),
         format!("process_open_fds / process_max_fds > {}", problems::DESCRIPTORS_SHARE_MAX),
         format!("chronik_certificate_days_left < {}", problems::CERTIFICATE_DAYS_MIN),

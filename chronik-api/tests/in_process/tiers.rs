@@ -4,6 +4,7 @@ use crate::broker::*;
 use crate::data_sets;
 use crate::producer::{Producer, Protocol, all_ended};
 use crate::undo::{delete, restore, send};
+use chronik_api::cluster::StartOptions;
 use chronik_api::config::{ByteSize, Engine, Millis};
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::undo::Command;
@@ -54,7 +55,11 @@ impl Test {
     }
 
     async fn open(home: TempDir, id: Uuid) -> Self {
-        let broker = start(|config| {
+        Self::open_with(home, id, StartOptions::default()).await
+    }
+
+    async fn open_with(home: TempDir, id: Uuid, options: StartOptions) -> Self {
+        let config = adjusted(|config| {
             (config.storage.engine, config.node.data_dir) = (Engine::Segment, home.path().join("data"));
             (config.topics.segment_bytes, config.topics.retention_check_interval_ms) = (ByteSize(45_000), Millis(300));
             (
@@ -67,8 +72,8 @@ impl Test {
             remote.url = Some(format!("file://{}/store", home.path().display()));
             (remote.memory_bytes, remote.delete_delay_ms, remote.request_timeout_ms) =
                 (ByteSize::mib(1), Millis(300), Millis(5_000));
-        })
-        .await;
+        });
+        let broker = try_run_with(config, options).await.expect("it starts");
         Self { client: Client::to(&broker).await, home, broker, id }
     }
 
@@ -327,7 +332,12 @@ async fn a_lost_log_begins_again_after_the_uploaded_records() {
     test.client.produce("t", -1, last()).await;
     test.until_offset(EARLIEST_LOCAL, 8).await;
     let log = LogId { topic: TopicId(test.id.0), partition: 0 }.to_string();
-    let mut test = test.restart(|home| fs::remove_dir_all(home.join("data/logs").join(log)).expect("removed")).await;
+    test.broker.stop().await;
+    fs::remove_dir_all(test.home.path().join("data/logs").join(log)).expect("removed");
+    // Records that were not uploaded must be given up.
+    let mut options = StartOptions::default();
+    options.orders.serve_copies.push("t".into());
+    let mut test = Test::open_with(test.home, test.id, options).await;
     test.until_offset(-1, 8).await;
     assert_eq!(test.client.produce("t", -1, last()).await.base_offset, 7, "a retry is recognised");
     test.upload(8..12).await;

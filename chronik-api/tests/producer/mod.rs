@@ -56,7 +56,10 @@ pub async fn coordinator(client: &mut Client, key_type: i8, key: &str) -> ErrorC
 
 impl Producer {
     pub async fn new(broker: &Running, protocol: Protocol) -> Self {
-        let client = Client::to(broker).await;
+        Self::of(Client::to(broker).await, protocol).await
+    }
+
+    pub async fn of(client: Client, protocol: Protocol) -> Self {
         let (transactional_id, sequences) = (String::new(), BTreeMap::new());
         let mut producer = Self { client, protocol, transactional_id, id: -1, epoch: -1, sequences };
         producer.become_producer(ID).await;

@@ -13,6 +13,7 @@
 
 use crate::batch::Batch;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
+use crate::pending::{Done, Started};
 use crate::wal::FileInfo;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -181,5 +182,11 @@ pub trait ReplicationChannel: Send + Sync {
     /// fill a long path.
     fn round_trip(&self, _to: NodeId) -> Option<std::time::Duration> {
         None
+    }
+
+    /// Tests, beside the session, whether large packets reach the peer and return. `None` if small ones do not either.
+    #[doc(hidden)]
+    fn passes_large_packets(&self, _to: NodeId, _done: Done<Option<bool>>) -> Started<Option<bool>> {
+        Started::Now(None)
     }
 }

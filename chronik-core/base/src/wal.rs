@@ -20,6 +20,8 @@
 //! decreases, also not when the log is opened again.
 
 mod files;
+#[doc(hidden)]
+pub mod repair;
 
 use crate::ids::{LeaderEpoch, LogId, Offset};
 use crate::payload::Payload;
@@ -368,6 +370,12 @@ pub trait Segmented: Send + Sync {
         None
     }
 
+    /// Returns `Some` if the engine can find and replace damaged ranges.
+    #[doc(hidden)]
+    fn repairable(&self) -> Option<Arc<dyn repair::Repairable>> {
+        None
+    }
+
     /// Whether [`Segmented::receive_file`] is implemented.
     fn receives_files(&self) -> bool {
         false
@@ -501,6 +509,13 @@ pub trait WalEngine: Send + Sync {
     /// then the end that is known to be durable, which may be below the last one that was reported before the crash.
     async fn open_unsynced(&self, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, EngineError> {
         self.open(id, options).await
+    }
+
+    /// After [`EngineError::Corrupt`] at this offset, prepares the log so that it opens, and reads of the damaged range return
+    /// [`WalError::Corrupt`]. Removes no data. Returns whether another attempt is worthwhile.
+    #[doc(hidden)]
+    async fn salvage(&self, _id: LogId, _offset: Offset) -> Result<bool, EngineError> {
+        Ok(false)
     }
 
     /// All logs, in order.

@@ -66,6 +66,10 @@ section! {
         /// The storage engine of topics that do not choose one with `chronik.storage`: "segment" (files), "memory"
         /// (lost at a restart), "plugin" (see `storage.plugin`), or the name of one of `storage.plugins`.
         engine: Engine = Engine::Segment;
+        /// How fast the node checks its stored records in the background, per second. 0 turns the check off.
+        scrub_bytes_per_second: ByteSize = ByteSize(4 << 20);
+        /// The pause between two background checks of all records.
+        scrub_interval_ms: Millis = Millis(86_400_000), 1_000..=31_536_000_000;
         /// Options of the engine "segment".
         segment: SegmentOptions = SegmentOptions::default();
         /// Options of the engine "memory".

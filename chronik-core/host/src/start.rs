@@ -4,6 +4,7 @@
 //! [`Begun::finish`] starts everything else. Only then may clients be served.
 
 mod lost_schemas;
+mod vitals;
 
 use crate::audit::AuditLog;
 use crate::broker::ReplicaManager;
@@ -19,6 +20,7 @@ use crate::kafka::authorizer::Authorizer;
 use crate::kafka::broker::{Broker, ClusterHandles};
 use crate::kafka::fetch_sessions::FetchSessions;
 use crate::kafka::quotas::Quotas;
+use crate::kafka::repair;
 use crate::kafka::shares::Shares;
 use crate::kafka::undo;
 use crate::metadata::MetadataLog;
@@ -97,6 +99,9 @@ pub enum StartError {
     MetadataStopped,
     #[error("the log of the schema registry has lost records, and that cannot be written to the metadata: {0}")]
     LostSchemas(String),
+    #[doc(hidden)]
+    #[error("the file created-logs.json in the data directory cannot be read")]
+    CreatedLogs(#[source] std::io::Error),
 }
 
 /// A registered broker whose replicas have their roles.
@@ -150,6 +155,8 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             observer,
         };
         let partitions = Arc::new(PartitionTable::new(engines, context));
+        partitions.engines().read_created().await.map_err(StartError::CreatedLogs)?;
+        partitions.totals().damage.serve();
         partitions.second_logs.leave_room(config.storage.segment.free_bytes_min.as_u64());
         let replicas = Arc::new(ReplicaManager {
             node,
@@ -166,6 +173,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
         let mut broker_epoch = None;
         let mut handles = None;
         if let Some(cluster) = cluster {
+            vitals::first_comparison(&runtime).await;
             let mut lost = replicas.open_without_role(&metadata.image()).await;
             let mut incarnation = cluster.incarnation;
             loop {
@@ -291,8 +299,11 @@ impl Begun {
                 ProducerIds::new(runtime.clone(), metadata.clone(), controller_client.clone().zip(broker_epoch));
             let _ = metadata.listen(producer_ids.listener()).await;
             let processors = std::thread::available_parallelism().map_or(1, usize::from);
+            let (turn_away, turns_away) = watch::channel(false);
             let broker = Arc::new(Broker {
                 node,
+                turns_away,
+                repairs: Default::default(),
                 runtime: runtime.clone(),
                 producer_ids,
                 first_batches: Default::default(),
@@ -323,7 +334,7 @@ impl Begun {
                 config,
             });
             let config = &broker.config;
-            let mut tasks = Vec::new();
+            let mut tasks = vitals::spawn(&broker, turn_away);
             tasks.push(runtime.spawn_abortable({
                 let (broker, partitions) = (broker.clone(), partitions.clone());
                 let retention_every = config.topics.retention_check_interval_ms.duration();
@@ -344,6 +355,8 @@ impl Begun {
             tasks.push(runtime.spawn_abortable(kept::run(partitions.clone())));
             tasks.push(runtime.spawn_abortable(marking::run(partitions.clone())));
             tasks.push(runtime.spawn_abortable(undo::task::run(broker.clone())));
+            tasks.push(runtime.spawn_abortable(repair::run(broker.clone())));
+            tasks.push(runtime.spawn_abortable(repair::scrub::run(broker.clone())));
             tasks.push(runtime.spawn_abortable(remote.run(groups.clone())));
             let expiry_every = config.groups.offsets_retention_check_interval_ms.duration();
             tasks.push(runtime.spawn_abortable(groups.run_expiry(expiry_every, metrics.clone())));

@@ -1,11 +1,13 @@
 //! The follower's part of the driver: appends the leader's records and reports progress.
 
 use super::{Completion, Cut, HostEffect, PartitionDriver, Role};
+use super::{Part, RoleChange};
 use crate::batch::Batch;
 use crate::ids::Offset;
 use crate::partition::follower::Effect;
 use crate::pending::{Done, Started};
 use crate::replication::Message;
+use crate::replication::Progress;
 use crate::time::Now;
 use crate::wal::{Refused, Run, WalError};
 
@@ -26,12 +28,7 @@ impl<K> PartitionDriver<K> {
                     }
                 }
                 Effect::Append { at, batch } => self.append_sent(at, &batch, now),
-                Effect::Sync { upto } => {
-                    let done = Done::new(self.inboxes.durable.clone(), self.cuts);
-                    if let Started::Now(outcome) = self.log.sync(upto, done) {
-                        self.handle_completion(Completion::Durable(self.cuts, outcome), now);
-                    }
-                }
+                Effect::Sync { upto } => self.sync(upto, now),
                 Effect::Truncate { from } => self.outward.push(HostEffect::Cut(Cut::From(from))),
                 Effect::Reset { start, known } => self.outward.push(HostEffect::Cut(Cut::All { start, known })),
                 Effect::File(step) => self.queue_file_step(step),
@@ -41,6 +38,18 @@ impl<K> PartitionDriver<K> {
             }
         }
         self.grant_credit(now) || busy
+    }
+
+    /// Tells the former leader that the stream has ended. It may not learn that from the metadata ([`crate::vitals::release`]).
+    /// Earlier releases ignore a report with another epoch.
+    pub(super) fn leave_leader(&mut self, next: &RoleChange) {
+        let Role::Follower(_, Some(to)) = self.role else { return };
+        let stays = matches!(next.part, Part::Follow { leader, .. } if leader == Some(to));
+        if !stays && self.sessions.contains(&to) {
+            let [log_start, written_end, durable_end] = [Offset::ZERO; 3];
+            let progress = Progress { epoch: next.epoch, log_start, written_end, durable_end, credit_bytes: 0 };
+            self.outward.push(HostEffect::Send { to, message: Message::Progress(progress) });
+        }
     }
 
     /// A throttled follower gives its leader credit as the broker's throttle allows.
@@ -68,8 +77,12 @@ impl<K> PartitionDriver<K> {
             bytes: batch.to_verified_payload(),
         };
         match self.log.append(run, Done::new(self.inboxes.written.clone(), self.cuts)) {
-            Ok(Started::Now(outcome)) => self.handle_completion(Completion::Written(self.cuts, outcome), now),
-            Ok(Started::Later) => {}
+            Ok(started) => {
+                self.writes.begin(now.monotonic);
+                if let Started::Now(outcome) = started {
+                    self.handle_completion(Completion::Written(self.cuts, outcome), now);
+                }
+            }
             Err(rejected) => match rejected.why {
                 Refused::Failed => {
                     let cause = crate::wal::Cause::new(Refused::Failed);

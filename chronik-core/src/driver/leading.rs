@@ -29,6 +29,9 @@ use crate::wal::{Cause, Chunk, ReadRange, Refused, WalError};
 /// per message small, and small enough that partitions which share a connection take turns.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 
+/// The token of a read that waits to be repeated.
+const FAILED_READ: u64 = 0;
+
 /// A read in progress for a follower.
 #[derive(Debug)]
 pub(super) struct Reading {
@@ -151,6 +154,7 @@ impl<K> PartitionDriver<K> {
                     }
                 };
                 leader.ordered(stamped, now.wall);
+                self.writes.begin(now.monotonic);
                 if let Started::Now(outcome) = started {
                     self.handle_completion(Completion::Written(self.cuts, outcome), now);
                 }
@@ -184,12 +188,7 @@ impl<K> PartitionDriver<K> {
                 Effect::Acknowledge { key } => self.outward.push(HostEffect::Acknowledge { key }),
                 Effect::Abandon { key, why } => self.outward.push(HostEffect::Abandon { key, why }),
                 Effect::WatermarkAdvanced { to } => self.outward.push(HostEffect::WatermarkAdvanced { to }),
-                Effect::Sync { upto } => {
-                    let done = Done::new(self.inboxes.durable.clone(), self.cuts);
-                    if let Started::Now(outcome) = self.log.sync(upto, done) {
-                        self.handle_completion(Completion::Durable(self.cuts, outcome), now);
-                    }
-                }
+                Effect::Sync { upto } => self.sync(upto, now),
             }
             busy = true;
         }
@@ -289,8 +288,41 @@ impl<K> PartitionDriver<K> {
                 let bounds = leader.bounds();
                 self.send_records(to, bounds, Vec::new(), None);
             }
+            Err(why @ (WalError::Corrupt { .. } | WalError::Io(_))) if self.is_repaired => {
+                let corrupt = if let WalError::Corrupt { offset } = why { Some(offset) } else { None };
+                self.outward.push(HostEffect::Unreadable {
+                    offset: corrupt.unwrap_or(reading.from),
+                    is_corrupt: corrupt.is_some(),
+                });
+                self.reads.insert(to, Reading { token: FAILED_READ, given: None, ..reading });
+            }
             Err(cause) => self.fail(cause),
         }
+    }
+
+    /// A client's read has found damaged records. If another replica is in sync, this one fails, so that the other can
+    /// lead and this one can be replicated again. Otherwise this replica continues and serves the undamaged records.
+    pub fn found_damaged(&mut self, offset: Offset, now: Now) {
+        let others_have_it = match &self.role {
+            Role::Leader(leader) => leader.replicas().in_sync().len() > 1,
+            Role::Follower(..) => true,
+        };
+        if others_have_it {
+            self.fail(WalError::Corrupt { offset });
+            self.run(now);
+        }
+    }
+
+    /// From now on, failed reads for followers cause [`HostEffect::Unreadable`].
+    #[doc(hidden)]
+    pub fn leave_repairs_to_host(&mut self) {
+        self.is_repaired = true;
+    }
+
+    #[doc(hidden)]
+    pub fn retry_reads(&mut self, now: Now) {
+        self.reads.retain(|_, reading| reading.token != FAILED_READ);
+        self.run(now);
     }
 
     /// Cancels the read and the file of a stream that has ended.

@@ -19,6 +19,7 @@ mod in_sync;
 mod leading;
 pub mod reopening;
 mod repair;
+mod waits;
 
 use crate::ids::{LeaderEpoch, NodeId, Offset};
 use crate::metadata::mirror::State;
@@ -92,6 +93,12 @@ pub enum HostEffect<K> {
     /// The log has failed. Reported once.
     Failed {
         cause: WalError,
+    },
+    /// A read for a follower has failed. Its stream waits for [`PartitionDriver::retry_reads`].
+    #[doc(hidden)]
+    Unreadable {
+        offset: Offset,
+        is_corrupt: bool,
     },
     /// This replica cannot follow. Reported once.
     Offline(follower::Offline),
@@ -260,6 +267,10 @@ pub struct PartitionDriver<K> {
     cuts: u64,
     /// The next role, which starts when the log is truncated or repaired, or has the received file.
     next: Option<RoleChange>,
+    writes: waits::Calls,
+    syncs: waits::Calls,
+    /// The host repairs damaged records, so a failed read does not make the replica fail.
+    is_repaired: bool,
 }
 
 impl<K> PartitionDriver<K> {
@@ -293,6 +304,9 @@ impl<K> PartitionDriver<K> {
             next_token: 0,
             cuts: 0,
             next,
+            writes: Default::default(),
+            syncs: Default::default(),
+            is_repaired: false,
         };
         driver.run(now);
         driver
@@ -372,6 +386,7 @@ impl<K> PartitionDriver<K> {
             Role::Follower(follower, _) => follower.discard_file(),
         }
         self.run(now);
+        self.leave_leader(&next);
         self.forget_reads();
         self.throttled = next.throttled;
         let epoch = self.status().epoch;
@@ -603,6 +618,7 @@ impl<K> PartitionDriver<K> {
     }
 
     fn handle_completion(&mut self, completion: Completion, now: Now) {
+        self.end_wait(&completion, now.monotonic);
         match completion {
             Completion::Written(_, Err(cause)) | Completion::Durable(_, Err(cause)) => self.fail(cause),
             Completion::Written(cuts, _) | Completion::Durable(cuts, _) if cuts != self.cuts => {
@@ -629,19 +645,6 @@ impl<K> PartitionDriver<K> {
             Role::Leader(leader) => leader.written(written_end),
             Role::Follower(follower, _) if !follower.is_cutting() => follower.written(written_end),
             Role::Follower(..) => {}
-        }
-    }
-
-    /// A client's read has found damaged records. If another replica is in sync, this one fails, so that the other can
-    /// lead and this one can be replicated again. Otherwise this replica continues and serves the undamaged records.
-    pub fn found_damaged(&mut self, offset: Offset, now: Now) {
-        let others_have_it = match &self.role {
-            Role::Leader(leader) => leader.replicas().in_sync().len() > 1,
-            Role::Follower(..) => true,
-        };
-        if others_have_it {
-            self.fail(WalError::Corrupt { offset });
-            self.run(now);
         }
     }
 

@@ -158,6 +158,12 @@ impl Image {
         self.feature_level(OPERATIONS) > 0
     }
 
+    /// Whether the broker's release compares it with its peers, and repairs damaged records. That is the release with [`CHECKPOINTS`].
+    #[doc(hidden)]
+    pub fn compares_with_peers(&self, node: crate::ids::NodeId) -> bool {
+        self.broker(node).is_some_and(|broker| broker.features.contains_key(CHECKPOINTS))
+    }
+
     /// The topic of the schema registry, once it has been created.
     pub fn registry_topic(&self) -> Option<&Arc<Topic>> {
         self.topic(names::SCHEMAS).filter(|topic| topic.internal)

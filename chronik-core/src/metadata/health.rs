@@ -34,6 +34,9 @@ pub enum Trouble {
     /// The metadata does not contain all of its failed logs yet.
     FailedLogs,
     NoRoom,
+    /// It differs from its peers in this way.
+    #[doc(hidden)]
+    Obstacle(String),
 }
 
 impl fmt::Display for Trouble {
@@ -44,6 +47,7 @@ impl fmt::Display for Trouble {
             Self::Inactive => f.write_str("is fenced or stopping"),
             Self::FailedLogs => f.write_str("has logs that have failed"),
             Self::NoRoom => f.write_str("has a full disk"),
+            Self::Obstacle(text) => write!(f, "should not lead: {text}"),
         }
     }
 }
@@ -109,6 +113,10 @@ impl Survey {
     /// `image` must be at least as new as that of each node when it answered. It then contains each restart before an answer.
     pub fn new(image: &Image, voters: &[Voter], answers: &BTreeMap<NodeId, NodeAnswer>, obstacles: &Obstacles) -> Self {
         let trouble = |node: NodeId| {
+            let found = obstacles.brokers.get(&node).into_iter().flatten().find(|(it, _)| it.is_from_comparison());
+            if let Some((_, text)) = found.filter(|_| answers.contains_key(&node)) {
+                return Some(Trouble::Obstacle(text.clone()));
+            }
             let Some(answer) = answers.get(&node) else {
                 return Some(if image.is_drained(node) { Trouble::Drained } else { Trouble::Silent });
             };

@@ -4,6 +4,7 @@
 
 use super::apply::{Change, Delta};
 use super::image::{Image, Partition};
+use super::obstacles::Obstacle;
 use crate::ids::{LogId, NodeId};
 use crate::partition::in_sync::{InSyncCause, InSyncMove};
 use std::collections::BTreeSet;
@@ -47,7 +48,9 @@ fn why_left(before: &Image, after: &Image, log: LogId, is: &Partition, node: Nod
         Some(InSyncCause::Stopping)
     } else if broker.fenced {
         Some(InSyncCause::Fenced)
+    } else if !broker.serves(log) {
+        Some(InSyncCause::LogFailed)
     } else {
-        (!broker.serves(log)).then_some(InSyncCause::LogFailed)
+        after.obstacles().has(node, Obstacle::impairs).then_some(InSyncCause::Impaired)
     }
 }

@@ -18,17 +18,63 @@ pub enum Obstacle {
     NoRoom,
     /// Clients refuse the certificate of a listener, because it is not valid for the advertised name.
     Certificate,
+    /// Its clock differs from those of most voters.
+    #[doc(hidden)]
+    Clock,
+    /// Its storage hangs, or is much slower than that of its peers.
+    #[doc(hidden)]
+    SlowStorage,
+    /// Small packets pass between it and its peers, and large ones do not.
+    #[doc(hidden)]
+    LargePackets,
+    /// Neither clients nor its peers reach a listener.
+    #[doc(hidden)]
+    ClientPort,
+    /// Its disk returns errors for records that other replicas have, and a repair has not helped.
+    #[doc(hidden)]
+    ReadErrors,
 }
 
 impl Obstacle {
-    pub const ALL: [Obstacle; 2] = [Obstacle::NoRoom, Obstacle::Certificate];
+    pub const ALL: [Obstacle; 7] = [
+        Self::NoRoom,
+        Self::Certificate,
+        Self::Clock,
+        Self::SlowStorage,
+        Self::LargePackets,
+        Self::ClientPort,
+        Self::ReadErrors,
+    ];
 
     /// The name in metrics.
     pub fn word(self) -> &'static str {
         match self {
             Obstacle::NoRoom => "no_room",
             Obstacle::Certificate => "certificate",
+            Obstacle::Clock => "clock",
+            Obstacle::SlowStorage => "slow_storage",
+            Obstacle::LargePackets => "large_packets",
+            Obstacle::ClientPort => "client_port",
+            Obstacle::ReadErrors => "read_errors",
         }
+    }
+
+    /// Whether the broker has found it by a comparison with its peers. Release 0.2.0 refuses messages with these.
+    #[doc(hidden)]
+    pub fn is_from_comparison(self) -> bool {
+        self >= Self::Clock
+    }
+
+    /// Whether acknowledgements would wait for the broker, and its metadata may be late.
+    #[doc(hidden)]
+    pub fn impairs(self) -> bool {
+        matches!(self, Self::SlowStorage | Self::LargePackets)
+    }
+
+    /// Whether another voter should be the controller.
+    #[doc(hidden)]
+    pub fn concerns_controller(self) -> bool {
+        self.impairs() || self == Self::Clock
     }
 }
 
@@ -55,6 +101,20 @@ pub struct Obstacles {
 impl Obstacles {
     pub fn is_empty(&self) -> bool {
         self.brokers.is_empty() && self.cut_links.is_empty()
+    }
+
+    /// Whether the broker has such an obstacle.
+    #[doc(hidden)]
+    pub fn has(&self, node: NodeId, is: impl Fn(Obstacle) -> bool) -> bool {
+        self.brokers.get(&node).is_some_and(|obstacles| obstacles.keys().copied().any(is))
+    }
+
+    /// The members of an in-sync set that are not impaired, if they are enough and one can lead. The others then leave the set,
+    /// and do not join it.
+    #[doc(hidden)]
+    pub fn unimpaired(&self, in_sync: &[NodeId], in_sync_min: usize) -> Option<Vec<NodeId>> {
+        let left: Vec<_> = in_sync.iter().copied().filter(|node| !self.has(*node, Obstacle::impairs)).collect();
+        (left.len() >= in_sync_min && left.iter().any(|node| !self.brokers.contains_key(node))).then_some(left)
     }
 
     /// Whether the broker should lead a partition with these available replicas.

@@ -34,6 +34,9 @@ pub enum InSyncCause {
          that it lacks are lost"
     )]
     ElectedUnclean,
+    #[doc(hidden)]
+    #[error("its broker has slow storage or loses large packets")]
+    Impaired,
 }
 
 /// A replica that joins or leaves an in-sync set.

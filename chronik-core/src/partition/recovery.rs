@@ -6,6 +6,7 @@ use crate::batch::{Batch, EndMarker, Header};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::time::Timestamp;
 use crate::wal::LogState;
+use crate::wal::repair::Damage;
 
 /// A partition whose log is being read.
 #[derive(Debug)]
@@ -70,6 +71,22 @@ impl Recovering {
     /// Skips a range without batches (a gap at the end).
     pub fn skip_to(&mut self, offset: Offset) {
         self.state.upto = self.state.upto.max(offset);
+    }
+
+    /// Skips the next records, which are damaged. Returns false if they may have the marker of an open transaction, or without
+    /// `is_blind`, of any transaction.
+    #[doc(hidden)]
+    pub fn skip_damaged(&mut self, damage: &Damage, is_blind: bool) -> bool {
+        match crate::repair::data_header(damage) {
+            // It may begin a transaction, which must be known if the batch is repaired.
+            Some(header) if header.attributes.is_transactional() => {
+                self.state.producers.note_again(&header, None, Timestamp(i64::MAX), self.state.high_watermark);
+            }
+            None if !is_blind || self.state.producers.transactions().any_open() => return false,
+            _ => {}
+        }
+        self.skip_to(damage.offsets.end);
+        true
     }
 
     /// See [`Recovered::is_damaged`].

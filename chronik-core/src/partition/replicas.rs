@@ -262,6 +262,8 @@ impl Replicas {
     /// Handles a follower's progress report.
     pub fn progress(&mut self, now: Monotonic, from: NodeId, progress: Progress, leader_end: Offset) {
         let Some(replica) = self.followers.get_mut(&from) else { return };
+        // The follower has another leader now.
+        replica.stream.take_if(|_| progress.epoch > self.epoch);
         let Some(stream) = &mut replica.stream else { return };
         if progress.epoch != self.epoch || !stream.answered(&progress) {
             return;
@@ -391,6 +393,13 @@ impl Replicas {
             false => replica.stream.is_none(),
         };
         self.asked.is_none() && self.followers.iter().all(is_settled)
+    }
+
+    /// The in-sync followers that have lacked records for so long, as of the last check.
+    #[doc(hidden)]
+    pub fn lagging(&self, now: Monotonic, lag: Duration) -> impl Iterator<Item = NodeId> {
+        let lags = move |node: &NodeId| self.followers.get(node).is_some_and(|it| it.caught_up_at + lag <= now);
+        self.in_sync.iter().copied().filter(lags)
     }
 
     /// The replicas are settled, and the time until the next check does not count as lag.

@@ -5,6 +5,9 @@
 //!
 //! To report another problem, add a [`Kind`], what it is found from to [`Facts`], and a function that [`find`] calls.
 
+#[doc(hidden)]
+pub mod findings;
+mod kind;
 mod logs;
 mod mirrors;
 mod partitions;
@@ -15,6 +18,7 @@ mod transports;
 mod upgrade;
 pub(crate) mod words;
 
+pub use kind::Kind;
 #[doc(hidden)]
 pub use logs::MAINTENANCE_FAILING_MAX;
 pub use logs::{LogFacts, MissingPlugin};
@@ -50,137 +54,6 @@ pub const CERTIFICATE_DAYS_MIN: i64 = 30;
 
 /// A log that has been due for compaction for longer is reported.
 pub const COMPACTION_DUE_MAX: Duration = Duration::from_secs(3_600);
-
-/// What is wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
-    NoController,
-    NotReady,
-    NoLeader,
-    TooFewInSync,
-    NotInSync,
-    NodeDown,
-    NodeSilent,
-    NotConnected,
-    OtherTransport,
-    ReplicationCut,
-    LogsFailed,
-    StrayLogs,
-    DiskFull,
-    DiskNearlyFull,
-    NoVoterToSpare,
-    NewDiskWithoutVote,
-    GroupFallsBehind,
-    TransactionStaysOpen,
-    CompactionBlocked,
-    CompactionLate,
-    RemoteFails,
-    UploadsLate,
-    FewDescriptorsLeft,
-    CertificateExpires,
-    CertificateForOtherHost,
-    LoginsWait,
-    NotFinalized,
-    MirrorStopped,
-    MirrorBehind,
-    CopierSilent,
-    MirrorWritesPaused,
-    SourceWrittenAfterSwitch,
-    GroupOnBothSides,
-    MaintenanceFails,
-    TooManyProducers,
-}
-
-impl Kind {
-    pub const ALL: [Self; 35] = [
-        Self::NoController,
-        Self::NotReady,
-        Self::NoLeader,
-        Self::TooFewInSync,
-        Self::NotInSync,
-        Self::NodeDown,
-        Self::NodeSilent,
-        Self::NotConnected,
-        Self::OtherTransport,
-        Self::ReplicationCut,
-        Self::LogsFailed,
-        Self::StrayLogs,
-        Self::DiskFull,
-        Self::DiskNearlyFull,
-        Self::NoVoterToSpare,
-        Self::NewDiskWithoutVote,
-        Self::GroupFallsBehind,
-        Self::TransactionStaysOpen,
-        Self::CompactionBlocked,
-        Self::CompactionLate,
-        Self::RemoteFails,
-        Self::UploadsLate,
-        Self::FewDescriptorsLeft,
-        Self::CertificateExpires,
-        Self::CertificateForOtherHost,
-        Self::LoginsWait,
-        Self::NotFinalized,
-        Self::MirrorStopped,
-        Self::MirrorBehind,
-        Self::CopierSilent,
-        Self::MirrorWritesPaused,
-        Self::SourceWrittenAfterSwitch,
-        Self::GroupOnBothSides,
-        Self::MaintenanceFails,
-        Self::TooManyProducers,
-    ];
-
-    /// The name in `/cluster`, and the alert rule in `alerts.yml` that fires for the same problem.
-    fn names(self) -> (&'static str, Option<&'static str>) {
-        match self {
-            Self::NoController => ("no_controller", Some("ChronikNoController")),
-            Self::NotReady => ("not_ready", Some("ChronikNotReady")),
-            Self::NoLeader => ("no_leader", Some("ChronikPartitionsWithoutLeader")),
-            Self::TooFewInSync => ("too_few_in_sync", Some("ChronikPartitionsUnwritable")),
-            Self::NotInSync => ("not_in_sync", Some("ChronikReplicasBehind")),
-            Self::NodeDown => ("node_down", Some("ChronikBrokerFenced")),
-            Self::NodeSilent => ("node_silent", None),
-            Self::NotConnected => ("not_connected", Some("ChronikNodesNotConnected")),
-            Self::OtherTransport => ("other_transport", Some("ChronikLinkOnOtherTransport")),
-            Self::ReplicationCut => ("replication_cut", Some("ChronikReplicationCut")),
-            Self::LogsFailed => ("logs_failed", Some("ChronikLogsFailed")),
-            Self::StrayLogs => ("stray_logs", Some("ChronikStrayLogs")),
-            Self::DiskFull => ("disk_full", Some("ChronikDiskFull")),
-            Self::DiskNearlyFull => ("disk_nearly_full", Some("ChronikDiskNearlyFull")),
-            Self::NoVoterToSpare => ("no_voter_to_spare", Some("ChronikNoVoterToSpare")),
-            Self::NewDiskWithoutVote => ("new_disk_without_vote", None),
-            Self::GroupFallsBehind => ("group_falls_behind", None),
-            Self::TransactionStaysOpen => ("transaction_stays_open", Some("ChronikTransactionStaysOpen")),
-            Self::CompactionBlocked => ("compaction_blocked", Some("ChronikCompactionBlocked")),
-            Self::CompactionLate => ("compaction_late", Some("ChronikCompactionLate")),
-            Self::RemoteFails => ("remote_fails", Some("ChronikRemoteFails")),
-            Self::UploadsLate => ("uploads_late", Some("ChronikUploadsLate")),
-            Self::FewDescriptorsLeft => ("few_descriptors_left", Some("ChronikFewDescriptorsLeft")),
-            Self::CertificateExpires => ("certificate_expires", Some("ChronikCertificateExpires")),
-            Self::CertificateForOtherHost => ("certificate_for_other_host", Some("ChronikCertificateForOtherHost")),
-            Self::LoginsWait => ("logins_wait", None),
-            Self::NotFinalized => ("upgrade_not_finalized", Some("ChronikUpgradeNotFinalized")),
-            Self::MirrorStopped => ("mirror_stopped", Some("ChronikMirrorStopped")),
-            Self::MirrorBehind => ("mirror_behind", Some("ChronikMirrorBehind")),
-            Self::CopierSilent => ("copier_silent", Some("ChronikMirrorCopierSilent")),
-            Self::MirrorWritesPaused => ("mirror_writes_paused", Some("ChronikMirrorWritesPaused")),
-            Self::SourceWrittenAfterSwitch => ("source_written_after_switch", Some("ChronikMirrorSourceWritten")),
-            Self::GroupOnBothSides => ("group_on_both_sides", Some("ChronikMirrorGroupOnBothSides")),
-            Self::MaintenanceFails => ("maintenance_fails", Some("ChronikMaintenanceFails")),
-            Self::TooManyProducers => ("too_many_producers", Some("ChronikTooManyProducers")),
-        }
-    }
-
-    /// The name in `/cluster`.
-    pub fn name(self) -> &'static str {
-        self.names().0
-    }
-
-    /// The alert rule that fires for the same problem. `None` if no metric shows it.
-    pub fn alert(self) -> Option<&'static str> {
-        self.names().1
-    }
-}
 
 /// A problem with a recommended action.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -427,6 +300,19 @@ pub fn remedy(obstacle: Obstacle) -> &'static str {
         Obstacle::Certificate => {
             "Install a certificate for the advertised host, or correct kafka.advertise. A new certificate is used without a restart."
         }
+        Obstacle::Clock => {
+            "Correct the clock of that machine, and check its time service. Until then the node uses the time of the voters."
+        }
+        Obstacle::SlowStorage => {
+            "Check that disk or plug-in, and the kernel's log. The partitions return when it has recovered."
+        }
+        Obstacle::LargePackets => {
+            "Check the MTU of that machine and of the path to it. `chronik cluster check-links` tests all links."
+        }
+        Obstacle::ClientPort => "Check the firewall of that machine, and the address that the listener advertises.",
+        Obstacle::ReadErrors => {
+            "Check the kernel's log. If the disk is failing, replace it, and start the node with an empty data directory."
+        }
     }
 }
 
@@ -449,6 +335,11 @@ fn obstacles(facts: &Facts<'_>, found: &mut Vec<Problem>) {
             let kind = match obstacle {
                 Obstacle::NoRoom => Kind::DiskFull,
                 Obstacle::Certificate => Kind::CertificateForOtherHost,
+                Obstacle::Clock => Kind::WrongClock,
+                Obstacle::SlowStorage => Kind::SlowStorage,
+                Obstacle::LargePackets => Kind::LargePacketsLost,
+                Obstacle::ClientPort => Kind::ClientPortUnreachable,
+                Obstacle::ReadErrors => Kind::ReadErrors,
             };
             let todo = remedy_in(facts.image, *obstacle);
             found.push(Problem::new(kind, true, format!("Node {node}: {text}. {EFFECT}"), todo));
@@ -462,6 +353,8 @@ fn obstacles(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     };
     // One message for each node that explains the most of the remaining links.
     let mut links = facts.obstacles.cut_links.clone();
+    let is_lossy = |node: &NodeId| facts.obstacles.has(*node, |it| it == Obstacle::LargePackets);
+    links.retain(|(one, other)| !is_lossy(one) && !is_lossy(other));
     while let Some(node) = most_cut(&links) {
         let (of_node, others) = links.into_iter().partition(|(one, other)| [*one, *other].contains(&node));
         links = others;
@@ -470,7 +363,8 @@ fn obstacles(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         let what = format!("Node {node} has no replication connection to {}, although all run.", nodes(&peers));
         let todo = format!(
             "A firewall is a likely cause: the transport is {transport}, so open the port of replication.listen for \
-             {protocol}. In-sync replicas that the others can reach take over until then."
+             {protocol}. In-sync replicas that the others can reach take over until then. \
+             `chronik cluster check-links` also finds paths that lose large packets."
         );
         found.push(Problem::new(Kind::ReplicationCut, true, what, todo).with_command(&*facts.status_command));
     }

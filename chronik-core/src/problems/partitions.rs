@@ -6,9 +6,10 @@ use crate::ids::NodeId;
 use crate::metadata::obstacles::Obstacle;
 use std::collections::BTreeSet;
 
-/// Running nodes without room for records, or without a replication connection to another one.
+/// Running nodes that are impaired, or lack room for records or a replication connection to another one.
 fn hindered(facts: &Facts<'_>) -> BTreeSet<NodeId> {
-    let full = facts.obstacles.brokers.iter().filter(|(_, obstacles)| obstacles.contains_key(&Obstacle::NoRoom));
+    let full =
+        facts.obstacles.brokers.iter().filter(|(_, all)| all.keys().any(|it| *it == Obstacle::NoRoom || it.impairs()));
     let cut = facts.obstacles.cut_links.iter().flat_map(|(one, other)| [*one, *other]);
     full.map(|(node, _)| *node).chain(cut).collect()
 }

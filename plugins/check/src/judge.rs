@@ -31,7 +31,7 @@ pub(crate) fn skip(why: String) -> ! {
 /// Checks one rule. Returns the line to print to standard output, or `None` if the rule is broken; the panic hook has then
 /// printed the reason to standard error, one line for each panic.
 pub fn one(subject: &Subject, again: &Again, name: &str) -> Option<String> {
-    let Some(rule) = rules().into_iter().find(|rule| rule.name == name) else {
+    let Some(rule) = rules().into_iter().chain([crate::upgrade::RULE]).find(|rule| rule.name == name) else {
         eprintln!("there is no rule {name}");
         return None;
     };

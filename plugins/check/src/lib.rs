@@ -25,6 +25,7 @@ mod slow_disk;
 mod snapshot;
 mod subject;
 pub mod trial;
+mod upgrade;
 pub mod writer;
 
 pub use rules::{Needs, Rule, rules};

@@ -4,6 +4,7 @@ use crate::platform;
 use crate::rules::{Needs, Rule, rules};
 use crate::slow_disk::SlowDisk;
 use crate::subject::{Apart, may_mount, whole};
+use crate::upgrade;
 use crate::{Again, Subject};
 use chronik_base::wal::{Survives, WalEngine};
 use chronik_plugin_host::{CAP_REPLACE, CAP_SET_ASIDE, PluginInfo, interrupted_calls};
@@ -167,14 +168,19 @@ fn may_be_apart(again: &Again, apart: Apart) -> bool {
 /// # Errors
 /// If this program cannot be started again.
 pub fn all(again: &Again, only: &[String]) -> Result<Told, TrialError> {
-    let every = rules();
+    let mut every = rules();
+    every.extend(upgrade::earlier_file(again).map(|_| upgrade::RULE));
     let Some((first, rest)) = every.split_first() else { return Ok((None, Vec::new())) };
     let loads = judged(again, first, None)?;
     if loads != Verdict::Kept {
         return Ok((None, vec![(*first, loads)]));
     }
     let introduced = introduced(again)?;
-    let is_chosen = |rule: &&Rule| only.is_empty() || only.iter().any(|prefix| rule.name.starts_with(prefix.as_str()));
+    let is_chosen = |rule: &&Rule| {
+        only.is_empty()
+            || rule.name == upgrade::RULE.name
+            || only.iter().any(|prefix| rule.name.starts_with(prefix.as_str()))
+    };
     let next = AtomicUsize::new(0);
     let verdicts: Vec<_> = rest.iter().filter(is_chosen).map(|rule| (*rule, OnceLock::new())).collect();
     let disk: OnceLock<Result<SlowDisk, String>> = OnceLock::new();

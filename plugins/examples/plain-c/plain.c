@@ -4,6 +4,7 @@
  *   NAME.meta            the log's start, the generation of its data file, and small values; replaced atomically
  *   NAME.GENERATION.log  frames, one per run: a header with a CRC-32C, then the bytes; between them notes (see below)
  *   NAME.damaged.*       files as above that log_set_aside moved away; only the last ones are kept, and never read
+ *   NAME.*.log.kept-*    data that had no NAME.meta when the log was created; never read or deleted
  *
  * The engine has no segments. So its topics cannot use retention.bytes and tiered storage, which need CK_CAP_SEGMENTS, or
  * compaction, which also needs CK_CAP_REPLACE.
@@ -1181,6 +1182,16 @@ static int link_aside(engine *engine, const char *file, const char *name, uint64
     return linkat(engine->directory_fd, file, engine->directory_fd, aside, 0) ? errno : 0;
 }
 
+/* Renames a data file that no .meta names. It may have the only copy of its records. */
+static int keep_one(engine *engine, const char *file, const char *name, uint64_t generation, uint64_t but) {
+    struct stat is;
+    if (fstatat(engine->directory_fd, file, &is, 0)) return errno;
+    if (!is.st_size || is.st_nlink > 1) return remove_one(engine, file, name, generation, but);
+    char kept[NAME_BYTES + 64];
+    snprintf(kept, sizeof kept, "%s.%llu.log.kept-%llu", name, (unsigned long long)generation, (unsigned long long)is.st_ino);
+    return renameat(engine->directory_fd, file, engine->directory_fd, kept) ? errno : 0;
+}
+
 /* Removes the data files of a log except those of one generation. UINT64_MAX removes all. */
 static int remove_data(engine *engine, const char *name, uint64_t but) { return each_data(engine, name, remove_one, but); }
 
@@ -1217,7 +1228,7 @@ static int32_t log_open(void *of, const ck_log_args *args, ck_log_info *info, ck
         say_why(result, text, found < 0 ? errno : 0);
     }
     if (status == CK_OK) {
-        remove_data(engine, log->name, there ? log->generation : UINT64_MAX);
+        if (!there) each_data(engine, log->name, keep_one, UINT64_MAX);
         log->fd = open_data(engine, log->name, log->generation, there ? 0 : O_CREAT | O_EXCL);
         if (log->fd < 0) {
             status = there && errno == ENOENT ? CK_CORRUPT : status_of(errno);
@@ -1225,6 +1236,7 @@ static int32_t log_open(void *of, const ck_log_args *args, ck_log_info *info, ck
         }
     }
     if (status == CK_OK && there) status = data_load(log, result);
+    if (status == CK_OK && there) remove_data(engine, log->name, log->generation);
     if (status == CK_OK && log->is_first_version) {
         /* The first version would take the notes for incomplete writes. It refuses this .meta. */
         int error = meta_commit(log);

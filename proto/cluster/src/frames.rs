@@ -8,7 +8,7 @@
 //! | [`PING`], [`PONG`] | both | empty; a pong has the number of its ping |
 //! | [`ANNOUNCEMENT`], [`CHECK`], [`CHECKED`] | both | [`crate::transports`] |
 //! | [`RAFT`] | Raft | [`crate::raft`] |
-//! | [`ASK`], [`ANSWER`] | Raft | a byte for the kind of the request ([`ASK_IDENTITY`], [`ASK_CONTROLLER`], [`ASK_TO_JOIN`], [`ASK_REGISTRATION`]), and the request or its answer in Protocol Buffers |
+//! | [`ASK`], [`ANSWER`] | Raft | a byte for the kind of the request ([`ASK_IDENTITY`], [`ASK_CONTROLLER`], [`ASK_TO_JOIN`], [`ASK_REGISTRATION`], [`ASK_VITALS`]), and the request or its answer in Protocol Buffers |
 //! | [`ATTACH`], [`ATTACHED`], [`RECORDS`], [`PROGRESS`] | replication | topic id (16 bytes), partition (4), fixed fields in network byte order, and for records the batches as they are stored |
 //! | [`FILE_PART`] | replication | the same beginning, and bytes of a segment's file |
 //!
@@ -52,3 +52,6 @@ pub const ASK_TO_JOIN: u8 = 2;
 /// Requests the last registration of the sender that the receiver knows: its directory id and its incarnation, 16 bytes each, or
 /// nothing.
 pub const ASK_REGISTRATION: u8 = 3;
+/// Requests the receiver's clock and its longest wait for storage. With the byte 1, the receiver also tests its disk.
+#[doc(hidden)]
+pub const ASK_VITALS: u8 = 4;

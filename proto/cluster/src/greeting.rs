@@ -8,7 +8,7 @@ pub const PROTOCOL_VERSION: u32 = 1;
 /// The number of additions to this version of the protocol. An addition is a new kind of frame, or a new field in a frame
 /// that does not belong to the handshake. Nodes refuse frames and fields that they do not know, so an addition is only sent to
 /// nodes whose revision includes it. The first release sends no revision, which is read as zero.
-pub const PROTOCOL_REVISION: u32 = 7;
+pub const PROTOCOL_REVISION: u32 = 8;
 
 /// The first revision in which forwarded requests say who the client is.
 pub const CLIENTS_SINCE: u32 = 2;
@@ -31,6 +31,11 @@ pub const COPIES_SINCE: u32 = 6;
 /// The first revision in which nodes send pings on all lanes, answer more than two pings of a probe, and accept any number of
 /// replication lanes.
 pub const LANES_SINCE: u32 = 7;
+
+/// The first revision in which nodes compare their clocks and their storage, report the obstacles that they find, and repair
+/// damaged records from each other.
+#[doc(hidden)]
+pub const VITALS_SINCE: u32 = 8;
 
 /// The first frame of a lane, sent by the node that dialled.
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -95,6 +95,12 @@ pub trait DiskFile: Send + Sync {
     #[doc(hidden)]
     fn drop_cached(&self) {}
 
+    /// Like [`DiskFile::read_at`], without the page cache if the file system allows that. The file is used for no other calls.
+    #[doc(hidden)]
+    fn read_direct(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.read_at(buffer, position, Wait::Yes)
+    }
+
     /// Sets the time of the last write. Best effort.
     fn set_modified(&self, _time: SystemTime) {}
 

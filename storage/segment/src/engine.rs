@@ -10,7 +10,7 @@ use crate::recover::{Effort, RecoverError, io_error, recover};
 use crate::shared::Shared;
 use crate::threads::{Lane, ThreadPools, Threads};
 use async_trait::async_trait;
-use chronik_base::ids::LogId;
+use chronik_base::ids::{LogId, Offset};
 use chronik_base::pending::{Pending, Started};
 use chronik_base::wal::{
     Capabilities, Cause, EngineError, OpenMode, OpenOptions, Survives, Usage, Wal, WalEngine, WalError,
@@ -299,7 +299,7 @@ impl Engine {
     }
 
     fn delete_dir(&self, id: LogId) -> io::Result<()> {
-        self.remove(id, Path::new(&id.to_string()))?;
+        self.remove_if_there(id, Path::new(&id.to_string()))?;
         self.logs().forget(id);
         self.remove_set_aside(id)?;
         self.shared.disk.sync_dir(Path::new(ROOT))
@@ -307,7 +307,10 @@ impl Engine {
 
     fn set_dir_aside(&self, id: LogId) -> io::Result<()> {
         self.remove_set_aside(id)?;
-        self.shared.disk.rename(Path::new(&id.to_string()), &set_aside_of(id))?;
+        match self.shared.disk.rename(Path::new(&id.to_string()), &set_aside_of(id)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            outcome => outcome?,
+        }
         self.logs().forget(id);
         self.shared.disk.sync_dir(Path::new(ROOT))
     }
@@ -369,6 +372,19 @@ impl WalEngine for SegmentEngine {
 
     async fn open_unsynced(&self, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, EngineError> {
         self.open_with(id, options, Effort::WithoutSync).await
+    }
+
+    async fn salvage(&self, id: LogId, offset: Offset) -> Result<bool, EngineError> {
+        let (open_lock, disk) = (self.engine.open_locks.acquire(id).await, self.engine.shared.disk.clone());
+        if self.engine.usable()?.known.get(&id).is_none_or(|log| log.as_ref().is_some_and(|log| log.is_usable())) {
+            return Ok(false);
+        }
+        let salvage = move || {
+            let _held = open_lock;
+            crate::salvage::salvage(&*disk, id, offset)
+                .map_err(|error| io_error(format!("salvaging the damaged log {id}"), error))
+        };
+        self.engine.run_blocking(salvage).await
     }
 
     async fn list(&self) -> Result<Vec<LogId>, EngineError> {

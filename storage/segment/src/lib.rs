@@ -45,6 +45,7 @@ mod log;
 mod open_lock;
 mod options;
 mod recover;
+mod salvage;
 mod scan;
 mod segment;
 mod shared;

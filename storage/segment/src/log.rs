@@ -19,6 +19,7 @@ mod dirty;
 mod draft;
 mod free;
 mod in_files;
+mod inspect;
 mod lookup;
 mod order;
 mod pacing;
@@ -48,6 +49,7 @@ use chronik_base::ids::{LeaderEpoch, LogId, Offset};
 use chronik_base::payload::Payload;
 use chronik_base::pending::{Done, Started};
 use chronik_base::time::Timestamp;
+use chronik_base::wal::repair::Repairable;
 use chronik_base::wal::{
     Appended, Cause, Chunk, ChunkInFiles, FileInfo, IncomingFile, LogState, ReadRange, Rejected, Replacement, Run,
     SealedFile, SegmentInfo, SegmentTimes, Segmented, Wal, WalError,
@@ -55,7 +57,7 @@ use chronik_base::wal::{
 pub use dirty::Dirty;
 pub use draft::DRAFT_SUFFIX;
 pub use free::FREED_BYTES_MIN;
-pub use lookup::find_frame;
+pub use lookup::{find_frame, walk};
 use pacing::Pacing;
 use preallocate::Preallocation;
 pub use preallocate::{PreallocatedLogs, cut_file, write_zeros};
@@ -550,7 +552,11 @@ impl Segmented for SegmentLog {
     }
 
     fn replace(&self, range: Range<Offset>) -> Answer<Box<dyn Replacement>> {
-        self.begin_replacement(range)
+        Ok(self.begin_replacement(range, false)?)
+    }
+
+    fn repairable(&self) -> Option<Arc<dyn Repairable>> {
+        Some(self.arc()?)
     }
 
     fn sealed_file(&self, from: Offset) -> Option<Box<dyn SealedFile>> {

@@ -20,6 +20,7 @@ use crate::disk::{Disk, DiskFile, Shortage, Wait, read_full, remove_if_there, wa
 use crate::frame::{FrameHeader, HEADER_BYTES};
 use crate::index::{self, Covered};
 use crate::log::{DRAFT_SUFFIX, FREED_BYTES_MIN, RecoveredLog, cut_file, find_frame};
+use crate::salvage::{STAND_IN_BYTES, is_outdated};
 use crate::scan::{Frames, is_zeros};
 use crate::segment::{RunInfo, Segment, SegmentFile};
 use crate::shared::Shared;
@@ -95,7 +96,11 @@ impl Recovery<'_> {
             outcome => outcome.map_err(|error| self.io("reading the control file", error))?,
         };
         let (mut files, mut indexes) = (BTreeMap::new(), BTreeSet::new());
-        for entry in disk.entries(self.dir).map_err(|error| self.io("listing the segments", error))? {
+        let entries = disk.entries(self.dir).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => self.corrupt(control.start, "its directory is missing".into()),
+            _ => self.io("listing the segments", error),
+        });
+        for entry in entries? {
             if let Some(base) = SegmentFile::base_of(&entry.name) {
                 files.insert(base, entry.bytes);
             } else if let Some(base) = SegmentFile::base_of_index(&entry.name) {
@@ -114,6 +119,7 @@ impl Recovery<'_> {
             self.effort = Effort::Full;
             self.finish(&control, &mut files).map_err(|error| self.io("finishing a truncation", error))?;
         }
+        self.drop_stand_ins(&mut files).map_err(|error| self.io("checking a stand-in", error))?;
         self.drop_below(control.start, &mut files).map_err(|error| self.io("dropping old segments", error))?;
 
         let cut_at = match control.intent {
@@ -121,6 +127,12 @@ impl Recovery<'_> {
             Some(Intent::Reset | Intent::Merge) | None => None,
         };
         let mut segments = self.load(&files, control.start, cut_at, control.intent == Some(Intent::Merge))?;
+        // The start is stored before segments are deleted.
+        if let Some(first) = segments.front().filter(|first| first.first_previous_end > control.start) {
+            return Err(self
+                .corrupt(control.start, format!("the data before segment {} is missing", first.file.base))
+                .into());
+        }
         // After a crash, the start may lie past the remaining data.
         while segments.back().is_some_and(|last| last.end <= control.start) {
             self.needs_effort()?;
@@ -191,6 +203,17 @@ impl Recovery<'_> {
         self.shared.disk.sync_dir(self.dir)
     }
 
+    fn drop_stand_ins(&self, files: &mut BTreeMap<Offset, u64>) -> io::Result<()> {
+        for base in Vec::from_iter(files.iter().filter(|(_, bytes)| **bytes == STAND_IN_BYTES).map(|(base, _)| *base)) {
+            if is_outdated(&*self.shared.disk, self.id, files, base)? {
+                files.remove(&base);
+                self.remove(base)?;
+                self.shared.disk.sync_dir(self.dir)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Deletes segments that are completely below the start: those whose successor begins at or below it.
     fn drop_below(&self, start: Offset, files: &mut BTreeMap<Offset, u64>) -> io::Result<()> {
         while let Some((&first, _)) = files.iter().next()
@@ -221,6 +244,12 @@ impl Recovery<'_> {
         for (&base, &bytes) in files {
             if merging && segments.back().is_some_and(|last| base < last.end) {
                 continue;
+            }
+            // It would be taken for a torn tail, and deleted with all later segments.
+            if let Some(last) = segments.back().filter(|last| base < last.end && last.covered_bytes > 0 && bytes > 0) {
+                let what =
+                    format!("segment {base} overlaps segment {}: remove the file that was put back", last.file.base);
+                return Err(self.corrupt(last.file.base, what).into());
             }
             let number = self.shared.next_segment_number();
             let file = Arc::new(SegmentFile::new(number, self.id, base, self.dir.clone()));
@@ -291,7 +320,7 @@ impl Recovery<'_> {
     ) -> Result<(Segment, Option<Covered>), RecoverError> {
         let mut segment = Segment::new(file, Offset::ZERO);
         segment.sealed = true;
-        let summary = self.summary(&segment.file).map_err(|error| self.io("reading an index", error))?;
+        let summary = summary(&*self.shared.disk, &segment.file).map_err(|error| self.io("reading an index", error))?;
         let Some(covered) = summary else { return Ok((segment, None)) };
         let mut header = [0; HEADER_BYTES];
         let read = read_full(open, &mut header, covered.last_position, Wait::Yes);
@@ -321,18 +350,6 @@ impl Recovery<'_> {
                 let what = format!("the frame at byte {} is damaged", covered.last_position);
                 Err(self.corrupt(segment.file.base, what).into())
             }
-        }
-    }
-
-    /// The summary of the segment's index file, if the file exists and is valid. Without it the whole segment is read.
-    /// A temporary lack of file descriptors is therefore an error and not treated as a missing file.
-    fn summary(&self, file: &SegmentFile) -> io::Result<Option<Covered>> {
-        let mut summary = [0; index::SUMMARY_READ_BYTES];
-        let open = self.shared.disk.open(&file.index_path());
-        match open.and_then(|open| read_full(&*open, &mut summary, 0, Wait::Yes)) {
-            Ok(read) => Ok(index::decode_summary(&summary[..read])),
-            Err(error) if Shortage::of(&error).is_some() => Err(error),
-            Err(_) => Ok(None),
         }
     }
 
@@ -459,4 +476,16 @@ fn end_after(segment: &Segment, previous_end: Option<Offset>) -> Option<Offset> 
 
 pub fn io_error(doing: String, error: io::Error) -> EngineError {
     if was_disk_full(&error) { EngineError::Full } else { EngineError::Io { doing, source: Cause::new(error) } }
+}
+
+/// The summary of the segment's index file, if the file exists and is valid. Without it the whole segment is read.
+/// A temporary lack of file descriptors is therefore an error and not treated as a missing file.
+pub fn summary(disk: &dyn Disk, file: &SegmentFile) -> io::Result<Option<Covered>> {
+    let mut summary = [0; index::SUMMARY_READ_BYTES];
+    let open = disk.open(&file.index_path());
+    match open.and_then(|open| read_full(&*open, &mut summary, 0, Wait::Yes)) {
+        Ok(read) => Ok(index::decode_summary(&summary[..read])),
+        Err(error) if Shortage::of(&error).is_some() => Err(error),
+        Err(_) => Ok(None),
+    }
 }

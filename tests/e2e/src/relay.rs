@@ -44,6 +44,8 @@ pub struct Rule {
     pub bytes_per_s: u64,
     /// One byte in this many is changed. 0: none.
     pub corrupt_every_bytes: u64,
+    /// A connection stalls at the first larger piece, as on a path with a smaller MTU. 0: unlimited.
+    pub piece_bytes_max: usize,
     /// Lost datagrams per thousand.
     pub drop_per_mille: u64,
     /// Datagrams per thousand that are delivered after the next one.

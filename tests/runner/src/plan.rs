@@ -90,6 +90,7 @@ pub const PARTS: &[Part] = &[
     search("random-seeds", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 200"#),
     search("random-seeds-twice", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 30 --twice"#),
     search("random-mirror-seeds", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 40 --twice --without unmirrored-runs"#),
+    search("random-impaired-seeds", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 40 --without unimpaired-runs"#),
     search("fuzzing", r#""$OPTIMISED/chronik-fuzz" --executions 1000000000 --seconds 120"#),
 
     Part { load: Alone, needs: &["seaweedfs"], ..real("measurements", Named, 1, Tests(&[
@@ -123,7 +124,7 @@ pub const PARTS: &[Part] = &[
     ])),
     long("long-tests", Ci, Tests(&[
         "chronik-sim restore::an_interrupted_restore",
-        "chronik-sim runs::a_share_group",
+        "chronik-sim runs::a_share_group", "chronik-sim runs::one_impaired",
         "chronik disks::",
         "chronik amplified::repeated_elements",
         "chronik-core group::tests::random::the_state_matches_the_log",
@@ -155,6 +156,7 @@ pub const PARTS: &[Part] = &[
         "chronik isolation::kills::",
         "chronik isolation::reloads::",
     ])),
+    part("repairs", Ci, Tests(&["chronik repairs::", "chronik stuck_markers::"])),
     part("store-accidents", Ci, Tests(&["chronik stores::"])),
 
     real("clients", Ci, 2, Tests(e2e!["clients::", "clients_admin::", "metrics::"])),
@@ -173,6 +175,7 @@ pub const PARTS: &[Part] = &[
     real("chaos", Full, 1, Tests(CHAOS)),
     Part { variables: GRPC, ..real("chaos-grpc", Full, 1, Again(CHAOS)) },
     Part { variables: QUIC, ..real("chaos-quic", Full, 1, Again(CHAOS)) },
+    real("impaired-nodes", Full, 1, Tests(e2e!["impaired::"])),
     real("cluster-groups", Full, 2, Tests(e2e!["cluster_groups::"])),
     real("share-groups", Full, 2, Tests(e2e!["share_groups::"])),
     Part { needs: &["quix"], ..real("streams", Full, 1, Tests(e2e!["streams::", "streams_groups::"])) },

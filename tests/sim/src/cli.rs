@@ -127,8 +127,13 @@ pub fn run(engine: Option<OwnEngine>) -> ExitCode {
         }
     };
     let engine = engine.as_ref();
-    if engine.is_some() && arguments.without.as_ref().is_some_and(|it| it.0.contains(&Part::Unmirrored)) {
-        eprintln!("runs with a mirror use the built-in storage engine: leave out --engine or unmirrored-runs");
+    if engine.is_some()
+        && arguments
+            .without
+            .as_ref()
+            .is_some_and(|it| it.0.iter().any(|it| matches!(it, Part::Unmirrored | Part::Unimpaired)))
+    {
+        eprintln!("unmirrored-runs and unimpaired-runs use the built-in storage engine: leave out them or --engine");
         return ExitCode::FAILURE;
     }
     if let Some(only) = &arguments.mutants {

@@ -177,6 +177,15 @@ impl Simulation {
                     simulation.sim.set_pace(process, DiskPace { least: Duration::from_micros(50), most });
                 });
             }
+            Fault::HangSyncs => {
+                let Some(process) = self.node(node).map(|node| node.context.process) else { return };
+                self.sim.hang_syncs(process, true);
+                self.later(span * 3, move |simulation| simulation.sim.hang_syncs(process, false));
+            }
+            Fault::LoseLargePackets => {
+                self.net.reachable().set_lossy(node, true);
+                self.later(span * 2, move |simulation| simulation.net.reachable().set_lossy(node, false));
+            }
             Fault::FailSyncs => {
                 let metadata = self.sim.roll(|rng| rng.once_in(3));
                 self.with_disks(node, |disks| {

@@ -22,6 +22,7 @@ pub mod facts;
 #[cfg(test)]
 mod failed_metadata_tests;
 pub mod faults;
+mod impaired;
 pub mod keyed;
 pub mod logs;
 mod mirror;

@@ -126,6 +126,8 @@ struct Connections {
     /// The processes that can be reached, by address.
     addresses: BTreeMap<String, (NodeId, [u8; 16])>,
     cut: BTreeSet<(NodeId, NodeId)>,
+    /// The nodes whose links lose large packets.
+    lossy: BTreeSet<NodeId>,
     sent: Vec<Outgoing>,
 }
 
@@ -144,6 +146,19 @@ impl Reachable {
         let connections = self.lock();
         let is_cut = connections.cut.contains(&(from, to)) || connections.cut.contains(&(to, from));
         !is_cut && connections.addresses.values().any(|(node, _)| *node == to)
+    }
+
+    pub fn loses_large_packets(&self, from: NodeId, to: NodeId) -> bool {
+        self.lock().lossy.iter().any(|node| [from, to].contains(node))
+    }
+
+    pub fn set_lossy(&self, node: NodeId, is_lossy: bool) {
+        let lossy = &mut self.lock().lossy;
+        if is_lossy {
+            lossy.insert(node)
+        } else {
+            lossy.remove(&node)
+        };
     }
 
     /// The node and the data directory at an address.
@@ -416,6 +431,10 @@ impl Net {
             }
             let process = session.of(to).process;
             let queue = &mut session.of(from).lanes[lane];
+            let is_large = matches!(queue.front(), Some((_, Message::Records(it))) if !it.batches.is_empty());
+            if is_large && self.reachable.loses_large_packets(from, to) {
+                return self.carry_later(number, from, to, lane, resend);
+            }
             let Some(message) = queue.pop_front() else { return };
             (message, process, !queue.is_empty())
         };

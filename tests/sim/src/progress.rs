@@ -80,6 +80,7 @@ impl Simulation {
         let tells_gone = self.scenario.link_conditions.tells_gone;
         self.net.set_link_conditions(LinkConditions { tells_gone, ..LinkConditions::fair() });
         self.net.unclog_all();
+        self.end_impairments();
         for id in self.ids() {
             self.with_disks(id, |disks| disks.all().for_each(|disk| disk.set_failures(None)));
         }
@@ -209,6 +210,27 @@ mod tests {
         ];
         for fault in faults {
             assert_eq!(check_after(fault), (Ok(()), vec!["write accepted during faults"]));
+        }
+    }
+
+    #[test]
+    fn a_majority_serves_after_all_nodes_have_lost_power() {
+        for absent in [1, 2, 3].map(NodeId) {
+            script::run(async move |simulation| {
+                let topic = simulation.create_kept(script::TOPIC, 1, &[("min.insync.replicas", "1")]).await;
+                let (log, client) = (LogId { topic, partition: 0 }, Client::new(simulation.clone()));
+                let (leader, mut number) = (|| simulation.image()?.partition(topic, 0)?.leader, 0);
+                for is_first in [true, false] {
+                    while !simulation.store_one(&client, leader().unwrap_or(absent), log, number, -1).await {
+                        number += 1;
+                        simulation.sim.sleep(SIMULATION, RETRY_AFTER).await;
+                    }
+                    if is_first {
+                        simulation.ids().into_iter().for_each(|id| simulation.end(id, true, false, true));
+                        simulation.ids().into_iter().filter(|id| *id != absent).for_each(|id| simulation.start(id));
+                    }
+                }
+            });
         }
     }
 

@@ -64,11 +64,13 @@ impl Simulation {
 
     pub(crate) fn heal(&self) {
         self.net.mend_all();
+        self.end_impairments();
         self.net.set_link_conditions(LinkConditions::fair());
         for id in self.ids() {
             self.with_disks(id, Disks::mend);
             if let Some(node) = self.node(id) {
                 self.sim.resume(node.context.process);
+                self.sim.correct_wall(node.context.process);
                 self.sim.set_pace(
                     node.context.process,
                     DiskPace { least: Duration::from_micros(50), most: Duration::from_millis(1) },
@@ -127,7 +129,7 @@ impl Simulation {
             if let Some(former) = node.broker().and_then(|it| it.partitions.assigned(|log| !is_own(log)).pop()) {
                 return Some(format!("n{} keeps its former replica of {}", node.context.node, former.id));
             }
-            if let Some(why) = self.former_log(node.context.node, &image) {
+            if let Some(why) = self.former_log(node.context.node, &image).or_else(|| self.damage_on(&node)) {
                 return Some(why);
             }
         }

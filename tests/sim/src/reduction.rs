@@ -46,6 +46,8 @@ pub enum Part {
     Untiered,
     /// Every run has a mirrored topic, and none of the other clients and procedures.
     Unmirrored,
+    /// Every run has one lasting impairment, and no other faults.
+    Unimpaired,
     /// No node reaches another object store.
     WrongStore,
     /// No other cluster takes the object store.
@@ -84,6 +86,13 @@ pub enum Part {
 pub struct Reduction(pub Vec<Part>);
 
 impl Reduction {
+    /// Leaves out the procedures, and all clients but producers and consumers.
+    pub(crate) fn to_plain_cluster() -> Self {
+        let parts = "administration,group,shares,transactions,trims,compaction,rights,moves,tiers,sessions,growth,drains,\
+                     upgrades,rebalances,link-faults,rests,drift,schemas";
+        parts.parse().expect("they are parts")
+    }
+
     /// Also leaves out this part. A new time replaces the former one of the same kind.
     fn and(&self, part: Part) -> Reduction {
         let is_replaced = |known: &Part| match part {
@@ -112,7 +121,7 @@ impl Reduction {
                 Part::MissingEngines => scenario.absences.of_engines = false,
                 Part::Tiers => scenario.node.tiers.is_on = false,
                 Part::Untiered => scenario.node.tiers.is_on = true,
-                Part::Unmirrored => {}
+                Part::Unmirrored | Part::Unimpaired => {}
                 Part::WrongStore => scenario.node.tiers.accidents.wrong_store = false,
                 Part::SecondOwner => scenario.node.tiers.accidents.second_owner = false,
                 Part::Sessions => scenario.replaces_sessions = false,
@@ -154,6 +163,7 @@ impl fmt::Display for Reduction {
             Part::Tiers => "tiers".into(),
             Part::Untiered => "untiered-runs".into(),
             Part::Unmirrored => "unmirrored-runs".into(),
+            Part::Unimpaired => "unimpaired-runs".into(),
             Part::WrongStore => "wrong-store".into(),
             Part::SecondOwner => "second-owner".into(),
             Part::Sessions => "sessions".into(),
@@ -199,6 +209,7 @@ impl FromStr for Reduction {
                 "tiers" => Part::Tiers,
                 "untiered-runs" => Part::Untiered,
                 "unmirrored-runs" => Part::Unmirrored,
+                "unimpaired-runs" => Part::Unimpaired,
                 "wrong-store" => Part::WrongStore,
                 "second-owner" => Part::SecondOwner,
                 "sessions" => Part::Sessions,

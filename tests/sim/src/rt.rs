@@ -128,6 +128,8 @@ struct State {
     is_paused: bool,
     kept_events: Vec<What>,
     kept_tasks: Vec<TaskId>,
+    /// Set while syncs hang.
+    kept_syncs: Option<Vec<What>>,
 }
 
 /// A job that an engine has queued.
@@ -283,7 +285,8 @@ impl Sim {
 
     pub fn begin(&self, of: Process, drift_ppm: i64, wall_offset_ms: i64) {
         let clock = Arc::new(Clock { drift_ppm, wall_offset_ms: AtomicI64::new(wall_offset_ms) });
-        let state = State { clock, is_paused: false, kept_events: Vec::new(), kept_tasks: Vec::new() };
+        let state =
+            State { clock, is_paused: false, kept_events: Vec::new(), kept_tasks: Vec::new(), kept_syncs: None };
         self.0.processes.borrow_mut().insert(of, state);
     }
 
@@ -294,8 +297,15 @@ impl Sim {
         }
     }
 
+    /// Corrects a wall clock that has jumped far.
+    pub fn correct_wall(&self, of: Process) {
+        let offset_ms = self.clock(of).wall_offset_ms.load(Ordering::Relaxed);
+        self.jump_wall(of, offset_ms % 2_000 - offset_ms);
+    }
+
     /// Ends a process and drops its tasks. Must not be called from one of its own tasks.
     pub fn end(&self, of: Process) {
+        self.hang_syncs(of, false);
         let state = self.0.processes.borrow_mut().remove(&of);
         for what in state.into_iter().flat_map(|state| state.kept_events) {
             if matches!(what, What::Job(_)) {
@@ -343,6 +353,14 @@ impl Sim {
             self.push(of, Duration::ZERO, what);
         }
         lock(&self.0.shared.queues).ready.extend(tasks);
+    }
+
+    /// Keeps the syncs of a process from completing, or lets them complete.
+    pub fn hang_syncs(&self, of: Process, hangs: bool) {
+        let mut processes = self.0.processes.borrow_mut();
+        let Some(state) = processes.get_mut(&of).filter(|state| state.kept_syncs.is_some() != hangs) else { return };
+        let kept = std::mem::replace(&mut state.kept_syncs, hangs.then(Vec::new));
+        kept.into_iter().flatten().for_each(|sync| self.push(of, Duration::ZERO, sync));
     }
 
     pub fn set_pace(&self, of: Process, pace: DiskPace) {
@@ -434,6 +452,9 @@ impl Sim {
             let mut after = self.roll(|rng| rng.span(pace.least, pace.most));
             if lane != Lane::Sync {
                 after /= 4;
+            } else if let Some(State { kept_syncs: Some(kept), .. }) = self.0.processes.borrow_mut().get_mut(&of) {
+                kept.push(What::Job(job));
+                continue;
             }
             self.push(of, wait.unwrap_or_default() + after, What::Job(job));
         }

@@ -50,10 +50,12 @@ pub enum Fault {
     Rot,
     Misdirect,
     CutForRecords,
+    HangSyncs,
+    LoseLargePackets,
 }
 
 impl Fault {
-    pub const ALL: [Fault; 24] = [
+    pub const ALL: [Fault; 26] = [
         Fault::Kill,
         Fault::PowerCut,
         Fault::PowerCutAll,
@@ -78,6 +80,8 @@ impl Fault {
         Fault::Rot,
         Fault::Misdirect,
         Fault::CutForRecords,
+        Fault::HangSyncs,
+        Fault::LoseLargePackets,
     ];
 
     pub fn name(self) -> &'static str {
@@ -106,12 +110,15 @@ impl Fault {
             Fault::Rot => "bit rotten",
             Fault::Misdirect => "write misdirected",
             Fault::CutForRecords => "node cut off for records",
+            Fault::HangSyncs => "syncs hang",
+            Fault::LoseLargePackets => "large packets lost",
         }
     }
 }
 
 /// Faults that make requests fail or take long because of a disk.
-const DISK_FAULTS: [Fault; 11] = [
+const DISK_FAULTS: [Fault; 12] = [
+    Fault::HangSyncs,
     Fault::SlowDisk,
     Fault::FailSyncs,
     Fault::FillDisk,
@@ -124,6 +131,9 @@ const DISK_FAULTS: [Fault; 11] = [
     Fault::Rot,
     Fault::Misdirect,
 ];
+
+/// Faults that last long enough for a node to find them.
+const IMPAIRING: [Fault; 2] = [Fault::HangSyncs, Fault::LoseLargePackets];
 
 /// Faults that lose records of one node.
 const LOSS_FAULTS: [Fault; 5] = [Fault::Wipe, Fault::Replace, Fault::Shorten, Fault::Rot, Fault::Misdirect];
@@ -214,7 +224,8 @@ pub struct Scenario {
 impl Scenario {
     pub fn of(rng: &mut Rng) -> Scenario {
         let nodes = if rng.once_in(5) { 5 } else { 3 };
-        let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| rng.once_in(4)).collect();
+        let mut faults: Vec<Fault> =
+            Fault::ALL.into_iter().filter(|it| !IMPAIRING.contains(it) && rng.once_in(4)).collect();
         // Some errors are only wrong if no disk has failed.
         if rng.once_in(3) {
             faults.retain(|fault| !DISK_FAULTS.contains(fault));
@@ -258,6 +269,7 @@ impl Scenario {
                 patience: Duration::from_millis(rng.between(0, 2_000)),
             },
             retention_every: None,
+            scrubs: false,
             // Chosen last.
             authorizes: false,
             has_registry: false,
@@ -339,6 +351,8 @@ impl Scenario {
         scenario.procedures = Procedures::of(&mut rng);
         scenario.accidents = Accidents::of(&mut rng.clone().fork().fork().fork());
         scenario.node.has_registry = rng.fork().fork().fork().fork().once_in(3);
+        scenario.node.scrubs = rng.once_in(3);
+        scenario.faults.extend(IMPAIRING.into_iter().filter(|_| rng.once_in(8)));
         scenario
     }
 
@@ -349,7 +363,10 @@ impl Scenario {
             (self.nodes, self.may_lose, self.unsynced) = (3, false, false);
         }
         // The objects of erased topics are only all deleted if no node stalls for long.
-        self.checks_progress &= !(self.node.tiers.is_on && self.administers);
+        if self.node.tiers.is_on && self.administers {
+            self.checks_progress = false;
+            self.faults.retain(|fault| !IMPAIRING.contains(fault));
+        }
         self.node.disk_sizes = self.procedures.rebalances.then(Default::default);
         if self.procedures.drains || self.procedures.rebalances {
             // These faults need voters that have all replicas, and a dead node has lost its data already.

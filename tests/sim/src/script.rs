@@ -12,8 +12,6 @@ use std::time::Duration;
 
 /// The topic of a script.
 pub const TOPIC: &str = "topic-0";
-const LEFT_OUT: &str = "administration,group,shares,transactions,trims,compaction,rights,moves,tiers,sessions,growth,drains,\
-                        upgrades,rebalances,link-faults,rests,drift,schemas";
 const SCRIPT_MAX: Duration = Duration::from_secs(120);
 
 /// Returns the script's result. Panics if it does not end, or if a rule is broken.
@@ -28,7 +26,7 @@ pub fn run_with<T: 'static>(
 ) -> T {
     let mut rng = Rng::new(1);
     let mut scenario = Scenario { nodes: 3, faults: Vec::new(), ..Scenario::of(&mut rng) };
-    LEFT_OUT.parse::<Reduction>().expect("they are parts").apply(&mut scenario);
+    Reduction::to_plain_cluster().apply(&mut scenario);
     change(&mut scenario);
     let simulation = Simulation::of(scenario, rng, TraceOutput::KeepTail, None);
     simulation.ids().into_iter().for_each(|id| simulation.start(id));

@@ -419,7 +419,7 @@ impl Simulation {
     }
 
     /// Runs a check that takes time. Returns false after a violation.
-    fn run_check(&self, check: impl Future<Output = Result<(), Violation>> + 'static) -> bool {
+    pub(crate) fn run_check(&self, check: impl Future<Output = Result<(), Violation>> + 'static) -> bool {
         let Some(checked) = self.run_task(check) else { return false };
         let mut rules = self.rules.borrow_mut();
         rules.report(&self.sim, checked);
@@ -490,6 +490,9 @@ fn blank(engine: Option<&OwnEngine>, scenario: &Scenario) -> Disks {
 pub fn run_reduced(seed: u64, trace_output: TraceOutput, reduction: &Reduction, engine: Option<&OwnEngine>) -> Outcome {
     if reduction.0.contains(&Part::Unmirrored) {
         return crate::mirror::run(seed, trace_output, reduction);
+    }
+    if reduction.0.contains(&Part::Unimpaired) {
+        return crate::impaired::run(seed, trace_output, reduction);
     }
     let simulation = Simulation::new(seed, trace_output, reduction, engine);
     simulation.ids().into_iter().for_each(|id| simulation.start(id));

@@ -15,6 +15,7 @@ use crate::session::{Owner, PeerStatus, Session, Settings};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chronik_core::batch::Batch;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
+use chronik_core::pending::{Done, Started};
 use chronik_core::replication::{
     Attach, Attached, Event, FilePart, Message, Permit, Progress, Records, ReplicationChannel,
 };
@@ -109,6 +110,12 @@ impl ReplicationChannel for ReplicationLanes {
 
     fn round_trip(&self, to: NodeId) -> Option<Duration> {
         self.hub.session(to)?.shortest_round_trip()
+    }
+
+    fn passes_large_packets(&self, to: NodeId, done: Done<Option<bool>>) -> Started<Option<bool>> {
+        let hub = self.hub.clone();
+        self.hub.spawn(async move { done.complete(hub.passes_large_packets(to).await) });
+        Started::Later
     }
 }
 

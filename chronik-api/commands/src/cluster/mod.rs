@@ -1,4 +1,4 @@
-//! `chronik cluster status|health|transport|check-links|drain|rebalance|upgrade|add-voter|remove-voter|unregister`.
+//! `chronik cluster status|health|transport|check-links|drain|rebalance|scrub|upgrade|add-voter|remove-voter|unregister`.
 
 mod admin;
 mod bundle;
@@ -6,6 +6,7 @@ mod check_links;
 mod drain;
 mod health;
 mod rebalance;
+mod scrub;
 mod source;
 mod status;
 mod transport;
@@ -53,6 +54,11 @@ pub enum ClusterCommand {
     /// The cluster continues if the command is interrupted; run it again with --execute to watch. It needs the same rights as
     /// `chronik cluster drain`. `chronik broker configure chronik.rebalance=auto` makes the cluster do this by itself.
     Rebalance(Box<rebalance::RebalanceArgs>),
+    /// Check the stored records of all nodes now, and repair damaged ones from other replicas
+    ///
+    /// The nodes read at full speed until the command ends. They also do this slowly in the background. The command fails if
+    /// damage is left, or if a node or a replica could not be checked. It needs the right to alter the cluster.
+    Scrub(Box<scrub::ScrubArgs>),
     /// Show each node's release and the features that are not finalized, or finalize them
     ///
     /// Until an upgrade is finalized, the nodes use only what the earlier release knows, and each can return to it.
@@ -78,6 +84,7 @@ pub fn run(command: ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::CheckLinks(args) => check_links::run(&args),
         ClusterCommand::Drain(args) => drain::run(&args),
         ClusterCommand::Rebalance(args) => rebalance::run(&args),
+        ClusterCommand::Scrub(args) => scrub::run(&args),
         ClusterCommand::Upgrade(args) => upgrade::run(&args),
         ClusterCommand::Bundle(args) => bundle::run(&args),
         ClusterCommand::AddVoter(args) => voters::add(&args),

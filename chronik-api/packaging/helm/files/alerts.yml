@@ -91,6 +91,57 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} runs, but most brokers have no replication connection to it"
           action: "check the network and firewalls for the port of replication.listen (UDP with QUIC); `chronik cluster status` names the links"
+      - alert: ChronikWrongClock
+        expr: chronik_clock_in_doubt > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "the clock of {{ $labels.instance }} has jumped, or differs from those of other nodes"
+          action: "correct the clock; `chronik cluster status` names the difference"
+      - alert: ChronikSlowStorage
+        expr: chronik_leadership_obstacle{reason="slow_storage"} > 0 or chronik_storage_wait_seconds > 20
+        labels: { severity: critical }
+        annotations:
+          summary: "the storage of {{ $labels.instance }} hangs, or is much slower than that of other nodes"
+          action: "check the disk or plug-in that `chronik cluster status` names, and the kernel's log"
+      - alert: ChronikLargePacketsLost
+        expr: chronik_leadership_obstacle{reason="large_packets"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} loses large network packets"
+          action: "compare the MTU of its interface with that of the network; run `chronik cluster check-links`"
+      - alert: ChronikClientPortUnreachable
+        expr: chronik_leadership_obstacle{reason="client_port"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "other nodes cannot reach a listener for clients of {{ $labels.instance }}"
+          action: "check firewalls and the advertised address that `chronik cluster status` names"
+      - alert: ChronikReadErrors
+        expr: chronik_leadership_obstacle{reason="read_errors"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "the storage of {{ $labels.instance }} returns errors for reads"
+          action: "repair or replace the disk or plug-in"
+      - alert: ChronikRecordsDamaged
+        expr: chronik_damaged_partitions > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} have damaged records that are not repaired"
+          action: "run `chronik cluster scrub`, which names the offsets and the remedy"
+      - alert: ChronikMarkerNotWritten
+        expr: chronik_transactions_stuck > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} transactions of the coordinator on {{ $labels.instance }} cannot end"
+          action: "`chronik cluster status` names the partition and the remedy"
+      - alert: ChronikDamageFound
+        expr: increase(chronik_damage_found_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged records in the last hour"
+          action: "check its disk and memory, even if the records were repaired; the broker's log names them"
       - alert: ChronikCertificateForOtherHost
         expr: chronik_leadership_obstacle{reason="certificate"} > 0
         labels: { severity: critical }

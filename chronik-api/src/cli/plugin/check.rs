@@ -25,6 +25,9 @@ pub(in crate::cli) struct CheckArgs {
     /// Check only rules whose names start with this, like --rule k01; repeatable
     #[arg(long, value_name = "PREFIX")]
     rule: Vec<String>,
+    /// Also check that it continues with the data of this earlier version of the plug-in
+    #[arg(long, value_name = "OLD_FILE")]
+    from: Option<PathBuf>,
     /// Do not measure
     #[arg(long)]
     no_bench: bool,
@@ -55,7 +58,11 @@ pub(super) fn run(args: CheckArgs) -> Result<(), Failure> {
     let subject = Subject { library, options: args.engine_options.clone() };
     let program =
         std::env::current_exe().map_err(|why| Failure::failed(format!("cannot start myself again: {why}")))?;
-    let arguments = ["plugin".into(), "check".into(), "--engine-options".into(), args.engine_options.into()];
+    let mut arguments = vec!["plugin".into(), "check".into(), "--engine-options".into(), args.engine_options.into()];
+    if let Some(from) = &args.from {
+        let from = from.canonicalize().map_err(|why| Failure::usage(format!("--from {}: {why}", from.display())))?;
+        arguments.extend(["--from".into(), from.into_os_string()]);
+    }
     let file = subject.library.clone().into_os_string();
     let again = Again { program, arguments: arguments.into_iter().chain([file]).collect() };
     if let Some(part) = args.part {

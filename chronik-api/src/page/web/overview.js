@@ -28,6 +28,13 @@ const disk = node => {
   return `${bytes(node.free_bytes)} of ${bytes(node.device_bytes)}`
 }
 
+const checked = ({ scrub }) => {
+  if (!scrub) return '–'
+  const minutes = Math.floor(scrub.age_seconds / 60)
+  const age = scrub.age_seconds === null ? 'not yet' : minutes < 120 ? `${minutes} min ago` : `${Math.floor(minutes / 60)} h ago`
+  return [age, scrub.found > 0 && [' ', mark('warn', `${several(scrub.found, 'finding')}, ${several(scrub.repaired, 'repair')}`)]]
+}
+
 const role = node => (node.votes === null ? 'single broker' : node.controller ? 'controller, voter' : node.votes ? 'voter' : 'no vote')
 
 const nodes = state => table('Nodes', [
@@ -36,6 +43,7 @@ const nodes = state => table('Nodes', [
   { name: 'Role', wide: true, cell: role },
   { name: 'Address', wide: true, cell: node => untrusted(node.address) },
   { name: 'Rack', wide: true, cell: node => (node.rack ? untrusted(node.rack) : '–') },
+  { name: 'Scrubbed', wide: true, cell: checked },
   { name: 'Replicas', number: true, cell: node => number(node.replicas) },
   { name: 'Leads', number: true, wide: true, cell: node => number(node.leads) },
   { name: 'Disk free', number: true, cell: disk },

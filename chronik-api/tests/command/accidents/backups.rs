@@ -53,7 +53,7 @@ fn lose_log(site: &mut Site) {
     let id = chronik_core::ids::TopicId(site.topics()["t"].topic_id.0);
     site.kill(1);
     fs::remove_dir_all(site.path(&format!("data-1/logs/{id}-0"))).expect("removed");
-    site.start(&[1], &[]);
+    site.start(&[1], &["--serve-copy", "t"]);
 }
 
 #[test]

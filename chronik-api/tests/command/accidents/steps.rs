@@ -337,7 +337,7 @@ impl Sequence {
             let log = LogId { topic: TopicId(topics[place.0].topic_id.0), partition: place.1 };
             self.site.kill(node);
             fs::remove_dir_all(self.site.path(&format!("data-1/logs/{log}"))).expect("removed");
-            self.site.start(&[node], &[]);
+            self.site.start(&[node], &["--serve-copy", place.0]);
             return Some(format!("lose a log: {:?}", self.lose(&floors)));
         }
         let mut places = self.model.places(|_, _| true);

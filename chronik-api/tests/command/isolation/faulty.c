@@ -5,7 +5,7 @@
 
 static int32_t faulty_start(const ck_start_args *args, ck_engine_info *info, ck_result *result) {
     /* This must not disturb the messages to the broker. */
-    puts("the engine starts");
+    if (!getenv("QUIET")) puts("the engine starts");
     fflush(stdout);
     if (!access("decline", F_OK) && VERSION > 1) return say_why(result, "this version declines", 0), CK_INVALID;
 #ifdef VOLATILE
@@ -28,12 +28,20 @@ static int32_t faulty_append(void *log, const ck_append_args *args, uint64_t con
     return append(log, args, context, result);
 }
 
+static int32_t faulty_open(void *of, const ck_log_args *args, ck_log_info *info, ck_result *result) {
+#ifdef OPENS_ONLY_NEW
+    if (is_entry(*entry_at(of, &args->id), &args->id)) _exit(1);
+#endif
+    return log_open(of, args, info, result);
+}
+
 CK_EXPORT const ck_plugin *chronik_plugin_v1(const ck_host *of) {
     static const uint8_t version = '0' + VERSION;
     static ck_plugin faulty;
     faulty = *plain_entry(of);
     faulty.version = (ck_slice){&version, 1};
     faulty.engine_start = faulty_start;
+    faulty.log_open = faulty_open;
     faulty.append = faulty_append;
     return &faulty;
 }

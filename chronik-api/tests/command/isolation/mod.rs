@@ -3,5 +3,5 @@
 mod conformance;
 mod faults;
 mod kills;
-mod nodes;
+pub mod nodes;
 mod reloads;

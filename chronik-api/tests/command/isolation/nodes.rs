@@ -104,14 +104,17 @@ impl Nodes {
         }
     }
 
+    /// Does not wait until the node is ready.
+    pub fn start(&mut self, node: usize) {
+        let mut command = Command::new(PROGRAM);
+        command.current_dir(self.path(node, "")).args(["serve", "--config", "chronik.toml"]);
+        command.args((self.ports.len() > 1).then_some("--bootstrap"));
+        let process = Process::spawn_with_log(&mut command, &self.path(node, "log")).expect("it starts");
+        self.processes.insert(node, process);
+    }
+
     pub fn start_all(&mut self) {
-        for node in self.ids() {
-            let mut command = Command::new(PROGRAM);
-            command.current_dir(self.path(node, "")).args(["serve", "--config", "chronik.toml"]);
-            command.args((self.ports.len() > 1).then_some("--bootstrap"));
-            let process = Process::spawn_with_log(&mut command, &self.path(node, "log")).expect("it starts");
-            self.processes.insert(node, process);
-        }
+        self.ids().for_each(|node| self.start(node));
         self.wait("all nodes are ready", || self.ids().all(|node| is_ready(&self.address(node, 1).to_string())));
     }
 
@@ -147,13 +150,19 @@ impl Nodes {
 
     /// Runs a command that must succeed, and returns its output.
     pub fn run(&self, words: &str, input: &str) -> String {
+        self.try_run(words, input).unwrap_or_else(|why| panic!("{words}: {why}\n{}", self.log(1)))
+    }
+
+    /// Returns the output of a command, or its errors.
+    pub fn try_run(&self, words: &str, input: &str) -> Result<String, String> {
         let mut command = Command::new(PROGRAM);
         command.args(words.split(' ')).args(["--timeout", "60", "--bootstrap", &self.address(1, 0).to_string()]);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs");
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
         child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("it reads");
         let output = child.wait_with_output().expect("it ends");
-        assert!(output.status.success(), "{words}\n{}", self.log(1));
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        let [out, errors] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        if output.status.success() { Ok(out) } else { Err(errors) }
     }
 
     pub fn records(&self, topic: &str) -> String {

@@ -95,3 +95,22 @@ fn an_engine_that_forgets_its_logs_is_not_upgraded_and_continues_empty_after_a_k
     nodes.run("produce p", "after\n");
     assert_eq!(nodes.records("p"), "after\n");
 }
+
+#[test]
+fn a_version_that_cannot_open_existing_logs_fails_the_check_and_the_upgrade() {
+    let nodes = Nodes::with_topics(1, &["-DVERSION=1"], ISOLATED);
+    nodes.run("produce p", "kept\n");
+    let earlier = nodes.path(1, "../cold.so");
+    let passes = |defines: &[&str]| {
+        let mut check = std::process::Command::new(super::nodes::PROGRAM);
+        check
+            .args(["plugin", "check", "--no-bench", "--rule", "u01", "--from"])
+            .args([&earlier, &super::nodes::compile(&nodes.path(1, ""), "later.so", defines)]);
+        check.env("QUIET", "1").output().expect("it runs").status.success()
+    };
+    assert!(passes(&["-DVERSION=2"]) && !passes(&["-DVERSION=2", "-DOPENS_ONLY_NEW"]));
+    nodes.configure("", Some((&nodes.path(1, "later.so"), ISOLATED)));
+    reload(&nodes, 1, "the new version cannot use log");
+    assert_eq!(nodes.records("p"), "kept\n");
+    assert!(!nodes.log(1).contains("was upgraded"));
+}

@@ -12,6 +12,10 @@ struct Cluster {
 
 impl Cluster {
     async fn start() -> Self {
+        Self::with_session(Config::default().cluster.session_timeout_ms).await
+    }
+
+    async fn with_session(session: Millis) -> Self {
         let home = tempfile::tempdir().expect("a directory");
         let loopback = |port| ListenAddress { host: "127.0.0.1".into(), port };
         let voter = |node| Voter { node, address: loopback(chronik_kit::ports::free_port().expect("some are free")) };
@@ -23,6 +27,7 @@ impl Cluster {
             (config.kafka.listen, config.replication.listen, config.admin.enabled) = (loopback(0), loopback(0), false);
             (config.raft.listen, config.cluster.voters) = (voter.address.clone(), Voters(voters.clone()));
             config.limits.shutdown_ms = Millis::seconds(1);
+            config.cluster.session_timeout_ms = session;
             (voter.node, tokio::spawn(run(config)))
         };
         let mut nodes = BTreeMap::new();
@@ -96,7 +101,8 @@ async fn every_node_finds_a_new_schema_at_once_and_another_one_takes_over() {
 
 /// Stops two nodes. The third one must serve the schema that it has, and must not say that another one does not exist.
 async fn leave_alone(is_leader: bool) {
-    let mut cluster = Cluster::start().await;
+    // After a session, the leader would close the connections of its clients.
+    let mut cluster = Cluster::with_session(Millis::minutes(1)).await;
     let [leader, second, third] = cluster.roles().await;
     for node in [leader, second] {
         cluster.at(node).await.json(by_id(1)).await;

@@ -299,6 +299,14 @@ impl Batch {
         self.to_payload().with_verified_checksum(CRC_FROM, self.header.crc)
     }
 
+    /// The run of a verified batch, for a log that ends at `end`. The log of a follower may begin inside the leader's first batch.
+    #[doc(hidden)]
+    pub fn to_run(&self, end: Offset) -> crate::wal::Run {
+        let Header { base_offset, leader_epoch: epoch, max_timestamp, .. } = self.header;
+        let (base, next_offset) = (base_offset.max(end), self.header.next_offset());
+        crate::wal::Run { base, next_offset, epoch, max_timestamp, bytes: self.to_verified_payload() }
+    }
+
     /// Replaces the records and updates length, codec and checksum.
     pub fn with_records(mut self, codec: Compression, records: Bytes) -> Batch {
         self.header.batch_length = (HEADER_BYTES - LENGTH_PREFIX_BYTES + records.len()) as i32;

@@ -4,6 +4,8 @@
 //! the host. Its name is part of the protocol, and stands for the API in the audit log.
 
 pub mod mirrors;
+#[doc(hidden)]
+pub mod repair;
 pub mod reports;
 
 use crate::{Client, ClientError, To, check, schemas};
@@ -79,6 +81,27 @@ operations! {
     ClusterHealth { can_stop: Option<i32> } => crate::health::Health, Any, [Cluster(Describe)], takes 6;
     /// Describes this node for [`ClusterHealth`].
     DescribeHealth {} => crate::health::NodeHealth, Node, [Cluster(ClusterAction)];
+    /// Connects to the advertised addresses of another node, and names the listeners that it reaches.
+    #[doc(hidden)]
+    TestListeners { node: i32 } => Vec<String>, Node, [Cluster(ClusterAction)];
+    /// Lists the problems that only this node can find.
+    #[doc(hidden)]
+    DescribeFindings {} => repair::NodeFindings, Node, [Cluster(ClusterAction)];
+    /// Checks this node's stored records for about a second, from a position on.
+    #[doc(hidden)]
+    Scrub { topic: Option<String>, from: Option<repair::Position> } => repair::Step, Node, [Cluster(Alter)], takes 30;
+    /// Lists this node's damaged replicas. With `retries`, their repair is attempted now.
+    #[doc(hidden)]
+    DescribeDamage { topic: Option<String>, retries: bool } => Vec<repair::Damaged>, Node, [Cluster(Alter)];
+    /// Lets this node give up the known damaged records of a topic, as far as no replica has a usable copy.
+    #[doc(hidden)]
+    GiveUpDamage { topic: String } => (), Node, [Cluster(Alter), Topic(Delete, topic)];
+    /// Checks the records of this node's replica from a position on. With `upto`, also returns them.
+    #[doc(hidden)]
+    ReadCopy { from: repair::Position, upto: Option<i64> } => repair::Offer, Node, [Cluster(ClusterAction)];
+    /// Lets the coordinator write the markers that partitions refuse because of its epoch. False if there are none.
+    #[doc(hidden)]
+    CompleteTransaction { id: String } => bool, Node, [Cluster(ClusterAction)];
     /// Describes a node for a bug report, like `/bundle`: the one that is asked, or another one. The crate `chronik` has the handler.
     DescribeNode { node: Option<i32> } => NodeFiles, Any, [Cluster(Alter)], takes 20;
     /// Describes this node's disk, and the sizes and the traffic of its replicas.

@@ -11,11 +11,14 @@
 //! change, otherwise by the controller.
 
 use super::controller_client::ControllerClient;
+use super::large_packets;
 use crate::metadata::MetadataLog;
 use crate::metrics::Metrics;
 use crate::partitions::PartitionTable;
+use crate::runtime::lock;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::controller::{AlterPartitions, WantedInSync, can_replace_leader};
+use chronik_core::metadata::obstacles::{Obstacle, Obstacles};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::metadata::{Broker, Image};
 use chronik_core::partition::in_sync::{InSyncCause, InSyncMove};
@@ -62,23 +65,30 @@ pub async fn run(
         let is_current = |broker: &Broker| partitions.session(broker.id).is_none_or(|epoch| epoch == broker.epoch);
         let eligible: BTreeMap<_, _> =
             image.brokers().iter().filter(|(_, it)| it.is_active() && is_current(it)).collect();
-        let mut lacking = Vec::new();
+        let (mut lacking, mut lagging, now) = (Vec::new(), BTreeSet::new(), partitions.runtime().monotonic());
         for partition in unsettled.into_iter().filter_map(|id| partitions.get(id.topic, id.partition)) {
             if requested.len() + lacking.len() >= PARTITIONS_PER_REQUEST {
                 partition.end_in_sync_check();
                 continue;
             }
             let log = partition.id();
-            let may_join = |follower| eligible.get(&follower).is_some_and(|broker| broker.serves(log));
+            let may_join = |follower| {
+                eligible.get(&follower).is_some_and(|broker| broker.serves(log))
+                    && (!obstacles.has(follower, Obstacle::impairs) || needs_impaired(&image, &obstacles, log))
+            };
             if let Some(mut in_sync_request) = partition.next_in_sync_request(&hindered, may_join) {
                 in_sync_request.moves.iter_mut().for_each(|moved| obstacles.explain(moved));
                 requested.insert(log, in_sync_request);
+            }
+            if check % CHECKS_PER_SEARCH == 0 {
+                partition.with_leader(|leader| lagging.extend(leader.replicas().lagging(now, large_packets::LAG)));
             }
             let epoch = partition.epoch_of_lacking_leader();
             lacking
                 .extend(epoch.filter(|epoch| can_replace_leader(&image, node, log, *epoch)).map(|epoch| (log, epoch)));
             partition.end_in_sync_check();
         }
+        lock(&controller_client.lagging).extend(lagging);
         let report = |log: LogId| Some((log, partitions.get(log.topic, log.partition)?.next_synced_request()?));
         let unsynced = unsynced.into_iter().filter(|log| !requested.contains_key(log));
         let synced: BTreeMap<_, _> =
@@ -152,6 +162,12 @@ pub async fn run(
             }
         }
     }
+}
+
+/// Whether the partition would have too few in-sync replicas without those of impaired brokers.
+fn needs_impaired(image: &Image, obstacles: &Obstacles, log: LogId) -> bool {
+    let known = image.topic_by_id(log.topic).zip(image.partition(log.topic, log.partition));
+    known.is_some_and(|(topic, state)| obstacles.unimpaired(&state.isr, state.in_sync_min(&topic.config)).is_none())
 }
 
 /// The partitions that this node leads, and whose change to `fsync` is not complete.

@@ -34,6 +34,13 @@ pub enum BootstrapError {
     Ended,
     #[error(transparent)]
     NoSuperUser(#[from] NoSuperUser),
+    #[doc(hidden)]
+    #[error(
+        "--bootstrap would create an empty cluster, but this node has logs of an earlier one, and no voter has their metadata. \
+         Put the folder `metadata` back into the data directories, or restore a backup. For a new cluster, set node.data_dir to \
+         an empty directory"
+    )]
+    OldLogs,
 }
 
 /// What the node was configured and started with.
@@ -44,6 +51,9 @@ pub struct BootstrapOptions {
     /// The bootstrap token, equal on all voters; `None` without `--bootstrap`.
     pub begin: Option<String>,
     pub found: Found,
+    /// The node has logs of partitions, so it must not create a cluster.
+    #[doc(hidden)]
+    pub has_logs: bool,
     /// Whether the cluster would have the super user that its configuration needs. An existing one can be joined without.
     pub super_user: Result<(), NoSuperUser>,
 }
@@ -57,7 +67,7 @@ pub async fn start(
     events: &mut mpsc::Receiver<Event>,
     waits_for: &(dyn Fn(Option<String>) + Send + Sync),
 ) -> Result<Outcome, BootstrapError> {
-    let BootstrapOptions { own, voters, begin, found, super_user } = options;
+    let BootstrapOptions { own, voters, begin, found, has_logs, super_user } = options;
     let what = match (&begin, &found) {
         (Some(_), _) | (_, Found::Prepared(_)) => {
             format!("the cluster begins when all {} voters have started with --bootstrap", voters.len())
@@ -75,6 +85,7 @@ pub async fn start(
                 BootstrapEffect::Ask { node } => {
                     transport.send(node, Message::Ask { number: 0, body: Bytes::from_static(&[ASK_IDENTITY]) });
                 }
+                BootstrapEffect::Persist { .. } if has_logs => return Err(BootstrapError::OldLogs),
                 BootstrapEffect::Persist { value } => {
                     super_user?;
                     disk.prepare(value).await?;

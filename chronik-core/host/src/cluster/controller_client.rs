@@ -7,7 +7,9 @@
 
 use super::network::RaftNetwork;
 use super::node::LocalRequest;
+use super::obstacles::OwnObstacles;
 use crate::metadata::outage::Unwritable;
+use crate::partitions::table::waits::Wait;
 use crate::runtime::{Runtime, lock, watch};
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
@@ -17,9 +19,12 @@ use chronik_core::metadata::raft::Role;
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::metadata::rooms::Rooms;
 use chronik_core::raft_transport::Message;
+use chronik_core::time::Monotonic;
 use chronik_proto_cluster::frames::ASK_CONTROLLER;
+use chronik_proto_cluster::greeting::VITALS_SINCE;
 use chronik_proto_cluster::greeting::{CLIENTS_SINCE, OBSTACLES_SINCE};
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -70,6 +75,16 @@ pub struct ControllerClient {
     pub(super) rooms: Mutex<Arc<Rooms>>,
     /// The state of this node's metadata log, for its heartbeats.
     pub(super) unwritable: Mutex<Option<Unwritable>>,
+    /// Why this broker should not lead partitions.
+    #[doc(hidden)]
+    pub own_obstacles: Arc<OwnObstacles>,
+    /// When the controller has last answered a heartbeat.
+    pub(super) answered_at: Mutex<Option<Monotonic>>,
+    /// The longest wait of this node's replicas for their logs.
+    pub(crate) storage_wait: Mutex<Option<Wait>>,
+    /// The followers that lag, and the brokers that large packets do not reach: see [`super::large_packets`].
+    pub(super) lagging: Mutex<BTreeSet<NodeId>>,
+    pub(super) lossy: Mutex<BTreeSet<NodeId>>,
 }
 
 impl ControllerClient {
@@ -93,6 +108,11 @@ impl ControllerClient {
             obstacles: Mutex::default(),
             rooms: Mutex::default(),
             unwritable: Mutex::default(),
+            own_obstacles: Arc::default(),
+            answered_at: Mutex::default(),
+            storage_wait: Mutex::default(),
+            lagging: Mutex::default(),
+            lossy: Mutex::default(),
         })
     }
 
@@ -247,6 +267,7 @@ impl ControllerClient {
     fn answered(&self, answer: Answer) -> Attempt {
         if let Answer::Heartbeat(HeartbeatAnswer { obstacles, .. }) = &answer {
             *lock(&self.obstacles) = obstacles.clone();
+            *lock(&self.answered_at) = Some(self.runtime.monotonic());
         }
         Attempt::Answered(answer)
     }
@@ -259,6 +280,11 @@ fn encoded(request: &Request, revision: u32) -> Bytes {
             let (obstacles, unreachable) = Default::default();
             Request::Heartbeat(Heartbeat { obstacles, unreachable, ..heartbeat.clone() }).to_bytes()
         }
+        Request::Heartbeat(heartbeat) if revision < VITALS_SINCE => {
+            let mut known = heartbeat.clone();
+            known.obstacles.retain(|obstacle, _| !obstacle.is_from_comparison());
+            Request::Heartbeat(known).to_bytes()
+        }
         request => request.to_bytes(),
     }
 }
@@ -267,6 +293,17 @@ fn encoded(request: &Request, revision: u32) -> Bytes {
 mod tests {
     use super::*;
     use chronik_core::metadata::obstacles::Obstacle;
+
+    #[test]
+    fn controllers_get_only_the_obstacles_that_their_release_knows() {
+        let request = |all: &[Obstacle]| {
+            let obstacles = all.iter().map(|it| (*it, String::new())).collect();
+            Request::Heartbeat(Heartbeat { obstacles, ..Default::default() })
+        };
+        let all = request(&Obstacle::ALL);
+        assert_eq!(encoded(&all, 7), request(&[Obstacle::NoRoom, Obstacle::Certificate]).to_bytes());
+        assert_eq!(encoded(&all, 8), all.to_bytes());
+    }
 
     #[test]
     fn controllers_of_earlier_releases_get_no_obstacles() {

@@ -378,6 +378,11 @@ impl Disk {
         self.put(CLUSTER_ID, Some(id.into())).await
     }
 
+    /// Writes the stored values again, to measure the disk. That takes two syncs.
+    pub(super) async fn test(&self) -> Result<(), DiskError> {
+        self.put_all([]).await
+    }
+
     /// Stores this node's bootstrap plan.
     pub async fn prepare(&self, value: Bytes) -> Result<(), DiskError> {
         self.put(PREPARED, Some(value)).await

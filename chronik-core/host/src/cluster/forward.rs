@@ -7,6 +7,7 @@
 
 use super::controller_client::{ControllerClient, ControllerError};
 use bytes::Bytes;
+use chronik_client::operations::Operation;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::requests::{self, FORWARD_BYTES_MAX, ForwardedClient, Request};
 use chronik_proto_kafka::{decode_response, encode_request};
@@ -83,6 +84,12 @@ impl Peers {
     /// Sends an encoded request once. `None` if there is no answer in time.
     pub async fn send(&self, node: NodeId, frame: Bytes, timeout: Duration) -> Option<requests::Answer> {
         self.controller_client.as_ref()?.send_to(node, &own_request(frame), timeout).await
+    }
+
+    /// The report of an operation on another broker, whose release must have the API. `None` if it refuses, or is late.
+    #[doc(hidden)]
+    pub async fn operate<O: Operation>(&self, node: NodeId, request: &O, timeout: Duration) -> Option<O::Report> {
+        O::decode(&self.call(node, &request.encode(), 0, timeout).await?, O::NAME).ok()
     }
 
     /// The response of another broker; `None` if there is none in time.

@@ -161,10 +161,11 @@ impl HeartbeatTask {
 }
 
 impl HeartbeatTask {
-    /// Active brokers with which this one has no replication session.
+    /// Active brokers with which this one has no replication session that carries records.
     fn unreachable(&self, image: &Image) -> BTreeSet<NodeId> {
         let others = image.brokers().values().filter(|broker| broker.id != self.node && broker.is_active());
-        let lacks = |broker: &Arc<Broker>| self.partitions.session(broker.id).is_none();
+        let lossy = lock(&self.controller_client.lossy).clone();
+        let lacks = |broker: &Arc<Broker>| self.partitions.session(broker.id).is_none() || lossy.contains(&broker.id);
         others.filter(|broker| lacks(broker)).map(|broker| broker.id).collect()
     }
 }

@@ -9,7 +9,8 @@
 //! - [`controller_client`]: sends requests to the controller; [`heartbeat`]: registration and heartbeats;
 //!   [`alter_partition`]: changes of in-sync sets.
 //! - [`lost_nodes`]: the nodes to which this one has no session.
-//! - [`obstacles`]: why this broker should not lead partitions.
+//! - [`obstacles`]: why this broker should not lead partitions. [`large_packets`]: finds one such reason.
+//! - [`release`]: refuses writes and clients while other nodes may lead in place of this one.
 //! - [`load`]: the sizes and the traffic of this broker's replicas. [`balancing`]: collects them, and starts rebalances.
 //! - [`forward`]: forwards clients' requests to the controller.
 //! - [`topic_creator`]: creates topics on behalf of the broker. [`producer_ids`]: ids for idempotent producers, from durably
@@ -23,6 +24,7 @@ pub mod disk;
 pub mod forward;
 pub mod growth;
 pub mod heartbeat;
+pub(crate) mod large_packets;
 pub mod load;
 pub mod lost_nodes;
 pub mod network;
@@ -33,6 +35,7 @@ pub mod producer_ids;
 mod proposal_batch;
 pub mod publisher;
 pub mod recovery;
+pub(crate) mod release;
 pub mod topic_creator;
 
 pub use producer_ids::{NoProducerId, ProducerIds};

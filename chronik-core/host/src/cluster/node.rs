@@ -1,12 +1,13 @@
 //! Runs the metadata's Raft group.
 //!
-//! - [`controller`]: the controller, on the node that leads the group.
+//! - [`controller`]: the controller, on the node that leads the group. [`reply`]: its answers.
 //! - [`large`]: snapshots and entries that grow with the cluster.
 //! - [`members`]: the members of the group and their addresses.
 //! - [`messages`]: what other nodes send.
 //! - [`moves`]: drains, topics that get more replicas, and rebalances.
 //! - [`older_copy`]: a data directory that was put back to a snapshot, or cloned.
 //! - [`sole_voter`]: a group with one voter.
+//! - [`vitals`]: compares this node's clock and storage with those of the others.
 //!
 //! The node has its own thread, so that serving clients does not delay Raft's heartbeats, and it never blocks: a task
 //! writes to the disk and reports back, and another task calls the listeners ([`super::publisher`]).
@@ -17,14 +18,17 @@ mod members;
 mod messages;
 mod moves;
 mod older_copy;
+mod reply;
 mod sole_voter;
+mod vitals;
 
 pub use self::older_copy::Evidence;
 
-use self::controller::{ControllerState, Reply};
+use self::controller::ControllerState;
 use self::large::Large;
 use self::members::AddressProbes;
 use self::older_copy::Comparisons;
+use self::reply::Reply;
 use super::alter_partition;
 use super::controller_client::ControllerClient;
 use super::disk::{Disk, DiskError};
@@ -161,6 +165,9 @@ pub struct Parts {
     pub replaces: bool,
     /// How long an unreachable data directory keeps its membership when the node joins with another one.
     pub replace_after: Duration,
+    /// How long expiry ignores a jump of the only voter's clock.
+    #[doc(hidden)]
+    pub jump_hold: Duration,
     pub metrics: Arc<Metrics>,
     /// Observes the metadata, in the simulator.
     pub observer: Option<Arc<dyn Observer>>,
@@ -210,6 +217,7 @@ pub struct Node {
     joining: bool,
     is_older_copy: bool,
     starts: Starts,
+    vitals: vitals::Vitals,
     comparisons: Comparisons,
     awaits_voters: bool,
     first_user: Option<FirstUser>,
@@ -236,6 +244,7 @@ impl Node {
         let is_older_copy =
             parts.recovered.snapshot.is_some() && parts.recovered.node_of(parts.own.directory_id()).is_none();
         let large = Large::new(&parts.settings);
+        let vitals = vitals::Vitals::new(&parts);
         let raft = MetadataRaft::open(now, parts.own, parts.settings, seed, parts.recovered, Default::default())?;
         let mut node = Self {
             session: parts.session,
@@ -275,6 +284,7 @@ impl Node {
             joining: parts.joining || is_older_copy,
             is_older_copy,
             starts: parts.starts,
+            vitals,
             comparisons: Comparisons::default(),
             awaits_voters: parts.awaits_voters,
             first_user: parts.first_user,
@@ -323,7 +333,7 @@ impl Node {
             tokio::select! {
                 biased;
                 persisted = persisted => {
-                    self.persisting = None;
+                    (self.persisting, self.vitals.persists_since) = (None, None);
                     let number = persisted?;
                     self.raft.handle(self.runtime.monotonic(), Input::Persisted { number });
                 }
@@ -364,6 +374,7 @@ impl Node {
         }
         if let Some(persist) = self.persists.pop_front() {
             let (disk, now) = (self.disk.clone(), self.runtime.wall());
+            self.vitals.persists_since = Some(self.now());
             self.persisting = Some(Box::pin(async move { disk.persist(&persist, now).await.map(|()| persist.number) }));
         }
     }
@@ -427,7 +438,9 @@ impl Node {
             }
             self.complete_proposals(at, &outcome, &mut answers);
         }
-        if self.controller.is_some() {
+        if let Some(state) = &self.controller {
+            let mut image = image.clone();
+            image.set_obstacles(state.image.obstacles().clone());
             alter_partition::log_moves(&image, in_sync_changes(&self.image, &image, &delta), &self.metrics);
             log_unfenced(&self.image, &image);
         }
@@ -483,7 +496,9 @@ impl Node {
         self.compare_directory();
         self.await_voters();
         self.maintain_members();
+        self.compare_vitals();
         self.hand_over_if_unwritable();
+        self.hand_over_if_hindered();
         // The node was unregistered and has been started again.
         self.joining |= self.transport.is_removed();
         if self.joining && self.join_at <= now {

@@ -4,7 +4,10 @@
 use crate::engines::Engines;
 use crate::runtime::{Runtime, lock, watch};
 use chronik_core::metadata::obstacles::{BrokerObstacles, Obstacle, description};
+use chronik_core::problems::remedy;
 use chronik_core::room::Room;
+use chronik_core::time::Monotonic;
+use chronik_core::vitals::Episode;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -28,6 +31,24 @@ impl Default for OwnObstacles {
 impl OwnObstacles {
     pub fn subscribe(&self) -> watch::Receiver<BrokerObstacles> {
         self.receiver.clone()
+    }
+
+    #[doc(hidden)]
+    pub fn has(&self, is: impl Fn(Obstacle) -> bool) -> bool {
+        self.receiver.borrow().keys().copied().any(is)
+    }
+
+    /// Passes an observation to the episode of an obstacle, and sets or removes the obstacle. `fault` describes it.
+    #[doc(hidden)]
+    pub fn observe(&self, obstacle: Obstacle, episode: &mut Episode, now: Monotonic, fault: Option<String>) {
+        if !episode.observe(now, fault.is_some()) {
+            return;
+        }
+        match &fault {
+            Some(text) => tracing::error!("this node hands over its partitions: {text}. {}", remedy(obstacle)),
+            None => tracing::info!("the obstacle {} of this node has ended", obstacle.word()),
+        }
+        self.set(obstacle, fault);
     }
 
     /// Sets an obstacle with its description for operators, or removes it.

@@ -86,6 +86,9 @@ pub struct Opening {
     pub channels: NodeChannels,
     /// `--bootstrap`: create the configured cluster.
     pub bootstrap: bool,
+    /// The node has logs of partitions, so it must not create a cluster.
+    #[doc(hidden)]
+    pub has_logs: bool,
     /// `--first-user`: the first user of the cluster.
     pub first_user: Option<FirstUser>,
     /// `--replace`: the node's previous data directory is lost for good.
@@ -138,6 +141,7 @@ pub fn open(
                 voters: configured.iter().map(|peer| peer.node).collect(),
                 begin: opening.bootstrap.then(token),
                 found: start.found,
+                has_logs: opening.has_logs,
                 super_user: super_users::check_first_user(&config.authorization, opening.first_user.as_ref()),
             };
             match bootstrap::start(&runtime, &disk, options, &*network, &mut events, waits_for).await? {
@@ -181,6 +185,7 @@ pub fn open(
             first_user: opening.first_user,
             replaces: opening.replace,
             replace_after: config.cluster.replace_after_ms.duration(),
+            jump_hold: config.topics.undo_ms.duration(),
             metrics: opening.metrics,
             observer: opening.observer,
         })?;

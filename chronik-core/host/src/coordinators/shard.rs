@@ -290,7 +290,6 @@ impl<K: Kind> Shard<K> {
                 K::WHAT
             );
             if let LoadError::Log(WalError::Corrupt { offset }) = failure {
-                // Another replica becomes the leader, if there is one.
                 self.partition.found_damaged(offset);
             }
             self.partition.runtime().sleep(pause).await;

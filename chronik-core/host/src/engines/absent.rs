@@ -74,8 +74,13 @@ impl Engines {
         })
     }
 
+    pub(crate) fn may_have_transactions(&self) -> bool {
+        self.metadata().is_none_or(|(_, image)| image.topic(chronik_core::metadata::names::TRANSACTION_STATE).is_some())
+    }
+
     /// Notes the replicas that this node had before its start. Call it before their logs are opened.
     pub fn expect_replicas(&self, node: NodeId, image: &Image) {
+        self.expect_created(node, image);
         for topic in image.topics() {
             let own = (0..).zip(&topic.partitions).filter(|(_, state)| state.replicas.contains(&node));
             let closed = own.map(|(partition, _)| LogId { topic: topic.id, partition });
@@ -135,7 +140,9 @@ impl Engines {
             _ => {}
         }
         let absent: Vec<String> = lock(&self.absent.engines).iter().cloned().collect();
-        let may_return = lock(&self.absent.doubtful).contains_key(&id) || copy.is_some() && !absent.is_empty();
+        let may_return = lock(&self.absent.doubtful).contains_key(&id)
+            || lock(&self.created.expected).contains(&id)
+            || copy.is_some() && !absent.is_empty();
         if options.mode == OpenMode::Existing && (is_given_up || !may_return) {
             return Err(EngineError::NotFound(id).into());
         }

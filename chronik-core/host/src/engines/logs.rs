@@ -124,6 +124,7 @@ impl Engines {
         lock(&self.absent.doubtful).remove(&id);
         lock(&self.absent.given_up).remove(&id);
         self.adopt(id, &replica, &serving).await?;
+        self.note_created(id, &serving.named.engine);
         let serving = serving.named;
         let log = {
             let mut open = lock(&replica.open);
@@ -297,6 +298,7 @@ impl Engines {
             return Err(failure.into());
         }
         lock(&replica.mark).take();
+        self.forget_created(id);
         lock(&self.owner.unnamed).remove(&id);
         lock(&self.absent.doubtful).remove(&id);
         lock(&self.absent.given_up).remove(&id);

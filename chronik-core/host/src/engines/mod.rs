@@ -9,14 +9,18 @@
 //! - [`mark`]: which of a replica's logs has its records.
 //! - [`absent`]: replicas whose records may be in an engine that this process lacks.
 //! - [`checkpoints`]: the checkpoints of replicas, of any size.
+//! - [`created`]: the logs that this node has had. [`notes`]: small files outside all engines.
 //! - [`later`]: engines that are added, and processes of engines that end, while the broker runs.
 //! - [`owner`], [`strays`]: whether a log belongs to a replica, and what becomes of the others.
 
 mod absent;
 pub(crate) mod checkpoints;
+mod created;
 mod later;
 mod logs;
 mod mark;
+#[doc(hidden)]
+pub mod notes;
 mod owner;
 pub mod paired_log;
 pub mod pairing;
@@ -126,6 +130,10 @@ pub struct Engines {
     pub(crate) runtime: std::sync::OnceLock<crate::runtime::Runtime>,
     owner: owner::Owner,
     absent: absent::Absent,
+    created: created::Created,
+    /// `None` without a data directory.
+    #[doc(hidden)]
+    pub notes: Option<Arc<dyn notes::Notes>>,
     pub orders: Orders,
     /// `None` if this program cannot start processes for shadows.
     pub shadows: Option<Box<dyn Shadows>>,
@@ -193,6 +201,8 @@ impl Engines {
             whole_checkpoint_bytes_max: checkpoints::WHOLE_BYTES_MAX,
             owner: owner::Owner::default(),
             absent: absent::Absent::default(),
+            created: Default::default(),
+            notes: None,
             orders: Orders::default(),
             shadows: None,
             observer: None,

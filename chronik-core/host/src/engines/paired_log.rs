@@ -8,6 +8,7 @@ use bytes::Bytes;
 use chronik_core::ids::Offset;
 use chronik_core::pending::{Done, Inbox, Pending, Started};
 use chronik_core::time::Timestamp;
+use chronik_core::wal::repair::Repairable;
 use chronik_core::wal::{
     Appended, Cause, Chunk, ChunkInFiles, FileInfo, IncomingFile, LogState, ReadRange, Refused, Rejected, Replacement,
     Run, SealedFile, SegmentInfo, SegmentTimes, Segmented, Wal, WalError,
@@ -441,6 +442,10 @@ impl Segmented for PairedLog {
 
     fn sealed_file(&self, from: Offset) -> Option<Box<dyn SealedFile>> {
         self.logs().serving.log.segmented()?.sealed_file(from)
+    }
+
+    fn repairable(&self) -> Option<Arc<dyn Repairable>> {
+        self.serving_log().segmented()?.repairable()
     }
 
     fn receives_files(&self) -> bool {

@@ -129,6 +129,7 @@ impl Engines {
         }
         if kept.is_none() {
             self.delete_checkpoint_log(id).await?;
+            self.forget_created(id);
             let mut replicas = lock(&self.replicas);
             // A third reference belongs to a task that waits for its turn.
             if Arc::strong_count(&replica) == 2 && replicas.get(&id).is_some_and(|known| Arc::ptr_eq(known, &replica)) {

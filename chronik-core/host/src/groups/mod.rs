@@ -217,7 +217,9 @@ impl Groups {
 
     /// Deletes expired offsets. Returns their number.
     pub fn expire(&self) -> usize {
-        let expire = |shard: &Arc<GroupShard>| shard.if_loaded(|coordinator, now| coordinator.expire_offsets(now.wall));
+        let expire = |shard: &Arc<GroupShard>| {
+            shard.if_loaded(|coordinator, _| coordinator.expire_offsets(self.runtime.expiry_time()))
+        };
         self.shards().iter().filter_map(expire).sum()
     }
 

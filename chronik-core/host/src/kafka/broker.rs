@@ -1,8 +1,10 @@
 //! The state that all request handlers share.
 
+use super::repair::Repairs;
 use crate::audit::AuditLog;
 use crate::cluster::balancing::Balancing;
 use crate::cluster::controller_client::ControllerClient;
+use crate::cluster::forward::Peers;
 use crate::cluster::node::QuorumStatus;
 use crate::cluster::obstacles::OwnObstacles;
 use crate::cluster::{ProducerIds, TopicCreator};
@@ -20,6 +22,7 @@ use crate::metrics::{Metrics, PartitionSample, Snapshot};
 use crate::partitions::compaction::{self, Compactions};
 use crate::partitions::{PartitionTable, maintenance};
 use crate::remote::Remote;
+use crate::runtime::lock;
 use crate::runtime::memory_budget::MemoryBudget;
 use crate::runtime::{Runtime, watch};
 use crate::sasl::Authentication;
@@ -29,6 +32,8 @@ use crate::transactions::Transactions;
 use chronik_config::Config;
 use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::Image;
+use chronik_core::metadata::obstacles::Obstacle;
+use chronik_core::problems::findings::Findings;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -72,6 +77,11 @@ pub struct Broker {
     pub answer_memory: MemoryBudget,
     /// Permits for long computations: one per processor, since file reads need the same threads.
     pub computations: Arc<Semaphore>,
+    /// True while the listeners must close all connections: see [`chronik_core::vitals::release`].
+    #[doc(hidden)]
+    pub turns_away: watch::Receiver<bool>,
+    #[doc(hidden)]
+    pub repairs: Repairs,
 }
 
 /// The parts of a broker in a cluster.
@@ -95,6 +105,11 @@ impl Broker {
             .chain([self.node])
             .chain(image.brokers().keys().copied());
         named.into_iter().find(|node| image.is_active(*node))
+    }
+
+    #[doc(hidden)]
+    pub fn peers(&self) -> Peers {
+        Peers { own: self.node, controller_client: self.cluster.as_ref().map(|it| it.controller_client.clone()) }
     }
 
     /// Whether this node is the controller, as a single broker always is.
@@ -156,6 +171,19 @@ impl Broker {
         })
     }
 
+    /// What only this node can find.
+    #[doc(hidden)]
+    pub fn findings(&self) -> Findings {
+        let is_obstacle = self.cluster.as_ref().is_some_and(|it| it.obstacles.has(|it| it == Obstacle::SlowStorage));
+        let wait = lock(&self.partitions.totals().longest_wait).clone().filter(|_| !is_obstacle);
+        Findings {
+            clock: self.runtime.clocks().trouble,
+            storage_wait: wait.map(|wait| (wait.storage.clone(), wait.length())),
+            markers: self.transactions.sender.stuck.all(self.runtime.monotonic()),
+            damaged: super::repair::damaged_logs(self),
+        }
+    }
+
     /// Collects the values of partitions, groups, transactions and storage.
     pub fn snapshot(&self) -> Snapshot {
         self.metrics.fetch_sessions.set(i64::try_from(self.sessions.len()).unwrap_or(i64::MAX));
@@ -202,6 +230,8 @@ impl Broker {
             sending_bytes: totals.sending_bytes(),
             producers_bytes: [totals.producers.bytes() as u64, totals.producers.bytes_max as u64],
             unmaintained: totals.failures.lasting(now).len() as u64,
+            findings: self.findings(),
+            scrub: self.repairs.sample(self.runtime.wall()),
             second_logs: self.partitions.second_logs.phases(),
             remote: self.remote.sample(),
             throttles: self.partitions.throttling().samples().to_vec(),

@@ -38,6 +38,9 @@ pub async fn read(
                     Ok(Some((chunk, aborted.transpose()?.unwrap_or_default())))
                 });
                 if partition.source(range.from) == Source::Local {
+                    if let Err(WalError::Io(_)) = read {
+                        partition.report_unreadable(range.from);
+                    }
                     return read.map_err(|failure| read_error(broker, partition, failure));
                 }
             }

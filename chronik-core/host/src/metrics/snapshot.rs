@@ -1,6 +1,8 @@
 //! Values that are collected when `/metrics` is requested.
 
 use async_trait::async_trait;
+use chronik_client::operations::repair::Totals;
+use chronik_core::problems::findings::Findings;
 use chronik_core::share::partition::Counts;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::Usage;
@@ -40,6 +42,10 @@ pub struct Snapshot {
     /// The number of replicas whose maintenance keeps failing.
     #[doc(hidden)]
     pub unmaintained: u64,
+    #[doc(hidden)]
+    pub findings: Findings,
+    #[doc(hidden)]
+    pub scrub: Totals,
     /// The number of shadows and copies of moves in each phase.
     pub second_logs: Vec<(&'static str, usize)>,
     pub remote: super::RemoteSample,

@@ -271,7 +271,7 @@ async fn expired_below(
     if retention.age_ms_max.is_some() {
         set_append_times(partition, &mut segments, known, now).await;
     }
-    let whole = drop_old(&segments, status.high_watermark, retention, now);
+    let whole = drop_old(&segments, status.high_watermark, retention, partition.runtime().expiry_time());
     if whole.is_some_and(|trim| trim.rolls) {
         partition.roll().await;
     }
@@ -316,7 +316,7 @@ async fn expired_by_age(
 ) -> Result<Offset, WalError> {
     let state = partition.log().state();
     let Some(age_ms_max) = retention.age_ms_max else { return Ok(state.start) };
-    let horizon = Timestamp(now.0.saturating_sub(age_ms_max));
+    let horizon = Timestamp(partition.runtime().expiry_time().0.saturating_sub(age_ms_max));
     if state.max_timestamp == Timestamp::NONE {
         known.appends.note(now, state.end);
         return Ok(known.appends.end_before(horizon).unwrap_or(state.start));
@@ -347,5 +347,7 @@ async fn roll_if_due(partition: &Partition, rolling: &Rolling, known: &mut Known
 pub(crate) async fn times(partition: &Partition, base: Offset) -> SegmentTimes {
     let log = partition.log().clone();
     let look = move || log.segmented().map_or_else(SegmentTimes::default, |segmented| segmented.times(base));
-    partition.runtime().blocking(look).await
+    let SegmentTimes { first_append, last_append } = partition.runtime().blocking(look).await;
+    let corrected = |time| partition.runtime().corrected_file_time(time);
+    SegmentTimes { first_append: first_append.map(corrected), last_append: last_append.map(corrected) }
 }

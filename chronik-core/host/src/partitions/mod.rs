@@ -3,6 +3,7 @@
 //! - [`ack_latency`]: measures the stages of acknowledged requests.
 //! - [`partition`]: one replica: its lock, log completions and waiting requests.
 //! - [`table`]: all replicas by log id. Opens them, assigns their roles and deletes them as the metadata specifies.
+//! - `damage`: the replicas with records that cannot be read.
 //! - `gathering`: one write for the batches of several requests.
 //! - `lists`: the replicas that need attention.
 //! - [`recovery`]: recovers a log.
@@ -16,6 +17,7 @@
 
 pub mod ack_latency;
 pub mod compaction;
+pub(crate) mod damage;
 #[cfg(test)]
 pub(crate) mod failing;
 pub(crate) mod gathering;

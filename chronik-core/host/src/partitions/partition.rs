@@ -69,7 +69,7 @@ use chronik_core::replication::{Message, ReplicationChannel};
 use chronik_core::time::{Monotonic, Now};
 use chronik_core::wal::{Chunk, ChunkInFiles, LogState, ReadRange, Wal, WalError};
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 use tokio::sync::{Notify, oneshot};
@@ -113,6 +113,8 @@ pub struct Partition {
     could_not_follow: AtomicBool,
     /// A read has found corrupt data.
     damaged: AtomicBool,
+    /// See [`Self::note_missing_segments`].
+    missing_below: AtomicI64,
     /// This broker is dropping the replica. Fetch requests must check the metadata for the reason.
     closed: AtomicBool,
     context: PartitionContext,
@@ -173,7 +175,10 @@ impl Partition {
         let now = context.runtime.now();
         let throttles = context.throttling.throttles();
         let environment = Environment { node: context.node, log: log.clone(), inboxes, throttles };
-        let driver = PartitionDriver::new(environment, recovered, first, sessions, now);
+        let mut driver = PartitionDriver::new(environment, recovered, first, sessions, now);
+        if context.totals.damage.is_served() {
+            driver.leave_repairs_to_host();
+        }
         let partition = Arc::new(Self {
             id,
             topic,
@@ -187,6 +192,7 @@ impl Partition {
             may_be_offline: AtomicBool::new(false),
             could_not_follow: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
+            missing_below: AtomicI64::new(0),
             closed: AtomicBool::new(false),
             context,
             observer,
@@ -255,7 +261,7 @@ impl Partition {
 
     /// The offsets and the role of the replica, as clients see them.
     pub fn status(&self) -> ReplicaStatus {
-        let stored = self.whole_status();
+        let stored = self.without_missing(self.whole_status());
         if self.hides.load(Ordering::Acquire) { self.without_hidden(stored) } else { stored }
     }
 

@@ -1,9 +1,12 @@
 //! Recovers a log, as [`chronik_core::partition::recovery`] requests.
 
+use super::damage::repairable;
 use crate::engines::checkpoints::Saved;
 use chronik_core::batch::{self, EndMarker, HEADER_BYTES, Header};
+use chronik_core::ids::Offset;
 use chronik_core::partition::recovery::Recovering;
 use chronik_core::pending::Pending;
+use chronik_core::wal::repair::Inspected;
 use chronik_core::wal::{InFile, ReadRange, Wal, WalError};
 use std::sync::Arc;
 
@@ -28,6 +31,21 @@ pub async fn recover(log: &Arc<dyn Wal>) -> Result<Recovering, RecoverError> {
 }
 
 pub(crate) async fn recover_from(saved: Saved<'_>) -> Result<Recovering, RecoverError> {
+    recover_skipping(saved, None).await
+}
+
+/// Lets a recovery pass over damaged records, as far as that changes the result of no transaction.
+pub(crate) struct Skipping {
+    /// Also over records of which nothing is known. If they returned, their aborted transactions would be unknown.
+    pub is_blind: bool,
+    /// The first offsets of the skipped ranges.
+    pub skipped: Vec<Offset>,
+}
+
+pub(crate) async fn recover_skipping(
+    saved: Saved<'_>,
+    mut skipping: Option<&mut Skipping>,
+) -> Result<Recovering, RecoverError> {
     let checkpoint = saved.load().await.map_err(RecoverError::Log)?;
     let (log, state) = (saved.log, saved.log.state());
     let mut recovering = Recovering::new(state, checkpoint.as_deref());
@@ -43,7 +61,17 @@ pub(crate) async fn recover_from(saved: Saved<'_>) -> Result<Recovering, Recover
         if recovering.next_read() != Some(from) {
             continue;
         }
-        let chunk = Pending::start(|done| log.read(range, done)).await.map_err(RecoverError::Log)?;
+        let read = Pending::start(|done| log.read(range, done)).await;
+        if let (Err(WalError::Corrupt { .. }), Some(skipping)) = (&read, &mut skipping)
+            && let Some((log, runtime)) = repairable(log).zip(saved.of.and_then(|(engines, _)| engines.runtime.get()))
+            && let Inspected::Damaged(damage) =
+                runtime.blocking(move || log.inspect(from..state.end, 0)).await.map_err(RecoverError::Log)?
+            && recovering.skip_damaged(&damage, skipping.is_blind)
+        {
+            skipping.skipped.push(from);
+            continue;
+        }
+        let chunk = read.map_err(RecoverError::Log)?;
         for batch in batch::batches(&chunk.bytes) {
             recovering.replay(&batch.map_err(RecoverError::NotBatches)?);
         }

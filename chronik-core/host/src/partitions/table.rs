@@ -15,6 +15,7 @@ pub mod marking;
 mod opening;
 mod refused;
 pub mod reopening;
+pub(crate) mod waits;
 
 use super::Partition;
 use super::partition::PartitionContext;
@@ -207,6 +208,10 @@ impl PartitionTable {
         &self.context.throttling
     }
 
+    pub(crate) fn channel(&self) -> &dyn chronik_core::replication::ReplicationChannel {
+        &*self.context.channel
+    }
+
     pub(crate) fn totals(&self) -> &Totals {
         &self.context.totals
     }
@@ -256,6 +261,7 @@ impl PartitionTable {
                 && let Some((mut wanted, how)) = waiting.pop()
             {
                 wanted.may_create &= !self.may_hide_loss(&wanted);
+                wanted.is_replaceable &= !self.totals().damage.holds(wanted.id);
                 let (id, engines) = (wanted.id, self.engines.clone());
                 if let Opening::Replace = how {
                     self.remove(id);
@@ -292,7 +298,8 @@ impl PartitionTable {
 
     /// Adds a replica with its opened log, and closes the replica whose log had failed.
     fn add_opened(&self, id: LogId, opened: Opened) {
-        let Opened { wanted, log, recovered, replayed_bytes, offline_until } = opened;
+        let Opened { wanted, log, recovered, replayed_bytes, skipped, offline_until } = opened;
+        skipped.into_iter().for_each(|offset| self.totals().damage.report(id, offset, true));
         lock(&self.unopened).remove(&id);
         lock(&self.retries).forget(id);
         self.kept.forget(id);
@@ -318,6 +325,7 @@ impl PartitionTable {
         partition.set_marks(wanted.marks);
         partition.set_tier(wanted.tier);
         partition.set_mirrored(wanted.mirrored);
+        partition.note_missing_segments(wanted.is_only_copy);
         offline_until.into_iter().for_each(|until| partition.stay_offline(until));
         let previous = replicas.insert(id, partition.clone());
         drop(replicas);
@@ -421,6 +429,7 @@ impl PartitionTable {
         self.second_logs.forget(id);
         self.totals().refusing.remove(id);
         self.totals().hiding.remove(id);
+        self.totals().damage.forget(id);
     }
 
     fn remove(&self, id: LogId) {

@@ -1,10 +1,13 @@
 //! The budgets and lists that all replicas of a node have together.
 
+use super::damage::DamageList;
 use super::lists::List;
 use super::maintenance::Failures;
 use super::send_budget::Budget;
+use super::table::waits::Wait;
 use crate::engines::Engines;
 use chronik_config::Config;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -26,6 +29,10 @@ pub struct Totals {
     pub(super) hiding: List,
     pub(crate) refusing: List,
     pub(crate) failures: Failures,
+    pub(crate) damage: DamageList,
+    /// The replicas that may wait for a write or a sync, and the longest of these waits at the last look.
+    pub(super) waiting: List,
+    pub(crate) longest_wait: Mutex<Option<Wait>>,
     /// For the checkpoint logs. Set by the table of the replicas.
     pub(super) engines: OnceLock<Weak<Engines>>,
 }
@@ -41,6 +48,9 @@ impl Totals {
             hiding: List::default(),
             refusing: List::default(),
             failures: Failures::default(),
+            damage: DamageList::default(),
+            waiting: List::default(),
+            longest_wait: Mutex::default(),
             engines: OnceLock::new(),
         }
     }

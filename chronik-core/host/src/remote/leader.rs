@@ -239,7 +239,7 @@ impl Leading {
         high_watermark: Offset,
         limits: &Retention,
     ) -> Result<Offset, RemoteError> {
-        let (Manifest { pages, objects, .. }, now) = (self.manifest(pointer).await?, self.remote.runtime.wall());
+        let (Manifest { pages, objects, .. }, now) = (self.manifest(pointer).await?, self.remote.runtime.expiry_time());
         let start = plan::expired_below(pages.iter().chain(&objects), local, high_watermark, limits, now);
         // Whole pages have expired up to there. A part of the next one may have, too.
         let [next, later @ ..] = from_offset(&pages, start) else { return Ok(start) };

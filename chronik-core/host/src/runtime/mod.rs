@@ -7,8 +7,10 @@
 //! [`crate::kafka::send`], which need real sockets, and measurements that nothing depends on.
 //!
 //! - [`clock`], [`random`]: the real clocks and random numbers. [`background`], [`stall`]: threads for long work and slow writes.
+//! - [`agreed_time`]: corrects the wall clock by those of the voters.
 //! - [`watch`]: channels that keep the last value. [`memory_budget`]: bounds the memory of requests and responses.
 
+mod agreed_time;
 mod background;
 pub mod clock;
 pub mod memory_budget;
@@ -81,11 +83,16 @@ pub struct Elapsed;
 
 /// A handle on the runtime.
 #[derive(Clone)]
-pub struct Runtime(Arc<dyn Platform>);
+pub struct Runtime(Arc<Shared>);
+
+struct Shared {
+    platform: Arc<dyn Platform>,
+    time: agreed_time::AgreedTime,
+}
 
 impl Runtime {
     pub fn new(platform: Arc<dyn Platform>) -> Self {
-        Self(platform)
+        Self(Arc::new(Shared { platform, time: Default::default() }))
     }
 
     /// The current tokio runtime. Fails if no thread can be started to watch slow writes.
@@ -101,12 +108,13 @@ impl Runtime {
         Self::new(Arc::new(Tokio { clock, handle, stalls: None, background }))
     }
 
+    /// The wall clock is that of most voters, if the own one disagrees with them.
     pub fn now(&self) -> Now {
-        self.0.now()
+        self.0.time.correct(self.own_now())
     }
 
     pub fn monotonic(&self) -> Monotonic {
-        self.now().monotonic
+        self.own_now().monotonic
     }
 
     pub fn wall(&self) -> Timestamp {
@@ -118,7 +126,7 @@ impl Runtime {
     }
 
     pub async fn sleep_until(&self, at: Monotonic) {
-        self.0.sleep_until(at).await;
+        self.0.platform.sleep_until(at).await;
     }
 
     pub async fn timeout<T>(&self, span: Duration, future: impl Future<Output = T>) -> Result<T, Elapsed> {
@@ -134,17 +142,17 @@ impl Runtime {
             if let Poll::Ready(result) = future.as_mut().poll(cx) {
                 return Poll::Ready(Ok(result));
             }
-            sleep.get_or_insert_with(|| self.0.sleep_until(at)).as_mut().poll(cx).map(|()| Err(Elapsed))
+            sleep.get_or_insert_with(|| self.0.platform.sleep_until(at)).as_mut().poll(cx).map(|()| Err(Elapsed))
         })
         .await
     }
 
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.0.spawn(Box::pin(task));
+        self.0.platform.spawn(Box::pin(task));
     }
 
     pub fn spawn_abortable(&self, task: impl Future<Output = ()> + Send + 'static) -> TaskHandle {
-        self.0.spawn_abortable(Box::pin(task))
+        self.0.platform.spawn_abortable(Box::pin(task))
     }
 
     /// Starts a task with a result. The receiver fails if the task has panicked.
@@ -161,21 +169,21 @@ impl Runtime {
     /// Runs a job that may block or compute for long. A panic of the job is passed on.
     pub async fn blocking<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
         let (sender, receiver) = oneshot::channel();
-        self.0.run_blocking(Box::new(move || drop(sender.send(job()))));
+        self.0.platform.run_blocking(Box::new(move || drop(sender.send(job()))));
         result_of(receiver).await
     }
 
     /// Like [`Runtime::blocking`], with a lower priority than everything else in this process.
     pub async fn background<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
         let (sender, receiver) = oneshot::channel();
-        self.0.run_background(Box::new(move || drop(sender.send(job()))));
+        self.0.platform.run_background(Box::new(move || drop(sender.send(job()))));
         result_of(receiver).await
     }
 
     /// Runs a short write of the current task.
     pub fn write(&self, write: impl FnOnce()) {
         let mut write = Some(write);
-        self.0.write(&mut || {
+        self.0.platform.write(&mut || {
             if let Some(write) = write.take() {
                 write();
             }
@@ -184,7 +192,7 @@ impl Runtime {
 
     /// 16 random bytes.
     pub fn identity(&self) -> [u8; 16] {
-        self.0.random()
+        self.0.platform.random()
     }
 
     /// A candidate for a topic id. The controller generates another one if it is taken.

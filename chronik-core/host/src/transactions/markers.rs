@@ -8,6 +8,7 @@
 //! the transaction take effect with it.
 
 use super::outbox::Outbox;
+use super::stuck::StuckMarkers;
 use super::{Peers, TransactionShard};
 use crate::error_codes::KafkaError;
 use crate::groups::{self, Groups};
@@ -22,6 +23,7 @@ use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_core::metadata::{Image, Topic};
 use chronik_core::partition::leader::Abandoned;
 use chronik_core::partition::producers::MarkerRequest;
+use chronik_core::time::Monotonic;
 use chronik_core::txn::{Decision, Identity, Markers, Partitions};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::write_txn_markers::*;
@@ -41,6 +43,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
 const REQUESTS_MAX: usize = 4;
 /// The pause before markers are sent again that could not be written. An election takes longer.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The same for markers that were refused because of the epoch of their coordinator.
+const FENCED_PAUSE: Duration = Duration::from_secs(1);
 
 /// Writes markers to partitions of this broker.
 pub struct MarkerWriter {
@@ -164,6 +168,8 @@ struct Entry {
     client_version: i16,
     coordinator_epoch: i32,
     partitions: Partitions,
+    /// When they were first sent.
+    since: Monotonic,
 }
 
 /// Sends the markers of this broker's coordinators to the leaders of the partitions.
@@ -176,6 +182,7 @@ pub struct MarkerSender {
     outbox: Outbox<Entry>,
     /// Entries that are sent again after a pause.
     waiting: Mutex<Vec<Entry>>,
+    pub(crate) stuck: StuckMarkers,
 }
 
 impl MarkerSender {
@@ -188,6 +195,7 @@ impl MarkerSender {
             writer,
             outbox: Outbox::new(REQUESTS_MAX),
             waiting: Mutex::default(),
+            stuck: StuckMarkers::default(),
         })
     }
 
@@ -196,7 +204,18 @@ impl MarkerSender {
         let Markers { id, number, producer, decision, client_version, partitions } = markers;
         let coordinator_epoch = shard.epoch().0;
         let (shard, id) = (Arc::downgrade(shard), id.into());
-        self.route(Entry { shard, id, number, producer, decision, client_version, coordinator_epoch, partitions });
+        let since = self.runtime.monotonic();
+        self.route(Entry {
+            shard,
+            id,
+            number,
+            producer,
+            decision,
+            client_version,
+            coordinator_epoch,
+            partitions,
+            since,
+        });
     }
 
     /// Passes the markers to the leaders of their partitions.
@@ -216,6 +235,7 @@ impl MarkerSender {
         for (leader, partitions) in by_leader {
             let entry = Entry { partitions, ..entry.clone() };
             let Some(node) = leader else {
+                self.note_failure(&entry, |_| ErrorCode::LEADER_NOT_AVAILABLE);
                 self.retry(entry);
                 continue;
             };
@@ -257,7 +277,7 @@ impl MarkerSender {
                 codes.insert((&*topic.name, partition.partition_index), ErrorCode(partition.error_code));
             }
         }
-        let (mut written, mut rest) = (Partitions::default(), Partitions::default());
+        let [mut written, mut fenced, mut rest] = <[Partitions; 3]>::default();
         for (topic, partition) in entry.partitions.iter() {
             match codes.get(&(topic, partition)) {
                 Some(&ErrorCode::NONE) => written.insert(topic, partition),
@@ -271,17 +291,43 @@ impl MarkerSender {
                     );
                     written.insert(topic, partition);
                 }
-                // The new coordinator writes the markers.
-                Some(&ErrorCode::TRANSACTION_COORDINATOR_FENCED) => {}
+                Some(&ErrorCode::TRANSACTION_COORDINATOR_FENCED) => fenced.insert(topic, partition),
                 _ => rest.insert(topic, partition),
             }
         }
         if !written.is_empty() {
             self.report(&entry, &written);
         }
-        if !rest.is_empty() {
-            self.retry(Entry { partitions: rest, ..entry });
+        if !fenced.is_empty() {
+            self.retry_fenced(Entry { partitions: fenced, ..entry.clone() });
         }
+        if !rest.is_empty() {
+            let entry = Entry { partitions: rest, ..entry };
+            self.note_failure(&entry, |partition| {
+                codes.get(&partition).copied().unwrap_or(ErrorCode::REQUEST_TIMED_OUT)
+            });
+            self.retry(entry);
+        }
+    }
+
+    fn note_failure<'a>(&self, entry: &'a Entry, code: impl Fn((&'a str, i32)) -> ErrorCode) {
+        if let Some(first) = entry.partitions.iter().next() {
+            self.stuck.note(&entry.id, entry.since..self.runtime.monotonic(), first, code(first));
+        }
+    }
+
+    /// Usually a new coordinator writes these markers, and this one stops. But an operator may have written a marker with an
+    /// epoch that no coordinator has.
+    fn retry_fenced(&self, mut entry: Entry) {
+        self.note_failure(&entry, |_| ErrorCode::TRANSACTION_COORDINATOR_FENCED);
+        let Some(own) = self.own.upgrade() else { return };
+        self.runtime.spawn(async move {
+            own.runtime.sleep(FENCED_PAUSE).await;
+            if own.stuck.is_forced(&entry.id, entry.since) {
+                entry.coordinator_epoch = i32::MAX;
+            }
+            own.retry(entry);
+        });
     }
 
     fn report(&self, entry: &Entry, written: &Partitions) {

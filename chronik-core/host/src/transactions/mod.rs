@@ -10,6 +10,7 @@
 pub mod adding;
 pub mod markers;
 mod outbox;
+mod stuck;
 
 use self::adding::Adder;
 use self::markers::{MarkerSender, MarkerWriter};
@@ -96,6 +97,7 @@ pub struct Transactions {
     runtime: Runtime,
     ids_max: usize,
     refused_ids: Count,
+    pub(crate) sender: Arc<MarkerSender>,
 }
 
 impl Transactions {
@@ -133,13 +135,13 @@ impl Transactions {
         let peers = Peers { own: context.node, controller_client: context.controller_client.clone() };
         let writer = Arc::new(MarkerWriter::new(metadata.clone(), partitions.clone(), groups));
         let sender = MarkerSender::new(runtime.clone(), metadata.clone(), peers.clone(), writer.clone());
-        let kind = TransactionKind { settings, sender };
+        let kind = TransactionKind { settings, sender: sender.clone() };
         let coordinators = Coordinators::start(kind, context.node, metadata.clone(), partitions);
         let coordinators = Arc::new(coordinators);
         let adder = Adder::new(runtime.clone(), metadata.clone(), peers, coordinators.clone());
         let lookup = CoordinatorLookup::new(context, coordinators.clone(), topic, replicas);
         let (ids_max, refused_ids) = (transactions.max_ids as usize, Count::default());
-        Arc::new(Self { coordinators, lookup, adder, writer, metadata, runtime, ids_max, refused_ids })
+        Arc::new(Self { coordinators, lookup, adder, writer, metadata, runtime, ids_max, refused_ids, sender })
     }
 
     /// Whether all brokers support transactions. Earlier releases cannot join a cluster with this `metadata.version`. Their
@@ -214,7 +216,7 @@ impl Transactions {
         loop {
             timer.tick().await;
             for shard in self.shards() {
-                shard.if_loaded(|coordinator, now| coordinator.expire(now.wall));
+                shard.if_loaded(|coordinator, _| coordinator.expire(self.runtime.expiry_time()));
             }
         }
     }

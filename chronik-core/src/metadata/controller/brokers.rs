@@ -11,6 +11,7 @@ use super::{Decision, liveness::Verdict};
 use crate::ids::{LogId, NodeId, Offset};
 use crate::metadata::features::FEATURES;
 use crate::metadata::image::{Image, Partition};
+use crate::metadata::obstacles::Obstacle;
 use crate::metadata::records::{BrokerUnregisteredRecord, Record, RegisterBrokerRecord};
 use std::collections::BTreeSet;
 
@@ -221,8 +222,10 @@ pub fn hand_over_leaders(image: &Image, moves_max: usize) -> Decision<usize> {
     if image.obstacles().is_empty() {
         return Decision::new(Vec::new(), 0);
     }
-    let is_hindered =
-        |partition: &Partition| partition.leader.is_some_and(|leader| !should_lead(image, partition, leader));
+    let is_hindered = |partition: &Partition| {
+        partition.leader.is_some_and(|leader| !should_lead(image, partition, leader))
+            || partition.isr.iter().any(|node| image.obstacles().has(*node, Obstacle::impairs))
+    };
     move_leaders(image, image.partitions_where(is_hindered), Lead::Keep, moves_max)
 }
 

@@ -7,6 +7,10 @@
 //! If the controller's process was paused, it has received no heartbeats during that time, so the pause does not count
 //! for any session.
 //!
+//! **After a crash of all nodes**, a registration removes its broker from the in-sync sets. A broker that has not returned
+//! would be the last one there, and no other could be elected. So registrations wait until the controller has heard of each
+//! broker or has fenced it. The waiting brokers are fenced together with it, so that all stay eligible.
+//!
 //! **Rights.** A broker that is fenced may lack changes of ACLs and users that were acknowledged meanwhile. It becomes
 //! active again when it has applied them.
 //!
@@ -110,6 +114,8 @@ struct Session {
     last: Option<Heartbeat>,
     /// The position of the image after the broker's partitions were moved.
     moved_at: Option<Offset>,
+    /// Its process has ended, and the registration of the next one waits.
+    is_superseded: bool,
 }
 
 /// The sessions of all brokers. Used by one controller during one term.
@@ -165,7 +171,8 @@ impl Liveness {
             .retain(|node, session| image.broker(*node).is_some_and(|broker| broker.epoch == session.broker_epoch));
         for broker in image.brokers().values() {
             let until = now + self.session;
-            let fresh = || Session { broker_epoch: broker.epoch, until, last: None, moved_at: None };
+            let fresh =
+                || Session { broker_epoch: broker.epoch, until, last: None, moved_at: None, is_superseded: false };
             let session = self.sessions.entry(broker.id).or_insert_with(fresh);
             if broker.in_controlled_shutdown {
                 session.moved_at.get_or_insert(image.position().next);
@@ -208,9 +215,25 @@ impl Liveness {
         let mut heartbeat = heartbeat;
         heartbeat.offline.sort_unstable();
         heartbeat.offline.dedup();
-        session.last = Some(heartbeat);
+        (session.last, session.is_superseded) = (Some(heartbeat), false);
         self.update_obstacles(now, image);
         Ok(HeartbeatAnswer { fenced, may_stop, obstacles: self.obstacles.clone() })
+    }
+
+    /// Whether the registration of a new process must wait, for at most a session. See the module documentation.
+    #[doc(hidden)]
+    pub fn defers_registration(&mut self, now: Monotonic, node: NodeId, image: &Image) -> bool {
+        self.follow(now, image);
+        let is_unheard = |node: NodeId, session: &Session| {
+            session.last.is_none() && image.broker(node).is_some_and(|broker| !broker.fenced)
+        };
+        let Some(session) = self.sessions.get_mut(&node).filter(|session| is_unheard(node, session)) else {
+            return false;
+        };
+        if !std::mem::replace(&mut session.is_superseded, true) {
+            session.until = now + self.session;
+        }
+        self.sessions.iter().any(|(other, session)| is_unheard(*other, session) && !session.is_superseded)
     }
 
     /// The obstacles of all brokers, as of the last heartbeat or [`Liveness::verdict`].
@@ -256,10 +279,11 @@ impl Liveness {
             self.update_obstacles(now, image);
         }
         let mut verdict = Verdict::default();
+        let fences_any = self.deadline(image).is_some_and(|until| until <= now);
         for broker in image.brokers().values() {
             let Some(session) = self.sessions.get(&broker.id) else { continue };
             let at = (broker.id, broker.epoch);
-            if session.until <= now {
+            if session.until <= now || fences_any && session.is_superseded {
                 if !broker.fenced {
                     verdict.fence.push(at);
                 }

@@ -6,7 +6,8 @@
 //! further rules are implemented here:
 //!
 //! - **In-sync set.** Brokers that cannot serve the partition leave the set. A broker that is shutting down also
-//!   leaves, unless the set would then have no active member.
+//!   leaves, unless the set would then have no active member. So does one that is impaired, while
+//!   `min.insync.replicas` others remain.
 //! - **Eligible leader replicas** (KIP-966). While the in-sync set is smaller than `min.insync.replicas`, nothing is
 //!   committed. So all replicas that were in sync when this began have all committed records and may become leader.
 //!   When there are enough in-sync replicas again, no others are eligible. A replica that has lost records is removed
@@ -77,6 +78,13 @@ pub(super) fn next_state(
     if is.isr.iter().any(active) {
         is.isr.retain(active);
     }
+    // A leader of release 0.2.0 does not learn of the obstacle, and would ask for the replica again and again.
+    if !obstacles.brokers.is_empty()
+        && is.isr.iter().all(|node| image.compares_with_peers(*node))
+        && let Some(left) = obstacles.unimpaired(&is.isr, is.in_sync_min(config))
+    {
+        is.isr = left;
+    }
     complete_reassignment(&mut is, config.min_insync_replicas);
 
     // Replicas that had all committed records and still have them.
@@ -108,10 +116,12 @@ pub(super) fn next_state(
         .or(stays)
         .or_else(|| first(&is.isr));
     let last_leader = was.leader.or(was.last_known_leader).filter(has_log);
+    // A replica that is being added may still be empty.
+    let is_older = |node: &NodeId| !is.adding.contains(node) && has_log(node);
     let mut fallbacks = was.last_known_elr.clone();
     fallbacks.retain(|node| is.replicas.contains(node) && has_log(node));
     if last_leader.is_none() && eligible.is_empty() && fallbacks.is_empty() {
-        let others = is.replicas.iter().filter(|node| !is.adding.contains(node) && has_log(node));
+        let others = is.replicas.iter().copied().filter(is_older);
         fallbacks.extend(others.filter(|_| loss.is_some()));
     }
     let mut unclean = false;
@@ -120,8 +130,6 @@ pub(super) fn next_state(
         if leader.is_none() {
             let last = last_leader.filter(|last| is.replicas.contains(last) && serves(last));
             leader = if lead == Lead::AnyReplica || config.unclean_leader_election_enable {
-                // A replica that is being added may still be empty.
-                let is_older = |node: &NodeId| !is.adding.contains(node) && has_log(node);
                 let older: Vec<_> = is.replicas.iter().copied().filter(is_older).collect();
                 last.or_else(|| first(&fallbacks)).or_else(|| first(&older)).or_else(|| first(&is.replicas))
             } else if !eligible.is_empty() {

@@ -81,9 +81,16 @@ impl MetadataRaft {
     /// The node that should lead in place of this one. `None` if this node does not lead, or if the other voters that are
     /// reachable are no majority.
     pub fn successor(&self) -> Option<NodeId> {
+        self.successor_among(&|_| true)
+    }
+
+    /// Like [`Self::successor`], among the nodes that are fit.
+    #[doc(hidden)]
+    pub fn successor_among(&self, is_fit: &dyn Fn(NodeId) -> bool) -> Option<NodeId> {
         let (membership, mut others) = (self.membership(), self.progress());
         others.retain(|progress| progress.is_voter && progress.is_active && progress.id != self.own().id());
         let is_majority = others.len() > membership.configuration.voters.len() / 2;
+        others.retain(|progress| membership.members.get(progress.id).is_some_and(|member| is_fit(member.node())));
         most_complete(&membership.members, &others).filter(|_| is_majority)
     }
 }

@@ -116,6 +116,11 @@ enum ObstacleCode {
     None = 0,
     NoRoom = 1,
     Certificate = 2,
+    Clock = 3,
+    SlowStorage = 4,
+    LargePackets = 5,
+    ClientPort = 6,
+    ReadErrors = 7,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -209,6 +214,11 @@ fn obstacle_fields(obstacles: &BrokerObstacles) -> Vec<ObstacleField> {
         let code = match obstacle {
             Obstacle::NoRoom => ObstacleCode::NoRoom,
             Obstacle::Certificate => ObstacleCode::Certificate,
+            Obstacle::Clock => ObstacleCode::Clock,
+            Obstacle::SlowStorage => ObstacleCode::SlowStorage,
+            Obstacle::LargePackets => ObstacleCode::LargePackets,
+            Obstacle::ClientPort => ObstacleCode::ClientPort,
+            Obstacle::ReadErrors => ObstacleCode::ReadErrors,
         };
         ObstacleField { code: code.into(), description: description.clone() }
     };
@@ -221,6 +231,11 @@ fn obstacles_from(fields: Vec<ObstacleField>) -> Result<BrokerObstacles, NotAReq
         let obstacle = match field.code() {
             ObstacleCode::NoRoom => Obstacle::NoRoom,
             ObstacleCode::Certificate => Obstacle::Certificate,
+            ObstacleCode::Clock => Obstacle::Clock,
+            ObstacleCode::SlowStorage => Obstacle::SlowStorage,
+            ObstacleCode::LargePackets => Obstacle::LargePackets,
+            ObstacleCode::ClientPort => Obstacle::ClientPort,
+            ObstacleCode::ReadErrors => Obstacle::ReadErrors,
             ObstacleCode::None => return Err(NotARequest::BadField("an obstacle")),
         };
         if obstacles.last_key_value().is_some_and(|(last, _)| *last >= obstacle) {

@@ -187,6 +187,13 @@ impl DiskFile for HostFile {
         platform::freed_bytes(&self.file)
     }
 
+    fn read_direct(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        match platform::read_direct(&self.file, buffer, position) {
+            Err(Errno::INVAL | Errno::NOSYS) => self.file.read_at(buffer, position),
+            outcome => Ok(outcome?),
+        }
+    }
+
     fn drop_cached(&self) {
         platform::drop_cached(&self.file);
     }

@@ -180,6 +180,10 @@ impl DiskFile for CountedFile {
         self.file.freed_bytes()
     }
 
+    fn read_direct(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.file.read_direct(buffer, position)
+    }
+
     fn drop_cached(&self) {
         self.file.drop_cached();
     }

@@ -4,6 +4,7 @@ use super::read::Piece;
 use super::replace::Layout;
 use super::{Answer, SegmentLog};
 use crate::buffers::with_scratch;
+use crate::disk::Shortage;
 use crate::disk::{DiskFile, Wait, read_full};
 use crate::extent::{Boundary, Span};
 use crate::frame::{FrameHeader, HEADER_BYTES, find_magic};
@@ -168,7 +169,7 @@ impl SegmentLog {
         wait: Wait,
     ) -> Result<Arc<[Entry]>, LookupError> {
         match self.shared.entries(file, handle, wait) {
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
+            Err(error) if Shortage::of(&error).is_none() => {}
             outcome => return Ok(outcome?),
         }
         // The index file was deleted or damaged while the log was open. Its entries can be rebuilt from the frames,
@@ -265,14 +266,24 @@ impl SegmentLog {
     ) -> Result<Option<Span>, LookupError> {
         let mut found = None;
         let range = range.start.min(piece.end.header)..range.end.min(piece.end.header);
-        self.visit_frames(&piece.file, handle, range, piece.layout, wait, |position, header| {
+        let visited = self.visit_frames(&piece.file, handle, range.clone(), piece.layout, wait, |position, header| {
             if header.next_offset <= from {
                 return ControlFlow::Continue(());
             }
             found = Some(header.span(position));
             ControlFlow::Break(())
-        })?;
-        Ok(found)
+        });
+        let Err(LookupError::Damaged(_)) = visited else { return visited.map(|()| found) };
+        if wait == Wait::No {
+            return Err(LookupError::WouldBlock);
+        }
+        // The damaged header may be that of an earlier run.
+        let is_wanted = |header: &FrameHeader| (header.previous_end..header.next_offset).contains(&from);
+        let found = find_frame(&*handle.file, range, piece.file.salt, wait, is_wanted)?;
+        if self.inner().layout() != piece.layout {
+            return Err(LookupError::Stale);
+        }
+        found.map(|(position, header)| Some(header.span(position))).ok_or(LookupError::Damaged(from))
     }
 
     /// Like [`walk`], for a range that was determined when the log had this layout.

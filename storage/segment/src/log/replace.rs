@@ -1,4 +1,4 @@
-//! Replaces successive sealed segments by one new segment, for compaction.
+//! Replaces successive sealed segments by one new segment, for a compaction or a repair.
 //!
 //! The new segment is written to a file of its own and synced. Then it is *installed*: its file is renamed to the name of
 //! the first old segment, and the others are deleted.
@@ -25,8 +25,10 @@ use crate::disk::{Disk, Shortage, Wait, remove_if_there};
 use crate::frame::HEADER_BYTES;
 use crate::handles::Handle;
 use crate::journal::Before;
+use crate::salvage::{STAND_IN, STAND_IN_CHECKSUM, stand_in};
 use crate::segment::{RunInfo, SegmentFile};
 use chronik_base::ids::{LeaderEpoch, Offset};
+use chronik_base::wal::repair::{Damage, Remains, Rewrite};
 use chronik_base::wal::{Cause, Replacement, Run, WalError};
 use std::io;
 use std::ops::Range;
@@ -96,6 +98,8 @@ struct NewSegment {
     end: Offset,
     last_epoch: LeaderEpoch,
     has_tables: bool,
+    /// The old segment may be unreadable, and the new one may keep damaged frames.
+    is_repair: bool,
     /// Extents that are not written yet.
     buffer: Vec<u8>,
 }
@@ -105,7 +109,7 @@ fn changed() -> WalError {
 }
 
 impl SegmentLog {
-    pub(super) fn begin_replacement(&self, range: Range<Offset>) -> Answer<Box<dyn Replacement>> {
+    pub(super) fn begin_replacement(&self, range: Range<Offset>, is_repair: bool) -> Answer<Box<dyn Rewrite>> {
         let inner = self.inner();
         inner.check_open()?;
         let first = inner.segments.partition_point(|segment| segment.file.base < range.start);
@@ -121,7 +125,7 @@ impl SegmentLog {
         let has_tables = inner.values.tables == Tables::Yes;
         drop(inner);
         let draft = Draft::create(self, range.start, previous_end)?;
-        Ok(Box::new(NewSegment { draft, old, end: range.end, last_epoch, has_tables, buffer: Vec::new() }))
+        Ok(Box::new(NewSegment { draft, old, end: range.end, last_epoch, has_tables, is_repair, buffer: Vec::new() }))
     }
 
     /// Changes the names of files. The log is not released before that has returned.
@@ -170,7 +174,7 @@ impl SegmentLog {
             directory.moved.raise(inner.offsets.start, inner.offsets.epoch_before_start);
         }
         self.store_start(&mut directory).map_err(unchanged)?;
-        self.keep_files(&new.old)?;
+        self.keep_files(&new.old, new.is_repair)?;
 
         // From here on the first old segment has no index file.
         let prepared = remove_if_there(disk, &first.index_path()).and_then(|()| {
@@ -209,7 +213,9 @@ impl SegmentLog {
         };
         let segment = new.draft.take_renamed();
         let begins_below_start = segment.file.base < inner.offsets.start;
-        inner.reads.verified.add(segment.file.number, 0..segment.boundary.data);
+        if !new.is_repair {
+            inner.reads.verified.add(segment.file.number, 0..segment.boundary.data);
+        }
         inner.segments.drain(place..place + new.old.len());
         inner.segments.insert(place, segment);
         inner.segments_changed();
@@ -240,7 +246,7 @@ impl SegmentLog {
     }
 
     /// Keeps the old files and their index entries open until the segments are exchanged.
-    fn keep_files(&self, old: &[Arc<SegmentFile>]) -> Result<(), InstallError> {
+    fn keep_files(&self, old: &[Arc<SegmentFile>], is_repair: bool) -> Result<(), InstallError> {
         let views: Vec<View> = {
             let inner = self.inner();
             let Some(place) = inner.may_replace(old) else { return Err(InstallError::Unchanged(changed())) };
@@ -248,11 +254,15 @@ impl SegmentLog {
         };
         let mut files = Vec::new();
         for view in &views {
-            let handle = self.handle(&view.file, Wait::Yes).map_err(WalError::from)?;
-            if view.covered_bytes > 0 {
-                self.entries(&view.file, &handle, view.covered_bytes, Wait::Yes).map_err(WalError::from)?;
+            let kept = self.handle(&view.file, Wait::Yes).and_then(|handle| {
+                files.push((view.file.number, handle.clone()));
+                (view.covered_bytes > 0)
+                    .then(|| self.entries(&view.file, &handle, view.covered_bytes, Wait::Yes))
+                    .transpose()
+            });
+            if !is_repair {
+                kept.map_err(WalError::from)?;
             }
-            files.push((view.file.number, handle));
         }
         // A truncation that is being planned relies on the layout.
         let _changing = self.changing();
@@ -305,10 +315,9 @@ impl NewSegment {
     fn out_of_range(&self) -> WalError {
         WalError::OutOfRange { start: self.draft.segment.end, end: self.end }
     }
-}
 
-impl Replacement for NewSegment {
-    fn append(&mut self, run: Run) -> Answer<()> {
+    /// With `checksum`, the frame has that one in place of its own.
+    fn add(&mut self, run: Run, checksum: Option<u32>) -> Answer<()> {
         let Draft { log, segment, .. } = &mut self.draft;
         let run_bytes_max = log.shared.options.run_bytes_max as usize;
         let follows = segment.end <= run.base && run.base < run.next_offset && run.next_offset <= self.end;
@@ -322,7 +331,9 @@ impl Replacement for NewSegment {
         let span = segment.boundary.place(payload_bytes, self.has_tables && log.suits_table(payload_bytes));
         let info = RunInfo::of(&run, span);
         let previous_end = if segment.is_empty() { segment.first_previous_end } else { segment.end };
-        let header = info.header(&run.bytes, previous_end, self.end).encode(segment.file.salt);
+        let mut header = info.header(&run.bytes, previous_end, self.end);
+        header.payload_crc = checksum.unwrap_or(header.payload_crc);
+        let header = header.encode(segment.file.salt);
         let buffer_at = segment.boundary.data - self.buffer.len() as u64;
         self.buffer.resize((span.payload - buffer_at) as usize, 0);
         self.buffer[(span.header - buffer_at) as usize..][..HEADER_BYTES].copy_from_slice(&header);
@@ -330,10 +341,29 @@ impl Replacement for NewSegment {
         segment.push(info);
         if self.buffer.len() >= BUFFER_BYTES && span.slots_after == 0 { self.flush() } else { Ok(()) }
     }
+}
+
+impl Rewrite for NewSegment {
+    fn keep(&mut self, Damage { offsets, remains }: Damage) -> Answer<()> {
+        let (bytes, checksum) = match remains {
+            Remains::Nothing => (STAND_IN, STAND_IN_CHECKSUM),
+            Remains::Run { bytes, checksum } => (bytes, checksum),
+            Remains::Unknown | Remains::Unreadable => return Err(WalError::Corrupt { offset: offsets.start }),
+        };
+        let segment = &self.draft.segment;
+        let run = stand_in(offsets.start.max(segment.end)..offsets.end, segment.max_timestamp);
+        self.add(Run { epoch: segment.last_epoch, bytes: bytes.into(), ..run }, Some(checksum))
+    }
+}
+
+impl Replacement for NewSegment {
+    fn append(&mut self, run: Run) -> Answer<()> {
+        self.add(run, None)
+    }
 
     fn commit(mut self: Box<Self>) -> Answer<()> {
         let segment = &self.draft.segment;
-        if segment.is_empty() || segment.end != self.end || segment.last_epoch != self.last_epoch {
+        if segment.is_empty() || segment.end != self.end || segment.last_epoch != self.last_epoch && !self.is_repair {
             return Err(self.out_of_range());
         }
         self.flush()?;

@@ -11,6 +11,15 @@ tests:
       - { series: 'chronik_offline_partitions{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_stray_logs{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_maintenance_failing_partitions{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_clock_in_doubt{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_transactions_stuck{job="chronik",instance="a"}', values: 1+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="slow_storage"}', values: 1+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="large_packets"}', values: 1+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="client_port"}', values: 1+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="read_errors"}', values: 1+0x30 }
+      - { series: 'chronik_damage_found_total{job="chronik",instance="a"}', values: 0+1x30 }
+      - { series: 'chronik_storage_wait_seconds{job="chronik",instance="a"}', values: 5+0x30 }
       - { series: 'chronik_producers_memory_bytes{job="chronik",instance="a"}', values: 96+0x30 }
       - { series: 'chronik_producers_memory_limit_bytes{job="chronik",instance="a"}', values: 100+0x30 }
       - { series: 'chronik_unclean_leader_elections_total{job="chronik",instance="a"}', values: 0+1x30 }
@@ -64,6 +73,14 @@ tests:
           - { labels: '{alertname="ChronikLogsFailed"}', value: 1 }
           - { labels: '{alertname="ChronikStrayLogs"}', value: 1 }
           - { labels: '{alertname="ChronikMaintenanceFails"}', value: 1 }
+          - { labels: '{alertname="ChronikWrongClock"}', value: 1 }
+          - { labels: '{alertname="ChronikSlowStorage"}', value: 1 }
+          - { labels: '{alertname="ChronikLargePacketsLost"}', value: 1 }
+          - { labels: '{alertname="ChronikClientPortUnreachable"}', value: 1 }
+          - { labels: '{alertname="ChronikReadErrors"}', value: 1 }
+          - { labels: '{alertname="ChronikRecordsDamaged"}', value: 1 }
+          - { labels: '{alertname="ChronikMarkerNotWritten"}', value: 1 }
+          - { labels: '{alertname="ChronikDamageFound"}', value: 1 }
           - { labels: '{alertname="ChronikTooManyProducers"}', value: 1 }
           - { labels: '{alertname="ChronikUncleanElection"}', value: 1 }
           - { labels: '{alertname="ChronikNotReady"}', value: 1 }
@@ -107,6 +124,15 @@ tests:
       - { series: 'chronik_offline_partitions{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_stray_logs{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_maintenance_failing_partitions{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_clock_in_doubt{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_transactions_stuck{job="chronik",instance="a"}', values: 0+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="slow_storage"}', values: 0+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="large_packets"}', values: 0+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="client_port"}', values: 0+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="read_errors"}', values: 0+0x30 }
+      - { series: 'chronik_damage_found_total{job="chronik",instance="a"}', values: 3+0x30 }
+      - { series: 'chronik_storage_wait_seconds{job="chronik",instance="a"}', values: 5+0x30 }
       - { series: 'chronik_producers_memory_bytes{job="chronik",instance="a"}', values: 91+0x30 }
       - { series: 'chronik_producers_memory_limit_bytes{job="chronik",instance="a"}', values: 100+0x30 }
       - { series: 'chronik_unclean_leader_elections_total{job="chronik",instance="a"}', values: 3+0x30 }

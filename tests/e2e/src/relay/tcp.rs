@@ -87,6 +87,7 @@ async fn one_way(
             tokio::time::sleep_until(came + Duration::from_millis(rule.delay_ms)).await;
             tokio::time::sleep(transfer_time(rule, piece.len())).await;
             shared.wait_until_open(direction).await;
+            shared.wait_until(|shared| !(1..piece.len()).contains(&shared.rule(direction).piece_bytes_max)).await;
             corrupt(rule, &mut passed, &mut piece);
             if let Err(why) = writer.write_all(&piece).await {
                 // The receiver has closed the connection. Its reset travels in the opposite direction.

@@ -38,14 +38,25 @@ impl Clients {
         Self::start_others(cluster, writer, WRITER_PAUSE)
     }
 
+    /// The writers have the default time-outs of their libraries, and do not ask for metadata more often.
+    pub fn start_with_defaults(cluster: &Cluster) -> Self {
+        let config = rdkafka::ClientConfig::new().set("bootstrap.servers", cluster.bootstrap()).clone();
+        let java = || client_writers::start_at(&cluster.bootstrap(), &["java"], WRITER_PAUSE, "30000");
+        Self::with_readers(cluster, Writer::start_with_config(config, WRITER_PAUSE), java)
+    }
+
     fn start_others(cluster: &Cluster, writer: Writer, pause: Duration) -> Self {
+        Self::with_readers(cluster, writer, || client_writers::start(cluster, pause))
+    }
+
+    fn with_readers(cluster: &Cluster, writer: Writer, others: impl FnOnce() -> Vec<ClientWriter>) -> Self {
         let [java, librdkafka] =
             [("java-readers", "java"), ("librdkafka-readers", "librdkafka")].map(|(group, client)| {
                 let mut readers = Readers::new(cluster, group);
                 readers.join(client, Protocol::Classic("range"));
                 readers
             });
-        let clients = Self { writer, others: client_writers::start(cluster, pause), java, librdkafka };
+        let clients = Self { writer, others: others(), java, librdkafka };
         clients.go_on("at the start");
         // A member that catches up reads one partition after the other, which would look like pauses.
         clients.members().for_each(|member| drop(member.wait_for_each_partition("record", PARTITIONS)));

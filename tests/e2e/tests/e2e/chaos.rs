@@ -40,6 +40,7 @@ const CUT: Rule = Rule {
     delay_ms: 0,
     bytes_per_s: 0,
     corrupt_every_bytes: 0,
+    piece_bytes_max: 0,
     drop_per_mille: 0,
     reorder_per_mille: 0,
 };

@@ -72,6 +72,10 @@ impl Watch {
         assert!(peaks.iter().all(|peak| *peak <= MEMORY_BYTES_MAX), "{step}: a node has used too much memory");
         let fenced = self.newly_fenced(cluster);
         assert!(fenced.is_empty(), "{step}: the healthy nodes {fenced:?} were fenced");
+        for log in cluster.ids().map(|id| cluster.log(id)) {
+            let alarms = ["this node hands over its partitions", "turns all clients away", "records are damaged"];
+            assert_eq!(log.lines().find(|line| alarms.iter().any(|alarm| line.contains(alarm))), None, "{step}");
+        }
     }
 }
 

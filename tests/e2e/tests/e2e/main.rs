@@ -27,6 +27,7 @@ mod full_load;
 mod grpc;
 mod handing_over;
 mod image;
+mod impaired;
 mod java_tools;
 mod kills;
 mod large;

@@ -3,6 +3,7 @@
 //! `tests/run upgrade` builds the earlier release and runs this test.
 
 mod commands;
+mod obstacles;
 mod transports;
 
 use chronik_e2e::broker::{binary, free_port};

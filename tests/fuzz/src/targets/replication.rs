@@ -221,6 +221,7 @@ impl Node {
                     "a sent message cannot be decoded"
                 );
             }
+            HostEffect::Unreadable { .. } => unreachable!("this driver fails its log instead"),
             // The memory engine stores no files.
             HostEffect::FileSteps => {
                 while let Some(step) = self.driver.next_file_step() {

@@ -162,6 +162,17 @@ impl SimDisk {
         true
     }
 
+    /// Deletes an old segment of the log, often the first one.
+    pub fn lose_segment(&self, log: &str, committed: i64, rng: &mut Rng) {
+        let mut state = self.state();
+        let old = old_segments(&state, log, committed);
+        let lost = if rng.once_in(2) { old.first() } else { rng.pick(&old) };
+        let State { now, durable, .. } = &mut *state;
+        for files in [now.get_mut(log), durable.get_mut(log)].into_iter().flatten() {
+            files.retain(|_, number| Some(&*number) != lost);
+        }
+    }
+
     /// Deletes a log's files, so that it is replicated again.
     pub fn throw_away(&self, log: &str) {
         let mut state = self.state();

@@ -112,6 +112,8 @@ pub struct NodeSettings {
     pub compaction: Timing,
     /// How often retention is applied, if that is within a run.
     pub retention_every: Option<Duration>,
+    /// All records are checked every few seconds.
+    pub scrubs: bool,
     /// Users have only the rights that they were given, and quotas.
     pub authorizes: bool,
     /// Clients use the schema registry.
@@ -200,6 +202,9 @@ fn config(node: NodeId, settings: &NodeSettings, nodes: &[NodeId]) -> Config {
             (millis(store::TIMEOUT), millis(settings.tiers.delete_delay));
         // Records have the timestamp 1, so only their size makes them expire.
         (config.topics.retention_ms, config.topics.retention_check_interval_ms) = (Millis(-1), Millis(3_000));
+    }
+    if settings.scrubs {
+        (config.storage.scrub_interval_ms, config.storage.scrub_bytes_per_second) = (Millis(3_000), ByteSize(64 << 20));
     }
     if let Some(every) = settings.retention_every {
         config.topics.retention_check_interval_ms = millis(every);
@@ -391,6 +396,7 @@ impl Node {
         context.net.join((node, directory_id, at), process, Rc::new(move |event| drop(sender.try_send(event))));
         let (channels, handle) = opening::channels();
         let opening = Opening {
+            has_logs: false,
             runtime: runtime.clone(),
             serving: runtime.clone(),
             settings: settings.raft.clone(),
@@ -421,9 +427,9 @@ impl Node {
         let metadata =
             MetadataLog::of_cluster(runtime.clone(), node, directory_id, handle.commands, opened.images, failures);
         let handles = ClusterHandles {
+            obstacles: opened.controller_client.own_obstacles.clone(),
             controller_client: opened.controller_client,
             status: handle.status,
-            obstacles: Arc::default(),
         };
         self.started.borrow_mut().cluster = Some(handles.clone());
         let parts = ClusterParts {

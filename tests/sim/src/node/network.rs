@@ -5,6 +5,7 @@ use crate::net::{Outgoing, Reachable};
 use async_trait::async_trait;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::raft::{Member, Places};
+use chronik_core::pending::{Done, Started};
 use chronik_core::raft_transport::{Message, Peer, RaftTransport};
 use chronik_core::replication::{self, ReplicationChannel};
 use chronik_host::cluster::network::RaftNetwork;
@@ -132,6 +133,11 @@ impl ReplicationChannel for SimChannel {
         if !self.reporter.is_former.load(Ordering::Relaxed) {
             self.reachable.send(Outgoing::Replication { from: self.reporter.node, to, log, message });
         }
+    }
+
+    fn passes_large_packets(&self, to: NodeId, _: Done<Option<bool>>) -> Started<Option<bool>> {
+        let (net, from) = (&self.reachable, self.reporter.node);
+        Started::Now(net.is_up(from, to).then(|| !net.loses_large_packets(from, to)))
     }
 
     fn send_with_permit(&self, to: NodeId, log: LogId, message: replication::Message, permit: replication::Permit) {

@@ -17,6 +17,7 @@ use chronik_core::partition::flush::Flush;
 use chronik_core::payload::Payload;
 use chronik_core::pending::{Done, Inbox, Pending, Started};
 use chronik_core::time::Timestamp;
+use chronik_core::wal::repair::Repairable;
 use chronik_core::wal::{
     Appended, Chunk, FileInfo, IncomingFile, LogState, OpenOptions, ReadRange, Rejected, Replacement, Run, SealedFile,
     SegmentInfo, SegmentTimes, Segmented, Wal, WalError,
@@ -324,6 +325,10 @@ impl Segmented for ObservedLog {
 
     fn sealed_file(&self, from: Offset) -> Option<Box<dyn SealedFile>> {
         self.inner.segmented()?.sealed_file(from)
+    }
+
+    fn repairable(&self) -> Option<Arc<dyn Repairable>> {
+        self.inner.segmented()?.repairable()
     }
 
     fn receives_files(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Reports a disk that the few records of a run fill to a good part, so that there is something to balance.
 
 use async_trait::async_trait;
-use chronik_core::ids::{LogId, NodeId};
+use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::wal::{Capabilities, EngineError, OpenOptions, Usage, Wal, WalEngine};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -56,6 +56,10 @@ impl WalEngine for SizedEngine {
 
     async fn open_unsynced(&self, id: LogId, options: OpenOptions) -> Result<Arc<dyn Wal>, EngineError> {
         self.inner.open_unsynced(id, options).await
+    }
+
+    async fn salvage(&self, id: LogId, offset: Offset) -> Result<bool, EngineError> {
+        self.inner.salvage(id, offset).await
     }
 
     async fn list(&self) -> Result<Vec<LogId>, EngineError> {

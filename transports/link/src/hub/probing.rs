@@ -25,6 +25,9 @@ use tokio::task::JoinSet;
 /// The bodies of the pings. The large one fills packets of any MTU, which some paths drop without a message.
 const PINGS: [&[u8]; 2] = [&[], &[0; 64 << 10]];
 
+/// A ping that fills a jumbo frame, and the time for it beside some round trips.
+const PACKET_BYTES: usize = 10_000;
+const PACKETS_WITHIN: Duration = Duration::from_millis(1_500);
 /// The further pings of a check, and the pause before each.
 const MEASURING_PINGS: usize = 10;
 const MEASURING_PAUSE: Duration = Duration::from_millis(50);
@@ -102,25 +105,48 @@ async fn ping(lane: &mut Lane, body: &'static [u8]) -> Result<Duration, Handshak
 }
 
 impl Hub {
+    /// Returns the lane, the peer's revision, and the time of the handshake.
+    async fn dial_probe(&self, link: &dyn Link, to: &Endpoint) -> Result<(Lane, u32, Duration), HandshakeError> {
+        let mut lane = link.dial(to, LaneClass::Control).await?;
+        self.check_encryption(&lane)?;
+        let place = Place { session: random(), lane: 0, lanes: self.settings.lanes, is_probe: true };
+        let began = Instant::now();
+        let peer = handshake::greet(&mut lane, &self.own, to, place).await?;
+        lane.receiver.set_frame_bytes_max(PINGS[1].len());
+        Ok((lane, peer.protocol_revision, began.elapsed()))
+    }
+
+    /// See [`chronik_core::replication::ReplicationChannel::passes_large_packets`].
+    pub(crate) async fn passes_large_packets(&self, to: NodeId) -> Option<bool> {
+        let transport =
+            self.session(to).map(|it| it.transport).or_else(|| Some(self.peers().dialled.get(&to)?.transport))?;
+        let link = lock(&self.transports).links.iter().find(|link| link.name() == transport)?.clone();
+        let at = self.endpoint(to)?;
+        let dial = || async {
+            let dialled = tokio::time::timeout(PACKETS_WITHIN, self.dial_probe(&*link, &at)).await;
+            dialled.ok()?.ok().filter(|(_, revision, _)| *revision >= TRANSPORTS_SINCE)
+        };
+        let (mut lane, _, round_trip) = dial().await?;
+        match tokio::time::timeout(PACKETS_WITHIN + 8 * round_trip, ping(&mut lane, &PINGS[1][..PACKET_BYTES])).await {
+            Ok(pong) => pong.ok().map(|_| true),
+            // The peer may have stopped in between.
+            Err(_) => dial().await.map(|_| false),
+        }
+    }
+
     /// Tests a transport. The error says what does not work.
     pub(super) async fn probe(&self, link: &dyn Link, to: &Endpoint) -> Result<Proven, String> {
         let mut is_greeted = false;
         let probed = async {
-            let mut lane = link.dial(to, LaneClass::Control).await?;
-            self.check_encryption(&lane)?;
-            let place = Place { session: random(), lane: 0, lanes: self.settings.lanes, is_probe: true };
-            let began = Instant::now();
-            let peer = handshake::greet(&mut lane, &self.own, to, place).await?;
-            let mut round_trip = began.elapsed();
+            let (mut lane, revision, mut round_trip) = self.dial_probe(link, to).await?;
             is_greeted = true;
-            if peer.protocol_revision >= TRANSPORTS_SINCE {
-                lane.receiver.set_frame_bytes_max(PINGS[1].len());
+            if revision >= TRANSPORTS_SINCE {
                 for body in PINGS {
                     round_trip = round_trip.min(ping(&mut lane, body).await?);
                 }
             }
             let (mtu_bytes, is_encrypted) = (route::mtu_bytes(lane.remote), lane.certified.is_some());
-            let lane = (peer.protocol_revision >= LANES_SINCE).then_some(lane);
+            let lane = (revision >= LANES_SINCE).then_some(lane);
             Ok(Proven { round_trip, mtu_bytes, is_encrypted, lane })
         };
         let probed = self.in_time(probed).await;

@@ -7,26 +7,21 @@
 
 use super::members::participants;
 use super::moves::MoveRounds;
+use super::reply::Reply;
 use super::{Node, NodeError, place};
-use crate::cluster::network::RaftNetwork;
 use crate::cluster::proposal_batch::ProposalBatch;
 use crate::metadata::ProposeError;
 use crate::metadata::writer::{Command, DecisionProposal, Outcome, Proposal};
-use bytes::Bytes;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::Image;
-use chronik_core::metadata::controller::{self, Decision, FirstStart, HeartbeatAnswer, LeaderReturn, Liveness};
+use chronik_core::metadata::controller::{self, Decision, FirstStart, LeaderReturn, Liveness};
 use chronik_core::metadata::obstacles::Obstacles;
 use chronik_core::metadata::raft::{Input, Mark, RaftError, RaftId, Role};
 use chronik_core::metadata::records::{Facts, Record};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
-use chronik_core::raft_transport::Message;
 use chronik_core::time::Monotonic;
-use chronik_proto_cluster::frames::ASK_CONTROLLER;
-use chronik_proto_cluster::greeting::OBSTACLES_SINCE;
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -50,6 +45,8 @@ pub(super) struct ControllerState {
     leader_return: LeaderReturn,
     /// This node stops, and has asked another voter to become the controller.
     has_resigned: bool,
+    /// A registration had to wait.
+    has_deferred: bool,
     pub(super) moves: MoveRounds,
     /// The obstacles of brokers have changed: partitions may have to move.
     hands_over: bool,
@@ -118,6 +115,7 @@ impl Node {
                 liveness: Liveness::new(now, self.session, &self.image, silent, obstacles.clone()),
                 leader_return: LeaderReturn::new(self.leader_return_delay),
                 has_resigned: false,
+                has_deferred: false,
                 moves: MoveRounds::default(),
                 is_new: self.image.topics_count() == 0,
             });
@@ -204,7 +202,9 @@ impl Node {
             }
             self.propose_records("brokers that are fenced, active or stopping", decision.records);
         }
-        if let Some(state) = self.controller.as_mut().filter(|state| state.hands_over) {
+        // A large entry may not reach the successor, which then could not take over.
+        let is_leaving = self.hand_over_if_hindered();
+        if let Some(state) = self.controller.as_mut().filter(|state| state.hands_over && !is_leaving) {
             let records = controller::hand_over_leaders(&state.image, controller::LEADER_MOVES_PER_ROUND).records;
             // Later changes of a partition take the obstacles into account by themselves.
             state.hands_over = !records.is_empty();
@@ -298,6 +298,14 @@ impl Node {
             return self.reply(reply, &Answer::Refused(RequestError::NotController { leader }));
         }
         let now = self.now();
+        if let (Request::Register(_), Some(state)) = (&request, &mut self.controller)
+            && state.liveness.defers_registration(now, from, &state.image)
+        {
+            if !std::mem::replace(&mut state.has_deferred, true) {
+                tracing::info!("registrations wait until each broker has been heard or is fenced");
+            }
+            return self.reply(reply, &Answer::Refused(RequestError::Unknown));
+        }
         match request {
             Request::Heartbeat(heartbeat) => {
                 let Some(state) = &mut self.controller else { return };
@@ -426,37 +434,5 @@ fn log_obstacles(before: &Obstacles, now: &Obstacles) {
         tracing::info!(
             "the replication connection between nodes {one} and {other} works again, or one of them has stopped"
         );
-    }
-}
-
-/// The destination of an answer.
-pub(super) enum Reply {
-    Local(oneshot::Sender<Answer>),
-    Remote { to: NodeId, number: u64 },
-}
-
-impl Reply {
-    pub(super) fn send(self, transport: &dyn RaftNetwork, answer: &Answer) {
-        match self {
-            // The caller may have timed out.
-            Reply::Local(reply) => drop(reply.send(answer.clone())),
-            Reply::Remote { to, number } => {
-                let body = [&[ASK_CONTROLLER], &encoded(answer, transport.revision(to))[..]].concat().into();
-                match answer {
-                    Answer::Forwarded { .. } => transport.send_bulk(to, Message::Answer { number, body }),
-                    _ => transport.send(to, Message::Answer { number, body }),
-                }
-            }
-        }
-    }
-}
-
-/// The encoding for a node of this protocol revision, without fields that it would refuse.
-fn encoded(answer: &Answer, revision: u32) -> Bytes {
-    match answer {
-        Answer::Heartbeat(answer) if revision < OBSTACLES_SINCE => {
-            Answer::Heartbeat(HeartbeatAnswer { obstacles: Arc::default(), ..answer.clone() }).to_bytes()
-        }
-        answer => answer.to_bytes(),
     }
 }

@@ -180,7 +180,7 @@ impl Node {
 
     /// Gives up the controller's role while the metadata log cannot be written, and informs the heartbeats.
     pub(super) fn hand_over_if_unwritable(&mut self) {
-        let unwritable = self.disk.unwritable();
+        let unwritable = self.disk.unwritable().or(self.hanging_metadata());
         let before = std::mem::replace(&mut *lock(&self.controller_client.unwritable), unwritable);
         if unwritable.is_none() {
             return;

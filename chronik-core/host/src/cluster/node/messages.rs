@@ -1,14 +1,14 @@
 //! Handles what the transport reports: messages of other nodes, and the ends of sessions.
 
 use super::Node;
-use super::controller::Reply;
 use super::members::ASK_THE_LEADER;
+use super::reply::Reply;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::{Input, Report};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::raft_transport::{Event, Message};
-use chronik_proto_cluster::frames::{ASK_CONTROLLER, ASK_IDENTITY, ASK_REGISTRATION, ASK_TO_JOIN};
+use chronik_proto_cluster::frames::{ASK_CONTROLLER, ASK_IDENTITY, ASK_REGISTRATION, ASK_TO_JOIN, ASK_VITALS};
 
 impl Node {
     pub(super) fn handle_event(&mut self, event: Event) {
@@ -66,6 +66,7 @@ impl Node {
             },
             ASK_TO_JOIN => self.handle_join_request(from, number, &body),
             ASK_REGISTRATION => self.handle_registration_request(from, number),
+            ASK_VITALS => self.handle_vitals_request(from, number, &body),
             // A request of a later release. It is not answered, and the sender falls back to an older request.
             _ => {}
         }
@@ -91,6 +92,7 @@ impl Node {
             }
             ASK_CONTROLLER => self.controller_client.deliver(number, body),
             ASK_REGISTRATION => self.handle_registration_answer(from, &body),
+            ASK_VITALS => self.handle_vitals_answer(from, number, &body),
             ASK_TO_JOIN if body.first() == Some(&ASK_THE_LEADER) => self.handle_leader_address(&body[1..]),
             // Earlier releases may refuse without a reason.
             ASK_TO_JOIN if self.joining && body.len() > 1 => {

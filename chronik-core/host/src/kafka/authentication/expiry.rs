@@ -18,7 +18,7 @@ pub async fn run(broker: Arc<Broker>) {
 
 /// Returns the number of removed tokens and passwords.
 async fn remove(broker: &Broker) -> usize {
-    let now = broker.runtime.wall();
+    let now = broker.runtime.expiry_time();
     let is_controller = broker.is_controller();
     let image = broker.metadata.image();
     let credentials = image.credentials();

@@ -46,6 +46,8 @@ const TOPIC_IDS_SINCE: i16 = 13;
 /// The first version with the new leader and its address (KIP-951).
 const NEW_LEADERS_SINCE: i16 = 10;
 
+const RELEASED: &str = "this broker gets no new metadata, and another one may lead the partition: ask other brokers";
+
 /// The error for a partition whose batch was not stored.
 struct PartitionError {
     code: ErrorCode,
@@ -156,6 +158,12 @@ impl Handler for ProduceRequest {
         let timeout = Duration::from_millis(self.timeout_ms.max(0).unsigned_abs().into());
         let now = call.broker.runtime.now();
         let (names, entries) = check(&self, &call, acks, now);
+        let is_released =
+            |entry: &Entry| matches!(&entry.slot, Slot::Done(Err(it)) if it.words.as_deref() == Some(RELEASED));
+        if !entries.is_empty() && entries.iter().all(is_released) && !call.is_node() {
+            // After an error, the client would ask this broker for the leader again.
+            return Reply::Close(Close(RELEASED.to_owned()));
+        }
         let transaction = match Transaction::of(&self, &entries, &call) {
             Ok(transaction) => transaction,
             Err(code) if acks == Acks::None => {
@@ -166,15 +174,15 @@ impl Handler for ProduceRequest {
         if entries.iter().any(|entry| matches!(entry.slot, Slot::Recode(..) | Slot::Unvalidated(_))) {
             let broker = call.broker.clone();
             let recoded = async move {
-                let (mut entries, mut now) = (entries, now);
+                let mut entries = entries;
                 if entries.iter().any(|entry| matches!(entry.slot, Slot::Recode(..))) {
                     let in_pool = broker.clone();
                     entries = recode::in_pool(&broker, move || recode_all(&in_pool, entries, now.wall)).await;
                 }
                 if entries.iter().any(|entry| matches!(entry.slot, Slot::Unvalidated(_))) {
                     entries = validated::finish(entries, acks, &call).await;
-                    now = broker.runtime.now();
                 }
+                let now = broker.runtime.now();
                 let entries = append(&broker, entries, transaction.as_ref(), &AckSampleSlot::default(), acks, now);
                 match transaction {
                     Some(transaction) => (names, transaction.append_waiting(entries, acks, &call).await, call),
@@ -280,6 +288,9 @@ fn check_partition(topic: &Topic, sent: &PartitionProduceData, call: &Call, chec
             return Err(PartitionError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, words));
         }
         let partition = resolve::leader(&call.broker, topic, sent.index).map_err(PartitionError::bare)?;
+        if partition.is_released() {
+            return Err(PartitionError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, RELEASED));
+        }
         let bytes = sent.records.as_ref().map(|records| records.to_bytes()).unwrap_or_default();
         let requirements = BatchRequirements {
             rules: rules(&topic.config, call.version()),

@@ -7,9 +7,11 @@ use crate::error_codes::{KafkaError, with_message};
 use crate::kafka::broker::Broker;
 use crate::kafka::handler::Call;
 use crate::kafka::handlers::alter_configs;
+use crate::kafka::repair;
 use crate::kafka::{move_report, registry, undo};
 use crate::metrics::{ShareSample, shares};
 use async_trait::async_trait;
+use chronik_client::operations::CompleteTransaction;
 use chronik_client::operations::*;
 use chronik_core::ids::{NodeId, Offset, TopicId};
 use chronik_core::metadata::apply::{RESOURCE_BROKER, RESOURCE_TOPIC};
@@ -39,6 +41,13 @@ impl Default for Operations {
         all.serve(record_backup);
         all.serve(why_unreadable);
         all.serve(own_load);
+        all.serve(repair::sources::serve);
+        all.serve(repair::scrub::step);
+        all.serve(repair::describe);
+        all.serve(repair::give_up);
+        all.serve(|call, CompleteTransaction { id }| async move {
+            Ok(call.broker.transactions.sender.stuck.force(&id, call.broker.runtime.monotonic()))
+        });
         all.serve(registry::handle);
         all.serve(mirrors::describe);
         all.serve(mirrors::create);

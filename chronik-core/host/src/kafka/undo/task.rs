@@ -191,7 +191,7 @@ async fn erase(broker: &Broker, kept: &[Restorable<'_>], reason: &str) -> bool {
 }
 
 async fn erase_expired(broker: &Broker, image: &Image) {
-    let now = broker.runtime.wall();
+    let now = broker.runtime.expiry_time();
     if !broker.is_controller() || image.restorable().all(|kept| now < kept.until()) {
         return;
     }

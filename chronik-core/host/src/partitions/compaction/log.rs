@@ -14,7 +14,7 @@ use chronik_core::compaction::{Filter, KeyMap};
 use chronik_core::ids::Offset;
 use chronik_core::payload::Payload;
 use chronik_core::pending::Pending;
-use chronik_core::wal::{Cause, Chunk, ReadRange, Replacement, Run, WalError};
+use chronik_core::wal::{Cause, Chunk, ReadRange, Replacement, WalError};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -92,8 +92,10 @@ pub async fn compact(
     }
 
     let end = keys.end();
-    let delete_retention_ms = rules.delete_retention_ms;
-    let filter = Filter { keys, now: runtime.wall(), delete_retention_ms, keeps_tombstones: false };
+    // New deadlines count from the wall clock, which may be later.
+    let now = runtime.expiry_time();
+    let delete_retention_ms = rules.delete_retention_ms.saturating_add(runtime.wall().0.saturating_sub(now.0).max(0));
+    let filter = Filter { keys, now, delete_retention_ms, keeps_tombstones: false };
     let mut rewriter = Rewriter::new(filter, history);
     let segments = partition.log().segmented().map(|segmented| segmented.segments()).unwrap_or_default();
     let mut saved_bytes = 0;
@@ -172,15 +174,7 @@ impl Output {
     /// The batches were verified or created by the [`Rewriter`].
     fn write(&mut self, batches: Vec<Batch>) -> Result<(), WalError> {
         for batch in batches {
-            let header = &batch.header;
-            let run = Run {
-                // The log of a follower may begin inside the leader's first batch.
-                base: header.base_offset.max(self.end),
-                next_offset: header.next_offset(),
-                epoch: header.leader_epoch,
-                max_timestamp: header.max_timestamp,
-                bytes: batch.to_verified_payload(),
-            };
+            let run = batch.to_run(self.end);
             self.end = run.next_offset;
             self.bytes += run.bytes.len();
             self.replacement.append(run)?;

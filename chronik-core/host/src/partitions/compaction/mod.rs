@@ -290,7 +290,8 @@ impl Compactions {
         let Some(segmented) = partition.log().segmented() else { return Ok(None) };
         let (segments, status, now) = (segmented.segments(), partition.stored_status(), partition.runtime().now());
         let committed_end = partition.sparing_way_back(status.high_watermark.min(status.last_stable_offset));
-        let extent = Extent::of(&segments, status.log_start, committed_end, progress.upto, rules.min_lag_ms, now.wall);
+        let reached = if rules.min_lag_ms > 0 { partition.runtime().expiry_time() } else { now.wall };
+        let extent = Extent::of(&segments, status.log_start, committed_end, progress.upto, rules.min_lag_ms, reached);
         let may_try = self.with(id, |state| {
             state.progress = Some(progress);
             state.sample.dirty_ratio = extent.dirty_ratio();

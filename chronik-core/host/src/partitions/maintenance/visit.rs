@@ -115,12 +115,12 @@ impl Visit<'_> {
             return Some(known.producers_at);
         }
         known.producers_at = now.monotonic + self.producers_every;
-        let ago = |ms| Timestamp(now.wall.0.saturating_sub(ms));
+        let ago = |ms| Timestamp(self.table.runtime().expiry_time().0.saturating_sub(ms));
         let mut kept_ms = self.settings.producer_expiration_ms;
         self.partition.expire_producers(ago(kept_ms), self.settings.producers_per_partition_max);
         if self.evicts {
             kept_ms = kept_ms.min(PRODUCER_IDLE_MIN.as_millis() as i64);
-            self.partition.evict_producers(ago(kept_ms));
+            self.partition.evict_producers(Timestamp(now.wall.0.saturating_sub(kept_ms)));
         }
         let oldest = self.partition.oldest_producer()?;
         Some(after(Timestamp(oldest.0.saturating_add(kept_ms)), now).max(known.producers_at))

@@ -9,6 +9,10 @@ use chronik_core::replication::{Message, Permit};
 use chronik_core::wal::WalError;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The pause before a failed read for a follower is repeated.
+const READ_PAUSE: Duration = Duration::from_millis(500);
 
 impl Resume for Partition {
     fn resume(self: Arc<Self>, to: NodeId, urgency: Urgency, permit: Permit) {
@@ -50,6 +54,19 @@ impl Partition {
                 HostEffect::Cut(cut) => {
                     let partition = self.clone();
                     self.context.runtime.spawn(async move { partition.cut(cut).await });
+                }
+                HostEffect::Unreadable { offset, is_corrupt } => {
+                    self.context.totals.damage.report(self.id, offset, is_corrupt);
+                    self.context.totals.damage.note_waiting_follower(self.id);
+                    if self.listed.retries_reads.swap(true, Ordering::SeqCst) {
+                        continue;
+                    }
+                    let partition = self.clone();
+                    self.context.runtime.spawn(async move {
+                        partition.runtime().sleep(READ_PAUSE).await;
+                        partition.listed.retries_reads.store(false, Ordering::SeqCst);
+                        partition.change(|driver, now| driver.retry_reads(now));
+                    });
                 }
                 HostEffect::FileSteps => {
                     let partition = self.clone();

@@ -4,13 +4,23 @@ use super::{Partition, Waiter};
 use crate::runtime::lock;
 use chronik_core::driver::PartitionDriver;
 use chronik_core::ids::Offset;
+use chronik_core::time::Monotonic;
 use chronik_core::time::Timestamp;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 #[derive(Default)]
 pub(super) struct Listed {
     as_changed: AtomicBool,
     as_unsettled: AtomicBool,
+    as_waiting: AtomicBool,
+    /// [`PartitionDriver::waits_since`] in microseconds, or zero. An engine that hangs may hold the lock of the driver.
+    waits_since_us: AtomicU64,
+    /// See [`chronik_core::vitals::release`].
+    is_released: AtomicBool,
+    /// One timer repeats the failed reads for all followers.
+    pub retries_reads: AtomicBool,
     /// Its part of the node's producers. Changed under the driver's lock.
     producers: AtomicUsize,
 }
@@ -22,7 +32,29 @@ impl Partition {
         if !self.listed.as_unsettled.load(Ordering::Relaxed) && !driver.is_settled() {
             self.context.totals.unsettled.add_once(self.id, &self.listed.as_unsettled);
         }
+        let since_us = driver.waits_since().map_or(0, |since| since.0.as_micros() as u64);
+        if self.listed.waits_since_us.load(Ordering::Relaxed) != since_us {
+            self.listed.waits_since_us.store(since_us, Ordering::SeqCst);
+            self.context.totals.waiting.add_once(self.id, &self.listed.as_waiting);
+        }
         self.count_producers(driver);
+    }
+
+    /// Since when the replica waits for its log. It is listed again while it does.
+    pub(in crate::partitions) fn check_wait(&self) -> Option<Monotonic> {
+        self.listed.as_waiting.store(false, Ordering::SeqCst);
+        let since_us = Some(self.listed.waits_since_us.load(Ordering::SeqCst)).filter(|us| *us > 0)?;
+        self.context.totals.waiting.add_once(self.id, &self.listed.as_waiting);
+        Some(Monotonic(Duration::from_micros(since_us)))
+    }
+
+    /// Whether another replica may lead, although the metadata names this one.
+    pub(crate) fn is_released(&self) -> bool {
+        self.listed.is_released.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_released(&self, is_released: bool) {
+        self.listed.is_released.store(is_released, Ordering::Relaxed);
     }
 
     fn count_producers(&self, driver: &PartitionDriver<Waiter>) {

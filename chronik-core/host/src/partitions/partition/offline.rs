@@ -1,10 +1,15 @@
 //! A replica whose log has failed or is damaged, or that cannot follow its leader.
 
 use super::Partition;
+use crate::partitions::damage::repairable;
 use crate::runtime::lock;
+use chronik_core::driver::ReplicaStatus;
 use chronik_core::driver::reopening::{ConfirmedState, OfflineUntil};
 use chronik_core::ids::{LeaderEpoch, Offset};
+use chronik_core::metadata::names::{is_internal, is_registry};
 use chronik_core::partition::follower::{Offline, Phase};
+use chronik_core::partition::transactions::AbortedTransactions;
+use chronik_core::repair::joined;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -62,8 +67,50 @@ impl Partition {
         self.damaged.store(true, Ordering::Release);
     }
 
-    /// A client's read has found corrupt data; see [`chronik_core::driver::PartitionDriver::found_damaged`].
+    /// A read has found corrupt data. It is repaired in the background.
     pub fn found_damaged(self: &Arc<Self>, offset: Offset) {
+        match self.context.totals.damage.is_served() && !self.has_failed() {
+            true => self.context.totals.damage.report(self.id, offset, true),
+            false => self.fail_as_damaged(offset),
+        }
+    }
+
+    /// A read has failed. A check shows whether the records are damaged.
+    pub(crate) fn report_unreadable(&self, offset: Offset) {
+        self.context.totals.damage.report(self.id, offset, false);
+    }
+
+    /// Reports the segments that were missing when the log was opened. An only copy that lacks its first ones begins after them
+    /// for clients, so that new consumers get the other records.
+    pub(in crate::partitions) fn note_missing_segments(&self, is_only_copy: bool) {
+        let missing = joined(repairable(&*self.log).map(|log| log.missing()).unwrap_or_default());
+        missing.iter().for_each(|range| self.report_unreadable(range.start));
+        // A coordinator would serve a part of its state, and the store may have the records.
+        let is_skipped = is_only_copy
+            && !is_internal(&self.topic)
+            && !is_registry(&self.topic, self.id.topic)
+            && self.tier().is_none_or(|tier| !tier.has_records());
+        let first = missing.first().filter(|first| is_skipped && first.start <= self.whole_status().log_start);
+        self.missing_below.store(first.map_or(0, |first| first.end.0), Ordering::Relaxed);
+    }
+
+    /// The status for clients: the log starts after the missing segments.
+    pub(super) fn without_missing(&self, stored: ReplicaStatus) -> ReplicaStatus {
+        let below = Offset(self.missing_below.load(Ordering::Relaxed)).min(stored.high_watermark);
+        ReplicaStatus {
+            log_start: stored.log_start.max(below),
+            last_stable_offset: stored.last_stable_offset.max(below),
+            ..stored
+        }
+    }
+
+    /// `None` while the log is being truncated.
+    pub(crate) fn all_aborted(&self) -> Option<AbortedTransactions> {
+        Some(lock(&self.driver).settled_producers()?.transactions().aborted.clone())
+    }
+
+    /// Lets the log be filled again; see [`chronik_core::driver::PartitionDriver::found_damaged`].
+    pub(crate) fn fail_as_damaged(self: &Arc<Self>, offset: Offset) {
         self.change(|driver, now| driver.found_damaged(offset, now));
         if self.has_failed() {
             // The log may have failed before this call: a plug-in that returns corrupt data fails in all its

@@ -45,7 +45,12 @@ impl Partition {
                 self.change(|driver, now| driver.cut(recovered, now));
                 self.write();
             }
-            Err(RecoverError::Log(cause)) => self.change(|driver, now| driver.log_failed(cause, now)),
+            Err(RecoverError::Log(cause)) => {
+                if let WalError::Corrupt { offset } = cause {
+                    self.context.totals.damage.report(self.id, offset, true);
+                }
+                self.change(|driver, now| driver.log_failed(cause, now));
+            }
             Err(RecoverError::NotBatches(what)) => {
                 let cause = WalError::Failed(chronik_core::wal::Cause::new(what));
                 self.change(|driver, now| driver.log_failed(cause, now));

@@ -121,6 +121,7 @@ impl PartitionTable {
         partition.set_marks(wanted.marks);
         partition.set_tier(wanted.tier);
         partition.set_mirrored(wanted.mirrored);
+        partition.note_missing_segments(wanted.is_only_copy);
         partition.apply_role(wanted.role_change);
         partition.abort_after_restore();
     }

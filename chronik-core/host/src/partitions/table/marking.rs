@@ -31,7 +31,9 @@ impl PartitionTable {
     /// Marks these logs, `concurrent` at a time. Returns whether none has failed.
     pub(super) async fn mark(&self, logs: Vec<LogId>, concurrent: usize) -> bool {
         let marked = stream::iter(logs).map(|id| self.mark_one(id)).buffered(concurrent);
-        marked.collect::<Vec<_>>().await.into_iter().all(|is_marked| is_marked)
+        let is_recorded = self.engines.record_created(None).await.is_ok();
+        let is_marked = marked.collect::<Vec<_>>().await.into_iter().all(|is_marked| is_marked);
+        self.engines.record_marked().await.is_ok() && is_marked && is_recorded
     }
 
     async fn mark_one(&self, id: LogId) -> bool {

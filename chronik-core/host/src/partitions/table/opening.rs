@@ -4,15 +4,19 @@ use super::kept::KeptLog;
 use super::reopening::Reopen;
 use super::{Assignment, OpenError};
 use crate::engines::checkpoints::Saved;
+use crate::engines::notes::CREATED_LOGS;
 use crate::engines::{Engines, LogError, Unsynced};
+use crate::partitions::damage::PLACES_MAX;
 use crate::partitions::recovery::{self, RecoverError};
 use chronik_core::driver::RoleChange;
 use chronik_core::driver::reopening::OfflineUntil;
+use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::metadata::second_engine::SecondEngine;
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::leader::Durability;
 use chronik_core::partition::recovery::Recovered;
 use chronik_core::time::Timestamp;
+use chronik_core::wal::Cause;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Wal};
 use std::sync::Arc;
 
@@ -32,6 +36,8 @@ pub(super) struct Opened {
     pub recovered: Recovered,
     /// The next start would read them again without a new checkpoint.
     pub replayed_bytes: u64,
+    /// Where the recovery has skipped damaged records.
+    pub skipped: Vec<Offset>,
     pub offline_until: Option<OfflineUntil>,
 }
 
@@ -100,18 +106,53 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
     let RoleChange { durability, flush, .. } = wanted.role_change;
     let waits_for_syncs = durability == Durability::Fsync || flush != Flush::default();
     let unsynced = if waits_for_syncs { Unsynced::BeforeOpening } else { Unsynced::Later };
-    let log = match engines.open(&wanted.storage, other, wanted.id, options, unsynced).await {
+    let open = || engines.open(&wanted.storage, other, wanted.id, options, unsynced);
+    let mut opened = open().await;
+    for _ in 0..PLACES_MAX {
+        let Err(LogError::Engine(EngineError::Corrupt { offset, what, .. })) = opened.as_ref() else { break };
+        match engines.for_metadata().salvage(wanted.id, *offset).await {
+            Ok(true) => {
+                tracing::error!(topic, partition = index, offset = offset.0, "the log is opened with damage: {what}")
+            }
+            Ok(false) => break,
+            Err(why) => return Err(OpenError::Engine { topic, index, source: why.into() }),
+        }
+        opened = open().await;
+    }
+    let log = match opened {
         Ok(log) => log,
         Err(LogError::Engine(EngineError::NotFound(_))) if !wanted.may_create => {
             return Err(OpenError::Missing { topic, index });
         }
         Err(source) => return Err(OpenError::Engine { topic, index, source }),
     };
-    match recovery::recover_from(Saved { log: &*log, of: Some((engines, wanted.id)) }).await {
+    // Other logs are recorded in the background, so that a full disk does not keep their records from being read.
+    if wanted.is_only_copy
+        && log.state().end == Offset::ZERO
+        && let Err(why) = engines.record_created(Some(wanted.id)).await
+    {
+        let why =
+            EngineError::Io { doing: format!("writing {CREATED_LOGS} in the data directory"), source: Cause::new(why) };
+        return Err(OpenError::Engine { topic, index, source: why.into() });
+    }
+    // Before the registration, the metadata may be too old to show that no other replica can repair it.
+    let is_final = wanted.is_only_copy && wanted.role_change.epoch >= LeaderEpoch(0);
+    let is_ordered = engines.orders.serve_copies.contains(&topic);
+    let mut skipping =
+        recovery::Skipping { is_blind: is_ordered || !engines.may_have_transactions(), skipped: Vec::new() };
+    let saved = Saved { log: &*log, of: Some((engines, wanted.id)) };
+    match recovery::recover_skipping(saved, (is_final || is_ordered).then_some(&mut skipping)).await {
         Ok(recovering) => {
             // The stored checkpoint must show a loss until that is reported.
             let replayed_bytes = if recovering.is_damaged() { 0 } else { recovering.replayed_bytes() };
-            Ok(Opened { wanted, log, recovered: recovering.finish(now), replayed_bytes, offline_until: None })
+            Ok(Opened {
+                wanted,
+                log,
+                recovered: recovering.finish(now),
+                replayed_bytes,
+                skipped: skipping.skipped,
+                offline_until: None,
+            })
         }
         Err(RecoverError::Log(source)) => Err(OpenError::Log { topic, index, source }),
         Err(RecoverError::NotBatches(what)) => Err(OpenError::NotBatches { topic, index, what }),

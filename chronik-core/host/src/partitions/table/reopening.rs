@@ -4,7 +4,8 @@
 //! log is retried after a pause that grows ([`BACKOFF`]). Its engine verifies the stored data, and
 //! [`chronik_core::driver::reopening`] decides how the replica continues.
 //!
-//! A damaged log is not retried. It is replaced when another replica is the leader and this one is neither in sync nor
+//! A log that has failed as damaged is retried only while its partition has no leader.
+//! It is replaced when another replica is the leader and this one is neither in sync nor
 //! eligible.
 
 use super::opening::{Opened, Opening, open_existing};
@@ -14,6 +15,7 @@ use crate::engines::{Engines, LogError};
 use crate::metadata::MetadataLog;
 use crate::runtime::lock;
 use chronik_core::causes::with_causes;
+use chronik_core::driver::Part;
 use chronik_core::driver::reopening::{ConfirmedState, Others, Resumed};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::controller;
@@ -144,6 +146,9 @@ impl PartitionTable {
             Some(open) if failure.is_damage() && !matches!(failure, OpenError::Lost { .. }) => open.set_damaged(),
             Some(_) => {}
         }
+        if let OpenError::Log { source: WalError::Corrupt { offset }, .. } = failure {
+            self.totals().damage.report(id, *offset, true);
+        }
         let is_at_start = lock(&self.wanted).get(&id).is_some_and(|wanted| !wanted.may_create);
         let mut retries = lock(&self.retries);
         if let OpenError::Engine { source, .. } = failure
@@ -187,6 +192,12 @@ impl PartitionTable {
         }
     }
 
+    /// Tries at once to open a log whose damage was repaired, or that may be replaced now.
+    pub(crate) fn retry_now(&self, id: LogId) {
+        lock(&self.retries).at.remove(&id);
+        lock(&self.unopened).entry(id).and_modify(|is_permanent| *is_permanent = None);
+    }
+
     /// How to open a failed or unopened log; `None` if nothing can be done now.
     fn opening(&self, id: LogId) -> Option<(Assignment, Opening)> {
         let wanted = lock(&self.wanted).get(&id).cloned()?;
@@ -206,8 +217,10 @@ impl PartitionTable {
         if others == Others::DependOnIt && lock(&self.retries).lacking.contains(&id) {
             return None;
         }
-        if open.is_damaged() && others != Others::None {
-            return is_replaced.then_some((wanted, Opening::Replace));
+        // Without another leader, its intact records are better than none.
+        let has_no_leader = matches!(wanted.role_change.part, Part::Follow { leader: None, .. });
+        if open.is_damaged() && others != Others::None && !has_no_leader {
+            return (is_replaced && !self.totals().damage.holds(id)).then_some((wanted, Opening::Replace));
         }
         let reopen = Reopen { log: open.log().clone(), promised: open.promised(), others };
         Some((wanted, Opening::Reopen(reopen)))

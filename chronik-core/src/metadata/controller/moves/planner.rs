@@ -51,8 +51,7 @@ pub(super) struct Planner<'a> {
 
 /// Whether the broker runs and has room for records.
 pub fn can_receive(image: &Image, node: NodeId) -> bool {
-    let obstacles = image.obstacles().brokers.get(&node);
-    image.is_active(node) && !obstacles.is_some_and(|obstacles| obstacles.contains_key(&Obstacle::NoRoom))
+    image.is_active(node) && !image.obstacles().has(node, |it| it == Obstacle::NoRoom || it.impairs())
 }
 
 /// The added replicas that are not in sync yet.

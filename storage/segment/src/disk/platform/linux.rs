@@ -31,6 +31,22 @@ pub fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> Result<usiz
     rustix::io::preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT)
 }
 
+/// Reads from the device. The position, the length and the address of such a read must be aligned.
+pub fn read_direct(file: &File, buffer: &mut [u8], position: u64) -> Result<usize> {
+    const ALIGNMENT: usize = 4 << 10;
+    let skipped = (position % ALIGNMENT as u64) as usize;
+    let length = (skipped + buffer.len()).next_multiple_of(ALIGNMENT);
+    let mut memory = vec![0; length + ALIGNMENT];
+    let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+    let (aligned, flags) = (&mut memory[start..start + length], rustix::fs::fcntl_getfl(file)?);
+    rustix::fs::fcntl_setfl(file, flags | OFlags::DIRECT)?;
+    let read = rustix::io::pread(file, &mut *aligned, position - skipped as u64);
+    rustix::fs::fcntl_setfl(file, flags)?;
+    let read = read?.saturating_sub(skipped).min(buffer.len());
+    buffer[..read].copy_from_slice(&aligned[skipped..skipped + read]);
+    Ok(read)
+}
+
 pub fn free(file: &File, range: Range<u64>) -> Result<()> {
     let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
     rustix::fs::fallocate(file, flags, range.start, range.end - range.start)

@@ -28,6 +28,11 @@ pub fn read_cached(_file: &File, _buffer: &mut [u8], _position: u64) -> Result<u
     Err(Errno::NOSYS)
 }
 
+/// A check of the stored data then reads through the page cache.
+pub fn read_direct(_file: &File, _buffer: &mut [u8], _position: u64) -> Result<usize> {
+    Err(Errno::NOSYS)
+}
+
 /// The space returns when the whole segment is deleted.
 pub fn free(_file: &File, _range: Range<u64>) -> Result<()> {
     Err(Errno::NOSYS)

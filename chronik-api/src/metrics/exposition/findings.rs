@@ -1,0 +1,30 @@
+//! The metrics of a node's checks of its records, its storage and its clock.
+
+use super::Families;
+use chronik_host::metrics::Snapshot;
+use std::fmt;
+
+pub(super) fn encode(Snapshot { findings, scrub, .. }: &Snapshot, out: &mut Families<'_>) -> fmt::Result {
+    for (name, help, value) in [
+        ("chronik_scrub_bytes", "Bytes of stored records that were checked", scrub.checked_bytes),
+        ("chronik_damage_found", "Ranges of records that were found damaged or missing", scrub.found),
+        ("chronik_damage_repairs", "Segments or logs that were replaced with intact copies", scrub.repaired),
+    ] {
+        out.counter(name, help, value)?;
+    }
+    for (name, help, value) in [
+        ("chronik_damaged_partitions", "Replicas with records that cannot be read", findings.damaged.len()),
+        ("chronik_transactions_stuck", "Transactions whose markers keep failing", findings.markers.len()),
+        ("chronik_clock_in_doubt", "1 if the clock has jumped, or differs from others", findings.clock.iter().len()),
+    ] {
+        out.gauge(name, help, value as u64)?;
+    }
+    let wait = findings.storage_wait.as_ref().map_or(0, |(_, wait)| wait.as_secs());
+    out.gauge(
+        "chronik_storage_wait_seconds",
+        "Age of the oldest pending write or sync; 0 while that is an obstacle",
+        wait,
+    )?;
+    let help = "Time since the last complete check of all records; absent before the first one";
+    out.known_gauge("chronik_scrub_age_seconds", help, scrub.age_seconds)
+}

@@ -1,0 +1,209 @@
+//! Compares this node's clock and storage with those of the other nodes ([`chronik_core::vitals`]). That needs no controller.
+
+use super::{Node, Parts};
+use crate::metadata::outage::Unwritable;
+use crate::partitions::table::waits::Wait;
+use crate::runtime::lock;
+use chronik_core::ids::NodeId;
+use chronik_core::metadata::obstacles::Obstacle;
+use chronik_core::metadata::raft::Input;
+use chronik_core::raft_transport::Message;
+use chronik_core::time::{Monotonic, Now};
+use chronik_core::vitals::clock::{Clocks, Reading, Trouble, roughly};
+use chronik_core::vitals::storage::Waits;
+use chronik_core::vitals::{Episode, REPORT_AGE_MAX, Report};
+use chronik_proto_cluster::frames::ASK_VITALS;
+use chronik_proto_cluster::greeting::VITALS_SINCE;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// How often reports are requested, and how often the disk is tested at most.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+/// If all clocks are set at once, each seems wrong until the next reports.
+const CLOCK_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a node waits for voters that can report, while it reaches only those of earlier releases.
+const EARLIER_RELEASE_PATIENCE: Duration = Duration::from_secs(10);
+/// A node whose metadata log hangs for this time lets itself be fenced. Changes of rights and stopping nodes would wait for it.
+const FENCED_AFTER: Duration = Duration::from_secs(10);
+/// The time between two attempts to hand over the controller's role, and the time that one gets.
+const HAND_OVER_EVERY: Duration = Duration::from_secs(5);
+const HAND_OVER_WITHIN: Duration = Duration::from_secs(1);
+
+/// The tests of the disk with the metadata log.
+#[derive(Clone, Copy, Default)]
+struct Tests {
+    running_since: Option<Monotonic>,
+    /// The end of the last one that has succeeded, and the time of each of its syncs.
+    last: Option<(Monotonic, Duration)>,
+    next_at: Monotonic,
+}
+
+pub(super) struct Vitals {
+    clocks: Clocks,
+    wrong_clock: Episode,
+    /// Since when voters of earlier releases have prevented a comparison.
+    incomparable_since: Option<Monotonic>,
+    waits: Waits,
+    slow_storage: Episode,
+    /// What the longest recent wait was for.
+    slowest: String,
+    tests: Arc<Mutex<Tests>>,
+    pub persists_since: Option<Monotonic>,
+    ask_at: Monotonic,
+    handed_over_at: Option<Monotonic>,
+}
+
+impl Vitals {
+    pub fn new(parts: &Parts) -> Self {
+        parts.serving.set_clocks(parts.own.node(), Reading::UNKNOWN);
+        Self {
+            clocks: Clocks::new(parts.own.node(), parts.jump_hold),
+            wrong_clock: Episode::new(CLOCK_PATIENCE),
+            incomparable_since: None,
+            waits: Waits::default(),
+            slow_storage: Episode::new(Duration::ZERO),
+            slowest: String::new(),
+            tests: Arc::default(),
+            persists_since: None,
+            ask_at: Monotonic::default(),
+            handed_over_at: None,
+        }
+    }
+}
+
+impl Node {
+    pub(super) fn compare_vitals(&mut self) {
+        let (now, voters) = (self.now(), self.member_nodes(true));
+        self.compare_clocks(&voters);
+        self.compare_storage();
+        if self.vitals.ask_at <= now || self.serving.clocks() == Reading::UNKNOWN {
+            self.vitals.ask_at = now + ASK_EVERY;
+            let tests = self.vitals.waits.needs_reports() && !self.vitals.slow_storage.is_on();
+            for node in self.member_nodes(!tests).into_iter().filter(|node| self.reports(*node) == Some(true)) {
+                let (number, body) = (now.0.as_millis() as u64, vec![ASK_VITALS, tests.into()].into());
+                self.transport.send(node, Message::Ask { number, body });
+            }
+        }
+    }
+
+    fn member_nodes(&self, only_voters: bool) -> Vec<NodeId> {
+        let membership = self.raft.membership();
+        let members = membership.members.iter().filter(|it| !only_voters || membership.configuration.is_voter(it.id()));
+        Vec::from_iter(members.map(|member| member.node()).collect::<BTreeSet<_>>())
+    }
+
+    /// Whether another node's release sends reports. `None` without a session.
+    fn reports(&self, node: NodeId) -> Option<bool> {
+        let is_up = node != self.raft.own().node() && self.transport.is_up(node);
+        is_up.then(|| self.transport.revision(node) >= VITALS_SINCE)
+    }
+
+    fn compare_clocks(&mut self, voters: &[NodeId]) {
+        let (now, own) = (self.serving.own_now(), self.raft.own().node());
+        let earlier = voters.iter().filter(|node| self.reports(**node) == Some(false)).count();
+        let reporting = voters.iter().filter(|node| **node == own || self.reports(**node) == Some(true)).count();
+        let vitals = &mut self.vitals;
+        let is_incomparable = earlier > 0 && 2 * reporting <= voters.len();
+        vitals.incomparable_since = vitals.incomparable_since.or(Some(now.monotonic)).filter(|_| is_incomparable);
+        let is_final = |since| 2 * earlier >= voters.len() || since + EARLIER_RELEASE_PATIENCE <= now.monotonic;
+        let reading = match vitals.clocks.compare(now, voters) {
+            Reading::UNKNOWN if vitals.incomparable_since.is_some_and(is_final) => Reading::OWN,
+            reading => reading,
+        };
+        self.serving.set_clocks(own, reading);
+        let fault = reading.trouble.and_then(|trouble| {
+            let Trouble::Wrong { by, is_ahead } = trouble else { return None };
+            let direction = if is_ahead { "ahead of" } else { "behind" };
+            Some(format!("its clock is {} {direction} those of most voters", roughly(by)))
+        });
+        self.controller_client.own_obstacles.observe(Obstacle::Clock, &mut vitals.wrong_clock, now.monotonic, fault);
+    }
+
+    fn compare_storage(&mut self) {
+        let (now, client, is_on) = (self.now(), &self.controller_client, self.vitals.slow_storage.is_on());
+        if is_on {
+            // Without partitions to lead, nothing else may show whether the disk has recovered.
+            self.test_disk();
+        }
+        // A test has two syncs.
+        let testing_since =
+            lock(&self.vitals.tests).running_since.filter(|_| is_on).map(|it| Monotonic((it.0 + now.0) / 2));
+        let own = [self.vitals.persists_since, testing_since].into_iter().flatten().map(|it| Wait::of_disk(it..now));
+        // Writes also wait for room, and while they are retried.
+        let is_explained = client.own_obstacles.has(|it| it == Obstacle::NoRoom) || self.disk.unwritable().is_some();
+        let wait = own.chain(lock(&client.storage_wait).clone()).max_by_key(Wait::length).filter(|_| !is_explained);
+        let mut peers = self.member_nodes(false);
+        peers.retain(|node| self.reports(*node) == Some(true));
+        let Vitals { waits, slow_storage, slowest, .. } = &mut self.vitals;
+        waits.look(now, wait.as_ref().map(|wait| wait.during.clone()));
+        if let Some(wait) = wait.filter(|wait| wait.length() >= waits.longest()) {
+            *slowest = wait.storage;
+        }
+        let fault = (waits.is_slow() && (is_on || waits.is_slower_than(&peers))).then(|| {
+            let seconds = waits.longest().as_secs_f32();
+            format!("its {slowest} hangs or is slow, unlike those of other nodes: a write has waited for {seconds:.1} s or more")
+        });
+        client.own_obstacles.observe(Obstacle::SlowStorage, slow_storage, now, fault);
+    }
+
+    fn test_disk(&self) {
+        let (began, mut state) = (self.now(), lock(&self.vitals.tests));
+        if state.running_since.is_some() || began < state.next_at {
+            return;
+        }
+        (state.running_since, state.next_at) = (Some(began), began + ASK_EVERY);
+        let (disk, tests, runtime) = (self.disk.clone(), self.vitals.tests.clone(), self.runtime.clone());
+        self.runtime.spawn(async move {
+            let ended = disk.test().await.ok().map(|()| runtime.monotonic());
+            let mut tests = lock(&tests);
+            (tests.running_since, tests.last) = (None, ended.map(|at| (at, at.0.saturating_sub(began.0) / 2)));
+        });
+    }
+
+    pub(super) fn handle_vitals_request(&self, from: NodeId, number: u64, body: &[u8]) {
+        let (now, tests) = (self.serving.own_now(), *lock(&self.vitals.tests));
+        let running = tests.running_since.map(|since| now.monotonic.0.saturating_sub(since.0) / 2).unwrap_or_default();
+        let tested = tests.last.filter(|(at, _)| now.monotonic <= *at + REPORT_AGE_MAX);
+        let storage_wait = tested.map(|(_, sync)| sync.max(running).max(self.vitals.waits.longest()));
+        self.answer(from, number, ASK_VITALS, &Report { wall: now.wall, storage_wait }.to_bytes());
+        if body.first() == Some(&1) {
+            self.test_disk();
+        }
+    }
+
+    /// `number` is the time of the request. A late answer would make the sender's clock seem behind.
+    pub(super) fn handle_vitals_answer(&mut self, from: NodeId, number: u64, body: &[u8]) {
+        let (now, asked) = (self.now(), Monotonic(Duration::from_millis(number)));
+        let is_fresh = asked <= now && now <= asked + REPORT_AGE_MAX;
+        let Some(Report { wall, storage_wait }) = Report::from_bytes(body).filter(|_| is_fresh) else { return };
+        self.vitals.clocks.reported(from, Now { monotonic: self.serving.monotonic(), wall });
+        storage_wait.into_iter().for_each(|wait| self.vitals.waits.reported(now, from, wait));
+    }
+
+    /// The controller must know the cause first, since a failing node sends no heartbeats.
+    pub(super) fn hanging_metadata(&self) -> Option<Unwritable> {
+        let hangs = self.vitals.persists_since? + FENCED_AFTER <= self.now() && self.vitals.slow_storage.is_on();
+        let client = &self.controller_client;
+        let is_known = || client.obstacles().has(self.raft.own().node(), Obstacle::impairs);
+        (hangs && (is_known() || !client.controller_knows(VITALS_SINCE))).then_some(Unwritable::Failing)
+    }
+
+    /// Lets a voter without such an obstacle become the controller. Returns whether an attempt is in progress.
+    pub(super) fn hand_over_if_hindered(&mut self) -> bool {
+        let (now, client) = (self.now(), &self.controller_client);
+        if !self.raft.role().is_leader || !client.own_obstacles.has(Obstacle::concerns_controller) {
+            return false;
+        }
+        if let Some(at) = self.vitals.handed_over_at.filter(|at| now < *at + HAND_OVER_EVERY) {
+            return now < at + HAND_OVER_WITHIN;
+        }
+        let obstacles = client.obstacles();
+        let is_fit = |node| self.reports(node) == Some(true) && !obstacles.has(node, Obstacle::concerns_controller);
+        let Some(to) = self.raft.successor_among(&is_fit) else { return false };
+        tracing::warn!(node = to.0, "transferring leadership to node {to}, because this node has an obstacle");
+        self.vitals.handed_over_at = Some(now);
+        self.raft.handle(now, Input::TransferLeader { to });
+        true
+    }
+}

@@ -1,0 +1,73 @@
+//! Releases the partitions that another node may lead by now ([`chronik_core::vitals::release`]).
+
+use super::controller_client::ControllerClient;
+use super::node::QuorumStatus;
+use crate::metadata::MetadataLog;
+use crate::partitions::{Partition, PartitionTable};
+use crate::runtime::{lock, watch};
+use chronik_core::metadata::obstacles::Obstacle;
+use chronik_core::vitals::release::{Doubt, Release, TURN_AWAY};
+use chronik_proto_cluster::greeting::VITALS_SINCE;
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+pub(crate) struct ReleaseTask {
+    pub client: Arc<ControllerClient>,
+    pub status: watch::Receiver<QuorumStatus>,
+    pub metadata: MetadataLog,
+    pub table: Arc<PartitionTable>,
+    /// `cluster.session_timeout_ms`
+    pub session: Duration,
+    pub turns_away: watch::Sender<bool>,
+}
+
+impl ReleaseTask {
+    /// Runs forever. It looks at the replicas only while there is a doubt.
+    pub async fn run(self) {
+        let (runtime, mut release, mut had_doubt, mut count) = (self.table.runtime(), Release::default(), false, 0);
+        loop {
+            runtime.sleep(LOOK_EVERY).await;
+            let (doubt, now) = (self.doubt(), runtime.monotonic());
+            if !std::mem::replace(&mut had_doubt, doubt != Doubt::default()) && !had_doubt {
+                continue;
+            }
+            let (image, obstacles, all) = (self.metadata.image(), self.client.obstacles(), self.table.all());
+            let is_doubtful = |partition: &&Arc<Partition>| {
+                let following = partition.with_leader(|leader| Vec::from_iter(leader.replicas().streams()));
+                following
+                    .is_some_and(|it| doubt.concerns(&image, &obstacles, self.metadata.node(), partition.id(), &it))
+            };
+            let released = release.update(now, all.iter().filter(is_doubtful).map(|partition| partition.id()));
+            all.iter().for_each(|partition| partition.set_released(released.contains(&partition.id())));
+            match (std::mem::replace(&mut count, released.len()), count) {
+                (0, 1..) => tracing::warn!(
+                    "this node gets no new metadata, and other nodes may lead {count} of its partitions: it refuses their \
+                     writes, and turns all clients away for up to {} s, so that they ask other nodes",
+                    TURN_AWAY.as_secs()
+                ),
+                (1.., 0) => tracing::info!("this node accepts writes for all partitions that it leads again"),
+                _ => {}
+            }
+            if *self.turns_away.borrow() != release.turns_away(now) {
+                self.turns_away.send_replace(release.turns_away(now));
+            }
+        }
+    }
+
+    fn doubt(&self) -> Doubt {
+        let (status, client) = (self.status.borrow(), &self.client);
+        let voters = || status.members.iter().filter(|(_, votes)| *votes);
+        let others = voters().filter(|(member, _)| member.node() != self.metadata.node()).count();
+        let is_dispensable = 2 * others > voters().count();
+        drop(status);
+        let is_unanswered =
+            lock(&client.answered_at).is_some_and(|at| at + self.session < self.table.runtime().monotonic());
+        let is_reported = client.own_obstacles.has(Obstacle::impairs) && client.controller_knows(VITALS_SINCE);
+        Doubt {
+            has_lost_controller: is_dispensable && (is_unanswered || lock(&client.unwritable).is_some()),
+            is_impaired: is_dispensable && is_reported,
+        }
+    }
+}

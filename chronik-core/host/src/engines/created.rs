@@ -1,0 +1,95 @@
+//! The logs that this node has had, recorded outside their engines.
+//!
+//! Without that, a missing log looks like one that a crash has prevented. A new one would give its offsets a second time, and might
+//! overwrite files that a plug-in has failed to find. So an only copy that is recorded and missing stays offline.
+
+use super::Engines;
+use super::notes::{CREATED_LOGS, MARKED_LOGS};
+use crate::runtime::lock;
+use chronik_core::ids::{LogId, NodeId, TopicId};
+use chronik_core::metadata::Image;
+use chronik_core::wal::Survives;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Mutex;
+
+/// The partitions by the ids of their topics.
+type Stored = BTreeMap<String, Vec<i32>>;
+
+#[derive(Default)]
+pub(super) struct Created {
+    /// Each log, and whether the file names it.
+    logs: Mutex<BTreeMap<LogId, bool>>,
+    /// The only copies that were recorded before this start, and have not been opened since.
+    pub expected: Mutex<BTreeSet<LogId>>,
+    /// Held during a write, so that waiting logs share the next one.
+    writing: tokio::sync::Mutex<()>,
+    /// The last content of [`MARKED_LOGS`].
+    marked: tokio::sync::Mutex<Vec<LogId>>,
+}
+
+impl Engines {
+    pub(crate) async fn read_created(&self) -> io::Result<()> {
+        for (topic, partitions) in self.read_note::<Stored>(CREATED_LOGS).await? {
+            let Ok(topic) = topic.parse::<TopicId>() else { continue };
+            lock(&self.created.logs).extend(partitions.into_iter().map(|partition| (LogId { topic, partition }, true)));
+        }
+        Ok(())
+    }
+
+    /// The schema registry continues without its log, and skips ids.
+    pub(super) fn expect_created(&self, node: NodeId, image: &Image) {
+        let is_expected = |id: &LogId| {
+            let is_durable = |engine| self.stored(engine).is_none_or(|it| it.survives != Survives::Nothing);
+            image.topic_by_id(id.topic).is_some_and(|topic| is_durable(&topic.config.storage))
+                && image.partition(id.topic, id.partition).is_some_and(|state| state.is_only_copy(node))
+                && image.schemas_log() != Some(*id)
+                && self.paired_log(*id).is_none()
+        };
+        let recorded = Vec::from_iter(lock(&self.created.logs).keys().copied());
+        *lock(&self.created.expected) = recorded.into_iter().filter(is_expected).collect();
+    }
+
+    /// The next [`Self::record_created`] records a log that was opened in this engine.
+    pub(super) fn note_created(&self, id: LogId, engine: &str) {
+        lock(&self.created.expected).remove(&id);
+        if self.notes.is_some() && self.stored(engine).is_some_and(|it| it.survives != Survives::Nothing) {
+            lock(&self.created.logs).entry(id).or_insert(false);
+        }
+    }
+
+    pub(super) fn forget_created(&self, id: LogId) {
+        lock(&self.created.expected).remove(&id);
+        lock(&self.created.logs).remove(&id);
+    }
+
+    pub(crate) async fn record_marked(&self) -> io::Result<()> {
+        let (mut recorded, mut marked) =
+            (self.created.marked.lock().await, Vec::from_iter(lock(&self.created.logs).keys().copied()));
+        let replica = |id: &LogId| lock(&self.replicas).get(id).cloned();
+        marked.retain(|id| replica(id).is_some_and(|replica| lock(&replica.mark).is_some()));
+        if *recorded != marked {
+            self.write_note(MARKED_LOGS, Vec::from_iter(marked.iter().map(LogId::to_string))).await?;
+            *recorded = marked;
+        }
+        Ok(())
+    }
+
+    /// Returns when this log, or each one, is durably recorded.
+    pub(crate) async fn record_created(&self, id: Option<LogId>) -> io::Result<()> {
+        let is_due = || match id {
+            Some(id) => lock(&self.created.logs).get(&id) == Some(&false),
+            None => lock(&self.created.logs).values().any(|is_recorded| !is_recorded),
+        };
+        let turn = if is_due() { Some(self.created.writing.lock().await) } else { None };
+        if turn.is_none() || !is_due() {
+            return Ok(());
+        }
+        let all = Vec::from_iter(lock(&self.created.logs).keys().copied());
+        let of_topic = |logs: &[LogId]| (logs[0].topic.to_string(), logs.iter().map(|id| id.partition).collect());
+        let stored: Stored = all.chunk_by(|one, next| one.topic == next.topic).map(of_topic).collect();
+        self.write_note(CREATED_LOGS, stored).await?;
+        lock(&self.created.logs).iter_mut().for_each(|(id, is_recorded)| *is_recorded = all.binary_search(id).is_ok());
+        Ok(())
+    }
+}

@@ -1,0 +1,127 @@
+//! Checks a part of a log, in any storage engine.
+
+use crate::kafka::broker::Broker;
+use crate::partitions::damage::{PLACES_MAX, repairable};
+use crate::runtime::Runtime;
+use chronik_core::causes::with_causes;
+use chronik_core::compaction::progress;
+use chronik_core::ids::{LogId, Offset};
+use chronik_core::pending::Pending;
+use chronik_core::wal::repair::{Damage, Inspected, Remains};
+use chronik_core::wal::{Chunk, ReadRange, Wal, WalError};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Bytes that are checked at a time.
+const PIECE_BYTES: usize = 1 << 20;
+/// An error of input counts after so many attempts, with this pause between them.
+const ATTEMPTS: u32 = 3;
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The log of a replica. It may be open although its replica is not, because the recovery has found damage.
+#[derive(Clone)]
+pub(super) struct Stored {
+    pub id: LogId,
+    pub log: Arc<dyn Wal>,
+    pub runtime: Runtime,
+    /// The check gets only the processor time that everything else leaves.
+    pub is_background: bool,
+}
+
+/// Plug-ins report the causes of their errors as text.
+fn lacks_resources(why: &WalError) -> bool {
+    let text = with_causes(why).to_lowercase();
+    ["memory", "open files", "temporarily"].iter().any(|words| text.contains(words))
+}
+
+impl Stored {
+    pub fn of(broker: &Broker, id: LogId) -> Option<Self> {
+        let log = broker.partitions.engines().paired_log(id).filter(|_| broker.partitions.is_assigned(id))?;
+        Some(Self { id, log, runtime: broker.runtime.clone(), is_background: false })
+    }
+
+    /// `None` if the log was never compacted.
+    pub async fn compacted_to(&self) -> Result<Option<Offset>, WalError> {
+        let saved = Pending::start(|done| self.log.meta_get(progress::META_KEY, done)).await?;
+        Ok(saved.map(|saved| progress::Progress::decode(&saved).map_or(Offset(i64::MAX), |it| it.upto)))
+    }
+
+    /// An ordinary read, which may be served from memory.
+    pub async fn read(&self, range: Range<Offset>) -> Result<Chunk, WalError> {
+        let range = ReadRange { from: range.start, upto: range.end, max_bytes: PIECE_BYTES, min_one: true };
+        Pending::start(|done| self.log.read(range, done)).await
+    }
+
+    /// Checks the first piece of the range that is stored, and removes it from the range. `None` if there is none.
+    pub async fn next(&self, range: &mut Range<Offset>) -> Result<Option<Inspected>, WalError> {
+        let mut attempts = 1;
+        loop {
+            let state = self.log.state();
+            let left = range.start.max(state.start)..range.end.min(state.written_end);
+            if left.is_empty() {
+                return Ok(None);
+            }
+            match self.inspect(left, attempts == ATTEMPTS).await {
+                Ok(found) => {
+                    range.start = match &found {
+                        Inspected::Intact(chunk) if chunk.bytes.is_empty() => return Ok(None),
+                        Inspected::Intact(chunk) => chunk.next_offset,
+                        Inspected::Damaged(damage) => damage.offsets.end,
+                    };
+                    return Ok(Some(found));
+                }
+                Err(WalError::Io(_) | WalError::OutOfRange { .. }) if attempts < ATTEMPTS => attempts += 1,
+                Err(why) => return Err(why),
+            }
+            self.runtime.sleep(PAUSE).await;
+        }
+    }
+
+    /// The damage in a range, without the damaged bytes.
+    pub async fn survey(&self, mut range: Range<Offset>) -> Result<Vec<Damage>, WalError> {
+        let mut found = Vec::new();
+        while found.len() < PLACES_MAX
+            && let Some(piece) = self.next(&mut range).await?
+        {
+            if let Inspected::Damaged(mut damage) = piece {
+                if let Remains::Run { bytes, .. } = &mut damage.remains {
+                    std::mem::take(bytes);
+                }
+                found.push(damage);
+            }
+        }
+        Ok(found)
+    }
+
+    async fn inspect(&self, range: Range<Offset>, is_last_attempt: bool) -> Result<Inspected, WalError> {
+        if let Some(log) = repairable(&*self.log) {
+            let inspect = move || log.inspect(range, PIECE_BYTES);
+            return match self.is_background {
+                true => self.runtime.background(inspect).await,
+                false => self.runtime.blocking(inspect).await,
+            };
+        }
+        let end = self.log.state().written_end;
+        let one = |from| {
+            Pending::start(|done| self.log.read(ReadRange { from, upto: end, max_bytes: 0, min_one: true }, done))
+        };
+        // An engine may fail a whole read because of a later run.
+        let remains = match self.read(range.start..end).await {
+            Ok(chunk) => return Ok(Inspected::Intact(chunk)),
+            Err(WalError::Corrupt { .. }) => Remains::Unknown,
+            Err(why @ WalError::Io(_)) if is_last_attempt && !lacks_resources(&why) => Remains::Unreadable,
+            Err(why) => return Err(why),
+        };
+        if let Ok(chunk) = one(range.start).await {
+            return Ok(Inspected::Intact(chunk));
+        }
+        let (mut bad, mut good, mut step) = (range.start, end, 1_u64);
+        while good.since(bad) > 1 {
+            let tried = bad + step.min(good.since(bad) / 2) as i64;
+            *(if one(tried).await.is_ok() { &mut good } else { &mut bad }) = tried;
+            step = step.saturating_mul(2);
+        }
+        Ok(Inspected::Damaged(Damage { offsets: range.start..good, remains }))
+    }
+}

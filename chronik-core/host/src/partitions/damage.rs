@@ -1,0 +1,91 @@
+//! The replicas with records that cannot be read. Readers report offsets here, and the task that repairs them takes them.
+//!
+//! Such a replica stays online: it may have the only intact copy of other records.
+
+use crate::runtime::lock;
+use chronik_core::ids::{LogId, Offset};
+use chronik_core::problems::findings::Unrepaired;
+use chronik_core::time::Monotonic;
+use chronik_core::wal::Wal;
+use chronik_core::wal::repair::Repairable;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
+
+/// The reported offsets, and the damaged ranges, of one replica. Further ones are found after these are repaired.
+pub(crate) const PLACES_MAX: usize = 1_000;
+
+pub(crate) fn repairable(log: &dyn Wal) -> Option<Arc<dyn Repairable>> {
+    log.segmented()?.repairable()
+}
+
+/// What is known about one replica.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Entry {
+    /// All reported offsets, and those whose segments have not been checked since.
+    pub reported: BTreeSet<Offset>,
+    pub unchecked: BTreeSet<Offset>,
+    pub ranges: Vec<Range<Offset>>,
+    pub state: Unrepaired,
+    /// The engine has reported damage, and not only an error.
+    pub is_corrupt: bool,
+    /// The device returns errors, and other replicas exist.
+    pub has_read_errors: bool,
+    /// A follower cannot catch up until another replica leads.
+    pub stops_follower: bool,
+    /// The operator gives up these ranges in the next attempt.
+    pub given_up: Vec<Range<Offset>>,
+    /// The number of attempts, and the time of the next one. `None`: at once.
+    pub attempts: u32,
+    pub retry_at: Option<Monotonic>,
+    pub is_running: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct DamageList {
+    /// A task repairs the damage. Without one, a damaged replica fails and is filled again.
+    is_served: AtomicBool,
+    pub entries: Mutex<BTreeMap<LogId, Entry>>,
+    pub has_work: Notify,
+}
+
+impl DamageList {
+    pub fn serve(&self) {
+        self.is_served.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_served(&self) -> bool {
+        self.is_served.load(Ordering::Relaxed)
+    }
+
+    /// A read at this offset has failed. Repeated reports cause no further work.
+    pub fn report(&self, log: LogId, offset: Offset, is_corrupt: bool) {
+        if !self.is_served() {
+            return;
+        }
+        let mut entries = lock(&self.entries);
+        let entry = entries.entry(log).or_default();
+        entry.is_corrupt |= is_corrupt;
+        let is_known = entry.ranges.iter().any(|range| range.contains(&offset));
+        if !is_known && entry.reported.len() < PLACES_MAX && entry.reported.insert(offset) {
+            entry.unchecked.insert(offset);
+            entry.retry_at = None;
+            self.has_work.notify_one();
+        }
+    }
+
+    pub fn note_waiting_follower(&self, log: LogId) {
+        lock(&self.entries).entry(log).and_modify(|entry| entry.stops_follower = true);
+    }
+
+    /// Whether the log must not be replaced, because no other replica is known to be intact.
+    pub fn holds(&self, log: LogId) -> bool {
+        lock(&self.entries).get(&log).is_some_and(|entry| entry.state != Unrepaired::Refilling)
+    }
+
+    pub fn forget(&self, log: LogId) {
+        lock(&self.entries).remove(&log);
+    }
+}

@@ -1,0 +1,61 @@
+//! Finds the replica that has waited longest for a write or a sync.
+
+use super::PartitionTable;
+use crate::runtime::lock;
+use chronik_core::metadata::engines::BUILT_IN;
+use chronik_core::time::Monotonic;
+use chronik_core::vitals::storage::STALLED;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A wait is seen this much shorter than it is, at most.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// A call that had not completed at the last look.
+#[derive(Clone, Debug)]
+pub(crate) struct Wait {
+    pub during: Range<Monotonic>,
+    /// The disk or the plug-in, for operators.
+    pub storage: String,
+}
+
+impl Wait {
+    pub fn of_disk(during: Range<Monotonic>) -> Self {
+        Self { during, storage: "disk".into() }
+    }
+
+    pub fn length(&self) -> Duration {
+        self.during.end.0.saturating_sub(self.during.start.0)
+    }
+}
+
+impl PartitionTable {
+    /// Replicas that catch up write as fast as they can, and a plug-in for a few topics may be slow by design. So their waits
+    /// count only if they are long enough for a hang. An impaired node is behind in all partitions, and has not recovered while they wait.
+    fn longest_wait(&self, is_impaired: bool) -> Option<Wait> {
+        let (now, listed) = (self.runtime().monotonic(), self.totals().waiting.take().into_iter());
+        let mut waits: Vec<_> =
+            listed.filter_map(|id| Some((self.get(id.topic, id.partition)?.check_wait()?, id))).collect();
+        waits.sort_unstable();
+        waits.into_iter().find_map(|(since, id)| {
+            let (engine, is_behind) = lock(&self.wanted).get(&id).map(|it| (it.storage.clone(), it.is_replaceable))?;
+            let is_usual = engine == BUILT_IN || self.engines.names().first() == Some(&&*engine);
+            (is_usual && (is_impaired || !is_behind) || since + STALLED <= now).then(|| match engine == BUILT_IN {
+                true => Wait::of_disk(since..now),
+                false => Wait { during: since..now, storage: format!("storage engine {engine}") },
+            })
+        })
+    }
+}
+
+/// Runs forever, and passes the result of each look to `report`, which returns whether slow storage is an obstacle.
+pub(crate) async fn run(table: Arc<PartitionTable>, report: impl Fn(Option<Wait>) -> bool) {
+    let mut is_impaired = false;
+    loop {
+        table.runtime().sleep(LOOK_EVERY).await;
+        let wait = table.longest_wait(is_impaired);
+        lock(&table.totals().longest_wait).clone_from(&wait);
+        is_impaired = report(wait);
+    }
+}

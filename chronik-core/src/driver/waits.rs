@@ -1,0 +1,48 @@
+//! How long a replica has been waiting for its log.
+
+use super::{Completion, PartitionDriver};
+use crate::ids::Offset;
+use crate::pending::{Done, Started};
+use crate::time::{Monotonic, Now};
+
+/// The calls of one kind that have not completed.
+#[derive(Default)]
+pub(super) struct Calls {
+    count: u32,
+    /// The beginning of the first one, or the last completion if that is later.
+    since: Monotonic,
+}
+
+impl Calls {
+    #[inline]
+    pub fn begin(&mut self, now: Monotonic) {
+        if self.count == 0 {
+            self.since = now;
+        }
+        self.count = self.count.saturating_add(1);
+    }
+}
+
+impl<K> PartitionDriver<K> {
+    /// Since when a write or a sync has made no progress.
+    #[doc(hidden)]
+    pub fn waits_since(&self) -> Option<Monotonic> {
+        [&self.writes, &self.syncs].into_iter().filter(|calls| calls.count > 0 && !self.failed).map(|it| it.since).min()
+    }
+
+    pub(super) fn sync(&mut self, upto: Offset, now: Now) {
+        self.syncs.begin(now.monotonic);
+        if let Started::Now(outcome) = self.log.sync(upto, Done::new(self.inboxes.durable.clone(), self.cuts)) {
+            self.handle_completion(Completion::Durable(self.cuts, outcome), now);
+        }
+    }
+
+    pub(super) fn end_wait(&mut self, completion: &Completion, now: Monotonic) {
+        let calls = match completion {
+            Completion::Written(..) => &mut self.writes,
+            Completion::Durable(..) => &mut self.syncs,
+            Completion::Read(..) => return,
+        };
+        *calls = Calls { count: calls.count.saturating_sub(1), since: now };
+    }
+}

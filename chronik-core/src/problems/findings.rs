@@ -1,0 +1,148 @@
+//! The problems that only the node itself can find. Each node asks the others for theirs.
+
+use super::words::shell_quoted;
+use super::{Kind, Problem};
+use crate::ids::{NodeId, Offset};
+use crate::repair::in_words;
+use crate::vitals::clock::{Trouble, roughly};
+use std::ops::Range;
+use std::time::Duration;
+
+/// A longer wait for storage is reported, whatever other nodes do.
+pub const STORAGE_WAIT_MAX: Duration = Duration::from_secs(20);
+/// The problems of one kind that a node reports.
+const NAMED_MAX: usize = 10;
+
+/// A marker that a coordinator keeps failing to write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StuckMarker {
+    /// The transactional id.
+    pub id: String,
+    pub partition: String,
+    pub error: String,
+    /// The partition knows a higher epoch of the coordinator.
+    pub is_fenced: bool,
+}
+
+/// Why damaged records are not repaired yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, thiserror::Error)]
+pub enum Unrepaired {
+    #[default]
+    #[error("The repair is in progress.")]
+    InProgress,
+    #[error("The log is being filled again from an intact replica.")]
+    Refilling,
+    #[error("Node {0} may have a copy, and does not send it. Start that node, or move its replica to another one.")]
+    NodeAway(NodeId),
+    #[error(
+        "The log must be filled again from node {0}, and too few replicas would be in sync meanwhile. Wait until all are in \
+         sync, or lower min.insync.replicas."
+    )]
+    TooFewInSync(NodeId),
+    #[error(
+        "No replica has a usable copy. Put a missing file back while the node is stopped, or give the records up with `chronik \
+         cluster scrub TOPIC --give-up`."
+    )]
+    NoCopy,
+    #[error(
+        "No replica is wholly intact, and the storage engine cannot replace a range. `chronik topic delete-records` gives up \
+         these and all earlier records."
+    )]
+    NoIntactLog,
+    #[error(
+        "No replica has a usable copy, and the replica is offline without these records. `chronik serve --serve-copy TOPIC` \
+         skips them, unless they may have the marker of an open transaction."
+    )]
+    Offline,
+    #[error("No replica has a usable copy, and records of this topic cannot be given up safely. Restore a backup.")]
+    Indispensable,
+    #[error(
+        "Records can be given up only when they are committed, and the transactions before them have ended. Try again later."
+    )]
+    NotStable,
+    #[error("The storage keeps returning errors for reads, so other replicas lead. Repair or replace it.")]
+    ReadErrors,
+    #[error("The repair has failed, and is repeated: {0}.")]
+    Failed(String),
+}
+
+/// A replica with records that cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DamagedLog {
+    pub topic: String,
+    pub partition: i32,
+    pub ranges: Vec<Range<Offset>>,
+    pub state: Unrepaired,
+}
+
+impl DamagedLog {
+    pub fn todo(&self) -> String {
+        self.state.to_string().replace("TOPIC", &self.topic)
+    }
+}
+
+/// What a node has found.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    pub clock: Option<Trouble>,
+    /// The disk or engine for which a write has waited longest, unless that is an obstacle.
+    pub storage_wait: Option<(String, Duration)>,
+    pub markers: Vec<StuckMarker>,
+    pub damaged: Vec<DamagedLog>,
+}
+
+/// `None` for a wrong clock, which is an obstacle.
+pub fn of_clock(node: NodeId, trouble: Trouble) -> Option<Problem> {
+    let (what, todo) = match trouble {
+        Trouble::Wrong { .. } => return None,
+        Trouble::Disagreement { by } => (
+            format!("Node {node} sees clocks that differ by {}, and no majority shows which is right.", roughly(by)),
+            "Correct the wrong clock. Until then, data expires by the earlier one.".to_owned(),
+        ),
+        Trouble::Jump { by, left } => (
+            format!("Node {node} has seen the clock jump forward by {}.", roughly(by)),
+            format!(
+                "If the new time is wrong, correct it before the node restarts. Expiry ignores the jump for another {}.",
+                roughly(left)
+            ),
+        ),
+    };
+    Some(Problem::new(Kind::WrongClock, false, what, todo))
+}
+
+impl Findings {
+    pub fn problems(&self, node: NodeId) -> Vec<Problem> {
+        let mut found = Vec::from_iter(self.clock.and_then(|trouble| of_clock(node, trouble)));
+        if let Some((storage, wait)) = self.storage_wait.as_ref().filter(|(_, wait)| *wait > STORAGE_WAIT_MAX) {
+            let what = format!("A write on node {node} has been waiting for its {storage} for {}.", roughly(*wait));
+            found.push(Problem::new(
+                Kind::SlowStorage,
+                true,
+                what,
+                "Check that disk or plug-in, its free space, and the kernel's log.",
+            ));
+        }
+        for StuckMarker { id, partition, error, is_fenced } in self.markers.iter().take(NAMED_MAX) {
+            let what = format!(
+                "The transaction of {id} cannot end: its coordinator on node {node} cannot write the marker to {partition} ({error})."
+            );
+            let problem = |todo: &str| Problem::new(Kind::MarkerNotWritten, true, what, todo);
+            found.push(match is_fenced {
+                true => problem(
+                    "An earlier marker there has too high a coordinator epoch, as after `kafka-transactions abort`. End the \
+                     transaction with this command, and give its producer a new transactional.id.",
+                )
+                .with_command(format!("chronik transaction complete {}", shell_quoted(id))),
+                false => problem("Solve the other problems of that partition. The coordinator retries."),
+            });
+        }
+        for log in self.damaged.iter().take(NAMED_MAX) {
+            let DamagedLog { topic, partition, ranges, .. } = log;
+            let what =
+                format!("Records of {topic}-{partition} are damaged or missing on node {node}: {}.", in_words(ranges));
+            let command = format!("chronik cluster scrub {}", shell_quoted(topic));
+            found.push(Problem::new(Kind::RecordsDamaged, true, what, log.todo()).with_command(command));
+        }
+        found
+    }
+}

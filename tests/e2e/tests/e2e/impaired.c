@@ -1,0 +1,26 @@
+/* For LD_PRELOAD. A process has the fault NAME while the file PLACE/NAME-PID exists. */
+#include <stdio.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+static int has(const char *fault) {
+    char path[512];
+    snprintf(path, sizeof path, "%s/%s-%d", PLACE, fault, getpid());
+    return !access(path, F_OK);
+}
+
+static int sync_late(long call, int file) {
+    while (has("hang")) usleep(100000);
+    if (has("slow")) sleep(2);
+    return syscall(call, file);
+}
+
+int fsync(int file) { return sync_late(SYS_fsync, file); }
+int fdatasync(int file) { return sync_late(SYS_fdatasync, file); }
+
+int clock_gettime(clockid_t clock, struct timespec *now) {
+    int result = syscall(SYS_clock_gettime, clock, now);
+    if (clock == CLOCK_REALTIME) now->tv_sec += (has("ahead") - has("behind")) * 365L * 86400;
+    return result;
+}

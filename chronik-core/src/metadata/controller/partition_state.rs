@@ -29,6 +29,7 @@
 
 use crate::ids::{LeaderEpoch, LogId, NodeId};
 use crate::metadata::image::{Image, Partition};
+use crate::metadata::obstacles::Obstacle;
 use crate::metadata::obstacles::Obstacles;
 
 /// How a leader is selected.
@@ -101,7 +102,9 @@ pub(super) fn next_state(
         // The replica with the most links may lack records. It gets them from an eligible one with more links than the leader.
         let reached = |node: NodeId| obstacles.reached(node, &available);
         let is_better = |node: &NodeId| {
-            let is_unhindered = active(node) && !image.is_drained(*node) && !obstacles.brokers.contains_key(node);
+            // A node with a wrong clock uses the majority's time, so it can lead.
+            let is_unhindered =
+                active(node) && !image.is_drained(*node) && !obstacles.has(*node, |it| it != Obstacle::Clock);
             is_unhindered && was.elr.contains(node) && stays.is_some_and(|leader| reached(*node) > reached(leader))
         };
         leader = first(&eligible).filter(fit).or_else(|| eligible.iter().copied().find(is_better));

@@ -112,6 +112,8 @@ impl CommittedHistory {
 /// The state of the cluster.
 #[derive(Default)]
 pub struct ClusterState {
+    /// How far each replica was durable when its disk was last lost or rolled back.
+    pub lost_durable_ends: BTreeMap<(NodeId, LogId), Offset>,
     pub replicas: BTreeMap<(NodeId, LogId), Known>,
     pub histories: BTreeMap<LogId, CommittedHistory>,
     /// The newest image that any node has applied.
@@ -296,6 +298,8 @@ impl ClusterState {
                 self.replicas.iter_mut().filter(|(id, _)| is_it(id)).for_each(|(_, known)| known.is_spoiled = true);
             }
             Fact::Ended { node, power, disk } => {
+                let lost = self.replicas.iter().filter(|((of, _), _)| *disk && of == node);
+                self.lost_durable_ends.extend(lost.map(|(id, known)| (*id, known.content.durable_end)));
                 self.happened.push(if *disk {
                     "process ended with its disk"
                 } else if *power {

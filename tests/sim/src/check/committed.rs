@@ -106,7 +106,9 @@ impl Rule for Durable {
             };
             let registered = cluster.image.as_ref().and_then(|image| image.broker(*member));
             // The disk has lost data after reporting it as durable. No broker can know this yet.
-            let is_untold = known.is_spoiled && registered.map(|broker| broker.epoch) == known.opened_under;
+            let had_them = cluster.lost_durable_ends.get(&(*member, replica.log)).is_some_and(|end| *end >= upto);
+            let is_untold =
+                (known.is_spoiled || had_them) && registered.map(|broker| broker.epoch) == known.opened_under;
             if known.content.durable_end < upto && !is_untold {
                 return violation(
                     "committed records are durable on all in-sync replicas",

@@ -1,4 +1,4 @@
-//! Finds out whether nobody reaches a listener of this node.
+//! Checks whether a client listener of this node is unreachable.
 //!
 //! A node that receives nothing from clients asks two peers to connect to its advertised addresses. Nodes need not reach these
 //! addresses, so a failure counts only if the two reach each other there.

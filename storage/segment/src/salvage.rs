@@ -1,4 +1,4 @@
-//! Lets a log open although a range of it is damaged. No byte is deleted, and the added files have the usual formats.
+//! Lets a log open although a range of it is damaged. No payload is deleted, and the added files have the usual formats.
 //!
 //! | Damage | What is added |
 //! |---|---|

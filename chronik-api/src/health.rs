@@ -71,9 +71,14 @@ pub fn check<'a>(
         for other in broker.metadata.image().brokers().values().filter(|other| other.id != broker.node) {
             asked.push(ask(broker, &peers, other.id, other.features.contains_key(OPERATIONS)));
         }
+        let asked_for_findings = findings::others(broker);
         let (reports, findings) = tokio::join!(join_all(asked), findings::all(broker, STEP_TIMEOUT));
         let mut reports: BTreeMap<NodeId, NodeHealth> = reports.into_iter().flatten().collect();
         reports.insert(broker.node, own_health(broker, readiness));
+        let is_silent = |node: &NodeId| {
+            reports.contains_key(node) && !findings.contains_key(node) && can_stop.is_some_and(|id| id != node.0)
+        };
+        let silent = asked_for_findings.into_iter().find(is_silent);
         let applied = reports.values().map(|report| report.applied).max().unwrap_or_default();
         let (voters, doubt) = match catch_up(broker, &peers, applied).await {
             Ok(voters) => (voters, None),
@@ -99,7 +104,13 @@ pub fn check<'a>(
                 text: format!("Node {node} has the problem {name}: see `chronik cluster status`."),
             })
         });
-        Health::new(Some(broker.node.0), reasons.chain(findings).collect())
+        let mut reasons = Vec::from_iter(reasons.chain(findings));
+        if let Some(node) = silent.filter(|_| reasons.is_empty()) {
+            reasons.push(Reason::unknown_state(format!(
+                "Node {node} has not reported whether its records are intact. Ask again."
+            )));
+        }
+        Health::new(Some(broker.node.0), reasons)
     })
 }
 

@@ -178,7 +178,7 @@ fn create(directory: &Path, keep: Option<usize>, args: &ClientArgs) -> Result<()
     let created = create::create(&mut client, directory, keep, &mut reporter("copied", None));
     let Created { manifest, written_bytes, kept } = created.map_err(|why| {
         let hint = match &why {
-            BackupError::Client(why) if why.is_transient() => "Run the command again, or with a longer --timeout.",
+            BackupError::Client(why) if why.is_transient() => "Run the command again, or with a longer --timeout. `chronik cluster status` names offline partitions and damaged records.",
             BackupError::Io { .. } => "Run the command again when the directory can be written.",
             BackupError::Damaged { path, .. } if path.extension().is_some() => {
                 return Failure::failed(format!("{why}\n  {REPAIR}"));

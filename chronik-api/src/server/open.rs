@@ -150,8 +150,12 @@ async fn open_engines(
     bound: &Bound,
 ) -> Result<(Arc<Engines>, ClusterDefaults, Option<Growth>), ServeError> {
     let config = &plugins.config;
-    let notes =
-        config.has_data_dir().then(|| NoteFiles(config.node.data_dir.clone())).inspect(NoteFiles::remove_emptied_logs);
+    let notes = config.has_data_dir().then(|| NoteFiles(config.node.data_dir.clone()));
+    // The engine refuses a directory that another process uses.
+    if let Some(notes) = notes.as_ref().filter(|_| !crate::assemble::is_in_use(config)) {
+        chronik_host::engines::notes::check_formats(notes).map_err(StartError::Notes)?;
+        notes.remove_emptied_logs();
+    }
     let mut engines = engines::start_all(plugins, Purpose::Serve, bound.memory.clone()).await?;
     let defaults = metadata::settings::cluster_defaults(config, &engines);
     let growth = directory::check(config, &engines, &defaults, Purpose::Serve).await;

@@ -14,11 +14,16 @@ pub(super) fn own(broker: &Broker) -> NodeFindings {
     NodeFindings { problems, scrub: broker.repairs.sample(broker.runtime.wall()) }
 }
 
-/// Of this node, and of the active ones that answer in time.
+/// The other nodes that can report findings.
+pub(crate) fn others(broker: &Broker) -> Vec<NodeId> {
+    let image = broker.metadata.image();
+    let can_report = |node: &NodeId| *node != broker.node && image.is_active(*node) && image.compares_with_peers(*node);
+    image.brokers().keys().copied().filter(can_report).collect()
+}
+
+/// Of this node, and of the others that answer in time.
 pub(crate) async fn all(broker: &Broker, within: Duration) -> BTreeMap<NodeId, NodeFindings> {
-    let (image, peers) = (broker.metadata.image(), &broker.peers());
-    let mut others = Vec::from_iter(image.brokers().keys().copied());
-    others.retain(|node| *node != broker.node && image.is_active(*node) && image.compares_with_peers(*node));
+    let (others, peers) = (others(broker), &broker.peers());
     let ask = |node| async move { Some((node, peers.operate(node, &DescribeFindings {}, within).await?)) };
     join_all(others.into_iter().map(ask)).await.into_iter().flatten().chain([(broker.node, own(broker))]).collect()
 }

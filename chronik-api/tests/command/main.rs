@@ -24,6 +24,7 @@ mod groups_by_command;
 mod health;
 mod hidden_topics;
 mod hostile;
+mod impaired;
 mod isolation;
 mod large_groups;
 mod mirrors;

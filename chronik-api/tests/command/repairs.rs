@@ -2,6 +2,7 @@
 
 use crate::executable::TIMEOUT;
 use crate::isolation::nodes::{ISOLATED, Nodes};
+use crate::producer::{Producer, Protocol, all_ended, committed};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::BufRead;
@@ -69,6 +70,10 @@ fn spoil((path, at): (PathBuf, usize)) {
         .open(path)
         .and_then(|file| file.write_all_at(&[wrong], at as u64))
         .expect("written");
+}
+
+fn shorten((path, at): (PathBuf, usize)) {
+    fs::File::options().write(true).open(path).and_then(|file| file.set_len(at as u64)).expect("shortened");
 }
 
 /// Changes the files while all nodes are stopped, so that no copy is in memory.
@@ -158,13 +163,58 @@ fn missing_segments_are_copied_from_other_replicas() {
 fn a_shortened_segment_keeps_its_only_copies() {
     let mut nodes = in_segments(3);
     while_stopped(&mut nodes, |nodes| {
-        let (path, at) = place(nodes, 1, 8);
-        fs::File::options().write(true).open(path).and_then(|file| file.set_len(at as u64)).expect("shortened");
+        shorten(place(nodes, 1, 8));
         fs::write(place(nodes, 2, 15).0, "").expect("emptied");
         [2, 3].into_iter().for_each(|node| spoil(place(nodes, node, 2)));
     });
     assert!(nodes.records("t") == records(0..25));
     scrub(&nodes);
+    assert_repaired(&nodes);
+}
+
+#[test]
+fn a_log_with_a_damaged_end_keeps_its_only_copies() {
+    let mut nodes = in_segments(3);
+    let removal: fn((PathBuf, usize)) = |(path, _)| fs::remove_file(path).expect("removed");
+    for (change, record) in [(removal, 20), (shorten, 23), (shorten, 20)] {
+        while_stopped(&mut nodes, |nodes| {
+            change(place(nodes, 2, record));
+            [1, 3].into_iter().for_each(|node| spoil(place(nodes, node, 2)));
+        });
+        nodes.wait("all are repaired", || nodes.try_run("cluster scrub", "").is_ok());
+        assert_repaired(&nodes);
+    }
+}
+
+#[tokio::test]
+async fn giving_up_the_end_of_an_only_copy_keeps_its_offsets_and_its_aborted_transactions() {
+    let mut nodes = Nodes::new(1);
+    nodes.configure("", None);
+    nodes.start_all();
+    nodes.run("topic create t", "");
+    let mut producer = Producer::of(nodes.client(1).await, Protocol::V1).await;
+    producer.write("t", &["aborted"]).await;
+    write(&nodes, 1..3);
+    producer.end(false).await;
+    all_ended(&mut nodes.client(1).await, "t", 4).await;
+    while_stopped(&mut nodes, |nodes| shorten(place(nodes, 1, 2)));
+    nodes.wait_for_log(1, "`--serve-copy t` gives it up");
+    assert!(nodes.process(1).terminate(TIMEOUT).is_some());
+    nodes.start_with(1, &["--serve-copy", "t"]);
+    healthy(&nodes);
+    while_stopped(&mut nodes, |_| {});
+    let (end, aborted, _) = committed(&mut nodes.client(1).await, "t").await;
+    write(&nodes, 4..5);
+    assert_eq!((end, aborted), (4, vec![0]));
+    assert!(nodes.run("consume t -o 1 -e", "") == records(1..2) + &records(4..5));
+}
+
+#[tokio::test]
+async fn a_log_that_writes_need_is_filled_again_after_the_advised_change() {
+    let nodes = filled(3, NO_SCRUB, "min.insync.replicas=3 --config chronik.storage=cold");
+    spoil(place(&nodes, nodes.settled("t").await, 4));
+    assert!(nodes.try_run("cluster scrub t", "").is_err_and(|why| why.contains("lower min.insync.replicas")));
+    nodes.run("topic configure t min.insync.replicas=2", "");
     assert_repaired(&nodes);
 }
 
@@ -270,4 +320,37 @@ fn a_damaged_metadata_log_names_its_remedy_and_old_logs_prevent_a_new_cluster() 
     }
     nodes.ids().for_each(|node| nodes.start(node));
     nodes.wait("a node refuses", || nodes.ids().any(|node| nodes.log(node).contains("would create an empty cluster")));
+}
+
+#[test]
+fn the_last_electable_replica_does_not_lead_without_its_log() {
+    let mut nodes = filled(3, NO_SCRUB, "min.insync.replicas=1");
+    let stop = |nodes: &Nodes, node| assert!(nodes.process(node).terminate(TIMEOUT).is_some());
+    [1, 2, 3].into_iter().for_each(|node| stop(&nodes, node));
+    [2, 3].into_iter().for_each(|node| fs::remove_dir_all(nodes.path(node, "data/logs")).expect("removed"));
+    nodes.start_all();
+    nodes.wait("the partition is offline", || nodes.status(1).contains("logs have failed on node"));
+    let empty = if nodes.status(1).contains("failed on node 2") { 3 } else { 2 };
+    stop(&nodes, empty);
+    nodes.run("topic configure t unclean.leader.election.enable=true", "");
+    assert!(nodes.records("t") == records(0..25));
+    nodes.start(empty);
+    assert_repaired(&nodes);
+}
+
+#[test]
+fn records_that_may_be_intact_behind_read_errors_are_not_given_up() {
+    for count in [1, 3] {
+        let mut nodes = in_segments(count);
+        while_stopped(&mut nodes, |nodes| (2..=count).for_each(|node| spoil(place(nodes, node, 4))));
+        healthy(&nodes);
+        // A link to itself cannot be opened.
+        let (file, kept) = (place(&nodes, 1, 4).0, nodes.path(1, "kept"));
+        fs::rename(&file, &kept).and_then(|()| std::os::unix::fs::symlink(&file, &file)).expect("replaced");
+        let why = nodes.try_run("cluster scrub t --give-up", "").expect_err("refused");
+        assert!(why.contains("returns errors for reads"), "{why}");
+        assert!(nodes.ids().all(|node| !nodes.log(node).contains("were given up")));
+        fs::rename(kept, file).expect("moved");
+        assert!(nodes.records("t") == records(0..25));
+    }
 }

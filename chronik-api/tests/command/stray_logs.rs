@@ -200,3 +200,31 @@ fn the_template_keeps_the_records_of_a_log_that_it_does_not_find() {
     run(&start(dir, &["--serve-copy", "t"]), "produce t", "new\n");
     assert!(files().any(|file| String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).contains("record")));
 }
+
+#[test]
+fn notes_of_format_1_are_read_and_those_of_later_formats_are_refused() {
+    let mut nodes = crate::isolation::nodes::Nodes::new(1);
+    let (dir, log) = (&nodes.path(1, ""), with_topic(&nodes.path(1, "")));
+    let topic = log.trim_end_matches("-0");
+    let notes = [
+        ("created-logs.json", format!(r#"{{"{topic}":[0]}}"#)),
+        ("marked-logs.json", format!(r#"["{log}"]"#)),
+        ("scrub.json", r#"{"position":null,"checked_at_ms":1,"damaged":[]}"#.into()),
+        ("clock.json", "1".into()),
+    ];
+    nodes.configure("", None);
+    for (name, content) in notes {
+        let (path, later) = (dir.join("data").join(name), r#"{"format":2}"#);
+        fs::write(&path, later).expect("written");
+        nodes.start(1);
+        nodes.wait("it ends", || nodes.process(1).has_ended());
+        nodes.wait_for_log(1, &format!("{name} has format 2"));
+        assert_eq!(fs::read_to_string(&path).expect("it exists"), later);
+        fs::write(path, format!(r#"{{"format":1,"content":{content}}}"#)).expect("written");
+    }
+    let log = dir.join("data/logs").join(log);
+    fs::remove_dir_all(&log).and_then(|()| fs::create_dir(&log)).expect("emptied");
+    nodes.start_all();
+    nodes.wait_for_log(1, "--serve-copy");
+    assert!(!nodes.log(1).contains("written anew"));
+}

@@ -443,8 +443,8 @@ async fn a_damaged_log_is_replaced_when_it_is_not_needed_and_its_files_are_kept(
     assert_eq!(cluster.values(2).await, ["a", "b", "c"]);
     assert_eq!(cluster.bytes(2).await, cluster.bytes(1).await);
     assert_eq!(cluster.nodes[&NodeId(2)].offline(), []);
-    let aside = home.path().join(format!("{LOG}.damaged")).join("00000000000000000000.log");
-    assert_eq!(std::fs::read(aside).expect("kept"), damaged);
+    let remains = segment.with_file_name("00000000000000000002.log.cut");
+    assert_eq!(std::fs::read(remains).expect("kept"), damaged[damaged.len() / 3 * 2..]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

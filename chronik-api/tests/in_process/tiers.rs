@@ -221,6 +221,35 @@ async fn damage_is_not_served_and_a_lost_manifest_can_be_given_up() {
     test.broker.stop().await;
 }
 
+fn damage_third_record(test: &Test) {
+    let with_record = |path: PathBuf| {
+        let at = fs::read(&path).ok()?.windows(8).position(|bytes| bytes == b"00000002")?;
+        Some((fs::File::options().write(true).open(path).ok()?, at as u64))
+    };
+    let (file, at) = files(&test.home.path().join("data/logs")).into_iter().find_map(with_record).expect("a segment");
+    file.write_all_at(b"x", at).expect("damaged");
+}
+
+#[tokio::test]
+async fn local_records_before_damage_are_deleted_only_if_the_store_has_them() {
+    warnings();
+    let mut test = Test::new().await;
+    test.client.alter_topic("t", "local.retention.bytes", "-2").await;
+    test.write(0..9).await;
+    until("they are uploaded", async || test.offset(LATEST_TIERED).await >= 7).await;
+    let (object, kept) = (test.objects("/records/").remove(0), test.home.path().join("kept"));
+    fs::rename(&object, &kept).expect("moved");
+    damage_third_record(&test);
+    let mut test = test.restart(|_| ()).await;
+    test.client.fetch("t", 2, 0).await;
+    until("the repair has ended", async || warnings().contains("No replica has a usable copy")).await;
+    assert_eq!(test.offset(EARLIEST_LOCAL).await, 0);
+    fs::rename(kept, object).expect("moved");
+    test.until_offset(EARLIEST_LOCAL, 3).await;
+    test.check(0..9).await;
+    test.broker.stop().await;
+}
+
 #[tokio::test]
 async fn a_record_that_is_damaged_after_its_verification_is_not_uploaded() {
     warnings();
@@ -230,12 +259,7 @@ async fn a_record_that_is_damaged_after_its_verification_is_not_uploaded() {
     test.write(0..9).await;
     let mut test = test.restart(|_| ()).await;
     test.check(0..9).await;
-    let with_record = |path: PathBuf| {
-        let at = fs::read(&path).ok()?.windows(8).position(|bytes| bytes == b"00000002")?;
-        Some((fs::File::options().write(true).open(path).ok()?, at as u64))
-    };
-    let (file, at) = files(&test.home.path().join("data/logs")).into_iter().find_map(with_record).expect("a segment");
-    file.write_all_at(b"x", at).expect("damaged");
+    damage_third_record(&test);
     test.client.alter_topic("t", "remote.log.copy.disable", "false").await;
     until("the upload fails", async || !test.broker.metrics().await.contains("chronik_remote_failing_seconds 0\n"))
         .await;

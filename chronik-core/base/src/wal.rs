@@ -512,9 +512,10 @@ pub trait WalEngine: Send + Sync {
     }
 
     /// After [`EngineError::Corrupt`] at this offset, prepares the log so that it opens, and reads of the damaged range return
-    /// [`WalError::Corrupt`]. Removes no data. Returns whether another attempt is worthwhile.
+    /// [`WalError::Corrupt`]. With `truncates`, removes a damaged end of the log instead, which lowers its end offset. Returns whether
+    /// another attempt is worthwhile.
     #[doc(hidden)]
-    async fn salvage(&self, _id: LogId, _offset: Offset) -> Result<bool, EngineError> {
+    async fn salvage(&self, _id: LogId, _offset: Offset, _truncates: bool) -> Result<bool, EngineError> {
         Ok(false)
     }
 

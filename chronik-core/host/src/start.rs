@@ -100,8 +100,8 @@ pub enum StartError {
     #[error("the log of the schema registry has lost records, and that cannot be written to the metadata: {0}")]
     LostSchemas(String),
     #[doc(hidden)]
-    #[error("the file created-logs.json in the data directory cannot be read")]
-    CreatedLogs(#[source] std::io::Error),
+    #[error("a file in the data directory cannot be read")]
+    Notes(#[source] std::io::Error),
 }
 
 /// A registered broker whose replicas have their roles.
@@ -155,7 +155,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             observer,
         };
         let partitions = Arc::new(PartitionTable::new(engines, context));
-        partitions.engines().read_created().await.map_err(StartError::CreatedLogs)?;
+        vitals::read_notes(&partitions).await.map_err(StartError::Notes)?;
         partitions.totals().damage.serve();
         partitions.second_logs.leave_room(config.storage.segment.free_bytes_min.as_u64());
         let replicas = Arc::new(ReplicaManager {
@@ -213,6 +213,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
         if own_schemas.is_some_and(|log| partitions.damaged().contains(&log)) {
             lost_schemas::skip_ids(&metadata).await.map_err(StartError::LostSchemas)?;
         }
+        partitions.losses_are_reported();
         let cluster = handles;
         let controller_client = cluster.as_ref().map(|cluster| cluster.controller_client.clone());
         let remote = Remote::new(&config, remote_store, metadata.clone(), controller_client, partitions.clone());

@@ -32,11 +32,13 @@ pub enum Unrepaired {
     InProgress,
     #[error("The log is being filled again from an intact replica.")]
     Refilling,
-    #[error("Node {0} may have a copy, and does not send it. Start that node, or move its replica to another one.")]
+    #[error(
+        "Node {0} may have a copy, and does not send it. Start or repair that node, or unregister it if it is gone for good."
+    )]
     NodeAway(NodeId),
     #[error(
         "The log must be filled again from node {0}, and too few replicas would be in sync meanwhile. Wait until all are in \
-         sync, or lower min.insync.replicas."
+         sync. If they are, lower min.insync.replicas for the repair."
     )]
     TooFewInSync(NodeId),
     #[error(
@@ -51,7 +53,7 @@ pub enum Unrepaired {
     NoIntactLog,
     #[error(
         "No replica has a usable copy, and the replica is offline without these records. `chronik serve --serve-copy TOPIC` \
-         skips them, unless they may have the marker of an open transaction."
+         skips them, unless they may have the marker of an open transaction. In that case, restore a backup."
     )]
     Offline,
     #[error("No replica has a usable copy, and records of this topic cannot be given up safely. Restore a backup.")]
@@ -62,6 +64,11 @@ pub enum Unrepaired {
     NotStable,
     #[error("The storage keeps returning errors for reads, so other replicas lead. Repair or replace it.")]
     ReadErrors,
+    #[error(
+        "The storage returns errors for reads, and no other replica has a copy. Repair the storage. If sectors stay unreadable, stop \
+         the node, and replace the file with a copy by `ddrescue`."
+    )]
+    Unreadable,
     #[error("The repair has failed, and is repeated: {0}.")]
     Failed(String),
 }
@@ -85,7 +92,7 @@ impl DamagedLog {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     pub clock: Option<Trouble>,
-    /// The disk or engine for which a write has waited longest, unless that is an obstacle.
+    /// The disk or engine for which a write has waited longest. An obstacle would reach other nodes only through a working controller.
     pub storage_wait: Option<(String, Duration)>,
     pub markers: Vec<StuckMarker>,
     pub damaged: Vec<DamagedLog>,

@@ -39,6 +39,13 @@ pub fn file_time(time: Timestamp, own: Timestamp, corrected: Timestamp) -> Times
     }
 }
 
+/// A time until which the `own` clock may have been behind. A file with an earlier time may have been written as late as that.
+/// It lies in the future while the clock is behind, so that it is stored only twice a minute.
+pub fn behind_until(known: Timestamp, own: Timestamp, corrected: Timestamp) -> Timestamp {
+    let after = |ms| Timestamp(corrected.0.saturating_add(ms));
+    if own < corrected && known < after(30_000) { after(60_000) } else { known }
+}
+
 /// What is wrong with the clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {

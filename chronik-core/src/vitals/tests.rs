@@ -141,3 +141,14 @@ fn a_clock_that_is_behind_makes_no_file_older() {
     let time = |file, own| super::clock::file_time(Timestamp(file), Timestamp(own), Timestamp(1_000)).0;
     assert_eq!([time(90, 100), time(900, 100), time(900, 1_000), time(900, 2_000)], [990, 900, 900, 900]);
 }
+
+#[test]
+fn the_time_until_which_a_clock_was_behind_outlasts_its_correction() {
+    let until = |known, own, corrected| clock::behind_until(Timestamp(known), Timestamp(own), Timestamp(corrected)).0;
+    assert_eq!([until(0, 100_000, 100_000), until(0, 900_000, 100_000)], [0, 0]);
+    assert_eq!(
+        [until(0, 5, 100_000), until(160_000, 5, 110_000), until(160_000, 5, 140_000)],
+        [160_000, 160_000, 200_000]
+    );
+    assert_eq!(until(200_000, 900_000, 900_000), 200_000);
+}

@@ -374,14 +374,14 @@ impl WalEngine for SegmentEngine {
         self.open_with(id, options, Effort::WithoutSync).await
     }
 
-    async fn salvage(&self, id: LogId, offset: Offset) -> Result<bool, EngineError> {
+    async fn salvage(&self, id: LogId, offset: Offset, truncates: bool) -> Result<bool, EngineError> {
         let (open_lock, disk) = (self.engine.open_locks.acquire(id).await, self.engine.shared.disk.clone());
         if self.engine.usable()?.known.get(&id).is_none_or(|log| log.as_ref().is_some_and(|log| log.is_usable())) {
             return Ok(false);
         }
         let salvage = move || {
             let _held = open_lock;
-            crate::salvage::salvage(&*disk, id, offset)
+            crate::salvage::salvage(&*disk, id, offset, truncates)
                 .map_err(|error| io_error(format!("salvaging the damaged log {id}"), error))
         };
         self.engine.run_blocking(salvage).await

@@ -6,7 +6,8 @@
 //! | a frame that opening reads is invalid, and it or a later one in its file has a valid header | an index file that covers it |
 //! | the last frames of a segment before another one are lost | a stand-in for them. Their remains move to a file `.cut` |
 //!
-//! Reads of the range then fail like those of any damaged frame. Other damage, such as a shortened last file, keeps the log closed.
+//! Reads of the range then fail like those of any damaged frame. The offsets of a damaged end of the last segment are unknown,
+//! so the log stays closed until the caller asks for its truncation.
 
 use crate::disk::{Disk, DiskFile, Durable, Wait, read_full, remove_if_there, replace};
 use crate::extent::Boundary;
@@ -35,7 +36,7 @@ pub const STAND_IN_BYTES: u64 = HEADER_BYTES as u64 + 7;
 const CUT_BYTES_MAX: u64 = 64 << 20;
 
 /// Opening has found damage at `offset`. Returns whether anything was changed.
-pub fn salvage(disk: &dyn Disk, id: LogId, offset: Offset) -> io::Result<bool> {
+pub fn salvage(disk: &dyn Disk, id: LogId, offset: Offset, truncates: bool) -> io::Result<bool> {
     let dir: Arc<Path> = Path::new(&id.to_string()).into();
     let entries = crate::control::Control::load(disk, &dir).and_then(|_| disk.entries(&dir));
     let entries = match entries {
@@ -46,6 +47,9 @@ pub fn salvage(disk: &dyn Disk, id: LogId, offset: Offset) -> io::Result<bool> {
         entries.iter().filter_map(|it| Some((SegmentFile::base_of(&it.name)?, it.bytes))).collect();
     let indexes = entries.iter().filter_map(|it| SegmentFile::base_of_index(&it.name)).collect();
     let log = Files { disk, id, dir, files, indexes };
+    if truncates {
+        return log.truncate(offset);
+    }
     // A segment that is too short is reported with its end.
     Ok(log.pass_over(offset)? || log.cut_end(offset + 1)? || log.cut_end(offset)?)
 }
@@ -82,11 +86,7 @@ impl Files<'_> {
         if !(segment.end < next.previous_end || was_interrupted) || remains > CUT_BYTES_MAX {
             return Ok(false);
         }
-        if remains > 0 {
-            let mut kept = vec![0; remains as usize];
-            read_full(&*open, &mut kept, end.data, Wait::Yes)?;
-            replace(*disk, dir, &format!("{}.cut", SegmentFile::name(segment.end)), &kept, Durable::Now)?;
-        }
+        self.keep_remains(&*open, &segment, remains)?;
         // Without it, the later segments could look like a torn tail.
         self.add_stand_in(segment.end, &next)?;
         if !segment.is_empty() {
@@ -94,6 +94,40 @@ impl Files<'_> {
             cover(*disk, dir, &segment)?;
         }
         Ok(true)
+    }
+
+    /// Removes what follows the last valid header, if the damage is in the last segment or after it.
+    fn truncate(&self, offset: Offset) -> io::Result<bool> {
+        let (Self { disk, dir, .. }, last) = (self, self.files.last_key_value());
+        let remove = |path: &Path| remove_if_there(*disk, path).and_then(|()| disk.sync_dir(dir));
+        if self.indexes.contains(&offset) && last.is_none_or(|(base, _)| *base < offset) {
+            return remove(&self.at(offset).index_path()).map(|()| true);
+        }
+        let Some((&base, &bytes)) = last.filter(|(base, _)| **base <= offset) else { return Ok(false) };
+        let open = disk.open(&self.at(base).path())?;
+        let segment = headers_through(self.at(base), &*open, bytes, Offset(i64::MAX))?;
+        let (end, remains) = (segment.boundary, bytes.saturating_sub(segment.boundary.data));
+        if remains == 0 && summary(*disk, &segment.file)?.is_some_and(|it| it.bytes == end.header) {
+            return Ok(false);
+        }
+        self.keep_remains(&*open, &segment, remains.min(CUT_BYTES_MAX))?;
+        if segment.is_empty() {
+            remove(&segment.file.path())?;
+        } else {
+            cut_file(&*open, end)?;
+            cover(*disk, dir, &segment)?;
+        }
+        Ok(true)
+    }
+
+    /// Copies so many bytes after the valid frames to a file of their own.
+    fn keep_remains(&self, open: &dyn DiskFile, segment: &Segment, bytes: u64) -> io::Result<()> {
+        if bytes == 0 {
+            return Ok(());
+        }
+        let mut kept = vec![0; bytes as usize];
+        read_full(open, &mut kept, segment.boundary.data, Wait::Yes)?;
+        replace(self.disk, &self.dir, &format!("{}.cut", SegmentFile::name(segment.end)), &kept, Durable::Now)
     }
 
     fn pass_over(&self, offset: Offset) -> io::Result<bool> {

@@ -156,7 +156,7 @@ pub const PARTS: &[Part] = &[
         "chronik isolation::kills::",
         "chronik isolation::reloads::",
     ])),
-    part("repairs", Ci, Tests(&["chronik repairs::", "chronik stuck_markers::"])),
+    part("repairs", Ci, Tests(&["chronik impaired::", "chronik repairs::", "chronik stuck_markers::"])),
     part("store-accidents", Ci, Tests(&["chronik stores::"])),
 
     real("clients", Ci, 2, Tests(e2e!["clients::", "clients_admin::", "metrics::"])),

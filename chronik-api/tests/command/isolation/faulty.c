@@ -1,4 +1,4 @@
-/* The plain C example. Files in the working directory make its appends fail. With VOLATILE, it forgets its logs at each start. */
+/* The plain C example. Files in the working directory make its calls fail. With VOLATILE, it forgets its logs at each start. */
 #define chronik_plugin_v1 plain_entry
 #include "plain.c"
 #undef chronik_plugin_v1
@@ -28,6 +28,11 @@ static int32_t faulty_append(void *log, const ck_append_args *args, uint64_t con
     return append(log, args, context, result);
 }
 
+static int32_t faulty_read(void *log, const ck_read_args *args, uint64_t context, ck_result *result) {
+    if (!access("unreadable", F_OK)) return say_why(result, "reading", EIO), CK_IO;
+    return read_log(log, args, context, result);
+}
+
 static int32_t faulty_open(void *of, const ck_log_args *args, ck_log_info *info, ck_result *result) {
 #ifdef OPENS_ONLY_NEW
     if (is_entry(*entry_at(of, &args->id), &args->id)) _exit(1);
@@ -43,5 +48,6 @@ CK_EXPORT const ck_plugin *chronik_plugin_v1(const ck_host *of) {
     faulty.engine_start = faulty_start;
     faulty.log_open = faulty_open;
     faulty.append = faulty_append;
+    faulty.read = faulty_read;
     return &faulty;
 }

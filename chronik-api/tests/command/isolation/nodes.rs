@@ -106,8 +106,12 @@ impl Nodes {
 
     /// Does not wait until the node is ready.
     pub fn start(&mut self, node: usize) {
+        self.start_with(node, &[]);
+    }
+
+    pub fn start_with(&mut self, node: usize, flags: &[&str]) {
         let mut command = Command::new(PROGRAM);
-        command.current_dir(self.path(node, "")).args(["serve", "--config", "chronik.toml"]);
+        command.current_dir(self.path(node, "")).args(["serve", "--config", "chronik.toml"]).args(flags);
         command.args((self.ports.len() > 1).then_some("--bootstrap"));
         let process = Process::spawn_with_log(&mut command, &self.path(node, "log")).expect("it starts");
         self.processes.insert(node, process);

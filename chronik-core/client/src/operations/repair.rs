@@ -44,8 +44,10 @@ reports! {
     pub struct Offer {
         pub log_start: i64,
         /// `None` if the log was never compacted.
-pub compacted_to: Option<i64>,
+        pub compacted_to: Option<i64>,
         pub is_damaged: bool,
+        /// The device returns errors, so the records may be intact.
+        pub is_unreadable: bool,
         /// The end of the intact, damaged or deleted records. `None` at the end of the log.
         pub next: Option<i64>,
         /// In Base64.

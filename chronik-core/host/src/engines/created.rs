@@ -1,13 +1,14 @@
 //! The logs that this node has had, recorded outside their engines.
 //!
 //! Without that, a missing log looks like one that a crash has prevented. A new one would give its offsets a second time, and might
-//! overwrite files that a plug-in has failed to find. So an only copy that is recorded and missing stays offline.
+//! overwrite files that a plug-in has failed to find. So an only copy that is recorded and missing stays offline. So does the last
+//! electable replica of a partition.
 
 use super::Engines;
 use super::notes::{CREATED_LOGS, MARKED_LOGS};
 use crate::runtime::lock;
 use chronik_core::ids::{LogId, NodeId, TopicId};
-use chronik_core::metadata::Image;
+use chronik_core::metadata::{Image, Partition};
 use chronik_core::wal::Survives;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,7 +21,7 @@ type Stored = BTreeMap<String, Vec<i32>>;
 pub(super) struct Created {
     /// Each log, and whether the file names it.
     logs: Mutex<BTreeMap<LogId, bool>>,
-    /// The only copies that were recorded before this start, and have not been opened since.
+    /// Such logs that were recorded before this start, and have not been opened since.
     pub expected: Mutex<BTreeSet<LogId>>,
     /// Held during a write, so that waiting logs share the next one.
     writing: tokio::sync::Mutex<()>,
@@ -39,10 +40,13 @@ impl Engines {
 
     /// The schema registry continues without its log, and skips ids.
     pub(super) fn expect_created(&self, node: NodeId, image: &Image) {
+        let is_last = |state: &Partition| {
+            state.is_only_copy(node) || state.replicas.iter().all(|it| state.depends_on(*it) == (*it == node))
+        };
         let is_expected = |id: &LogId| {
             let is_durable = |engine| self.stored(engine).is_none_or(|it| it.survives != Survives::Nothing);
             image.topic_by_id(id.topic).is_some_and(|topic| is_durable(&topic.config.storage))
-                && image.partition(id.topic, id.partition).is_some_and(|state| state.is_only_copy(node))
+                && image.partition(id.topic, id.partition).is_some_and(is_last)
                 && image.schemas_log() != Some(*id)
                 && self.paired_log(*id).is_none()
         };

@@ -184,7 +184,7 @@ impl Engines {
             return Err(failure);
         }
         if self.is_given_up(id) {
-            tracing::warn!(log = %id, "--serve-copy has no effect on this replica, which has its log: remove the option");
+            tracing::warn!(log = %id, "--serve-copy has no effect on this replica, unless its log is damaged: remove the option before the next start");
         }
         match serving.mark {
             Mark::None if ![Some(name), other].contains(&Some(&serving.named.engine)) && !self.may_have_moved(id) => {

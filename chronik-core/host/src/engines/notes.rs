@@ -1,7 +1,7 @@
 //! Small files of a node, outside all storage engines. Earlier releases ignore them. Each is JSON with a format number.
 
 use super::Engines;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use std::io;
 
@@ -11,6 +11,8 @@ pub const CREATED_LOGS: &str = "created-logs.json";
 pub const MARKED_LOGS: &str = "marked-logs.json";
 /// The position of the background check.
 pub const SCRUB: &str = "scrub.json";
+/// The time until which the clock was behind.
+pub const CLOCK: &str = "clock.json";
 const FORMAT: u32 = 1;
 
 /// The place of the files. The calls may block.
@@ -26,6 +28,21 @@ struct Note<T> {
     content: T,
 }
 
+/// Fails if a later release has written one of the files. Call it before any is changed.
+pub fn check_formats(notes: &dyn Notes) -> io::Result<()> {
+    for name in [CREATED_LOGS, MARKED_LOGS, SCRUB, CLOCK] {
+        let bytes = notes.read(name).unwrap_or_default();
+        if let Ok(Note::<Option<IgnoredAny>> { format, .. }) = serde_json::from_slice(&bytes)
+            && format > FORMAT
+        {
+            return Err(io::Error::other(format!(
+                "{name} has format {format}, and this release knows only format {FORMAT}: use the release that wrote it"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// The names in [`MARKED_LOGS`]. Empty if they cannot be read.
 pub fn marked_logs(notes: &dyn Notes) -> Vec<String> {
     match serde_json::from_slice(&notes.read(MARKED_LOGS).unwrap_or_default()) {
@@ -36,6 +53,7 @@ pub fn marked_logs(notes: &dyn Notes) -> Vec<String> {
 
 /// Empties the list of the logs that a stopped node has had.
 pub fn forget_created(notes: &dyn Notes) -> io::Result<()> {
+    check_formats(notes)?;
     notes.write(CREATED_LOGS, &serde_json::to_vec(&Note { format: FORMAT, content: serde_json::Map::new() })?)
 }
 
@@ -45,12 +63,10 @@ impl Engines {
         let Some((notes, runtime)) = self.notes.clone().zip(self.runtime.get()) else { return Ok(T::default()) };
         let bytes = match runtime.blocking(move || notes.read(name)).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(T::default()),
-            outcome => outcome?,
+            outcome => outcome.map_err(|why| io::Error::new(why.kind(), format!("{name}: {why}")))?,
         };
         let Ok(Note { format: FORMAT, content }) = serde_json::from_slice(&bytes) else {
-            tracing::warn!(
-                "the file {name} in the data directory is damaged or of a later release: it is written anew"
-            );
+            tracing::warn!("the file {name} in the data directory is damaged: it is written anew");
             return Ok(T::default());
         };
         Ok(content)

@@ -32,7 +32,6 @@ use crate::transactions::Transactions;
 use chronik_config::Config;
 use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::Image;
-use chronik_core::metadata::obstacles::Obstacle;
 use chronik_core::problems::findings::Findings;
 use std::sync::Arc;
 use std::time::Duration;
@@ -174,8 +173,7 @@ impl Broker {
     /// What only this node can find.
     #[doc(hidden)]
     pub fn findings(&self) -> Findings {
-        let is_obstacle = self.cluster.as_ref().is_some_and(|it| it.obstacles.has(|it| it == Obstacle::SlowStorage));
-        let wait = lock(&self.partitions.totals().longest_wait).clone().filter(|_| !is_obstacle);
+        let wait = lock(&self.partitions.totals().longest_wait).clone();
         Findings {
             clock: self.runtime.clocks().trouble,
             storage_wait: wait.map(|wait| (wait.storage.clone(), wait.length())),

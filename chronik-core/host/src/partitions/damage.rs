@@ -3,11 +3,13 @@
 //! Such a replica stays online: it may have the only intact copy of other records.
 
 use crate::runtime::lock;
-use chronik_core::ids::{LogId, Offset};
+use chronik_core::ids::{LogId, Offset, TopicId};
+use chronik_core::metadata::names::{TRANSACTION_STATE, is_registry};
+use chronik_core::pending::Pending;
 use chronik_core::problems::findings::Unrepaired;
 use chronik_core::time::Monotonic;
-use chronik_core::wal::Wal;
 use chronik_core::wal::repair::Repairable;
+use chronik_core::wal::{Wal, WalError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +18,27 @@ use tokio::sync::Notify;
 
 /// The reported offsets, and the damaged ranges, of one replica. Further ones are found after these are repaired.
 pub(crate) const PLACES_MAX: usize = 1_000;
+
+/// The value of a log with two offsets of 8 bytes each: see [`skipped`].
+const SKIPPED_KEY: &str = "skipped.1";
+
+/// A range in which a recovery has skipped damaged records. The replica does not know which transactions there were aborted.
+pub(crate) async fn skipped(log: &dyn Wal) -> Result<Option<Range<Offset>>, WalError> {
+    let value = Pending::start(|done| log.meta_get(SKIPPED_KEY, done)).await?.unwrap_or_default();
+    let offset = |bytes: &[u8; 8]| Offset(i64::from_be_bytes(*bytes));
+    Ok(value.first_chunk().zip(value.last_chunk()).map(|(start, end)| offset(start)..offset(end)))
+}
+
+pub(crate) async fn note_skipped(log: &dyn Wal, range: Range<Offset>) -> Result<(), WalError> {
+    let start = skipped(log).await?.map_or(range.start, |known| known.start.min(range.start));
+    let value = [start, range.end].map(|offset| offset.0.to_be_bytes()).concat();
+    Pending::start(|done| log.meta_put(vec![(SKIPPED_KEY.into(), Some(value.into()))], done)).await
+}
+
+/// Whether no records of this topic can be given up safely.
+pub(crate) fn is_indispensable(topic: &str, id: TopicId) -> bool {
+    topic == TRANSACTION_STATE || is_registry(topic, id)
+}
 
 pub(crate) fn repairable(log: &dyn Wal) -> Option<Arc<dyn Repairable>> {
     log.segmented()?.repairable()

@@ -298,7 +298,8 @@ async fn set_append_times(partition: &Partition, segments: &mut [SegmentInfo], k
     let has_no_time =
         |segment: &&mut SegmentInfo| segment.max_timestamp == Timestamp::NONE && segment.end > segment.base;
     for segment in segments.iter_mut().filter(has_no_time) {
-        let written = times(partition, segment.base).await.last_append;
+        let written =
+            times(partition, segment.base).await.last_append.map(|time| time.max(partition.clock_behind_until()));
         segment.max_timestamp = written.unwrap_or_else(|| {
             known.appends.note(now, partition.log_state().end);
             known.appends.all_below(segment.end).unwrap_or(now)

@@ -379,6 +379,11 @@ impl PartitionTable {
         lock(&self.damaged).clone()
     }
 
+    /// Lets these logs get new checkpoints. Otherwise the next start would report their losses again.
+    pub(crate) fn losses_are_reported(&self) {
+        self.damaged().iter().filter_map(|id| self.get(id.topic, id.partition)).for_each(|it| it.add_uncheckpointed(1));
+    }
+
     /// Assigned logs that are missing.
     pub fn missing(&self) -> Vec<LogId> {
         lock(&self.missing).iter().copied().collect()

@@ -7,6 +7,7 @@ use super::send_budget::Budget;
 use super::table::waits::Wait;
 use crate::engines::Engines;
 use chronik_config::Config;
+use chronik_core::time::Timestamp;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -33,6 +34,8 @@ pub struct Totals {
     /// The replicas that may wait for a write or a sync, and the longest of these waits at the last look.
     pub(super) waiting: List,
     pub(crate) longest_wait: Mutex<Option<Wait>>,
+    /// See [`chronik_core::vitals::clock::behind_until`].
+    pub(crate) clock_behind_until: Mutex<Timestamp>,
     /// For the checkpoint logs. Set by the table of the replicas.
     pub(super) engines: OnceLock<Weak<Engines>>,
 }
@@ -51,6 +54,7 @@ impl Totals {
             damage: DamageList::default(),
             waiting: List::default(),
             longest_wait: Mutex::default(),
+            clock_behind_until: Mutex::new(Timestamp(0)),
             engines: OnceLock::new(),
         }
     }

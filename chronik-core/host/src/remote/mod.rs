@@ -69,7 +69,7 @@ pub enum RemoteError {
     #[error("the local log cannot be read: {0}")]
     Log(String),
     #[error(
-        "the local batch at offset {0} is damaged. If no other replica takes over, run `chronik topic delete-records` past this batch"
+        "the local batch at offset {0} is damaged. The upload continues after its repair: see `chronik cluster scrub`"
     )]
     DamagedLog(Offset),
     /// The commit may still take effect.

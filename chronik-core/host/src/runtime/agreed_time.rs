@@ -48,6 +48,14 @@ impl Runtime {
         clock::expiry_time(self.now(), self.clocks().reached)
     }
 
+    /// The time by which credentials expire. The clock of a single peer must not end them.
+    pub(crate) fn credential_time(&self) -> Timestamp {
+        match self.clocks().trouble {
+            Some(clock::Trouble::Disagreement { .. }) => self.own_now().wall,
+            _ => self.wall(),
+        }
+    }
+
     pub(crate) fn corrected_file_time(&self, time: Timestamp) -> Timestamp {
         let own = self.own_now();
         clock::file_time(time, own.wall, self.0.time.correct(own).wall)

@@ -155,7 +155,7 @@ impl Exchange {
                 Subject::User { name, exists, credential, old } => {
                     peer.user.clone_from(&name);
                     let turn = authentication.turns.next(peer.address, &name, peer.until).await?;
-                    let now = authentication.runtime.wall();
+                    let now = authentication.runtime.credential_time();
                     let old = old.filter(|old| now < old.until);
                     let verify = |stored| challenge.verify(mechanism, stored, token).map_err(bad_message);
                     let answer = verify(&credential)?;
@@ -216,7 +216,7 @@ async fn plain(
     let stored = credentials.users().get(name).and_then(|of_user| derived::for_password(of_user));
     let exists = stored.is_some();
     let (mechanism, credential) = stored.map_or(imitation, |(mechanism, stored)| (mechanism, stored.clone()));
-    let old = credentials.old_scram(name, mechanism, authentication.runtime.wall());
+    let old = credentials.old_scram(name, mechanism, authentication.runtime.credential_time());
     let stored = [Some(&credential), old.map(|old| &old.credential)].into_iter().flatten().cloned().collect();
     let found = authentication.find_password(mechanism, stored, password).await;
     let method = AuthenticationMethod::Plain;
@@ -248,7 +248,7 @@ fn scram_first(
     } else {
         let (_, imitation) = derived::imitation(secret, image.credentials(), Some(mechanism), &name);
         let stored = image.credentials().scram(&name, mechanism);
-        let old = image.credentials().old_scram(&name, mechanism, authentication.runtime.wall()).cloned();
+        let old = image.credentials().old_scram(&name, mechanism, authentication.runtime.credential_time()).cloned();
         Subject::User { name, exists: stored.is_some(), credential: stored.cloned().unwrap_or(imitation), old }
     };
     let (salt, iterations) = match &subject {
@@ -283,10 +283,9 @@ async fn scram_token(
         })
         .await;
     let answer = challenge.verify(mechanism, &stored, token).map_err(bad_message)?;
-    let known =
-        image.credentials().tokens().get(id).filter(|known| {
-            authentication.accepts_delegation_tokens && !known.is_expired(authentication.runtime.wall())
-        });
+    let known = image.credentials().tokens().get(id).filter(|known| {
+        authentication.accepts_delegation_tokens && !known.is_expired(authentication.runtime.credential_time())
+    });
     match (answer, known) {
         (Some(answer), Some(known)) => {
             let identity = Identity { principal: known.owner.clone(), method: AuthenticationMethod::DelegationToken };

@@ -2,21 +2,50 @@
 
 use crate::cluster::large_packets;
 use crate::cluster::release::ReleaseTask;
+use crate::engines::notes::CLOCK;
 use crate::kafka::broker::Broker;
-use crate::partitions::table::waits;
+use crate::partitions::table::{PartitionTable, waits};
 use crate::runtime::{Runtime, TaskHandle, lock, watch};
 use chronik_core::metadata::obstacles::Obstacle;
-use chronik_core::vitals::clock::Reading;
+use chronik_core::time::Timestamp;
+use chronik_core::vitals::clock::{self, Reading, Trouble};
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Other voters that run answer within this time. If none runs, the logs are checked meanwhile.
 const FIRST_COMPARISON_WITHIN: Duration = Duration::from_millis(500);
+const CLOCK_LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Waits for the agreed time, which the producers of opened logs are stamped with.
 pub(super) async fn first_comparison(runtime: &Runtime) {
     let until = runtime.monotonic() + FIRST_COMPARISON_WITHIN;
     while runtime.clocks() == Reading::UNKNOWN && runtime.monotonic() < until {
         runtime.sleep(FIRST_COMPARISON_WITHIN / 25).await;
+    }
+}
+
+pub(super) async fn read_notes(table: &PartitionTable) -> io::Result<()> {
+    let behind_until = table.engines().read_note(CLOCK).await?;
+    *lock(&table.totals().clock_behind_until) = Timestamp(behind_until);
+    table.engines().read_created().await
+}
+
+/// Runs forever, and stores [`clock::behind_until`].
+async fn record_clock(table: Arc<PartitionTable>) {
+    let (runtime, known) = (table.runtime(), &table.totals().clock_behind_until);
+    let mut stored = *lock(known);
+    loop {
+        runtime.sleep(CLOCK_LOOK_EVERY).await;
+        let (corrected, own) = (runtime.wall(), runtime.own_now().wall);
+        if let Some(Trouble::Wrong { .. }) = runtime.clocks().trouble {
+            let mut known = lock(known);
+            *known = clock::behind_until(*known, own, corrected);
+        }
+        let until = *lock(known);
+        if until != stored && table.engines().write_note(CLOCK, until.0).await.is_ok() {
+            stored = until;
+        }
     }
 }
 
@@ -33,6 +62,7 @@ pub(super) fn spawn(broker: &Broker, turns_away: watch::Sender<bool>) -> Vec<Tas
             *lock(&reporting.storage_wait) = wait;
             reporting.own_obstacles.has(|it| it == Obstacle::SlowStorage)
         })),
+        runtime.spawn_abortable(record_clock(table.clone())),
         runtime.spawn_abortable(large_packets::run(client.clone(), metadata.clone(), table.clone())),
         runtime.spawn_abortable(ReleaseTask { client, status, metadata, table, session, turns_away }.run()),
     ]

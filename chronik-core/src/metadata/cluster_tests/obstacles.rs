@@ -130,3 +130,16 @@ fn a_cut_off_leader_hands_over_to_an_eligible_replica_with_more_links() {
     cluster.in_sync(log, &[2, 3]);
     assert_eq!(cluster.leader(log), 3);
 }
+
+#[test]
+fn a_cut_off_leader_hands_over_to_an_eligible_replica_with_a_wrong_clock() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let log = cluster.one(&[1, 2, 3], MIN_2);
+    cluster.in_sync(log, &[1, 2]);
+    cluster.in_sync(log, &[1]);
+    let brokers = [(NodeId(2), [(Obstacle::Clock, "it is ahead".to_owned())].into())].into();
+    let cut_links = [2, 3].map(|other| link(NodeId(1), NodeId(other))).into();
+    cluster.image.set_obstacles(Arc::new(Obstacles { brokers, cut_links }));
+    cluster.carry_out(hand_over_leaders(&cluster.image, 100));
+    assert_eq!(cluster.leader(log), 2);
+}

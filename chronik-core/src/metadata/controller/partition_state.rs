@@ -29,8 +29,7 @@
 
 use crate::ids::{LeaderEpoch, LogId, NodeId};
 use crate::metadata::image::{Image, Partition};
-use crate::metadata::obstacles::Obstacle;
-use crate::metadata::obstacles::Obstacles;
+use crate::metadata::obstacles::{Obstacle, Obstacles};
 
 /// How a leader is selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

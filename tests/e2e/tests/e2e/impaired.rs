@@ -148,5 +148,11 @@ fn nothing_moves_if_all_disks_are_slow() {
     (0..4).for_each(|_| _ = writer.goes_on("with slow disks"));
     assert_eq!(leaders(&cluster), before);
     assert!(cluster.ids().all(|id| !cluster.log(id).contains("hands over its partitions")));
+    cluster.ids().for_each(|id| broker.set(&cluster, id, "slow", false));
+    // No controller can make a change then.
+    [1, 3].into_iter().for_each(|id| broker.set(&cluster, id, "hang", true));
+    cluster.wait("a hanging disk is named", |cluster| [1, 3].iter().any(|id| names(cluster, 2, "slow_storage", *id)));
+    [1, 3].into_iter().for_each(|id| broker.set(&cluster, id, "hang", false));
+    writer.goes_on("after the hang");
     writer.finish();
 }

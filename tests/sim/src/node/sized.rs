@@ -58,8 +58,8 @@ impl WalEngine for SizedEngine {
         self.inner.open_unsynced(id, options).await
     }
 
-    async fn salvage(&self, id: LogId, offset: Offset) -> Result<bool, EngineError> {
-        self.inner.salvage(id, offset).await
+    async fn salvage(&self, id: LogId, offset: Offset, truncates: bool) -> Result<bool, EngineError> {
+        self.inner.salvage(id, offset, truncates).await
     }
 
     async fn list(&self) -> Result<Vec<LogId>, EngineError> {

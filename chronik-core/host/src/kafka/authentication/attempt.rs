@@ -161,7 +161,7 @@ impl Attempt {
 
     /// How long the session lasts: until the credential expires, and at most as long as the listener allows.
     fn lifetime(&self, client: &Authenticated) -> Option<Duration> {
-        let now = self.broker.runtime.wall();
+        let now = self.broker.runtime.credential_time();
         let of_credential = client.expires.map(|expires| {
             // A session without any time would have to begin again at once.
             Duration::from_millis(u64::try_from(expires.0.saturating_sub(now.0)).unwrap_or(0).max(1))

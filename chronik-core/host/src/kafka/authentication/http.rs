@@ -59,7 +59,7 @@ impl Passwords {
 impl LastLogin {
     /// The client, if it has logged in with this proof and its credential is unchanged. Otherwise the login is forgotten.
     pub fn identity(&self, broker: &Broker, proof: &[u8]) -> Option<Identity> {
-        let (image, now) = (broker.metadata.image(), broker.runtime.wall());
+        let (image, now) = (broker.metadata.image(), broker.runtime.credential_time());
         let mut last = lock(&self.0);
         last.take_if(|Login { proof: known, client, passwords }| {
             let present = || Passwords::of(image.credentials(), &client.identity.principal.name, now);
@@ -105,8 +105,9 @@ impl HttpLogins {
                 Ok(Step::Done(_, client)) => {
                     record(broker, &connection, &client);
                     let identity = client.identity.clone();
-                    let passwords = (method == AuthenticationMethod::Plain)
-                        .then(|| Passwords::of(before.credentials(), &identity.principal.name, broker.runtime.wall()));
+                    let passwords = (method == AuthenticationMethod::Plain).then(|| {
+                        Passwords::of(before.credentials(), &identity.principal.name, broker.runtime.credential_time())
+                    });
                     *lock(&last.0) = Some(Login { proof: proof.to_vec(), client, passwords });
                     return Ok(identity);
                 }

@@ -9,15 +9,16 @@ use super::rewriting::{Substitutes, lacking, rewrite, segment_of, substitutes};
 use super::sources::Sources;
 use crate::kafka::broker::Broker;
 use crate::partitions::Partition;
-use crate::partitions::damage::{Entry, PLACES_MAX, repairable};
+use crate::partitions::damage::{Entry, PLACES_MAX, is_indispensable, repairable, skipped};
+use crate::remote::RemoteError;
 use crate::runtime::lock;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, Offset};
-use chronik_core::metadata::names::TRANSACTION_STATE;
 use chronik_core::problems::findings::Unrepaired;
+use chronik_core::remote::Head;
 use chronik_core::repair::{in_words, joined};
-use chronik_core::wal::WalError;
 use chronik_core::wal::repair::{Damage, Remains};
+use chronik_core::wal::{ReadRange, WalError};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,20 +42,14 @@ pub(super) async fn run(broker: &Broker, id: LogId, known: Entry) {
     let topic = broker.metadata.image().topic_by_id(id.topic).map(|topic| topic.name.to_string());
     let Some((stored, topic)) = Stored::of(broker, id).zip(topic) else { return list.forget(id) };
     let partition = broker.partitions.get(id.topic, id.partition);
-    let outcome =
-        Attempt { broker, stored: &stored, topic: &topic, partition: partition.clone(), known: &known }.run().await;
-    let state = match outcome {
+    let attempt = Attempt { broker, stored: &stored, topic: &topic, partition: partition.clone(), known: &known };
+    let state = match attempt.run().await {
         Ok(state) => state,
-        // The replica is offline, and is named as such. Its log is checked when it is opened again.
-        Err(WalError::Failed(_)) => {
-            list.forget(id);
-            let Some(partition) = partition else { return };
-            partition.check_log().await;
-            if partition.has_failed() && repairable(&*stored.log).is_none() && known.is_corrupt {
-                partition.set_damaged();
-            }
-            return;
-        }
+        Err(WalError::Failed(_)) => match attempt.after_failure().await {
+            // The replica is offline, and is named as such. Its log is checked when it is opened again.
+            None | Some(Unrepaired::Refilling) => return list.forget(id),
+            waiting => waiting,
+        },
         Err(why) => Some(Unrepaired::Failed(with_causes(&why))),
     };
     {
@@ -83,6 +78,10 @@ pub(super) async fn run(broker: &Broker, id: LogId, known: Entry) {
 
 fn ranges(damage: &[Damage]) -> Vec<Range<Offset>> {
     joined(damage.iter().map(|damage| damage.offsets.clone()).collect())
+}
+
+fn is_unreadable(damage: &[Damage]) -> bool {
+    damage.iter().any(|it| it.remains == Remains::Unreadable)
 }
 
 struct Attempt<'a> {
@@ -114,15 +113,20 @@ impl<'a> Attempt<'a> {
         }
         let (mut sources, mut failure) = (self.sources().await?, None);
         // New files do not help if a disk fails all reads.
-        let is_futile = self.known.has_read_errors && self.known.state == Unrepaired::ReadErrors;
+        let is_futile =
+            self.known.has_read_errors && self.known.state == Unrepaired::ReadErrors && self.known.attempts > 0;
+        let mut is_rewritten = is_futile;
         if is_repairable && !is_futile {
-            failure = self.copy(&mut sources, &damage).await.err();
+            match self.copy(&mut sources, &damage).await {
+                Ok(all) => is_rewritten = all,
+                Err(why) => failure = Some(why),
+            }
             damage = self.survey(ranges(&damage)).await?;
         }
         let Some(first) = damage.first() else { return Ok(None) };
-        if damage.iter().any(|it| it.remains == Remains::Unreadable) && !sources.nodes.is_empty() {
+        if is_unreadable(&damage) && !sources.nodes.is_empty() {
             self.update(|entry| entry.has_read_errors = true);
-            if is_repairable && failure.is_none() && lacking(&mut sources, first.clone(), true).await.is_none() {
+            if is_rewritten && lacking(&mut sources, first.clone(), true).await.is_none() {
                 return Ok(Some(Unrepaired::ReadErrors));
             }
         }
@@ -142,19 +146,59 @@ impl<'a> Attempt<'a> {
             && status.leads
             && first.offsets.end <= tier.floor().min(status.high_watermark)
         {
-            return partition.trim(first.offsets.end).await.map(|_| Some(Unrepaired::InProgress));
+            match self.read_from_store(tier.head, partition.log_state().start.max(tier.start)..first.offsets.end).await
+            {
+                Ok(()) => return partition.trim(first.offsets.end).await.map(|_| Some(Unrepaired::InProgress)),
+                Err(why) if why.is_loss() => {}
+                Err(why) => return Ok(Some(Unrepaired::Failed(why.to_string()))),
+            }
         }
-        let is_indispensable =
-            self.topic == TRANSACTION_STATE || self.broker.metadata.image().schemas_log() == Some(self.stored.id);
         Ok(Some(match (failure, sources.away.first(), &self.partition) {
             (Some(why), ..) => return Err(why),
             (_, Some(node), _) => Unrepaired::NodeAway(*node),
-            _ if is_indispensable => Unrepaired::Indispensable,
+            // The records may be intact.
+            _ if is_unreadable(&damage) => Unrepaired::Unreadable,
+            _ if is_indispensable(self.topic, self.stored.id.topic) => Unrepaired::Indispensable,
             _ if !is_repairable => Unrepaired::NoIntactLog,
             (.., None) => Unrepaired::Offline,
             _ if self.known.given_up.is_empty() => Unrepaired::NoCopy,
             (.., Some(partition)) => return self.give_up(&mut sources, partition, damage).await,
         }))
+    }
+
+    /// Fails unless the object store has this range intact.
+    async fn read_from_store(
+        &self,
+        head: Head,
+        Range { start: mut from, end }: Range<Offset>,
+    ) -> Result<(), RemoteError> {
+        while from < end {
+            let batches = self.broker.remote.reads.read(self.stored.id, head, from, None).await?;
+            let range = ReadRange { from, upto: head.end, max_bytes: usize::MAX, min_one: true };
+            from = batches
+                .map(|it| it.read(range).0.next_offset)
+                .filter(|next| *next > from)
+                .ok_or(RemoteError::Outdated)?;
+        }
+        Ok(())
+    }
+
+    /// The log of a plug-in fails as a whole if it returns wrong bytes. It is kept until another replica is known to be intact.
+    async fn after_failure(&self) -> Option<Unrepaired> {
+        let (partition, id) = (self.partition.as_ref()?, self.stored.id);
+        partition.check_log().await;
+        if !partition.has_failed() || repairable(&*self.stored.log).is_some() || !self.known.is_corrupt {
+            return None;
+        }
+        partition.set_damaged();
+        self.broker
+            .metadata
+            .image()
+            .partition(id.topic, id.partition)?
+            .isr
+            .iter()
+            .find(|node| **node != self.broker.node)?;
+        Some(self.refill(&mut self.other_replicas(), Offset::ZERO).await.unwrap_or(Unrepaired::NoIntactLog))
     }
 
     /// Rewrites the segments that are intact on the device, but not in the page cache.
@@ -186,7 +230,7 @@ impl<'a> Attempt<'a> {
             entry.unchecked.retain(|offset| !self.known.unchecked.contains(offset));
             // Such a place may be damaged again later.
             entry.reported.retain(|offset| !damage.iter().any(|it| it.offsets.contains(offset)));
-            entry.has_read_errors &= damage.iter().any(|it| it.remains == Remains::Unreadable);
+            entry.has_read_errors &= is_unreadable(&damage);
             entry.ranges = ranges(&damage);
         });
         Ok(damage)
@@ -202,21 +246,25 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    async fn sources(&self) -> Result<Sources<'a>, WalError> {
+    fn other_replicas(&self) -> Sources<'a> {
         let (broker, own, image) = (self.broker, self.stored, self.broker.metadata.image());
         let replicas = image.partition(own.id.topic, own.id.partition).into_iter().flat_map(|state| &state.replicas);
-        let nodes = replicas.copied().filter(|node| *node != broker.node).collect();
-        let compacted_to = own.compacted_to().await?;
+        let nodes = replicas.copied().filter(|node| *node != broker.node && image.broker(*node).is_some()).collect();
         let epochs = self.partition.as_ref().map(|it| it.with_epochs(|epochs, _| epochs.clone()));
-        let (away, log_start, is_last_resort) = Default::default();
-        let mut sources = Sources { broker, own, nodes, epochs, compacted_to, is_last_resort, away, log_start };
+        let (compacted_to, skipped, away, log_start, is_last_resort) = Default::default();
+        Sources { broker, own, nodes, epochs, compacted_to, skipped, is_last_resort, away, log_start }
+    }
+
+    async fn sources(&self) -> Result<Sources<'a>, WalError> {
+        let (compacted_to, skipped) = (self.stored.compacted_to().await?, skipped(&*self.stored.log).await?);
+        let mut sources = Sources { compacted_to, skipped, ..self.other_replicas() };
         sources.greet().await;
         Ok(sources)
     }
 
-    /// Rewrites each segment for which another replica has something.
-    async fn copy(&self, sources: &mut Sources<'_>, damage: &[Damage]) -> Result<(), WalError> {
-        let mut done = Offset::ZERO;
+    /// Rewrites each segment for which another replica has something. Returns false if a range without a copy has prevented that.
+    async fn copy(&self, sources: &mut Sources<'_>, damage: &[Damage]) -> Result<bool, WalError> {
+        let (mut done, mut is_complete) = (Offset::ZERO, true);
         for damage in damage {
             let Range { start, end } = damage.offsets;
             // An earlier release may have deleted segments without storing the new start.
@@ -226,7 +274,7 @@ impl<'a> Attempt<'a> {
                 partition.trim(end).await?;
             } else if start >= done && lacking(sources, damage.clone(), true).await.is_none() {
                 match rewrite(sources, self.partition.as_deref(), start, &Substitutes::new()).await {
-                    Err(WalError::Corrupt { .. }) => {}
+                    Err(WalError::Corrupt { .. }) => is_complete = false,
                     Err(why) => return Err(why),
                     Ok(()) => {
                         self.broker.repairs.repaired.one();
@@ -242,7 +290,7 @@ impl<'a> Attempt<'a> {
                 done = segment_of(self.stored, start).map_or(end, |(segment, _)| segment.end);
             }
         }
-        Ok(())
+        Ok(is_complete)
     }
 
     /// `None` if no in-sync replica is intact.

@@ -18,6 +18,7 @@ use chronik_core::wal::repair::{Damage, Inspected, Remains};
 use chronik_core::wal::{Cause, WalError};
 use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 /// How long a node checks records for one request, and how long its answer may take.
@@ -42,7 +43,7 @@ async fn offer(broker: &Broker, ReadCopy { from, upto }: ReadCopy) -> Result<Off
                     damage.offsets.start,
                     damage.remains != Remains::Unreadable,
                 );
-                offer.is_damaged = true;
+                (offer.is_damaged, offer.is_unreadable) = (true, damage.remains == Remains::Unreadable);
             }
             Inspected::Intact(_) if upto.is_none() && broker.runtime.monotonic() < until => continue,
             Inspected::Intact(_) if upto.is_none() => {}
@@ -79,6 +80,8 @@ pub(super) struct Sources<'a> {
     pub epochs: Option<Epochs>,
     /// How far any log of the partition may be compacted.
     pub compacted_to: Option<Offset>,
+    /// No batch of a transaction is taken here: see [`crate::partitions::damage::skipped`].
+    pub skipped: Option<Range<Offset>>,
     /// The records are given up otherwise. So a compacted log also takes batches that are not identical.
     pub is_last_resort: bool,
     /// Those that have not answered. They are not asked again.
@@ -120,6 +123,7 @@ impl Sources<'_> {
         }
         for node in self.nodes.clone() {
             let Some(offer) = self.ask(node, from, Some(damage.offsets.end)).await else { continue };
+            self.away.extend((offer.is_unreadable && self.is_last_resort).then_some(node));
             if offer.log_start > from.0 {
                 end = end.min(Offset(offer.log_start));
                 continue;
@@ -130,6 +134,13 @@ impl Sources<'_> {
                 (self.compacted_to, &self.epochs, self.is_last_resort && found.is_empty())
             {
                 found = last_resort(damage, &offered, epochs, upto);
+            }
+            let is_unknown = |Batch { header, .. }: &Batch| {
+                header.attributes.is_transactional()
+                    && self.skipped.as_ref().is_some_and(|it| it.contains(&header.base_offset))
+            };
+            found.truncate(found.iter().position(is_unknown).unwrap_or(found.len()));
+            if self.is_last_resort {
                 // The batch after a refused one may be usable.
                 let next =
                     batches(&offered).map_while(Result::ok).map(|it| it.header.next_offset()).find(|it| *it > from);

@@ -10,6 +10,7 @@ use chronik_core::metadata::names::{is_internal, is_registry};
 use chronik_core::partition::follower::{Offline, Phase};
 use chronik_core::partition::transactions::AbortedTransactions;
 use chronik_core::repair::joined;
+use chronik_core::time::Timestamp;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -69,9 +70,9 @@ impl Partition {
 
     /// A read has found corrupt data. It is repaired in the background.
     pub fn found_damaged(self: &Arc<Self>, offset: Offset) {
-        match self.context.totals.damage.is_served() && !self.has_failed() {
-            true => self.context.totals.damage.report(self.id, offset, true),
-            false => self.fail_as_damaged(offset),
+        self.context.totals.damage.report(self.id, offset, true);
+        if !self.context.totals.damage.is_served() || self.has_failed() {
+            self.fail_as_damaged(offset);
         }
     }
 
@@ -102,6 +103,10 @@ impl Partition {
             last_stable_offset: stored.last_stable_offset.max(below),
             ..stored
         }
+    }
+
+    pub(in crate::partitions) fn clock_behind_until(&self) -> Timestamp {
+        *lock(&self.context.totals.clock_behind_until)
     }
 
     /// `None` while the log is being truncated.

@@ -91,7 +91,7 @@ impl PartitionTable {
                     self.remove(id);
                     waiting.push((wanted, Opening::Existing));
                 }
-                Some(open) if open.is_damaged() && self.is_replaced(&wanted) => {
+                Some(open) if open.is_damaged() && self.is_replaced(&wanted) && !self.totals().damage.holds(id) => {
                     waiting.push((wanted, Opening::Replace))
                 }
                 Some(open) => self.apply(&open, wanted),

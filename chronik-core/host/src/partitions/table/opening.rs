@@ -6,18 +6,21 @@ use super::{Assignment, OpenError};
 use crate::engines::checkpoints::Saved;
 use crate::engines::notes::CREATED_LOGS;
 use crate::engines::{Engines, LogError, Unsynced};
-use crate::partitions::damage::PLACES_MAX;
+use crate::partitions::damage::{PLACES_MAX, is_indispensable, note_skipped};
 use crate::partitions::recovery::{self, RecoverError};
+use chronik_core::batch::Batch;
 use chronik_core::driver::RoleChange;
 use chronik_core::driver::reopening::OfflineUntil;
 use chronik_core::ids::{LeaderEpoch, Offset};
+use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::second_engine::SecondEngine;
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::leader::Durability;
 use chronik_core::partition::recovery::Recovered;
+use chronik_core::pending::{Done, Pending};
+use chronik_core::repair::giving_up::lost_end;
 use chronik_core::time::Timestamp;
-use chronik_core::wal::Cause;
-use chronik_core::wal::{EngineError, OpenMode, OpenOptions, Wal};
+use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, Run, Wal, WalError};
 use std::sync::Arc;
 
 /// How a log is opened.
@@ -62,6 +65,9 @@ pub(super) async fn open_log(
     let mut has_only_copies = false;
     if let Some(found) = found {
         let found = match found {
+            Ok(opened) if opened.recovered.is_damaged() && !may_lack_records && wanted.is_replaceable => {
+                follow_from_end(&engines, opened).await
+            }
             Ok(opened) if opened.recovered.is_damaged() && !may_lack_records => {
                 Err(OpenError::Lost { topic: topic.clone(), index: id.partition })
             }
@@ -94,6 +100,24 @@ pub(super) async fn open_log(
     Ok(Opened { offline_until: Some(OfflineUntil::Attached), ..opened })
 }
 
+/// Keeps a log that lacks committed records, since its other records may be the only intact copies.
+async fn follow_from_end(engines: &Engines, mut opened: Opened) -> Result<Opened, OpenError> {
+    let (topic, id) = (opened.wanted.topic.clone(), opened.wanted.id);
+    opened.recovered.checkpoint.high_watermark = opened.recovered.log.end;
+    let saved = Saved { log: &*opened.log, of: Some((engines, id)) };
+    let stored = saved.store(&opened.recovered.checkpoint, Vec::new()).await;
+    stored.map_err(|source| OpenError::Log { topic, index: id.partition, source })?;
+    Ok(Opened { offline_until: Some(OfflineUntil::Attached), ..opened })
+}
+
+async fn append_durably(log: &dyn Wal, batches: Vec<Batch>) -> Result<(), WalError> {
+    for batch in batches {
+        let run = Run { bytes: batch.to_payload(), ..batch.to_run(log.state().end) };
+        log.append(run, Done::ignored()).map_err(|rejected| WalError::Io(Cause::new(rejected.why)))?;
+    }
+    Pending::start(|done| log.sync(log.state().end, done)).await.map(drop)
+}
+
 pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Timestamp) -> Result<Opened, OpenError> {
     let (topic, index) = (wanted.topic.clone(), wanted.id.partition);
     let mode = if wanted.may_create { OpenMode::CreateIfMissing } else { OpenMode::Existing };
@@ -107,15 +131,31 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
     let waits_for_syncs = durability == Durability::Fsync || flush != Flush::default();
     let unsynced = if waits_for_syncs { Unsynced::BeforeOpening } else { Unsynced::Later };
     let open = || engines.open(&wanted.storage, other, wanted.id, options, unsynced);
-    let mut opened = open().await;
+    // Before the registration, the metadata may be too old to show that no other replica can repair it.
+    let is_final = wanted.is_only_copy && wanted.role_change.epoch >= LeaderEpoch(0);
+    let is_ordered = engines.orders.serve_copies.contains(&topic);
+
+    let is_built_in = wanted.storage == BUILT_IN && wanted.second_engine.is_none();
+    let may_give_up_end =
+        is_built_in && is_final && wanted.mirrored.is_none() && !is_indispensable(&topic, wanted.id.topic);
+    let gives_up_end = may_give_up_end && is_ordered;
+    let (mut opened, mut is_truncated) = (open().await, false);
     for _ in 0..PLACES_MAX {
-        let Err(LogError::Engine(EngineError::Corrupt { offset, what, .. })) = opened.as_ref() else { break };
-        match engines.for_metadata().salvage(wanted.id, *offset).await {
-            Ok(true) => {
-                tracing::error!(topic, partition = index, offset = offset.0, "the log is opened with damage: {what}")
+        let Err(LogError::Engine(EngineError::Corrupt { offset, what, .. })) = opened.as_mut() else { break };
+        let salvage = |truncates| engines.for_metadata().salvage(wanted.id, *offset, truncates);
+        let failure = |why: EngineError| OpenError::Engine { topic: topic.clone(), index, source: why.into() };
+        if salvage(false).await.map_err(failure)? {
+            tracing::error!(topic, partition = index, offset = offset.0, "the log is opened with damage: {what}");
+        } else if (gives_up_end || is_built_in && wanted.is_replaceable) && salvage(true).await.map_err(failure)? {
+            tracing::error!(topic, partition = index, "the damaged end of the log is truncated: {what}");
+            is_truncated = true;
+        } else {
+            if may_give_up_end && !is_ordered {
+                *what += &format!(
+                    ". Put the intact files back. If the end of the log is damaged, `--serve-copy {topic}` gives it up"
+                );
             }
-            Ok(false) => break,
-            Err(why) => return Err(OpenError::Engine { topic, index, source: why.into() }),
+            break;
         }
         opened = open().await;
     }
@@ -135,26 +175,34 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
             EngineError::Io { doing: format!("writing {CREATED_LOGS} in the data directory"), source: Cause::new(why) };
         return Err(OpenError::Engine { topic, index, source: why.into() });
     }
-    // Before the registration, the metadata may be too old to show that no other replica can repair it.
-    let is_final = wanted.is_only_copy && wanted.role_change.epoch >= LeaderEpoch(0);
-    let is_ordered = engines.orders.serve_copies.contains(&topic);
-    let mut skipping =
-        recovery::Skipping { is_blind: is_ordered || !engines.may_have_transactions(), skipped: Vec::new() };
-    let saved = Saved { log: &*log, of: Some((engines, wanted.id)) };
-    match recovery::recover_skipping(saved, (is_final || is_ordered).then_some(&mut skipping)).await {
-        Ok(recovering) => {
-            // The stored checkpoint must show a loss until that is reported.
-            let replayed_bytes = if recovering.is_damaged() { 0 } else { recovering.replayed_bytes() };
-            Ok(Opened {
-                wanted,
-                log,
-                recovered: recovering.finish(now),
-                replayed_bytes,
-                skipped: skipping.skipped,
-                offline_until: None,
-            })
+    let has_no_transactions = !engines.may_have_transactions() && wanted.mirrored.is_none();
+    let mut skipping = recovery::Skipping { is_blind: is_ordered || has_no_transactions, skipped: Vec::new() };
+    let (saved, skips) = (|| Saved { log: &*log, of: Some((engines, wanted.id)) }, is_final || is_ordered);
+    let recover = async {
+        let mut recovering = recovery::recover_skipping(saved(), skips.then_some(&mut skipping)).await?;
+        if gives_up_end && (is_truncated || recovering.is_damaged()) {
+            append_durably(&*log, lost_end(&recovering.finish(now), now)).await.map_err(RecoverError::Log)?;
+            recovering = recovery::recover_skipping(saved(), Some(&mut skipping)).await?;
         }
-        Err(RecoverError::Log(source)) => Err(OpenError::Log { topic, index, source }),
-        Err(RecoverError::NotBatches(what)) => Err(OpenError::NotBatches { topic, index, what }),
-    }
+        if let Some(first) = skipping.skipped.first().filter(|_| !is_final) {
+            note_skipped(&*log, *first..log.state().end).await.map_err(RecoverError::Log)?;
+        }
+        Ok(recovering)
+    };
+    let recovering = recover.await.map_err(|why| match why {
+        RecoverError::Log(source) => OpenError::Log { topic, index, source },
+        RecoverError::NotBatches(what) => OpenError::NotBatches { topic, index, what },
+    })?;
+    // The stored checkpoint must show a loss until that is reported.
+    let replayed_bytes = if recovering.is_damaged() { 0 } else { recovering.replayed_bytes() };
+    // The leader may still expect the truncated records.
+    let offline_until = (is_truncated && wanted.is_replaceable).then_some(OfflineUntil::Attached);
+    Ok(Opened {
+        wanted,
+        log,
+        recovered: recovering.finish(now),
+        replayed_bytes,
+        skipped: skipping.skipped,
+        offline_until,
+    })
 }

@@ -43,7 +43,7 @@ impl TokenValidator {
     pub async fn check(&self, runtime: &Runtime, token: &str) -> Result<TokenOwner, BadToken> {
         let mut keys = self.keys.clone();
         let known = keys.borrow_and_update().clone();
-        let checked = self.rules.check(&known, runtime.wall(), token);
+        let checked = self.rules.check(&known, runtime.credential_time(), token);
         if checked != Err(BadToken::UnknownKey) {
             return checked;
         }
@@ -52,7 +52,7 @@ impl TokenValidator {
         match runtime.timeout(NEW_KEYS_WAIT, keys.changed()).await {
             Ok(Ok(())) => {
                 let new = keys.borrow().clone();
-                self.rules.check(&new, runtime.wall(), token)
+                self.rules.check(&new, runtime.credential_time(), token)
             }
             _ => checked,
         }

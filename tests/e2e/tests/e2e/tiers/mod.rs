@@ -254,7 +254,7 @@ fn records_survive_damage_on_the_leader_before_their_upload() {
     records::damage(&cluster.data(leader).join("logs"), end / 2);
     run(&cluster, &format!("topic configure {TOPIC} remote.log.copy.disable=false local.retention.bytes=0"));
     until_all(&cluster, "local_start", |start| start == end);
-    assert!(cluster.log(leader).contains("is damaged at offset"), "{}", cluster.log(leader));
+    assert!(cluster.log(leader).contains("a damaged segment was repaired"), "{}", cluster.log(leader));
     records::read(workload::client(&cluster), TOPIC, [end; _]);
 }
 

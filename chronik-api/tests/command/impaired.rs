@@ -1,0 +1,47 @@
+//! A leader whose plug-in or client port does not work. The end-to-end tests have the faults of clocks, disks and links.
+
+use crate::executable::TIMEOUT;
+use crate::isolation::nodes::{ISOLATED, Nodes};
+use std::fs;
+
+/// Returns the leader of the topic `p`, which has one record.
+async fn started() -> (Nodes, usize) {
+    let nodes = Nodes::with_topics(3, &["-DVERSION=1"], &format!("{ISOLATED}\ncall_timeout_ms = '10m'"));
+    nodes.run("produce p", "before\n");
+    let leader = nodes.settled("p").await;
+    (nodes, leader)
+}
+
+fn wait_for_problem(nodes: &Nodes, node: usize, text: &str) {
+    nodes.wait(text, || nodes.status(node % 3 + 1).contains(text));
+    nodes.wait_for_log(node, "hands over its partitions");
+}
+
+#[tokio::test]
+async fn a_leader_whose_plugin_hangs_hands_over() {
+    let (nodes, leader) = started().await;
+    fs::write(nodes.path(leader, "block"), "").expect("written");
+    nodes.run("produce p", "after\n");
+    wait_for_problem(&nodes, leader, "storage engine cold");
+    assert_eq!(nodes.records("p"), "before\nafter\n");
+}
+
+#[tokio::test]
+async fn a_leader_whose_reads_fail_hands_over() {
+    let (nodes, leader) = started().await;
+    fs::write(nodes.path(leader, "unreadable"), "").expect("written");
+    assert_eq!(nodes.records("p"), "before\n");
+    wait_for_problem(&nodes, leader, "returns errors for reads");
+}
+
+#[tokio::test]
+async fn a_node_with_a_wrong_advertised_port_hands_over() {
+    let (mut nodes, _) = started().await;
+    // The port is reserved, and refuses connections.
+    let closed = tokio::net::TcpSocket::new_v4().expect("a socket");
+    let address = closed.bind(([127, 0, 0, 1], 0).into()).and_then(|()| closed.local_addr()).expect("a free port");
+    assert!(nodes.process(3).terminate(TIMEOUT).is_some());
+    nodes.start_with(3, &["--set", &format!("kafka.advertise={address}")]);
+    wait_for_problem(&nodes, 3, &format!("cannot connect to its client port {address}"));
+    assert_eq!(nodes.records("p"), "before\n");
+}

@@ -211,6 +211,7 @@ fn notes_of_format_1_are_read_and_those_of_later_formats_are_refused() {
         ("marked-logs.json", format!(r#"["{log}"]"#)),
         ("scrub.json", r#"{"position":null,"checked_at_ms":1,"damaged":[]}"#.into()),
         ("clock.json", "1".into()),
+        ("lost-ends.json", format!(r#"["{log}"]"#)),
     ];
     nodes.configure("", None);
     for (name, content) in notes {

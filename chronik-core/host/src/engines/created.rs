@@ -5,7 +5,7 @@
 //! electable replica of a partition.
 
 use super::Engines;
-use super::notes::{CREATED_LOGS, MARKED_LOGS};
+use super::notes::{CREATED_LOGS, LOST_ENDS, MARKED_LOGS};
 use crate::runtime::lock;
 use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::{Image, Partition};
@@ -27,10 +27,14 @@ pub(super) struct Created {
     writing: tokio::sync::Mutex<()>,
     /// The last content of [`MARKED_LOGS`].
     marked: tokio::sync::Mutex<Vec<LogId>>,
+    /// The content of [`LOST_ENDS`].
+    lost_ends: Mutex<BTreeSet<String>>,
 }
 
 impl Engines {
     pub(crate) async fn read_created(&self) -> io::Result<()> {
+        let lost_ends = self.read_note(LOST_ENDS).await?;
+        *lock(&self.created.lost_ends) = lost_ends;
         for (topic, partitions) in self.read_note::<Stored>(CREATED_LOGS).await? {
             let Ok(topic) = topic.parse::<TopicId>() else { continue };
             lock(&self.created.logs).extend(partitions.into_iter().map(|partition| (LogId { topic, partition }, true)));
@@ -65,6 +69,21 @@ impl Engines {
     pub(super) fn forget_created(&self, id: LogId) {
         lock(&self.created.expected).remove(&id);
         lock(&self.created.logs).remove(&id);
+    }
+
+    pub(crate) fn has_lost_end(&self, id: LogId) -> bool {
+        lock(&self.created.lost_ends).contains(&id.to_string())
+    }
+
+    pub(crate) async fn record_lost_end(&self, id: LogId, is_lost: bool) -> io::Result<()> {
+        let _turn = self.created.writing.lock().await;
+        let mut all = lock(&self.created.lost_ends).clone();
+        let has_changed = if is_lost { all.insert(id.to_string()) } else { all.remove(&id.to_string()) };
+        if has_changed {
+            self.write_note(LOST_ENDS, &all).await?;
+            *lock(&self.created.lost_ends) = all;
+        }
+        Ok(())
     }
 
     pub(crate) async fn record_marked(&self) -> io::Result<()> {

@@ -13,6 +13,8 @@ pub const MARKED_LOGS: &str = "marked-logs.json";
 pub const SCRUB: &str = "scrub.json";
 /// The time until which the clock was behind.
 pub const CLOCK: &str = "clock.json";
+/// The logs whose ends were given up, until the batches that replace them are durable.
+pub const LOST_ENDS: &str = "lost-ends.json";
 const FORMAT: u32 = 1;
 
 /// The place of the files. The calls may block.
@@ -30,7 +32,7 @@ struct Note<T> {
 
 /// Fails if a later release has written one of the files. Call it before any is changed.
 pub fn check_formats(notes: &dyn Notes) -> io::Result<()> {
-    for name in [CREATED_LOGS, MARKED_LOGS, SCRUB, CLOCK] {
+    for name in [CREATED_LOGS, MARKED_LOGS, SCRUB, CLOCK, LOST_ENDS] {
         let bytes = notes.read(name).unwrap_or_default();
         if let Ok(Note::<Option<IgnoredAny>> { format, .. }) = serde_json::from_slice(&bytes)
             && format > FORMAT

@@ -30,8 +30,8 @@ pub(crate) async fn skipped(log: &dyn Wal) -> Result<Option<Range<Offset>>, WalE
 }
 
 pub(crate) async fn note_skipped(log: &dyn Wal, range: Range<Offset>) -> Result<(), WalError> {
-    let start = skipped(log).await?.map_or(range.start, |known| known.start.min(range.start));
-    let value = [start, range.end].map(|offset| offset.0.to_be_bytes()).concat();
+    let known = skipped(log).await?.unwrap_or(range.clone());
+    let value = [known.start.min(range.start), known.end.max(range.end)].map(|offset| offset.0.to_be_bytes()).concat();
     Pending::start(|done| log.meta_put(vec![(SKIPPED_KEY.into(), Some(value.into()))], done)).await
 }
 
@@ -106,6 +106,11 @@ impl DamageList {
     /// Whether the log must not be replaced, because no other replica is known to be intact.
     pub fn holds(&self, log: LogId) -> bool {
         lock(&self.entries).get(&log).is_some_and(|entry| entry.state != Unrepaired::Refilling)
+    }
+
+    /// Like [`Self::holds`], if damage were reported now.
+    pub fn would_hold(&self, log: LogId) -> bool {
+        self.is_served() && lock(&self.entries).get(&log).is_none_or(|entry| entry.state != Unrepaired::Refilling)
     }
 
     pub fn forget(&self, log: LogId) {

@@ -8,6 +8,7 @@ use chronik_core::partition::recovery::Recovering;
 use chronik_core::pending::Pending;
 use chronik_core::wal::repair::Inspected;
 use chronik_core::wal::{InFile, ReadRange, Wal, WalError};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Bytes read at a time. They fit into the processor's cache.
@@ -35,11 +36,14 @@ pub(crate) async fn recover_from(saved: Saved<'_>) -> Result<Recovering, Recover
 }
 
 /// Lets a recovery pass over damaged records, as far as that changes the result of no transaction.
+#[derive(Default)]
 pub(crate) struct Skipping {
     /// Also over records of which nothing is known. If they returned, their aborted transactions would be unknown.
     pub is_blind: bool,
     /// The first offsets of the skipped ranges.
     pub skipped: Vec<Offset>,
+    /// From the first to the last of those of which nothing is known.
+    pub unknown: Option<Range<Offset>>,
 }
 
 pub(crate) async fn recover_skipping(
@@ -66,8 +70,12 @@ pub(crate) async fn recover_skipping(
             && let Some((log, runtime)) = repairable(log).zip(saved.of.and_then(|(engines, _)| engines.runtime.get()))
             && let Inspected::Damaged(damage) =
                 runtime.blocking(move || log.inspect(from..state.end, 0)).await.map_err(RecoverError::Log)?
-            && recovering.skip_damaged(&damage, skipping.is_blind)
+            && let is_known = recovering.skip_damaged(&damage, false)
+            && (is_known || recovering.skip_damaged(&damage, skipping.is_blind))
         {
+            if !is_known {
+                skipping.unknown.get_or_insert(from..from).end = damage.offsets.end;
+            }
             skipping.skipped.push(from);
             continue;
         }

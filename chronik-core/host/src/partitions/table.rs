@@ -267,8 +267,10 @@ impl PartitionTable {
                     self.remove(id);
                 }
                 let (may_lack_records, now) = (self.may_lack_records(&wanted), self.context.runtime.wall());
-                let kept = self.kept.get(id);
-                let open = async move { (id, open_log(engines, wanted, how, kept, may_lack_records, now).await) };
+                let (kept, awaits_repair) = (self.kept.get(id), self.totals().damage.would_hold(id));
+                let open = async move {
+                    (id, open_log(engines, wanted, how, kept, may_lack_records, awaits_repair, now).await)
+                };
                 opening.push(self.context.runtime.spawn_with_result(open));
             }
             let now = self.context.runtime.monotonic();

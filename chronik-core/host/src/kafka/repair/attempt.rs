@@ -198,7 +198,9 @@ impl<'a> Attempt<'a> {
             .isr
             .iter()
             .find(|node| **node != self.broker.node)?;
-        Some(self.refill(&mut self.other_replicas(), Offset::ZERO).await.unwrap_or(Unrepaired::NoIntactLog))
+        let mut sources = self.other_replicas();
+        let state = self.refill(&mut sources, Offset::ZERO).await;
+        state.or(sources.away.first().copied().map(Unrepaired::NodeAway)).or(Some(Unrepaired::NoIntactLog))
     }
 
     /// Rewrites the segments that are intact on the device, but not in the page cache.

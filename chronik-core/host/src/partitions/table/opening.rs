@@ -4,7 +4,7 @@ use super::kept::KeptLog;
 use super::reopening::Reopen;
 use super::{Assignment, OpenError};
 use crate::engines::checkpoints::Saved;
-use crate::engines::notes::CREATED_LOGS;
+use crate::engines::notes::{CREATED_LOGS, LOST_ENDS};
 use crate::engines::{Engines, LogError, Unsynced};
 use crate::partitions::damage::{PLACES_MAX, is_indispensable, note_skipped};
 use crate::partitions::recovery::{self, RecoverError};
@@ -21,6 +21,7 @@ use chronik_core::pending::{Done, Pending};
 use chronik_core::repair::giving_up::lost_end;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{Cause, EngineError, OpenMode, OpenOptions, Run, Wal, WalError};
+use std::io;
 use std::sync::Arc;
 
 /// How a log is opened.
@@ -44,13 +45,15 @@ pub(super) struct Opened {
     pub offline_until: Option<OfflineUntil>,
 }
 
-/// Opens a log. A damaged log is moved aside and replaced by an empty one if the assignment allows it.
+/// Opens a log. A damaged log is moved aside and replaced by an empty one if the assignment allows it. With `awaits_repair`, damaged
+/// records are left to the repair.
 pub(super) async fn open_log(
     engines: Arc<Engines>,
     wanted: Assignment,
     how: Opening,
     kept: Option<Arc<KeptLog>>,
     may_lack_records: bool,
+    awaits_repair: bool,
     now: Timestamp,
 ) -> Result<Opened, OpenError> {
     let (id, topic) = (wanted.id, wanted.topic.clone());
@@ -74,6 +77,7 @@ pub(super) async fn open_log(
             outcome => outcome,
         };
         let failure = match found {
+            Err(OpenError::Log { .. }) if awaits_repair && wanted.storage == BUILT_IN => return found,
             Err(failure) if failure.is_damage() && wanted.is_replaceable => failure,
             outcome => return outcome,
         };
@@ -139,25 +143,34 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
     let may_give_up_end =
         is_built_in && is_final && wanted.mirrored.is_none() && !is_indispensable(&topic, wanted.id.topic);
     let gives_up_end = may_give_up_end && is_ordered;
-    let (mut opened, mut is_truncated) = (open().await, false);
+    let failure = |why: EngineError| OpenError::Engine { topic: topic.clone(), index, source: why.into() };
+    let unwritten = |name: &str, why: io::Error| {
+        failure(EngineError::Io { doing: format!("writing {name} in the data directory"), source: Cause::new(why) })
+    };
+    let (mut opened, mut is_truncated) = (open().await, engines.has_lost_end(wanted.id));
     for _ in 0..PLACES_MAX {
         let Err(LogError::Engine(EngineError::Corrupt { offset, what, .. })) = opened.as_mut() else { break };
         let salvage = |truncates| engines.for_metadata().salvage(wanted.id, *offset, truncates);
-        let failure = |why: EngineError| OpenError::Engine { topic: topic.clone(), index, source: why.into() };
         if salvage(false).await.map_err(failure)? {
             tracing::error!(topic, partition = index, offset = offset.0, "the log is opened with damage: {what}");
-        } else if (gives_up_end || is_built_in && wanted.is_replaceable) && salvage(true).await.map_err(failure)? {
-            tracing::error!(topic, partition = index, "the damaged end of the log is truncated: {what}");
-            is_truncated = true;
-        } else {
-            if may_give_up_end && !is_ordered {
+            opened = open().await;
+            continue;
+        }
+        if gives_up_end {
+            engines.record_lost_end(wanted.id, true).await.map_err(|why| unwritten(LOST_ENDS, why))?;
+        }
+        if !((gives_up_end || is_built_in && wanted.is_replaceable) && salvage(true).await.map_err(failure)?) {
+            if gives_up_end {
+                engines.record_lost_end(wanted.id, is_truncated).await.map_err(|why| unwritten(LOST_ENDS, why))?;
+            } else if may_give_up_end {
                 *what += &format!(
                     ". Put the intact files back. If the end of the log is damaged, `--serve-copy {topic}` gives it up"
                 );
             }
             break;
         }
-        opened = open().await;
+        tracing::error!(topic, partition = index, "the damaged end of the log is truncated: {what}");
+        (opened, is_truncated) = (open().await, true);
     }
     let log = match opened {
         Ok(log) => log,
@@ -167,32 +180,32 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
         Err(source) => return Err(OpenError::Engine { topic, index, source }),
     };
     // Other logs are recorded in the background, so that a full disk does not keep their records from being read.
-    if wanted.is_only_copy
-        && log.state().end == Offset::ZERO
-        && let Err(why) = engines.record_created(Some(wanted.id)).await
-    {
-        let why =
-            EngineError::Io { doing: format!("writing {CREATED_LOGS} in the data directory"), source: Cause::new(why) };
-        return Err(OpenError::Engine { topic, index, source: why.into() });
+    if wanted.is_only_copy && log.state().end == Offset::ZERO {
+        engines.record_created(Some(wanted.id)).await.map_err(|why| unwritten(CREATED_LOGS, why))?;
     }
     let has_no_transactions = !engines.may_have_transactions() && wanted.mirrored.is_none();
-    let mut skipping = recovery::Skipping { is_blind: is_ordered || has_no_transactions, skipped: Vec::new() };
+    let mut skipping = recovery::Skipping { is_blind: is_ordered || has_no_transactions, ..Default::default() };
     let (saved, skips) = (|| Saved { log: &*log, of: Some((engines, wanted.id)) }, is_final || is_ordered);
     let recover = async {
         let mut recovering = recovery::recover_skipping(saved(), skips.then_some(&mut skipping)).await?;
-        if gives_up_end && (is_truncated || recovering.is_damaged()) {
+        // A log that ends below its uploads begins again after them.
+        let is_uploaded = wanted.tier.is_some_and(|tier| tier.head.end > log.state().end);
+        if engines.has_lost_end(wanted.id) && wanted.is_only_copy && !is_uploaded {
             append_durably(&*log, lost_end(&recovering.finish(now), now)).await.map_err(RecoverError::Log)?;
             recovering = recovery::recover_skipping(saved(), Some(&mut skipping)).await?;
         }
-        if let Some(first) = skipping.skipped.first().filter(|_| !is_final) {
-            note_skipped(&*log, *first..log.state().end).await.map_err(RecoverError::Log)?;
+        if let Some(unknown) = skipping.unknown.take().filter(|_| !is_final) {
+            note_skipped(&*log, unknown).await.map_err(RecoverError::Log)?;
         }
         Ok(recovering)
     };
     let recovering = recover.await.map_err(|why| match why {
-        RecoverError::Log(source) => OpenError::Log { topic, index, source },
-        RecoverError::NotBatches(what) => OpenError::NotBatches { topic, index, what },
+        RecoverError::Log(source) => OpenError::Log { topic: topic.clone(), index, source },
+        RecoverError::NotBatches(what) => OpenError::NotBatches { topic: topic.clone(), index, what },
     })?;
+    if engines.has_lost_end(wanted.id) {
+        engines.record_lost_end(wanted.id, false).await.map_err(|why| unwritten(LOST_ENDS, why))?;
+    }
     // The stored checkpoint must show a loss until that is reported.
     let replayed_bytes = if recovering.is_damaged() { 0 } else { recovering.replayed_bytes() };
     // The leader may still expect the truncated records.

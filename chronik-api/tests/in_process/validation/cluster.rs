@@ -7,7 +7,7 @@ use chronik_proto_kafka::api::create_topics::{
 };
 use std::path::Path;
 
-async fn start_three(home: &Path) -> Vec<Running> {
+async fn start_three(home: &Path, session: Millis) -> Vec<Running> {
     let loopback = |port| ListenAddress { host: "127.0.0.1".into(), port };
     let voter = |node| Voter { node, address: loopback(chronik_kit::ports::free_port().expect("some are free")) };
     let voters: Vec<Voter> = (1..=3).map(voter).collect();
@@ -19,6 +19,7 @@ async fn start_three(home: &Path) -> Vec<Running> {
         config.raft.listen = voter.address.clone();
         config.cluster.voters = Voters(voters.clone());
         config.limits.shutdown_ms = Millis::seconds(1);
+        config.cluster.session_timeout_ms = session;
         tokio::spawn(run(config))
     };
     let mut brokers = Vec::new();
@@ -57,7 +58,7 @@ async fn produce(client: &mut Client, topic: &str, records: Bytes) -> PartitionP
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_validates_and_a_new_leader_recognises_a_stored_batch() {
     let home = tempfile::tempdir().expect("a directory");
-    let mut brokers = start_three(home.path()).await;
+    let mut brokers = start_three(home.path(), Config::default().cluster.session_timeout_ms).await;
     let mut id = SchemaId::Number(1);
     for (node, broker) in (1..).zip(&brokers) {
         let (mut client, topic) = (Client::to(broker).await, format!("on-{node}"));
@@ -87,7 +88,8 @@ async fn every_node_validates_and_a_new_leader_recognises_a_stored_batch() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_registry_known_schemas_pass_and_others_are_retried_or_counted() {
     let home = tempfile::tempdir().expect("a directory");
-    let mut brokers = start_three(home.path()).await;
+    // After a session, the last node would close the connections of its clients if it leads the registry.
+    let mut brokers = start_three(home.path(), Millis::minutes(1)).await;
     let mut client = Client::to(&brokers[0]).await;
     create(&mut client, "strict", vec![1], "refuse").await;
     create(&mut client, "counting", vec![1], "count").await;

@@ -220,7 +220,7 @@ const SCENARIOS = {
     const page = await open(browser, DESKTOP)
     await page.goto(url)
     await row(page, 'Nodes', /controller, voter/).waitFor()
-    const replicas = Number(await row(page, 'Nodes', /^4 serves no vote/).getByRole('cell').nth(4).innerText())
+    const replicas = Number(await row(page, 'Nodes', /^4 serves no vote/).getByRole('cell').nth(5).innerText())
     for (const node of [2, 3, 4]) {
       await row(page, /^From node 1/, new RegExp(`^${node}( (tcp|grpc|quic), with TLS [\\d.,]+ ms){2}$`)).waitFor()
     }

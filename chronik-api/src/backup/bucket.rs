@@ -316,6 +316,10 @@ impl Bucket {
                 Err(why) => contents.damage.push(format!("{SCHEMAS_LOST}: {why}")),
             }
         }
+        if matches!(role, Role::Owner) && self.objects.claims().await?.iter().any(|claim| *claim > grant) {
+            let why = "another restore or a recovery has taken the store meanwhile. To replace that cluster, stop it and repeat the command";
+            return Err(BackupError::Refused(why.into()));
+        }
         let write = async {
             for topic in restored.image.topics().chain(restored.image.kept_topics()) {
                 for (partition, _) in (0..).zip(&topic.partitions) {

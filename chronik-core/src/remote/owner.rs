@@ -243,6 +243,16 @@ mod tests {
     }
 
     #[test]
+    fn a_restore_and_a_recovery_in_the_same_generation_leave_one_owner() {
+        let (old, first) = renewed(&new_cluster(), 7);
+        let [recovered, restored] = [2, 3].map(|id| after(&old, &history::branch(&old, [id; 16]).records));
+        let (recovered, grant) = with(&recovered, Claim::grant(1, recovered.history(), Some(first)));
+        let (restored, restore) = with(&restored, Claim::of_restore(1, [3; 16]));
+        assert_eq!(judge(&recovered, &[first, restore, grant]), Verdict::Owns);
+        assert_eq!(judge(&restored, &[first, restore, grant]), Verdict::Refused(NotOwner::Other(grant)));
+    }
+
+    #[test]
     fn a_cluster_without_marks_uses_only_a_store_without_claims() {
         let empty = Image::empty(ClusterDefaults::default());
         let unmarked = after(&empty, &bootstrap_cluster(&empty, FIRST).records);

@@ -95,17 +95,16 @@ impl Simulation {
         None
     }
 
-    /// Lets an accident last, and calls `check` at each tick.
-    async fn last(&self, wrong: Option<Model>, rng: &mut Rng, check: impl Fn(&Image)) {
+    /// Lets an accident last, and calls `continues` at each tick.
+    async fn last(&self, wrong: Option<Model>, rng: &mut Rng, continues: impl Fn(&Image) -> bool) {
         let wrong = wrong.map(|model| Arc::new(Mutex::new(model)));
         let accident = Arc::new(Accident { wrong, changed: Mutex::default() });
         self.store_model().accident = Some(accident.clone());
         let until = self.sim.elapsed() + rng.span(LASTS_MAX / 3, LASTS_MAX);
         while let Some(image) = self.image().filter(|_| self.sim.elapsed() < until && !self.is_ending()) {
-            if !image.has_remote_topics() {
+            if !image.has_remote_topics() || !continues(&image) {
                 break;
             }
-            check(&image);
             self.breaks("only the owner changes a store", lock(&accident.changed).take());
             self.sim.sleep(SIMULATION, TICK).await;
         }
@@ -127,14 +126,15 @@ impl Simulation {
             }
         }
         self.count_fault("wrong store");
-        self.last(Some(wrong), rng, |_| {}).await;
+        self.last(Some(wrong), rng, |_| true).await;
     }
 
     async fn second_owner(&self, image: &Image, rng: &mut Rng) {
         self.count_fault("second owner of the store");
         let known = claims(&self.store_model(), image).into_iter().chain(image.ownership().planned);
         let generation = next_generation(known, image.history()).max(image.history().generation + 1);
-        let grant = key(image, &Claim::of_restore(generation, [2; 16]).key());
+        let claim = Claim::of_restore(generation, [2; 16]);
+        let grant = key(image, &claim.key());
         let stamp = Stamp { version: first_version(generation), ..Stamp::default() };
         let upload = Name { kind: Kind::Records, end: Offset(i64::MAX), stamp };
         let uploads: Vec<(LogId, _)> =
@@ -145,13 +145,25 @@ impl Simulation {
         // All listings have the grant then.
         self.sim.sleep(SIMULATION, LATE_MAX + TICK * 2).await;
         let found: BTreeSet<_> = self.store_model().objects.keys().cloned().collect();
+        // A cluster that is recovered before listings show the grant takes the same generation. The greater claim then owns the store.
+        let has_lost =
+            || claims(&self.store_model(), image).iter().any(|it| it.generation == generation && *it > claim);
         let check = |image: &Image| {
+            if has_lost() {
+                return false;
+            }
             let manifests =
                 live_pointers(image).filter_map(|(log, it)| Some(key(image, &it.head.manifest()?.key(log))));
             let later = manifests.into_iter().find(|manifest| !found.contains(manifest));
             self.breaks("a former owner commits no manifest that the new one has not found", later);
+            true
         };
         self.last(None, rng, check).await;
+        if has_lost() {
+            // The restored broker finds the greater claim when it starts, so it would have uploaded nothing.
+            uploads.into_iter().for_each(|(_, key)| self.store_model().change(key, None));
+            return self.rules.borrow_mut().count("restore lost the store to a recovery");
+        }
         self.adopt(generation, grant).await;
         while let Some(image) = self.image().filter(|image| image.has_remote_topics()) {
             let is_deleted = |(log, key): &&(LogId, String)| {

@@ -114,6 +114,15 @@ fn three_replicas_that_are_damaged_in_one_segment_repair_each_other() {
     }
 }
 
+#[test]
+fn replicas_are_removed_only_after_the_leader_is_intact() {
+    let mut nodes = filled(3, NO_SCRUB, "segment.bytes=1048576 --config min.insync.replicas=1");
+    while_stopped(&mut nodes, |nodes| nodes.ids().for_each(|node| spoil(place(nodes, node, 2 * node))));
+    healthy(&nodes);
+    nodes.run("topic replicas t 1 --reduce", "");
+    assert!(nodes.records("t") == records(0..25));
+}
+
 fn compacted() -> Nodes {
     let nodes = filled(3, NO_SCRUB, "cleanup.policy=compact");
     nodes.run("topic compact t", "");
@@ -132,6 +141,7 @@ fn a_compacted_log_takes_other_batches_only_instead_of_giving_them_up() {
         }
     });
     assert!(nodes.try_run("cluster scrub t", "").is_err_and(|why| why.contains("--give-up")));
+    assert!(nodes.try_run("topic replicas t 2 --reduce", "").is_err_and(|why| why.contains("no replica was removed")));
     nodes.run("cluster scrub t --give-up", "");
     assert_repaired(&nodes);
 }

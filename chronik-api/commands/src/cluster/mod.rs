@@ -6,7 +6,7 @@ mod check_links;
 mod drain;
 mod health;
 mod rebalance;
-mod scrub;
+pub(crate) mod scrub;
 mod source;
 mod status;
 mod transport;

@@ -7,6 +7,7 @@ use chronik_client::operations::repair::Damaged;
 use chronik_client::operations::{DescribeDamage, GiveUpDamage, Operation, Scrub};
 use chronik_client::{Client, To};
 use chronik_core::repair::in_words;
+use chronik_proto_kafka::ErrorCode;
 use clap::Args;
 use serde_json::json;
 use std::thread;
@@ -39,6 +40,8 @@ struct Node {
     given_up: Vec<Damaged>,
     unchecked: Vec<String>,
     error: Option<String>,
+    /// Its release cannot check records.
+    is_too_old: bool,
 }
 
 fn named(log: &Damaged) -> String {
@@ -46,14 +49,16 @@ fn named(log: &Damaged) -> String {
 }
 
 impl Node {
-    fn ask<O: Operation>(&self, client: &mut Client, request: &O) -> Result<O::Report, Failure> {
-        Ok(client.retry(|client| client.operate_at(To::Node(self.id), request, "checking records"))?)
+    fn ask<O: Operation>(&mut self, client: &mut Client, request: &O) -> Result<O::Report, Failure> {
+        let answer = client.retry(|client| client.operate_at(To::Node(self.id), request, "checking records"));
+        self.is_too_old = answer.as_ref().is_err_and(|why| why.code() == Some(ErrorCode::UNSUPPORTED_VERSION));
+        Ok(answer?)
     }
 
-    fn check(&mut self, args: &ScrubArgs) -> Result<(), Failure> {
-        let (mut client, mut shown_at) = (args.client.connect()?, Instant::now());
+    fn check(&mut self, args: &ClientArgs, topic: Option<&str>) -> Result<(), Failure> {
+        let (mut client, mut shown_at) = (args.connect()?, Instant::now());
         client.metadata(Some(&[]), false)?;
-        let mut request = Scrub { topic: args.topic.clone(), from: None };
+        let mut request = Scrub { topic: topic.map(Into::into), from: None };
         loop {
             let step = self.ask(&mut client, &request)?;
             step.found.iter().for_each(|log| output::note(&format!("Node {}: damaged: {}", self.id, named(log))));
@@ -62,7 +67,7 @@ impl Node {
             self.unchecked.extend(step.unchecked);
             request.from = step.next;
             if request.from.is_none() {
-                return self.await_repairs(&mut client, args);
+                return self.await_repairs(&mut client, topic);
             }
             if shown_at.elapsed() >= PROGRESS_EVERY {
                 let [done, all] = [self.checked_bytes, step.total_bytes.max(self.checked_bytes)].map(size);
@@ -72,11 +77,16 @@ impl Node {
         }
     }
 
-    fn await_repairs(&mut self, client: &mut Client, args: &ScrubArgs) -> Result<(), Failure> {
-        let (began, mut request) = (Instant::now(), DescribeDamage { topic: args.topic.clone(), retries: true });
+    fn await_repairs(&mut self, client: &mut Client, topic: Option<&str>) -> Result<(), Failure> {
+        let (began, mut request) = (Instant::now(), DescribeDamage { topic: topic.map(Into::into), retries: true });
         loop {
             self.left = self.ask(client, &request)?;
             if !self.left.iter().any(|log| log.is_pending) || began.elapsed() > REPAIR_WITHIN {
+                // The repair may not have examined the findings yet.
+                for log in self.left.iter_mut().filter(|log| log.offsets.is_empty()) {
+                    let found = self.found.iter().filter(|it| (&it.topic, it.partition) == (&log.topic, log.partition));
+                    log.offsets = found.flat_map(|it| it.offsets.clone()).collect();
+                }
                 self.left.retain(|log| !log.offsets.is_empty());
                 return Ok(());
             }
@@ -87,13 +97,13 @@ impl Node {
         }
     }
 
-    fn give_up(&mut self, client: &mut Client, topic: &str, args: &ScrubArgs) -> Result<(), Failure> {
+    fn give_up(&mut self, client: &mut Client, topic: &str) -> Result<(), Failure> {
         for log in &self.left {
             DryRun { is_on: false }.announce(client, &format!("give up {}, on node {}", named(log), self.id))?;
         }
         self.given_up = self.left.clone();
         self.ask(client, &GiveUpDamage { topic: topic.to_owned() })?;
-        self.await_repairs(client, args)?;
+        self.await_repairs(client, Some(topic))?;
         self.given_up.retain(|log| !self.left.iter().any(|left| left.partition == log.partition));
         Ok(())
     }
@@ -106,25 +116,48 @@ impl Node {
     }
 }
 
-pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
-    let mut client = args.client.connect()?;
-    if let Some(topic) = &args.topic {
-        client.describe_topic(topic, false)?;
-    }
-    let mut nodes = Vec::from_iter(broker::all(&mut client)?.iter().map(|it| Node {
+fn check_all(client: &mut Client, args: &ClientArgs, topic: Option<&str>) -> Result<Vec<Node>, Failure> {
+    let mut nodes = Vec::from_iter(broker::all(client)?.iter().map(|it| Node {
         id: it.broker_id,
         error: it.is_fenced.then(|| "it is fenced".into()),
         ..Node::default()
     }));
     thread::scope(|scope| {
         for node in nodes.iter_mut().filter(|node| node.error.is_none()) {
-            scope.spawn(|| node.error = node.check(args).err().map(|why| why.text().to_owned()));
+            scope.spawn(|| node.error = node.check(args, topic).err().map(|why| why.text().to_owned()));
         }
     });
+    Ok(nodes)
+}
+
+/// Checks and repairs the records of a topic. Fails if a leader still has damage, since it may need any other replica.
+pub(crate) fn verify_leaders(client: &mut Client, args: &ClientArgs, topic: &str) -> Result<(), Failure> {
+    let nodes = check_all(client, args, Some(topic))?;
+    let partitions = client.describe_topic(topic, false)?.partitions;
+    for mut node in nodes {
+        let led = Vec::from_iter(partitions.iter().filter(|it| it.leader_id == node.id).map(|it| it.partition_index));
+        node.left.retain(|log| led.contains(&log.partition));
+        node.unchecked.retain(|what| led.iter().any(|index| what.starts_with(&format!("{topic}-{index}:"))));
+        match node.failures().next().filter(|_| !led.is_empty()) {
+            None => {}
+
+            Some(why) if node.is_too_old => output::note(&format!("Warning: {why}")),
+            Some(why) => return Err(Failure::failed(format!("no replica was removed from {topic}, because {why}"))),
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
+    let mut client = args.client.connect()?;
+    if let Some(topic) = &args.topic {
+        client.describe_topic(topic, false)?;
+    }
+    let mut nodes = check_all(&mut client, &args.client, args.topic.as_deref())?;
     // One after the other, so that later replicas can copy the result.
     if let Some(topic) = args.topic.as_ref().filter(|_| args.give_up) {
         for node in nodes.iter_mut().filter(|node| !node.left.is_empty()) {
-            node.give_up(&mut client, topic, args)?;
+            node.give_up(&mut client, topic)?;
         }
     }
     let count = |logs: &[Damaged]| logs.iter().map(|log| log.offsets.len()).sum::<usize>();
@@ -135,7 +168,7 @@ pub(super) fn run(args: &ScrubArgs) -> Result<(), Failure> {
     };
     let (mut table, mut rows) =
         (Table::new(&["#NODE", "#CHECKED", "#DAMAGED RANGES", "#GIVEN UP", "#LEFT"]), Vec::new());
-    for Node { id, checked_bytes, found, left, given_up, unchecked, error } in &nodes {
+    for Node { id, checked_bytes, found, left, given_up, unchecked, error, .. } in &nodes {
         table.row([id, &size(*checked_bytes), &count(found), &count(given_up), &count(left)]);
         rows.push(json!({
             "node": id,

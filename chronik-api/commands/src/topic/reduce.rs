@@ -1,5 +1,7 @@
 //! The part of `chronik topic replicas --reduce` that removes replicas. All topics are checked before the first one changes.
 
+use crate::ClientArgs;
+use crate::cluster::scrub::verify_leaders;
 use crate::moves::Look;
 use crate::output::{self, Failure, counted, printable};
 use chronik_client::Client;
@@ -39,8 +41,10 @@ impl Reduction {
         Ok(client.retry_at(ReduceReplicas::PLACE, |client, to| client.operate_at(to, &request, &doing))?)
     }
 
-    pub fn execute(&self, client: &mut Client) -> Result<(), Failure> {
+    /// The leaders stay, so their records are verified first.
+    pub fn execute(&self, client: &mut Client, args: &ClientArgs) -> Result<(), Failure> {
         for (topic, _) in self.changed() {
+            verify_leaders(client, args, topic)?;
             while self.ask(client, topic, false)?.continues {}
         }
         Ok(())

@@ -121,7 +121,7 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
     if moves.dry_run {
         return end("planned", "Nothing was changed, because of --dry-run.");
     }
-    reduction.iter().try_for_each(|reduction| reduction.execute(&mut client))?;
+    reduction.iter().try_for_each(|reduction| reduction.execute(&mut client, &moves.client))?;
     configs::alter_at_controller(&mut client, &owners, &changes, false, &doing)?;
     if moves.no_wait && left.replicas > 0 {
         return end("copying", "The cluster adds the replicas. Run the command again to watch it.");

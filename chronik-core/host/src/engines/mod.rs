@@ -90,7 +90,8 @@ pub enum LogError {
 
 fn incomplete(copy: Option<&str>, absent: &[String]) -> String {
     let cause = match absent {
-        [] => "the log with its records is missing. Put it back, hold an unclean election if another node has it"
+        [] => "the log with its records is missing. If another node has it, follow the manual's \"A missing log\", \
+               since an empty replica that leads deletes the other copies. Otherwise put it back"
             .to_owned(),
         _ => format!(
             "its records may be in the storage engine {}, which this broker lacks. Configure that engine again",

@@ -328,6 +328,9 @@ impl<'a> Attempt<'a> {
         sources.is_last_resort = true;
         self.copy(sources, &damage).await?;
         let (damage, mut lost) = (self.survey(ranges(&damage)).await?, Vec::new());
+        if is_unreadable(&damage) {
+            return Ok(Some(Unrepaired::Unreadable));
+        }
         for damage in &damage {
             lost.extend(lacking(sources, damage.clone(), false).await.into_iter().flatten());
         }

@@ -122,7 +122,26 @@ async fn append_durably(log: &dyn Wal, batches: Vec<Batch>) -> Result<(), WalErr
     Pending::start(|done| log.sync(log.state().end, done)).await.map(drop)
 }
 
-pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Timestamp) -> Result<Opened, OpenError> {
+impl Assignment {
+    /// Whether no other replica can repair the log. Before the registration, the metadata may be too old to show that.
+    fn is_final(&self) -> bool {
+        self.is_only_copy && self.role_change.epoch >= LeaderEpoch(0)
+    }
+
+    fn failure(&self, why: EngineError) -> OpenError {
+        OpenError::Engine { topic: self.topic.clone(), index: self.id.partition, source: why.into() }
+    }
+
+    fn unwritten(&self, note: &str, why: io::Error) -> OpenError {
+        self.failure(EngineError::Io {
+            doing: format!("writing {note} in the data directory"),
+            source: Cause::new(why),
+        })
+    }
+}
+
+/// Opens a log in its engine, also with damage. Returns whether a damaged end was truncated.
+async fn open_in_engine(engines: &Engines, wanted: &Assignment) -> Result<(Arc<dyn Wal>, bool), OpenError> {
     let (topic, index) = (wanted.topic.clone(), wanted.id.partition);
     let mode = if wanted.may_create { OpenMode::CreateIfMissing } else { OpenMode::Existing };
     let options = OpenOptions { mode, segment_bytes: wanted.segment_bytes };
@@ -135,18 +154,12 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
     let waits_for_syncs = durability == Durability::Fsync || flush != Flush::default();
     let unsynced = if waits_for_syncs { Unsynced::BeforeOpening } else { Unsynced::Later };
     let open = || engines.open(&wanted.storage, other, wanted.id, options, unsynced);
-    // Before the registration, the metadata may be too old to show that no other replica can repair it.
-    let is_final = wanted.is_only_copy && wanted.role_change.epoch >= LeaderEpoch(0);
-    let is_ordered = engines.orders.serve_copies.contains(&topic);
-
     let is_built_in = wanted.storage == BUILT_IN && wanted.second_engine.is_none();
     let may_give_up_end =
-        is_built_in && is_final && wanted.mirrored.is_none() && !is_indispensable(&topic, wanted.id.topic);
-    let gives_up_end = may_give_up_end && is_ordered;
-    let failure = |why: EngineError| OpenError::Engine { topic: topic.clone(), index, source: why.into() };
-    let unwritten = |name: &str, why: io::Error| {
-        failure(EngineError::Io { doing: format!("writing {name} in the data directory"), source: Cause::new(why) })
-    };
+        is_built_in && wanted.is_final() && wanted.mirrored.is_none() && !is_indispensable(&topic, wanted.id.topic);
+    let gives_up_end =
+        may_give_up_end && (engines.orders.serve_copies.contains(&topic) || engines.has_lost_end(wanted.id));
+    let failure = |why| wanted.failure(why);
     let (mut opened, mut is_truncated) = (open().await, engines.has_lost_end(wanted.id));
     for _ in 0..PLACES_MAX {
         let Err(LogError::Engine(EngineError::Corrupt { offset, what, .. })) = opened.as_mut() else { break };
@@ -157,11 +170,14 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
             continue;
         }
         if gives_up_end {
-            engines.record_lost_end(wanted.id, true).await.map_err(|why| unwritten(LOST_ENDS, why))?;
+            engines.record_lost_end(wanted.id, true).await.map_err(|why| wanted.unwritten(LOST_ENDS, why))?;
         }
         if !((gives_up_end || is_built_in && wanted.is_replaceable) && salvage(true).await.map_err(failure)?) {
             if gives_up_end {
-                engines.record_lost_end(wanted.id, is_truncated).await.map_err(|why| unwritten(LOST_ENDS, why))?;
+                engines
+                    .record_lost_end(wanted.id, is_truncated)
+                    .await
+                    .map_err(|why| wanted.unwritten(LOST_ENDS, why))?;
             } else if may_give_up_end {
                 *what += &format!(
                     ". Put the intact files back. If the end of the log is damaged, `--serve-copy {topic}` gives it up"
@@ -172,16 +188,22 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
         tracing::error!(topic, partition = index, "the damaged end of the log is truncated: {what}");
         (opened, is_truncated) = (open().await, true);
     }
-    let log = match opened {
-        Ok(log) => log,
+    match opened {
+        Ok(log) => Ok((log, is_truncated)),
         Err(LogError::Engine(EngineError::NotFound(_))) if !wanted.may_create => {
-            return Err(OpenError::Missing { topic, index });
+            Err(OpenError::Missing { topic, index })
         }
-        Err(source) => return Err(OpenError::Engine { topic, index, source }),
-    };
+        Err(source) => Err(OpenError::Engine { topic, index, source }),
+    }
+}
+
+pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Timestamp) -> Result<Opened, OpenError> {
+    let (log, is_truncated) = open_in_engine(engines, &wanted).await?;
+    let (topic, index) = (&wanted.topic, wanted.id.partition);
+    let (is_final, is_ordered) = (wanted.is_final(), engines.orders.serve_copies.contains(topic));
     // Other logs are recorded in the background, so that a full disk does not keep their records from being read.
     if wanted.is_only_copy && log.state().end == Offset::ZERO {
-        engines.record_created(Some(wanted.id)).await.map_err(|why| unwritten(CREATED_LOGS, why))?;
+        engines.record_created(Some(wanted.id)).await.map_err(|why| wanted.unwritten(CREATED_LOGS, why))?;
     }
     let has_no_transactions = !engines.may_have_transactions() && wanted.mirrored.is_none();
     let mut skipping = recovery::Skipping { is_blind: is_ordered || has_no_transactions, ..Default::default() };
@@ -204,7 +226,7 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
         RecoverError::NotBatches(what) => OpenError::NotBatches { topic: topic.clone(), index, what },
     })?;
     if engines.has_lost_end(wanted.id) {
-        engines.record_lost_end(wanted.id, false).await.map_err(|why| unwritten(LOST_ENDS, why))?;
+        engines.record_lost_end(wanted.id, false).await.map_err(|why| wanted.unwritten(LOST_ENDS, why))?;
     }
     // The stored checkpoint must show a loss until that is reported.
     let replayed_bytes = if recovering.is_damaged() { 0 } else { recovering.replayed_bytes() };

@@ -64,6 +64,15 @@ pub const PARSING_BYTES_MAX: usize = 64 << 20;
 /// The instructions of all regular expressions of a JSON Schema. A group with a count, such as `(ab){1000}`, is written out.
 pub const PATTERN_INSTRUCTIONS_MAX: usize = 500_000;
 
+/// The memory for the automata of all regular expressions of a JSON Schema. Further ones are matched by backtracking.
+pub(crate) const AUTOMATA_BYTES_MAX: usize = 4 << 20;
+
+/// Building an automaton takes at least this many steps for each of its bytes. So one count limits time and memory.
+pub(crate) const AUTOMATON_STEPS_PER_BYTE: usize = 8;
+
+/// The steps for building the automata of a JSON Schema.
+pub(crate) const AUTOMATA_STEPS_MAX: usize = AUTOMATA_BYTES_MAX * AUTOMATON_STEPS_PER_BYTE;
+
 /// The choices to which one match of a regular expression can return. Each takes 32 bytes.
 pub const PATTERN_CHOICES_MAX: usize = 1 << 20;
 

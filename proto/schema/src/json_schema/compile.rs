@@ -11,7 +11,7 @@ use super::model::{
     ANY, Alternatives, Applied, ArrayRules, Bound, Contains, Counts, Graph, NEVER, Node, NodeId, NumberRules,
     ObjectRules, ResourceId, StringRules, Types, write_canonical,
 };
-use super::pattern::{Pattern, PatternError};
+use super::pattern::{Pattern, PatternError, Patterns};
 use super::uri;
 use crate::json::{self, Decimal, Number, Value};
 use crate::limits::{PATTERN_INSTRUCTIONS_MAX, SUBSCHEMAS_MAX};
@@ -48,7 +48,7 @@ pub fn compile(root: &Value, references: &[Source<'_>]) -> Result<Compiled> {
         waiting: Vec::new(),
         dynamic_names: HashMap::new(),
         dynamic_anchors: Vec::new(),
-        instructions_left: PATTERN_INSTRUCTIONS_MAX,
+        patterns: Patterns::new(),
         rules_bytes: 0,
         flaw: None,
     };
@@ -56,10 +56,10 @@ pub fn compile(root: &Value, references: &[Source<'_>]) -> Result<Compiled> {
     while let Some((id, place)) = compiler.waiting.pop() {
         compiler.nodes[id] = compiler.node(place)?;
     }
-    let Compiler { mut nodes, dynamic_anchors, rules_bytes, flaw, .. } = compiler;
+    let Compiler { mut nodes, dynamic_anchors, patterns, rules_bytes, flaw, .. } = compiler;
     nodes.shrink_to_fit();
     narrow_possible_types(&mut nodes);
-    let memory_bytes = nodes.len() * size_of::<Node>() + rules_bytes;
+    let memory_bytes = nodes.len() * size_of::<Node>() + rules_bytes + patterns.memory_bytes();
     Ok(Compiled { graph: Graph { root, nodes, dynamic_anchors }, memory_bytes, flaw })
 }
 
@@ -95,7 +95,7 @@ struct Compiler<'a> {
     /// The index in `dynamic_anchors` for each name.
     dynamic_names: HashMap<&'a str, usize>,
     dynamic_anchors: Vec<Vec<(ResourceId, NodeId)>>,
-    instructions_left: usize,
+    patterns: Patterns<'a>,
     rules_bytes: usize,
     flaw: Option<SchemaError>,
 }
@@ -342,8 +342,8 @@ impl<'a> Compiler<'a> {
         Ok(Applied::Dynamic { target, anchors: self.dynamic_names[name] })
     }
 
-    fn pattern(&mut self, place: Place<'a>, source: &str) -> Result<Pattern> {
-        let pattern = Pattern::new(source, &mut self.instructions_left).map_err(|error| match error {
+    fn pattern(&mut self, place: Place<'a>, source: &'a str) -> Result<Pattern> {
+        self.patterns.compile(source).map_err(|error| match error {
             PatternError::Invalid(cause) => self.documents.invalid(
                 place,
                 &format!("has the pattern \"{}\", in which {cause}; use the syntax of JavaScript", excerpt(source)),
@@ -353,9 +353,7 @@ impl<'a> Compiler<'a> {
                  parts; use smaller counts for groups, or maxLength",
                 excerpt(source)
             )),
-        })?;
-        self.rules_bytes += pattern.memory_bytes();
-        Ok(pattern)
+        })
     }
 
     /// The value of a keyword, if the schema has it and its draft is at least `since`.

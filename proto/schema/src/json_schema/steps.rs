@@ -21,6 +21,10 @@ impl Steps {
         Self { left: limit }
     }
 
+    pub fn left(&self) -> usize {
+        self.left
+    }
+
     #[inline]
     pub fn take(&mut self, count: usize) -> Result<(), Stop> {
         self.left = self.left.saturating_sub(count);

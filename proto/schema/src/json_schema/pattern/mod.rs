@@ -1,18 +1,31 @@
-//! The regular expressions of JSON Schema, which are those of JavaScript, with look-around and back-references.
+//! The regular expressions of JSON Schema, which are those of JavaScript.
 //!
-//! The `regex` crate has neither, and cannot count its steps. This matcher backtracks, as those of the clients do, and stops
-//! when the steps of the record are used up. It also takes the additions of Java that schemas use: `\A`, `\z`, `(?i)`, atomic
-//! groups and possessive counts.
+//! A pattern becomes an [`automaton`] of the `regex` crate, which takes one step for each character. [`backtrack`] matches
+//! the patterns that have no automaton, such as those with look-around or back-references. Both give the same verdicts.
+//!
+//! The additions of Java that schemas use work, too: `\A`, `\z`, `(?i)`, `\Q…\E`, `[a-z&&[^x]]`, atomic groups and possessive
+//! counts.
 
+mod automaton;
+mod backtrack;
 mod class;
 mod parse;
+mod tables;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashMap;
+use std::sync::Arc;
+
 use super::steps::{Steps, Stop};
-use crate::limits::PATTERN_CHOICES_MAX;
-use class::{Class, is_line_end, is_word};
-use parse::{Assertion, Count, Look, Term};
+use crate::limits::{AUTOMATA_STEPS_MAX, PATTERN_INSTRUCTIONS_MAX};
+use automaton::Automaton;
+use backtrack::Program;
+use parse::Runs;
+use tables::Tables;
+
+/// One automaton gets an eighth of the remaining steps, so that large patterns leave steps for small ones.
+const SHARES: usize = 8;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum PatternError {
@@ -21,344 +34,99 @@ pub enum PatternError {
     TooLarge,
 }
 
-pub struct Pattern {
+/// Compiles the patterns of one schema. They share the limits, and a repeated pattern counts once.
+pub struct Patterns<'a> {
+    known: HashMap<&'a str, Pattern>,
+    tables: Tables,
+    instructions_left: usize,
+    steps_left: usize,
+}
+
+impl<'a> Patterns<'a> {
+    pub fn new() -> Self {
+        Self {
+            known: HashMap::new(),
+            tables: Tables::default(),
+            instructions_left: PATTERN_INSTRUCTIONS_MAX,
+            steps_left: AUTOMATA_STEPS_MAX,
+        }
+    }
+
+    pub fn compile(&mut self, source: &'a str) -> Result<Pattern, PatternError> {
+        if let Some(known) = self.known.get(source) {
+            return Ok(known.clone());
+        }
+        self.charge(source.len())?;
+        let parsed = parse::parse(source, &mut self.tables)?;
+        self.charge(parsed.term.size(Runs::Counted))?;
+
+        let share = self.steps_left / SHARES;
+        let mut steps = Steps::new(share);
+        let automaton = Automaton::new(&parsed, &mut steps);
+        self.steps_left -= share - steps.left();
+
+        let program = Program::new(parsed);
+        let prefix = program.prefix().collect();
+        let engine = automaton.map_or(Engine::Program(program), |it| Engine::Automaton(Box::new(it)));
+        let pattern = Pattern(Arc::new(Compiled { source: source.to_owned(), prefix, engine }));
+        self.known.insert(source, pattern.clone());
+        Ok(pattern)
+    }
+
+    /// The memory of all compiled patterns. Matching does not add to it.
+    pub fn memory_bytes(&self) -> usize {
+        self.tables.memory_bytes() + self.known.values().map(Pattern::memory_bytes).sum::<usize>()
+    }
+
+    fn charge(&mut self, instructions: usize) -> Result<(), PatternError> {
+        self.instructions_left = self.instructions_left.checked_sub(instructions).ok_or(PatternError::TooLarge)?;
+        Ok(())
+    }
+}
+
+#[derive(Clone)]
+pub struct Pattern(Arc<Compiled>);
+
+struct Compiled {
     source: String,
-    program: Vec<Instruction>,
-    classes: Vec<Class>,
-    /// Positions that a match remembers: two for each group that captures, and one for each loop.
-    slots: usize,
+    /// Every matching text begins with this.
+    prefix: String,
+    engine: Engine,
+}
+
+enum Engine {
+    Automaton(Box<Automaton>),
+    Program(Program),
 }
 
 impl PartialEq for Pattern {
     fn eq(&self, other: &Self) -> bool {
-        self.source == other.source
+        self.source() == other.source()
     }
-}
-
-#[derive(Clone, Copy)]
-enum Instruction {
-    Char(char),
-    /// Characters of one class.
-    Run(usize, Count),
-    Assert(Assertion),
-    /// Continues at the first place, and after a failure at the second.
-    Split(usize, usize),
-    Jump(usize),
-    Save(usize),
-    /// Fails if the position is the saved one, so that a loop cannot repeat an empty match.
-    Progress(usize),
-    /// The text between the positions in this slot and the next.
-    Again(usize),
-    /// Runs the following instructions up to their `Match`, and continues at this place.
-    Look(Look, usize),
-    Match,
 }
 
 impl Pattern {
-    /// Compiles a pattern, and subtracts its size from `instructions_left`.
-    pub fn new(source: &str, instructions_left: &mut usize) -> Result<Self, PatternError> {
-        *instructions_left = instructions_left.checked_sub(source.len()).ok_or(PatternError::TooLarge)?;
-        let parsed = parse::parse(source)?;
-        let mut emitter = Emitter { program: Vec::new(), slots: 2 * parsed.captures, instructions_left };
-        emitter.term(&parsed.term, parsed.captures > 0, false)?;
-        emitter.program.push(Instruction::Match);
-        Ok(Self { source: source.to_owned(), program: emitter.program, classes: parsed.classes, slots: emitter.slots })
-    }
-
     pub fn source(&self) -> &str {
-        &self.source
-    }
-
-    pub fn memory_bytes(&self) -> usize {
-        let classes: usize = self.classes.iter().map(Class::memory_bytes).sum();
-        self.source.len() + self.program.capacity() * size_of::<Instruction>() + classes
+        &self.0.source
     }
 
     /// Whether no text has both patterns, as far as their first characters show: `^a_` excludes `^b_`.
     pub fn excludes(&self, other: &Self) -> bool {
-        self.prefix().zip(other.prefix()).any(|(own, other)| own != other)
-    }
-
-    fn is_anchored(&self) -> bool {
-        matches!(self.program[0], Instruction::Assert(Assertion::Start))
-    }
-
-    fn prefix(&self) -> impl Iterator<Item = char> {
-        let rest = if self.is_anchored() { &self.program[1..] } else { &[] };
-        rest.iter().map_while(|instruction| if let Instruction::Char(char) = instruction { Some(*char) } else { None })
+        self.0.prefix.bytes().zip(other.0.prefix.bytes()).any(|(own, other)| own != other)
     }
 
     pub fn is_found_in(&self, text: &str, steps: &mut Steps) -> Result<bool, Stop> {
-        steps.take(self.slots)?;
-        let mut matcher = Matcher { pattern: self, text, steps, slots: vec![UNSET; self.slots], choices: Vec::new() };
-        let last = if self.is_anchored() { 0 } else { text.len() };
-        for start in (0..=last).filter(|&start| text.is_char_boundary(start)) {
-            if matcher.run(0, start, false)?.is_some() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-}
-
-struct Emitter<'a> {
-    program: Vec<Instruction>,
-    slots: usize,
-    instructions_left: &'a mut usize,
-}
-
-impl Emitter<'_> {
-    /// A look-behind matches `backward`, from its last term to its first.
-    fn term(&mut self, term: &Term, captures: bool, backward: bool) -> Result<(), PatternError> {
-        // A term counts even if it is empty, or `((){9999}){9999}` would take long.
-        self.charge()?;
-        match term {
-            Term::Char(char) => self.program.push(Instruction::Char(*char)),
-            Term::Class(class) => {
-                self.program.push(Instruction::Run(*class, Count { min: 1, max: 1, is_greedy: true }))
-            }
-            Term::Assert(assertion) => self.program.push(Instruction::Assert(*assertion)),
-            Term::Again(group) => self.program.push(Instruction::Again(2 * group)),
-            Term::Sequence(terms) if backward => terms.iter().rev().try_for_each(|it| self.term(it, captures, true))?,
-            Term::Sequence(terms) => terms.iter().try_for_each(|it| self.term(it, captures, false))?,
-            Term::Either(branches) => {
-                let mut jumps = Vec::new();
-                for branch in &branches[..branches.len() - 1] {
-                    let split = self.reserve()?;
-                    self.term(branch, captures, backward)?;
-                    jumps.push(self.reserve()?);
-                    self.program[split] = Instruction::Split(split + 1, self.program.len());
-                }
-                self.term(&branches[branches.len() - 1], captures, backward)?;
-                let end = self.program.len();
-                jumps.into_iter().for_each(|jump| self.program[jump] = Instruction::Jump(end));
-            }
-            Term::Group(group, inner) => {
-                self.program.extend(captures.then_some(Instruction::Save(2 * group + usize::from(backward))));
-                self.term(inner, captures, backward)?;
-                self.program.extend(captures.then_some(Instruction::Save(2 * group + usize::from(!backward))));
-            }
-            Term::Look(look, inner) => {
-                let start = self.reserve()?;
-                self.term(inner, captures, look.is_backward(backward))?;
-                self.program.push(Instruction::Match);
-                self.program[start] = Instruction::Look(*look, self.program.len());
-            }
-            Term::Repeat(count, inner) => match **inner {
-                Term::Class(class) => self.program.push(Instruction::Run(class, *count)),
-                _ => self.repeat(*count, inner, captures, backward)?,
-            },
-        }
-        Ok(())
-    }
-
-    fn repeat(&mut self, count: Count, inner: &Term, captures: bool, backward: bool) -> Result<(), PatternError> {
-        for _ in 0..count.min {
-            self.term(inner, captures, backward)?;
-        }
-        let is_endless = count.max == Count::ENDLESS;
-        let mut splits = Vec::new();
-        let slot = self.slots;
-        self.slots += 1;
-        for _ in 0..if is_endless { 1 } else { count.max - count.min } {
-            splits.push(self.reserve()?);
-            self.program.push(Instruction::Save(slot));
-            self.term(inner, captures, backward)?;
-            self.program.push(Instruction::Progress(slot));
-        }
-        self.program.extend(is_endless.then(|| Instruction::Jump(splits[0])));
-        let end = self.program.len();
-        for split in splits {
-            let (first, second) = if count.is_greedy { (split + 1, end) } else { (end, split + 1) };
-            self.program[split] = Instruction::Split(first, second);
-        }
-        Ok(())
-    }
-
-    /// The place for an instruction whose target is not known yet.
-    fn reserve(&mut self) -> Result<usize, PatternError> {
-        self.charge()?;
-        self.program.push(Instruction::Match);
-        Ok(self.program.len() - 1)
-    }
-
-    fn charge(&mut self) -> Result<(), PatternError> {
-        *self.instructions_left = self.instructions_left.checked_sub(1).ok_or(PatternError::TooLarge)?;
-        Ok(())
-    }
-}
-
-const UNSET: usize = usize::MAX;
-
-/// What a failure returns to.
-#[derive(Clone, Copy)]
-enum Choice {
-    Continue {
-        next: usize,
-        at: usize,
-    },
-    /// A greedy run that ends at `at` can give back `spare` characters.
-    Shorter {
-        next: usize,
-        at: usize,
-        spare: u32,
-    },
-    /// The lazy run in the instruction before `next` can take `spare` more characters.
-    Longer {
-        next: usize,
-        at: usize,
-        spare: u32,
-    },
-    Restore {
-        slot: usize,
-        at: usize,
-    },
-}
-
-struct Matcher<'a> {
-    pattern: &'a Pattern,
-    text: &'a str,
-    steps: &'a mut Steps,
-    slots: Vec<usize>,
-    choices: Vec<Choice>,
-}
-
-impl Matcher<'_> {
-    /// The end of the first match of the instructions from `next`, at the byte `at`.
-    fn run(&mut self, mut next: usize, mut at: usize, backward: bool) -> Result<Option<usize>, Stop> {
-        let base = self.choices.len();
-        loop {
-            self.steps.take(1)?;
-            if self.choices.len() >= PATTERN_CHOICES_MAX {
-                return Err(Stop::Steps);
-            }
-            let instruction = self.pattern.program[next];
-            next += 1;
-            let reached = match instruction {
-                Instruction::Match => return Ok(Some(at)),
-                Instruction::Char(char) => self.char_at(at, backward).filter(|it| it.0 == char).map(|it| it.1),
-                Instruction::Run(class, count) => self.take_run(class, count, next, at, backward)?,
-                Instruction::Assert(assertion) => self.holds(assertion, at).then_some(at),
-                Instruction::Split(first, second) => {
-                    self.choices.push(Choice::Continue { next: second, at });
-                    next = first;
-                    Some(at)
-                }
-                Instruction::Jump(target) => {
-                    next = target;
-                    Some(at)
-                }
-                Instruction::Save(slot) => {
-                    self.choices.push(Choice::Restore { slot, at: std::mem::replace(&mut self.slots[slot], at) });
-                    Some(at)
-                }
-                Instruction::Progress(slot) => (self.slots[slot] != at).then_some(at),
-                Instruction::Again(slot) => self.take_again(slot, at, backward)?,
-                Instruction::Look(look, after) => self.look(look, std::mem::replace(&mut next, after), at, backward)?,
-            };
-            match reached {
-                Some(reached) => at = reached,
-                None => match self.backtrack(base, backward)? {
-                    Some(choice) => (next, at) = choice,
-                    None => return Ok(None),
-                },
-            }
+        match &self.0.engine {
+            Engine::Automaton(automaton) => automaton.is_found_in(text, steps),
+            Engine::Program(program) => program.is_found_in(text, steps),
         }
     }
 
-    fn backtrack(&mut self, base: usize, backward: bool) -> Result<Option<(usize, usize)>, Stop> {
-        while self.choices.len() > base {
-            match self.choices.pop() {
-                Some(Choice::Continue { next, at }) => return Ok(Some((next, at))),
-                Some(Choice::Restore { slot, at }) => self.slots[slot] = at,
-                Some(Choice::Shorter { next, at, spare: spare @ 1.. })
-                    if let Some((_, at)) = self.char_at(at, !backward) =>
-                {
-                    self.choices.push(Choice::Shorter { next, at, spare: spare - 1 });
-                    return Ok(Some((next, at)));
-                }
-                Some(Choice::Longer { next, at, spare: spare @ 1.. }) => {
-                    if let Instruction::Run(class, _) = self.pattern.program[next - 1]
-                        && let Some(at) = self.take_one(class, at, backward)?
-                    {
-                        self.choices.push(Choice::Longer { next, at, spare: spare - 1 });
-                        return Ok(Some((next, at)));
-                    }
-                }
-                _ => {}
-            }
-        }
-        Ok(None)
-    }
-
-    fn look(&mut self, look: Look, first: usize, at: usize, backward: bool) -> Result<Option<usize>, Stop> {
-        let base = self.choices.len();
-        let end = self.run(first, at, look.is_backward(backward))?;
-        // No failure returns into the group, but one must still undo what the group has captured.
-        self.steps.take(self.choices.len() - base)?;
-        let inner = self.choices.split_off(base);
-        self.choices.extend(inner.into_iter().filter(|choice| matches!(choice, Choice::Restore { .. })));
-        Ok(match look {
-            Look::Atomic => end,
-            Look::Around { is_negated, .. } => (end.is_some() != is_negated).then_some(at),
-        })
-    }
-
-    fn take_run(
-        &mut self,
-        class: usize,
-        count: Count,
-        next: usize,
-        mut at: usize,
-        backward: bool,
-    ) -> Result<Option<usize>, Stop> {
-        let mut taken = 0;
-        while taken < if count.is_greedy { count.max } else { count.min }
-            && let Some(after) = self.take_one(class, at, backward)?
-        {
-            (at, taken) = (after, taken + 1);
-        }
-        if taken > count.min {
-            self.choices.push(Choice::Shorter { next, at, spare: taken - count.min });
-        } else if taken == count.min && !count.is_greedy {
-            self.choices.push(Choice::Longer { next, at, spare: count.max - count.min });
-        }
-        Ok((taken >= count.min).then_some(at))
-    }
-
-    fn take_one(&mut self, class: usize, at: usize, backward: bool) -> Result<Option<usize>, Stop> {
-        let Some((char, after)) = self.char_at(at, backward) else { return Ok(None) };
-        Ok(self.pattern.classes[class].has(char, self.steps)?.then_some(after))
-    }
-
-    /// A group that has captured nothing matches the empty text.
-    fn take_again(&mut self, slot: usize, at: usize, backward: bool) -> Result<Option<usize>, Stop> {
-        let captured = self.text.get(self.slots[slot]..self.slots[slot + 1]).unwrap_or("");
-        self.steps.take_for(captured)?;
-        Ok(if backward {
-            self.text[..at].strip_suffix(captured).map(str::len)
-        } else {
-            self.text[at..].starts_with(captured).then_some(at + captured.len())
-        })
-    }
-
-    /// The next character, and the position after it.
-    fn char_at(&self, at: usize, backward: bool) -> Option<(char, usize)> {
-        if backward {
-            self.text[..at].chars().next_back().map(|char| (char, at - char.len_utf8()))
-        } else {
-            self.text[at..].chars().next().map(|char| (char, at + char.len_utf8()))
-        }
-    }
-
-    fn holds(&self, assertion: Assertion, at: usize) -> bool {
-        let [before, after] = [true, false].map(|backward| self.char_at(at, backward).map(|it| it.0));
-        match assertion {
-            Assertion::Start => before.is_none(),
-            Assertion::End => after.is_none(),
-            Assertion::LineStart => before.is_none_or(is_line_end),
-            Assertion::LineEnd => after.is_none_or(is_line_end),
-            Assertion::Boundary(is_wanted) => (before.is_some_and(is_word) != after.is_some_and(is_word)) == is_wanted,
-        }
+    fn memory_bytes(&self) -> usize {
+        let engine = match &self.0.engine {
+            Engine::Automaton(automaton) => automaton.memory_bytes(),
+            Engine::Program(program) => program.memory_bytes(),
+        };
+        size_of::<Compiled>() + self.0.source.len() + self.0.prefix.capacity() + engine
     }
 }

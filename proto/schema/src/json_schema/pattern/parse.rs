@@ -3,10 +3,14 @@
 use std::collections::HashMap;
 
 use super::PatternError::{self, Invalid, TooLarge};
-use super::class::{self, Class, Item, is_line_end};
+use super::class::{Class, Item};
+use super::tables::{DIGITS, LINE_ENDS, SPACES, Tables, WORD};
 
-/// How deeply groups are nested. Parsing, emitting and look-around recurse that deep.
+/// How deeply groups or classes are nested. Parsing, emitting and look-around recurse that deep.
 const GROUP_DEPTH_MAX: usize = 32;
+
+/// In JavaScript, `&&` and `[` within a class stand for themselves. One of these within a class shows that Java is meant.
+const INTERSECTIONS: [&str; 6] = ["&&[", r"&&\p", r"&&\P", r"&&\D", r"&&\S", r"&&\W"];
 
 pub enum Term {
     Char(char),
@@ -21,6 +25,33 @@ pub enum Term {
     Again(usize),
     Look(Look, Box<Term>),
     Repeat(Count, Box<Term>),
+}
+
+/// How a matcher holds a repeated class, such as `.{9}`.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Runs {
+    Counted,
+    WrittenOut,
+}
+
+impl Term {
+    /// The number of parts when repeated groups are written out. An empty term counts, or `((){9999}){9999}` would take long.
+    pub fn size(&self, runs: Runs) -> usize {
+        let sum = |terms: &[Self], start| terms.iter().map(|it| it.size(runs)).fold(start, usize::saturating_add);
+        let within = match self {
+            Self::Char(_) | Self::Class(_) | Self::Assert(_) | Self::Again(_) => 0,
+            Self::Sequence(terms) => sum(terms, 0),
+            Self::Either(branches) => sum(branches, 2 * (branches.len() - 1)),
+            Self::Group(_, inner) => inner.size(runs),
+            Self::Look(_, inner) => inner.size(runs).saturating_add(1),
+            Self::Repeat(_, inner) if runs == Runs::Counted && matches!(**inner, Self::Class(_)) => 0,
+            Self::Repeat(count, inner) => {
+                let optional = if count.max == Count::ENDLESS { 1 } else { (count.max - count.min) as usize };
+                inner.size(runs).saturating_mul(optional.saturating_add(count.min as usize)).saturating_add(optional)
+            }
+        };
+        within.saturating_add(1)
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -60,10 +91,32 @@ pub struct Parsed {
     pub classes: Vec<Class>,
     /// The number of groups, or 0 if no back-reference needs them.
     pub captures: usize,
+    has_intersection: bool,
 }
 
-pub fn parse(source: &str) -> Result<Parsed> {
-    let mut parser = Parser { rest: source, classes: Vec::new(), groups: 0, names: HashMap::new(), needed_groups: 0 };
+pub fn parse(source: &str, tables: &mut Tables) -> Result<Parsed> {
+    let parsed = parse_as(Brackets::JavaScript, source, tables);
+    // Java's meaning must not make a stored pattern invalid or too large.
+    if source.contains("&&")
+        && let Ok(java @ Parsed { has_intersection: true, .. }) = parse_as(Brackets::Java, source, tables)
+        && !parsed.as_ref().is_ok_and(|it| it.term.size(Runs::Counted) < java.term.size(Runs::Counted))
+    {
+        return Ok(java);
+    }
+    parsed
+}
+
+fn parse_as(brackets: Brackets, source: &str, tables: &mut Tables) -> Result<Parsed> {
+    let mut parser = Parser {
+        rest: source,
+        brackets,
+        tables,
+        has_intersection: false,
+        classes: Vec::new(),
+        groups: 0,
+        names: HashMap::new(),
+        needed_groups: 0,
+    };
     let term = parser.either(Flags::default(), 0)?;
     if !parser.rest.is_empty() {
         return Err(Invalid("a ) has no ("));
@@ -71,7 +124,15 @@ pub fn parse(source: &str) -> Result<Parsed> {
     if parser.needed_groups > parser.groups {
         return Err(Invalid("a back-reference names no group"));
     }
-    Ok(Parsed { term, classes: parser.classes, captures: if parser.needed_groups > 0 { parser.groups } else { 0 } })
+    let captures = if parser.needed_groups > 0 { parser.groups } else { 0 };
+    Ok(Parsed { term, classes: parser.classes, captures, has_intersection: parser.has_intersection })
+}
+
+/// The syntax within `[…]`.
+#[derive(Clone, Copy, PartialEq)]
+enum Brackets {
+    JavaScript,
+    Java,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -83,6 +144,9 @@ struct Flags {
 
 struct Parser<'a> {
     rest: &'a str,
+    brackets: Brackets,
+    tables: &'a mut Tables,
+    has_intersection: bool,
     classes: Vec<Class>,
     groups: usize,
     names: HashMap<&'a str, usize>,
@@ -101,7 +165,14 @@ impl<'a> Parser<'a> {
         loop {
             let mut terms = Vec::new();
             while !self.rest.is_empty() && !self.rest.starts_with(['|', ')']) {
-                let atom = self.atom(&mut flags, depth)?;
+                let atom = if let Some(quoted) = self.quoted() {
+                    terms.extend(quoted.chars().map(|char| self.single(Item::Range(char, char), flags)));
+                    // A count repeats only the last character.
+                    let Some(last) = terms.pop_if(|_| !quoted.is_empty()) else { continue };
+                    last
+                } else {
+                    self.atom(&mut flags, depth)?
+                };
                 terms.push(self.repeated(atom)?);
             }
             branches.push(Term::Sequence(terms));
@@ -119,9 +190,15 @@ impl<'a> Parser<'a> {
             '^' => Term::Assert(if flags.is_multiline { Assertion::LineStart } else { Assertion::Start }),
             '$' => Term::Assert(if flags.is_multiline { Assertion::LineEnd } else { Assertion::End }),
             '.' if flags.dot_is_any => self.class(Vec::new(), true, false),
-            '.' => self.class(vec![Item::Test(|char| Some(is_line_end(char)), false)], false, false),
+            '.' => {
+                let item = Item::of_table(self.tables.of_class(LINE_ENDS), false);
+                self.class(vec![item], false, false)
+            }
             '(' => self.group(flags, depth)?,
-            '[' => self.brackets(*flags)?,
+            '[' => {
+                let class = self.brackets(*flags, 0)?;
+                self.add(class)
+            }
             '\\' if self.take("b") => Term::Assert(Assertion::Boundary(true)),
             '\\' if self.take("B") => Term::Assert(Assertion::Boundary(false)),
             '\\' if self.take("A") => Term::Assert(Assertion::Start),
@@ -155,7 +232,11 @@ impl<'a> Parser<'a> {
     }
 
     fn class(&mut self, items: Vec<Item>, is_negated: bool, ignores_case: bool) -> Term {
-        self.classes.push(Class::new(items, is_negated, ignores_case));
+        self.add(Class::new(items, is_negated, ignores_case))
+    }
+
+    fn add(&mut self, class: Class) -> Term {
+        self.classes.push(class);
         Term::Class(self.classes.len() - 1)
     }
 
@@ -240,22 +321,55 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn brackets(&mut self, flags: Flags) -> Result<Term> {
-        let is_negated = self.take("^");
-        let mut items = Vec::new();
+    /// Parses what follows a `[`.
+    fn brackets(&mut self, flags: Flags, depth: usize) -> Result<Class> {
+        if depth > GROUP_DEPTH_MAX {
+            return Err(TooLarge);
+        }
+        let (is_negated, is_java) = (self.take("^"), self.brackets == Brackets::Java);
+        let (mut operands, mut items) = (Vec::new(), Vec::new());
         while !self.take("]") {
-            let first = self.bracket_item()?;
-            if self.rest.starts_with("-]") || !self.take("-") {
-                items.push(first);
-                continue;
-            }
-            match (first, self.bracket_item()?) {
-                (Item::Range(first, _), Item::Range(last, _)) if first <= last => items.push(Item::Range(first, last)),
-                (Item::Range(..), Item::Range(..)) => return Err(Invalid("a range ends below its start")),
-                (first, last) => items.extend([first, Item::Range('-', '-'), last]),
+            self.has_intersection |= is_java && INTERSECTIONS.iter().any(|it| self.rest.starts_with(it));
+            if let Some(quoted) = self.quoted() {
+                items.extend(quoted.chars().map(|char| Item::Range(char, char)));
+            } else if is_java && self.take("[") {
+                items.push(Item::Intersection([self.brackets(flags, depth + 1)?].into()));
+            } else if is_java && self.take("&&") {
+                operands.push(std::mem::take(&mut items));
+            } else {
+                self.range(&mut items)?;
             }
         }
-        Ok(self.class(items, is_negated, flags.ignores_case))
+        if operands.is_empty() {
+            return Ok(Class::new(items, is_negated, flags.ignores_case));
+        }
+        let operands = operands.into_iter().chain([items]).filter(|items| !items.is_empty());
+        let all = operands.map(|items| Class::new(items, false, flags.ignores_case)).collect();
+        Ok(Class::new(vec![Item::Intersection(all)], is_negated, false))
+    }
+
+    /// Parses one item of a class, or two with a `-` between them.
+    fn range(&mut self, items: &mut Vec<Item>) -> Result<()> {
+        let first = self.bracket_item()?;
+        let ends: &[&str] = if self.brackets == Brackets::Java { &["-]", "-[", "-&&"] } else { &["-]"] };
+        if ends.iter().any(|end| self.rest.starts_with(end)) || !self.take("-") {
+            items.push(first);
+            return Ok(());
+        }
+        match (first, self.bracket_item()?) {
+            (Item::Range(first, _), Item::Range(last, _)) if first <= last => items.push(Item::Range(first, last)),
+            (Item::Range(..), Item::Range(..)) => return Err(Invalid("a range ends below its start")),
+            (first, last) => items.extend([first, Item::Range('-', '-'), last]),
+        }
+        Ok(())
+    }
+
+    /// Takes the text from a `\Q` to the next `\E`, or to the end.
+    fn quoted(&mut self) -> Option<&'a str> {
+        let rest = self.rest.strip_prefix(r"\Q")?;
+        let (quoted, rest) = rest.split_once(r"\E").unwrap_or((rest, ""));
+        self.rest = rest;
+        Some(quoted)
     }
 
     fn bracket_item(&mut self) -> Result<Item> {
@@ -269,10 +383,12 @@ impl<'a> Parser<'a> {
     /// Parses what follows a backslash: one character, or a class.
     fn escape(&mut self) -> Result<Item> {
         let char = match self.next()? {
-            letter if let Some(item) = class::of_escape(letter) => return Ok(item),
+            letter @ ('d' | 'D') => return Ok(Item::of_table(self.tables.of_class(DIGITS), letter == 'd')),
+            letter @ ('w' | 'W') => return Ok(Item::of_table(self.tables.of_class(WORD), letter == 'w')),
+            letter @ ('s' | 'S') => return Ok(Item::of_table(self.tables.of_class(SPACES), letter == 's')),
             letter @ ('p' | 'P') => {
                 let name = if self.take("{") { self.until('}')? } else { self.bytes(1)? };
-                return Ok(Item::Test(class::of_name(name), letter == 'p'));
+                return Ok(Item::of_table(self.tables.of_name(name), letter == 'p'));
             }
             't' => '\t',
             'n' => '\n',

@@ -56,7 +56,7 @@ fn nested_alternatives_use_up_the_steps() {
 
 #[test]
 fn a_check_that_was_stopped_is_no_mismatch() {
-    let slow = "{'pattern':'^(a+)+$'}";
+    let slow = "{'pattern':'^(?=a)(a+)+$'}";
     let record = format!("'{}!'", "a".repeat(60));
     for text in
         [slow.to_owned(), format!("{{'not':{slow}}}"), format!("{{'anyOf':[{slow},true]}}"), format!("{{'if':{slow}}}")]

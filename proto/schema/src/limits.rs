@@ -76,6 +76,12 @@ pub(crate) const AUTOMATA_STEPS_MAX: usize = AUTOMATA_BYTES_MAX * AUTOMATON_STEP
 /// The choices to which one match of a regular expression can return. Each takes 32 bytes.
 pub const PATTERN_CHOICES_MAX: usize = 1 << 20;
 
+/// The tables of a JSON Schema that find an alternative by its constant. Further alternatives are tried one by one.
+pub(crate) const SELECTORS_BYTES_MAX: usize = 4 << 20;
+
+/// The matches that the check of one record remembers. Each takes about 32 bytes.
+pub(crate) const REMEMBERED_MATCHES_MAX: usize = 1 << 14;
+
 /// How many JSON Schemas apply within each other to a record: about four for each of its levels.
 pub const CHECK_DEPTH_MAX: usize = 4 * RECORD_DEPTH_MAX + 4;
 

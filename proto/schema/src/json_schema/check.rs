@@ -3,22 +3,35 @@
 //! `unevaluatedProperties` and `unevaluatedItems` need to know which members the other keywords have looked at. `evaluated` has
 //! a flag for each member while such a keyword waits for it, and is empty otherwise.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
+use std::ptr;
 
 use super::failure::{Cause, Failure};
 use super::model::{
     Alternatives, Applied, ArrayRules, Counted, Counts, Graph, Node, NodeId, NumberRules, ObjectRules, ResourceId,
     StringRules, Types, named, write_canonical,
 };
+use super::selector::Branches;
 use super::steps::{Steps, Stop};
 use crate::json::{Number, Object, Value};
-use crate::limits::CHECK_DEPTH_MAX;
+use crate::limits::{CHECK_DEPTH_MAX, REMEMBERED_MATCHES_MAX};
+
+/// A match that took fewer steps is cheap enough to repeat.
+const REMEMBERED_STEPS_MIN: usize = 128;
 
 type Verdict<'a> = Result<(), Failure<'a>>;
 
 /// `depth` is the part of [`CHECK_DEPTH_MAX`] that the caller has used.
 pub fn check<'a>(graph: &'a Graph, node: NodeId, value: &'a Value, steps: &mut Steps, depth: usize) -> Verdict<'a> {
-    let mut checker = Checker { graph, steps, depth, resources: Vec::new(), text: String::new() };
+    let mut checker = Checker {
+        graph,
+        steps,
+        depth,
+        resources: Vec::new(),
+        text: String::new(),
+        untried: 0,
+        matches: BTreeSet::new(),
+    };
     checker.visit(node, At { value, level: 0 }, &mut [])
 }
 
@@ -59,6 +72,10 @@ struct Checker<'g, 's> {
     resources: Vec<ResourceId>,
     /// A buffer for canonical texts.
     text: String,
+    /// How many of the alternatives that are being applied have further branches to try.
+    untried: usize,
+    /// The arrays and objects that have matched a schema with alternatives. Further branches do not check them again.
+    matches: BTreeSet<(NodeId, *const Value)>,
 }
 
 impl<'g: 'v, 'v> Checker<'g, '_> {
@@ -66,7 +83,11 @@ impl<'g: 'v, 'v> Checker<'g, '_> {
         let node = &self.graph.nodes[id];
         at.unless_stopped(self.steps.take_for(at.value.as_number().map_or("", Number::as_str)))?;
         at.require(self.depth < CHECK_DEPTH_MAX, Cause::Stop(Stop::Depth))?;
-        let resources = self.resources.len();
+        let key = self.can_remember(node, at, evaluated).then_some((id, ptr::from_ref(at.value)));
+        if key.is_some_and(|key| self.matches.contains(&key)) {
+            return Ok(());
+        }
+        let (resources, steps_left) = (self.resources.len(), self.steps.left());
         if !self.graph.dynamic_anchors.is_empty() && self.resources.last() != Some(&node.resource) {
             self.resources.push(node.resource);
         }
@@ -82,7 +103,24 @@ impl<'g: 'v, 'v> Checker<'g, '_> {
         };
         self.depth -= 1;
         self.resources.truncate(resources);
+        if let Some(key) = key
+            && verdict.is_ok()
+            && self.untried > 0
+            && steps_left - self.steps.left() >= REMEMBERED_STEPS_MIN
+            && self.matches.len() < REMEMBERED_MATCHES_MAX
+        {
+            self.matches.insert(key);
+        }
         verdict
+    }
+
+    /// The result must depend only on the schema and the value. An `allOf` comes before the alternatives, and only a `not` and
+    /// an `if` follow them.
+    fn can_remember(&self, node: &Node, at: At<'v>, evaluated: &[bool]) -> bool {
+        matches!(at.value, Value::Array(_) | Value::Object(_))
+            && node.applied.iter().rev().take(3).any(|applied| matches!(applied, Applied::Alternatives(_)))
+            && evaluated.is_empty()
+            && self.graph.dynamic_anchors.is_empty()
     }
 
     fn with_unevaluated(
@@ -165,8 +203,14 @@ impl<'g: 'v, 'v> Checker<'g, '_> {
         let mut nearest = at.fails(Cause::NoAlternative(alternatives));
         // A wrong type or constant of the value itself says nothing about the branch that was meant.
         let mut rank = (at.level, 1);
-        for (index, &branch) in alternatives.branches.iter().enumerate() {
-            match (self.attempt(branch, at, evaluated)?, matched) {
+        let (branches, unlisted) = self.select(alternatives, at)?;
+        let mut branches = branches.peekable();
+        while let Some(index) = branches.next() {
+            let has_more = usize::from(branches.peek().is_some());
+            self.untried += has_more;
+            let verdict = self.attempt(alternatives.branches[index], at, evaluated);
+            self.untried -= has_more;
+            match (verdict?, matched) {
                 (Ok(()), _) if !alternatives.is_exclusive && evaluated.is_empty() => return Ok(()),
                 (Ok(()), Some(first)) if alternatives.is_exclusive => {
                     return Err(at.fails(Cause::SeveralAlternatives(first, index)));
@@ -176,7 +220,30 @@ impl<'g: 'v, 'v> Checker<'g, '_> {
                 (Err(_), _) => {}
             }
         }
-        matched.map(drop).ok_or(nearest)
+        matched.map(drop).ok_or_else(|| unlisted.filter(|it| it.rank() > rank).unwrap_or(nearest))
+    }
+
+    /// The branches that the value can match, and the failure of its constant if no branch lists it.
+    fn select(
+        &mut self,
+        alternatives: &'g Alternatives,
+        at: At<'v>,
+    ) -> Result<(Branches<'g>, Option<Failure<'v>>), Failure<'v>> {
+        let all = Ok((Branches::All(0..alternatives.branches.len()), None));
+        let Some(selector) = &alternatives.selector else { return all };
+        at.unless_stopped(self.steps.take_for_search(selector.property.as_deref().unwrap_or("")))?;
+        let constant = selector.property.as_ref().map_or(Some(at), |name| at.value.get(name).map(|it| at.inner(it)));
+        // The canonical text of an array or object can be long.
+        let Some(constant) = constant.filter(|it| !matches!(it.value, Value::Array(_) | Value::Object(_))) else {
+            return all;
+        };
+        self.write_canonical(constant)?;
+        let branches = selector.select(&self.text);
+        let unlisted = match branches {
+            Branches::Selected { listed: [], .. } => self.attempt(selector.first, constant, &mut [])?.err(),
+            _ => None,
+        };
+        Ok((branches, unlisted))
     }
 
     fn number(&mut self, rules: &'g NumberRules, at: At<'v>, number: &Number) -> Verdict<'v> {

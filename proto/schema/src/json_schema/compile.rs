@@ -12,6 +12,7 @@ use super::model::{
     ObjectRules, ResourceId, StringRules, Types, write_canonical,
 };
 use super::pattern::{Pattern, PatternError, Patterns};
+use super::selector::add_selectors;
 use super::uri;
 use crate::json::{self, Decimal, Number, Value};
 use crate::limits::{PATTERN_INSTRUCTIONS_MAX, SUBSCHEMAS_MAX};
@@ -59,7 +60,8 @@ pub fn compile(root: &Value, references: &[Source<'_>]) -> Result<Compiled> {
     let Compiler { mut nodes, dynamic_anchors, patterns, rules_bytes, flaw, .. } = compiler;
     nodes.shrink_to_fit();
     narrow_possible_types(&mut nodes);
-    let memory_bytes = nodes.len() * size_of::<Node>() + rules_bytes + patterns.memory_bytes();
+    let selectors_bytes = add_selectors(&mut nodes);
+    let memory_bytes = nodes.len() * size_of::<Node>() + rules_bytes + patterns.memory_bytes() + selectors_bytes;
     Ok(Compiled { graph: Graph { root, nodes, dynamic_anchors }, memory_bytes, flaw })
 }
 
@@ -308,7 +310,7 @@ impl<'a> Compiler<'a> {
         for (keyword, is_exclusive) in [("anyOf", false), ("oneOf", true)] {
             applied.extend(self.schemas(at, keyword)?.map(|branches| match branches[..] {
                 [only] => Applied::Also(only),
-                _ => Applied::Alternatives(Alternatives { is_exclusive, branches }),
+                _ => Applied::Alternatives(Alternatives { is_exclusive, branches, selector: None }),
             }));
         }
         applied.extend(self.schema(at, "not", Draft::V4)?.map(Applied::Not));

@@ -11,6 +11,7 @@ mod documents;
 mod failure;
 mod model;
 mod pattern;
+mod selector;
 mod steps;
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,7 @@
 use std::fmt::{self, Write};
 
 use super::pattern::Pattern;
+use super::selector::Selector;
 use crate::json::{Number, Value};
 
 /// An index of [`Graph::nodes`].
@@ -83,6 +84,7 @@ pub struct Alternatives {
     /// `oneOf`, and not `anyOf`.
     pub is_exclusive: bool,
     pub branches: Vec<NodeId>,
+    pub selector: Option<Box<Selector>>,
 }
 
 impl Alternatives {

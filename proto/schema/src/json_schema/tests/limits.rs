@@ -3,10 +3,6 @@
 use super::*;
 use crate::limits::{COMPARISON_DEPTH_MAX, INCOMPATIBILITIES_MAX, SCHEMA_DEPTH_MAX, SUBSCHEMAS_MAX};
 
-fn list(count: usize, item: impl Fn(usize) -> String) -> String {
-    (0..count).map(item).collect::<Vec<_>>().join(",")
-}
-
 /// Definitions of which each is `link` with `NEXT` for the next one.
 fn chain(length: usize, link: &str, last: &str) -> Schema {
     let links = list(length, |index| link.replace("NEXT", &format!("{{'$ref':'#/all/{}'}}", index + 1)));
@@ -126,4 +122,12 @@ fn a_comparison_has_a_limit_of_depth() {
 fn the_report_has_a_limit() {
     let many = schema(&format!("{{'required':[{}]}}", list(1_000, |name| format!("'{name}'"))));
     assert_eq!(many.reads(&schema("{}")).len(), INCOMPATIBILITIES_MAX);
+}
+
+#[test]
+fn selectors_have_a_limit_of_memory() {
+    let (codes, branches) = (list(10_000, |code| code.to_string()), list(10_000, |_| "{'$ref':'#/codes'}".into()));
+    let repeated = schema(&format!("{{'codes':{{'enum':[{codes}]}},'anyOf':[{{'const':'a'}},{branches}]}}"));
+    assert!(repeated.memory_bytes() < 8 << 20);
+    assert_eq!(verdict(&repeated, "7"), "ok");
 }

@@ -1,4 +1,5 @@
 mod compatibility;
+mod everyday;
 mod limits;
 mod random;
 mod records;
@@ -15,6 +16,10 @@ const DRAFT_2020: &str = "'$schema':'https://json-schema.org/draft/2020-12/schem
 /// The tests write JSON with single quotes, and name a draft with `@4`, `@2019` or `@2020`.
 fn json(text: &str) -> String {
     text.replace("@4", DRAFT_4).replace("@2019", DRAFT_2019).replace("@2020", DRAFT_2020).replace('\'', "\"")
+}
+
+fn list(count: usize, item: impl Fn(usize) -> String) -> String {
+    (0..count).map(item).collect::<Vec<_>>().join(",")
 }
 
 fn parse_with(text: &str, references: &[(&str, &str)]) -> Result<Schema, SchemaError> {

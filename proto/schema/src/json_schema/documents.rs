@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::ptr;
 
 use super::model::ResourceId;
-use super::uri;
+use super::{meta, uri};
 use crate::SchemaError;
 use crate::json::Value;
 use crate::limits::{PARSING_BYTES_MAX, SCHEMA_DEPTH_MAX};
@@ -107,7 +107,7 @@ impl<'a> Documents<'a> {
             Some(named)
         } else {
             let uri = self.resolve_uri(from.resource, address)?;
-            self.by_uri.get(&uri).copied()
+            self.resource_at(&uri)?
         };
         let Some(resource) = resource else {
             let cause = format!(
@@ -140,6 +140,18 @@ impl<'a> Documents<'a> {
             Some(name) => error.in_reference(name),
             None => error,
         }
+    }
+
+    /// A meta-schema is added when it is first named, unless a given text has its URI.
+    fn resource_at(&mut self, uri: &str) -> Result<Option<ResourceId>, SchemaError> {
+        if let Some(&known) = self.by_uri.get(uri) {
+            return Ok(Some(known));
+        }
+        let Some((uri, root)) = meta::find(uri) else { return Ok(None) };
+        if !self.by_uri.contains_key(uri) {
+            self.add_document(root, Some(uri))?;
+        }
+        Ok(self.by_uri.get(uri).copied())
     }
 
     fn find(&self, resource: ResourceId, fragment: &str) -> Option<Place<'a>> {

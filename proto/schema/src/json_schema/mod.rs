@@ -1,6 +1,7 @@
 //! JSON Schema: drafts 4, 6, 7, 2019-09 and 2020-12.
 //!
-//! [`documents`] finds what a `$ref` names, among the given texts only. [`compile`] turns the schemas that the root uses into a
+//! [`documents`] finds what a `$ref` names, among the given texts and the [`meta`]-schemas only.
+//! [`compile`] turns the schemas that the root uses into a
 //! [`model::Graph`], on which [`check`] and [`compare`] work. Both count their steps, also those of a [`pattern`], because a few
 //! nested alternatives can describe more work than any machine can do. The libraries for JSON Schema have no such count.
 
@@ -9,6 +10,7 @@ mod compare;
 mod compile;
 mod documents;
 mod failure;
+mod meta;
 mod model;
 mod pattern;
 mod selector;

@@ -97,3 +97,33 @@ fn no_reference_opens_a_file_or_a_url() {
     }
     assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
 }
+
+#[test]
+fn the_meta_schemas_need_no_reference() {
+    for draft in ["draft-04", "draft-06", "draft-07", "draft/2019-09", "draft/2020-12"] {
+        for uri in
+            [format!("http://json-schema.org/{draft}/schema#"), format!("https://json-schema.org/{draft}/schema")]
+        {
+            let form = schema(&format!("{{'$schema':'{uri}','properties':{{'layout':{{'$ref':'{uri}'}}}}}}"));
+            assert_eq!(form.check_new(), Ok(()));
+            assert_eq!(verdict(&form, "{'layout':{'items':{'type':['null']},'required':['a'],'x':1}}"), "ok");
+            assert!(
+                verdict(&form, "{'layout':{'not':{'type':'text'}}}").starts_with("field layout.not.type:"),
+                "{uri}"
+            );
+            assert_eq!(rules(&form, &form), "", "{uri}");
+        }
+    }
+}
+
+#[test]
+fn a_meta_schema_can_be_used_in_part_extended_or_replaced() {
+    for part in ["draft-07/schema#/definitions", "draft/2020-12/meta/validation#/$defs"] {
+        let count = schema(&format!("{{'$ref':'https://json-schema.org/{part}/nonNegativeInteger'}}"));
+        assert_eq!([verdict(&count, "0"), verdict(&count, "-1")], ["ok", "the number breaks minimum 0"]);
+    }
+    let uri = "https://json-schema.org/draft/2020-12/schema";
+    let strict = schema(&format!("{{@2020,'$dynamicAnchor':'meta','$ref':'{uri}','unevaluatedProperties':false}}"));
+    assert!(verdict(&strict, "{'not':{'title':'','x':1}}").starts_with("field not.x:"));
+    accepts_only_one(&format!("{{'$ref':'{uri}'}}"), &[(uri, "{'const':1}")]);
+}

@@ -206,7 +206,7 @@ impl Parser {
         Ok(self.add(Type { kind, named: None, logical, properties }))
     }
 
-    /// `{"type": "Name"}`, which Java accepted up to release 1.11.
+    /// `{"type": "Name"}`, which Java accepts up to release 1.11 and since 1.12.1.
     fn name_in_object(&mut self, name: &str, place: Place<'_>) -> Result<Id, SchemaError> {
         let shown = excerpt(name);
         let id = self.by_name(name, place)?;
@@ -216,7 +216,6 @@ impl Parser {
                  Schema, set the schema's type to JSON"
             )));
         }
-        self.note(place, &format!("a named type is used as {{\"type\": \"{shown}\"}}; write only \"{shown}\""));
         Ok(id)
     }
 

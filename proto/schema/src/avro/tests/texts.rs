@@ -102,7 +102,6 @@ fn a_mistake_is_named_with_its_place() {
 
 #[test]
 fn what_other_registries_hold_is_usable_but_not_accepted_as_new() {
-    let fixed = "{'type':'fixed','name':'F','size':1}";
     for (text, expected) in [
         (with_field("'string','default':null"), "field a of R: the default null is not a value of the type string"),
         (with_field("'int','default':2147483648"), "the default 2147483648 is not"),
@@ -110,7 +109,6 @@ fn what_other_registries_hold_is_usable_but_not_accepted_as_new() {
         (with_field(&format!("{},'default':{{}}", record("S", "{'name':'b','type':'int'}"))), "of the type record S"),
         (record("my-server.Value", ""), "'my-server' is not a valid name"),
         (record("R", "{'name':'1st','type':'int'}"), "type R: '1st' is not a valid name"),
-        (format!("[{fixed},{{'type':'map','values':{{'type':'F'}}}}]"), "write only 'F'"),
     ] {
         let old = schema(&text);
         assert_has(old.check_new().unwrap_err(), expected);
@@ -127,4 +125,12 @@ fn the_name_is_that_of_the_written_record_type() {
     assert_eq!(schema(&record("shop.Order", "")).name(&[]), Some("shop.Order"));
     let events = schema(&format!("['int',{},{}]", record("Paid", ""), record("shop.Sent", "")));
     assert_eq!([0, 2, 4, 6].map(|branch| events.name(&[branch])), [None, Some("Paid"), Some("shop.Sent"), None]);
+}
+
+#[test]
+fn a_named_type_may_stand_within_an_object() {
+    let net = "{'name':'net','type':{'type':'enum','name':'Unit','symbols':['G','KG']}}";
+    let parcel = |unit: &str| schema(&record("Parcel", &format!("{net},{{'name':'gross','type':{unit}}}")));
+    assert_eq!(parcel("{'type':'Unit'}").check_new(), Ok(()));
+    assert_eq!(parcel("{'type':'Unit'}").print(false), parcel("'Unit'").print(false));
 }

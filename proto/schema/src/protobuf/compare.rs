@@ -1,7 +1,7 @@
 //! Whether one schema reads the records of another.
 //!
-//! Messages are matched by name, and fields by number. Imported messages are compared where a field uses them. Each pair of
-//! messages is compared once, from a list, so the time is linear and nothing recurses.
+//! Messages are matched by their names without the package, and fields by number. Imported messages are compared where a
+//! field uses them. Each pair of messages is compared once, from a list, so nothing recurses.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,7 +9,7 @@ use super::Schema;
 use super::file::{Label, join};
 use super::types::{FieldType, Kind, MessageType, Scalar, Types};
 use crate::Incompatibility;
-use crate::limits::INCOMPATIBILITIES_MAX;
+use crate::limits::{COMPARISON_STEPS_MAX, INCOMPATIBILITIES_MAX};
 
 const NEW_NUMBER: &str = "keep the type, or add a field with a new number and reserve the old one";
 
@@ -17,8 +17,16 @@ pub fn reads(reader: &Schema, writer: &Schema) -> Vec<Incompatibility> {
     let mut comparison =
         Comparison { reader, writer, found: Vec::new(), seen: BTreeSet::new(), waiting: VecDeque::new() };
     comparison.files();
+    let mut steps = 0;
     while let Some((ours, theirs)) = comparison.waiting.pop_front() {
-        comparison.messages(reader.types.message(ours), writer.types.message(theirs));
+        let (ours, theirs) = (reader.types.message(ours), writer.types.message(theirs));
+        // Many packages can have a message of one name, so a message can be in many pairs.
+        steps += 1 + ours.fields.len() + ours.oneofs.len() + theirs.fields.len();
+        if steps > COMPARISON_STEPS_MAX {
+            comparison.found.push(Incompatibility::too_complex());
+            break;
+        }
+        comparison.messages(ours, theirs);
     }
     comparison.found
 }
@@ -76,11 +84,8 @@ impl Comparison<'_> {
 
     /// The reader's message for one that the writer's own file declares. A changed package is reported only once.
     fn own_counterpart(&self, theirs: &MessageType) -> Option<u32> {
-        let local_name = self.writer.local_name(theirs);
-        let found = self.reader.types.find(&join(&self.reader.file.package, local_name));
-        found.filter(|id| {
-            theirs.is_own && self.reader.types.message(*id).is_own && !self.reader.types.message(*id).is_entry
-        })
+        let found = self.reader.types.find(&join(&self.reader.file.package, theirs.local_name()));
+        found.filter(|id| self.reader.types.message(*id).is_own && !self.reader.types.message(*id).is_entry)
     }
 
     fn messages(&mut self, ours: &MessageType, theirs: &MessageType) {
@@ -139,8 +144,8 @@ impl Comparison<'_> {
     fn kinds(&mut self, ours: Kind, theirs: Kind) -> Option<&'static str> {
         match (ours, theirs) {
             (Kind::Message(ours), Kind::Message(theirs)) | (Kind::Group(ours), Kind::Group(theirs)) => {
-                let written = self.writer.types.message(theirs);
-                if self.reader.types.message(ours).name != written.name && self.own_counterpart(written) != Some(ours) {
+                let (read, written) = (self.reader.types.message(ours), self.writer.types.message(theirs));
+                if read.name != written.name && read.local_name() != written.local_name() {
                     return Some("MESSAGE_TYPE_CHANGED");
                 }
                 self.compare_later(ours, theirs);
@@ -171,7 +176,8 @@ impl Comparison<'_> {
         }
     }
 
-    /// A reader takes an alternative that it does not know for a oneof that is not set.
+    /// A reader takes an alternative that it does not know for a oneof that is not set. A field that only leaves the oneof
+    /// is still read.
     fn removed_alternatives(&mut self, ours: &MessageType, theirs: &MessageType) {
         let our_names: BTreeSet<&String> = ours.oneofs.iter().collect();
         let our_oneof = |field: &FieldType| Some(&ours.oneofs[ours.field(field.number)?.oneof? as usize]);
@@ -180,12 +186,7 @@ impl Comparison<'_> {
         for field in &theirs.fields {
             let Some(oneof) = field.oneof else { continue };
             let name = &theirs.oneofs[oneof as usize];
-            let is_removed = if our_names.contains(name) {
-                our_oneof(field) != Some(name)
-            } else {
-                continued.contains(&oneof) && ours.field(field.number).is_none()
-            };
-            if is_removed {
+            if ours.field(field.number).is_none() && (our_names.contains(name) || continued.contains(&oneof)) {
                 self.refuse(
                     join(&theirs.name, &field.name),
                     "ONEOF_FIELD_REMOVED",

@@ -152,7 +152,10 @@ impl Linker {
         for service in &file.services {
             self.add(place, &service.name, Symbol::Other)?;
         }
-        self.declare(place, &file.scope)
+        let first = self.types.messages.len();
+        let top = self.declare(place, &file.scope)?;
+        self.types.messages[first..].iter_mut().for_each(|message| message.package_bytes = file.package.len());
+        Ok(top)
     }
 
     /// Returns the messages of the scope.

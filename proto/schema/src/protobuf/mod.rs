@@ -131,14 +131,9 @@ impl Schema {
         find(name.strip_prefix('.').unwrap_or(name)).or_else(|| find(&file::join(&self.file.package, name))).ok_or_else(
             || {
                 let names =
-                    encode::list(&mut self.types.messages.iter().filter(|it| is_own(it)).map(|it| self.local_name(it)));
+                    encode::list(&mut self.types.messages.iter().filter(|it| is_own(it)).map(MessageType::local_name));
                 RecordError::new(format!("the schema declares no message {}; it has {names}", excerpt(name)))
             },
         )
-    }
-
-    /// The name of one of the file's messages without the package.
-    fn local_name<'a>(&self, message: &'a MessageType) -> &'a str {
-        message.name.strip_prefix(&self.file.package).and_then(|name| name.strip_prefix('.')).unwrap_or(&message.name)
     }
 }

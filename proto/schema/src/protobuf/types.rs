@@ -194,6 +194,8 @@ impl Types {
 pub struct MessageType {
     /// The full name, without a dot at its start.
     pub name: String,
+    /// The length of the package at the start of the name.
+    pub package_bytes: usize,
     /// Whether the schema's own file declares it.
     pub is_own: bool,
     pub is_entry: bool,
@@ -211,6 +213,11 @@ pub struct MessageType {
 }
 
 impl MessageType {
+    /// The name without the package.
+    pub fn local_name(&self) -> &str {
+        self.name[self.package_bytes..].trim_start_matches('.')
+    }
+
     #[inline]
     pub fn field(&self, number: u32) -> Option<&FieldType> {
         match self.by_number.get(number as usize) {

@@ -88,7 +88,10 @@ fn a_oneof_may_grow_or_go_but_not_lose_a_part() {
     let (removed, joined) = (&["ONEOF_FIELD_REMOVED"], &["FIELDS_JOINED_IN_ONEOF"]);
     assert_change(&both, &in_proto3("oneof o { bool a = 1; }"), removed, NONE);
     assert_change(&both, &in_proto3("oneof renamed { bool a = 1; }"), removed, NONE);
-    assert_change(&both, &in_proto3("oneof o { bool a = 1; } bool b = 2;"), removed, joined);
+    assert_change(&both, &in_proto3("oneof o { bool a = 1; } bool b = 2;"), NONE, joined);
+    let only = in_proto3("oneof o { bool a = 1; }");
+    assert_change(&only, &in_proto3("bool a = 1;"), NONE, NONE);
+    assert_change(&only, &in_proto3("bool a = 1; oneof o { bool c = 3; }"), NONE, removed);
     assert_change(&both, &in_proto3("oneof renamed { bool a = 1; bool b = 2; }"), NONE, NONE);
     assert_change(&both, &in_proto3(""), NONE, NONE);
     let changed = &["TYPE_CHANGED"];
@@ -180,4 +183,33 @@ fn a_refusal_names_the_field_the_rule_and_a_remedy() {
         "field shop.Order.Line.price: the number 3 is string in the reader and double in the writer (TYPE_CHANGED); keep the \
          type, or add a field with a new number and reserve the old one"
     );
+}
+
+#[test]
+fn a_message_type_may_move_to_another_package_or_out_of_an_import() {
+    let home = |kind: &str| format!("message Outer {{ message Home {{ {kind} id = 1; }} }}");
+    let imported = |package: &str, kind: &str| {
+        let text = proto3(&format!("import \"home\"; message M {{ {package}.Outer.Home home = 1; }}"));
+        try_parse(&text, &[("home", &proto3(&format!("package {package}; {}", home(kind))))]).unwrap()
+    };
+    let old = imported("a", "int32");
+    assert_eq!(rules(&imported("b.c", "int64"), &old), NONE);
+    assert_eq!(rules(&imported("b.c", "string"), &old), ["TYPE_CHANGED"]);
+    let own = parse(&proto3(&format!("message M {{ Outer.Home home = 1; }} {}", home("int32"))));
+    assert_eq!(rules(&own, &old), NONE);
+    assert_eq!(rules(&old, &own), ["MESSAGE_REMOVED"]);
+}
+
+#[test]
+fn pairs_of_messages_with_one_name_have_a_limit() {
+    let with = |package_of: fn(usize) -> usize| {
+        let flags: String = (1..=250).map(|it| format!("bool f{it} = {it};")).collect();
+        let file = |it| (format!("p{it}"), proto3(&format!("package p{it}; message N {{ {flags} }}")));
+        let files: Vec<_> = (0..50).map(file).collect();
+        let imports: String = files.iter().map(|it| format!("import \"{}\";", it.0)).collect();
+        let fields: String = (1..2_500).map(|it| format!("p{}.N f{it} = {it};", package_of(it))).collect();
+        let references: Vec<_> = files.iter().map(|it| (it.0.as_str(), it.1.as_str())).collect();
+        try_parse(&proto3(&format!("{imports} message M {{ {fields} }}")), &references).unwrap()
+    };
+    assert_eq!(rules(&with(|field| field / 50), &with(|field| field % 50)), ["TOO_COMPLEX"]);
 }

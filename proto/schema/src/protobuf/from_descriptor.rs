@@ -10,7 +10,7 @@ use super::file::{
     Label, Message, Method, Oneof, Ranges, Scope, Service, Syntax, TypeName, Value, Visibility, check_depth,
     is_identifier, json_name,
 };
-use super::tokens::check_name;
+use super::tokens::{check_name, is_name_part};
 use super::types::{Kind, Scalar};
 use super::wire::{Raw, Reader};
 use super::{literals, parse};
@@ -58,7 +58,7 @@ fn checked(name: &str) -> Result<()> {
 fn type_name(written: String) -> Result<TypeName> {
     let name = written.strip_prefix('.').unwrap_or(&written);
     check_name(name)?;
-    name.split('.').try_for_each(checked)?;
+    name.split('.').try_for_each(|part| if is_name_part(part) { Ok(()) } else { checked(part) })?;
     Ok(TypeName::named(written))
 }
 
@@ -113,7 +113,7 @@ impl Descriptor<'_> {
         (file.syntax, file.states_syntax) = (self.syntax, true);
         if !file.package.is_empty() {
             check_name(&file.package)?;
-            file.package.split('.').try_for_each(checked)?;
+            file.package.split('.').try_for_each(|part| if is_name_part(part) { Ok(()) } else { checked(part) })?;
         }
         let mut is_empty = true;
         fields(Raw::Bytes(bytes), &mut |number, value| {

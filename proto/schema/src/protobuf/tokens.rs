@@ -77,7 +77,7 @@ impl<'a> Tokens<'a> {
     pub fn dotted_name(&mut self, what: &str) -> Result<String> {
         let mut name = String::from(if self.accept(".")? { "." } else { "" });
         loop {
-            name += &self.identifier(what)?;
+            name += if is_name_part(self.next) { self.take()? } else { return Err(self.expected(what)) };
             check_name(name.strip_prefix('.').unwrap_or(&name))?;
             if !self.accept(".")? {
                 return Ok(name);
@@ -235,8 +235,15 @@ fn scan(text: &str, mut at: usize) -> std::result::Result<(usize, &str), (usize,
                 Some(_) => length += 1,
             }
         },
-        [first, ..] if is_word(*first) => length = rest.iter().take_while(|&&byte| is_word(byte)).count(),
+        [first, ..] if is_word(*first) => {
+            length = rest.iter().take_while(|&&byte| is_word(byte) || byte == b'-').count()
+        }
         _ => length = text[at..].chars().next().map_or(0, char::len_utf8),
     }
     Ok((at, &text[at..at + length]))
+}
+
+/// A part of a package or of a reference to a type. Unlike `protoc`, other registries accept hyphens there.
+pub fn is_name_part(text: &str) -> bool {
+    is_identifier(&text.replace('-', "0"))
 }

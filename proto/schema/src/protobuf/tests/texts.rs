@@ -323,3 +323,13 @@ fn mistakes_are_refused_with_their_place() {
         }
     }
 }
+
+#[test]
+fn only_packages_may_have_hyphens() {
+    let parse = |text: &str| crate::protobuf::Schema::parse(text, &[]);
+    let schema = parse("package eu-1.a-b; message M { optional M m = 1; }").expect("valid");
+    for text in [schema.print(true), schema.serialized().expect("a descriptor")] {
+        assert_eq!(parse(&text).expect("valid").name(&[]), Some("eu-1.a-b.M"));
+    }
+    assert!(parse("message M-N {}").is_err());
+}

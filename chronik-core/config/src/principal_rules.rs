@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The maximum size of a compiled pattern. Patterns for names need a few KiB.
-const PATTERN_BYTES_MAX: usize = 256 << 10;
+const PATTERN_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of rules with a pattern. With [`PATTERN_BYTES_MAX`] it limits the memory that rules can use.
 const PATTERNS_MAX: usize = 32;
 

@@ -12,7 +12,7 @@ use chronik_proto_kafka::api::list_transactions::*;
 use regex::{Regex, RegexBuilder};
 
 /// The memory that a client's expression may use.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
+const PATTERN_BYTES_MAX: usize = 4 << 20;
 /// States of Kafka that transactions of this broker never have.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 

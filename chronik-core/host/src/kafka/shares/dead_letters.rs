@@ -20,6 +20,7 @@ use chronik_core::time::Timestamp;
 use chronik_core::wal::ReadRange;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use chronik_schema::framing::{KEY_HEADER, VALUE_HEADER};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -36,6 +37,8 @@ const BATCH_BYTES: usize = 512 << 10;
 const LETTER_BYTES_MAX: usize = 7 << 20;
 /// At least the bytes of a letter without its key, its value, and the names of its topic and its group.
 const LETTER_OVERHEAD_BYTES: usize = 320;
+/// At least the bytes of a header with a schema id, without its value.
+const SCHEMA_HEADER_BYTES: usize = VALUE_HEADER.len() + 6;
 
 enum Failure {
     Temporary(String),
@@ -46,8 +49,22 @@ enum Failure {
 /// Records that need letters.
 type Failed = (Delivered, Option<Cause>);
 
+/// A key or a value.
+struct Part {
+    bytes: Bytes,
+    /// The value of the header that names its schema. The bytes cannot be decoded without it.
+    schema_id: Option<Bytes>,
+}
+
+impl Part {
+    /// What it adds to a letter.
+    fn size_bytes(&self) -> usize {
+        self.bytes.len() + self.schema_id.as_ref().map_or(0, |id| SCHEMA_HEADER_BYTES + id.len())
+    }
+}
+
 /// The keys and values of records, by offset.
-type Originals = BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>;
+type Originals = BTreeMap<i64, (Option<Part>, Option<Part>)>;
 
 /// Writes the letters of a share partition, forever.
 pub(super) async fn run(led: &Led, own: &OwnRequests) -> Infallible {
@@ -129,9 +146,8 @@ async fn write_some(
     let offsets =
         failed.iter().flat_map(|(it, cause)| it.offsets.clone().map(|offset| (offset, it.deliveries, *cause)));
     for (offset, deliveries, cause) in offsets.take_while(|(offset, ..)| *offset < read_end) {
-        let (key, value) =
-            originals.get(&offset).map_or((None, None), |(key, value)| (key.as_deref(), value.as_deref()));
-        let bytes = overhead + key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
+        let (key, value) = originals.get(&offset).map_or((None, None), |(key, value)| (key.as_ref(), value.as_ref()));
+        let bytes = overhead + key.map_or(0, Part::size_bytes) + value.map_or(0, Part::size_bytes);
         size += bytes;
         if !letters.is_empty() && size > room.min(BATCH_BYTES) {
             next = offset;
@@ -148,7 +164,7 @@ async fn write_some(
                 topic.name
             );
         }
-        let key = key.filter(|key| HEADER_BYTES + overhead + key.len() <= room);
+        let key = key.filter(|key| HEADER_BYTES + overhead + key.size_bytes() <= room);
         // The cause is not stored. Before its last delivery, a record can only have been rejected.
         let cause = cause.or((deliveries < config.limits.deliveries_max).then_some(Cause::Rejected));
         letters.push(Letter { offset, deliveries, cause, key, value: value.filter(|_| fits), is_whole: fits });
@@ -200,13 +216,13 @@ struct Letter<'a> {
     offset: i64,
     deliveries: i16,
     cause: Option<Cause>,
-    key: Option<&'a [u8]>,
-    value: Option<&'a [u8]>,
+    key: Option<&'a Part>,
+    value: Option<&'a Part>,
     /// False if the record is too large for the topic.
     is_whole: bool,
 }
 
-/// Adds a letter with Kafka's headers.
+/// Adds a letter with Kafka's headers, and those that name the schemas of its key and its value.
 fn push(builder: &mut Builder, led: &Led, letter: &Letter<'_>) {
     let Letter { offset, deliveries, cause, key, value, .. } = *letter;
     let message = match cause {
@@ -224,7 +240,11 @@ fn push(builder: &mut Builder, led: &Led, letter: &Letter<'_>) {
         ("__dlq.errors.delivery.count", &deliveries),
         ("__dlq.errors.message", message),
     ];
-    let headers = headers.map(|(name, text)| (name.as_bytes(), Some(text.as_bytes())));
+    let mut headers = Vec::from(headers.map(|(name, text)| (name.as_bytes(), Some(text.as_bytes()))));
+    for (name, part) in [(KEY_HEADER, key), (VALUE_HEADER, value)] {
+        headers.extend(part.and_then(|part| part.schema_id.as_deref()).map(|id| (name.as_bytes(), Some(id))));
+    }
+    let [key, value] = [key, value].map(|part| part.map(|part| &*part.bytes));
     builder.push(&RecordOut { timestamp: None, key, value, headers: &headers });
 }
 
@@ -268,8 +288,12 @@ async fn read_originals(led: &Led, own: &OwnRequests, failed: &[Failed]) -> Resu
                 .map_while(Result::ok)
                 .filter(|it| has_failed(it.offset, it.offset))
             {
-                let shared = |part: Option<&[u8]>| part.map(|part| body.slice_ref(part));
-                originals.insert(it.offset, (shared(it.record.key), shared(it.record.value)));
+                let shared = |part: Option<&[u8]>, name: &str| {
+                    let header = it.record.headers().filter(|header| header.key == name.as_bytes()).last();
+                    let schema_id = header.and_then(|header| header.value).map(|id| body.slice_ref(id));
+                    part.map(|part| Part { bytes: body.slice_ref(part), schema_id })
+                };
+                originals.insert(it.offset, (shared(it.record.key, KEY_HEADER), shared(it.record.value, VALUE_HEADER)));
             }
         }
         (originals, chunk.next_offset.0)

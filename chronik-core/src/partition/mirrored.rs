@@ -105,6 +105,18 @@ impl MirroredLog {
         Some(Self { base_epoch: known.base_epoch, own_epoch: known.own_epoch, kept_from })
     }
 
+    /// Whether clients cannot write yet.
+    #[doc(hidden)]
+    pub fn is_copy(&self) -> bool {
+        self.own_epoch.is_none()
+    }
+
+    /// Lowers the offset below which retention removes records. Before a switch it removes none, since the copier sets the start.
+    #[doc(hidden)]
+    pub fn expiring(&self, below: Offset) -> Offset {
+        if self.is_copy() { Offset::ZERO } else { below.min(self.kept_from.unwrap_or(below)) }
+    }
+
     /// Whether a client that names this epoch has read its last record from the source.
     pub fn is_of_source(&self, epoch: LeaderEpoch) -> bool {
         (LeaderEpoch(0)..self.base_epoch).contains(&epoch)

@@ -258,7 +258,13 @@ impl Sequence {
             .place(|kind, it| !kind.is_compacted() && it.may_shrink() && !it.has_open() && !it.readable().is_empty())?;
         let (name, start) = (place.0, self.model.at(place).start);
         self.site.admin(&format!("topic configure {name} retention.ms=1"));
-        until(|| ensure(self.site.offset(place, EARLIEST) > start, || "no record is removed".into()));
+        if self.model.at(place).mirror == Some(State::Following) {
+            // Retention runs within a second after the change.
+            std::thread::sleep(std::time::Duration::from_millis(1_500));
+            assert_eq!(self.site.offset(place, EARLIEST), start, "a copy keeps what its source keeps");
+        } else {
+            until(|| ensure(self.site.offset(place, EARLIEST) > start, || "no record is removed".into()));
+        }
         let id = self.site.topics()[name].topic_id.to_string();
         self.site.admin(&format!("topic restore {name} --id={id}"));
         for place in self.model.places(|kind, _| kind.name == name) {

@@ -39,6 +39,28 @@ async fn retention_spares_the_way_back_until_it_is_given_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retention_deletes_nothing_before_the_switch() {
+    let home = tempfile::tempdir().expect("a directory");
+    let broker = start(on_disk(home.path())).await;
+    let mut slow = Mirror::create(&broker, "slow", &[]);
+    slow.copy(&from(0, [batch_at(1, &["old"])]), 0);
+    let mut mirrors = ["retention.ms", "retention.bytes"].map(|limit| Mirror::create(&broker, limit, &[(limit, "0")]));
+    mirrors.iter_mut().for_each(|mirror| _ = mirror.copy(&from(0, [batch_at(1, &["0", "1"]), batch_at(1, &["2"])]), 1));
+    retention_has_run(&mut Client::to(&broker).await, "other").await;
+    // Its old record shares a segment with a new one, as at the source.
+    slow.copy(&from(1, [batch_at(crate::broker::now_ms(), &["new"])]), 0);
+    slow.switch();
+    retention_has_run(&mut Client::to(&broker).await, "third").await;
+    assert_eq!(slow.ends().log_start, 0);
+    for mirror in &mut mirrors {
+        assert_eq!(mirror.ends().log_start, 1);
+        mirror.switch();
+        until("retention runs", async || mirror.ends().log_start > 1).await;
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compaction_spares_the_way_back_until_it_is_given_up() {
     let broker = start(|_| ()).await;
     // Each batch has its own segment.

@@ -105,7 +105,7 @@ impl Rules {
         [expired, formerly_expired]: [Offset; 2],
     ) -> Offset {
         let shown = partition.start_after(self.hidden, status);
-        let start = shown.max(partition.sparing_way_back(expired));
+        let start = shown.max(partition.mirrored().map_or(expired, |log| log.expiring(expired)));
         let deleted = if self.lowered.is_some() { start.min(formerly_expired) } else { start };
         if start > shown.max(deleted) {
             kept.hide(partition.id(), Hidden { epoch: status.epoch, below: start });
@@ -213,9 +213,11 @@ async fn retain(
     if !status.leads {
         return Ok(());
     }
+    // The search would roll the old records of a copy into segments of their own, which expire before those of the source.
+    let is_copy = partition.mirrored().is_some_and(|log| log.is_copy());
     let mut expired = [Offset::ZERO; 2];
     for (below, limits) in expired.iter_mut().zip(rules.limits()) {
-        if limits != Retention::default() {
+        if limits != Retention::default() && !is_copy {
             *below = expired_below(partition, &status, &limits, known, now).await?;
         }
     }

@@ -48,6 +48,8 @@ struct Causes {
     may_stop: Cell<bool>,
     /// The copy cannot be complete any more.
     must_stop: Cell<bool>,
+    /// The topic has accepted writes here, so its own retention has run.
+    may_expire: Cell<bool>,
     /// A super user has written to the source after the switch.
     has_foreign: Cell<bool>,
     /// A switch and its cancellation run at the same time. They may leave half of the lock until both have ended.

@@ -172,6 +172,7 @@ impl Sites {
 
     fn check_view(&self, view: &View, histories: Histories) -> Result<(), Violation> {
         let (source, mirror) = (self.source(), &view.topic.mirror);
+        self.causes.may_expire.update(|it| it || !mirror.state.is_before_switch());
         let may_stop = self.causes.may_stop.get() || self.plan.accident == Some(Accident::ShortTombstones);
         if mirror.state == State::Stopped && !may_stop {
             return view.broken("a topic stops only if the source gives it a reason", mirror.reason.clone());
@@ -205,8 +206,9 @@ impl Sites {
             let there = expected.iter().find(|it| it.offset == record.offset);
             return view.broken(RULE, format!("here is {record:?}, and at the source {there:?}"));
         }
-        if view.start > deleted && self.plan.cleanup != Cleanup::Delete {
-            return view.broken(RULE, format!("the source starts at {deleted}"));
+        if view.start > deleted && (self.plan.cleanup != Cleanup::Delete || !self.causes.may_expire.get()) {
+            return view
+                .broken("a copy has every record that its source serves", format!("the source starts at {deleted}"));
         }
         let last: BTreeMap<u8, Record> = committed(history).into_iter().map(|record| (record.key, record)).collect();
         let is_lacking = |record: &&Record| match self.plan.cleanup {

@@ -23,7 +23,7 @@ impl Partition {
         *lock(&self.mirrored)
     }
 
-    /// Lowers an offset up to which records are to be deleted or compacted, so that a return finds all that it needs. Call it
+    /// Lowers an offset up to which records are to be compacted, so that a return finds all that it needs. Call it
     /// after reading the ends of the log: the topic may be switched in between.
     pub fn sparing_way_back(&self, upto: Offset) -> Offset {
         self.mirrored().and_then(|log| log.kept_from).map_or(upto, |kept_from| upto.min(kept_from))

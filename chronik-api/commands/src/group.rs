@@ -1,7 +1,7 @@
 //! `chronik group list|describe|configure|delete`: groups of all types, their members and their lag. [`reset`]: `reset-offsets`.
 //! [`delete_offsets`]: `delete-offsets`.
 
-mod delete_offsets;
+pub(crate) mod delete_offsets;
 mod reset;
 
 use super::announce::DryRun;

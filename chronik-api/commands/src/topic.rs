@@ -306,6 +306,7 @@ fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &
         dry_run.announce(&mut client, &format!("{verb} topic {name}{amount}"))?;
         planned.push(json!({ "topic": name, "deleted": false }));
     }
+    crate::mirror::remaining_locks(&mut client, names).iter().for_each(|line| output::note(line));
     if dry_run.is_on {
         return dry_run.print(args, planned.into());
     }

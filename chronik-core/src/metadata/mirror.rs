@@ -23,6 +23,10 @@ pub const BASE_EPOCH_DISTANCE: i32 = 10_000;
 /// The source epochs that a partition keeps. The copier needs the highest one, and an offset from which on all batches are copies.
 pub const SOURCE_EPOCHS_MAX: usize = 16;
 
+/// The words by which [`Seen::trouble`] reports that the source starts earlier.
+#[doc(hidden)]
+pub const LACKS_OLD_RECORDS: &str = "lacks old records that the source has";
+
 /// What a mirrored topic accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
@@ -127,6 +131,12 @@ pub struct Source {
     pub addresses: String,
 }
 
+/// Whether two ids may be those of one topic. Brokers before Kafka 2.8 name none, and an upgrade assigns them.
+#[doc(hidden)]
+pub fn may_be_same(one: TopicId, other: TopicId) -> bool {
+    one == other || one == TopicId::NONE || other == TopicId::NONE
+}
+
 /// A change that a switch or a return makes at the source. It is stored before it is made, and removed after it was taken back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceChange {
@@ -203,7 +213,9 @@ impl Mirror {
         // While copying fails, the source may have grown unseen.
         let is_behind = |ends: &&Ends| ends.copied < ends.source || !seen.trouble.is_empty();
         let behind = seen.ends.iter().filter(|_| self.state == State::Following).filter(is_behind);
-        let oldest = behind.map(|ends| ends.caught_up.map_or(self.since, |at| at.max(self.since))).min();
+        let is_whole = !seen.trouble.contains(LACKS_OLD_RECORDS);
+        let oldest =
+            behind.map(|ends| ends.caught_up.filter(|_| is_whole).map_or(self.since, |at| at.max(self.since))).min();
         oldest.map_or(Duration::ZERO, |oldest| time_between(oldest, seen.at))
     }
 

@@ -12,14 +12,25 @@ const NO_EPOCH: i32 = -1;
 
 /// The metadata of a copied offset that has none of its own. It names the offset, since some clients commit again the metadata
 /// that they have read.
+///
+/// Kafka Streams decodes metadata as Base64, and old releases fail if it is not. These 36 characters are Base64, and their first
+/// byte, 114, is a version that Streams ignores.
 pub fn mark(offset: i64) -> String {
-    format!("chronik.mirror={offset}")
+    format!("chronik/mirror/{offset:021}")
+}
+
+/// Whether this is the [`mark`] of the offset, or that of release 0.2.0.
+#[doc(hidden)]
+pub fn is_mark(metadata: &str, offset: i64) -> bool {
+    ["chronik/mirror/", "chronik.mirror="]
+        .iter()
+        .any(|form| metadata.strip_prefix(form).is_some_and(|it| it.parse() == Ok(offset)))
 }
 
 /// The metadata for a copy at `offset` of the offset `source`. Metadata describes the group's state at its own offset only.
 pub fn metadata(way: Way, offset: i64, source: i64, of_source: &str) -> String {
     match way {
-        _ if offset == source && !of_source.is_empty() && of_source != mark(source) => of_source.to_owned(),
+        _ if offset == source && !of_source.is_empty() && !is_mark(of_source, source) => of_source.to_owned(),
         Way::In => mark(offset),
         Way::Back => String::new(),
     }
@@ -78,6 +89,10 @@ pub fn decide(way: Way, seen: &Seen) -> Decision {
     if local == offset {
         return if seen.is_due { commit } else { Decision::Equal };
     }
+    // The group has done nothing in the mirror, and has moved at the former source.
+    if way == Way::Back && seen.copied == Some(seen.source) && local <= seen.local_end {
+        return Decision::Keep;
+    }
     // A copy follows the source also backwards, or the group would skip what it was reset to read again.
     let is_copy = seen.copied == Some(local);
     let is_ahead = local > offset;
@@ -120,8 +135,9 @@ mod tests {
     #[test]
     fn metadata_stays_with_its_offset_and_a_mark_stays_in_the_mirror() {
         assert_eq!([Way::In, Way::Back].map(|way| metadata(way, 7, 7, "state")), ["state", "state"]);
-        for (source, of_source) in [(7, ""), (9, "state"), (7, "chronik.mirror=7")] {
-            assert_eq!([Way::In, Way::Back].map(|way| metadata(way, 7, source, of_source)), ["chronik.mirror=7", ""]);
+        let mark = "chronik/mirror/000000000000000000007";
+        for (source, of_source) in [(7, ""), (9, "state"), (7, "chronik.mirror=7"), (7, mark)] {
+            assert_eq!([Way::In, Way::Back].map(|way| metadata(way, 7, source, of_source)), [mark, ""]);
         }
     }
 

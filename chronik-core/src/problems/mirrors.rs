@@ -3,7 +3,7 @@
 use super::words::topics;
 use super::{Kind, Problem};
 use crate::metadata::Image;
-use crate::metadata::mirror::{Mirror, Seen, State, time_between};
+use crate::metadata::mirror::{LACKS_OLD_RECORDS, Mirror, Seen, State, time_between};
 use crate::time::Timestamp;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -122,6 +122,11 @@ pub fn of_mirrors(all: &[MirrorFacts<'_>], now: Timestamp) -> Vec<Problem> {
             format!("The copy is {} minutes behind the source: {topics}.{why}", first.behind_for().as_secs() / 60);
         let todo = "Wait if this is the first copy and the lag falls. Otherwise raise --rate of `chronik mirror run`, or check the \
                     network and the source's quotas.";
+        let todo = if why.contains(LACKS_OLD_RECORDS) {
+            "Copy the topic again, or wait until the source has deleted these records."
+        } else {
+            todo
+        };
         add(Kind::MirrorBehind, false, what, todo);
     }
     found

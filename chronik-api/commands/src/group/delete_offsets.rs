@@ -56,7 +56,7 @@ pub(super) fn run(DeleteOffsetsArgs { name, topic, dry_run, client: args }: &Del
     args.say(json, &format!("deleted {what}"))
 }
 
-fn delete(
+pub(crate) fn delete(
     client: &mut Client,
     to: To,
     offsets: Offsets,

@@ -1,5 +1,6 @@
 //! Reads where the logs of topics end, at the source and here, and which transactions can still write to them.
 
+use chronik_client::fetcher::not_now;
 use chronik_client::leaders::{Led, OfPartition, by_leader, partitions_in};
 use chronik_client::mirrored::Ends;
 use chronik_client::{Client, ClientError, Isolation, LATEST, To, check};
@@ -17,6 +18,9 @@ use std::rc::Rc;
 
 /// The states of a transaction whose markers are not all written.
 pub(super) const OPEN: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
+
+pub(super) const NO_EPOCHS: &str =
+    "the log has no leader epochs, as in message format 0 or 1. Raise message.format.version, and restart its leader";
 
 /// Some topics of a cluster. Those that do not exist are left out.
 pub(super) struct Found<T> {
@@ -46,7 +50,7 @@ pub(super) fn all<T>(results: Vec<OfPartition<T>>) -> Result<Vec<T>, ClientError
 /// The ends of the leaders' logs, in the same order, in one attempt. ListOffsets would only give the high watermarks.
 pub(super) fn log_ends(client: &mut Client, partitions: &[Led]) -> Vec<OfPartition<i64>> {
     let known = |(led, found): (&Led, OfPartition<(i32, i64)>)| match found? {
-        (_, ..0) => Err(Rc::new(ClientError::not_yet(&format!("asking for the end of {led}")))),
+        (_, ..0) => Err(Rc::new(not_now(format!("asking for the end of {led}"), NO_EPOCHS))),
         (_, end) => Ok(end),
     };
     partitions.iter().zip(epoch_ends(client, partitions, |led| led.epoch)).map(known).collect()

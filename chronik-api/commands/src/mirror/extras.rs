@@ -101,6 +101,7 @@ impl Extras {
         }
         chosen.create(&mut sides.target, self.args.replicas, lines)?;
         chosen.check(choice)?;
+        chosen.resume_returned(&mut sides.target, lines)?;
         topics::follow(sides, &chosen.at_source, &chosen.following(), true, lines)
     }
 
@@ -158,8 +159,11 @@ impl Extras {
         }
         let created = chosen.create(&mut sides.target, self.args.replicas, lines);
         self.note("new topics", created, lines);
-        lines.extend(chosen.refused.values().cloned());
-        self.failure = self.failure.take().or_else(|| chosen.refused.values().next().cloned());
+        let resumed = chosen.resume_returned(&mut sides.target, lines);
+        self.note("stopped topics", resumed, lines);
+        let left_out = Vec::from_iter(chosen.refused.values().cloned().chain(chosen.detached(&self.args.choice)));
+        self.failure = self.failure.take().or_else(|| left_out.first().cloned());
+        lines.extend(left_out);
         let names = Vec::from_iter(chosen.at_source.keys().map(String::as_str));
         let waiting = |pattern| format!("the source has no topic {pattern} yet that this user may describe");
         lines.extend(self.args.choice.unmatched(&names).filter(|it| super::choice::has_wildcard(it)).map(waiting));
@@ -186,8 +190,10 @@ impl Extras {
             let names = Vec::from_iter(readers.map(|group| &*group.name));
             // First, since they decide what a share group reads.
             let configured = settings::copy_of_groups(&mut sides.source, &mut sides.target, &names, lines);
+            let listed = BTreeSet::from_iter(all.iter().map(|group| group.name.clone()));
             self.groups.pass(&mut sides.target, all, read_at, &topics, lines)?;
             configured?;
+            groups::follow_deletions(sides, &listed, &topics, lines)?;
         }
         Ok(on_both_sides?)
     }

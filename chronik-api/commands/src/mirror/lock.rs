@@ -32,8 +32,37 @@ fn acls(changes: &[Change]) -> Vec<Acl> {
     lock::acls(changes.iter().map(|(_, change)| change)).cloned().collect()
 }
 
+/// The commands that remove the rules of locks, in the cluster at `addresses` or in this one.
+pub(super) fn removal(rules: &[Acl], addresses: Option<&str>) -> String {
+    let cluster = addresses.map_or(String::new(), |addresses| format!(" -b {addresses}"));
+    let command = |some: Vec<Acl>| {
+        let topics = String::from_iter(some.iter().map(|acl| format!(" --topic {}", acl.pattern.name)));
+        let what = if some.iter().any(|acl| acl.permission == Permission::Deny) { "write --deny" } else { "all" };
+        format!("`chronik acl remove{topics} --principal '*' --host '*' -o {what}{cluster}`")
+    };
+    Vec::from_iter(lock::removals(rules).map(command)).join(", and then ")
+}
+
+/// A line for each source that keeps locks of these topics.
+pub(super) fn remaining(topics: &[Mirrored]) -> Vec<String> {
+    let mut by_source = BTreeMap::<&str, Vec<Acl>>::new();
+    for Mirrored { mirror, .. } in topics {
+        by_source.entry(&mirror.source.addresses).or_default().extend(lock::acls(&mirror.source_changes).cloned());
+    }
+    let line = |(addresses, rules): (&str, Vec<Acl>)| {
+        let allows = rules.iter().any(|acl| acl.permission == Permission::Allow);
+        format!(
+            "The lock stays at the source, also for a new topic of the same name: DENY User:* WRITE{}. When no producer has \
+             that address any more, run {}.",
+            if allows { ", and ALLOW User:* ALL, which lets everyone read whatever rules are added" } else { "" },
+            removal(&rules, Some(addresses))
+        )
+    };
+    by_source.into_iter().filter(|(_, rules)| !rules.is_empty()).map(line).collect()
+}
+
 /// A rule that chronik would refuse is replaced by another one for the same topics, since it closes them to everyone else.
-fn parse(answer: &DescribeAclsResponse) -> BTreeSet<Acl> {
+pub(super) fn parse(answer: &DescribeAclsResponse) -> BTreeSet<Acl> {
     let (operation, permission) = (AclOperation::All.number(), Permission::Allow.number());
     let parsed = acl::raw_rules(answer).filter_map(|raw| {
         let other = RawAcl { principal: "User:other", host: WILDCARD, operation, permission, ..raw };

@@ -7,11 +7,12 @@
 //! - [`source`]: connects to both clusters. [`choice`]: chooses topics by patterns. [`plan`]: shows what a command will do.
 //! - [`copier`]: copies records. [`extras`]: copies the rest: [`topics`], [`settings`], [`groups`], [`security`].
 //! - [`lock`]: changes the source, and takes that back. [`survey`]: finds out whether that will work. [`ends`]: reads the ends
-//!   of logs. [`states`]: changes the states of topics. [`compare`]: compares records.
+//!   of logs. [`states`]: changes the states of topics. [`compare`]: compares records. [`comparison`]: compares the rest.
 
 mod check;
 mod choice;
 mod compare;
+mod comparison;
 mod copier;
 mod ends;
 mod extras;
@@ -46,6 +47,8 @@ pub enum MirrorCommand {
     /// The command runs until it is stopped. It can be killed at any time, and continues at the ends of the logs here.
     Run(Box<run::RunArgs>),
     /// Show the state and the lag of mirrored topics
+    ///
+    /// It connects to the source only with --from, --source-config or --from-profile.
     Status(Box<status::StatusArgs>),
     /// Compare the committed records of both clusters
     ///
@@ -75,6 +78,13 @@ pub fn run(command: MirrorCommand) -> Result<(), Failure> {
         MirrorCommand::Failover(args) => release::failover(&args),
         MirrorCommand::Resume(args) => resume::run(&args),
     }
+}
+
+/// How to remove the locks that these topics have left at their sources. Empty for brokers that know no mirrors.
+pub(crate) fn remaining_locks(client: &mut Client, names: &[String]) -> Vec<String> {
+    let mut topics = client.describe_mirrors().unwrap_or_default();
+    topics.retain(|topic| names.contains(&topic.name));
+    lock::remaining(&topics)
 }
 
 /// The mirrored topics with these names or patterns, or all if there are none. Fails if one matches no mirrored topic.

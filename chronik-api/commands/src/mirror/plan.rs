@@ -44,6 +44,10 @@ impl Plan {
         self
     }
 
+    pub fn warn_of(&mut self, warnings: Vec<String>) {
+        self.warnings.extend(warnings);
+    }
+
     /// `what` is like "switch 3 topics".
     pub fn show(&self, dry_run: DryRun, target: &mut Client, what: &str) -> Result<(), Failure> {
         dry_run.announce(target, what)?;

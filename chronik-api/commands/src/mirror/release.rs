@@ -1,7 +1,8 @@
 //! `chronik mirror finish|failover`: topics stop depending on their source. Neither command connects to it.
 
+use super::comparison::{Comparison, Verdict};
 use super::plan::Plan;
-use super::{choice, ends, lock, states};
+use super::{choice, ends, groups, lock, states};
 use crate::announce::DryRun;
 use crate::output::{self, Failure, Table, about, date, or_dash};
 use crate::{ClientArgs, values};
@@ -45,6 +46,7 @@ fn keep_changes(plan: &mut Plan, topics: &[Mirrored]) {
         plan.step("Keep these earlier changes at the source. Its own tools can take them back:")
             .changes(&changes, false);
     }
+    plan.warn_of(lock::remaining(topics));
 }
 
 /// Waits until the leaders know the new states, so that scripts can use the topics at once.
@@ -74,6 +76,8 @@ pub fn finish(args: &ReleaseArgs) -> Result<(), Failure> {
         }
         plan.show(args.dry_run, &mut target, &format!("finish {named}"))?;
         line = format!("finished {named}");
+    } else {
+        lock::remaining(&topics).iter().for_each(|line| output::note(line));
     }
     let mut retries = Retries::within(args.client.timeout);
     while !changes.is_empty() && !args.dry_run.is_on {
@@ -86,6 +90,7 @@ pub fn finish(args: &ReleaseArgs) -> Result<(), Failure> {
     let json = json!({ "topics": topics.iter().map(states::to_json).collect::<Value>(), "plan": plan.to_json() });
     if !args.dry_run.is_on {
         wait_for_leaders(&mut target, &topics);
+        groups::renew_marks(&mut target, &ends::names(&topics));
     }
     args.dry_run.print(&args.client, json)?;
     if args.client.json || args.dry_run.is_on { Ok(()) } else { output::line(&line) }
@@ -151,6 +156,7 @@ fn plan_failover(topics: &[Mirrored]) -> Plan {
     plan.step("Abort the transactions that are open in the copy, and accept writes here.");
     keep_changes(&mut plan, topics);
     plan.warn("A transaction may be committed in only some of its partitions. A group may have passed records whose results are lost.");
+
     for Mirrored { name, mirror, .. } in topics.iter().filter(|topic| topic.mirror.state == State::Stopped) {
         if mirror.reason != FAILING_OVER {
             plan.warn(format!("Topic {name} has stopped at {}: {}", date(mirror.since.0), mirror.reason));
@@ -173,15 +179,27 @@ pub fn failover(args: &ReleaseArgs) -> Result<(), Failure> {
     let topics = super::mirrored(&mut target, &args.topics)?;
     if switching::fail_over(&topics, &Watermarks::new()) == FailOver::Done {
         output::note("Nothing is changed, because the topics accept writes already.");
+        if !args.dry_run.is_on {
+            groups::renew_marks(&mut target, &ends::names(&topics));
+        }
         return report(args, &topics, &Watermarks::new(), &Plan::default());
     }
-    let plan = plan_failover(&topics);
+    let compare =
+        |target: &mut Client| Comparison::without_source(target, &topics).findings(|_| Verdict::Warn).warnings;
+    let mut plan = plan_failover(&topics);
+    if args.dry_run.is_on {
+        plan.warn_of(compare(&mut target));
+    }
     let changed = names(&topics, |state| !state.is_final() && state != State::Switched);
     plan.show(args.dry_run, &mut target, &format!("fail over {}", states::named("topic", &changed)))?;
     if args.dry_run.is_on {
         return report(args, &topics, &watermarks(&mut target, &topics)?.0, &plan);
     }
-    let topics = open(&mut target, topics)?;
+    // A node that does not answer must not delay the writes, so the comparison comes second.
+    let (topics, warnings) = (open(&mut target, topics.clone())?, compare(&mut target));
+    warnings.iter().for_each(|line| output::note(line));
+    plan.warn_of(warnings);
+    groups::renew_marks(&mut target, &ends::names(&topics));
     report(args, &topics, &Watermarks::new(), &plan)
 }
 

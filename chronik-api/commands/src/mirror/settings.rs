@@ -7,12 +7,15 @@ use super::source::{api_versions, at_source};
 use crate::configs::{self, Described, OF_GROUP, OF_TOPIC, Operation, Owner};
 use crate::output::Failure;
 use chronik_client::{Client, ClientError, To, check};
+use chronik_core::metadata::broker_config;
 use chronik_core::metadata::config_roles::Role;
 use chronik_core::metadata::mirror::{Mirrored, SourceChange};
 use chronik_core::metadata::topic_config::{self, MIN_INSYNC_REPLICAS, REMOTE_ENABLE, TopicConfigDef, normalised};
+use chronik_core::mirror::comparison::Limits;
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use chronik_proto_kafka::api::metadata::MetadataRequest;
 use chronik_proto_kafka::{ErrorCode, Request};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// The response for a topic has about 2 KB.
@@ -27,6 +30,17 @@ const KEEP_RECORDS: [&str; 5] =
 /// Kafka 3 applies the first where the others have no limit.
 const TIME_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIME_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+
+/// The limits of brokers on which clients rely, each with the direction in which a value allows more.
+const BROKER_LIMITS: [(&str, Ordering); 7] = [
+    ("group.max.session.timeout.ms", Ordering::Greater),
+    ("group.min.session.timeout.ms", Ordering::Less),
+    ("offset.metadata.max.bytes", Ordering::Greater),
+    ("offsets.retention.minutes", Ordering::Greater),
+    ("socket.request.max.bytes", Ordering::Greater),
+    ("transaction.max.timeout.ms", Ordering::Greater),
+    ("transactional.id.expiration.ms", Ordering::Greater),
+];
 
 /// All configurations of each owner, in the same order.
 pub fn describe(
@@ -69,6 +83,41 @@ pub fn is_compacted(configs: &[Described]) -> bool {
     value(configs, "cleanup.policy").is_some_and(|policy| policy.contains("compact"))
 }
 
+pub fn number(configs: &[Described], name: &str) -> Option<i64> {
+    value(configs, name)?.parse().ok()
+}
+
+pub fn limits(configs: &[Described]) -> Limits {
+    let limit = |policy, name| {
+        let applies = value(configs, "cleanup.policy").is_some_and(|it| it.contains::<&str>(policy));
+        Some(number(configs, name).unwrap_or(0)).filter(|limit| applies && *limit >= 0).unwrap_or(i64::MAX)
+    };
+    Limits {
+        age_ms: limit("delete", "retention.ms"),
+        bytes: limit("delete", "retention.bytes"),
+        compacts_after_ms: limit("compact", "min.compaction.lag.ms"),
+        tombstones_ms: limit("compact", "delete.retention.ms"),
+    }
+}
+
+/// The configurations of one broker. Empty if the user may not read them.
+pub fn of_a_broker(client: &mut Client) -> Result<Vec<Described>, ClientError> {
+    let Some(&to @ To::Node(node)) = client.all_nodes().first() else { return Ok(Vec::new()) };
+    Owner::Broker(node)
+        .describe(client, to, &[])
+        .or_else(|why| if why.is_transient() { Err(why) } else { Ok(Vec::new()) })
+}
+
+/// A note for each limit that is wider at a broker of the source than `here`, or else than chronik's default.
+pub fn wider_limits(source: &[Described], here: &[Described]) -> Vec<String> {
+    let note = |(name, wider)| {
+        let (def, theirs) = (broker_config::definition(name)?, number(source, name)?);
+        let (own, key): (i64, _) = (value(here, name).or(def.default)?.parse().ok()?, def.key?);
+        (theirs.cmp(&own) == wider).then(|| format!("{name} is {theirs} at the source, and {own} in chronik. It is not copied: set {key} if clients rely on it"))
+    };
+    BROKER_LIMITS.into_iter().filter_map(note).collect()
+}
+
 /// Like [`describe`], for groups. Kafka 3 has no configurations of groups. It is not asked, since it would log an error each
 /// time. During an upgrade, the request may still reach such a broker, which refuses it as invalid.
 pub fn describe_groups(
@@ -99,7 +148,14 @@ impl Wanted {
     pub fn of(configs: &[Described]) -> Self {
         let mut wanted = Self::default();
         let difference = configs.iter().find(|it| it.name == TIME_DIFFERENCE).and_then(|it| it.value.as_deref());
-        for config in configs {
+        // Before Kafka 3.6, only the difference exists.
+        let absent = TIME_LIMITS.into_iter().filter(|name| value(configs, name).is_none());
+        let added = Vec::from_iter(absent.map(|name| Described {
+            name: name.into(),
+            value: difference.map(Into::into),
+            ..Default::default()
+        }));
+        for config in configs.iter().chain(&added) {
             let (name, is_own) = (&*config.name, config.config_source == OF_TOPIC);
             let Some(mut value) = config.value.as_deref() else { continue };
             if TIME_LIMITS.contains(&name) && value.parse() == Ok(i64::MAX) {
@@ -289,6 +345,8 @@ mod tests {
             ("segment.bytes", "1000", OF_FILE),
         ]));
         assert_eq!(at_creation(&wanted), ["message.timestamp.after.max.ms=1000", "message.timestamp.before.max.ms=5"]);
+        let of_kafka_2 = at_creation(&Wanted::of(&described(&[(TIME_DIFFERENCE, "1000", OF_TOPIC)])));
+        assert_eq!(of_kafka_2, TIME_LIMITS.map(|name| format!("{name}=1000")));
         let [format, segments] = &wanted.refused[..] else { panic!("{:?}", wanted.refused) };
         assert!(format.contains("message.format.version") && segments.contains("segment.bytes"));
     }

@@ -10,7 +10,7 @@ use chronik_client::leaders::{Led, partitions_in};
 use chronik_client::security::Security;
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::ids::TopicId;
-use chronik_core::metadata::mirror::Mirrored;
+use chronik_core::metadata::mirror::{Mirrored, may_be_same};
 use chronik_core::mirror::copying::Reason;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
@@ -55,6 +55,10 @@ impl Endpoint {
 }
 
 impl SourceArgs {
+    pub fn is_given(&self) -> bool {
+        self.from.is_some() || self.source_config.is_some() || self.from_profile.is_some()
+    }
+
     /// Connects to the source alone.
     pub fn connect(&self, timeout: Duration) -> Result<Client, Failure> {
         self.endpoint(None, timeout)?.connect().map_err(at_source)
@@ -113,7 +117,7 @@ pub fn followed_partitions(
     let found = found.get(&**name).filter(|it| ErrorCode(it.error_code) != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     let Some(found) = found else { return Ok(None) };
     check(found.error_code, None, || format!("topic {name}")).map_err(at_source)?;
-    Ok((found.topic_id.0 == mirror.source.topic_id.0).then(|| partitions_in(name, found)))
+    Ok(may_be_same(TopicId(found.topic_id.0), mirror.source.topic_id).then(|| partitions_in(name, found)))
 }
 
 /// The clients of both clusters.
@@ -207,7 +211,11 @@ impl Sides {
             let topic = answer.topics.first().filter(|_| is_source)?;
             match ErrorCode(topic.error_code) {
                 ErrorCode::NONE => Some(Some(TopicId(topic.topic_id.0))),
-                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => Some(None),
+                // After its start, a broker with ZooKeeper knows no topic until the controller has sent them.
+                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
+                    let all = self.source.ask(node, &MetadataRequest { topics: None, ..request.clone() }).ok()?.topics;
+                    (!all.is_empty() && all.iter().all(|it| it.name != topic.name)).then_some(None)
+                }
                 _ => None,
             }
         };

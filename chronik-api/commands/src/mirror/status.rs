@@ -1,15 +1,15 @@
-//! `chronik mirror status`: the states and the lag of mirrored topics, from the metadata. It does not connect to the source.
+//! `chronik mirror status`: the states and the lag of mirrored topics, and their differences. It connects to the source only
+//! if an option names it.
 
 use super::choice;
+use super::comparison::{Comparison, Verdict};
+use super::source::{Sides, SourceArgs};
 use crate::ClientArgs;
 use crate::output::{self, Failure, Table, or_dash};
-use chronik_client::leaders::{Led, by_leader, partitions_in};
 use chronik_client::status::MirrorStatus;
-use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST, To};
 use chronik_core::metadata::mirror::{Mirrored, State, time_between};
 use chronik_core::problems::{self, MirrorFacts};
 use chronik_core::time::Timestamp;
-use chronik_proto_kafka::api::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use clap::Args;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -24,6 +24,8 @@ pub struct StatusArgs {
     partitions: bool,
     #[command(flatten)]
     client: ClientArgs,
+    #[command(flatten)]
+    source: SourceArgs,
 }
 
 /// What a partition keeps for a return, whatever its retention is.
@@ -40,7 +42,12 @@ type KeptByPartition = BTreeMap<(String, i32), Kept>;
 pub fn run(args: &StatusArgs) -> Result<(), Failure> {
     let mut client = args.client.connect()?;
     let topics = super::mirrored(&mut client, &args.topics)?;
-    let (kept, now) = (kept(&mut client, &topics), chronik_client::now());
+    let comparison = match args.source.is_given() {
+        true => Comparison::of(&mut Sides::connect(&args.source, &args.client, client, &topics)?, &topics),
+        false => Comparison::without_source(&mut client, &topics),
+    };
+    let differences = comparison.findings(|_| Verdict::Warn).warnings;
+    let (kept, now) = (kept(&comparison, &topics), chronik_client::now());
     let facts = topics.iter().map(|it| MirrorFacts { name: &it.name, mirror: &it.mirror, seen: it.seen.as_ref() });
     let facts: Vec<_> = facts.collect();
     let (shown, problems) = (facts.iter().map(|it| MirrorStatus::of(it, now)), problems::of_mirrors(&facts, now));
@@ -48,20 +55,27 @@ pub fn run(args: &StatusArgs) -> Result<(), Failure> {
     if args.client.json {
         let topics = Vec::from_iter(shown.iter().map(|(topic, status)| to_json(topic, status, &kept)));
         let problem = |it: &problems::Problem| json!({ "problem": it.kind.name(), "urgent": it.urgent, "what": it.what, "todo": it.todo });
-        return output::json(json!({ "topics": topics, "problems": Vec::from_iter(problems.iter().map(problem)) }));
+        return output::json(
+            json!({ "topics": topics, "differences": differences, "problems": Vec::from_iter(problems.iter().map(problem)) }),
+        );
     }
     if topics.is_empty() {
         return output::line("No topic is mirrored. `chronik mirror run --from HOST:PORT` begins to copy a cluster.");
     }
     if args.partitions { partitions_table(&topics, &kept) } else { topics_table(&shown, &kept, now) }.show()?;
-    let notes = shown.iter().flat_map(|(topic, status)| notes(topic, status));
+    let notes = shown.iter().flat_map(|(topic, status)| notes(topic, status, &differences));
     // A problem has the reason of its first topic.
-    let notes = notes.filter(|note| !problems.iter().any(|problem| problem.what.ends_with(note)));
+    let notes =
+        notes.filter(|note| !problems.iter().any(|problem| problem.what.ends_with(note))).chain(differences.clone());
     let lines = Vec::from_iter(notes.chain(problems.iter().flat_map(|it| [it.what.clone(), format!("  {}", it.todo)])));
     if !lines.is_empty() {
         output::line("")?;
     }
-    lines.iter().try_for_each(|line| output::line(line))
+    lines.iter().try_for_each(|line| output::line(line))?;
+    if !args.source.is_given() {
+        output::note("The source was not asked. With --from, its groups, retention and locks are compared, too.");
+    }
+    Ok(())
 }
 
 /// The sum over the partitions of a topic; `None` unless all are known.
@@ -132,7 +146,7 @@ fn to_json(topic: &Mirrored, status: &MirrorStatus, kept: &KeptByPartition) -> V
 }
 
 /// What an operator should know about a topic besides its row.
-fn notes(topic: &Mirrored, status: &MirrorStatus) -> impl Iterator<Item = String> {
+fn notes(topic: &Mirrored, status: &MirrorStatus, differences: &[String]) -> impl Iterator<Item = String> {
     let name = &topic.name;
     let changes = status.source_changes.join("; ");
     let unfinished = |what: &str| {
@@ -150,47 +164,26 @@ fn notes(topic: &Mirrored, status: &MirrorStatus) -> impl Iterator<Item = String
         // The lock of a topic that has moved is as intended.
         _ => None,
     };
-    let failing = status.trouble.as_ref().map(|trouble| format!("copying fails: {trouble}"));
+    let failing = status
+        .trouble
+        .as_ref()
+        .filter(|it| !differences.iter().any(|line| line.starts_with(*it)))
+        .map(|trouble| format!("copying fails: {trouble}"));
     let name = name.clone();
     [status.reason.clone(), failing, next].into_iter().flatten().map(move |note| format!("{name}: {note}"))
 }
 
-/// Asks the leaders of the topics that keep a way back. The status is most needed when brokers fail, so failures are ignored.
-fn kept(client: &mut Client, topics: &[Mirrored]) -> KeptByPartition {
-    let switched = topics.iter().filter(|it| it.mirror.state.keeps_way_back());
-    let switched: BTreeMap<&str, &Mirrored> = switched.map(|it| (it.name.as_str(), it)).collect();
-    let names = Vec::from_iter(switched.keys().copied());
-    let metadata = (!names.is_empty()).then(|| client.metadata(Some(&names), false).ok()).flatten();
-    let described = metadata.iter().flat_map(|metadata| &metadata.topics);
-    let all: Vec<Led> = described.flat_map(|it| partitions_in(it.name.as_deref().unwrap_or_default(), it)).collect();
+fn kept(comparison: &Comparison<'_>, topics: &[Mirrored]) -> KeptByPartition {
     let mut kept = KeptByPartition::new();
-    for (leader, partitions) in by_leader(all.iter().filter(|led| led.leader >= 0)) {
-        let Ok(starts) = client.offsets_at(&partitions, EARLIEST, Isolation::default()) else { continue };
-        let Ok(ends) = client.offsets_at(&partitions, LATEST, Isolation::default()) else { continue };
-        let sizes = sizes(client, leader, &partitions).unwrap_or_default();
-        for (led, (start, end)) in partitions.iter().zip(starts.into_iter().zip(ends)) {
-            let partition = switched.get(&*led.topic).and_then(|topic| topic.mirror.partition(led.id.partition));
-            let (Ok(start), Ok(end), Some(switch)) = (start, end, partition.and_then(|it| it.switch_offset)) else {
-                continue;
-            };
-            let (key, offsets) = ((led.topic.to_string(), led.id.partition), (end - switch.0).max(0));
-            let share = (offsets as f64 / (end - start).max(1) as f64).min(1.0);
-            let bytes = sizes.get(&key).map(|size| (*size as f64 * share) as u64);
-            kept.insert(key, Kept { offsets: offsets as u64, bytes });
+    for Mirrored { name, mirror, .. } in topics.iter().filter(|it| it.mirror.state.keeps_way_back()) {
+        let Some(here) = comparison.here.topics.get(name) else { continue };
+        for (partition, log) in &here.side.logs {
+            let Some(switch) = mirror.partition(*partition).and_then(|it| it.switch_offset) else { continue };
+            let offsets = (log.end - switch.0).max(0);
+            let share = (offsets as f64 / (log.end - log.start).max(1) as f64).min(1.0);
+            let bytes = here.bytes.get(partition).map(|size| (*size as f64 * share) as u64);
+            kept.insert((name.clone(), *partition), Kept { offsets: offsets as u64, bytes });
         }
     }
     kept
-}
-
-fn sizes(client: &mut Client, leader: i32, partitions: &[&Led]) -> Result<BTreeMap<(String, i32), i64>, ClientError> {
-    let topics = partitions.chunk_by(|one, other| one.topic == other.topic).map(|of_topic| DescribableLogDirTopic {
-        topic: (&*of_topic[0].topic).into(),
-        partitions: of_topic.iter().map(|led| led.id.partition).collect(),
-    });
-    let answer = client.ask(To::Node(leader), &DescribeLogDirsRequest { topics: Some(topics.collect()) })?;
-    let sizes = answer.results.iter().flat_map(|directory| &directory.topics).flat_map(|topic| {
-        let serving = topic.partitions.iter().filter(|it| !it.is_future_key);
-        serving.map(|it| ((topic.name.to_string(), it.partition_index), it.partition_size))
-    });
-    Ok(sizes.collect())
 }

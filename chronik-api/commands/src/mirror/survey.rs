@@ -1,7 +1,7 @@
 //! Finds out whether the lock and the way back will work for topics of the source. It changes nothing there.
 
-use super::lock;
-use crate::configs::{self, Owner};
+use super::{lock, settings};
+use crate::configs;
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::mirror::SourceChange;
 use chronik_core::mirror::lock::{NoLock, Rules};
@@ -87,12 +87,8 @@ impl Survey {
             };
             let is_limited = survey.cluster.lacks_any(ResourceKind::Cluster)
                 || survey.topics.values().any(|rights| rights.lacks_any(ResourceKind::Topic));
-            if let (Ok(rules), Some(&to @ To::Node(node))) = (&mut survey.rules, source.all_nodes().first()) {
-                let shown = match Owner::Broker(node).describe(source, to, &[]) {
-                    Err(why) if !why.is_transient() => Vec::new(),
-                    shown => shown?,
-                };
-                rules.allows_everyone = allows_everyone(&shown, is_limited).or(assumed);
+            if let Ok(rules) = &mut survey.rules {
+                rules.allows_everyone = allows_everyone(&settings::of_a_broker(source)?, is_limited).or(assumed);
             }
             Ok(survey)
         })

@@ -3,14 +3,18 @@
 //! **Invariant:** no topic is deleted or stopped here. A topic that has another id at the source is left to the copier.
 
 use super::choice::{Choice, has_wildcard};
+use super::comparison::words;
 use super::settings::{self, Wanted};
 use super::source::{Sides, at_source};
+use super::states;
 use crate::configs::Owner;
 use crate::output::{Failure, counted};
 use chronik_client::Client;
 use chronik_client::leaders::partitions_in;
 use chronik_core::ids::{LeaderEpoch, TopicId};
-use chronik_core::metadata::mirror::{Mirrored, NewMirror, Source};
+use chronik_core::metadata::mirror::{Mirrored, NewMirror, Source, State, may_be_same};
+use chronik_core::mirror::comparison::Difference;
+use chronik_core::mirror::copying::Reason;
 use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -143,6 +147,36 @@ impl Chosen {
         Ok(())
     }
 
+    /// Lets topics follow again that have stopped as deleted, and that the source has again with the same id.
+    pub fn resume_returned(&self, target: &mut Client, lines: &mut Vec<String>) -> Result<(), Failure> {
+        for topic in self.mirrored.iter().filter(|it| it.mirror.state == State::Stopped) {
+            let id = topic.mirror.source.topic_id;
+            let is_back =
+                id != TopicId::NONE && self.at_source.get(&topic.name).is_some_and(|it| it.topic_id.0 == id.0);
+            if is_back
+                && topic.mirror.reason == Reason::TopicDeleted.to_string()
+                && states::change(target, vec![topic.change_to(State::Following)])?
+            {
+                lines.push(format!("the source has topic {} again, so it follows again", topic.name));
+            }
+        }
+        Ok(())
+    }
+
+    /// A line for each topic that the operator may expect to follow, although it never does again.
+    pub fn detached(&self, choice: &Choice) -> Vec<String> {
+        let line = |topic @ Mirrored { name, mirror, .. }: &Mirrored| match mirror.state {
+            State::Restored => {
+                Some(words::of(topic, &Difference::Restored) + ". Otherwise leave it out with --exclude")
+            }
+            state if state.is_final() && choice.topics.contains(name) => {
+                Some(format!("topic {name} is not copied, since its state is {state}. Leave it out"))
+            }
+            _ => None,
+        };
+        self.mirrored.iter().filter_map(line).collect()
+    }
+
     /// The mirrored topics that take copies, and that are still the same topics at the source.
     pub fn following(&self) -> Vec<&Mirrored> {
         following(&self.at_source, &self.mirrored)
@@ -150,8 +184,9 @@ impl Chosen {
 }
 
 fn following<'a>(at_source: &ByName, mirrored: &'a [Mirrored]) -> Vec<&'a Mirrored> {
-    let is_same =
-        |topic: &Mirrored| at_source.get(&topic.name).is_some_and(|it| it.topic_id.0 == topic.mirror.source.topic_id.0);
+    let is_same = |topic: &Mirrored| {
+        at_source.get(&topic.name).is_some_and(|it| may_be_same(TopicId(it.topic_id.0), topic.mirror.source.topic_id))
+    };
     mirrored.iter().filter(|topic| topic.mirror.state.accepts_copies() && is_same(topic)).collect()
 }
 
@@ -171,6 +206,7 @@ pub fn follow(
     let mut changed = Vec::new();
     for Mirrored { name, mirror, .. } in topics {
         let Some(mut new) = at_source.get(name).map(|topic| request(sides, name, topic)) else { continue };
+        new.source.topic_id = mirror.source.topic_id;
         if !stores_addresses {
             new.source.addresses.clone_from(&mirror.source.addresses);
         }

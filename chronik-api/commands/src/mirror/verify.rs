@@ -1,13 +1,13 @@
-//! `chronik mirror verify`: compares the committed records at all offsets that both clusters have.
+//! `chronik mirror verify`: compares the committed records at all offsets that both clusters have, and the starts and ends.
 
 use super::compare::{Pair, Tally};
-use super::source::{Sides, SourceArgs, at_source};
-use super::{choice, ends, settings, states};
+use super::comparison::{Comparison, Part, Verdict};
+use super::source::{Sides, SourceArgs};
+use super::{choice, states};
 use crate::ClientArgs;
 use crate::output::{self, Failure, Table};
-use chronik_client::leaders::Led;
-use chronik_client::{Client, ClientError, EARLIEST, Isolation, LATEST};
-use chronik_core::metadata::mirror::{Mirrored, State};
+use chronik_core::metadata::mirror::Mirrored;
+use chronik_core::mirror::comparison::Difference;
 use clap::Args;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -27,34 +27,20 @@ pub struct VerifyArgs {
     source: SourceArgs,
 }
 
-/// A partition in one cluster.
-struct Extent {
-    led: Led,
-    start: i64,
-    stable: i64,
-    high_watermark: i64,
-}
-
-/// The partitions of a topic. None if it does not exist.
-fn extents(client: &mut Client, name: &str) -> Result<Vec<Extent>, ClientError> {
-    client.retry_anywhere(|client| {
-        let partitions = ends::look_up(client, &[name])?.topics.remove(name).unwrap_or_default();
-        let mut offsets = |at, isolation| ends::all(client.offsets_of(&partitions, at, isolation));
-        let (starts, stable) = (offsets(EARLIEST, Isolation::default())?, offsets(LATEST, Isolation::ReadCommitted)?);
-        let all = starts.into_iter().zip(stable).zip(offsets(LATEST, Isolation::default())?).zip(partitions);
-        Ok(all.map(|(((start, stable), high_watermark), led)| Extent { led, start, stable, high_watermark }).collect())
-    })
-}
-
-/// The offset from which one log has records that the other one should have, too, and what that means.
-fn surplus(state: State, switch_offset: i64, source_end: i64, local_end: i64) -> Option<(i64, &'static str)> {
-    let is_short = if state.is_before_switch() { source_end < local_end } else { source_end < switch_offset };
-    if is_short {
-        Some((source_end, "the source ends, and has lost records that were copied"))
-    } else if state == State::Switched && source_end > local_end.max(switch_offset) {
-        Some((local_end, "this cluster ends, and the source has been written after the switch"))
-    } else {
-        None
+/// For a difference in the records, its partition, its first offset, and what it means.
+fn in_records(topic: &Mirrored, difference: &Difference) -> Option<(i32, i64, &'static str)> {
+    match difference {
+        // Afterwards, each cluster applies its own retention.
+        Difference::StartsLater(at) if topic.mirror.state.is_before_switch() => {
+            Some((at.partition, at.source, "the source has old records that this cluster lacks"))
+        }
+        Difference::SourceIsShort(at) => {
+            Some((at.partition, at.source, "the source ends, and has lost records that were copied"))
+        }
+        Difference::SourceIsLong(at) => {
+            Some((at.partition, at.here, "the source has further records, which may be missing here"))
+        }
+        _ => None,
     }
 }
 
@@ -62,51 +48,50 @@ fn surplus(state: State, switch_offset: i64, source_end: i64, local_end: i64) ->
 fn verify(
     sides: &mut Sides,
     topic: &Mirrored,
-    is_compacted: bool,
+    comparison: &Comparison<'_>,
 ) -> Result<Result<Vec<Value>, &'static str>, Failure> {
-    let (name, mirror) = (&topic.name, &topic.mirror);
-    // The source is read later, so that a copy is never seen ahead of it.
-    let (local, source) = (extents(&mut sides.target, name)?, extents(&mut sides.source, name).map_err(at_source)?);
-    match source.first() {
-        None => return Ok(Err("the source has no such topic")),
-        Some(first) if first.led.id.topic != mirror.source.topic_id => {
-            return Ok(Err("the topic was deleted and created again at the source"));
-        }
-        Some(_) => {}
+    let mirror = &topic.mirror;
+    let (here, there) =
+        match (comparison.why_gone(topic), [&comparison.here, &comparison.source].map(|it| it.topics.get(&topic.name)))
+        {
+            (None, [Some(here), Some(there)]) => (here, there),
+            (why, _) => return Ok(Err(why.unwrap_or("the topic was deleted here"))),
+        };
+    let is_compacted = [here, there].iter().any(|it| it.side.limits.is_some_and(|limits| limits.is_compacted()));
+    let differences = Vec::from_iter(comparison.differences(topic).iter().filter_map(|it| in_records(topic, it)));
+    // A switch or a return since the command began may explain them.
+    if !differences.is_empty()
+        && states::again(&mut sides.target, std::slice::from_ref(topic))?[0].mirror.version != mirror.version
+    {
+        return Err(Failure::failed(format!(
+            "the state of topic {} has changed meanwhile. Repeat the command",
+            topic.name
+        )));
     }
-    let is_compacted =
-        is_compacted || settings::is_compacted(&settings::of_topics(&mut sides.source, &[name]).map_err(at_source)?[0]);
     let (mut results, mut printed_at, mut records) = (Vec::new(), Instant::now(), 0);
-    for (partition, source) in (0..).zip(&source) {
+    for (led, (&partition, source)) in there.partitions.iter().zip(&there.side.logs) {
         let (mut tally, mut range, mut offsets_here) = (Tally::default(), 0..0, 0);
         // The source may have added partitions.
-        if let Some((local, mirrored)) =
-            local.iter().find(|it| it.led.id.partition == partition).zip(mirror.partition(partition))
+        if let Some((local, mirrored)) = here.side.logs.get(&partition).zip(mirror.partition(partition))
+            && let Some(own) = here.partitions.iter().find(|it| it.id.partition == partition)
         {
             let switch_offset = mirrored.switch_offset.map(|offset| offset.0);
             // Without a way back, both clusters may go on with records of their own.
             let last = switch_offset.filter(|_| mirror.state.is_final()).unwrap_or(i64::MAX);
             let start = source.start.max(local.start);
             (range, offsets_here) =
-                (start..source.stable.min(local.stable).min(last).max(start), local.high_watermark - local.start);
+                (start..source.stable.min(local.stable).min(last).max(start), local.end - local.start);
             let mut tick = |offset| {
                 records += 1;
                 if records % RECORDS_PER_TICK == 0 && printed_at.elapsed() >= PRINT_EVERY {
                     printed_at = Instant::now();
-                    output::note(&format!("{}: at offset {offset} of {}", source.led, range.end));
+                    output::note(&format!("{led}: at offset {offset} of {}", range.end));
                 }
             };
-            let pair = Pair { source: &source.led, here: &local.led, is_compacted };
+            let pair = Pair { source: led, here: own, is_compacted };
             tally = pair.compare(sides, range.clone(), true, &mut tick)?;
-            let surplus =
-                surplus(mirror.state, switch_offset.unwrap_or(0), source.high_watermark, local.high_watermark);
-            // A switch or a return since the command began explains it.
-            if let Some((offset, what)) = surplus
-                && states::again(&mut sides.target, std::slice::from_ref(topic))?[0].mirror.version == mirror.version
-            {
-                tally.differs(offset, what);
-            }
         }
+        differences.iter().filter(|it| it.0 == partition).for_each(|(_, offset, what)| tally.differs(*offset, what));
         let compared = range.end - range.start;
         results.push(json!({
             "partition": partition,
@@ -117,7 +102,7 @@ fn verify(
             "unchecked": tally.unchecked,
             "different": tally.different,
             "first_difference": tally.first.map(|(offset, what)| json!({ "offset": offset, "what": what })),
-            "other_offsets_at_source": source.high_watermark - source.start - compared,
+            "other_offsets_at_source": source.end - source.start - compared,
             "other_offsets_here": offsets_here - compared,
         }));
     }
@@ -130,11 +115,12 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
     if topics.is_empty() {
         return Err(Failure::failed("no topic is mirrored: `chronik mirror run` copies the topics of another cluster"));
     }
-    let configs = settings::of_topics(&mut target, &ends::names(&topics))?;
+
     let mut sides = Sides::connect(&args.source, &args.client, target, &topics)?;
     let (mut results, mut findings) = (Vec::new(), Vec::new());
-    for (topic, configs) in topics.iter().zip(configs) {
-        let (name, verified) = (&topic.name, verify(&mut sides, topic, settings::is_compacted(&configs))?);
+    let comparison = Comparison::of(&mut sides, &topics).with(&[Part::Logs, Part::Limits])?;
+    for topic in &topics {
+        let (name, verified) = (&topic.name, verify(&mut sides, topic, &comparison)?);
         let (problem, partitions) = (verified.as_ref().err().copied(), verified.unwrap_or_default());
         let found = findings.len();
         findings.extend(problem.map(|problem| format!("{name}: {problem}")));
@@ -178,18 +164,6 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
         }
         findings.iter().try_for_each(|finding| output::line(finding))?;
     }
+    comparison.findings(|_| Verdict::Warn).warnings.iter().for_each(|line| output::note(line));
     if findings.is_empty() { Ok(()) } else { Err(Failure::No) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_lag_is_no_difference_but_a_short_source_and_one_that_was_written_after_the_switch_are() {
-        let at = |state, source_end, local_end| surplus(state, 10, source_end, local_end).map(|(offset, _)| offset);
-        assert_eq!([at(State::Following, 20, 5), at(State::Stopped, 5, 20)], [None, Some(5)]);
-        assert_eq!([10, 9, 21].map(|source_end| at(State::Switched, source_end, 20)), [None, Some(9), Some(20)]);
-        assert_eq!(at(State::FailedOver, 21, 20), None);
-    }
 }

@@ -182,7 +182,8 @@ pub(crate) fn described(
     client: &mut Client,
     name: Option<&str>,
 ) -> Result<Vec<DescribeUserScramCredentialsResult>, ClientError> {
-    let users = name.map(|name| vec![UserName { name: name.into() }]);
+    // An empty list means all users. Kafka 4.4 never answers a null list that it must refuse.
+    let users = Some(Vec::from_iter(name.map(|name| UserName { name: name.into() })));
     let answer = client.ask(To::Any, &DescribeUserScramCredentialsRequest { users })?;
     check(answer.error_code, answer.error_message.as_ref(), || "asking for users".into())?;
     for user in &answer.results {

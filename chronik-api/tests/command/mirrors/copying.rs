@@ -169,6 +169,23 @@ fn a_deleted_or_recreated_topic_stops_and_can_be_copied_again() {
 }
 
 #[test]
+fn a_topic_that_is_only_missing_for_a_while_goes_on() {
+    let pair = Pair::start();
+    pair.source.produce("t", &lines(0..10)).ok();
+    pair.copy("t");
+    // A source without any topic looks like one that has just started.
+    pair.source.run("topic delete t").ok();
+    pair.target.run("mirror run t --once --timeout 3").ends(1, "does not have the topic");
+    pair.becomes("t", State::Following);
+    pair.source.run("topic create other").ok();
+    pair.stops_with("was deleted at the source");
+    pair.source.run("topic restore t").ok();
+    pair.source.produce("t", &lines(10..20)).ok();
+    pair.copy("t").ends(0, "follows again");
+    pair.has_equal("t", 1);
+}
+
+#[test]
 fn deleted_records_stop_a_topic_unless_kafka_streams_has_purged_them() {
     let pair = Pair::start();
     let topics = ["t", "app-words-repartition"];

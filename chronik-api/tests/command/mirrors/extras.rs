@@ -11,15 +11,13 @@ use chronik_proto_kafka::api::offset_fetch::{OffsetFetchRequest, OffsetFetchRequ
 use chronik_proto_kafka::api::streams_group_heartbeat::{StreamsGroupHeartbeatRequest, Subtopology, Topology};
 use serde_json::json;
 
-const SUPER_USER: [&str; 2] = ["authorization.enabled=true", "authorization.super_users=User:ANONYMOUS"];
-
 impl Side {
-    fn run_all(&self, lines: &[&str]) {
+    pub(super) fn run_all(&self, lines: &[&str]) {
         lines.iter().for_each(|line| drop(self.run(line).ok()));
     }
 
     /// Commits an offset in partition 0 of `t`, with a leader epoch.
-    fn commit(&self, group: &str, committed_offset: i64, metadata: &str) {
+    pub(super) fn commit(&self, group: &str, committed_offset: i64, metadata: &str) {
         let committed_metadata = Some(metadata.into());
         let at = OffsetCommitRequestPartition {
             partition_index: 0,
@@ -33,7 +31,7 @@ impl Side {
     }
 
     /// The first offset of a group, with its leader epoch and its metadata.
-    fn committed(&self, group: &str) -> Option<(i64, i32, String)> {
+    pub(super) fn committed(&self, group: &str) -> Option<(i64, i32, String)> {
         let mut client = self.client();
         chronik_client::offsets::committed(&mut client, group).expect("its coordinator answers");
         let groups = vec![OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() }];
@@ -43,7 +41,7 @@ impl Side {
         Some((at.committed_offset, at.committed_leader_epoch, at.metadata.as_deref().unwrap_or_default().to_owned()))
     }
 
-    fn offset(&self, group: &str) -> Option<i64> {
+    pub(super) fn offset(&self, group: &str) -> Option<i64> {
         self.committed(group).map(|(offset, ..)| offset)
     }
 
@@ -61,7 +59,7 @@ impl Side {
     }
 
     /// The resource, the principal and the permission of each rule.
-    fn acls(&self) -> Vec<String> {
+    pub(super) fn acls(&self) -> Vec<String> {
         let all = self.run("acl list --json").ok().json();
         let words = |it: &Value| format!("{} {} {}", it["name"], it["principal"], it["permission"]).replace('"', "");
         all.as_array().expect("a list").iter().map(words).collect()
@@ -69,7 +67,7 @@ impl Side {
 }
 
 /// The source has a topic `t` with five records.
-fn with_topic(source: &[&str], target: &[&str]) -> Pair {
+pub(super) fn with_topic(source: &[&str], target: &[&str]) -> Pair {
     let pair = Pair::with(source, target);
     pair.source.run("topic create t --partitions 1").ok();
     pair.source.produce("t", "a\nb\nc\nd\ne\n").ok();
@@ -142,7 +140,7 @@ fn groups_of_all_types_get_their_offsets_and_keep_progress_made_here() {
     target.run("group reset-offsets clash --share --topic t --to-start").ok();
     pair.copy("t").ends(0, "the offsets of group clash are not copied");
     assert_eq!(target.committed("plain"), Some((2, -1, "state".into())));
-    assert_eq!(target.committed("beyond"), Some((5, -1, "chronik.mirror=5".into())));
+    assert_eq!(target.committed("beyond"), Some((5, -1, "chronik/mirror/000000000000000000005".into())));
     assert_eq!(target.committed("moved"), Some((4, 0, "here".into())));
     assert_eq!(target.offset("stranger"), None);
     let starts = Offsets::Start.read(&mut target.client(), "workers").expect("described");
@@ -227,7 +225,9 @@ fn a_reset_that_no_copier_has_seen_refuses_the_switch() {
     pair.copy("t");
     pair.source.commit("g", 1, "state");
     reset(&pair.source, 1).ok();
-    pair.mirror("switch t --producers-are-stopped").ends(1, "2 groups (g, workers) are higher here");
+    pair.mirror("switch t --producers-are-stopped")
+        .ends(1, "Group g has offset 4")
+        .ends(1, "Group workers has offset 4");
     pair.becomes("t", State::Following);
 
     reset(&pair.target, 1).ok();

@@ -22,7 +22,8 @@ async fn a_restored_topic_has_the_copies_without_open_transactions_and_does_not_
 
     assert_eq!(pair.target.mirrored("t").map(|it| it.mirror.state), Some(State::Restored));
     pair.source.produce("t", "b\n").ok();
-    pair.mirror("run t --once");
+    pair.mirror("run t --once").ends(1, "was restored");
+    pair.target.run("mirror status").ends(0, "never follows");
     pair.target.produce("t", "own\n").ok();
     assert_eq!(
         pair.target.run("consume t --from-beginning --exit-at-end --isolation-level read_committed").ok().out,

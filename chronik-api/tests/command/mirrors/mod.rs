@@ -2,6 +2,7 @@
 
 mod checks;
 mod copying;
+mod differences;
 mod extras;
 mod features;
 mod returning;
@@ -30,6 +31,8 @@ const WITH_ACLS: [&str; 3] = [
     "authorization.allow_everyone_if_no_acl_found=true",
     "authorization.super_users=User:admin",
 ];
+
+const SUPER_USER: [&str; 2] = ["authorization.enabled=true", "authorization.super_users=User:ANONYMOUS"];
 
 /// Waits for a condition, and returns its value.
 #[track_caller]

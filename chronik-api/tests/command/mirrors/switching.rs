@@ -5,7 +5,6 @@ use crate::producer::{Producer, Protocol, committed};
 use chronik_proto_kafka::ErrorCode;
 use serde_json::json;
 
-const SUPER_USER: [&str; 2] = ["authorization.enabled=true", "authorization.super_users=User:ANONYMOUS"];
 const LOCK: [&str; 2] =
     ["add ALLOW User:* ALL on TOPIC LITERAL t from *", "add DENY User:* WRITE on TOPIC LITERAL t from *"];
 

@@ -2,6 +2,7 @@
 
 use super::Unusable;
 use crate::ids::{Offset, TopicId};
+use crate::metadata::mirror::may_be_same;
 
 /// The part of the text of [`Reason::MissedTombstones`] by which a stored reason is recognised.
 const MISSED: &str = "it may lack tombstones or markers";
@@ -26,7 +27,7 @@ pub enum Reason {
     Deleted { partition: i32, end: Offset, start: Offset },
     #[error(
         "the copy of partition {partition} was behind for {behind_ms} ms, which is more than the source's \
-         delete.retention.ms of {kept_ms}, so {MISSED}"
+         delete.retention.ms of {kept_ms}, so {MISSED}. Raise that value before the topic is copied again"
     )]
     MissedTombstones { partition: i32, behind_ms: i64, kept_ms: i64 },
     #[error("partition {partition} cannot be copied from offset {end} on: {why}")]
@@ -37,7 +38,7 @@ impl Reason {
     /// Judges a topic by the ids that the source's brokers have for its name; `None` from a broker without the topic. One broker
     /// may have stale metadata, so all that answer must agree.
     pub fn of_topic(followed: TopicId, ids: &[Option<TopicId>]) -> Option<Self> {
-        if ids.is_empty() || ids.contains(&Some(followed)) {
+        if ids.is_empty() || ids.iter().flatten().any(|id| may_be_same(followed, *id)) {
             return None;
         }
         Some(if ids.iter().any(Option::is_some) { Self::TopicRecreated } else { Self::TopicDeleted })

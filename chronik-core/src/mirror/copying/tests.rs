@@ -214,6 +214,7 @@ fn a_compaction_stops_a_copy_that_was_behind_for_longer_than_tombstones_stay() {
 fn a_topic_is_gone_if_all_brokers_say_so() {
     let (old, new) = (TopicId([1; 16]), Some(TopicId([2; 16])));
     assert_eq!(Reason::of_topic(old, &[]), None);
+    assert_eq!(Reason::of_topic(TopicId::NONE, &[new]), None, "an upgrade has assigned an id");
     assert_eq!(Reason::of_topic(old, &[None, new, Some(old)]), None);
     assert_eq!(Reason::of_topic(old, &[None, None]), Some(Reason::TopicDeleted));
     assert_eq!(Reason::of_topic(old, &[None, new]), Some(Reason::TopicRecreated));

@@ -78,7 +78,8 @@ impl Survey {
                 "message.timestamp.before.max.ms" | "message.timestamp.after.max.ms" => at_least(i64::MAX),
                 // Before Kafka 4.0, this one holds if the other two have their highest value.
                 "message.timestamp.difference.max.ms" => at_least(i64::MAX),
-                "max.message.bytes" => at_least(self.local_batch_bytes_max),
+                // Kafka also refuses a batch that is larger than a segment.
+                "max.message.bytes" | "segment.bytes" => at_least(self.local_batch_bytes_max),
                 _ => None,
             };
             Some(SourceChange::Config { name: name.clone(), value: wanted?, earlier: is_own.then(|| value.clone()) })

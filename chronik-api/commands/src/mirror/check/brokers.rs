@@ -101,7 +101,7 @@ pub fn settings(client: &mut Client, report: &mut Report) {
 fn notes_on(configs: &[Described]) -> Vec<String> {
     let value = |name: &str| configs.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref());
     let list = |name: &str| value(name).map(split_list);
-    let mut notes = Vec::new();
+    let mut notes = settings::wider_limits(configs, &[]);
     for (name, known) in CLASSES {
         let is_foreign =
             |class: &&str| !class.is_empty() && !known.contains(&class.rsplit('.').next().unwrap_or_default());

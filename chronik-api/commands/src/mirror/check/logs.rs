@@ -2,6 +2,7 @@
 
 use super::report::{Level, Report};
 use crate::configs::Owner;
+use crate::mirror::ends;
 use crate::mirror::settings::{self, Wanted};
 use crate::mirror::survey::{Survey, WayBack};
 use crate::mirror::topics::ByName;
@@ -56,6 +57,12 @@ pub fn look(client: &mut Client, topics: &ByName, report: &mut Report) {
     configurations(client, &names, &mut look);
     let starts = offsets(client, &partitions, &mut look);
     formats(client, starts, &mut look);
+    // An empty log has no batch that shows its format.
+    for (led, end) in partitions.iter().zip(ends::epoch_ends(client, &partitions, |led| led.epoch)) {
+        if matches!(end, Ok((_, ..0))) {
+            look.prevents(&led.topic, ends::NO_EPOCHS);
+        }
+    }
     hanging(client, &partitions, &mut look);
     sizes(client, &partitions, look.report);
     for topic in &mut look.report.topics {
@@ -230,10 +237,7 @@ fn old_transactions(client: &mut Client, partitions: &[Led], report: &mut Report
 
 /// The producer ids of the transactions that the coordinators will end.
 fn coordinated(client: &mut Client) -> Result<BTreeSet<i64>, ClientError> {
-    let request = ListTransactionsRequest {
-        state_filters: crate::mirror::ends::OPEN.map(Into::into).to_vec(),
-        ..Default::default()
-    };
+    let request = ListTransactionsRequest { state_filters: ends::OPEN.map(Into::into).to_vec(), ..Default::default() };
     let mut producers = BTreeSet::new();
     for node in client.all_nodes() {
         let listed = client.ask(node, &request)?;

@@ -6,11 +6,14 @@ pub mod read;
 pub use chronik_core::mirror::groups::Way;
 
 use super::settings;
-use super::source::at_source;
+use super::source::{Sides, at_source};
+use crate::group::delete_offsets;
 use crate::output::Failure;
 use chronik_client::leaders::Led;
+use chronik_client::offsets::{self, Offsets};
 use chronik_client::{Client, ClientError, Isolation, LATEST};
 use chronik_core::ids::TopicId;
+use chronik_core::mirror::comparison::Author;
 use one::{Copied, Known, Numbers};
 use read::Group;
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,7 +87,10 @@ pub fn copy_last(
             Err(why) if ignored.contains(&name) || matches!(why, ClientError::NotServed { .. }) => {
                 outcome.notes.push(not_copied(&name, &why));
             }
-            Err(why) => return Err(at_side(why).with_hint(&format!("The offsets of group {name} are not copied."))),
+            Err(why) => {
+                return Err(at_side(why)
+                    .with_hint(&format!("The offsets of group {name} are not copied. --ignore-group leaves it out.")));
+            }
         }
         names.push(name);
     }
@@ -93,6 +99,58 @@ pub fn copy_last(
         settings::copy_of_groups(from, to, &names, &mut outcome.notes)?;
     }
     Ok(outcome)
+}
+
+/// Deletes the copied offsets of groups that the source has deleted or expired. `listed` has its groups. A group
+/// stays unless all its offsets here have their marks.
+pub fn follow_deletions(
+    sides: &mut Sides,
+    listed: &BTreeSet<String>,
+    topics: &[&str],
+    notes: &mut Vec<String>,
+) -> Result<(), ClientError> {
+    let is_unlisted = |group: &Group| !group.may_have_members && !listed.contains(&group.name);
+    let are_copies = |offsets: &read::ByPartition| offsets.values().all(|it| it.author == Author::Mirror);
+    for group in read::with_offsets(&mut sides.target, &is_unlisted, &[])? {
+        let (name, read) = (&group.name, Vec::from_iter(group.topics().into_iter().filter(|it| topics.contains(it))));
+        // A list also lacks the groups that the user may not describe, so the coordinator must confirm it.
+        if read.is_empty()
+            || !group.offsets.as_ref().is_ok_and(are_copies)
+            || !offsets::committed(&mut sides.source, name).is_ok_and(|it| it.is_empty())
+        {
+            continue;
+        }
+        // The source deletes offsets with their topic, whose copy then needs them.
+        for topic in super::ends::look_up(&mut sides.source, &read)?.topics.keys() {
+            let present = read::of_one(&mut sides.target, group.coordinator, name, Offsets::Committed)?;
+            let partitions = Vec::from_iter(present.keys().filter(|at| at.0 == *topic).map(|at| at.1));
+            if are_copies(&present) && !partitions.is_empty() {
+                delete_offsets::delete(
+                    &mut sides.target,
+                    group.coordinator,
+                    Offsets::Committed,
+                    name,
+                    topic,
+                    &partitions,
+                )?;
+                notes.push(format!("the source no longer has group {name}, so its copied offsets are deleted"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the marks of release 0.2.0 in groups without members, in one attempt. Kafka Streams 2.8 cannot read them.
+pub fn renew_marks(target: &mut Client, topics: &[&str]) {
+    let failures = match read::with_offsets_once(target, &|group| !group.may_have_members, &[]) {
+        Ok(groups) => groups.iter().filter_map(|group| one::renew_marks(target, group, topics).err()).collect(),
+        Err(why) => vec![why],
+    };
+    if let Some(why) = failures.first() {
+        crate::output::note(&format!(
+            "If release 0.2.0 has copied offsets, repeat the command to update their metadata: {why}"
+        ));
+    }
 }
 
 fn not_copied(name: &str, why: &ClientError) -> String {

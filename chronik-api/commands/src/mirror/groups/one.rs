@@ -6,6 +6,7 @@ use super::read::{self, ByPartition, Group, Stored};
 use chronik_client::groups::at_coordinator;
 use chronik_client::offsets::{Committer, Offsets};
 use chronik_client::{Client, ClientError, To};
+use chronik_core::mirror::comparison::Author;
 use chronik_core::mirror::groups::{Decision, Seen, Way, decide, mark, metadata};
 use chronik_core::mirror::switching::PAUSE;
 use chronik_proto_kafka::ErrorCode;
@@ -116,9 +117,13 @@ impl Wanted<'_> {
     fn changes(&self, local: &ByPartition, is_fresh: bool) -> Changes<'_> {
         let (mut changes, way, is_due) = (Changes::default(), self.way, self.is_due);
         for (at, source) in self.offsets {
-            let is_reset = |it: &&Stored| is_fresh && it.offset > source.offset && *it.metadata == *mark(it.offset);
-            let copied = local.get(at).filter(is_reset).map(|it| it.offset).or(self.copied.get(at).copied());
-            let may_be_older_copy = local.get(at).is_some_and(|it| it.may_be_copy && it.offset > source.offset);
+            let is_reset = |it: &&Stored| is_fresh && it.offset > source.offset && it.author == Author::Mirror;
+            let copied = match way {
+                Way::In => local.get(at).filter(is_reset).map(|it| it.offset).or(self.copied.get(at).copied()),
+                Way::Back => (source.author == Author::Mirror).then_some(source.offset),
+            };
+            let may_be_older_copy = way == Way::In
+                && local.get(at).is_some_and(|it| it.author != Author::Client && it.offset > source.offset);
             let (local, is_stable, local_end) = (local.get(at).map(|it| it.offset), source.is_stable, self.ends[at]);
             let decision = decide(way, &Seen { source: source.offset, is_stable, local, local_end, copied, is_due });
             let after = match decision {
@@ -151,6 +156,29 @@ impl Wanted<'_> {
         }
         changes
     }
+}
+
+/// Replaces the marks of release 0.2.0 in these topics. The coordinator refuses that if the group has members.
+pub fn renew_marks(client: &mut Client, group: &Group, topics: &[&str]) -> Result<(), ClientError> {
+    let is_old = |((topic, _), it): &(&(String, i32), &Stored)| {
+        it.author == Author::Mirror && *it.metadata != *mark(it.offset) && topics.contains(&&**topic)
+    };
+    if !group.offsets.iter().flatten().any(|it| is_old(&it)) {
+        return Ok(());
+    }
+    let present = read::of_one(client, group.coordinator, &group.name, Offsets::Committed)?;
+    let commits = present.iter().filter(is_old).map(|((topic, partition), it)| {
+        (
+            &**topic,
+            OffsetCommitRequestPartition {
+                partition_index: *partition,
+                committed_offset: it.offset,
+                committed_leader_epoch: -1,
+                committed_metadata: Some(mark(it.offset).into()),
+            },
+        )
+    });
+    write(client, group.coordinator, &group.name, Offsets::Committed, &Vec::from_iter(commits))
 }
 
 fn write(

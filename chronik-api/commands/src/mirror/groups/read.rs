@@ -7,7 +7,8 @@ use chronik_client::leaders::{Led, partitions_in};
 use chronik_client::offsets::{BY_NAME, Offsets};
 use chronik_client::{Client, ClientError, To, check, groups, shares};
 use chronik_core::metadata::names::CONSUMER_OFFSETS;
-use chronik_core::mirror::groups::may_be_copy;
+use chronik_core::mirror::comparison::Author;
+use chronik_core::mirror::groups::{is_mark, may_be_copy};
 use chronik_proto_kafka::api::list_groups::ListGroupsRequest;
 use chronik_proto_kafka::api::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponsePartition,
@@ -30,8 +31,8 @@ pub struct Stored {
     pub metadata: Str,
     /// False, and without an offset, while an open transaction may change it.
     pub is_stable: bool,
-    /// It looks like an offset that a mirror has written. Every start offset does.
-    pub may_be_copy: bool,
+    /// Unknown for every start offset.
+    pub author: Author,
 }
 
 /// By topic and partition.
@@ -85,28 +86,34 @@ pub fn with_offsets(
     is_wanted: &dyn Fn(&Group) -> bool,
     named: &[Led],
 ) -> Result<Vec<Group>, ClientError> {
-    client.retry_anywhere(|client| {
-        let mut groups = list(client)?;
-        groups.retain(is_wanted);
-        let named = if groups.len().saturating_mul(named.len()) <= NAMED_PARTITIONS_MAX { named } else { &[] };
-        let per_request = (PARTITIONS_PER_REQUEST_MAX / named.len().max(1)).clamp(1, GROUPS_PER_REQUEST_MAX);
-        for node in client.all_nodes() {
-            let of_node = groups.iter_mut().filter(|group| group.coordinator == node);
-            let (shared, mut others): (Vec<_>, Vec<_>) =
-                of_node.partition(|group| group.offset_kind() == Offsets::Start);
-            for group in shared {
-                group.offsets = lasting(starts(client, node, &group.name))?;
-            }
-            while !others.is_empty() {
-                let names: Vec<&str> = others.iter().take(per_request).map(|group| &*group.name).collect();
-                let found = committed(client, node, &names, named, true)?;
-                for (group, offsets) in others.drain(..found.len()).zip(found) {
-                    group.offsets = lasting(offsets)?;
-                }
+    client.retry_anywhere(|client| with_offsets_once(client, is_wanted, named))
+}
+
+/// Like [`with_offsets`], in one attempt.
+pub fn with_offsets_once(
+    client: &mut Client,
+    is_wanted: &dyn Fn(&Group) -> bool,
+    named: &[Led],
+) -> Result<Vec<Group>, ClientError> {
+    let mut groups = list(client)?;
+    groups.retain(is_wanted);
+    let named = if groups.len().saturating_mul(named.len()) <= NAMED_PARTITIONS_MAX { named } else { &[] };
+    let per_request = (PARTITIONS_PER_REQUEST_MAX / named.len().max(1)).clamp(1, GROUPS_PER_REQUEST_MAX);
+    for node in client.all_nodes() {
+        let of_node = groups.iter_mut().filter(|group| group.coordinator == node);
+        let (shared, mut others): (Vec<_>, Vec<_>) = of_node.partition(|group| group.offset_kind() == Offsets::Start);
+        for group in shared {
+            group.offsets = lasting(starts(client, node, &group.name))?;
+        }
+        while !others.is_empty() {
+            let names: Vec<&str> = others.iter().take(per_request).map(|group| &*group.name).collect();
+            let found = committed(client, node, &names, named, true)?;
+            for (group, offsets) in others.drain(..found.len()).zip(found) {
+                group.offsets = lasting(offsets)?;
             }
         }
-        Ok(groups)
-    })
+    }
+    Ok(groups)
 }
 
 /// Separates a transient failure, after which everything is read again, from the result for one group.
@@ -126,7 +133,7 @@ pub fn of_one(client: &mut Client, to: To, name: &str, kind: Offsets) -> Result<
 }
 
 fn starts(client: &mut Client, to: To, name: &str) -> Result<ByPartition, ClientError> {
-    let stored = |offset| Stored { offset, metadata: Str::default(), is_stable: true, may_be_copy: true };
+    let stored = |offset| Stored { offset, metadata: Str::default(), is_stable: true, author: Author::Unknown };
     none_if_gone(
         shares::starts(client, to, name).map(|all| all.into_iter().map(|(at, it)| (at, stored(it.offset))).collect()),
     )
@@ -187,8 +194,14 @@ fn stored(
         }
         if at.committed_offset >= 0 || !is_stable {
             let metadata = at.metadata.clone().unwrap_or_default();
-            let may_be_copy = may_be_copy(at.committed_leader_epoch, &metadata);
-            let offset = Stored { offset: at.committed_offset, metadata, is_stable, may_be_copy };
+            let author = if is_mark(&metadata, at.committed_offset) {
+                Author::Mirror
+            } else if may_be_copy(at.committed_leader_epoch, &metadata) {
+                Author::Unknown
+            } else {
+                Author::Client
+            };
+            let offset = Stored { offset: at.committed_offset, metadata, is_stable, author };
             all.insert((topic.to_string(), at.partition_index), offset);
         }
     }

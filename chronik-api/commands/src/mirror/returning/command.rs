@@ -44,6 +44,8 @@ pub(super) struct Command<'a> {
     pub args: &'a ReturnArgs,
     pub sides: &'a mut Sides,
     pub work: Work,
+    /// For the plan.
+    pub warnings: Vec<String>,
     pub plan: Option<Plan>,
     /// The number of groups that were copied.
     pub groups: usize,
@@ -252,6 +254,7 @@ impl Command<'_> {
         if !others.is_empty() && goal != Goal::Cancel {
             plan.warn(format!("Not mirrored, so the source does not get the records: {}.", named("topic", &others)));
         }
+        plan.warn_of(std::mem::take(&mut self.warnings));
         let machine = &self.work.machine;
         let at_source = |plan: &mut Plan, text: &str, step: Step| match step {
             Step::AtSource { mut take_back, make } if !take_back.is_empty() || !make.is_empty() => {

@@ -5,14 +5,18 @@
 mod command;
 mod work;
 
+use super::comparison::{Comparison, Part, Verdict};
 use super::plan::Plan;
+use super::settings::number;
 use super::source::{Sides, SourceArgs, at_source};
 use super::{choice, ends, settings, survey};
 use crate::announce::DryRun;
 use crate::configs::{Described, OF_TOPIC};
 use crate::output::{self, Failure, Table, counted};
 use crate::{ClientArgs, values};
+use chronik_client::Retries;
 use chronik_core::metadata::mirror::{Mirrored, State};
+use chronik_core::mirror::comparison::{Author, Difference};
 use chronik_core::mirror::returning::{Goal, Refusal, Return, Setting, Survey};
 use clap::Args;
 use command::{Command, Ended};
@@ -36,9 +40,12 @@ pub struct ReturnArgs {
     /// Take an unfinished return back: accept writes here, and lock the source again
     #[arg(long, conflicts_with = "prepare")]
     cancel: bool,
-    /// Return although this group has members. It may get records again; repeatable
+    /// Return although this group has members, or has read on at the source. It may get records again; repeatable
     #[arg(long, value_name = "NAME", conflicts_with_all = ["prepare", "cancel"])]
     ignore_group: Vec<String>,
+    /// Return although the source keeps fewer records. Both clusters then lose the others
+    #[arg(long, conflicts_with = "cancel")]
+    allow_shorter_retention: bool,
     /// Give up after this time without progress, as when a transaction stays open or a leader is missing
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = values::timeout)]
     wait: Duration,
@@ -93,7 +100,8 @@ pub(super) fn run(args: &ReturnArgs) -> Result<(), Failure> {
     let mut sides = sides.map_err(|why| cancel_without_source(args, &topics, why))?;
     for left in (0..BEGINNINGS_MAX).rev() {
         let work = begin(goal, &mut sides, &topics).map_err(|why| cancel_without_source(args, &topics, why))?;
-        let mut command = Command { args, sides: &mut sides, work, plan: None, groups: 0 };
+        let warnings = if args.cancel { Vec::new() } else { compare(args, &mut sides, &topics)? };
+        let mut command = Command { args, sides: &mut sides, work, warnings, plan: None, groups: 0 };
         match command.run() {
             Ok(()) => return report(args, &all, Some(&command)),
             Err(Ended::Refused(Refusal::Outdated(_))) if left > 0 => {}
@@ -108,6 +116,39 @@ pub(super) fn run(args: &ReturnArgs) -> Result<(), Failure> {
         }
     }
     report(args, &all, None)
+}
+
+/// Returns the warnings for the plan, unless a difference refuses the return.
+fn compare(args: &ReturnArgs, sides: &mut Sides, topics: &[Mirrored]) -> Result<Vec<String>, Failure> {
+    let needed: &[Part] =
+        if args.prepare { &[Part::Logs, Part::Limits] } else { &[Part::Logs, Part::Limits, Part::Groups] };
+    let mut retries = Retries::within(args.wait);
+    let comparison = loop {
+        match Comparison::of(sides, topics).with(needed) {
+            Err(Failure::Unavailable(why)) if retries.pause() => output::note(&format!("waiting: {why}")),
+            outcome => break outcome?,
+        }
+    };
+    let findings = comparison.findings(|difference| {
+        match difference {
+            Difference::ShorterRetention { .. } | Difference::SourceStartsLater(_) if !args.allow_shorter_retention => {
+                Verdict::Refuse(Some("--allow-shorter-retention"))
+            }
+            // The steps check these.
+            Difference::SourceIsShort(_) | Difference::SourceIsLong(_) => Verdict::Ignore,
+            _ if args.prepare => Verdict::Warn,
+            Difference::GroupAheadAtSource { group, author: Author::Unknown, .. }
+                if !args.ignore_group.contains(group) =>
+            {
+                Verdict::Refuse(Some("--ignore-group"))
+            }
+            Difference::UnknownLock(_) => Verdict::Refuse(None),
+            _ => Verdict::Warn,
+        }
+    });
+    Failure::all(findings.refusals)
+        .map(|()| findings.warnings)
+        .map_err(|why| why.with_hint("This command has changed nothing."))
 }
 
 /// If the source does not answer, `--cancel` at least lets clients write here again.
@@ -128,7 +169,6 @@ fn cancel_without_source(args: &ReturnArgs, topics: &[Mirrored], why: Failure) -
 /// Reads the configurations and the rights that the steps depend on.
 fn begin(goal: Goal, sides: &mut Sides, topics: &[Mirrored]) -> Result<Work, Failure> {
     let names = ends::names(topics);
-    let number = |configs: &[Described], name: &str| settings::value(configs, name)?.parse::<i64>().ok();
     // This names a deleted topic better than the requests below. They repeat what may pass.
     if let Err(why @ Failure::Failed(_)) = work::source_partitions(sides, topics) {
         return Err(why);

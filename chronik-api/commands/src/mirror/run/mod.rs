@@ -96,7 +96,7 @@ fn copy_once(args: &RunArgs, sides: &mut Sides, mut extras: Extras, mut watcher:
     let summary = watcher.store(sides, &seen?, &progress(&catch_up), &groups_of(&extras, &topics), meter.bytes())?;
     args.client.say(summary.to_json(), &summary.to_string())?;
     let stopped = topics.iter().filter(|topic| topic.mirror.state == State::Stopped).map(why_stopped);
-    Failure::all(stopped.chain(extras.failure().map(str::to_owned)).collect())
+    Failure::all(stopped.chain(summary.incomplete.into_values()).chain(extras.failure().map(str::to_owned)).collect())
 }
 
 /// The groups that have members in both clusters, by topic.

@@ -1,13 +1,15 @@
 //! Reads the ends of the mirrored topics in both clusters, reports them to the controller, and tells the operator what changes.
 
 use super::super::choice::Choice;
+use super::super::comparison::words;
 use super::super::copier::{Progress, Route, Router, Trouble, why_stopped};
 use super::super::ends;
 use super::super::source::Sides;
 use crate::output::{self, Failure, about, counted, size};
-use chronik_client::now;
+use chronik_client::{EARLIEST, Isolation, now};
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::mirror::{Ends, Mirrored, Seen, State, time_between};
+use chronik_core::mirror::comparison::{Difference, Extent, Side, compare};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -35,6 +37,8 @@ pub struct Summary {
     bytes: u64,
     is_behind: bool,
     troubles: BTreeSet<String>,
+    /// A line for each topic that starts later than its source.
+    pub incomplete: BTreeMap<TopicId, String>,
 }
 
 impl Summary {
@@ -62,6 +66,7 @@ pub struct Watcher {
     /// Since when the ends of a topic cannot be read; `None` stands for all topics.
     failing_since: BTreeMap<Option<TopicId>, Instant>,
     told_troubles: BTreeSet<String>,
+    told_incomplete: BTreeSet<TopicId>,
     /// The last line of progress.
     printed: (Instant, Summary),
 }
@@ -75,6 +80,7 @@ impl Watcher {
             states: BTreeMap::new(),
             failing_since: BTreeMap::new(),
             told_troubles: BTreeSet::new(),
+            told_incomplete: BTreeSet::new(),
             printed: (Instant::now(), Summary { is_behind: true, ..Summary::default() }),
         }
     }
@@ -110,6 +116,8 @@ impl Watcher {
         match stored {
             Ok(summary) => {
                 self.print_troubles(&summary.troubles);
+                let told = std::mem::replace(&mut self.told_incomplete, summary.incomplete.keys().copied().collect());
+                summary.incomplete.iter().filter(|(id, _)| !told.contains(id)).for_each(|(_, line)| output::note(line));
                 self.print_progress(summary);
             }
             Err(why) if self.failing_since.entry(None).or_insert_with(Instant::now).elapsed() >= TROUBLE_AFTER => {
@@ -138,7 +146,7 @@ impl Watcher {
             let troubles = routes.iter().flatten().filter_map(|it| progress.get(&it.target.id)?.trouble.as_ref());
             let trouble = troubles.filter(|(_, since)| since.elapsed() >= TROUBLE_AFTER).map(|(it, _)| &it.text).next();
             summary.troubles.extend(trouble.cloned());
-            let ends = match ends {
+            let (ends, incomplete) = match ends {
                 Ok(ends) => ends,
                 Err(why) => {
                     let since = self.failing_since.get(&Some(*id)).copied().unwrap_or_else(Instant::now);
@@ -150,7 +158,8 @@ impl Watcher {
                     continue;
                 }
             };
-            let (at, trouble) = (now(), trouble.cloned().unwrap_or_default());
+            summary.incomplete.extend(incomplete.clone().map(|line| (*id, line)));
+            let (at, trouble) = (now(), Vec::from_iter(incomplete.into_iter().chain(trouble.cloned())).join(". "));
             let groups_on_both_sides = groups.get(name).cloned().unwrap_or_default();
             let seen = Seen { at, version: mirror.version, ends, groups_on_both_sides, trouble };
             if is_copied {
@@ -216,28 +225,30 @@ impl Watcher {
     }
 }
 
-/// The ends of each topic, with one request to each leader.
-fn read_ends(
-    sides: &mut Sides,
-    routed: &Routed,
-    progress: &BTreeMap<LogId, Progress>,
-) -> Vec<Result<Vec<Ends>, Trouble>> {
+/// The ends of a topic, and a line if it starts later than its source.
+type Read = (Vec<Ends>, Option<String>);
+
+/// Reads each topic. Each request is for all partitions of a leader.
+fn read_ends(sides: &mut Sides, routed: &Routed, progress: &BTreeMap<LogId, Progress>) -> Vec<Result<Read, Trouble>> {
     let all = routed.iter().flat_map(|(_, routes)| routes.iter().flatten());
     let (there, here): (Vec<_>, Vec<_>) = all.map(|route| (route.source.clone(), route.target.clone())).unzip();
-    let there = ends::log_ends(&mut sides.source, &there);
-    let mut both = there.into_iter().zip(sides.target.mirrored_ends(&here, |_| 0));
-    let of_topic = |(_, routes): &(Mirrored, Result<Vec<Route>, Trouble>)| {
+    let both = ends::log_ends(&mut sides.source, &there).into_iter().zip(sides.target.mirrored_ends(&here, |_| 0));
+    let mut both = both.zip(sides.source.offsets_of(&there, EARLIEST, Isolation::default()));
+    let of_topic = |(topic, routes): &(Mirrored, Result<Vec<Route>, Trouble>)| {
         // All results of the topic are taken, also after an error.
         let results = Vec::from_iter(routes.as_ref().map_err(Trouble::clone)?.iter().zip(both.by_ref()));
-        let mut ends = Vec::new();
-        for (route, (there, here)) in results {
-            ends.push(Ends {
-                source: Offset(there.map_err(|why| Trouble::there(&why))?),
-                copied: Offset(here.map_err(|why| Trouble::here(&why))?.high_watermark),
-                caught_up: progress.get(&route.target.id).and_then(|progress| progress.caught_up),
-            });
+        let (mut ends, mut own, mut theirs) = (Vec::new(), Side::default(), Side::default());
+        for (route, ((end, here), start)) in results {
+            let [start, end] = [start, end].map(|it| it.map_err(|why| Trouble::there(&why)));
+            let (end, start, here, id) = (end?, start?, here.map_err(|why| Trouble::here(&why))?, route.target.id);
+            let caught_up = progress.get(&id).and_then(|progress| progress.caught_up);
+            ends.push(Ends { source: Offset(end), copied: Offset(here.high_watermark), caught_up });
+            own.logs
+                .insert(id.partition, Extent { start: here.log_start, end: here.high_watermark, ..Extent::default() });
+            theirs.logs.insert(id.partition, Extent { start, end, ..Extent::default() });
         }
-        Ok(ends)
+        let later = compare(topic, &own, &theirs).into_iter().find(|it| matches!(it, Difference::StartsLater(_)));
+        Ok((ends, later.filter(|_| topic.mirror.state.is_before_switch()).map(|it| words::of(topic, &it))))
     };
     routed.iter().map(of_topic).collect()
 }

@@ -4,10 +4,11 @@ mod cancel;
 mod words;
 
 use super::choice::{self, Choice};
+use super::comparison::{Comparison, Findings, Part, Verdict};
 use super::groups::{self, Outcome, Way};
 use super::source::{Sides, SourceArgs, at_source};
 use super::survey::{Survey, WayBack};
-use super::{copier, ends, lock, states, topics};
+use super::{copier, ends, lock, settings, states, topics};
 use crate::announce::DryRun;
 use crate::output::{self, Failure};
 use crate::{ClientArgs, values};
@@ -15,6 +16,7 @@ use chronik_client::Client;
 use chronik_client::mirrored::Ends;
 use chronik_core::ids::Offset;
 use chronik_core::metadata::mirror::{Mirrored, State};
+use chronik_core::mirror::comparison::{Author, Difference};
 use chronik_core::mirror::lock::NoLock;
 use chronik_core::mirror::switching::{self, LogEnd, Observed, Options, PAUSE, Pending, Step, Switch, Topic};
 use chronik_core::time::Monotonic;
@@ -48,12 +50,15 @@ pub struct SwitchArgs {
     /// How long to wait for the source's open transactions and last records
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = values::timeout)]
     wait: Duration,
-    /// Switch although this group has members, or its offsets cannot be copied; repeatable
+    /// Switch although this group has members, may skip records, or its offsets cannot be copied; repeatable
     #[arg(long, value_name = "NAME")]
     ignore_group: Vec<String>,
     /// Switch although `chronik mirror return` will not work
     #[arg(long)]
     one_way: bool,
+    /// Switch although the source has old records that the copy lacks
+    #[arg(long, conflicts_with = "cancel")]
+    allow_missing_records: bool,
     /// Take back a switch that has not ended: unlock the source, and follow it again
     #[arg(long, conflicts_with_all = ["producers_are_stopped", "allow_everyone", "max_lag", "wait", "ignore_group", "one_way"])]
     cancel: bool,
@@ -147,6 +152,9 @@ fn say(
     if let Some(Err(why)) = (!args.dry_run.is_on).then(|| ends::all_here(target, &topics)) {
         output::note(&format!("Not all partitions are available here: {why}"));
     }
+    if !args.dry_run.is_on && !args.cancel {
+        groups::renew_marks(target, &ends::names(&topics));
+    }
     json["topics"] = topics.iter().map(states::to_json).collect();
     args.dry_run.print(&args.client, json)?;
     if args.client.json || line.is_empty() { Ok(()) } else { output::line(line) }
@@ -171,11 +179,13 @@ fn hinted(failure: Failure, topics: &[Mirrored]) -> Failure {
 impl Attempt<'_> {
     /// Returns the plan.
     fn plan_and_switch(&mut self, chosen: &[Mirrored]) -> Result<Value, Failure> {
-        let mut observed = self.observe()?;
+        let (findings, mut observed) = (self.compare()?, self.observe()?);
         let (choice, first, way_back) = (self.check_choice(chosen), self.decide(&mut observed), self.check_way_back());
         let refusals = [choice.as_ref().err(), first.as_ref().err(), way_back.as_ref().err()].into_iter().flatten();
-        let first = Failure::all(refusals.map(|why| why.text().to_owned()).collect()).and(first);
-        let plan = words::plan(self.args, &self.survey, &observed);
+        let first =
+            Failure::all(refusals.map(|why| why.text().to_owned()).chain(findings.refusals).collect()).and(first);
+        let mut plan = words::plan(self.args, &self.survey, &observed);
+        plan.warn_of(findings.warnings);
         // A dry run shows the plan also while the applications still run.
         if first.is_ok() || self.args.dry_run.is_on {
             let what = format!("switch {}", states::named("topic", &ends::names(&self.topics)));
@@ -192,6 +202,31 @@ impl Attempt<'_> {
             self.carry_out_from(first)?;
         }
         Ok(plan.to_json())
+    }
+
+    fn compare(&mut self) -> Result<Findings, Failure> {
+        let comparison = Comparison::of(&mut self.sides, &self.topics).with(&[Part::Logs, Part::Groups])?;
+        let counts = |group: &String| !self.args.ignore_group.contains(group);
+        let mut findings = comparison.findings(|difference| match difference {
+            Difference::StartsLater(_) if !self.args.allow_missing_records => {
+                Verdict::Refuse(Some("--allow-missing-records"))
+            }
+            Difference::GroupAhead { group, author: Author::Unknown, .. } | Difference::GroupGone { group, .. }
+                if counts(group) =>
+            {
+                Verdict::Refuse(Some("--ignore-group"))
+            }
+            Difference::LockedHere(_) => Verdict::Refuse(None),
+            // Each step checks this.
+            Difference::SourceIsShort(_) => Verdict::Ignore,
+            _ => Verdict::Warn,
+        });
+        let hidden = Vec::from_iter(comparison.source.hidden_groups.iter().filter(|group| counts(group)));
+        findings.refusals.extend((!hidden.is_empty()).then(|| words::hidden(&hidden)));
+        if let [Ok(source), Ok(here)] = [&mut self.sides.source, &mut self.sides.target].map(settings::of_a_broker) {
+            findings.warnings.extend(settings::wider_limits(&source, &here));
+        }
+        Ok(findings)
     }
 
     /// Fails if a pattern matches a topic of the source that is not mirrored, such as a new one of Kafka Streams. Its application

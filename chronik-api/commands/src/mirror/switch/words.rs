@@ -65,9 +65,17 @@ pub(super) fn not_mirrored(names: &[String]) -> String {
     )
 }
 
+pub(super) fn hidden(groups: &[&String]) -> String {
+    format!(
+        "cannot switch: the user may not read the offsets of {} at the source\n  Allow it to describe them, or leave out those \
+         of other topics with --ignore-group.",
+        named("group", groups)
+    )
+}
+
 /// The first line names the cause, and the second one the remedy.
 pub(super) fn pending(pending: &Pending) -> String {
-    let abort = "`chronik transaction abort` at the source ends a transaction whose producer is gone";
+    let abort = "`chronik transaction abort` at the source ends a transaction whose producer is gone. Before Kafka 3.0, wait for its time-out";
     match pending {
         Pending::Lock => "the source's brokers have different ACLs, or the topics keep changing".into(),
         Pending::Writes => {

@@ -1,0 +1,101 @@
+//! The text of each difference, with its remedy.
+
+use super::Part;
+use crate::mirror::lock::removal;
+use chronik_core::metadata::mirror::{LACKS_OLD_RECORDS, Mirrored};
+use chronik_core::mirror::comparison::Difference::{self, *};
+use chronik_core::mirror::comparison::Place;
+use chronik_core::security::acl::Acl;
+
+pub fn part(part: Part) -> &'static str {
+    match part {
+        Part::Logs => "the starts and ends",
+        Part::Limits => "the configurations",
+        Part::Expiry => "the ages and sizes of records",
+        Part::Groups => "the groups",
+        Part::Rules => "the ACLs",
+    }
+}
+
+/// The group that a difference concerns.
+pub fn group(difference: &Difference) -> Option<&String> {
+    match difference {
+        GroupAhead { group, .. }
+        | GroupGone { group, .. }
+        | GroupAheadAtSource { group, .. }
+        | GroupLoses { group, .. } => Some(group),
+        _ => None,
+    }
+}
+
+/// Without the metadata of a switch, it is not known who has added the rule that allows.
+fn own_grant(rules: &[Acl]) -> &'static str {
+    if rules.len() > 1 { ". Leave out the second command if ALLOW User:* ALL is your own rule" } else { "" }
+}
+
+pub fn of(Mirrored { name: topic, mirror, .. }: &Mirrored, difference: &Difference) -> String {
+    let again = format!("`chronik topic delete {topic}` here lets `chronik mirror run` copy it again");
+    match difference {
+        StartsLater(Place { partition, here, source }) if !mirror.state.is_before_switch() => {
+            format!("Only the source still has the offsets from {source} up to {here} of {topic} partition {partition}")
+        }
+        StartsLater(Place { partition, here, source }) => format!(
+            "Topic {topic} {LACKS_OLD_RECORDS}: partition {partition} starts at offset {here} here, and at {source} there. {again}"
+        ),
+        Reported(text) => text.clone(),
+        SourceStartsLater(Place { partition, here, source }) => format!(
+            "The source has deleted the offsets from {here} up to {source} of {topic} partition {partition}, which the retention \
+             here keeps. A return deletes them here, too"
+        ),
+        SourceIsShort(Place { partition, here, source }) => {
+            format!("The source has lost the offsets from {source} up to {here} of {topic} partition {partition}")
+        }
+        SourceIsLong(Place { partition, here, source }) => format!(
+            "The source has the offsets from {here} up to {source} of {topic} partition {partition}, which may be missing here"
+        ),
+        FirstCopy => {
+            format!("The first copy of topic {topic} is not complete. A group that moves here now reads records again")
+        }
+        Restored => format!(
+            "Topic {topic} was restored, and never follows its source again. If its records here are not needed, {again}"
+        ),
+        GroupAhead { group, at: Place { partition, here, source }, .. } => format!(
+            "Group {group} has offset {here} of {topic} partition {partition} here, and {source} at the source. Its consumers skip \
+             the records in between, unless you run `chronik group reset-offsets` here"
+        ),
+        GroupGone { group, partition } => format!(
+            "Group {group} has an offset of {topic} partition {partition} here, and the source shows none. If it was deleted there, \
+             run `chronik group delete-offsets` here, or its consumers skip records"
+        ),
+        GroupAheadAtSource { group, at: Place { partition, here, source }, .. } => format!(
+            "A return sets group {group} back from offset {source} to {here} of {topic} partition {partition} at the source. To keep \
+             its progress there, run `chronik group delete-offsets` here"
+        ),
+        GroupLoses { group, partition, from, to } => format!(
+            "Group {group} has not read the offsets from {from} up to about {to} of {topic} partition {partition}, which exceed the \
+             retention. It may delete them as soon as the topic accepts writes here: let the group catch up, or first raise \
+             the retention at the source; before a failover, raise it here"
+        ),
+        ShorterRetention { name, here, source } => {
+            let here = if *here == i64::MAX { "no such limit applies".into() } else { format!("it is {here}") };
+            format!(
+                "Topic {topic} has a shorter retention at the source: {name} is {source} there, and {here} here. A return \
+                 removes records in both clusters, unless you change {name} or cleanup.policy at the source"
+            )
+        }
+        LockedHere(rules) => format!(
+            "This cluster denies everyone to write to topic {topic}. If that is the lock of an earlier switch, run {}{}",
+            removal(rules, None),
+            own_grant(rules)
+        ),
+        UnknownLock(rules) => format!(
+            "The source denies everyone to write to topic {topic}, and no return removes that rule. If it is the lock of an earlier \
+             switch, run {}{}",
+            removal(rules, Some(&mirror.source.addresses)),
+            own_grant(rules)
+        ),
+        Unlocked => {
+            format!("The lock of topic {topic} is gone at the source. What producers write there is missing here")
+        }
+    }
+}

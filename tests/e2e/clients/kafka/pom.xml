@@ -1,4 +1,4 @@
-<!-- The broker and MirrorMaker 2 of the release that `tests/bench/kafka` is asked for. -->
+<!-- The broker and MirrorMaker 2 of the release that `tests/bench/kafka` is asked for. The broker of 2.8 brings ZooKeeper. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>chronik</groupId>

@@ -10,10 +10,13 @@ use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The options for the earliest release that a mirror supports. `tests/e2e/prepare` names it, too.
-pub const EARLIEST: &str = "--release 3.9.1";
+/// The options for the earliest tested release, which runs with ZooKeeper. `tests/e2e/prepare` names it, too.
+pub const KAFKA_2: &str = "--release 2.8.2";
+/// The options for the earliest tested release in KRaft mode. `tests/e2e/prepare` names it, too.
+pub const KAFKA_3: &str = "--release 3.9.1";
 /// A killed node can register again when its session has ended.
-const SHORT_SESSIONS: &str = "--set broker.session.timeout.ms=6000 --set broker.heartbeat.interval.ms=1000";
+const SHORT_SESSIONS: &str = "--set broker.session.timeout.ms=6000 --set broker.heartbeat.interval.ms=1000 \
+                              --set zookeeper.session.timeout.ms=6000";
 /// Bytes at the end of each log that are printed when a test fails.
 const LOG_SHOWN_BYTES: usize = 3 * 1024;
 
@@ -34,6 +37,8 @@ pub fn jars(release: &str) -> String {
 /// **Invariant:** no process outlives this value.
 pub struct Kafka {
     nodes: Vec<Option<Process>>,
+    /// Keeps running while a node is killed.
+    zookeeper: Option<Process>,
     first_port: u16,
     home: TempDir,
 }
@@ -45,7 +50,10 @@ impl Kafka {
         let first_port = chronik_kit::ports::free_block().expect("free ports").start;
         let options = format!("--no-start --data data --nodes {count} --port {first_port} {SHORT_SESSIONS} {options}");
         script(&options, home.path());
-        let mut kafka = Self { nodes: (0..count).map(|_| None).collect(), first_port, home };
+        let mut kafka = Self { nodes: (0..count).map(|_| None).collect(), zookeeper: None, first_port, home };
+        if kafka.file("data/start-zookeeper").exists() {
+            kafka.zookeeper = Some(kafka.run("data/start-zookeeper", "zookeeper.log"));
+        }
         (1..=count).for_each(|id| kafka.spawn(id));
         kafka.wait_until_whole();
         kafka
@@ -74,11 +82,12 @@ impl Kafka {
         self.addresses(2)
     }
 
+    fn run(&self, script: &str, log: &str) -> Process {
+        Process::spawn_with_log(Command::new("bash").arg(self.file(script)), &self.file(log)).expect("it starts")
+    }
+
     fn spawn(&mut self, id: usize) {
-        let mut command = Command::new("bash");
-        command.arg(self.file(&format!("data/start-{id}")));
-        let process = Process::spawn_with_log(&mut command, &self.file(&format!("node-{id}.log")));
-        self.nodes[id - 1] = Some(process.expect("the node starts"));
+        self.nodes[id - 1] = Some(self.run(&format!("data/start-{id}"), &format!("node-{id}.log")));
     }
 
     /// `kill -9`.
@@ -101,6 +110,7 @@ impl Kafka {
         };
         wait("all nodes of Kafka", || {
             assert!(!self.nodes.iter().flatten().any(Process::has_ended), "a node of Kafka has ended");
+            assert!(!self.zookeeper.as_ref().is_some_and(Process::has_ended), "ZooKeeper has ended");
             self.bootstrap().split(',').try_for_each(is_whole)
         });
     }
@@ -109,6 +119,10 @@ impl Kafka {
 impl Drop for Kafka {
     fn drop(&mut self) {
         self.nodes.fill_with(|| None);
+        if self.zookeeper.take().is_some() && std::thread::panicking() {
+            let log = read_log(&self.file("zookeeper.log"), LOG_SHOWN_BYTES);
+            eprintln!("-- the log of ZooKeeper:\n{log}\n-- end");
+        }
         for id in (1..=self.nodes()).filter(|_| std::thread::panicking()) {
             let log = read_log(&self.file(&format!("node-{id}.log")), LOG_SHOWN_BYTES);
             eprintln!("-- the log of Kafka's node {id}:\n{log}\n-- end");

@@ -3,7 +3,7 @@
 //! `CHRONIK_CHAOS_SEED` chooses the nodes and the moments. `CHRONIK_KILLS` is the number of kills of each kind in a turn.
 
 use super::applications::{Access, Applications, GROUPS, TOPICS, committed};
-use super::kafka::{EARLIEST, Kafka};
+use super::kafka::{KAFKA_2, KAFKA_3, Kafka};
 use super::{Mirror, assert_equal, chronik, wait, write};
 use chronik_core::metadata::mirror::State;
 use chronik_e2e::broker::SHORT_GROUP_TIMES;
@@ -150,10 +150,19 @@ fn from_chronik() {
 
 #[test]
 #[ignore = "run by tests/run"]
-fn from_the_earliest_kafka_with_tls_logins_and_acls() {
+fn from_kafka_2_with_zookeeper() {
+    let (mut kafka, mut target) = (Kafka::start(1, &format!("--light --authorizer {KAFKA_2}")), cluster(1, &[]));
+    let there = Access::plain(kafka.bootstrap());
+    let mut mirror = Mirror::new(&there.bootstrap, &target.bootstrap());
+    round_trip(&mut kafka, &there, &mut target, &mut mirror, "classic");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn from_kafka_3_with_tls_logins_and_acls() {
     let security = "--authorizer --tls tls --user mirror=first --user app=second \
                     --set allow.everyone.if.no.acl.found=false --set super.users=User:node;User:ANONYMOUS";
-    let mut kafka = Kafka::start(1, &format!("--light {EARLIEST} {security}"));
+    let mut kafka = Kafka::start(1, &format!("--light {KAFKA_3} {security}"));
     let plain = kafka.bootstrap();
     // The mirror has the rights that the manual lists.
     for rule in [

@@ -1,6 +1,6 @@
 //! What Kafka does differently from chronik, and what a mirror must do about it.
 
-use super::kafka::Kafka;
+use super::kafka::{KAFKA_2, Kafka};
 use super::{Mirror, assert_equal, chronik, connect, create, ends, librdkafka, read, wait, write};
 use chronik_client::offsets::Offsets;
 use chronik_core::metadata::mirror::State;
@@ -209,4 +209,34 @@ fn a_source_loses_records_and_is_then_lost() {
     let events = consumer.wait_for("the end", |events| (events.last()?["event"] == "end").then(|| events.to_vec()));
     let offsets: Vec<i64> = events.iter().filter_map(|event| event["offset"].as_i64()).collect();
     assert_eq!(offsets, Vec::from_iter((0..61).chain(62..102)));
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn kafka_2_has_old_formats_accepts_later_times_and_restarts_without_topics() {
+    let (mut kafka, broker) = (Kafka::start(1, &format!("--light --authorizer {KAFKA_2}")), Broker::start());
+    let (there, here) = (&kafka.bootstrap(), &broker.bootstrap());
+    let mut mirror = Mirror::new(there, here);
+
+    // No record shows the format of an empty topic.
+    create(there, "old", "--config message.format.version=0.10.2");
+    let checked = mirror.run("check old");
+    assert!(!checked.ok && checked.stdout.contains("message format"), "{checked:?}");
+
+    let a_day_ahead = format!("orders --timestamp {}", chronik_client::now().0 + 24 * 60 * 60 * 1000);
+    create(there, "orders", "");
+    write(there, &a_day_ahead, 0..10);
+    mirror.copy("orders");
+    mirror.catch_up(there, "orders");
+
+    // After its start, the node answers that it has no topics until the controller has sent them.
+    kafka.kill(1);
+    kafka.restart(1);
+    write(there, "orders", 10..20);
+    mirror.catch_up(there, "orders");
+    assert_eq!(assert_equal(there, here, "orders"), 20);
+
+    mirror.ok("switch orders");
+    write(here, &a_day_ahead, 20..30);
+    assert_eq!(values(here, "orders"), numbers(0..30));
 }

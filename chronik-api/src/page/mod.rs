@@ -291,9 +291,8 @@ impl Page {
         }
         let filter = Filter { text: asked.get("text").cloned().unwrap_or_default(), until_ms };
         // Without a registry, and in internal topics, no bytes are a schema id.
-        let context = topic.config.schemas.as_ref().map_or("", |rules| &rules.context);
         let decoded = (image.registry_topic().is_some() && !topic.internal)
-            .then(|| (registry.clone(), subject::join(context, name)));
+            .then(|| (registry.clone(), subject::join(schemas::context_of(&image, name), name)));
         let mut readings = Vec::new();
         for (leader, leaders) in leaders {
             let Some(address) = self.address(broker, &image, leader) else { continue };

@@ -6,8 +6,8 @@ use super::found;
 use super::guard::Visitor;
 use crate::http::{Answer, refuse};
 use chronik_client::schemas::{self, Deleted, Error, LATEST, Page, Request, Schema, code, parse_version, subject};
-use chronik_core::metadata::Topic;
-use chronik_core::metadata::topic_config::{SchemaLevel, SchemaRule, SubjectStrategy};
+use chronik_core::metadata::topic_config::{SCHEMA_CONTEXT, SchemaLevel, SchemaRule, SubjectStrategy, schema_context};
+use chronik_core::metadata::{ConfigResource, Image, Topic};
 use chronik_host::identity::{AuthenticationMethod, Identity};
 use chronik_host::kafka::broker::Broker;
 use chronik_host::kafka::registry;
@@ -159,6 +159,12 @@ fn version_json(schema: &Schema, of: &str) -> Value {
         "metadata": schema.metadata,
         "rules": schema.rule_set,
     })
+}
+
+/// The context of a topic's subjects, also if the topic validates nothing.
+pub(super) fn context_of<'a>(image: &'a Image, topic: &str) -> &'a str {
+    let own = image.overrides(&ConfigResource::Topic(topic.to_owned()));
+    own.get(SCHEMA_CONTEXT).map_or("", |value| schema_context(value))
 }
 
 /// What a topic validates, and what this node has counted. Null if it validates nothing.

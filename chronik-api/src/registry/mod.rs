@@ -1,9 +1,10 @@
 //! The listener of the schema registry: Confluent's HTTP API.
 //!
 //! [`routes`] turns a request into a typed one, and the host answers it. [`access`] says who the client is. The host checks its
-//! rights.
+//! rights. [`options`] has the parameters that the host does not get.
 
 mod access;
+mod options;
 mod query;
 mod routes;
 
@@ -21,6 +22,7 @@ use chronik_host::runtime::memory_budget::MemoryBudget;
 use chronik_host::schemas::Caller;
 use hyper::header::ACCEPT;
 use hyper::{StatusCode, Uri};
+use options::{Options, UNSUPPORTED};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,14 +130,16 @@ impl Registry {
     async fn respond(
         &self,
         request: Request,
-        typed: Result<schemas::Request, schemas::Error>,
+        typed: Result<(schemas::Request, Options), schemas::Error>,
         is_text: bool,
     ) -> Answer {
         let kind = media_type(&request);
-        let answer = async { self.ask(&request, typed?).await };
+        let answer = async {
+            let (typed, options) = typed?;
+            self.answer(&request, typed, &options, is_text).await
+        };
         Ok(match answer.await {
-            Ok(schemas::Answer::Schema(schema)) if is_text => self.success(kind, schema.schema.into_bytes())?,
-            Ok(answer) => self.success(kind, answer.to_json())?,
+            Ok(body) => self.success(kind, body)?,
             Err(why) => failure(kind, &why),
         })
     }
@@ -145,8 +149,15 @@ impl Registry {
         Ok(http::protected(StatusCode::OK, kind, String::new()).map(|_| body.into()))
     }
 
-    async fn ask(&self, request: &Request, mut typed: schemas::Request) -> Result<schemas::Answer, schemas::Error> {
-        use schemas::Request::{ByGuid, ById, Schemas, Subjects};
+    /// The body of the response.
+    async fn answer(
+        &self,
+        request: &Request,
+        mut typed: schemas::Request,
+        options: &Options,
+        is_text: bool,
+    ) -> Result<Vec<u8>, schemas::Error> {
+        use schemas::Request::{ByGuid, ById, DeleteMode, Register, Schemas, SetConfig, Subjects};
         let turns = match typed {
             ById { .. } | ByGuid { .. } => &self.look_ups,
             Schemas { .. } | Subjects { .. } => &self.lists,
@@ -161,12 +172,68 @@ impl Registry {
                 })?
             }
         };
+        let (has_body, mut nulls) = (routes::has_body(request.method.as_str()), Vec::new());
         if request.body.len() > PARSED_IN_PLACE_BYTES_MAX {
             let body = request.body.clone();
-            typed = self.broker.runtime.blocking(move || typed.read_body(&body).map(|()| typed)).await?;
-        } else if routes::has_body(request.method.as_str()) {
-            typed.read_body(&request.body)?;
+            let read = move || typed.read_body_with_nulls(&body).map(|nulls| (typed, nulls));
+            (typed, nulls) = self.broker.runtime.blocking(read).await?;
+        } else if has_body {
+            nulls = typed.read_body_with_nulls(&request.body)?;
         }
+        match &typed {
+            Register { schema, .. } => options.check_format(schema)?,
+            SetConfig { subject, config } => self.check_nulls(request, subject, config, nulls).await?,
+            // PUT with the mode null also succeeds if there is no mode.
+            DeleteMode { .. } if has_body => {
+                return match self.ask(request, typed).await {
+                    Err(why) if why.error_code != code::SUBJECT_NOT_FOUND => Err(why),
+                    _ => Ok(br#"{"mode":null}"#.to_vec()),
+                };
+            }
+            _ => {}
+        }
+        let is_write = typed.is_write();
+        let mut answer = self.ask(request, typed).await?;
+        if let (schemas::Answer::Schema(schema), false) = (&answer, is_write) {
+            options.check_format(schema)?;
+        }
+        options.apply(&mut answer);
+        Ok(match answer {
+            schemas::Answer::Schema(schema) if is_text => schema.schema.into_bytes(),
+            answer => answer.to_json(),
+        })
+    }
+
+    /// In Confluent's API, null removes a field of a configuration. This registry cannot do that, so it refuses null for a field
+    /// that has a value. Some clients send null for each field that they do not use.
+    async fn check_nulls(
+        &self,
+        request: &Request,
+        subject: &str,
+        sent: &schemas::Config,
+        mut nulls: Vec<String>,
+    ) -> Result<(), schemas::Error> {
+        nulls.retain(|name| {
+            name != "compatibilityLevel" && (name != "compatibility" || sent.compatibility_level.is_none())
+        });
+        if nulls.is_empty() {
+            return Ok(());
+        }
+        let read = schemas::Request::Config { subject: subject.to_owned(), default_to_global: false };
+        let own = match self.ask(request, read).await {
+            Ok(schemas::Answer::Config(own)) => serde_json::json!(own),
+            Err(why) if why.error_code != code::NO_OWN_CONFIG => return Err(why),
+            _ => return Ok(()),
+        };
+        let Some(name) = nulls.iter().find(|name| *name == "compatibility" || own.get(name).is_some()) else {
+            return Ok(());
+        };
+        let why = format!("The setting {name}=null is not supported: this registry removes no single setting.");
+        let remedy = "Leave it out, or DELETE the configuration and PUT the settings that stay.";
+        Err(schemas::Error::new(UNSUPPORTED, format!("{why} {remedy}")))
+    }
+
+    async fn ask(&self, request: &Request, typed: schemas::Request) -> Result<schemas::Answer, schemas::Error> {
         let (identity, peer) = (Arc::new(request.visitor.identity.clone()), request.visitor.peer);
         let caller = Caller { identity, peer, listener: NAME.into(), client_id: None };
         chronik_host::kafka::registry::ask(&self.broker, caller, typed).await

@@ -1,4 +1,4 @@
-//! Reads what a request says in its path and its query. Unknown parameters are ignored.
+//! Reads what a request says in its path and its query. Parameters that Confluent's API lacks are ignored.
 
 use crate::http::path;
 use crate::http::router::Request;
@@ -37,7 +37,7 @@ impl<'a> Query<'a> {
         self.pairs.iter().filter(move |(key, _)| key == name).map(|(_, value)| &**value)
     }
 
-    fn get(&self, name: &'static str) -> Option<&str> {
+    pub fn get(&self, name: &'static str) -> Option<&str> {
         self.all(name).next()
     }
 
@@ -67,7 +67,12 @@ impl<'a> Query<'a> {
 
     /// The parameter `subject`, which selects the context of an id.
     pub fn subject_of_id(&self) -> String {
-        self.qualify(self.get("subject").unwrap_or_default())
+        match self.get("subject").unwrap_or_default() {
+            name if self.context.as_deref() == Some("") && !name.is_empty() && !name.starts_with(':') => {
+                format!(":.:{name}")
+            }
+            name => self.qualify(name),
+        }
     }
 
     /// The parameter `subjectPrefix`. The default applies if the path has no context either.

@@ -3,6 +3,7 @@
 //! Serializers first ask for a topic's associations, and name the subject after the topic if it has none. They get an empty list:
 //! after 404, Node's client tries its next URL, and fails if that node is down.
 
+use super::options::Options;
 use super::query::Query;
 use super::{BODY_BYTES_MAX, Registry, UNVERSIONED, VERSIONED, media_type};
 use crate::http::JSON;
@@ -96,7 +97,10 @@ pub fn all() -> Vec<Route<Registry>> {
     for &(methods, path, build) in ROUTES {
         let is_text = path.ends_with("/schema");
         let route = Route::new(methods, path, (), move |registry: Arc<Registry>, request| async move {
-            let typed = Query::of(&request).and_then(|query| build(&query));
+            let typed = Query::of(&request).and_then(|query| {
+                let mut typed = build(&query)?;
+                Options::of(&query, &mut typed).map(|options| (typed, options))
+            });
             registry.respond(request, typed, is_text).await
         });
         routes.push(if has_body(methods[0]) { route.takes(BODY) } else { route });

@@ -11,6 +11,9 @@ pub const SUBJECT_BYTES_MAX: usize = 512;
 pub const CONTEXT_BYTES_MAX: usize = 249;
 /// A prefix that begins with this selects the subjects of all contexts.
 pub const ALL_CONTEXTS: &str = ":*:";
+/// The name under which Confluent keeps the settings for all contexts. Here that is the empty subject.
+#[doc(hidden)]
+pub const CONFLUENT_GLOBAL: &str = ":.__GLOBAL:";
 
 /// The context, without its dot, and the name in it.
 pub fn split(subject: &str) -> (&str, &str) {
@@ -23,6 +26,12 @@ pub fn split(subject: &str) -> (&str, &str) {
 /// The inverse of [`split`].
 pub fn join(context: &str, name: &str) -> String {
     if context.is_empty() { name.to_owned() } else { format!(":.{context}:{name}") }
+}
+
+/// Whether this subject names no context. An id that it lacks is searched in its namesakes in other contexts.
+#[doc(hidden)]
+pub fn is_unqualified(subject: &str) -> bool {
+    !subject.is_empty() && !subject.starts_with(":.")
 }
 
 /// The subject that a schema in this context means by a reference.

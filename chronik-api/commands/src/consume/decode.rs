@@ -6,11 +6,13 @@
 use super::ConsumeArgs;
 use super::format::{self, Format};
 use crate::output::{self, Failure, printable};
-use crate::schema::in_context;
 use crate::schema::registry::Registry;
+use crate::schema::{contexts, in_context};
 use chronik_client::compression::records::StampedRecord;
 use chronik_client::leaders::Led;
 use chronik_client::schemas::decoder::{Decoded, Decoder, Numbers, Part};
+use chronik_client::schemas::subject;
+use std::collections::BTreeMap;
 
 /// Further failures are only counted. All keys of a topic may be numbers that look like ids.
 const WARNINGS_MAX: usize = 10;
@@ -25,8 +27,8 @@ pub(super) enum Parts {
 pub(super) struct Decoding {
     registry: Registry,
     decoder: Decoder,
-    /// What stands before the names of topics, like `:.name:`.
-    context: String,
+    /// The name of each topic with its context, like `:.name:orders`.
+    qualified: BTreeMap<String, String>,
     keys: bool,
     values: bool,
     failures: usize,
@@ -41,19 +43,28 @@ impl Decoding {
         if !keys && !values {
             return Err(Failure::usage("--format prints nothing that --decode decodes: add %k or %v"));
         }
-        let registry = Registry::beside(&args.registry.0, &args.client)?;
-        let context = in_context(args.context.as_deref());
-        Ok(Some(Self { registry, decoder: Decoder::new(Numbers::Plain), context, keys, values, failures: 0 }))
+        let mut registry = Registry::beside(&args.registry.0, &args.client)?;
+        let contexts = match &args.context {
+            Some(name) => vec![subject::split(&in_context(Some(name))).0.to_owned(); args.topics.len()],
+            None => contexts::of_topics(&mut registry, &args.client, &args.topics, "Name one with --context.")?,
+        };
+        let topics = args.topics.iter().zip(contexts);
+        // Unless the default context is named, the registry also searches the others.
+        let join = |context: &str, topic: &str| {
+            if args.context.is_some() { format!(":.{context}:{topic}") } else { subject::join(context, topic) }
+        };
+        let qualified = topics.map(|(topic, context)| (topic.clone(), join(&context, topic))).collect();
+        Ok(Some(Self { registry, decoder: Decoder::new(Numbers::Plain), qualified, keys, values, failures: 0 }))
     }
 
     /// Returns the key and the value.
     pub fn decode(&mut self, led: &Led, read: &StampedRecord<'_>) -> Result<[Decoded; 2], Failure> {
-        let topic = format!("{}{}", self.context, led.topic);
+        let topic = self.qualified.get(&*led.topic).map_or(&*led.topic, String::as_str);
         let mut decode = |part: Part, is_wanted: bool| {
             if !is_wanted {
                 return Ok(Decoded::Plain);
             }
-            let decoded = self.decoder.decode(&mut self.registry, &topic, part, &read.record);
+            let decoded = self.decoder.decode(&mut self.registry, topic, part, &read.record);
             let Decoded::Failed { why, is_transient, .. } = &decoded else { return Ok(decoded) };
             let what = format!("the {} at offset {} of {led}", part.name(), read.offset);
             if *is_transient {

@@ -82,7 +82,7 @@ pub struct ConsumeArgs {
     /// Print keys and values that name a schema as JSON, or only one of the two, like --decode=values
     #[arg(long, value_name = "PARTS", value_enum, ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "all")]
     decode: Option<Parts>,
-    /// Look for the ids in this context of the registry
+    /// Look for the ids in this context of the registry [default: that of the topic]
     #[arg(long, value_name = "NAME", requires = "decode")]
     context: Option<String>,
     #[command(flatten)]

@@ -4,9 +4,9 @@ use crate::ClientArgs;
 use crate::output::{Failure, printable};
 use crate::schema::address::{AddressArgs, REGISTRY};
 use crate::schema::registry::{Registry, failure};
-use crate::schema::version;
+use crate::schema::{contexts, version};
 use chronik_client::schemas::decoder::{self, Format, Part, SchemaId};
-use chronik_client::schemas::{LATEST, code};
+use chronik_client::schemas::{LATEST, code, subject};
 use chronik_core::batch::RecordOut;
 use chronik_schema::Schema;
 use clap::Args;
@@ -55,12 +55,18 @@ impl SchemaArgs {
             return self.registry.0.refuse_without("--schema or --key-schema").map(|()| [None, None]);
         }
         let mut registry = Registry::beside(&self.registry.0, client)?;
+        let names_context = |subject: &Option<String>| subject.as_ref().is_some_and(|it| it.starts_with(":."));
+        let mut context = String::new();
+        if !self.schema.iter().chain(&self.key_schema).all(names_context) {
+            let remedy = "Name one in the subject, as in --schema :.NAME:SUBJECT.";
+            context = contexts::of_topics(&mut registry, client, &[topic.to_owned()], remedy)?.concat();
+        }
         let mut load = |part: Part,
                         subject: &Option<Option<String>>,
                         version: Option<i32>,
                         message: &Option<String>| {
             let Some(subject) = subject.clone() else { return Ok(None) };
-            let subject = subject.unwrap_or_else(|| part.subject(topic));
+            let subject = subject::referenced(&context, &subject.unwrap_or_else(|| part.subject(topic)));
             let (name, id, schema) = self.load(&mut registry, &subject, version.unwrap_or(LATEST))?;
             if message.is_some() && schema.format() != Format::Protobuf {
                 return Err(Failure::usage(format!("{name} is {}, and only Protobuf has messages", schema.format())));
@@ -82,9 +88,10 @@ impl SchemaArgs {
         version: i32,
     ) -> Result<(String, SchemaId, Schema), Failure> {
         let failed = failure(format!("loading the schema of subject {subject}"));
+        let (_, file) = subject::split(subject);
         let stored = registry.version(subject, version, false).map_err(|why| match why.error_code {
-            code::SUBJECT_NOT_FOUND if Path::new(subject).is_file() => Failure::usage(format!(
-                "{subject} is a file, and records need a subject: first run `chronik schema register SUBJECT {subject}`"
+            code::SUBJECT_NOT_FOUND if Path::new(file).is_file() => Failure::usage(format!(
+                "{file} is a file, and records need a subject: first run `chronik schema register SUBJECT {file}`"
             )),
             _ => failed(why),
         })?;

@@ -178,6 +178,8 @@ pub(super) fn configure(args: &ConfigureArgs) -> Result<(), Failure> {
 /// A registry removes only a whole configuration, so its other fields are set again.
 fn reset_level(registry: &mut Registry, subject: &str) -> Result<(), Error> {
     let Some(own) = registry.own_config(subject)?.filter(|own| own.compatibility.is_some()) else { return Ok(()) };
+    // If the registry refuses one of the stored fields now, it must do so before the deletion.
+    registry.ask(&Request::SetConfig { subject: subject.into(), config: own.clone() })?;
     found(registry.ask(&Request::DeleteConfig { subject: subject.into() }))?;
     let config = Config { compatibility: None, ..own };
     if config != Config::default() {

@@ -2,9 +2,11 @@
 //!
 //! - [`show`]: `list|get`. [`register`]: `register|check`. [`change`]: `delete|configure`. [`copy`]: `import|export`.
 //! - [`registry`]: where requests go. [`address`], [`http`]: a registry at a URL. [`references`]: follows references.
+//! - [`contexts`]: the context of a topic, for `produce` and `consume`.
 
 pub(crate) mod address;
 mod change;
+pub(crate) mod contexts;
 pub(crate) mod copy;
 mod http;
 mod references;

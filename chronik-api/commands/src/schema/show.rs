@@ -104,6 +104,7 @@ pub(super) fn get(args: &GetArgs) -> Result<(), Failure> {
         return output::json(object);
     }
     // Standard output has only the text, so that it can be saved and registered again.
+    let what = schema.subject.as_ref().map_or(what, |subject| format!("subject {subject}"));
     let version = schema.version.map(|version| format!("{what}, version {version}, ")).unwrap_or_default();
     output::note(&printable(&format!("{version}id {}, {}", output::or_dash(schema.id), format_of(&schema))));
     for it in &schema.references {

@@ -100,3 +100,23 @@ fn what_cannot_be_decoded_is_printed_as_bytes_unless_the_registry_is_down() {
     assert_eq!(site.run(&format!("{in_group} --registry 127.0.0.1:{closed}")).ends(1, "offset 1"), "text\n");
     site.run(in_group).ends(0, "\"L\"");
 }
+
+#[test]
+fn records_are_written_and_read_with_the_schemas_of_their_topics_context() {
+    let site = Site::start();
+    let row =
+        |field: &str| json!({"type": "record", "name": "R", "fields": [{"name": field, "type": "int"}]}).to_string();
+    for (subject, field) in [("paid-value", "degrees"), (":.shop:paid-value", "cents"), (":.shop:plain-value", "cents")]
+    {
+        assert_eq!(site.register(subject, &row(field)), 1);
+    }
+    site.run("topic create paid --config confluent.schema.validation.context.name=.shop").ok();
+    let (line, url) = ("{\"cents\":42}\n", format!(" --registry {}", site.http));
+    site.pipe("produce paid --schema", line).ok();
+    site.pipe(&format!("produce paid --schema paid-value{url}"), line).ok();
+    site.pipe("produce plain --schema :.shop:plain-value", line).ok();
+    for registry in ["", &url] {
+        assert_eq!(consume(&site, &format!("paid plain --decode{registry}")), line.repeat(3));
+    }
+    assert_eq!(consume(&site, "paid --decode --context ."), "{\"degrees\":42}\n".repeat(2));
+}

@@ -99,6 +99,51 @@ async fn every_node_finds_a_new_schema_at_once_and_another_one_takes_over() {
     cluster.end().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_node_finds_an_id_in_the_context_that_has_its_subject() {
+    let cluster = Cluster::start().await;
+    let [leader, follower, _] = cluster.roles().await;
+    let of = |subject: &str, id| Request::ById { id, subject: subject.into(), serialized: false, max_id: false };
+    let mut registry = cluster.at(follower).await;
+    assert_eq!(registry.json(of("paid", 1)).await["subject"], "first", "this answer must not stay in the cache");
+    for (subject, field) in [
+        (":.shop:paid", "cents:int"),
+        (":.shop:first", "cents:int"),
+        (":.shop:both", "cents:int"),
+        (":.farm:both", "eggs:int"),
+        (":.farm:first", "hens:int"),
+        ("first", "erased:int=0"),
+    ] {
+        registry.json(register(subject, record(&[field]))).await;
+    }
+    for permanent in [false, true] {
+        cluster.at(leader).await.json(Request::DeleteVersion { subject: "first".into(), version: 2, permanent }).await;
+    }
+    for node in [leader, follower, follower] {
+        let mut registry = cluster.at(node).await;
+        for (subject, owner) in [
+            ("paid", ":.shop:paid"),
+            ("", "first"),
+            ("first", "first"),
+            ("copy", "first"),
+            (":.:paid", "first"),
+            (":.farm:paid", ":.farm:both"),
+        ] {
+            assert_eq!(
+                registry.json(of(subject, 1)).await,
+                registry.json(version(owner, 1)).await,
+                "{subject} on {node}"
+            );
+        }
+        assert_eq!(registry.refusal(of("both", 1)).await.error_code, code::INVALID_SUBJECT);
+        assert_eq!(registry.refusal(of("first", 2)).await.error_code, code::SCHEMA_NOT_FOUND);
+        // Nodes cache this answer under the default context.
+        let resolve = Request::Resolve { id: Some(1), guid: None, subject: "paid".into(), with_references: false };
+        assert_eq!(registry.json(resolve).await["subjects"], json!(["first"]));
+    }
+    cluster.end().await;
+}
+
 /// Stops two nodes. The third one must serve the schema that it has, and must not say that another one does not exist.
 async fn leave_alone(is_leader: bool) {
     // After a session, the leader would close the connections of its clients.

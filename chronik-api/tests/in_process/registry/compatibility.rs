@@ -93,3 +93,29 @@ async fn a_configuration_without_an_effect_is_refused() {
     }
     broker.stop().await;
 }
+
+#[tokio::test]
+async fn an_imported_subject_with_an_invalid_name_or_default_gets_new_versions() {
+    let (broker, mut registry) = Registry::start().await;
+    let avro = r#",{"name":"b","type":"int","default":0}"#;
+    for (id, format, text, more) in [
+        (10, "AVRO", r#"{"type":"record","name":"eu-shop.R","fields":[{"name":"a","type":"int"}…]}"#, avro),
+        (20, "AVRO", r#"{"type":"record","name":"R","fields":[{"name":"a","type":"int","default":null}…]}"#, avro),
+        (30, "JSON", r#"{"type":"string","required":true…}"#, r#","title":"T""#),
+        (40, "PROTOBUF", r#"syntax = "proto3"; package eu-shop.sales; message R { int32 a = 1; … }"#, "int32 b = 2;"),
+    ] {
+        let [old, new] = ["", more].map(|more| json!({"schemaType": format, "schema": text.replace('…', more)}));
+        let subject = format!("s{id}");
+        if format != "PROTOBUF" {
+            assert_eq!(registry.place(register(&subject, new.clone())).await, Err(code::INVALID_SCHEMA), "{text}");
+        }
+        registry.json(set_mode(&subject, "IMPORT")).await;
+        assert_eq!(registry.place(register(&subject, with(old, "id", id.into()))).await, Ok((id, 1)), "{text}");
+        registry.json(set_mode(&subject, "READWRITE")).await;
+        assert_eq!(registry.place(register(&subject, new)).await, Ok((id + 1, 2)), "{text}");
+    }
+    assert_eq!(registry.place(register("s20", record(&["b-b:int"]))).await, Err(code::INCOMPATIBLE));
+    registry.json(register("valid", record(&[]))).await;
+    assert_eq!(registry.place(register("valid", record(&["b-b:int=0"]))).await, Err(code::INVALID_SCHEMA));
+    broker.stop().await;
+}

@@ -194,6 +194,7 @@ async fn full_validation_names_the_field_in_every_format_and_headers_win() {
             [with(&headers[..], &good[path..]), with(&headers[..], &bad[path..]), with(&headers[..1], &key[..])];
         let refused = client.produce(format, -1, sealed(of_records(&records))).await;
         assert_refused(&refused, &[(1, field), (2, "no schema 77")]);
+        assert_refused(&refused, &[(1, field), (2, "the header __value_schema_id wins, so remove it")]);
         assert_stored(&client.produce(format, -1, sealed(of_records(&records[..1]))).await, 1);
     }
     broker.stop().await;

@@ -129,3 +129,21 @@ async fn with_authorization_schemas_need_the_token() {
         broker.stop().await;
     }
 }
+
+#[tokio::test]
+async fn records_are_decoded_in_the_context_of_a_topic_that_validates_nothing() {
+    let broker = start(with_registry).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("named", 1, &[("confluent.schema.validation.context.name", ".shop")]).await;
+    client.create_topic("plain", 1, &[]).await;
+    let id = register(&broker, "named-value", "AVRO", &PAYMENT.replace("cents", "degrees")).await;
+    for topic in ["named", "plain"] {
+        assert_eq!(register(&broker, &format!(":.shop:{topic}-value"), "AVRO", PAYMENT).await, id);
+        assert_stored(&client.produce(topic, -1, sealed(of_values(&[framed(id, &[84])]))).await, 0);
+    }
+    for topic in ["named", "plain"] {
+        let shown = data(&broker, &format!("records?name={topic}")).await;
+        assert!(shown["records"][0]["value"]["text"].as_str().is_some_and(|text| text.contains("cents")), "{shown}");
+    }
+    broker.stop().await;
+}

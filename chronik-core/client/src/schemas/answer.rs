@@ -1,7 +1,7 @@
 //! The bodies of requests and answers, with the JSON of Confluent's API. Unknown fields are ignored, and `null` is like an absent
 //! field.
 
-use super::Request;
+use super::{Request, subject};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(input: D
     Ok(Option::deserialize(input)?.unwrap_or_default())
 }
 
-/// A schema in a request or an answer. An answer about an id or a guid has no subject and no version.
+/// A schema in a request or an answer. An answer about a guid has no subject and no version.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Schema {
@@ -39,6 +39,16 @@ pub struct Schema {
     /// The highest id of the context, if it was requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_id: Option<i32>,
+}
+
+impl Schema {
+    /// Puts this context before the subjects of its references that name none.
+    #[doc(hidden)]
+    pub fn qualify_references(&mut self, context: &str) {
+        for reference in self.references.iter_mut().filter(|it| !it.subject.starts_with(":.")) {
+            reference.subject = subject::join(context, &reference.subject);
+        }
+    }
 }
 
 /// A version that a schema needs. A subject without a context is in the context of that schema.

@@ -3,7 +3,7 @@
 //! Any bytes can look like an id, so a failure is an ordinary result. The cache has what one caller may see: callers with
 //! different rights need different decoders.
 
-use super::{Answer, Error, Page, Request, Schema, Source, SubjectVersion, code};
+use super::{Answer, Error, Page, Request, Schema, Source, SubjectVersion, code, subject};
 use chronik_core::batch::Record;
 use chronik_schema::framing::{Framed, FramingError, KEY_HEADER, VALUE_HEADER};
 use std::collections::BTreeMap;
@@ -164,10 +164,8 @@ impl Decoder {
     fn look_up(&mut self, source: &mut dyn Source, subject: &str, id: SchemaId) -> Result<Cached, Error> {
         let too_many = || Error::new(code::TOO_LARGE, format!("schema {id} is not loaded: the records name too many"));
         self.look_ups_left = self.look_ups_left.checked_sub(1).ok_or_else(too_many)?;
-        let (found, bytes) = match load(source, subject, id) {
-            Ok((stored, schema)) => {
-                let number = if let SchemaId::Number(number) = id { Some(number) } else { stored.id };
-                let version = number.and_then(|number| version_of(source, subject, number, id));
+        let (found, bytes) = match search(source, subject, id) {
+            Ok((schema, version)) => {
                 let (origin, bytes) = (Origin { format: schema.format(), version }, schema.memory_bytes());
                 (Ok((schema, Arc::new(origin))), bytes)
             }
@@ -182,6 +180,26 @@ impl Decoder {
         };
         Ok(Cached { found, bytes, last_use: 0 })
     }
+}
+
+/// Loads the schema of a record, and finds a version with it. If the subject names no context, the registry selects one.
+fn search(
+    source: &mut dyn Source,
+    subject: &str,
+    id: SchemaId,
+) -> Result<(chronik_schema::Schema, Option<SubjectVersion>), Error> {
+    let (mut subject, mut version) = (subject.to_owned(), None);
+    if let SchemaId::Number(id) = id
+        && subject::is_unqualified(&subject)
+        && let Answer::Schema(Schema { subject: Some(owner), version: number, .. }) =
+            source.ask(&Request::ById { id, subject: subject.clone(), serialized: false, max_id: false })?
+    {
+        version = number.map(|version| SubjectVersion { subject: owner.clone(), version });
+        subject = owner;
+    }
+    let (stored, schema) = load(source, &subject, id)?;
+    let number = if let SchemaId::Number(number) = id { Some(number) } else { stored.id };
+    Ok((schema, version.or_else(|| version_of(source, &subject, number?, id))))
 }
 
 /// Whether the schema is missing, forbidden or unusable. Other errors are the same for all schemas.

@@ -9,11 +9,14 @@ mod body;
 pub mod decoder;
 mod error;
 mod request;
+mod rules;
 
 pub use answer::{Answer, Config, Metadata, Mode, Reference, Resolved, RuleSet, Schema, SubjectVersion, Verdict};
 pub use chronik_core::schemas::subject;
 pub use error::{Error, code};
 pub use request::{Deleted, LATEST, Page, Request, parse_version};
+#[doc(hidden)]
+pub use rules::check_rules;
 
 use crate::operations::{Place, Schemas};
 use crate::{Client, ClientError};

@@ -52,6 +52,8 @@ pub enum Request {
     /// `GET /subjects/S/metadata?key=&value=`: `Schema`.
     WithMetadata { subject: String, properties: Vec<(String, String)>, deleted: bool, serialized: bool },
     /// `GET /schemas/ids/N`: `Schema`. The route `…/schema` returns only its text. `max_id` is `fetchMaxId`.
+    ///
+    /// If the subject names no context and lacks the id, a subject with its name in another context may have it.
     ById { id: i32, subject: String, serialized: bool, max_id: bool },
     /// `GET /schemas/guids/G`: `Schema`.
     ByGuid { guid: String, serialized: bool },
@@ -90,7 +92,7 @@ pub enum Request {
     /// No route: `Number`, the highest id of the subject's context. New schemas get ids above `upto` from now on. With 0 it only
     /// reads.
     ReserveIds { subject: String, upto: i32 },
-    /// No route: `Resolved`. A node fills its caches with it. It has an id or a guid.
+    /// No route: `Resolved`. A node fills its caches with it. It has a guid, or an id in the context of the subject.
     Resolve { id: Option<i32>, guid: Option<String>, subject: String, with_references: bool },
 }
 

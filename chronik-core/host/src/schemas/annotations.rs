@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 const BYTES_MAX: usize = 256 << 10;
 /// The nesting of a rule set. Its lists have rules, which have lists and maps.
 const DEPTH_MAX: usize = 8;
-/// Other registries put the number of a version into this property, so it is not inherited.
+/// The number of a version that was registered with the field `version`. It is not inherited.
 const VERSION_PROPERTY: &str = "confluent:version";
 
 /// The metadata and the rules of a schema.
@@ -60,7 +60,7 @@ fn is_default(value: &Value) -> bool {
 }
 
 pub(super) fn rules_text(rules: &RuleSet) -> Result<String, Error> {
-    let invalid = |why: String| Error::new(code::INVALID_SCHEMA, format!("The ruleSet is invalid: {why}."));
+    let invalid = |why: String| Error::new(code::INVALID_RULES, format!("The ruleSet is invalid: {why}."));
     if rules.values().any(|value| is_deeper(value, DEPTH_MAX)) {
         return Err(invalid(format!("it has more than {DEPTH_MAX} levels")));
     }
@@ -121,8 +121,22 @@ impl Annotations {
     }
 }
 
-/// What a new version takes from the metadata of the one before.
-pub(super) fn inherited(metadata: &str) -> Result<String, Error> {
+/// The metadata with the number of its version. So each version that repeats a text has its own id.
+pub(super) fn numbered(metadata: &str, version: i32) -> Result<String, Error> {
+    let mut metadata = metadata_of(metadata).unwrap_or_default();
+    metadata.properties.insert(VERSION_PROPERTY.to_owned(), version.to_string());
+    metadata_text(&metadata)
+}
+
+pub(super) fn is_numbered(metadata: &str) -> bool {
+    metadata.contains(VERSION_PROPERTY) && property(metadata, VERSION_PROPERTY).is_some()
+}
+
+/// The metadata without the number of its version.
+pub(super) fn unnumbered(metadata: &str) -> Result<String, Error> {
+    if !metadata.contains(VERSION_PROPERTY) {
+        return Ok(metadata.to_owned());
+    }
     let Some(mut metadata) = metadata_of(metadata) else { return Ok(String::new()) };
     metadata.properties.remove(VERSION_PROPERTY);
     metadata_text(&metadata)
@@ -153,7 +167,7 @@ mod tests {
         let deep = format!(r#"{{"other":{}{}}}"#, "[".repeat(DEPTH_MAX + 1), "]".repeat(DEPTH_MAX + 1));
         let twice = r#"{"domainRules":[{"name":"a"},{"name":"a"}]}"#;
         for malformed in [r#"{"domainRules":"a"}"#, r#"{"domainRules":[1]}"#, twice, &deep] {
-            assert_eq!(rules(malformed), Err(code::INVALID_SCHEMA), "{malformed}");
+            assert_eq!(rules(malformed), Err(code::INVALID_RULES), "{malformed}");
         }
         let large = format!(r#"{{"domainRules":[{{"name":"{}"}}]}}"#, "a".repeat(BYTES_MAX));
         assert_eq!(rules(&large), Err(code::TOO_LARGE));

@@ -1,4 +1,4 @@
-//! A bounded cache of schemas by their context and id. It never holds the absence of a schema.
+//! A bounded cache of schemas by their id, and their context or subject. It never holds the absence of a schema.
 
 use crate::runtime::lock;
 use chronik_core::time::Monotonic;

@@ -5,7 +5,7 @@
 
 use super::cache::{Cache, Cached};
 use super::content::{self, json_bytes};
-use super::reading::SUBJECTS_MAX;
+use super::reading::{SUBJECTS_MAX, is_fallback};
 use super::routing::PATIENCE;
 use super::{Access, Registry, unavailable};
 use chronik_client::schemas::{Answer, Error, Request, Resolved, Schema, code, decoder, subject};
@@ -140,6 +140,10 @@ impl Registry {
         }
         match (self.route(access, request, patience).await, usable) {
             (Ok(Answer::Resolved(resolved)), _) => Ok(Asked::Answered(Box::new(resolved))),
+            (Ok(Answer::Schema(schema)), _) => {
+                let (granted_by, subjects, references) = (schema.subject.clone(), Vec::new(), Ok(Vec::new()));
+                Ok(Asked::Answered(Box::new(Resolved { schema, subjects, granted_by, references })))
+            }
             (Ok(_), _) => Err(unavailable("its leader has sent another answer than a schema")),
             (Err(why), Some(usable)) if why.is_transient() => Ok(Asked::Renewed(usable.value)),
             (Err(why), usable) => {
@@ -152,23 +156,28 @@ impl Registry {
     }
 
     /// Answers a client's request for an id or a guid on a node that does not have the state.
+    ///
+    /// The subject selects the context of an id, so each subject has its own entries.
     pub(super) async fn text_of(
         self: &Arc<Self>,
         access: &Arc<Access>,
-        request: &Request,
-        subject: &str,
+        request: &Arc<Request>,
         id: SchemaId,
-        is_serialized: bool,
     ) -> Result<Answer, Error> {
-        let (context, _) = subject::split(subject);
+        let (subject, is_guid) = (request.stored_subject()?, matches!(id, SchemaId::Guid(_)));
+        // The stored form does not show whether the default context was named.
+        let subject = if let Request::ById { subject, .. } = &**request { subject.clone() } else { subject };
+        // No subject has a control character.
+        let key = if request.is_serialized() && !is_guid { format!("{subject}\nserialized") } else { subject };
         let (generation, now) = (self.texts.generation(), self.runtime.monotonic());
-        let before = self.texts.get(context, id);
+        let before = self.texts.get(&key, id);
         let is_shown = |text: &Text| access.rights.is_none() || text.granted_by.iter().any(|it| access.shows(it));
         let asked = match before.clone().filter(|before| is_shown(&before.value)) {
             Some(usable) if now < usable.asks_at => Asked::Renewed(usable.value),
             usable => {
-                let request = Arc::new(Request::resolve(subject, id, false));
-                self.ask_for(&self.texts, usable, access, &request, context, id).await?
+                // The answer about a guid would not name a subject that grants it.
+                let request = if is_guid { Arc::new(Request::resolve("", id, false)) } else { request.clone() };
+                self.ask_for(&self.texts, usable, access, &request, &key, id).await?
             }
         };
         let text = match asked {
@@ -177,21 +186,30 @@ impl Registry {
                 text
             }
             Asked::Answered(resolved) => {
-                let fresh = before.filter(|before| now < before.expires);
+                let fresh = before.filter(|it| now < it.expires && it.value.schema.guid == resolved.schema.guid);
                 let mut granted_by = fresh.as_ref().map(|it| it.value.granted_by.clone()).unwrap_or_default();
                 granted_by.extend(resolved.granted_by);
-                let bytes = json_bytes(&resolved.schema) + names_bytes(&granted_by);
+                let bytes = json_bytes(&resolved.schema) + names_bytes(&granted_by) + 2 * key.len();
                 let value = Arc::new(Text { schema: resolved.schema, granted_by });
-                let expires = fresh.map_or(now + FRESH_FOR, |fresh| fresh.expires);
-                self.texts.insert(generation, context, id, Cached::new(value.clone(), bytes, expires));
+                let mut cached = Cached::new(value.clone(), bytes, fresh.map_or(now + FRESH_FOR, |it| it.expires));
+                if is_fallback(request, &value.schema) {
+                    // It serves only until the leader answers.
+                    cached.asks_at = now;
+                }
+                self.texts.insert(generation, &key, id, cached);
                 value
             }
         };
         let mut schema = text.schema.clone();
-        if is_serialized && content::has_serialized_form(schema.schema_type.as_deref().unwrap_or_default()) {
-            let known = match self.cached(context, id, now) {
+        if schema.subject.as_deref().is_some_and(|it| !access.shows(it)) {
+            // The entry has the answer to a client with other rights.
+            (schema.subject, schema.version) = (text.granted_by.iter().find(|it| access.shows(it)).cloned(), None);
+        }
+        let format = schema.schema_type.as_deref().unwrap_or_default();
+        if is_guid && request.is_serialized() && content::has_serialized_form(format) {
+            let known = match self.cached("", id, now) {
                 Some(known) => Some(known),
-                None => self.fetch(&subject::join(context, ""), id).await?,
+                None => self.fetch("", id).await?,
             };
             let job = Box::new(move || known?.schema().ok()?.serialized());
             schema.schema = self.compute(&self.reads, job).await.unwrap_or(schema.schema);

@@ -5,6 +5,7 @@
 //! name an existing version or id need no such confirmation.
 
 use super::access::Access;
+use super::reading::is_fallback;
 use super::routing::unanswered;
 use super::{Registry, SchemaKind, unavailable};
 use crate::coordinators::shard::Shard;
@@ -115,6 +116,9 @@ impl Work {
                 self.access.is_node() && !subject::split(subject).1.is_empty() && !resolved.subjects.contains(subject)
             }
             (Ok(_), Request::Find { .. } | Request::ByGuid { .. }) => false,
+            (Ok(Answer::Schema(found)), Request::ById { max_id: false, .. }) if is_fallback(&self.request, found) => {
+                self.read(|state| Ok(state.named_contexts().next().is_some())).unwrap_or(true)
+            }
             (Ok(_), Request::ById { max_id, .. }) => *max_id,
             (Ok(_), Request::Version { version, .. }) => *version == LATEST,
             (Ok(_), request) => !request.is_write(),

@@ -49,6 +49,12 @@ fn is_listed(deleted: Deleted, is_deleted: bool) -> bool {
     deleted == Deleted::With || (deleted == Deleted::Only) == is_deleted
 }
 
+/// Whether this schema was found by its id alone, although the request has a subject. A namesake of that may get the id later.
+pub(super) fn is_fallback(request: &Request, found: &Schema) -> bool {
+    let Request::ById { subject: requested, .. } = request else { return false };
+    subject::is_unqualified(requested) && found.subject.as_deref().is_none_or(|it| subject::split(it).1 != requested)
+}
+
 /// A schema that the client may read.
 struct Readable {
     context: String,
@@ -87,9 +93,15 @@ impl Work {
                 self.answer_with(all.iter().find(has_all).ok_or(Error::new(code::SCHEMA_NOT_FOUND, message))?)
             }
             &Request::ById { id, max_id, .. } => {
-                let mut schema = self.schema_of(&self.readable(Some(id), None)?)?;
+                let readable = self.readable(Some(id), None)?;
+                let (mut schema, context) = (self.schema_of(&readable)?, readable.context.as_str());
+                (schema.subject, schema.version) = self.read(|state| Ok(self.shown_use(state, context, id)))?.unzip();
+                if context != self.context() {
+                    // The client would look for them in the default context.
+                    schema.qualify_references(context);
+                }
                 if max_id {
-                    schema.max_id = Some(self.read(|state| Ok(state.highest_id(self.context(), self.skipped)))?);
+                    schema.max_id = Some(self.read(|state| Ok(state.highest_id(context, self.skipped)))?);
                 }
                 Ok(Answer::Schema(schema))
             }
@@ -226,7 +238,10 @@ impl Work {
         let readable = self.read(|state| {
             let mut candidates: Vec<_> = guid.into_iter().flat_map(|guid| state.with_guid(guid)).collect();
             match (guid, id) {
-                (None, Some(id)) => candidates.push((self.context(), id, state.schema(self.context(), id)?)),
+                (None, Some(id)) => {
+                    let context = self.context_of_id(state, id)?;
+                    candidates.push((context, id, state.schema(context, id)?));
+                }
                 _ if candidates.is_empty() => {
                     return Err(Error::new(code::SCHEMA_NOT_FOUND, format!("Schema {name} not found.")));
                 }
@@ -243,6 +258,48 @@ impl Work {
         let needed = || format!("Describe on the topic of a subject that has the schema {name} or refers to it");
         self.access.decided(&self.request, Operation::Describe, ("Schema", &name), readable.is_some(), needed)?;
         readable.ok_or_else(|| Error::new(code::FORBIDDEN, needed()))
+    }
+
+    /// The context of the request's subject. If that names none and lacks the id, it is the context of a namesake with the id.
+    ///
+    /// [`Request::Resolve`] never leaves its context: nodes cache its answer under that context, and validate records with it.
+    fn context_of_id<'a>(&'a self, state: &'a State, id: i32) -> Result<&'a str, Error> {
+        let name = self.subject.as_str();
+        if matches!(*self.request, Request::Resolve { .. })
+            || !subject::is_unqualified(name)
+            || matches!(&*self.request, Request::ById { subject, .. } if !subject::is_unqualified(subject))
+            || state.version_with_id(name, id).is_some()
+        {
+            return Ok(self.context());
+        }
+        // The subject may have had the id before a loss or a permanent deletion. Its records must not get another schema.
+        if id <= state.highest_id("", self.skipped) {
+            state.schema("", id)?;
+        }
+        let namesakes = state.namesakes_with_id(name, id);
+        let Some(&(context, first)) = namesakes.first() else { return Ok(self.context()) };
+        // Equal references may name different schemas in each context.
+        let guids = |context: &str, it: &Content| {
+            let sources = state.sources(context, &it.references).unwrap_or_default();
+            (it.guid, Vec::from_iter(sources.iter().map(|(_, source)| source.guid)))
+        };
+        let differing = namesakes[1..].iter().find(|(other, content)| guids(other, content) != guids(context, first));
+        let Some((other, _)) = differing else { return Ok(context) };
+        self.access.require(&self.request, Operation::Describe, name)?;
+        let why = format!("Subject '{name}' has different schemas with the id {id} in .{context} and .{other}.");
+        let remedy = format!("Name the context, as in :.{context}:{name} or with /contexts/.{context} in the URL.");
+        Err(Error::new(code::INVALID_SUBJECT, format!("{why} {remedy}")))
+    }
+
+    /// A subject and a version with an id that the client may see. The subject with the requested name is preferred.
+    fn shown_use(&self, state: &State, context: &str, id: i32) -> Option<(String, i32)> {
+        let requested = subject::join(context, subject::split(&self.subject).1);
+        if let Some(version) = state.version_with_id(&requested, id).filter(|_| self.access.shows(&requested)) {
+            return Some((requested, version));
+        }
+        let shown = || state.uses(context, id).filter(|(name, ..)| self.access.shows(name));
+        let (name, version, _) = shown().find(|(.., is_deleted)| !is_deleted).or_else(|| shown().next())?;
+        Some((name.to_owned(), version))
     }
 
     /// Whether the request's subject has a version with this id that is not deleted.

@@ -7,9 +7,9 @@ use super::content;
 use super::leader::{Step, Work};
 use super::unavailable;
 use crate::runtime::lock;
-use chronik_client::schemas::{Answer, Error, LATEST, Request, Schema, Verdict, code, subject};
+use chronik_client::schemas::{Answer, Error, LATEST, Request, Schema, Verdict, check_rules, code, subject};
 use chronik_core::schemas::{Basis, Command, Content, Found, Hash, Level, Mode, REFERENCES_MAX, Reference};
-use chronik_schema::Schema as Parsed;
+use chronik_schema::{Schema as Parsed, SchemaError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
@@ -35,6 +35,8 @@ struct Sent {
     /// Those that a new version would have.
     annotations: Annotations,
     normalizes: bool,
+    /// The version that a registration asks for. With [`LATEST`] it is the latest one or a new one.
+    version: Option<i32>,
     basis: Basis,
     /// The newest first.
     versions: Vec<Found>,
@@ -55,6 +57,25 @@ impl Sent {
 
     fn live(&self) -> impl Iterator<Item = &Found> {
         self.versions.iter().filter(|found| !found.is_deleted)
+    }
+
+    /// Whether the requested version allows this one as the answer.
+    fn admits(&self, found: &Found) -> bool {
+        match self.version {
+            None => true,
+            Some(LATEST) => self.live().next().is_some_and(|latest| latest.version == found.version),
+            Some(version) => version == found.version,
+        }
+    }
+
+    /// The metadata and the rules that a new version is stored with.
+    fn new_annotations(&self) -> Result<Annotations, Error> {
+        let mut own = self.annotations.clone();
+        if self.version.is_some() {
+            let next = self.basis.versions.last_key_value().map_or(1, |(last, _)| last.saturating_add(1));
+            own.metadata = annotations::numbered(&own.metadata, next)?;
+        }
+        Ok(own)
     }
 }
 
@@ -118,7 +139,11 @@ impl Work {
         content::check_size(&schema.schema, &[])?;
         let mut format = content::format(schema.schema_type.as_deref())?;
         let (mut text, mut references) = (schema.schema.clone(), self.references(schema)?);
-        let metadata = schema.metadata.as_ref().map(annotations::metadata_text).transpose()?;
+        let version = schema.version.filter(|version| self.request.is_write() && (*version > 0 || *version == LATEST));
+        let mut metadata = schema.metadata.as_ref().map(annotations::metadata_text).transpose()?;
+        if version.is_some() {
+            metadata = metadata.as_deref().map(annotations::unnumbered).transpose()?;
+        }
         let rules = schema.rule_set.as_ref().map(annotations::rules_text).transpose()?;
         let (basis, normalizes, latest) = self.read(|state| {
             let latest = state.version(&self.subject, LATEST, false).ok().map(|found| found.content);
@@ -136,15 +161,20 @@ impl Work {
             Ok((state.basis(&self.subject, &references), normalizes, latest.unwrap_or_default()))
         })?;
         if text.is_empty() {
-            let message = "The request has no schema. Send its text as a string in the field 'schema'.";
+            let why = match latest.text.is_empty() {
+                true => format!("The request has no schema, and subject '{}' has no version.", self.subject),
+                false => "The request has no schema.".to_owned(),
+            };
+            let message = format!("{why} Send the text as a string in the field 'schema'.");
             return Err(Error::new(code::INVALID_SCHEMA, message));
         }
         let annotations = Annotations {
-            metadata: metadata.clone().map_or_else(|| annotations::inherited(&latest.metadata), Ok)?,
+            metadata: metadata.clone().map_or_else(|| annotations::unnumbered(&latest.metadata), Ok)?,
             rules: rules.clone().unwrap_or_else(|| latest.rules.clone()),
         };
         let (annotations, versions) = (annotations.configured(&basis.config)?, self.newest_first(&basis.versions)?);
-        Ok(Sent { format: format.name(), text, references, metadata, rules, annotations, normalizes, basis, versions })
+        let format = format.name();
+        Ok(Sent { format, text, references, metadata, rules, annotations, normalizes, version, basis, versions })
     }
 
     /// Answers without parsing if a version has the very text of the request.
@@ -175,8 +205,12 @@ impl Work {
     /// each change of the metadata. But a registration adds what the configuration demands now.
     fn choose<'a>(&self, sent: &Sent, equal: Vec<&'a Found>) -> Option<&'a Found> {
         let is_find = matches!(*self.request, Request::Find { .. });
+        let compares_numbers = annotations::is_numbered(&sent.annotations.metadata);
         let rank = |found: &Found| {
-            let stored = annotations_of(&found.content);
+            let mut stored = annotations_of(&found.content);
+            if !compares_numbers {
+                stored.metadata = annotations::unnumbered(&stored.metadata).ok()?;
+            }
             let filled = Annotations {
                 metadata: sent.metadata.clone().unwrap_or_else(|| stored.metadata.clone()),
                 rules: sent.rules.clone().unwrap_or_else(|| stored.rules.clone()),
@@ -188,7 +222,8 @@ impl Work {
             ];
             Some((found.is_deleted, ranks.iter().position(|matches| *matches)?))
         };
-        equal.into_iter().filter_map(|found| Some((rank(found)?, found))).min_by_key(|it| it.0).map(|it| it.1)
+        let admitted = equal.into_iter().filter(|found| sent.admits(found));
+        admitted.filter_map(|found| Some((rank(found)?, found))).min_by_key(|it| it.0).map(|it| it.1)
     }
 
     fn answer_existing(&self, found: &Found) -> Result<Answer, Error> {
@@ -282,18 +317,19 @@ impl Work {
             (_, Some(found)) if !found.is_deleted => self.answer_existing(found).map(Step::Answer),
             (_, deleted) => {
                 self.check_new(&sent, &parsed)?;
+                let annotations = sent.new_annotations()?;
                 // A soft-deleted schema gets its id again, also if its text was imported.
                 let is_same = |it: &&Found| {
-                    it.content.references == sent.references && annotations_of(&it.content) == sent.annotations
+                    it.content.references == sent.references && annotations_of(&it.content) == annotations
                 };
                 let content = match deleted.filter(is_same) {
                     Some(deleted) => deleted.content.clone(),
                     None => {
                         content::check_size(&printed, &sources)?;
-                        content::seal(self.context(), sent.content(printed, sent.annotations.clone()), None)?
+                        content::seal(self.context(), sent.content(printed, annotations), None)?
                     }
                 };
-                let (subject, version) = (self.subject.clone(), positive(self.schema()?.0.version));
+                let (subject, version) = (self.subject.clone(), positive(sent.version));
                 Ok(Step::Write(Command::Register {
                     subject,
                     content,
@@ -323,12 +359,33 @@ impl Work {
         if reasons.len() > REASONS_MAX {
             message += &format!(" `chronik schema check` lists all {} reasons.", reasons.len());
         }
+        if matches!(*self.request, Request::Register { force: true, .. }) {
+            message += " force=true does not skip this check here. Set the level NONE for this version.";
+        }
         Err(Error::new(code::INCOMPATIBLE, message))
+    }
+
+    /// Applies the rules that an import does not. A subject whose latest version breaks them may go on to do so: a corrected name
+    /// would be another type.
+    fn check_strictly(&self, sent: &Sent, parsed: &Parsed) -> Result<(), Error> {
+        let latest = sent.live().next();
+        if let Some(rules) = &self.schema()?.0.rule_set
+            && sent.rules.as_ref() != latest.map(|latest| &latest.content.rules)
+        {
+            check_rules("ruleSet", rules)?;
+        }
+        let Err(why) = parsed.check_new() else { return Ok(()) };
+        if let (SchemaError::Invalid(_), Some(latest)) = (&why, latest.filter(|it| it.content.format == sent.format))
+            && !self.parse_version(latest)?.is_ok_and(|latest| latest.check_new().is_ok())
+        {
+            return Ok(());
+        }
+        Err(content::refusal(why, "schema"))
     }
 
     /// Compares a new schema with those of these versions that the subject's configuration selects.
     fn check(&self, sent: &Sent, parsed: &Parsed, versions: Vec<&Found>) -> Result<Vec<String>, Error> {
-        parsed.check_new().map_err(|why| content::refusal(why, "schema"))?;
+        self.check_strictly(sent, parsed)?;
         let (config, level) = (&sent.basis.config, sent.basis.config.level());
         let group_of = |metadata: &str| annotations::property(metadata, config.group.as_deref()?);
         let group = group_of(&sent.annotations.metadata);

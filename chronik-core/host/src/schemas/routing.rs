@@ -4,6 +4,7 @@
 
 use super::access::Access;
 use super::content::{self, text_bytes};
+use super::settings::check_scope;
 use super::{Registry, unavailable};
 use chronik_client::operations::{Operation, Schemas};
 use chronik_client::schemas::{Answer, Error, Forwarded, Request, code};
@@ -60,18 +61,16 @@ impl Registry {
         let (registry, access, request) = (self.clone(), Arc::new(access), Arc::new(request));
         Box::pin(async move {
             registry.requests.one();
+            // A leader of an earlier release would accept it.
+            check_scope(&request)?;
             let by_id = match &*request {
-                Request::ById { id, subject, serialized, max_id: false } => {
-                    Some((subject.as_str(), SchemaId::Number(*id), *serialized))
-                }
-                Request::ByGuid { guid, serialized } => Some(("", SchemaId::Guid(content::guid(guid)?), *serialized)),
+                Request::ById { id, max_id: false, .. } => Some(SchemaId::Number(*id)),
+                Request::ByGuid { guid, .. } => Some(SchemaId::Guid(content::guid(guid)?)),
                 _ => None,
             };
             let leads = || matches!(registry.own_shard(), Ok((Some(_), _)));
             let answer = match by_id.filter(|_| !leads()) {
-                Some((subject, id, is_serialized)) => {
-                    registry.text_of(&access, &request, subject, id, is_serialized).await
-                }
+                Some(id) => registry.text_of(&access, &request, id).await,
                 None => registry.route(&access, &request, PATIENCE).await,
             };
             registry.forget_after(&request);

@@ -10,6 +10,16 @@ use chronik_core::security::Operation;
 /// The name of a property.
 const GROUP_BYTES_MAX: usize = 1_000;
 
+/// Refuses new settings under Confluent's name for all contexts. Stored ones can be read and deleted.
+pub(super) fn check_scope(request: &Request) -> Result<(), Error> {
+    let is_change = matches!(request, Request::SetConfig { .. } | Request::SetMode { .. });
+    if !is_change || request.stored_subject()? != subject::CONFLUENT_GLOBAL {
+        return Ok(());
+    }
+    let why = format!("This registry has no scope '{}'.", subject::CONFLUENT_GLOBAL);
+    Err(Error::new(code::INVALID_SUBJECT, format!("{why} Leave it out: /config and /mode apply to all contexts.")))
+}
+
 fn to_stored(config: &api::Config) -> Result<Config, Error> {
     if config.alias.as_deref().is_some_and(|alias| !alias.is_empty()) {
         let message =
@@ -32,7 +42,7 @@ fn to_stored(config: &api::Config) -> Result<Config, Error> {
     };
     if stored == Config::default() {
         let message =
-            r#"The configuration has no field that this registry knows. Send one such as {"compatibility":"FULL"}."#;
+            r#"The configuration has no field that this registry stores. Send one such as {"compatibility":"FULL"}."#;
         return Err(Error::new(code::INVALID_LEVEL, message));
     }
     Ok(stored)
@@ -72,6 +82,7 @@ impl Work {
     }
 
     pub fn settings(&self) -> Result<Step, Error> {
+        check_scope(&self.request)?;
         let subject = self.subject.clone();
         Ok(match &*self.request {
             Request::Config { default_to_global, .. } => {

@@ -14,6 +14,8 @@ mod tiering;
 mod value;
 
 pub use effective::{CleanupPolicy, CompressionPolicy, Durability, ThrottledReplicas, TopicConfig};
+#[doc(hidden)]
+pub use schemas::{CONTEXT as SCHEMA_CONTEXT, schema_context};
 pub use schemas::{SchemaLevel, SchemaRule, SchemaRules, SubjectStrategy, check_schemas};
 pub use table::{
     COMPACT_REQUEST, MIN_INSYNC_REPLICAS, Synonym, TOPIC_CONFIGS, TopicConfigDef, Unit, definition,

@@ -7,7 +7,7 @@ use crate::schemas::subject;
 use std::collections::BTreeMap;
 
 pub(super) const MODE: &str = "chronik.schema.validation.mode";
-pub(super) const CONTEXT: &str = "confluent.schema.validation.context.name";
+pub const CONTEXT: &str = "confluent.schema.validation.context.name";
 pub(super) const KEY: Names = Names {
     level: "chronik.key.schema.validation",
     switch: "confluent.key.schema.validation",
@@ -92,11 +92,16 @@ impl SchemaRules {
         };
         let (key, value) = (rule(KEY), rule(VALUE));
         key.or(value)?;
-        let context = match read(CONTEXT).as_text() {
-            "default" => String::new(),
-            name => name.strip_prefix('.').unwrap_or(name).to_owned(),
-        };
+        let context = schema_context(read(CONTEXT).as_text()).to_owned();
         Some(Self { key, value, only_counts: read(MODE).as_text() == "count", context })
+    }
+}
+
+/// The context that a value of `confluent.schema.validation.context.name` names, without its dot.
+pub fn schema_context(value: &str) -> &str {
+    match value.trim() {
+        "default" => "",
+        name => name.strip_prefix('.').unwrap_or(name),
     }
 }
 

@@ -12,9 +12,6 @@ pub(super) type Key = (String, i32);
 /// A context as in `:.name:`, and an id.
 pub(super) type Id = (String, i32);
 
-/// The name under which Confluent keeps the settings for all contexts.
-const GLOBAL: &str = ":.__GLOBAL:";
-
 #[derive(Debug, Default)]
 pub(super) struct Catalog {
     /// Each has its id, and says whether it is soft-deleted.
@@ -34,7 +31,7 @@ pub(super) struct Catalog {
 /// The one spelling of a subject or a context.
 pub(super) fn canonical(name: &str) -> String {
     let (context, rest) = subject::split(name);
-    if name == GLOBAL { String::new() } else { subject::join(context, rest) }
+    if name == subject::CONFLUENT_GLOBAL { String::new() } else { subject::join(context, rest) }
 }
 
 pub(super) fn context_of(name: &str) -> String {
@@ -66,7 +63,8 @@ impl Catalog {
                 subjects.chain(other.configs.keys()).flat_map(|subject| scopes(subject)).collect()
             }
         };
-        for scope in scopes.into_iter().chain([String::new()]) {
+        // An earlier release has stored settings under Confluent's global name. They have no effect.
+        for scope in scopes.into_iter().filter(|scope| scope != subject::CONFLUENT_GLOBAL).chain([String::new()]) {
             // A name of the other registry may be invalid in this one.
             let (config, mode) = match registry.own_config(&scope) {
                 Err(why) if why.error_code == code::INVALID_SUBJECT => continue,

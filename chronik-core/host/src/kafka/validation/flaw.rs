@@ -4,9 +4,10 @@
 //! subject of a schema, which the producer may have no right to see.
 
 use chronik_client::schemas::subject;
+use chronik_core::batch::Record;
 use chronik_core::metadata::topic_config::{SchemaRules, SubjectStrategy};
 use chronik_schema::RecordError;
-use chronik_schema::framing::{FramingError, KEY_HEADER, SchemaId, VALUE_HEADER};
+use chronik_schema::framing::{self, FramingError, KEY_HEADER, SchemaId, VALUE_HEADER};
 
 /// The characters of a field's path and of a cause in a message. A response may have hundreds of messages.
 const DETAIL_CHARS_MAX: usize = 300;
@@ -60,9 +61,22 @@ pub enum Flaw {
     TooManySchemas(usize),
     /// The record has more bytes than this after decompression.
     TooLarge(usize),
+    /// A flaw with the id in the header, while the bytes begin like this id.
+    TwoIds(Box<Flaw>, SchemaId),
 }
 
 impl Flaw {
+    /// Notes if the header may be that of another record. Such a record stays invalid, because deserializers prefer the header.
+    #[cold]
+    pub(super) fn in_record(self, record: &Record<'_>, part: Part) -> Self {
+        let header = record.headers().filter(|header| header.key == part.header()).last();
+        let bytes = if part == Part::Key { record.key } else { record.value };
+        match header.and_then(|header| header.value).and(bytes).map(framing::split) {
+            Some(Ok((id, _))) => Flaw::TwoIds(Box::new(self), id),
+            _ => self,
+        }
+    }
+
     /// The message for the producer.
     pub fn message(&self, part: Part, topic: &str, rules: &SchemaRules) -> String {
         format!("topic {topic} refuses the {}: {}", part.name(), self.cause(part, topic, rules))
@@ -75,6 +89,7 @@ impl Flaw {
                 "" => format!("it does not match schema {id}"),
                 field => format!("it does not match schema {id} in field {field}"),
             },
+            Flaw::TwoIds(flaw, _) => return format!("{}; {}", flaw.for_log(part, topic, rules), stale_header(part)),
             other => other.cause(part, topic, rules),
         };
         format!("a {} is invalid: {cause}", part.name())
@@ -106,6 +121,9 @@ impl Flaw {
                     error.field, error.cause
                 )
             }
+            Flaw::TwoIds(flaw, id) => {
+                format!("{}; it also begins like the id {id}: {}", flaw.cause(part, topic, rules), stale_header(part))
+            }
             Flaw::TooManySchemas(max) => {
                 format!("its batch has more than {max} different schemas; send smaller batches")
             }
@@ -114,4 +132,8 @@ impl Flaw {
             ),
         }
     }
+}
+
+fn stale_header(part: Part) -> String {
+    format!("the header {} wins, so remove it if it was copied from another record", part.header().escape_ascii())
 }

@@ -192,8 +192,8 @@ impl Scan {
             let value = self.check(&record, Part::Value, topic, rules, sources);
             match (key, value) {
                 (Ok(()), Ok(())) => self.pass.valid += 1,
-                (Err(Failure::Invalid(flaw)), _) => self.note(Part::Key, flaw),
-                (_, Err(Failure::Invalid(flaw))) => self.note(Part::Value, flaw),
+                (Err(Failure::Invalid(flaw)), _) => self.note(Part::Key, flaw.in_record(&record, Part::Key)),
+                (_, Err(Failure::Invalid(flaw))) => self.note(Part::Value, flaw.in_record(&record, Part::Value)),
                 _ => {}
             }
             self.pass.read += 1;

@@ -1,5 +1,7 @@
 //! The routes of the schema registry over HTTP: paths, parameters, media types and errors.
 
+mod fields;
+
 use crate::broker::{Client, Running, start, until};
 use chronik_api::config::Config;
 use chronik_kit::http::{Request, Response};

@@ -388,7 +388,7 @@ fn transactions_are_listed_described_and_aborted() {
 
     // The records of the transactions are in Kafka's format.
     let formatter = "org.apache.kafka.tools.consumer.TransactionLogMessageFormatter";
-    let of_topic = ["--topic", "__transaction_state", "--from-beginning", "--timeout-ms", "5000"];
+    let of_topic = ["--topic", "__transaction_state", "--from-beginning", "--max-messages", "2"];
     let formatted = output_of(&broker, CONSUMER, &[&of_topic[..], &["--formatter", formatter]].concat());
     contains(&formatted, &["\"transactionalId\":\"shop\"", "\"topic\":\"orders\""]);
 }

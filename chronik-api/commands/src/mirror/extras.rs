@@ -102,7 +102,7 @@ impl Extras {
         chosen.create(&mut sides.target, self.args.replicas, lines)?;
         chosen.check(choice)?;
         chosen.resume_returned(&mut sides.target, lines)?;
-        topics::follow(sides, &chosen.at_source, &chosen.following(), true, lines)
+        topics::follow(sides, &chosen.at_source, &chosen.following(), true, lines).map(drop)
     }
 
     /// Copies everything once. Returns the lines for people that the pass before did not have.
@@ -168,7 +168,7 @@ impl Extras {
         let waiting = |pattern| format!("the source has no topic {pattern} yet that this user may describe");
         lines.extend(self.args.choice.unmatched(&names).filter(|it| super::choice::has_wildcard(it)).map(waiting));
         let followed = topics::follow(sides, &chosen.at_source, &chosen.following(), false, lines);
-        self.note("partitions and configurations", followed, lines);
+        self.note("partitions and configurations", followed.and_then(Failure::all), lines);
     }
 
     fn copy_groups(&mut self, sides: &mut Sides, chosen: &Chosen, lines: &mut Vec<String>) -> Result<(), Failure> {

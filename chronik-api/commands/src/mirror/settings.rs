@@ -201,13 +201,14 @@ impl Wanted {
     }
 }
 
-/// Gives mirrored topics the values that are in effect at the source.
+/// Gives mirrored topics the values that are in effect at the source. Returns a line for each topic that keeps another retention.
 pub fn follow(
     source: &mut Client,
     target: &mut Client,
     topics: &[&Mirrored],
     notes: &mut Vec<String>,
-) -> Result<(), Failure> {
+) -> Result<Vec<String>, Failure> {
+    let mut differing = Vec::new();
     let owners = Vec::from_iter(topics.iter().map(|topic| Owner::Topic(&topic.name)));
     let both = describe(source, &owners).map_err(at_source)?.into_iter().zip(describe(target, &owners)?);
     for ((topic, owner), (there, here)) in topics.iter().zip(owners).zip(both) {
@@ -221,9 +222,12 @@ pub fn follow(
         };
         let mut missing = wanted.missing_in(&here);
         missing.retain(|(name, _)| !is_changed(name));
-        set(target, owner, &missing, notes)?;
+        let refused = set(target, owner, &missing, notes)?.into_iter().filter(|(name, _)| KEEP_RECORDS.contains(name));
+        differing.extend(refused.map(|(_, why)| {
+            format!("{owner} cannot get the retention of the source, and could lose records after a switch: {why}")
+        }));
     }
-    Ok(())
+    Ok(differing)
 }
 
 /// Gives groups the values that they have set at the source, unless they have set one here.
@@ -263,13 +267,14 @@ fn of_both<T>(
     both.ok()
 }
 
-/// Sets values. Some are only valid together, and a refused one must not keep out the others: so it tries both ways.
-fn set(
+/// Sets values. Some are only valid together, and a refused one must not keep out the others: so it tries both ways. Returns the
+/// refused ones.
+fn set<'a>(
     target: &mut Client,
     owner: Owner<'_>,
-    values: &[(&str, &str)],
+    values: &[(&'a str, &str)],
     notes: &mut Vec<String>,
-) -> Result<(), ClientError> {
+) -> Result<Vec<(&'a str, ClientError)>, ClientError> {
     let mut attempt = |values: &[(&str, &str)]| {
         let changes = Vec::from_iter(values.iter().map(|(name, value)| (*name, Operation::Set(value))));
         let doing = format!("setting {} of {owner}", changes[0].0);
@@ -278,13 +283,14 @@ fn set(
             done => done.map(|()| None),
         }
     };
-    if values.is_empty() || attempt(values)?.is_none() {
-        return Ok(());
+    let mut refused = Vec::new();
+    if !values.is_empty() && attempt(values)?.is_some() {
+        for value in values.chunks(1) {
+            refused.extend(attempt(value)?.map(|why| (value[0].0, why)));
+        }
     }
-    for value in values.chunks(1) {
-        notes.extend(attempt(value)?.map(|why| format!("a configuration is not copied: {why}")));
-    }
-    Ok(())
+    notes.extend(refused.iter().map(|(_, why)| format!("a configuration is not copied: {why}")));
+    Ok(refused)
 }
 
 #[cfg(test)]

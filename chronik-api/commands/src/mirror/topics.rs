@@ -154,7 +154,7 @@ impl Chosen {
             let is_back =
                 id != TopicId::NONE && self.at_source.get(&topic.name).is_some_and(|it| it.topic_id.0 == id.0);
             if is_back
-                && topic.mirror.reason == Reason::TopicDeleted.to_string()
+                && [Reason::TopicDeleted, Reason::TopicRecreated].iter().any(|it| topic.mirror.reason == it.to_string())
                 && states::change(target, vec![topic.change_to(State::Following)])?
             {
                 lines.push(format!("the source has topic {} again, so it follows again", topic.name));
@@ -195,14 +195,15 @@ fn all_topics(client: &mut Client) -> Result<ByName, Failure> {
 }
 
 /// Adds the partitions that these topics lack, and copies their configurations. With `stores_addresses`, the topics also get
-/// the addresses at which the source was found. Only a new process does that, or two copiers would take turns.
+/// the addresses at which the source was found. Only a new process does that, or two copiers would take turns. Returns the
+/// lines of [`settings::follow`].
 pub fn follow(
     sides: &mut Sides,
     at_source: &ByName,
     topics: &[&Mirrored],
     stores_addresses: bool,
     lines: &mut Vec<String>,
-) -> Result<(), Failure> {
+) -> Result<Vec<String>, Failure> {
     let mut changed = Vec::new();
     for Mirrored { name, mirror, .. } in topics {
         let Some(mut new) = at_source.get(name).map(|topic| request(sides, name, topic)) else { continue };
@@ -230,5 +231,5 @@ pub fn follow(
 pub fn follow_last(sides: &mut Sides, topics: &[Mirrored]) -> Result<Vec<String>, Failure> {
     let names = Vec::from_iter(topics.iter().map(|topic| &*topic.name));
     let (at_source, mut lines) = (by_name(sides.source_metadata(&names)?.topics), Vec::new());
-    follow(sides, &at_source, &following(&at_source, topics), false, &mut lines).map(|()| lines)
+    follow(sides, &at_source, &following(&at_source, topics), false, &mut lines).and_then(Failure::all).map(|()| lines)
 }

@@ -167,3 +167,16 @@ fn a_lock_that_the_metadata_lacks_refuses_a_return() {
     remove_rules(&pair.target, &pair.mirror("return t").ends(1, "no return removes that rule"));
     pair.mirror("return t").ends(0, "Start all clients");
 }
+
+#[test]
+fn a_retention_that_cannot_be_copied_refuses_the_switch() {
+    let store = tempfile::tempdir().expect("a directory");
+    let pair = with_topic(&[], &[&format!("remote.url=file://{}", store.path().display())]);
+    pair.copy("t");
+    pair.target.run("topic configure t remote.storage.enable=true").ok();
+    pair.source.run("topic configure t cleanup.policy=compact").ok();
+    for line in ["run t --once", SWITCH] {
+        pair.mirror(line).ends(1, "cannot get the retention of the source");
+    }
+    pair.becomes("t", State::Following);
+}

@@ -193,7 +193,11 @@ impl Attempt<'_> {
         }
         let first = first?;
         if !self.args.dry_run.is_on {
-            // A group that cannot be copied should be found before writes pause.
+            // A retention or a group that cannot be copied should be found before writes pause.
+            match topics::follow_last(&mut self.sides, &self.topics) {
+                Err(Failure::Unavailable(_)) => {}
+                notes => self.notes.extend(notes?),
+            }
             if self.topics.iter().all(|topic| topic.mirror.state == State::Following)
                 && let Some(why) = words::obstacle(&self.copy_groups()?)
             {

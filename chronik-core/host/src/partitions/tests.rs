@@ -24,6 +24,8 @@ use chronik_core::partition::replicas::Membership;
 use chronik_core::partition::retention::{Retention, Rolling};
 use chronik_core::time::Timestamp;
 use chronik_core::wal::{OpenMode, OpenOptions, WalEngine, WalError};
+use chronik_kit::disk::SimDisk;
+use chronik_kit::threads::SimThreads;
 use chronik_storage_memory::MemoryEngine;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::collections::BTreeSet;
@@ -81,6 +83,29 @@ pub(super) fn assignment() -> Assignment {
         tier: None,
         mirrored: None,
     }
+}
+
+/// Partitions in the segment engine, on a simulated disk.
+fn on_sim_disk(
+    threads: &SimThreads,
+    clock: Clock,
+    role: RoleChange,
+    count: i32,
+) -> (SegmentEngine, Vec<Arc<Partition>>) {
+    let mut options = SegmentOptions::default();
+    options.sync.journal_bytes = 0;
+    let engine = SegmentEngine::over(Arc::new(SimDisk::with_holes()), Arc::new(threads.clone()), options);
+    let (engine, context) = (engine.expect("the disk works"), context(clock));
+    let open = |partition| {
+        let id = LogId { partition, ..LogId::default() };
+        let log = threads.drive(engine.open(id, OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 1 << 20 }));
+        let topic = ("t".into(), "segment".into(), Metrics::default().topic("t"));
+        let log = log.expect("new");
+        let recovered = Recovered::empty(log.state());
+        Partition::open(id, topic, log, recovered, role.clone(), BTreeSet::new(), context.clone())
+    };
+    let partitions = (0..count).map(open).collect();
+    (engine, partitions)
 }
 
 async fn append(partition: &Arc<Partition>, clock: Clock, at: Timestamp) {
@@ -365,9 +390,10 @@ async fn log_start_is_correct_after_a_partly_failed_trim() {
 
 #[tokio::test]
 async fn gathered_writes_wait_for_the_end_of_the_poll_or_for_enough_bytes() {
-    let (clock, home) = (Clock::start(), tempfile::tempdir().expect("a directory"));
-    let engine = SegmentEngine::start(home.path().join("logs"), SegmentOptions::default()).expect("it starts");
-    let (_table, partition) = assigned(Arc::new(engine), clock).await;
+    // A real sync thread also writes queued batches. These threads run only on request.
+    let (clock, threads) = (Clock::start(), SimThreads::new(1));
+    let (_engine, partitions) = on_sim_disk(&threads, clock, single_replica(), 1);
+    let partition = &partitions[0];
     let written_after_append = |bytes| {
         let mut builder = Builder::new(clock.wall());
         builder.push(&RecordOut { value: Some(b"v"), ..RecordOut::default() });

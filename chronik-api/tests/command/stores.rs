@@ -352,7 +352,7 @@ fn a_recovered_cluster_takes_the_store_and_finds_the_uploads_that_its_metadata_l
     thread::sleep(SETTLED);
     site.serves("t", 0..250);
     assert!(uploaded.iter().all(|object| object.exists()), "an object of the former history is deleted");
-    assert!(site.run("remote status --json").contains("\"generation\": 1"));
+    assert!(site.run("remote status --json").contains("\"generation\": 2"));
 }
 
 #[test]

@@ -158,7 +158,8 @@ pub fn judge(image: &Image, claims: &[Claim]) -> Verdict {
         return Verdict::Refused(if claims.is_empty() { NotOwner::OtherStore } else { NotOwner::OlderCopy });
     }
     if image.has_unclaimed_history() {
-        let generation = next_generation(claims.iter().copied().chain(planned), history);
+        // A restore that is not listed yet may have the next generation. Two owners of one generation delete each other's uploads.
+        let generation = next_generation(claims.iter().copied().chain(planned), history) + 1;
         Verdict::Inherits(Claim::grant(generation, history, planned))
     } else if written.is_none() && image.has_marks() {
         Verdict::Unclaimed
@@ -230,7 +231,7 @@ mod tests {
         let (old, first) = renewed(&new_cluster(), 7);
         let (new, last) = renewed(&old, 3);
         let recovered = after(&old, &history::branch(&old, [2; 16]).records);
-        let grant = Claim::grant(1, recovered.history(), Some(first));
+        let grant = Claim::grant(2, recovered.history(), Some(first));
         assert_eq!([judge(&recovered, &[first]), judge(&recovered, &[last])], [Verdict::Inherits(grant); 2]);
         assert_eq!(judge(&recovered, &[]), Verdict::Refused(NotOwner::OtherStore));
         assert_eq!(judge(&new, &[last, grant]), Verdict::Refused(NotOwner::Other(grant)));
@@ -238,16 +239,18 @@ mod tests {
         assert_eq!(judge(&recovered, &[last, restore]), Verdict::Refused(NotOwner::Other(restore)));
         let (owner, _) = with(&recovered, grant);
         assert_eq!(judge(&owner, &[last, grant]), Verdict::Owns);
-        let back = Claim::grant(2, new.history(), Some(last));
+        let back = Claim::grant(3, new.history(), Some(last));
         assert_eq!(judge(&owner, &[grant, back]), Verdict::Refused(NotOwner::Other(back)));
     }
 
     #[test]
-    fn a_restore_and_a_recovery_in_the_same_generation_leave_one_owner() {
+    fn a_restore_and_a_recovery_at_the_same_time_leave_one_owner_and_all_uploads() {
         let (old, first) = renewed(&new_cluster(), 7);
         let [recovered, restored] = [2, 3].map(|id| after(&old, &history::branch(&old, [id; 16]).records));
-        let (recovered, grant) = with(&recovered, Claim::grant(1, recovered.history(), Some(first)));
+        let Verdict::Inherits(grant) = judge(&recovered, &[first]) else { panic!("it inherits") };
+        let (recovered, grant) = with(&recovered, grant);
         let (restored, restore) = with(&restored, Claim::of_restore(1, [3; 16]));
+        assert_ne!(grant.generation, restore.generation);
         assert_eq!(judge(&recovered, &[first, restore, grant]), Verdict::Owns);
         assert_eq!(judge(&restored, &[first, restore, grant]), Verdict::Refused(NotOwner::Other(grant)));
     }

@@ -1,4 +1,4 @@
-//! The part of `chronik topic replicas --reduce` that removes replicas. All topics are checked before the first one changes.
+//! The part of `chronik topic replicas --reduce` that removes replicas. 
 
 use crate::ClientArgs;
 use crate::cluster::scrub::verify_leaders;

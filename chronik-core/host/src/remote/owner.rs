@@ -272,7 +272,8 @@ impl Remote {
     }
 
     async fn take_over(&self, look: &Look, grant: Claim) -> Result<(), RemoteError> {
-        self.objects.keep_state(grant.generation.saturating_sub(1)).await?;
+        let former = claims(&look.keys).iter().map(|it| it.generation).filter(|it| *it < grant.generation).max();
+        self.objects.keep_state(former.unwrap_or(grant.generation.saturating_sub(1))).await?;
         // The cluster runs from an older copy of its disks, so it lacks the schemas that were registered afterwards.
         let is_later = |it: &Claim| {
             it.history == grant.history && it.position > Offset::ZERO && Some(*it) > look.ownership.planned

@@ -132,7 +132,9 @@ impl Simulation {
     async fn second_owner(&self, image: &Image, rng: &mut Rng) {
         self.count_fault("second owner of the store");
         let known = claims(&self.store_model(), image).into_iter().chain(image.ownership().planned);
-        let generation = next_generation(known, image.history()).max(image.history().generation + 1);
+        // A restore knows only the histories that have claimed the store.
+        let after_history = image.history().generation + u32::from(!image.has_unclaimed_history());
+        let generation = next_generation(known, image.history()).max(after_history);
         let claim = Claim::of_restore(generation, [2; 16]);
         let grant = key(image, &claim.key());
         let stamp = Stamp { version: first_version(generation), ..Stamp::default() };
@@ -145,9 +147,8 @@ impl Simulation {
         // All listings have the grant then.
         self.sim.sleep(SIMULATION, LATE_MAX + TICK * 2).await;
         let found: BTreeSet<_> = self.store_model().objects.keys().cloned().collect();
-        // A cluster that is recovered before listings show the grant takes the same generation. The greater claim then owns the store.
-        let has_lost =
-            || claims(&self.store_model(), image).iter().any(|it| it.generation == generation && *it > claim);
+        // A cluster that is recovered before listings show the grant takes the generation after it, and owns the store.
+        let has_lost = || claims(&self.store_model(), image).iter().any(|it| it.generation == generation + 1);
         let check = |image: &Image| {
             if has_lost() {
                 return false;
@@ -160,9 +161,7 @@ impl Simulation {
         };
         self.last(None, rng, check).await;
         if has_lost() {
-            // The restored broker finds the greater claim when it starts, so it would have uploaded nothing.
-            uploads.into_iter().for_each(|(_, key)| self.store_model().change(key, None));
-            return self.rules.borrow_mut().count("restore lost the store to a recovery");
+            self.rules.borrow_mut().count("restore lost the store to a recovery");
         }
         self.adopt(generation, grant).await;
         while let Some(image) = self.image().filter(|image| image.has_remote_topics()) {

@@ -306,8 +306,11 @@ fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &
         dry_run.announce(&mut client, &format!("{verb} topic {name}{amount}"))?;
         planned.push(json!({ "topic": name, "deleted": false }));
     }
-    crate::mirror::remaining_locks(&mut client, names).iter().for_each(|line| output::note(line));
+    let mut mirrored = crate::mirror::among(&mut client, names);
     if dry_run.is_on {
+        // The controller refuses to delete the others.
+        mirrored.retain(|topic| !topic.mirror.is_in_procedure());
+        crate::mirror::note_remaining_locks(&mirrored);
         return dry_run.print(args, planned.into());
     }
     let state = |name: &String| DeleteTopicState { name: Some(name.as_str().into()), ..Default::default() };
@@ -324,6 +327,7 @@ fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &
         let missing = ErrorCode(result.error_code) == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         let done = check(result.error_code, result.error_message.as_ref(), || format!("deleting topic {name}"));
         let deleted = done.is_ok();
+        mirrored.retain(|topic| deleted || topic.name != name);
         match done {
             Err(_) if if_exists && missing => {}
             Err(why) => failed.push(explained(&why)),
@@ -338,6 +342,7 @@ fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &
         }
         shown.push(json!({ "topic": name, "deleted": deleted, "error": ErrorCode(result.error_code).name() }));
     }
+    crate::mirror::note_remaining_locks(&mirrored);
     wait_until_gone(&mut client, &answer.responses);
     if args.json {
         output::json(shown)?;

@@ -5,7 +5,8 @@
 //! - [`check`], [`mod@run`], [`resume`], [`status`], [`verify`], [`switch`], [`returning`]: one command each. [`release`]:
 //!   `finish|failover`.
 //! - [`source`]: connects to both clusters. [`choice`]: chooses topics by patterns. [`plan`]: shows what a command will do.
-//! - [`copier`]: copies records. [`extras`]: copies the rest: [`topics`], [`settings`], [`groups`], [`security`].
+//! - [`copier`]: copies records. [`extras`]: copies the rest: [`topics`], [`settings`], [`groups`], [`security`],
+//!   [`schemas`].
 //! - [`lock`]: changes the source, and takes that back. [`survey`]: finds out whether that will work. [`ends`]: reads the ends
 //!   of logs. [`states`]: changes the states of topics. [`compare`]: compares records. [`comparison`]: compares the rest.
 
@@ -23,6 +24,7 @@ mod release;
 mod resume;
 mod returning;
 mod run;
+mod schemas;
 mod security;
 mod settings;
 mod source;
@@ -80,11 +82,16 @@ pub fn run(command: MirrorCommand) -> Result<(), Failure> {
     }
 }
 
-/// How to remove the locks that these topics have left at their sources. Empty for brokers that know no mirrors.
-pub(crate) fn remaining_locks(client: &mut Client, names: &[String]) -> Vec<String> {
+/// The mirrored topics among these. Empty for brokers that know no mirrors.
+pub(crate) fn among(client: &mut Client, names: &[String]) -> Vec<Mirrored> {
     let mut topics = client.describe_mirrors().unwrap_or_default();
     topics.retain(|topic| names.contains(&topic.name));
-    lock::remaining(&topics)
+    topics
+}
+
+/// Says how to remove the locks that these topics have left at their sources.
+pub(crate) fn note_remaining_locks(topics: &[Mirrored]) {
+    lock::remaining(topics).iter().for_each(|line| crate::output::note(line));
 }
 
 /// The mirrored topics with these names or patterns, or all if there are none. Fails if one matches no mirrored topic.

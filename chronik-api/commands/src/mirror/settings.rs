@@ -202,10 +202,12 @@ impl Wanted {
 }
 
 /// Gives mirrored topics the values that are in effect at the source. Returns a line for each topic that keeps another retention.
+/// With `validate_only`, it changes nothing.
 pub fn follow(
     source: &mut Client,
     target: &mut Client,
     topics: &[&Mirrored],
+    validate_only: bool,
     notes: &mut Vec<String>,
 ) -> Result<Vec<String>, Failure> {
     let mut differing = Vec::new();
@@ -222,7 +224,9 @@ pub fn follow(
         };
         let mut missing = wanted.missing_in(&here);
         missing.retain(|(name, _)| !is_changed(name));
-        let refused = set(target, owner, &missing, notes)?.into_iter().filter(|(name, _)| KEEP_RECORDS.contains(name));
+        let refused = set(target, owner, &missing, validate_only, notes)?
+            .into_iter()
+            .filter(|(name, _)| KEEP_RECORDS.contains(name));
         differing.extend(refused.map(|(_, why)| {
             format!("{owner} cannot get the retention of the source, and could lose records after a switch: {why}")
         }));
@@ -243,7 +247,7 @@ pub fn copy_of_groups(
         let Some((there, here)) = of_both(there, here, *owner, notes) else { continue };
         let here = own_values(&here);
         let missing = own_values(&there).into_iter().filter(|(name, _)| !here.contains_key(name));
-        set(target, *owner, &Vec::from_iter(missing), notes)?;
+        set(target, *owner, &Vec::from_iter(missing), false, notes)?;
     }
     Ok(())
 }
@@ -273,12 +277,13 @@ fn set<'a>(
     target: &mut Client,
     owner: Owner<'_>,
     values: &[(&'a str, &str)],
+    validate_only: bool,
     notes: &mut Vec<String>,
 ) -> Result<Vec<(&'a str, ClientError)>, ClientError> {
     let mut attempt = |values: &[(&str, &str)]| {
         let changes = Vec::from_iter(values.iter().map(|(name, value)| (*name, Operation::Set(value))));
         let doing = format!("setting {} of {owner}", changes[0].0);
-        match configs::alter_at_controller(target, &[owner], &changes, false, &doing) {
+        match configs::alter_at_controller(target, &[owner], &changes, validate_only, &doing) {
             Err(why) if !why.is_transient() => Ok(Some(why)),
             done => done.map(|()| None),
         }

@@ -11,6 +11,7 @@ use chronik_client::security::Security;
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::mirror::{Mirrored, may_be_same};
+use chronik_core::metadata::names::CONSUMER_OFFSETS;
 use chronik_core::mirror::copying::Reason;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
@@ -202,15 +203,21 @@ impl Sides {
 
     /// Why the source no longer has the topic that was mirrored, if all its brokers that answer say so.
     pub fn why_gone(&mut self, topic: &Mirrored) -> Option<Reason> {
-        let topics = Some(vec![MetadataRequestTopic { name: Some((&*topic.name).into()), ..Default::default() }]);
+        let named = |name: &str| MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
+        // A broker that knows the second topic has its metadata, so it need not list all topics.
+        let topics = Some(vec![named(&topic.name), named(CONSUMER_OFFSETS)]);
         let request = MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
         let nodes = self.source.all_nodes();
         let id_at = |node: To| {
             let answer = self.source.ask(node, &request).ok()?;
             let is_source = answer.cluster_id.as_deref().unwrap_or_default() == self.link.source_id;
-            let topic = answer.topics.first().filter(|_| is_source)?;
+            let topic =
+                answer.topics.iter().find(|it| it.name.as_deref() == Some(&*topic.name)).filter(|_| is_source)?;
             match ErrorCode(topic.error_code) {
                 ErrorCode::NONE => Some(Some(TopicId(topic.topic_id.0))),
+                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION if answer.topics.iter().any(|it| it.error_code == 0) => {
+                    Some(None)
+                }
                 // After its start, a broker with ZooKeeper knows no topic until the controller has sent them.
                 ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
                     let all = self.source.ask(node, &MetadataRequest { topics: None, ..request.clone() }).ok()?.topics;

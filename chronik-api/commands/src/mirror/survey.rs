@@ -3,8 +3,8 @@
 use super::{lock, settings};
 use crate::configs;
 use chronik_client::{Client, ClientError, To};
-use chronik_core::metadata::mirror::SourceChange;
-use chronik_core::mirror::lock::{NoLock, Rules};
+use chronik_core::metadata::mirror::{Mirrored, SourceChange};
+use chronik_core::mirror::lock::{NoLock, Rules, deny};
 use chronik_core::security::Operation::{self, *};
 use chronik_core::security::{ResourceKind, SUPER_USERS};
 use chronik_proto_kafka::Request;
@@ -56,6 +56,8 @@ pub(super) struct Survey {
     topics: BTreeMap<String, Rights>,
     /// The rights on the cluster, of which a marker needs one. None if the source takes no markers from clients.
     for_markers: &'static [Operation],
+    /// The topics that the source itself mirrors.
+    mirrors: Vec<Mirrored>,
 }
 
 /// What a broker's configuration reveals of [`ALLOW_EVERYONE`], for a topic without rules that the user may describe.
@@ -84,6 +86,10 @@ impl Survey {
                 cluster: on_cluster(source)?,
                 topics: on_topics(source, topics)?,
                 for_markers: for_markers(source)?,
+                // Kafka and earlier releases have none.
+                mirrors: source
+                    .describe_mirrors()
+                    .or_else(|why| if why.is_transient() { Err(why) } else { Ok(Vec::new()) })?,
             };
             let is_limited = survey.cluster.lacks_any(ResourceKind::Cluster)
                 || survey.topics.values().any(|rights| rights.lacks_any(ResourceKind::Topic));
@@ -117,8 +123,21 @@ impl Survey {
         self.usable_rules()?.lock(topic, &[])
     }
 
+    /// The source's topic, if it is itself a mirror that refuses writes. No lock stops its copier.
+    pub fn copy_at_source(&self, topic: &str) -> Option<&Mirrored> {
+        self.mirrors.iter().find(|it| it.name == topic && !it.mirror.state.accepts_writes())
+    }
+
+    /// Whether the source denies everyone to write to the topic.
+    pub fn is_locked(&self, topic: &str) -> bool {
+        self.rules.as_ref().is_ok_and(|rules| rules.by_broker.iter().any(|all| all.contains(&deny(topic))))
+    }
+
     /// Only valid while the topic is not locked, since the lock takes the right to write.
     pub fn way_back(&self, topic: &str) -> WayBack {
+        if self.copy_at_source(topic).is_some() {
+            return WayBack::Blocked("the source's topic is itself a mirror, and refuses writes".into());
+        }
         let rights = self.topics.get(topic).copied().unwrap_or(Rights::UNKNOWN);
         let mut missing: Vec<String> = Vec::new();
         for operation in [Write, AlterConfigs].into_iter().filter(|operation| rights.lacks(*operation)) {
@@ -212,7 +231,7 @@ mod tests {
         let rights = |operations: &[Operation]| Rights(operations.iter().map(|it| 1 << it.number()).sum());
         let way_back = |topic, cluster, for_markers| {
             let topics = BTreeMap::from([("t".to_owned(), topic)]);
-            Survey { rules: Err(NoLock::NoAuthorizer), cluster, topics, for_markers }.way_back("t")
+            Survey { rules: Err(NoLock::NoAuthorizer), cluster, topics, for_markers, mirrors: Vec::new() }.way_back("t")
         };
         let lacks = |what: &str| WayBack::Blocked(format!("the user lacks these rights at the source: {what}"));
         let (all, alter) = (rights(&[Write, AlterConfigs]), rights(&[Alter]));

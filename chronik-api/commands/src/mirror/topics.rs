@@ -224,7 +224,7 @@ pub fn follow(
             }
         }
     }
-    settings::follow(&mut sides.source, &mut sides.target, topics, lines)
+    settings::follow(&mut sides.source, &mut sides.target, topics, false, lines)
 }
 
 /// Like [`follow`], once, for a command that changes the state of these topics. Returns lines for people.

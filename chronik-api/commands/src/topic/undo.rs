@@ -108,15 +108,32 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let how = Restore { replaces: args.replace, allows_loss: args.allow_loss };
     let command = if kept.is_topic() { Command::Restore(kept.key.0, how) } else { Command::RestoreRecords(kept.key.0) };
     let replaces = if args.replace && kept.is_topic() { ", and delete the topic that has its name" } else { "" };
-    args.dry_run.announce(&mut client, &format!("restore {}{replaces}", with_amount(&kept)))?;
+    let mirrored =
+        if kept.is_topic() { None } else { crate::mirror::among(&mut client, std::slice::from_ref(name)).pop() };
+    let is_copy = mirrored.as_ref().is_some_and(|topic| topic.mirror.state.is_before_switch());
+    let what = if is_copy { format!("only the former retention of topic {name}") } else { with_amount(&kept) };
+    args.dry_run.announce(&mut client, &format!("restore {what}{replaces}"))?;
+    if is_copy {
+        output::note(&format!(
+            "Topic {name} is a mirror: records that its source has removed are erased here, and the copier sets the source's \
+             retention again. Restore the records at the source. When it has them, `chronik topic delete {name}` here lets \
+             `chronik mirror run` copy them again."
+        ));
+    } else if mirrored.is_some() {
+        output::note("Records that were removed while the topic followed its source can only be restored there.");
+    }
     let sent = send(&mut client, name, command, args.dry_run.is_on, &format!("restoring topic {name}"));
     // The message has the remedy. The usual hints for its code are about creating a topic.
     if let Err(ClientError::Refused { doing, message: Some(message), .. }) = sent {
         return Err(Failure::failed(format!("{doing}: {}", printable(&message))));
     }
     sent?;
+    let mut shown = json!(kept);
+    if is_copy {
+        shown["only_retention"] = true.into();
+    }
     if args.dry_run.is_on {
-        return args.dry_run.print(&args.client, json!(kept));
+        return args.dry_run.print(&args.client, shown);
     }
     // Wait until this broker knows the topic, so that scripts can use it immediately.
     let described = client.retry(|client| match client.describe_topic(name, false)? {
@@ -127,12 +144,12 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let offline = described.partitions.iter().filter(|partition| partition.leader_id < 0).count();
     let mut out = io::stdout().lock();
     if args.client.json {
-        let mut shown = json!(kept);
         (shown["replicas"], shown["offline_partitions"]) = (replicas.into(), offline.into());
         return output::json(shown);
     }
     match kept.is_topic() {
         true => writeln!(out, "restored {}; partitions: {}, replicas: {replicas}", describe(&kept), kept.partitions)?,
+        false if is_copy => writeln!(out, "restored {what}")?,
         false => writeln!(out, "restored {}, and its former retention", describe(&kept))?,
     }
     if offline > 0 {

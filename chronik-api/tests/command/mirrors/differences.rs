@@ -35,6 +35,7 @@ fn all_commands_name_records_that_the_source_has_restored() {
     pair.copy("t");
     pair.source.run("topic restore t").ok();
     starts_at(0);
+    pair.target.run("topic restore t").ends(0, "restored only the former retention").ends(0, "records at the source");
     let named = "starts at offset 5 here, and at 0 there";
     until("the report is stored", || {
         pair.mirror("run t --once").ends(1, named);
@@ -120,7 +121,7 @@ fn a_return_keeps_progress_made_at_the_source() {
     pair.target.commit("reset", 0, "");
     pair.mirror("return t").ends(1, "sets group stateful back from offset 5 to 2");
     pair.target.run("group delete stateful").ok();
-    pair.mirror("return t").ends(0, "sets group reset back");
+    pair.mirror("return t").ends(0, "sets group reset back").ends(0, "delete-offsets stateful --topic t -b");
     assert_eq!(groups.map(|(group, _)| pair.source.offset(group)), [5, 5, 0].map(Some));
 }
 
@@ -169,13 +170,33 @@ fn a_lock_that_the_metadata_lacks_refuses_a_return() {
 }
 
 #[test]
+fn a_switch_is_refused_while_the_source_follows_a_third_cluster() {
+    let first = with_topic(&[], &[]);
+    first.copy("t");
+    let second = Pair { source: first.target, target: Side::start(&[]) };
+    second.copy("t");
+    second.mirror(&format!("{SWITCH} --one-way")).ends(1, "is itself a mirror");
+    second.source.run("mirror failover t").ok();
+    second.mirror(PLAN).ok();
+}
+
+#[test]
+fn the_lock_of_another_mirror_is_named() {
+    let pair = with_topic(&WITH_ACLS, &[]);
+    pair.copy("t");
+    pair.source.run_all(&["acl add --principal * -o all --topic t", "acl add --principal * -o write --topic t --deny"]);
+    let refused = pair.mirror("switch t --dry-run").ends(1, "the lock of another mirror").ends(1, "chronik acl remove");
+    assert!(!refused.errors.contains("--one-way"), "{refused:?}");
+}
+
+#[test]
 fn a_retention_that_cannot_be_copied_refuses_the_switch() {
     let store = tempfile::tempdir().expect("a directory");
     let pair = with_topic(&[], &[&format!("remote.url=file://{}", store.path().display())]);
     pair.copy("t");
     pair.target.run("topic configure t remote.storage.enable=true").ok();
     pair.source.run("topic configure t cleanup.policy=compact").ok();
-    for line in ["run t --once", SWITCH] {
+    for line in ["run t --once", PLAN, SWITCH] {
         pair.mirror(line).ends(1, "cannot get the retention of the source");
     }
     pair.becomes("t", State::Following);

@@ -90,6 +90,18 @@ impl<'a> Comparison<'a> {
         all
     }
 
+    /// A line for each topic with groups that have offsets only at the source. A return leaves them, and the copier brings them here.
+    pub fn groups_only_at_source(&self) -> Vec<String> {
+        let line = |topic: &Mirrored| {
+            let own = self.here.topics.get(&topic.name)?.side.groups.as_ref()?;
+            let theirs = self.source.topics.get(&topic.name)?.side.groups.as_ref()?;
+            let only = theirs.keys().filter(|it| !own.contains_key(*it) && !self.here.hidden_groups.contains(*it));
+            let only = Vec::from_iter(only);
+            (!only.is_empty()).then(|| words::only_at_source(topic, &only))
+        };
+        self.topics.iter().filter_map(line).collect()
+    }
+
     /// A difference that several partitions of a topic have is named once.
     pub fn findings(&self, judge: impl Fn(&Difference) -> Verdict) -> Findings {
         let mut findings = Findings::default();

@@ -2,6 +2,7 @@
 
 use super::Part;
 use crate::mirror::lock::removal;
+use crate::mirror::states::named;
 use chronik_core::metadata::mirror::{LACKS_OLD_RECORDS, Mirrored};
 use chronik_core::mirror::comparison::Difference::{self, *};
 use chronik_core::mirror::comparison::Place;
@@ -31,6 +32,16 @@ pub fn group(difference: &Difference) -> Option<&String> {
 /// Without the metadata of a switch, it is not known who has added the rule that allows.
 fn own_grant(rules: &[Acl]) -> &'static str {
     if rules.len() > 1 { ". Leave out the second command if ALLOW User:* ALL is your own rule" } else { "" }
+}
+
+pub fn only_at_source(Mirrored { name: topic, mirror, .. }: &Mirrored, groups: &[&String]) -> String {
+    let group = if let [only] = groups { only.as_str() } else { "GROUP" };
+    format!(
+        "Only the source has offsets of {} in topic {topic}. They apply again after a return, in both clusters. If a group was \
+         deleted here and should stay so, run `chronik group delete-offsets {group} --topic {topic} -b {}`.",
+        named("group", groups),
+        mirror.source.addresses
+    )
 }
 
 pub fn of(Mirrored { name: topic, mirror, .. }: &Mirrored, difference: &Difference) -> String {

@@ -67,7 +67,7 @@ pub fn copy_last(
     let (partitions, ends) = found.map_err(at_to)?;
     let (mut outcome, mut names) = (Outcome::default(), Vec::new());
     for group in read::with_offsets(from, &|_| true, &partitions).map_err(at_from)? {
-        let name = group.name.clone();
+        let (name, kind) = (group.name.clone(), group.offset_kind());
         let at_side = if group.offsets.is_ok() { at_to } else { at_from };
         match Known::default().copy(to, group, way, &ends, None) {
             Ok(None) => continue,
@@ -88,6 +88,15 @@ pub fn copy_last(
                 outcome.notes.push(not_copied(&name, &why));
             }
             Err(why) => {
+                let present = if why.is_transient() { Vec::new() } else { read::list(to).unwrap_or_default() };
+                if let Some(other) = present.iter().find(|it| it.name == name && it.offset_kind() != kind) {
+                    let place = if way == Way::In { "here" } else { "at the source" };
+                    return Err(Failure::failed(format!(
+                        "the offsets of group {name} cannot be copied: it is a {} group {place}, and has another type in the \
+                         other cluster\n  Run `chronik group delete {name}` {place}, or leave it out with --ignore-group.",
+                        other.kind
+                    )));
+                }
                 return Err(at_side(why)
                     .with_hint(&format!("The offsets of group {name} are not copied. --ignore-group leaves it out.")));
             }

@@ -7,6 +7,7 @@ mod work;
 
 use super::comparison::{Comparison, Part, Verdict};
 use super::plan::Plan;
+use super::schemas::SchemaArgs;
 use super::settings::number;
 use super::source::{Sides, SourceArgs, at_source};
 use super::{choice, ends, settings, survey};
@@ -38,7 +39,7 @@ pub struct ReturnArgs {
     #[arg(long)]
     prepare: bool,
     /// Take an unfinished return back: accept writes here, and lock the source again
-    #[arg(long, conflicts_with = "prepare")]
+    #[arg(long, conflicts_with_all = ["prepare", "schemas", "from-registry"])]
     cancel: bool,
     /// Return although this group has members, or has read on at the source. It may get records again; repeatable
     #[arg(long, value_name = "NAME", conflicts_with_all = ["prepare", "cancel"])]
@@ -55,6 +56,8 @@ pub struct ReturnArgs {
     client: ClientArgs,
     #[command(flatten)]
     source: SourceArgs,
+    #[command(flatten)]
+    schemas: SchemaArgs,
 }
 
 impl ReturnArgs {
@@ -129,7 +132,7 @@ fn compare(args: &ReturnArgs, sides: &mut Sides, topics: &[Mirrored]) -> Result<
             outcome => break outcome?,
         }
     };
-    let findings = comparison.findings(|difference| {
+    let mut findings = comparison.findings(|difference| {
         match difference {
             Difference::ShorterRetention { .. } | Difference::SourceStartsLater(_) if !args.allow_shorter_retention => {
                 Verdict::Refuse(Some("--allow-shorter-retention"))
@@ -146,6 +149,8 @@ fn compare(args: &ReturnArgs, sides: &mut Sides, topics: &[Mirrored]) -> Result<
             _ => Verdict::Warn,
         }
     });
+    findings.warnings.extend(comparison.groups_only_at_source());
+    findings.warnings.extend(args.schemas.open(&args.client, &sides.link)?.check_return()?);
     Failure::all(findings.refusals)
         .map(|()| findings.warnings)
         .map_err(|why| why.with_hint("This command has changed nothing."))

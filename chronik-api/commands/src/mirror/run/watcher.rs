@@ -37,7 +37,7 @@ pub struct Summary {
     bytes: u64,
     is_behind: bool,
     troubles: BTreeSet<String>,
-    /// A line for each topic that starts later than its source.
+    /// A line for each topic that starts later than its source, or has an old message format there.
     pub incomplete: BTreeMap<TopicId, String>,
 }
 
@@ -151,7 +151,9 @@ impl Watcher {
                 Err(why) => {
                     let since = self.failing_since.get(&Some(*id)).copied().unwrap_or_else(Instant::now);
                     failing_since.insert(Some(*id), since);
-                    if trouble.is_none() && since.elapsed() >= TROUBLE_AFTER && mirror.state != State::Stopped {
+                    if is_copied && why.text.contains(ends::NO_EPOCHS) {
+                        summary.incomplete.insert(*id, why.text);
+                    } else if trouble.is_none() && since.elapsed() >= TROUBLE_AFTER && mirror.state != State::Stopped {
                         summary.troubles.insert(why.text);
                     }
                     summary.lag = summary.lag.filter(|_| !is_copied);

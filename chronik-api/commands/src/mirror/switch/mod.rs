@@ -6,9 +6,10 @@ mod words;
 use super::choice::{self, Choice};
 use super::comparison::{Comparison, Findings, Part, Verdict};
 use super::groups::{self, Outcome, Way};
+use super::schemas::{SchemaArgs, Schemas};
 use super::source::{Sides, SourceArgs, at_source};
 use super::survey::{Survey, WayBack};
-use super::{copier, ends, lock, settings, states, topics};
+use super::{copier, ends, lock, security, settings, states, topics};
 use crate::announce::DryRun;
 use crate::output::{self, Failure};
 use crate::{ClientArgs, values};
@@ -61,6 +62,7 @@ pub struct SwitchArgs {
     allow_missing_records: bool,
     /// Take back a switch that has not ended: unlock the source, and follow it again
     #[arg(long, conflicts_with_all = ["producers_are_stopped", "allow_everyone", "max_lag", "wait", "ignore_group", "one_way"])]
+    #[arg(conflicts_with_all = ["schemas", "from-registry"])]
     cancel: bool,
     #[command(flatten)]
     dry_run: DryRun,
@@ -68,6 +70,8 @@ pub struct SwitchArgs {
     client: ClientArgs,
     #[command(flatten)]
     source: SourceArgs,
+    #[command(flatten)]
+    schemas: SchemaArgs,
 }
 
 /// One run of the command.
@@ -75,6 +79,7 @@ struct Attempt<'a> {
     args: &'a SwitchArgs,
     sides: Sides,
     survey: Survey,
+    schemas: Schemas,
     /// As they were last described.
     topics: Vec<Mirrored>,
     switch: Switch,
@@ -110,12 +115,14 @@ pub fn run(args: &SwitchArgs) -> Result<(), Failure> {
     let mut sides = Sides::connect(&args.source, &args.client, target, &topics).map_err(|why| hinted(why, &topics))?;
     let survey = Survey::take(&mut sides.source, &ends::names(&topics), args.allow_everyone);
     let survey = survey.map_err(|why| hinted(at_source(why), &topics))?;
+    let schemas = args.schemas.open(&args.client, &sides.link).map_err(|why| hinted(why, &topics))?;
     let switch = Switch::new(Options { producers_are_stopped: args.producers_are_stopped, lag_max: args.max_lag });
     let (began, notes) = (Instant::now(), BTreeSet::new());
     let mut attempt = Attempt {
         args,
         sides,
         survey,
+        schemas,
         topics,
         switch,
         began,
@@ -180,8 +187,8 @@ impl Attempt<'_> {
     /// Returns the plan.
     fn plan_and_switch(&mut self, chosen: &[Mirrored]) -> Result<Value, Failure> {
         let (findings, mut observed) = (self.compare()?, self.observe()?);
-        let (choice, first, way_back) = (self.check_choice(chosen), self.decide(&mut observed), self.check_way_back());
-        let refusals = [choice.as_ref().err(), first.as_ref().err(), way_back.as_ref().err()].into_iter().flatten();
+        let (choice, first, source) = (self.check_choice(chosen), self.decide(&mut observed), self.check_source());
+        let refusals = [choice.as_ref().err(), first.as_ref().err(), source.as_ref().err()].into_iter().flatten();
         let first =
             Failure::all(refusals.map(|why| why.text().to_owned()).chain(findings.refusals).collect()).and(first);
         let mut plan = words::plan(self.args, &self.survey, &observed);
@@ -192,7 +199,10 @@ impl Attempt<'_> {
             plan.show(self.args.dry_run, &mut self.sides.target, &what)?;
         }
         let first = first?;
-        if !self.args.dry_run.is_on {
+        if self.args.dry_run.is_on {
+            let (Sides { source, target, .. }, topics) = (&mut self.sides, Vec::from_iter(&self.topics));
+            Failure::all(settings::follow(source, target, &topics, true, &mut Vec::new())?)?;
+        } else {
             // A retention or a group that cannot be copied should be found before writes pause.
             match topics::follow_last(&mut self.sides, &self.topics) {
                 Err(Failure::Unavailable(_)) => {}
@@ -203,6 +213,7 @@ impl Attempt<'_> {
             {
                 return Err(Failure::failed(format!("cannot switch yet: {why}")));
             }
+            self.schemas.copy_last(&mut self.sides, &mut self.notes)?;
             self.carry_out_from(first)?;
         }
         Ok(plan.to_json())
@@ -230,6 +241,8 @@ impl Attempt<'_> {
         if let [Ok(source), Ok(here)] = [&mut self.sides.source, &mut self.sides.target].map(settings::of_a_broker) {
             findings.warnings.extend(settings::wider_limits(&source, &here));
         }
+        findings.warnings.extend(security::warn_of_acls(&mut self.sides, &self.topics));
+        self.schemas.check_switch(&mut findings)?;
         Ok(findings)
     }
 
@@ -247,10 +260,16 @@ impl Attempt<'_> {
         if left.is_empty() { Ok(()) } else { Err(Failure::failed(words::not_mirrored(&left))) }
     }
 
-    fn check_way_back(&self) -> Result<(), Failure> {
+    /// Fails if the topics are written in a third cluster, or could not return.
+    fn check_source(&self) -> Result<(), Failure> {
+        let copies = self.topics.iter().filter_map(|topic| self.survey.copy_at_source(&topic.name));
+        Failure::all(copies.map(words::chained).collect())?;
         let beginning = self.topics.iter().filter(|topic| topic.mirror.state == State::Following && !self.args.one_way);
         for Mirrored { name, .. } in beginning {
             if let WayBack::Blocked(why) = self.survey.way_back(name) {
+                if self.survey.is_locked(name) {
+                    return Err(Failure::failed(words::locked(name)));
+                }
                 let remedy = "Change that, or add --one-way to switch without a way back";
                 return Err(Failure::failed(format!(
                     "topic {name} could not return after a switch: {why}\n  {remedy}."
@@ -349,6 +368,7 @@ impl Attempt<'_> {
                 }
             }
             Step::CopyGroups => {
+                self.schemas.copy_last(&mut self.sides, &mut self.notes)?;
                 let outcome = self.copy_groups()?;
                 self.trouble = words::obstacle(&outcome).or_else(|| words::unstable(&outcome));
                 if self.trouble.is_none() {

@@ -65,6 +65,24 @@ pub(super) fn not_mirrored(names: &[String]) -> String {
     )
 }
 
+/// Takes the topic as the source describes it.
+pub(super) fn chained(Mirrored { name, mirror, .. }: &Mirrored) -> String {
+    format!(
+        "cannot switch topic {name}: at the source it is itself a mirror of the cluster at {}, in the state {}. Records written \
+         to that cluster would be missing here\n  First run `chronik mirror switch {name}` at the source, or `chronik mirror \
+         failover {name}` there if it has stopped or that cluster is lost.",
+        mirror.source.addresses, mirror.state
+    )
+}
+
+pub(super) fn locked(name: &str) -> String {
+    format!(
+        "cannot switch topic {name}: the source denies everyone to write to it, which may be the lock of another mirror\n  If it \
+         was switched to another cluster, that has the newer records: run `chronik mirror return {name}` there, or mirror that \
+         cluster. Otherwise remove the rule. --dry-run shows the commands."
+    )
+}
+
 pub(super) fn hidden(groups: &[&String]) -> String {
     format!(
         "cannot switch: the user may not read the offsets of {} at the source\n  Allow it to describe them, or leave out those \

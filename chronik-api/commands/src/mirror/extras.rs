@@ -4,15 +4,16 @@
 
 use super::choice::Choice;
 use super::groups::{self, Follower, read};
-use super::source::{Link, Sides, at_source};
+use super::schemas::{SchemaArgs, Schemas};
+use super::source::{Link, Sides, api_versions, at_source};
 use super::topics::{self, Chosen};
 use super::{security, settings};
 use crate::ClientArgs;
 use crate::output::Failure;
-use crate::schema;
-use crate::schema::address::{AddressArgs, FROM_REGISTRY};
-use crate::schema::registry::Registry;
+use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::mirror::State;
+use chronik_proto_kafka::Request;
+use chronik_proto_kafka::api::list_config_resources::ListConfigResourcesRequest;
 use clap::{Args, ValueEnum};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -24,6 +25,8 @@ pub const INTERVAL: Duration = Duration::from_secs(5);
 const PAUSE_FACTOR: u32 = 20;
 /// The longest of these pauses.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// Kafka's number for a group as the owner of a configuration.
+const GROUP_RESOURCE: i8 = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
@@ -42,17 +45,17 @@ pub struct ExtrasArgs {
     /// Do not copy these, separated by commas. A switch always copies the groups
     #[arg(long, value_name = "PARTS", value_delimiter = ',')]
     skip: Vec<Part>,
-    /// Also copy the schemas of the source's own registry, if the source is chronik
-    #[arg(long, conflicts_with = "from-registry", help_heading = "Registry of the source")]
-    schemas: bool,
     #[command(flatten)]
-    registry: AddressArgs<FROM_REGISTRY>,
+    schemas: SchemaArgs,
 }
 
 pub struct Extras {
     args: ExtrasArgs,
-    /// That of the source, and that of this cluster.
-    registries: Option<(Registry, Registry)>,
+    schemas: Schemas,
+    /// Whether the command makes only one pass.
+    is_once: bool,
+    /// Whether a topic has followed since the command began.
+    has_followed: bool,
     groups: Follower,
     on_both_sides: BTreeMap<String, Vec<String>>,
     /// The topics that have accepted writes here. If one is deleted, the source has only its old records.
@@ -68,23 +71,16 @@ pub struct Extras {
 
 impl Extras {
     /// May ask for the password of the registry.
-    pub fn new(args: &ExtrasArgs, client: &ClientArgs, link: &Link) -> Result<Self, Failure> {
-        let address = &args.registry.0;
-        let from = if address.url.is_some() {
-            Some(Registry::beside(address, client)?)
-        } else {
-            address.refuse_without("--from-registry URL")?;
-            args.schemas.then(|| Registry::of_cluster(link.source.connect().map_err(at_source)?)).transpose()?
-        };
-        let registries =
-            from.map(|from| Ok::<_, Failure>((from, Registry::of_cluster(client.connect()?)?))).transpose()?;
+    pub fn new(args: &ExtrasArgs, client: &ClientArgs, link: &Link, is_once: bool) -> Result<Self, Failure> {
         Ok(Self {
             args: args.clone(),
-            registries,
+            schemas: args.schemas.open(client, link)?,
+            is_once,
+            has_followed: false,
             groups: Follower::default(),
             on_both_sides: BTreeMap::new(),
             moved: BTreeSet::new(),
-            rest_at: None,
+            rest_at: Some(Instant::now()),
             said: Default::default(),
             first_lines: Vec::new(),
             failure: None,
@@ -96,9 +92,6 @@ impl Extras {
         let (choice, lines) = (&self.args.choice, &mut self.first_lines);
         let mut chosen = Chosen::find(sides, choice, &self.moved)?;
         chosen.check(choice)?;
-        if let Some((from, to)) = &mut self.registries {
-            schema::copy::check_registries(from, to)?;
-        }
         chosen.create(&mut sides.target, self.args.replicas, lines)?;
         chosen.check(choice)?;
         chosen.resume_returned(&mut sides.target, lines)?;
@@ -186,8 +179,17 @@ impl Extras {
         let on_both_sides = on_both_sides.map(|found| self.on_both_sides = found);
         if !topics.is_empty() {
             let chosen: BTreeSet<&str> = topics.iter().copied().collect();
-            let readers = all.iter().filter(|group| !group.topics().is_disjoint(&chosen));
-            let names = Vec::from_iter(readers.map(|group| &*group.name));
+            let with_configs = groups_with_configs(&mut sides.source).map_err(at_source)?;
+            // A group without offsets may read any topic later.
+            let mut names = BTreeSet::from_iter(with_configs.iter().map(String::as_str));
+            for group in &all {
+                let its_topics = group.topics();
+                match group.offsets.is_ok() && (its_topics.is_empty() || !its_topics.is_disjoint(&chosen)) {
+                    true => names.insert(group.name.as_str()),
+                    false => names.remove(group.name.as_str()),
+                };
+            }
+            let names = Vec::from_iter(names);
             // First, since they decide what a share group reads.
             let configured = settings::copy_of_groups(&mut sides.source, &mut sides.target, &names, lines);
             let listed = BTreeSet::from_iter(all.iter().map(|group| group.name.clone()));
@@ -206,20 +208,37 @@ impl Extras {
         if !self.rest_at.map_or(follows, |at| at <= began || !follows) {
             return None;
         }
-        if self.copies(Part::Acls) {
+        self.has_followed |= follows;
+        if !self.has_followed && chosen.mirrored.iter().all(|topic| topic.mirror.state.is_final()) {
+            return None;
+        }
+        // The restart of a copier after the switch must not bring back rights that were removed here.
+        let adds = self.has_followed || self.is_once;
+        if self.copies(Part::Acls) && !adds {
+            lines.extend(security::warn_of_acls(sides, &chosen.mirrored));
+        } else if self.copies(Part::Acls) {
             let copied = security::copy_acls(sides, chosen, &|name| self.args.choice.has(name), &mut lines);
             must_retry |= self.note("ACLs (--skip acls leaves them out)", copied, &mut lines);
         }
-        if self.copies(Part::Quotas) {
+        if self.copies(Part::Quotas) && adds {
             let copied = security::copy_quotas(sides, &mut lines);
             must_retry |= self.note("quotas (--skip quotas leaves them out)", copied, &mut lines);
         }
-        if let Some((from, to)) = &mut self.registries {
-            let copied = schema::copy::follow(from, to, &mut lines);
-            must_retry |= self.note("schemas", copied, &mut lines);
-        }
+        let copied = self.schemas.copy(sides, &mut lines);
+        must_retry |= self.note("schemas", copied, &mut lines);
         let pause = if must_retry { Duration::ZERO } else { (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX) };
         self.rest_at = (follows || must_retry).then(|| began + pause);
         Some(lines)
     }
+}
+
+/// The groups that may have a configuration, also before their first member. Empty if the broker does not list them for this user.
+fn groups_with_configs(client: &mut Client) -> Result<Vec<String>, ClientError> {
+    let served = client.retry_anywhere(|client| api_versions(client, To::Any))?.api_keys;
+    if !served.iter().any(|api| api.api_key == ListConfigResourcesRequest::KEY && api.max_version >= 1) {
+        return Ok(Vec::new());
+    }
+    let request = ListConfigResourcesRequest { resource_types: vec![GROUP_RESOURCE] };
+    let listed = client.retry_anywhere(|client| client.ask(To::Any, &request))?.config_resources;
+    Ok(listed.iter().filter(|it| it.resource_type == GROUP_RESOURCE).map(|it| it.resource_name.to_string()).collect())
 }

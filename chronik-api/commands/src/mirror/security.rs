@@ -1,5 +1,6 @@
 //! Copies ACLs and quotas. Both are only added: nothing that this cluster has is changed or removed.
 
+use super::choice::Choice;
 use super::source::{Sides, at_source};
 use super::topics::Chosen;
 use crate::output::{Failure, counted};
@@ -23,8 +24,38 @@ pub fn copy_acls(
     is_chosen: &dyn Fn(&str) -> bool,
     lines: &mut Vec<String>,
 ) -> Result<(), Failure> {
+    let missing = missing_acls(sides, chosen, is_chosen, lines)?;
+    missing.chunks(CHANGES_PER_REQUEST_MAX).try_for_each(|some| acl::create(&mut sides.target, some))?;
+    lines.extend((!missing.is_empty()).then(|| format!("added {}", counted(missing.len(), "ACL"))));
+    Ok(())
+}
+
+/// A warning if this cluster lacks rules that a copier of these topics would add. They may be left out on purpose.
+pub fn warn_of_acls(sides: &mut Sides, topics: &[Mirrored]) -> Option<String> {
+    let choice = Choice { topics: topics.iter().map(|topic| topic.name.clone()).collect(), exclude: Vec::new() };
+    let missing = Chosen::find(sides, &choice, &BTreeSet::new())
+        .and_then(|chosen| missing_acls(sides, &chosen, &|name| choice.has(name), &mut Vec::new()));
+    match missing {
+        Ok(missing) => missing.first().map(|first| {
+            format!(
+                "This cluster lacks {} of the source, such as {first}. `chronik mirror run TOPIC --once` copies ACLs, also \
+                 after the switch.",
+                counted(missing.len(), "ACL")
+            )
+        }),
+        Err(why) => Some(format!("Whether this cluster has the source's ACLs is unknown: {}", why.text())),
+    }
+}
+
+/// The rules that [`copy_acls`] adds, in that order.
+fn missing_acls(
+    sides: &mut Sides,
+    chosen: &Chosen,
+    is_chosen: &dyn Fn(&str) -> bool,
+    lines: &mut Vec<String>,
+) -> Result<Vec<Acl>, Failure> {
     let Some(all) = sides.source.retry_anywhere(|source| acl::all_rules(source, To::Any)).map_err(at_source)? else {
-        return Ok(());
+        return Ok(Vec::new());
     };
     lines.extend(all.iter().filter_map(|rule| rule.as_ref().err().cloned()));
     // A lock is stored before it is made, and forgotten after it is removed. So one of both descriptions shows it.
@@ -54,15 +85,13 @@ pub fn copy_acls(
         let note = "the source's ACLs are not copied, since this cluster lets every client do everything. Set \
                     authorization.enabled, or add --skip acls";
         lines.extend((!wanted.is_empty()).then(|| note.to_owned()));
-        return Ok(());
+        return Ok(Vec::new());
     };
     let here = BTreeSet::from_iter(here);
     let mut missing: Vec<Acl> = wanted.into_iter().filter(|acl| !here.contains(acl)).cloned().collect();
     // No client may have more rights meanwhile than it has at the source.
     missing.sort_by_key(|acl| acl.permission != Permission::Deny);
-    missing.chunks(CHANGES_PER_REQUEST_MAX).try_for_each(|some| acl::create(&mut sides.target, some))?;
-    lines.extend((!missing.is_empty()).then(|| format!("added {}", counted(missing.len(), "ACL"))));
-    Ok(())
+    Ok(missing)
 }
 
 /// The rules that are not part of a lock. The topics were described `before` and `after` the rules were read.

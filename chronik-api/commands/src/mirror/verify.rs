@@ -2,6 +2,7 @@
 
 use super::compare::{Pair, Tally};
 use super::comparison::{Comparison, Part, Verdict};
+use super::schemas::SchemaArgs;
 use super::source::{Sides, SourceArgs};
 use super::{choice, states};
 use crate::ClientArgs;
@@ -25,6 +26,8 @@ pub struct VerifyArgs {
     client: ClientArgs,
     #[command(flatten)]
     source: SourceArgs,
+    #[command(flatten)]
+    schemas: SchemaArgs,
 }
 
 /// For a difference in the records, its partition, its first offset, and what it means.
@@ -117,6 +120,7 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
     }
 
     let mut sides = Sides::connect(&args.source, &args.client, target, &topics)?;
+    let mut schemas = args.schemas.open(&args.client, &sides.link)?;
     let (mut results, mut findings) = (Vec::new(), Vec::new());
     let comparison = Comparison::of(&mut sides, &topics).with(&[Part::Logs, Part::Limits])?;
     for topic in &topics {
@@ -165,5 +169,5 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
         findings.iter().try_for_each(|finding| output::line(finding))?;
     }
     comparison.findings(|_| Verdict::Warn).warnings.iter().for_each(|line| output::note(line));
-    if findings.is_empty() { Ok(()) } else { Err(Failure::No) }
+    if schemas.verify()? && findings.is_empty() { Ok(()) } else { Err(Failure::No) }
 }

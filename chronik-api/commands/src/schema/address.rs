@@ -34,7 +34,7 @@ static SIDES: [(&str, &str, [&str; 7]); 4] = [
     ("Registry over HTTP", "Use the registry at this URL instead of that of the cluster", options!("registry")),
     ("Source", "Read the registry at this URL", options!("from")),
     ("Target", "Write to the registry at this URL", options!("to")),
-    ("Registry of the source", "Also copy the schemas of the registry at this URL", options!("from-registry")),
+    ("Registry of the source", "Include the schemas of the registry at this URL", options!("from-registry")),
 ];
 
 const LOGIN_HELP: [&str; 6] = [

@@ -304,3 +304,63 @@ fn schemas_are_copied_with_their_ids_if_a_registry_is_named() {
     pair.copy("t --schemas").ends(0, "copied 1 schema version, which makes 2");
     assert_eq!(listed(&pair.target), listed(&pair.source));
 }
+
+fn with_registries() -> Pair {
+    let [source, target] = [(); 2]
+        .map(|()| format!("registry.listen=127.0.0.1:{}", chronik_kit::ports::free_port().expect("a free port")));
+    with_topic(&[&source], &[&target])
+}
+
+fn register_type(side: &Side, subject: &str, name: &str) {
+    std::fs::write(side.home.path().join("schema.avsc"), json!(name).to_string()).expect("written");
+    side.run(&format!("schema register {subject} schema.avsc")).ok();
+}
+
+#[test]
+fn a_schema_id_with_two_contents_fails_each_command_that_examines_schemas() {
+    let (pair, conflict) = (with_registries(), "its id 1 has another content");
+    register_type(&pair.source, "t-value", "int");
+    register_type(&pair.target, "other-value", "string");
+    pair.mirror("run t --once --schemas").ends(1, conflict);
+    pair.mirror("verify t --schemas").ends(3, conflict);
+    pair.mirror("verify t").ends(0, "Schemas are not examined");
+    pair.mirror("switch t --producers-are-stopped --schemas").ends(1, conflict);
+    pair.mirror("switch t --producers-are-stopped").ends(0, "Schemas are not examined");
+    pair.mirror("return t --schemas").ends(1, conflict);
+}
+
+#[test]
+fn the_last_schemas_are_copied_and_a_switched_topic_keeps_its_settings() {
+    let pair = with_registries();
+    pair.copy("t");
+    register_type(&pair.source, "t-value", "int");
+    pair.source.run("schema configure t-value --compatibility FULL").ok();
+    pair.mirror("verify t --schemas").ends(3, "lacks schemas: version 1 of t-value");
+    pair.mirror("switch t --producers-are-stopped --schemas").ends(0, "copied 1 schema version");
+    pair.mirror("verify t --schemas").ok();
+
+    pair.target.run("schema configure t-value --compatibility NONE").ok();
+    register_type(&pair.source, "t-key", "long");
+    pair.copy("t --schemas").ends(0, "which makes 2");
+    // Only the level NONE accepts this.
+    register_type(&pair.target, "t-value", "string");
+    pair.mirror("return t --schemas --dry-run").ends(0, "The source lacks schemas: version 2 of t-value");
+}
+
+#[test]
+fn a_switch_names_missing_acls_and_a_later_copy_adds_them() {
+    let pair = with_topic(&WITH_ACLS, &SUPER_USER);
+    pair.copy("t");
+    pair.source.run("acl add --principal bob --operation read --group billing").ok();
+    pair.mirror("switch t").ends(0, "lacks 1 ACL of the source");
+    pair.copy("t");
+    assert_eq!(pair.target.acls(), ["billing User:bob allow"]);
+}
+
+#[test]
+fn a_group_without_offsets_gets_its_configuration() {
+    let pair = with_topic(&[], &[]);
+    pair.source.run("group configure later share.delivery.count.limit=3").ok();
+    pair.copy("t");
+    assert_eq!(pair.target.run("group configure later --json").ok().json()["share.delivery.count.limit"]["value"], "3");
+}

@@ -58,7 +58,7 @@ pub(super) fn run(args: &RunArgs) -> Result<(), Failure> {
     let mut topics = target.describe_mirrors()?;
     topics.retain(|topic| args.extras.choice.has(&topic.name) && !topic.mirror.state.is_final());
     let mut sides = Sides::connect(&args.source, &args.client, target, &topics)?;
-    let mut extras = Extras::new(&args.extras, &args.client, &sides.link)?;
+    let mut extras = Extras::new(&args.extras, &args.client, &sides.link, args.once)?;
     extras.start(&mut sides)?;
     let (from, to) = (sides.source.bootstrapped_at(), sides.target.bootstrapped_at());
     output::note(&format!("copying from cluster {} at {from} to the cluster at {to}", sides.link.source_id));

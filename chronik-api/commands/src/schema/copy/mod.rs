@@ -21,6 +21,7 @@ use chronik_client::Client;
 use clap::{ArgGroup, Args};
 use plan::Plan;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// The lines of each kind that are printed as text. JSON has all.
 const LINES_MAX: usize = 20;
@@ -153,19 +154,36 @@ pub(crate) fn check_registries(source: &mut Registry, target: &mut Registry) -> 
     target.own_config("").map(drop).map_err(failure("reading the registry of this cluster"))
 }
 
-/// Copies all that can be copied, for a mirror. It prints no report, but adds lines for people.
-pub(crate) fn follow(source: &mut Registry, target: &mut Registry, lines: &mut Vec<String>) -> Result<(), Failure> {
+/// The versions that the target lacks and can get, and a message about those that it cannot get. It changes nothing.
+pub(crate) fn compare(source: &mut Registry, target: &mut Registry) -> Result<(Vec<String>, Option<String>), Failure> {
+    let source = Catalog::read(source, &Catalog::default()).map_err(failure("comparing the schemas"))?;
+    let known = Catalog::read(target, &source).map_err(failure("comparing the schemas"))?;
+    let (plan, report) = Plan::new(&source, &known);
+    Ok((plan.versions.iter().map(|(key, _)| printable(&catalog::named(key))).collect(), report.all_problems()))
+}
+
+/// Copies all that can be copied, for a mirror, and fails if something is left. It prints no report, but adds lines for people.
+/// The `moved` topics keep their settings in the target.
+pub(crate) fn follow(
+    source: &mut Registry,
+    target: &mut Registry,
+    moved: &BTreeSet<String>,
+    lines: &mut Vec<String>,
+) -> Result<(), Failure> {
     let source = read_source(source)?;
     let known = Catalog::read(target, &source).map_err(failure("reading the target"))?;
-    let (plan, mut report) = Plan::new(&source, &known);
+    let (mut plan, mut report) = Plan::new(&source, &known);
+    for scope in plan.keep_settings_of(moved, &known) {
+        let name = if scope.is_empty() { "the registry" } else { scope.as_str() };
+        report.warnings.push(format!("the configuration of {name} stays as it is here, since a topic is switched"));
+    }
     // If the process ends meanwhile, the next copy restores the mode of the subject.
     let done = write::write(&plan, &source, &known, target, &mut report, Default::default());
     let (copied, all) = (counted(report.copied, "schema version"), report.copied + report.present);
     lines.extend((report.copied > 0).then(|| format!("copied {copied}, which makes {all}")));
-    let notes =
-        report.problems.iter().chain(&report.warnings).cloned().chain(report.changed_guids.iter().map(changed_guid));
+    let notes = report.warnings.iter().cloned().chain(report.changed_guids.iter().map(changed_guid));
     lines.extend(notes.take(LINES_MAX).map(|note| format!("schemas: {note}")));
-    done
+    done.and(Failure::all(Vec::from_iter(report.all_problems())))
 }
 
 /// The warning for an entry of [`Report::changed_guids`].
@@ -192,6 +210,19 @@ struct Report {
 }
 
 impl Report {
+    /// One message for a mirror, if there are problems.
+    fn all_problems(&self) -> Option<String> {
+        let lines = Vec::from_iter(self.problems.iter().take(LINES_MAX).map(|line| printable(line)));
+        (!lines.is_empty()).then(|| {
+            format!(
+                "the registries differ, so records may be read with a wrong schema or with none ({}):\n  {}\n  \
+                 If both use the same ids, `chronik schema import` and `export` keep them apart with --context NAME.",
+                counted(self.problems.len(), "problem"),
+                lines.join("\n  ")
+            )
+        })
+    }
+
     fn print(&self, options: &Options) -> Result<(), Failure> {
         let Self { copied, present, deleted, settings, problems, warnings, changed_guids } = self;
         let client = &options.registry.client;

@@ -4,7 +4,7 @@
 
 use super::Report;
 use super::catalog::{Catalog, Id, Key, context_of, has_additions, id_of, named, needs};
-use chronik_client::schemas::{Config, Schema};
+use chronik_client::schemas::{Config, Schema, subject};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +36,19 @@ impl Plan {
         plan.add_configs(source, target, &mut report);
         plan.add_modes(source, target);
         (plan, report)
+    }
+
+    /// Leaves out the settings that apply to these topics, unless their subject is new to the target. Returns their scopes.
+    pub fn keep_settings_of(&mut self, topics: &BTreeSet<String>, target: &Catalog) -> BTreeSet<String> {
+        let is_kept = |scope: &str| match subject::split(scope).1 {
+            "" => !topics.is_empty(),
+            name => {
+                name.rsplit_once('-').is_some_and(|(topic, _)| topics.contains(topic))
+                    && (last_version(target, scope) > 0 || target.configs.contains_key(scope))
+            }
+        };
+        self.modes.retain(|scope, _| !is_kept(scope) || target.modes.get(scope).is_some_and(|own| own == IMPORT));
+        self.configs.extract_if(.., |(scope, _)| is_kept(scope.as_str())).map(|(scope, _)| scope).collect()
     }
 
     fn add_versions(&mut self, source: &Catalog, target: &Catalog, report: &mut Report) {

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 /// The time between two lines about the progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 const REPEAT: &str = "Repeat the command to copy the rest.";
+const LOCKED: &str = "If a switch has locked the subject's topic there, first run `chronik mirror return`.";
 
 struct Writer<'a> {
     plan: &'a Plan,
@@ -47,6 +48,7 @@ impl From<Error> for Fault {
     fn from(why: Error) -> Self {
         match why.status() {
             400 | 409 | 413 | 422 => Self::Refused(why.message),
+            403 => Self::Fatal(failure("writing to the target")(why).with_hint(LOCKED).with_hint(REPEAT)),
             _ => Self::Fatal(failure("writing to the target")(why).with_hint(REPEAT)),
         }
     }

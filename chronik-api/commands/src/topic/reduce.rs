@@ -1,4 +1,4 @@
-//! The part of `chronik topic replicas --reduce` that removes replicas. 
+//! The part of `chronik topic replicas --reduce` that removes replicas.
 
 use crate::ClientArgs;
 use crate::cluster::scrub::verify_leaders;

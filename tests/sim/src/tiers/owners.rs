@@ -148,7 +148,11 @@ impl Simulation {
         self.sim.sleep(SIMULATION, LATE_MAX + TICK * 2).await;
         let found: BTreeSet<_> = self.store_model().objects.keys().cloned().collect();
         // A cluster that is recovered before listings show the grant takes the generation after it, and owns the store.
-        let has_lost = || claims(&self.store_model(), image).iter().any(|it| it.generation == generation + 1);
+        let has_lost = || {
+            claims(&self.store_model(), image)
+                .iter()
+                .any(|it| it.generation == generation.max(it.history.generation) + 1)
+        };
         let check = |image: &Image| {
             if has_lost() {
                 return false;

@@ -71,6 +71,14 @@ impl<'a> Comparison<'a> {
         }
     }
 
+    /// Fails if the source shows no metadata of a topic that it has not deleted, as during its start. Nothing was compared then.
+    pub fn of_all(self, sides: &mut Sides) -> Result<Self, Failure> {
+        match self.topics.iter().find(|topic| self.why_gone(topic).is_some() && sides.why_gone(topic).is_none()) {
+            Some(topic) => Err(Failure::Unavailable(format!("the source has no metadata of topic {} yet", topic.name))),
+            None => Ok(self),
+        }
+    }
+
     /// Why the source lacks the topic that was mirrored.
     pub fn why_gone(&self, topic: &Mirrored) -> Option<&'static str> {
         let is_read = self.has_source && self.source.unread.iter().all(|(part, _)| *part != Part::Logs);

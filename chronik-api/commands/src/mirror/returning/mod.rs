@@ -127,7 +127,7 @@ fn compare(args: &ReturnArgs, sides: &mut Sides, topics: &[Mirrored]) -> Result<
         if args.prepare { &[Part::Logs, Part::Limits] } else { &[Part::Logs, Part::Limits, Part::Groups] };
     let mut retries = Retries::within(args.wait);
     let comparison = loop {
-        match Comparison::of(sides, topics).with(needed) {
+        match Comparison::of(sides, topics).with(needed).and_then(|it| it.of_all(sides)) {
             Err(Failure::Unavailable(why)) if retries.pause() => output::note(&format!("waiting: {why}")),
             outcome => break outcome?,
         }

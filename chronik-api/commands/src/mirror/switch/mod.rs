@@ -220,7 +220,8 @@ impl Attempt<'_> {
     }
 
     fn compare(&mut self) -> Result<Findings, Failure> {
-        let comparison = Comparison::of(&mut self.sides, &self.topics).with(&[Part::Logs, Part::Groups])?;
+        let comparison =
+            Comparison::of(&mut self.sides, &self.topics).with(&[Part::Logs, Part::Groups])?.of_all(&mut self.sides)?;
         let counts = |group: &String| !self.args.ignore_group.contains(group);
         let mut findings = comparison.findings(|difference| match difference {
             Difference::StartsLater(_) if !self.args.allow_missing_records => {

@@ -10,6 +10,8 @@ use chronik_client::security::{BadSecurity, Secret, Security};
 
 const BOOTSTRAP_VARIABLE: &str = "CHRONIK_BOOTSTRAP";
 const PROFILE_VARIABLE: &str = "CHRONIK_PROFILE";
+/// Of an address without a port, as in librdkafka.
+const DEFAULT_PORT: u16 = 9092;
 
 impl ClientArgs {
     /// Whether an option names the cluster.
@@ -47,11 +49,17 @@ impl ClientArgs {
         Ok((addresses, security))
     }
 
+    /// Names the profile in a failure to connect: it may have been chosen long ago.
+    pub(crate) fn with_profile(&self, failure: Failure) -> Failure {
+        let Ok(Some(Profile { name, .. })) = self.profile() else { return failure };
+        failure.with_hint(&format!("The command uses profile {name}: `chronik profile list` shows its settings."))
+    }
+
     /// The profile of this command. Without `--profile`, there is none if anything else names a cluster.
     fn profile(&self) -> Result<Option<Profile>, Failure> {
         if let Some(name) = &self.profile {
-            let profile = Profiles::read()?.take(name)?;
-            let is_known = |address: &&str| addresses(&profile.bootstrap).any(|known| known == *address);
+            let profile = Profiles::read()?.take_valid(name)?;
+            let is_known = |address: &str| addresses(&profile.bootstrap).any(|known| known == address);
             return match self.bootstrap.as_deref().and_then(|all| addresses(all).find(|it| !is_known(it))) {
                 None => Ok(Some(profile)),
                 Some(other) => Err(Failure::usage(format!(
@@ -66,7 +74,7 @@ impl ClientArgs {
             (Some(name), Some(other)) => Err(Failure::usage(format!(
                 "{PROFILE_VARIABLE} is {name}, but {other} is set, too. Choose with --profile or --bootstrap, or unset one variable"
             ))),
-            (Some(name), None) => Profiles::read()?.take(&name).map(Some),
+            (Some(name), None) => Profiles::read()?.take_valid(&name).map(Some),
             (None, Some(_)) => Ok(None),
             (None, None) => Profiles::read()?.take_current(),
         }
@@ -94,9 +102,14 @@ pub(crate) fn variable_with_cluster() -> Option<&'static str> {
     [BOOTSTRAP_VARIABLE, COMMAND_CONFIG_VARIABLE].into_iter().find(|name| variable(name).is_some())
 }
 
-/// The addresses of a list, each without a protocol in front of it.
-pub(crate) fn addresses(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').filter_map(|address| address.trim().rsplit("://").next()).filter(|address| !address.is_empty())
+/// The addresses of a list, each with a port, and without a protocol in front of it.
+pub(crate) fn addresses(list: &str) -> impl Iterator<Item = String> {
+    let plain = list.split(',').filter_map(|address| address.trim().rsplit("://").next());
+    plain.filter(|address| !address.is_empty()).map(|address| {
+        // A number is a port without its host. The system would take it for an IPv4 address.
+        let is_host = address.ends_with(']') || (!address.contains(':') && address.parse::<u32>().is_err());
+        if is_host { format!("{address}:{DEFAULT_PORT}") } else { address.to_owned() }
+    })
 }
 
 /// Removes the protocols from a list of addresses. They must agree with the settings, and with what `of_file` adds.
@@ -140,5 +153,11 @@ mod tests {
                 assert_eq!(plain.ok().as_deref(), (at == agrees).then_some("a:1,[::1]:2"), "{protocol}: {settings:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_host_without_a_port_gets_that_of_kafka() {
+        let all: Vec<_> = addresses("a, SSL://b,,[::1],[::1]:2,c:3,9093").collect();
+        assert_eq!(all, ["a:9092", "b:9092", "[::1]:9092", "[::1]:2", "c:3", "9093"]);
     }
 }

@@ -80,7 +80,7 @@ pub struct ClientArgs {
 impl ClientArgs {
     pub fn connect(&self) -> Result<Client, Failure> {
         let (addresses, security) = self.chosen()?.clone();
-        Ok(Client::connect_with(&addresses, self.timeout, security)?)
+        Client::connect_with(&addresses, self.timeout, security).map_err(|why| self.with_profile(why.into()))
     }
 
     /// The addresses of the brokers, and how to connect to them.

@@ -72,6 +72,9 @@ fn name(text: &str) -> Result<String, String> {
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Profile {
+    /// Its key in the file. [`Profiles::take_valid`] sets it.
+    #[serde(skip)]
+    pub name: String,
     pub bootstrap: String,
     #[serde(flatten)]
     pub security: SecurityArgs,
@@ -122,8 +125,19 @@ impl Profiles {
         self.profiles.remove(name).ok_or_else(missing)
     }
 
+    /// A profile for a connection. The file may be edited, so the checks of `profile create` are repeated.
+    pub fn take_valid(&mut self, name: &str) -> Result<Profile, Failure> {
+        let profile = Profile { name: name.to_owned(), ..self.take(name)? };
+        check(&profile.bootstrap, &profile.security, profile.password.is_some()).map_err(|why| {
+            Failure::usage(format!(
+                "profile {name} is invalid: {why}\n  `chronik profile create --replace` replaces it."
+            ))
+        })?;
+        Ok(profile)
+    }
+
     pub fn take_current(mut self) -> Result<Option<Profile>, Failure> {
-        self.current.take().map(|name| self.take(&name)).transpose()
+        self.current.take().map(|name| self.take_valid(&name)).transpose()
     }
 
     /// Changes the file, while other commands that change it wait. Returns its path.
@@ -184,12 +198,7 @@ fn create(CreateArgs { name, bootstrap, save_password, replace, mut security }: 
     };
     // Mistakes are reported before somebody types a password.
     is_free(&Profiles::read()?)?;
-    if addresses(&bootstrap).next().is_none() {
-        return Err(Failure::usage("--bootstrap has no address: write HOST:PORT"));
-    }
-    if security.password_file.is_some() && security.user.is_none() {
-        return Err(Failure::usage("--password-file needs --user"));
-    }
+    check(&bootstrap, &security, save_password).map_err(Failure::usage)?;
     let SecurityArgs { password_file, token_file, ca, cert, key, command_config, .. } = &mut security;
     let kept = password_file.as_mut().filter(|_| !save_password);
     for path in [token_file, ca, cert, key, command_config].into_iter().flatten().chain(kept) {
@@ -197,7 +206,7 @@ fn create(CreateArgs { name, bootstrap, save_password, replace, mut security }: 
     }
     let plain = without_protocols(&bootstrap, &security, &security.without_login()?.0)?;
     let login = security.login(|user| if save_password { password::ask(user, &plain) } else { Ok(Secret::new("")) })?;
-    let mut profile = Profile { bootstrap, security, password: None };
+    let mut profile = Profile { name: name.clone(), bootstrap, security, password: None };
     if let Some(Login::Password { password, .. }) = login.filter(|_| save_password) {
         (profile.password, profile.security.password_file) = (Some(password.reveal().to_owned()), None);
     }
@@ -206,6 +215,16 @@ fn create(CreateArgs { name, bootstrap, save_password, replace, mut security }: 
     output::line(&format!(
         "profile {name} saved in {path}. Use it with --profile {name}, or `chronik profile use {name}`"
     ))
+}
+
+fn check(bootstrap: &str, security: &SecurityArgs, has_password: bool) -> Result<(), String> {
+    let wrong = match security.user {
+        _ if addresses(bootstrap).next().is_none() => "--bootstrap has no address: write HOST:PORT",
+        None if security.password_file.is_some() => "--password-file needs --user",
+        None if has_password => "a saved password needs --user",
+        _ => return security.mechanism.as_deref().map(crate::security::mechanism).transpose().map(drop),
+    };
+    Err(wrong.into())
 }
 
 /// The path by which later commands find a file, in any directory.

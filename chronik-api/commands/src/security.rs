@@ -51,7 +51,7 @@ pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var_os(name).map(|value| value.to_string_lossy().into_owned())
 }
 
-fn mechanism(name: &str) -> Result<Mechanism, String> {
+pub(crate) fn mechanism(name: &str) -> Result<Mechanism, String> {
     let known = Mechanism::ALL.map(Mechanism::name).join(", ");
     Mechanism::by_name(name)
         .ok_or_else(|| format!("there is no mechanism {name}: the supported mechanisms are {known}"))

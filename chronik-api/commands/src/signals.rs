@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 /// A second signal within this time is ignored. `timeout` and other supervisors send a signal first to the process, and
 /// then to its process group, which contains it.
-const DUPLICATE_WITHIN: Duration = Duration::from_millis(500);
+pub(crate) const DUPLICATE_WITHIN: Duration = Duration::from_millis(500);
 
 /// Receives SIGTERM and SIGINT instead of their default action, which ends the process.
 pub struct Asked {

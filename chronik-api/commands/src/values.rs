@@ -65,17 +65,14 @@ pub fn any_time(text: &str, now_ms: i64) -> Result<i64, String> {
         return Ok(now_ms);
     }
     if let Ok(time @ 0..) = text.parse() {
-        return match time {
-            1..PLAUSIBLE_SINCE_MS => wrong("is before 1990 in milliseconds, and may be in seconds or lack its unit"),
-            PLAUSIBLE_UNTIL_MS.. => wrong("is far in the future in milliseconds, and may be in a smaller unit"),
-            _ => Ok(time),
-        };
+        return doubt_about_time(time).map_or(Ok(time), wrong);
     }
     if Millis::has_unit(text) && Millis::parse(text).is_ok_and(|ago| ago.0 >= 0) {
         let time = now_ms.saturating_sub(millis(text)?);
         return if time < PLAUSIBLE_SINCE_MS { wrong("ago is before 1990") } else { Ok(time) };
     }
-    let date = |end: &str| OffsetDateTime::parse(&format!("{text}{end}"), &Rfc3339).ok();
+    let full = in_full(text).unwrap_or_else(|| text.to_owned());
+    let date = |end: &str| OffsetDateTime::parse(&format!("{full}{end}"), &Rfc3339).ok();
     match date("").or_else(|| date("T00:00:00Z")).map(|date| date.unix_timestamp_nanos().div_euclid(1_000_000)) {
         // Brokers take negative times for the start or the end of a log.
         Some(..0) => wrong("is before 1970"),
@@ -83,6 +80,29 @@ pub fn any_time(text: &str, now_ms: i64) -> Result<i64, String> {
         None if date("Z").is_some() => Err(format!("{text} has no time zone: add Z for UTC, or one like +02:00")),
         None => wrong("is no time"),
     }
+}
+
+/// Why a number is probably not in milliseconds since 1970.
+pub(crate) fn doubt_about_time(time: i64) -> Option<&'static str> {
+    match time {
+        1..PLAUSIBLE_SINCE_MS => Some("is before 1990 in milliseconds, and may be in seconds or lack its unit"),
+        PLAUSIBLE_UNTIL_MS.. => Some("is far in the future in milliseconds, and may be in a smaller unit"),
+        _ => None,
+    }
+}
+
+/// Spells a date with a time of day as RFC 3339 demands: with seconds, and with a zone like `+01:00`, if it has one.
+fn in_full(text: &str) -> Option<String> {
+    let (day, rest) = text.split_once(['T', 't', ' '])?;
+    let (clock, zone) = rest.split_at(rest.find(|c: char| !matches!(c, '0'..='9' | ':' | '.')).unwrap_or(rest.len()));
+    let seconds = if clock.len() == "09:00".len() { ":00" } else { "" };
+    let zone = match zone.trim().split_at_checked("+01".len()) {
+        Some(("UTC", "")) => "Z".to_owned(),
+        Some((hours, "")) => format!("{hours}:00"),
+        Some((hours, minutes)) if minutes.len() == 2 => format!("{hours}:{minutes}"),
+        _ => zone.trim().to_owned(),
+    };
+    Some(format!("{day}T{clock}{seconds}{zone}"))
 }
 
 /// Like [`any_time`], and refuses a time in the future.
@@ -95,12 +115,17 @@ pub fn time(text: &str, now_ms: i64) -> Result<i64, String> {
 pub fn config(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
     let name = name.trim();
+    // Kafka's tools need brackets around a list. Those of JSON and of passwords belong to the value.
+    let list = value.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let value = list.filter(|list| !list.contains(['[', ']', '"']) && !name.ends_with("password")).unwrap_or(value);
     let converted = match value.trim() {
         plain if plain.is_empty() || plain.parse::<f64>().is_ok() => None,
         span if name.ends_with(".ms") => Some(millis(span)?),
-        size if is_of_bytes(name) => {
-            Some(ByteSize::parse(size).map_err(|_| format!("{size} is no size: write one like 1048576 or 1GiB"))?.0)
-        }
+        size if is_of_bytes(name) => Some(
+            ByteSize::parse(size)
+                .map_err(|_| format!("{size} is no size: write a whole number of bytes, like 1048576 or 1GiB"))?
+                .0,
+        ),
         _ => None,
     };
     Ok((name.to_owned(), converted.map_or_else(|| value.to_owned(), |number| number.to_string())))
@@ -151,6 +176,10 @@ mod tests {
             ("retention.ms=7d", "604800000"),
             ("retention.ms = 1h30m", "5400000"),
             ("retention.ms=-1", "-1"),
+            ("cleanup.policy=[compact,delete]", "compact,delete"),
+            ("cleanup.policy=[]", ""),
+            ("a=[::1],[::2]", "[::1],[::2]"),
+            ("ssl.key.password=[a]", "[a]"),
             ("retention.bytes=1GiB", "1073741824"),
             ("segment.bytes=100MB", "100000000"),
             ("leader.replication.throttled.rate=1m", "1048576"),
@@ -176,6 +205,9 @@ mod tests {
         assert_eq!(time("2026-05-01T10:00:00.250+02:00", NOW), Ok(1_777_622_400_250));
         assert_eq!(["1h30m", "now"].map(|text| time(text, NOW)), [Ok(NOW - 5_400_000), Ok(NOW)]);
         assert_eq!(time("2026-05-01", NOW), Ok(1_777_593_600_000));
+        for end in ["T08:00Z", "T09:00+01:00", "T09:00:00+0100", "T04:30-0330", " 10:00:00.0 +02", " 08:00 UTC"] {
+            assert_eq!(time(&format!("2026-05-01{end}"), NOW), Ok(1_777_622_400_000), "{end}");
+        }
         assert_eq!(any_time("2026-05-02", NOW), Ok(1_777_680_000_000));
         for wrong in ["2026-05-02", "2026-02-30", "01/05/2026", "yesterday", "2026-05-01T08:00:00", "-5", "-5m", ""] {
             assert!(time(wrong, NOW).is_err(), "{wrong}");
@@ -189,6 +221,9 @@ mod tests {
             ("6M", "months"),
             ("1d6M", "months"),
             ("2026-05-01T08:00:00", "no time zone"),
+            ("2026-05-01 08:00", "no time zone"),
+            ("2026-05-01T08:00 CET", "is no time"),
+            ("2026-05-01T08:00+1", "is no time"),
             ("1777622400", "seconds"),
             ("7", "unit"),
             ("202605010800", "before 1990"),

@@ -206,6 +206,7 @@ impl Cli {
     fn read<Word: Into<OsString> + Clone>(words: impl IntoIterator<Item = Word>) -> Result<Self, clap::Error> {
         let mut grammar = Self::command();
         let mut words: Vec<OsString> = words.into_iter().map(Into::into).collect();
+        move_profile_behind_command(&grammar, &mut words);
         let mut matches = grammar.try_get_matches_from_mut(&words)?;
         if let Ok(Some(file)) = innermost(&matches).try_get_one::<PathBuf>("options_file") {
             words.extend(options_file::read(file).map_err(|wrong| grammar.error(ErrorKind::InvalidValue, wrong))?);
@@ -231,6 +232,24 @@ impl Cli {
         let passed = cli.serve.clone().pass_to(command, &matches);
         passed.map_err(|wrong| grammar.error(ErrorKind::ArgumentConflict, wrong))?;
         Ok(cli)
+    }
+}
+
+/// `--profile` may precede the words of a command. It is no global option, so commands without a cluster refuse it.
+fn move_profile_behind_command(mut command: &clap::Command, words: &mut [OsString]) {
+    // The words of the option are `start..end`.
+    let (mut start, mut end) = (1, 1);
+    while let Some(word) = words.get(end).and_then(|word| word.to_str()) {
+        if word == "--profile" {
+            end += 2;
+        } else if word.starts_with("--profile=") {
+            end += 1;
+        } else if let Some(inner) = command.find_subcommand(word) {
+            words[start..=end].rotate_right(1);
+            (command, start, end) = (inner, start + 1, end + 1);
+        } else {
+            break;
+        }
     }
 }
 

@@ -145,3 +145,15 @@ fn client_commands_are_parsed_and_conflicting_options_refused() {
         assert!(parse(wrong).is_err(), "{wrong}");
     }
 }
+
+#[test]
+fn the_profile_may_precede_the_command() {
+    let read = |line: &str| parse(&format!("chronik {line}")).map(|cli| format!("{cli:?}")).ok();
+    let expected = read("topic describe list --profile group").expect("valid");
+    for line in ["--profile group topic describe list", "topic --profile=group describe list"] {
+        assert_eq!(read(line).as_ref(), Some(&expected), "{line}");
+    }
+    for wrong in ["--profile", "--profile a", "--profile a serve", "--profile a topic list --profile b"] {
+        assert_eq!(read(wrong), None, "{wrong}");
+    }
+}

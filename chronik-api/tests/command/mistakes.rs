@@ -243,3 +243,20 @@ fn the_check_warns_of_months_and_refuses_https_without_authorities() {
     check(&format!("{bucket}=https://{store}")).fails_with("ca-certificates");
     check(&format!("{bucket}=http://{store}")).ok();
 }
+
+#[test]
+fn a_reset_warns_of_a_new_group_and_of_an_offset_outside_the_log() {
+    let test = Test::new();
+    test.run("topic delete-records t --before-offset 4").ok();
+    for (to, warning) in [
+        ("4 --dry-run", Some("group g does not exist, so this would create it")),
+        ("4", Some("group g does not exist, so this creates it")),
+        ("10", None),
+        ("11", Some("offset 11 is after the end of 1 partition (10 in partition 0 of t)")),
+        ("3", Some("offset 3 is before the start of 1 partition (4 in partition 0 of t)")),
+    ] {
+        let said = test.run(&format!("group reset-offsets g -t t --to-offset {to}")).ok().err;
+        assert_eq!(said.matches("warning").count(), usize::from(warning.is_some()), "{said}");
+        assert!(warning.is_none_or(|warning| said.contains(warning)), "{said}");
+    }
+}

@@ -7,9 +7,11 @@ use crate::records_by_command::{Done, chronik};
 use chronik_client::partitioner::partition_of_key;
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::time::Timestamp;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -187,6 +189,9 @@ async fn wrong_arguments_create_no_topic() {
         ("--record-key a -k :", 2, "cannot be used with"),
         ("--input json -k :", 2, "--key-separator is for text"),
         ("--input json --null-marker N", 2, "--null-marker is for text"),
+        ("--input whole -k :", 2, "--key-separator is for lines"),
+        ("--input whole --null-marker N", 2, "--null-marker is for lines"),
+        ("--input whole --file /dev/zero", 1, "larger than 64 MiB"),
         ("--keep-partitions", 2, "needs --input json"),
     ] {
         let said = Pipe::open(&broker, &format!("typo {words}")).end(code);
@@ -278,7 +283,7 @@ async fn a_split_batch_keeps_its_headers_and_times() {
     run(&broker, "topic create t --config cleanup.policy=compact", "");
     let headers = json!([{ "key": "h", "value": "1" }]);
     let line = |key: Option<&str>, time| {
-        format!("{}\n", json!({ "key": key, "value": "v", "timestamp_ms": time, "headers": headers }))
+        format!("{}\n", json!({ "key": key, "value": "v", "offset": 0, "timestamp_ms": time, "headers": headers }))
     };
     let input = [line(Some("a"), 7), line(Some("b"), 5), line(None, 9)].concat();
     let Done(code, _, said) = chronik(&broker, &["produce", "t", "--input", "json"], input.as_bytes());
@@ -332,5 +337,55 @@ async fn a_dead_letter_keeps_the_headers_that_name_the_schemas_of_its_key_and_va
     let kept = awaited(&broker, "dlq.jobs", "%h", 1).await;
     let has = ["__key_schema_id=k", "__value_schema_id=v", "dropped"].map(|part| kept.contains(part));
     assert_eq!(has, [true, true, false], "{kept}");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn complete_lines_do_not_wait_for_a_partial_one_and_survive_a_signal() {
+    let broker = any_broker::start().await;
+    for topic in ["open", "closed"] {
+        let mut pipe = Pipe::open(&broker, topic);
+        pipe.write("one\ntw");
+        assert_eq!(awaited(&broker, topic, "%v", 1).await, "one\n");
+        pipe.write("o\nthree\nfo");
+        kill_process(Pid::from_child(&pipe.0), Signal::TERM).expect("it runs");
+        // Ctrl-C also ends the program that writes.
+        let _input = pipe.0.stdin.take().filter(|_| topic == "open");
+        let output = pipe.0.wait_with_output().expect("it ends");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.signal(), Some(libc::SIGTERM), "{said}");
+        assert!(said.contains("line 4 of standard input was read only in part"), "{said}");
+        assert_eq!(read(&broker, topic, "%v"), "one\ntwo\nthree\n");
+    }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_whole_input_is_one_record() {
+    let broker = any_broker::start().await;
+    let values = ["\u{feff}a\r\n\0\n\n", ""];
+    for value in values {
+        run(&broker, "produce t --input whole --record-key k", value);
+    }
+    assert_eq!(fields(&broker, "t", &["key", "value"]), values.map(|value| json!(["k", value])));
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn json_has_the_guards_of_the_options() {
+    let broker = any_broker::start().await;
+    run(&broker, "topic create t --config retention.ms=-1", "");
+    for (more, code, reason) in [
+        (r#"0,"timestamp_ms":1577934245"#, 1, "may be in seconds"),
+        (r#"0,"timestamp_ms":1577934245000000"#, 1, "may be in a smaller unit"),
+        ("-1", 1, "was not written"),
+        (r#"0,"timestamp_ms":7,"offset":3"#, 0, "warning: line 1 of standard input: timestamp_ms 7"),
+    ] {
+        let mut pipe = Pipe::open(&broker, "t --input json --keep-partitions");
+        pipe.write(&format!("{{\"value\":\"v\",\"partition\":{more}}}\n").repeat(2));
+        let said = pipe.end(code);
+        assert!(said.contains(reason) && !said.contains("line 2"), "{more}: {said}");
+    }
+    assert_eq!(fields(&broker, "t", &["timestamp_ms"]), [json!([7]), json!([7])]);
     broker.stop().await;
 }

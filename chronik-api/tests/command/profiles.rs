@@ -113,6 +113,10 @@ fn profiles_are_listed_replaced_and_deleted_in_a_private_file() {
     let text = fs::read_to_string(&file).expect("text");
     fs::write(&file, text.replace("user =", "usr =")).expect("written");
     test.run("topic list").fails_with("usr");
+    fs::write(&file, text.replace("user =", "# user =")).expect("written");
+    test.run("topic list").fails_with("profile prod is invalid: a saved password needs --user");
+    fs::write(&file, text.replace(&test.secure, "127.0.0.1:no-port")).expect("written");
+    test.run("topic list").fails_with("cannot connect").fails_with("uses profile prod");
     fs::write(&file, text.replace("hunter2\"", "hunter2")).expect("written");
     assert!(!test.run("topic list").fails_with("profiles.toml: line 6").err.contains("hunter2"));
     // As an editor of Windows saves it.

@@ -36,15 +36,15 @@ impl ByteSize {
         u64::try_from(self.0).unwrap_or(u64::MAX)
     }
 
-    /// Parses `64MiB`, `64 MB`, `64m` (binary, as in Java and container tools), or `1024`.
+    /// Parses `64MiB`, `64Mi`, `64 MB`, `64m` (binary, as in Java and container tools), or `1024`.
     pub fn parse(text: &str) -> Result<Self, NotAQuantity> {
         let (number, unit) = split(text);
         let scale = match unit.to_ascii_lowercase().as_str() {
             "" | "b" => 1,
-            "k" | "kib" => Self::KIB,
-            "m" | "mib" => Self::MIB,
-            "g" | "gib" => Self::GIB,
-            "t" | "tib" => Self::GIB << 10,
+            "k" | "ki" | "kib" => Self::KIB,
+            "m" | "mi" | "mib" => Self::MIB,
+            "g" | "gi" | "gib" => Self::GIB,
+            "t" | "ti" | "tib" => Self::GIB << 10,
             "kb" => 1_000,
             "mb" => 1_000_000,
             "gb" => 1_000_000_000,
@@ -92,7 +92,7 @@ impl Millis {
         i32::try_from(self.0).unwrap_or(i32::MAX)
     }
 
-    /// Parses `500ms`, `10s`, `5m`, `2h`, `7d`, a sum like `1h30m` with the larger unit first, or a number of milliseconds.
+    /// Parses `500ms`, `10s`, `5m`, `2h`, `7d`, `1w`, a sum like `1h30m` with the larger unit first, or a number of milliseconds.
     pub fn parse(text: &str) -> Result<Self, NotAQuantity> {
         let (mut rest, mut sum, mut scale_before) = (text, 0_i64, i64::MAX);
         loop {
@@ -104,6 +104,7 @@ impl Millis {
                 "m" | "min" => 60_000,
                 "h" => 3_600_000,
                 "d" => 86_400_000,
+                "w" => 604_800_000,
                 _ => return Err(NotAQuantity),
             };
             let is_sum = scale_before < i64::MAX || !behind.is_empty();
@@ -181,14 +182,14 @@ fn split(text: &str) -> (String, &str) {
     (number.replace('_', ""), unit.trim())
 }
 
-/// `number × scale`, if that is a whole number. Fractions are supported up to the exact range of an `f64` (8 PiB).
+/// `number × scale`, if that is a whole number. It uses integers, since an `f64` has no exact 1.1.
 fn scaled(number: String, scale: i64) -> Result<i64, NotAQuantity> {
-    const EXACT: f64 = (1u64 << 53) as f64;
-    if !number.contains('.') {
-        return number.parse::<i64>().ok().and_then(|number| number.checked_mul(scale)).ok_or(NotAQuantity);
-    }
-    let product = number.parse::<f64>().map_err(|_| NotAQuantity)? * scale as f64;
-    if product.fract() == 0.0 && product.abs() <= EXACT { Ok(product as i64) } else { Err(NotAQuantity) }
+    let (whole, fraction) = number.split_once('.').unwrap_or((number.as_str(), ""));
+    let digits = format!("{whole}{fraction}").parse::<i128>().ok().filter(|_| !fraction.starts_with('-'));
+    let product = digits.and_then(|digits| digits.checked_mul(i128::from(scale))).ok_or(NotAQuantity)?;
+    let divisor =
+        u32::try_from(fraction.len()).ok().and_then(|places| 10_i128.checked_pow(places)).ok_or(NotAQuantity)?;
+    i64::try_from(product / divisor).ok().filter(|_| product % divisor == 0).ok_or(NotAQuantity)
 }
 
 #[cfg(test)]
@@ -202,7 +203,12 @@ mod tests {
         assert_eq!(ByteSize::parse("10MB"), Ok(ByteSize(10_000_000)));
         assert_eq!(ByteSize::parse("1_048_576"), Ok(ByteSize::mib(1)));
         assert_eq!(ByteSize::parse("-1"), Ok(ByteSize(-1)));
-        for wrong in ["", "MiB", "64 apples", "1.2.3k", "0.3", "99999999999999999999"] {
+        for (text, bytes) in [("4.1GB", 4_100_000_000), ("8.2MB", 8_200_000), ("1Gi", 1 << 30), (".5Ki", 512)] {
+            assert_eq!(ByteSize::parse(text), Ok(ByteSize(bytes)), "{text}");
+        }
+        for wrong in
+            ["", ".", ".-5kb", "1.1k", "9999999.5t", "MiB", "64 apples", "1.2.3k", "0.3", "99999999999999999999"]
+        {
             assert_eq!(ByteSize::parse(wrong), Err(NotAQuantity), "{wrong:?}");
         }
         assert_eq!(ByteSize::mib(64).to_string(), "64MiB");
@@ -217,6 +223,9 @@ mod tests {
         assert_eq!(Millis::parse("250"), Ok(Millis(250)));
         assert_eq!(Millis::parse("1h30m"), Ok(Millis::minutes(90)));
         assert_eq!(Millis::parse("1d 2h 3s"), Ok(Millis(93_603_000)));
+        for (text, millis) in [("1.1h", 3_960_000), ("0.7d", 60_480_000), ("-0.5s", -500), ("1w1d", 691_200_000)] {
+            assert_eq!(Millis::parse(text), Ok(Millis(millis)), "{text}");
+        }
         for wrong in ["3 fortnights", "", "1h30", "30m1h", "1h1h", "-1h30m", "1h-30m", "1 000", "1h,"] {
             assert_eq!(Millis::parse(wrong), Err(NotAQuantity), "{wrong:?}");
         }

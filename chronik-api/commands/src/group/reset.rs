@@ -2,13 +2,14 @@
 
 use crate::announce::DryRun;
 use crate::offsets::{Found, Place};
-use crate::output::{Failure, Table, counted};
+use crate::output::{Failure, Table, counted, note};
 use crate::{ClientArgs, acl, values};
 use chronik_client::offsets::Offsets;
 use chronik_client::{Client, Topic, groups};
 use chronik_proto_kafka::ErrorCode;
 use clap::Args;
 use serde_json::json;
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 #[derive(Args, Debug)]
@@ -78,13 +79,23 @@ struct Reset {
 pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     let place = args.to.place()?;
     let mut client = args.client.connect()?;
-    let offsets = offsets_of_empty_group(&mut client, args)?;
+    let existing = offsets_of_empty_group(&mut client, args)?;
+    let offsets = existing.unwrap_or(if args.share { Offsets::Start } else { Offsets::Committed });
     let resets = plan(&mut client, args, offsets, place)?;
     if args.topic.is_empty() {
         acl::note_hidden_topics(&mut client);
     }
     let what = format!("set the offsets of group {} in {}", args.name, counted(resets.len(), "partition"));
     args.dry_run.announce(&mut client, &what)?;
+    if existing.is_none() {
+        let (group, creates) = (&args.name, if args.dry_run.is_on { "would create" } else { "creates" });
+        note(&format!(
+            "chronik: warning: group {group} does not exist, so this {creates} it. `chronik group list` shows all groups."
+        ));
+    }
+    if let Some(wanted) = args.to.to_offset {
+        warn_of_missing_offset(wanted, &resets);
+    }
     if !args.dry_run.is_on {
         offsets.set(&mut client, &args.name, resets.iter().map(|at| (at.topic.as_str(), at.partition, at.to)))?;
     }
@@ -101,23 +112,37 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     args.client.show(json, &Table::of(&rows, &columns))
 }
 
-/// Which offsets the group has. It must have no members, since they would overwrite the new offsets with their own.
-fn offsets_of_empty_group(client: &mut Client, args: &ResetArgs) -> Result<Offsets, Failure> {
+/// Such an offset is no error, since the partitions of a topic have different ends.
+fn warn_of_missing_offset(wanted: i64, resets: &[Reset]) {
+    for (side, place, effect) in [
+        (Ordering::Greater, "after the end", "the end, which skips all present records"),
+        (Ordering::Less, "before the start", "the oldest record"),
+    ] {
+        let mut outside = resets.iter().filter(|at| wanted.cmp(&at.to) == side);
+        let Some(Reset { topic, partition, to, .. }) = outside.next() else { continue };
+        let partitions = counted(1 + outside.count(), "partition");
+        note(&format!(
+            "chronik: warning: offset {wanted} is {place} of {partitions} ({to} in partition {partition} of {topic}). \
+             It is replaced by {effect}."
+        ));
+    }
+}
+
+/// Which offsets the group has, if it exists. It must have no members, since they would overwrite the new offsets with their own.
+fn offsets_of_empty_group(client: &mut Client, args: &ResetArgs) -> Result<Option<Offsets>, Failure> {
     let group = &args.name;
     match groups::find(client, group) {
         Ok(found) if args.share && Offsets::of(found.kind) != Offsets::Start => Err(Failure::failed(format!(
             "group {group} is a {} group: leave out --share, or choose another name",
             found.kind
         ))),
-        Ok(found) if found.members.is_empty() => Ok(Offsets::of(found.kind)),
+        Ok(found) if found.members.is_empty() => Ok(Some(Offsets::of(found.kind))),
         Ok(found) => Err(Failure::failed(format!(
             "group {group} has {} members: stop its consumers first. `chronik group describe {group}` shows them",
             found.members.len()
         ))),
         // Offsets may be set before a group has its first member.
-        Err(why) if why.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => {
-            Ok(if args.share { Offsets::Start } else { Offsets::Committed })
-        }
+        Err(why) if why.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(None),
         Err(why) => Err(why.into()),
     }
 }

@@ -21,6 +21,8 @@ pub(super) struct Record<'l> {
     pub key: Option<Field<'l>>,
     pub value: Option<Field<'l>>,
     pub headers: Vec<(Field<'l>, Option<Field<'l>>)>,
+    /// The line has an offset, so its record was read from a topic.
+    pub is_copy: bool,
     /// Whether the line has `key_decoded` and `value_decoded`.
     has_decoded: [bool; 2],
 }
@@ -28,14 +30,39 @@ pub(super) struct Record<'l> {
 #[derive(Deserialize)]
 struct Text<'l>(#[serde(borrow)] Cow<'l, str>);
 
+/// A key or a value that is not null.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Part<'l> {
+    Text(#[serde(borrow)] Text<'l>),
+    Json(IgnoredAny),
+}
+
+impl<'l> Part<'l> {
+    /// The content of a string, or else the JSON text of the line's field `name`.
+    fn text(self, name: &str, line: &[u8]) -> Result<Text<'l>, String> {
+        match self {
+            Self::Text(text) => Ok(text),
+            Self::Json(IgnoredAny) => {
+                Ok(Text(exact(line)?.get(name).map(ToString::to_string).unwrap_or_default().into()))
+            }
+        }
+    }
+}
+
+/// Parses a line, and keeps the order of fields and the digits of numbers.
+fn exact(line: &[u8]) -> Result<chronik_schema::json::Value, String> {
+    chronik_schema::json::parse(&String::from_utf8_lossy(line)).map_err(|why| why.cause)
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, bound(deserialize = "'de: 'l"))]
 struct Line<'l> {
-    key: Option<Text<'l>>,
+    key: Option<Part<'l>>,
     key_hex: Option<Text<'l>>,
     /// `Some(None)` is null.
     #[serde(default, deserialize_with = "present")]
-    value: Option<Option<Text<'l>>>,
+    value: Option<Option<Part<'l>>>,
     value_hex: Option<Text<'l>>,
     headers: Option<Vec<Header<'l>>>,
     timestamp_ms: Option<i64>,
@@ -43,8 +70,7 @@ struct Line<'l> {
     /// The place of the record that was read.
     #[serde(default, rename = "topic")]
     _topic: IgnoredAny,
-    #[serde(default, rename = "offset")]
-    _offset: IgnoredAny,
+    offset: Option<IgnoredAny>,
     /// The fields of `--decode`.
     #[serde(default, deserialize_with = "present")]
     key_decoded: Option<IgnoredAny>,
@@ -83,6 +109,7 @@ impl<'l> Record<'l> {
         if !line.trim_ascii_start().starts_with(b"{") {
             return Err("it is no JSON object".into());
         }
+        let text = |name: &str, part: Option<Part<'l>>| part.map(|part| part.text(name, line)).transpose();
         // The parser sees only this line, so its number of the line is always 1.
         let line: Line<'l> =
             serde_json::from_slice(line).map_err(|why| why.to_string().replace(" line 1 column ", " column "))?;
@@ -100,9 +127,10 @@ impl<'l> Record<'l> {
         Ok(Self {
             partition: line.partition,
             timestamp: line.timestamp_ms.map(Timestamp),
-            key: field("key", line.key, line.key_hex)?,
-            value: field("value", line.value.flatten(), line.value_hex)?,
+            key: field("key", text("key", line.key)?, line.key_hex)?,
+            value: field("value", text("value", line.value.flatten())?, line.value_hex)?,
             headers: line.headers.into_iter().flatten().map(header).collect::<Result<_, String>>()?,
+            is_copy: line.offset.is_some(),
             has_decoded: [line.key_decoded.is_some(), line.value_decoded.is_some()],
         })
     }
@@ -112,8 +140,7 @@ impl<'l> Record<'l> {
         if self.has_decoded == [false; 2] {
             return Ok(self);
         }
-        // This parser keeps the order of fields and the digits of numbers.
-        let object = chronik_schema::json::parse(&String::from_utf8_lossy(line)).map_err(|why| why.cause)?;
+        let object = exact(line)?;
         let parts = [(&mut self.key, "key_decoded", "--key-schema"), (&mut self.value, "value_decoded", "--schema")];
         for ((part, name, option), has_schema) in parts.into_iter().zip(has_schemas) {
             let Some(decoded) = object.get(name) else { continue };
@@ -161,6 +188,7 @@ mod tests {
             key: Some(bytes(b"")),
             value: Some(bytes(b"\xff\0")),
             headers: vec![(bytes(b"a\n"), None), (bytes(b"\xff"), Some(bytes(b"x")))],
+            is_copy: true,
             has_decoded: [false; 2],
         };
         assert_eq!(Record::parse(line), Ok(expected));
@@ -170,6 +198,7 @@ mod tests {
             key: None,
             value: None,
             headers: Vec::new(),
+            is_copy: false,
             has_decoded: [false; 2],
         };
         assert_eq!(Record::parse(br#"{"value":null}"#), Ok(null));
@@ -181,7 +210,8 @@ mod tests {
             ("hello", "no JSON object"),
             (r#"{"key":"a"}"#, "lacks the field value"),
             (r#"{"value":"a","Key":"b"}"#, "unknown field `Key`"),
-            (r#"{"value":{"id":1}}"#, "expected a string at column"),
+            (r#"{"value_hex":{"id":1}}"#, "expected a string at column"),
+            (r#"{"value":{},"value_hex":"00"}"#, "both value and value_hex"),
             (r#"{"value":"a"}{"value":"b"}"#, "trailing characters"),
             (r#"{"value":"a","value_hex":"00"}"#, "both value and value_hex"),
             (r#"{"value_hex":"abc"}"#, "two hexadecimal digits"),
@@ -192,5 +222,13 @@ mod tests {
             let why = Record::parse(line.as_bytes()).expect_err(line);
             assert!(why.contains(reason), "{line}: {why}");
         }
+    }
+
+    #[test]
+    fn other_json_than_a_string_keeps_its_order_and_digits() {
+        let read =
+            Record::parse(br#"{"key": 17, "value": {"z": 1.10, "a": [123456789012345678901, "\n"]}}"#).expect("valid");
+        assert_eq!(read.key.as_deref(), Some(&b"17"[..]));
+        assert_eq!(read.value.as_deref(), Some(&br#"{"z":1.10,"a":[123456789012345678901,"\n"]}"#[..]));
     }
 }

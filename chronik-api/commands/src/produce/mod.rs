@@ -1,4 +1,4 @@
-//! `chronik produce TOPIC`: writes one record for each line of standard input or of a file.
+//! `chronik produce TOPIC`: writes one record for each line of standard input or of a file, or one for all of it.
 //!
 //! Lines end with LF or CRLF, which is not part of the record; nor is a byte order mark before the first line. With a key
 //! separator, empty lines at the end are left out.
@@ -9,9 +9,11 @@
 //! **The command ends at the first line that cannot be written,** with its number. All lines before it have been written.
 //!
 //! - [`mod@json`]: reads the records that `chronik consume --json` prints. [`encode`]: turns JSON into records with a schema.
+//! - [`source`]: the input, its pauses, and signals.
 
 mod encode;
 mod json;
+mod source;
 
 use super::hints::explained;
 use super::output::{self, Failure};
@@ -26,20 +28,20 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use encode::{Encoder, SchemaArgs};
 use serde_json::json;
-use std::fs::File;
+use source::Source;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::PathBuf;
 
-/// The maximum length of a line, larger than brokers accept by default.
+/// The maximum length of a line or of a whole input, larger than brokers accept by default.
 const LINE_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Args, Debug)]
 pub struct ProduceArgs {
     topic: String,
-    /// Read lines from a file instead of standard input
+    /// Read from a file instead of standard input
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// What each line contains
+    /// What the input contains
     #[arg(long, value_name = "FORM", value_enum, ignore_case = true, default_value_t = Input::Text)]
     input: Input,
     /// Text between a record's key and its value, like : or \t; lines without it have no key
@@ -77,10 +79,12 @@ pub struct ProduceArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Input {
-    /// A value, or a key and a value with --key-separator
+    /// In each line a value, or a key and a value with --key-separator
     Text,
-    /// A record as `chronik consume --json` prints it
+    /// In each line a record as `chronik consume --json` prints it
     Json,
+    /// The value of one record, with all its bytes and line ends
+    Whole,
 }
 
 fn codec() -> impl TypedValueParser<Value = Compression> {
@@ -108,7 +112,14 @@ impl ProduceArgs {
         let wrong = match self.input {
             Input::Json if self.key_separator.is_some() => "--key-separator is for text. In JSON, write the field key",
             Input::Json if self.null_marker.is_some() => "--null-marker is for text. In JSON, write null",
-            Input::Text if self.keep_partitions => "--keep-partitions needs --input json: text names no partitions",
+            Input::Whole if self.key_separator.is_some() => "--key-separator is for lines. Use --record-key",
+            Input::Whole if self.null_marker.is_some() => "--null-marker is for lines. Leave out --input whole",
+            Input::Whole if self.schemas.has_key() && self.record_key.is_none() => {
+                "--key-schema needs a key: add --record-key"
+            }
+            Input::Text | Input::Whole if self.keep_partitions => {
+                "--keep-partitions needs --input json: text names no partitions"
+            }
             Input::Text if self.schemas.has_key() && self.key_separator.is_none() && self.record_key.is_none() => {
                 "--key-schema needs keys: add --key-separator, --record-key or --input json"
             }
@@ -127,18 +138,6 @@ impl ProduceArgs {
         producer.topic().clone().keep(self.partition.as_slice()).map_err(Failure::usage)?;
         Ok(producer)
     }
-
-    /// The input, and its name for errors.
-    fn open(&self) -> Result<(BufReader<Box<dyn Read>>, String), Failure> {
-        let buffered = |input: Box<dyn Read>| BufReader::with_capacity(256 << 10, input);
-        let Some(path) = &self.file else { return Ok((buffered(Box::new(io::stdin())), "standard input".into())) };
-        let failed = |why| Failure::failed(format!("cannot read {}: {why}", path.display()));
-        let file = File::open(path).map_err(failed)?;
-        if file.metadata().map_err(failed)?.is_dir() {
-            return Err(failed(io::ErrorKind::IsADirectory.into()));
-        }
-        Ok((buffered(Box::new(file)), path.display().to_string()))
-    }
 }
 
 pub fn run(args: ProduceArgs) -> Result<(), Failure> {
@@ -149,19 +148,28 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let headers: Vec<_> = args.header.iter().map(|text| header(text)).collect();
     let fixed =
         RecordOut { timestamp, key: args.record_key.as_deref().map(str::as_bytes), value: None, headers: &headers };
-    let (input, source) = args.open()?;
+    let input = Source::open(args.file.as_deref())?;
     let encoders = args.schemas.encoders(&args.topic, &args.client)?;
     let mut client = args.client.connect()?;
-    let producer = args.producer(&mut client)?;
+    let is_whole = args.input == Input::Whole;
     if args.file.is_none() && io::stdin().is_terminal() {
-        output::note("Each line is a record; end with Ctrl-D.");
+        output::note(&format!(
+            "{} is a record; end with Ctrl-D.",
+            if is_whole { "The whole text" } else { "Each line" }
+        ));
     }
-    let topic_id = producer.topic().id;
+    let whole = is_whole.then(|| input.whole(LINE_BYTES_MAX)).transpose()?;
+    let producer = args.producer(&mut client)?;
+    let (topic_id, source) = (producer.topic().id, input.name.clone());
     let mut lines = Lines { args: &args, fixed, encoders, client, producer, source, topic_id, has_warned: false };
-    let done = lines.read(input);
+    source::stop_at_signals();
+    let done = match whole {
+        Some(value) => lines.whole(&value),
+        None => lines.read(BufReader::with_capacity(256 << 10, input)),
+    };
     // After a failure, too: it says how much was written.
     let written = lines.producer.written();
-    if args.client.json {
+    let printed = if args.client.json {
         let partitions = written.offsets.iter().map(|(partition, offset)| {
             let offset = (args.acks != Replicas::None).then_some(offset);
             json!({ "partition": partition, "last_base_offset": offset })
@@ -173,12 +181,15 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
             "batches": written.batches,
             "partitions": partitions.collect::<Vec<_>>(),
         });
-        output::json(summary)?;
+        output::json(summary)
     } else {
         // Standard error, so that the output of a pipeline is not changed.
         output::note(&format!("topic {}: records {}, batches {}", args.topic, written.records, written.batches));
-    }
-    done
+        Ok(())
+    };
+    done?;
+    source::end_if_stopped();
+    printed
 }
 
 /// The state of producing lines.
@@ -193,20 +204,38 @@ struct Lines<'a> {
     /// Where the lines come from, for errors.
     source: String,
     topic_id: Uuid,
-    /// A line without the separator was reported.
+    /// A line without the separator, or in JSON with an unlikely time, was reported.
     has_warned: bool,
 }
 
 impl Lines<'_> {
-    fn read(&mut self, mut input: BufReader<impl Read>) -> Result<(), Failure> {
+    fn whole(&mut self, value: &[u8]) -> Result<(), Failure> {
+        let value = if self.encoders[1].is_some() { chronik_core::text::without_mark(value) } else { value };
+        self.record(1, value)?;
+        self.flush()
+    }
+
+    fn read(&mut self, mut input: BufReader<Source>) -> Result<(), Failure> {
         let mut line = Vec::new();
         // Files often end with empty lines. Where lines have keys, these are no records.
         let mut empty = 0;
         for number in 1.. {
             line.clear();
-            let read = Read::by_ref(&mut input).take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
+            let read = loop {
+                match Read::by_ref(&mut input).take(LINE_BYTES_MAX - line.len() as u64).read_until(b'\n', &mut line) {
+                    // The rest of this line may take any time.
+                    Err(why) if why.kind() == io::ErrorKind::WouldBlock => self.flush()?,
+                    read => break read.map(|_| line.len()),
+                }
+            };
             let ended = line.last() == Some(&b'\n');
             match read {
+                Ok(read) if !ended && source::is_stopped() => {
+                    self.flush()?;
+                    let fate = if read == 0 { "was not read" } else { "was read only in part, and not written" };
+                    output::note(&format!("chronik: {}", self.describe(number, fate, "a signal stopped the command")));
+                    break;
+                }
                 Ok(0) => break,
                 Ok(read) if !ended && read as u64 == LINE_BYTES_MAX => {
                     return self.refuse(number, &format!("it is longer than {} MiB", LINE_BYTES_MAX >> 20));
@@ -233,10 +262,6 @@ impl Lines<'_> {
                 (number - empty..number).try_for_each(|number| self.record(number, b""))?;
                 empty = 0;
                 self.record(number, text)?;
-            }
-            if input.buffer().is_empty() {
-                // The next read may block until the user types more.
-                self.flush()?;
             }
         }
         self.flush()
@@ -274,6 +299,22 @@ impl Lines<'_> {
             Ok(read) => read,
             Err(why) => return self.refuse(number, &why),
         };
+        if let (None, Some(Timestamp(time))) = (self.fixed.timestamp, read.timestamp)
+            && let Some(doubt) = values::doubt_about_time(time)
+        {
+            let why = format!("timestamp_ms {time} {doubt}. Retention counts from this time");
+            if !read.is_copy {
+                let remedy = "Write milliseconds since 1970, or use --timestamp. If the time is right, \
+                              add the field offset, as in a copy.";
+                return self.refuse(number, &format!("{why}.\n  {remedy}"));
+            }
+            if !std::mem::replace(&mut self.has_warned, true) {
+                let source = &self.source;
+                output::note(&format!(
+                    "chronik: warning: line {number} of {source}: {why}. Further such lines are not reported."
+                ));
+            }
+        }
         let own = read.headers.iter().map(|(name, value)| (&name[..], value.as_deref()));
         let headers: Vec<_> = own.chain(self.fixed.headers.iter().copied()).collect();
         let record = RecordOut {
@@ -329,6 +370,9 @@ impl Lines<'_> {
     }
 
     fn describe(&self, number: u64, fate: &str, why: &str) -> String {
+        if self.args.input == Input::Whole {
+            return format!("{} {fate}: {why}", self.source);
+        }
         let before = match self.args.acks {
             _ if number == 1 => "",
             Replicas::None => "\n  All lines before it were sent. With --acks 0, some of them may be lost.",

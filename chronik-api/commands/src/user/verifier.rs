@@ -66,6 +66,7 @@ fn parse(text: &[u8]) -> Result<FirstUser, String> {
     if verifier.user.is_empty() || verifier.credentials.is_empty() {
         return Err("it has no user, or no credential".into());
     }
+    crate::values::check_length(verifier.user.as_bytes())?;
     let credentials = verifier.credentials.into_iter().map(|stored| {
         let known = ScramMechanism::ALL.into_iter().find(|known| known.name() == stored.mechanism);
         let mechanism = known.ok_or_else(|| format!("there is no mechanism {:?}", stored.mechanism))?;
@@ -119,5 +120,12 @@ mod tests {
         };
         assert!(stored("SCRAM-SHA-1", 4_096).expect_err("unknown").contains("SCRAM-SHA-1"));
         assert!(stored("SCRAM-SHA-256", 4_096).expect_err("short keys").contains("incomplete"));
+    }
+
+    #[test]
+    fn a_name_that_no_request_can_hold_is_refused() {
+        let stored = r#"{"mechanism":"","salt":"","iterations":1,"stored_key":"","server_key":""}"#;
+        let text = format!(r#"{{"user":"{}","super":true,"credentials":[{stored}]}}"#, "a".repeat(40_000));
+        assert!(parse(text.as_bytes()).is_err_and(|why| why.contains("too long")));
     }
 }

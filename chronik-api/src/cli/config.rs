@@ -2,12 +2,15 @@
 
 use super::ConfigArgs;
 use super::broker_user::become_owner;
-use crate::config::{self, ConfigError, Entry, Problem};
+use crate::config::{self, ConfigError, Entry, Problem, Sources};
 use crate::server::trial::{self, Finding};
 use chronik_commands::output::{self, Failure};
 use clap::Subcommand;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+/// The file that the service of the packages reads.
+const PACKAGED_FILE: &str = "/etc/chronik/chronik.toml";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigCommand {
@@ -61,17 +64,24 @@ struct Checked {
 }
 
 fn check(source: ConfigArgs, json: bool) -> Result<(), Failure> {
-    let Checked { problems, warnings, user } = find_problems(source)?;
+    let sources = source.sources();
+    let checked = names_of(&sources);
+    let Checked { problems, warnings, user } = find_problems(&sources)?;
     if json {
         let shown = |problems: &[Problem]| problems.iter().map(problem_json).collect::<Vec<_>>();
         let (shown, warnings) = (shown(&problems), shown(&warnings));
-        output::json(serde_json::json!({ "ok": shown.is_empty(), "problems": shown, "warnings": warnings }))?;
+        let ok = shown.is_empty();
+        output::json(serde_json::json!({ "ok": ok, "checked": checked, "problems": shown, "warnings": warnings }))?;
         return match problems.len() {
             0 => Ok(()),
             count => Err(Failure::usage(format!("problems in the configuration: {count}"))),
         };
     }
     let mut out = io::stdout().lock();
+    writeln!(out, "Checked: {}.", checked.join(", "))?;
+    if sources.file.is_none() && Path::new(PACKAGED_FILE).parent().is_some_and(Path::exists) {
+        writeln!(out, "The file of the service was not read. Check it with --config {PACKAGED_FILE}.")?;
+    }
     if let Some((user, directory)) = user {
         writeln!(out, "Checked with the rights of {user}, the owner of {}.", directory.display())?;
     }
@@ -84,9 +94,18 @@ fn check(source: ConfigArgs, json: bool) -> Result<(), Failure> {
     Ok(writeln!(out, "The configuration is right.")?)
 }
 
-fn find_problems(source: ConfigArgs) -> Result<Checked, Failure> {
-    let sources = source.sources();
-    let loaded = match config::load(&sources) {
+/// Names the sources in the order in which they apply. Values are left out, since they may be secrets.
+fn names_of(sources: &Sources) -> Vec<String> {
+    let file = sources.file.as_ref().map(|file| format!("the file {}", file.display()));
+    let mut names = vec![file.unwrap_or_else(|| "the defaults (no file)".to_owned())];
+    names.extend(sources.container.as_ref().map(|_| "the variables of Kafka's images".to_owned()));
+    names.extend(sources.environment.iter().map(|(name, _)| name).filter(|name| name.contains("__")).cloned());
+    names.extend((!sources.sets.is_empty()).then(|| "the values of --set".to_owned()));
+    names
+}
+
+fn find_problems(sources: &Sources) -> Result<Checked, Failure> {
+    let loaded = match config::load(sources) {
         Ok(loaded) => loaded,
         Err(ConfigError { problems }) => return Ok(Checked { problems, ..Checked::default() }),
     };
@@ -97,7 +116,7 @@ fn find_problems(source: ConfigArgs) -> Result<Checked, Failure> {
     let (user, warnings) = (user.map(|user| (user, directory)), loaded.warnings.clone());
     let mut checked = Checked { user, warnings, ..Checked::default() };
     // The broker's user must be able to read the file, too.
-    if let Err(ConfigError { problems }) = config::load(&sources) {
+    if let Err(ConfigError { problems }) = config::load(sources) {
         return Ok(Checked { problems, ..checked });
     }
     let runtime =

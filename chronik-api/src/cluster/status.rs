@@ -12,6 +12,9 @@ use chronik_link::path::PathSample;
 use chronik_link::session::PeerStatus;
 use serde_json::{Value, json};
 
+/// The names of topics with one replica that a status has. They should fit on a line.
+const EXAMPLES_MAX: usize = 5;
+
 /// The cluster as this node sees it, as JSON.
 pub fn status(broker: &Broker, links: Option<&ClusterLinks>) -> Value {
     json!(report(broker, links))
@@ -66,6 +69,7 @@ pub(crate) fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
         in_sync: numbers(&partition.isr),
         eligible: numbers(&partition.elr),
     });
+    let unreplicated = topics.iter().filter(|topic| topic.partitions.iter().any(|it| it.replicas.len() == 1));
     let replicas = broker.partitions.all();
     let waiting = replicas.iter().filter_map(|partition| {
         partition.with_leader(|leader| {
@@ -118,6 +122,8 @@ pub(crate) fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
         cut_links: obstacles.cut_links.iter().map(|(one, other)| [one.0, other.0]).collect(),
         partitions: image.partitions_count(),
         not_in_sync: behind.collect(),
+        unreplicated_topics: unreplicated.clone().count(),
+        unreplicated_examples: unreplicated.take(EXAMPLES_MAX).map(|topic| topic.name.to_string()).collect(),
     };
     Status { quorum: Some(links.quorum_monitor.report()), cluster, ..status }
 }

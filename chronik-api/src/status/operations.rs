@@ -66,6 +66,7 @@ fn as_shown(mut status: Status, call: &Call) -> Status {
     }
     let cluster = &mut status.cluster;
     cluster.not_in_sync.iter_mut().filter(|it| !shows_topic(&it.topic)).for_each(|it| it.topic = HIDDEN.into());
+    cluster.unreplicated_examples.iter_mut().filter(|it| !shows_topic(it.as_str())).for_each(|it| *it = HIDDEN.into());
     let details = cluster.waiting_to_be_committed.iter_mut().chain(&mut cluster.not_following);
     for partition in details.filter(|it| !it["topic"].as_str().is_some_and(shows_topic)) {
         partition["topic"] = HIDDEN.into();

@@ -105,6 +105,7 @@ fn a_login_or_a_profile_suffices_and_shows_only_what_the_user_may_describe() {
     assert!(second.process.terminate(TIMEOUT).is_some());
     let names_it = |text: &str| parsed(text)["not_in_sync"][0]["topic"] == "secret";
     let all = parsed(&until(|| by("admin", "cluster status --json"), names_it));
+    assert_eq!(all["unreplicated_examples"][0], "secret");
     assert!(!all["problems"].to_string().contains("Its details"), "{all}");
     let text = by("ops", "cluster status --json").ok().out;
     assert!(!text.contains("secret") && text.contains("Its details need the right Describe"), "{text}");

@@ -43,6 +43,15 @@ impl Home {
         command
     }
 
+    fn is_right(&self) {
+        let (code, text) = self.check(&[]);
+        assert!(text.starts_with("Checked: the defaults (no file), the values of --set.\n"), "{text}");
+        assert!(
+            code == Some(0) && text.ends_with("The configuration is right.\n") && !text.contains("Warning"),
+            "{text}"
+        );
+    }
+
     /// The exit code, and everything that was printed.
     fn check(&self, settings: &[&str]) -> (Option<i32>, String) {
         let done = self.command(&["config", "check"], settings).output().expect("it runs");
@@ -99,8 +108,20 @@ impl Drop for Broker {
 #[test]
 fn a_right_configuration_is_accepted_and_nothing_is_created() {
     let home = Home::new();
-    assert_eq!(home.check(&[]), (Some(0), "The configuration is right.\n".into()));
+    home.is_right();
     assert!(!home.path("data").exists());
+}
+
+#[test]
+fn the_checked_sources_are_named() {
+    let home = Home::new();
+    fs::write(home.path("a.toml"), "node.id = 3").expect("written");
+    let mut command = home.command(&["config", "check", "--config", "a.toml"], &[]);
+    let done = command.env("CHRONIK_NODE__RACK", "a").output().expect("it runs");
+    assert!(
+        done.stdout.starts_with(b"Checked: the file a.toml, CHRONIK_NODE__RACK, the values of --set.\n"),
+        "{done:?}"
+    );
 }
 
 #[test]
@@ -177,12 +198,12 @@ fn the_data_directory_is_read_and_not_changed() {
     let topic = ["topic", "create", "t", "--bootstrap", &address];
     let created = Command::new(env!("CARGO_BIN_EXE_chronik")).args(topic).output().expect("it runs");
     assert!(created.status.success(), "{created:?}");
-    assert_eq!(home.check(&[]), (Some(0), "The configuration is right.\n".into()), "while the broker runs");
+    home.is_right();
     drop(broker);
 
     let before = home.files();
     assert!(!before.is_empty());
-    assert_eq!(home.check(&[]), (Some(0), "The configuration is right.\n".into()));
+    home.is_right();
     home.refuses(&["node.id=7"], &["node.data_dir cannot be used", "belongs to node"]);
     home.refuses(&["authorization.enabled=true"], &["authorization.super_users is empty"]);
     let cluster = |voters| [voters, "raft.listen=127.0.0.1:0", "replication.listen=127.0.0.1:0"];

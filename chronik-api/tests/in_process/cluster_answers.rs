@@ -281,3 +281,15 @@ async fn uncommitted_records_are_reported_only_to_debugging_clients() {
     assert_eq!(ask(&mut follower, consumer, -1).await, (ErrorCode::NOT_LEADER_OR_FOLLOWER, -1));
     assert_eq!(ask(&mut follower, debugger, -1).await, (ErrorCode::NONE, 0));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_node_that_guards_topics_does_not_forward_their_deletion() {
+    let mut nodes = Nodes::start().await;
+    nodes.create_topic("t", &[&[1]], &[]).await;
+    nodes.stop(3).await;
+    nodes.configs.get_mut(&3).expect("a node").topics.allow_delete = false;
+    nodes.start_again(3).await;
+    let request = delete_topics::DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() };
+    let answer = nodes.client(3).await.ask_in(5, request).await;
+    assert_eq!(answer.responses[0].error_code, ErrorCode::TOPIC_DELETION_DISABLED.0);
+}

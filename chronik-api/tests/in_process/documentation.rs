@@ -6,6 +6,7 @@ use chronik_core::metadata::config_roles::Role;
 use chronik_core::metadata::dynamic_broker_config::DYNAMIC_BROKER_CONFIGS;
 use chronik_core::metadata::group_config::GROUP_CONFIGS;
 use chronik_core::metadata::topic_config::{TOPIC_CONFIGS, TopicConfigDef, Valid};
+use chronik_core::metadata::unsupported::UNSUPPORTED;
 use chronik_core::problems::{self, Kind};
 use chronik_host::kafka::handlers::APIS;
 use chronik_host::kafka::rights;
@@ -16,7 +17,11 @@ use std::fs;
 
 /// Compares the generated part of a page, or updates it.
 fn check(page: &str, generated: &str) {
-    let (begin, end) = ("<!-- generated: begin -->\n", "<!-- generated: end -->\n");
+    check_part(page, "<!-- generated: begin -->\n", generated);
+}
+
+fn check_part(page: &str, begin: &str, generated: &str) {
+    let end = "<!-- generated: end -->\n";
     let path = root().join("chronik-api/docs").join(page);
     let text = fs::read_to_string(&path).expect("the page is there");
     let (before, rest) = text.split_once(begin).expect("its generated part begins");
@@ -120,6 +125,15 @@ fn every_configuration_of_groups_is_documented() {
         let _ = writeln!(table, "| `{}` | `{key}` | {} |", def.name, cell(def.documentation));
     }
     check("group-configurations.md", &(table + "\n"));
+}
+
+#[test]
+fn every_unsupported_setting_is_documented() {
+    let mut table = "\n| Kafka's setting | In chronik |\n|---|---|\n".to_owned();
+    for (names, instead) in UNSUPPORTED {
+        let _ = writeln!(table, "| `{}` | {} |", names.join("`, `"), cell(instead));
+    }
+    check_part("compatibility.md", "<!-- generated: settings -->\n", &(table + "\n"));
 }
 
 #[test]

@@ -303,3 +303,18 @@ async fn the_oldest_kept_data_makes_room_before_writes_are_refused() {
     assert_eq!(listed(&mut client).await, ["b"], "no more is erased than needed");
     broker.stop().await;
 }
+
+#[tokio::test]
+async fn guards_refuse_deletions_with_kafkas_codes() {
+    let disabled = [ErrorCode::INVALID_REQUEST, ErrorCode::TOPIC_DELETION_DISABLED];
+    for (allows, codes) in [(false, disabled), (true, [ErrorCode::POLICY_VIOLATION; 2])] {
+        let broker = start(|config| config.topics.allow_delete = allows).await;
+        let mut client = Client::to(&broker).await;
+        client.create_topic("t", 1, &[("chronik.delete.protection", "true")]).await;
+        for (version, code) in [2, 3].into_iter().zip(codes) {
+            let request = delete_topics::DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() };
+            assert_eq!(client.ask_in(version, request).await.responses[0].error_code, code.0);
+        }
+        broker.stop().await;
+    }
+}

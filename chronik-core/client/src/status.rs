@@ -45,6 +45,12 @@ reports! {
         pub cut_links: Vec<[i32; 2]>,
         pub partitions: usize,
         pub not_in_sync: Vec<NotInSync>,
+        /// The number of topics that have a partition with one replica.
+        #[doc(hidden)]
+        pub unreplicated_topics: usize,
+        /// The names of the first ones.
+        #[doc(hidden)]
+        pub unreplicated_examples: Vec<String>,
         /// Details of this node's partitions, which no command interprets.
         pub waiting_to_be_committed: Vec<Value>,
         pub not_following: Vec<Value>,

@@ -151,13 +151,18 @@ fn lookalike(line: &str) -> Option<(char, &'static str, &'static str)> {
 /// properties file with at least one Kafka key.
 fn from_properties(text: &str) -> Option<String> {
     let (mut toml, mut is_of_kafka) = (vec![String::new(); text.lines().count()], false);
-    for Property { line, name, value } in properties::parse(text).ok()? {
+    // Of two values for a name, the later one counts.
+    let by_name: BTreeMap<_, _> = properties::parse(text).ok()?.into_iter().map(|it| (it.name.clone(), it)).collect();
+    for Property { line, name, value } in by_name.values() {
         let is_part =
             |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || ['_', '-'].contains(&c));
         if !name.split('.').all(is_part) || name.split('.').count() > KEY_PARTS_MAX {
             return None;
         }
-        is_of_kafka |= kafka_names::find(&name).is_some();
+        is_of_kafka |= kafka_names::find(name).is_some();
+        // In TOML, `max.connections` cannot be both a value and the table of `max.connections.per.ip`.
+        let extends_another = name.match_indices('.').any(|(at, _)| by_name.contains_key(&name[..at]));
+        let name = if extends_another { format!("\"{name}\"") } else { name.clone() };
         // A line end in the value would move the lines below.
         *toml.get_mut(line - 1)? = format!("{name} = {}", toml::Value::from(value.replace(['\n', '\r'], " ").trim()));
     }

@@ -4,7 +4,8 @@
 //! Kafka releases are included, also with underscores instead of dots, as TOML and environment variables need them.
 
 use super::problem::all_keys;
-use chronik_core::metadata::{config_advice, dynamic_broker_config, topic_config};
+use chronik_core::metadata::topic_config::{self, TOPIC_CONFIGS, Unit};
+use chronik_core::metadata::{config_advice, dynamic_broker_config, unsupported};
 
 /// A Kafka key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +27,8 @@ enum Equivalent {
     Dynamic(&'static str),
     /// None, for this reason.
     Nothing(&'static str),
+    /// The behaviour is missing, and this applies instead.
+    Unsupported(&'static str),
 }
 
 use Equivalent::{Addresses, InUnit, Key, Nothing};
@@ -35,15 +38,13 @@ const PEM_FILES: Equivalent =
 const PLAIN_KEY: Equivalent =
     Nothing("the files in kafka.tls have no passwords; let only the broker's user read the key");
 const USERS: Equivalent = Nothing("`chronik user` and `kafka-configs.sh --entity-type users` manage the users");
-const NO_SASL_CLASS: Equivalent = Nothing("authentication has no plug-ins in this version");
-const NO_KERBEROS: Equivalent = Nothing("there is no Kerberos (GSSAPI) in this version");
 const BUILT_IN_TIERS: Equivalent = Nothing("tiered storage is built in; remote.url names its store");
 const METRICS: Equivalent = Nothing("metrics are served for Prometheus at /metrics of admin.listen");
 const NO_ZOOKEEPER: Equivalent =
     Nothing("there is no ZooKeeper; cluster.voters names the nodes that keep the metadata");
-const NOT_NEEDED: Equivalent = Nothing("chronik needs no such setting");
+const TUNING: Equivalent = Nothing("it tunes how Kafka works inside, and chronik needs no such setting");
 
-/// Looks up an exact key. Those that are not listed here have the key that [`config_advice::in_file`] names.
+/// Looks up an exact key. It lists only those that [`declared`] lacks, or that need other advice.
 fn exact(name: &str) -> Option<Equivalent> {
     Some(match name {
         "metadata.log.dir" => Key("node.data_dir"),
@@ -56,30 +57,15 @@ fn exact(name: &str) -> Option<Equivalent> {
         "controller.quorum.election.timeout.ms" | "controller.quorum.fetch.timeout.ms" => {
             Key("raft.election_timeout_ms")
         }
+        "auto.leader.rebalance.enable" => Key("cluster.rebalance"),
         "inter.broker.listener.name" => Key("replication.listen"),
         "replica.socket.receive.buffer.bytes" => Key("replication.tcp.receive_buffer_bytes"),
-        "default.replication.factor" => Key("topics.default_replication_factor"),
-        "min.insync.replicas" => Key("topics.min_insync_replicas"),
         "log.flush.interval.messages" | "log.flush.interval.ms" | "log.flush.scheduler.interval.ms" => {
             Key("topics.durability")
         }
-        "log.retention.ms" => Key("topics.retention_ms"),
-        "log.retention.minutes" | "retention.minutes" => InUnit("topics.retention_ms", "m"),
-        "log.retention.hours" | "retention.hours" => InUnit("topics.retention_ms", "h"),
-        "log.retention.bytes" => Key("topics.retention_bytes"),
-        "log.segment.bytes" => Key("topics.segment_bytes"),
-        "log.roll.ms" => Key("topics.segment_ms"),
-        "log.roll.hours" => InUnit("topics.segment_ms", "h"),
-        "log.cleaner.dedupe.buffer.size" => Key("limits.compaction_memory_bytes"),
-        "log.cleaner.io.max.bytes.per.second" => Key("limits.compaction_bytes_per_second"),
-        "log.cleanup.policy" => Key("topics.cleanup_policy"),
-        "log.message.timestamp.type" => Key("topics.message_timestamp_type"),
-        "log.message.timestamp.before.max.ms" | "log.message.timestamp.difference.max.ms" => {
-            Key("topics.message_timestamp_before_max_ms")
-        }
-        "log.message.timestamp.after.max.ms" => Key("topics.message_timestamp_after_max_ms"),
-        "message.max.bytes" => Key("topics.max_message_bytes"),
-        "compression.type" => Key("topics.compression_type"),
+        "retention.minutes" => InUnit("topics.retention_ms", "m"),
+        "retention.hours" => InUnit("topics.retention_ms", "h"),
+        "log.message.timestamp.difference.max.ms" => Key("topics.message_timestamp_before_max_ms"),
         "group.share.max.assignment.interval.ms" => Key("groups.share.max_assignment_interval_ms"),
         "group.share.max.delivery.count.limit" => Key("groups.share.max_delivery_count_limit"),
         "group.share.max.heartbeat.interval.ms" => Key("groups.share.max_heartbeat_interval_ms"),
@@ -106,11 +92,6 @@ fn exact(name: &str) -> Option<Equivalent> {
         "share.coordinator.state.topic.num.partitions" => Key("groups.share.state_partitions"),
         "share.coordinator.state.topic.replication.factor" => Key("groups.share.state_replication_factor"),
         "share.coordinator.state.topic.segment.bytes" => Key("groups.share.state_segment_bytes"),
-        "transaction.two.phase.commit.enable" => Nothing("there are no two-phase commits in this version"),
-        "max.connections" => Key("limits.connections"),
-        "max.connections.per.ip" => Key("limits.connections_per_ip"),
-        "max.connection.creation.rate" => Key("limits.connections_per_second"),
-        "producer.id.expiration.ms" => Key("limits.producer_id_expiration_ms"),
 
         "process.roles" => Nothing("every node is a broker, and a controller if cluster.voters names it"),
         "listener.security.protocol.map" => Nothing("a listener uses TLS if it has a certificate in tls.cert"),
@@ -119,16 +100,10 @@ fn exact(name: &str) -> Option<Equivalent> {
         "ssl.key.password" | "ssl.keystore.password" | "ssl.truststore.password" => PLAIN_KEY,
         "sasl.oauthbearer.clock.skew.seconds" => InUnit("kafka.sasl.oauthbearer.clock_skew_ms", "s"),
         "sasl.jaas.config" => USERS,
-        "principal.builder.class" | "security.providers" => NO_SASL_CLASS,
         "sasl.mechanism.inter.broker.protocol" => Nothing("nodes authenticate with the certificates in cluster.tls"),
         "delegation.token.secret.key" | "delegation.token.master.key" => {
             Nothing("the cluster makes this key itself; delegation_tokens.enabled = true allows tokens")
         }
-        "super.users" => Key("authorization.super_users"),
-        "allow.everyone.if.no.acl.found" => Key("authorization.allow_everyone_if_no_acl_found"),
-        "early.start.listeners" => NOT_NEEDED,
-        "client.quota.callback.class" => Nothing("quotas belong to users, client ids and addresses only"),
-        "follower.fetch.last.tiered.offset.enable" => Nothing("new replicas copy the local log of their leader"),
         "remote.log.manager.copy.max.bytes.per.second" => Key("remote.upload_bytes_per_second"),
         "group.coordinator.rebalance.protocols" => {
             Nothing("`kafka-features.sh upgrade --feature group.version=1` enables the new protocol of consumer groups")
@@ -138,9 +113,27 @@ fn exact(name: &str) -> Option<Equivalent> {
             Nothing("nodes say to each other what they speak")
         }
         "remote.log.storage.system.enable" => BUILT_IN_TIERS,
-        _ if name.starts_with("chronik.") => return None,
-        _ => Key(config_advice::in_file(name)?),
+        _ => return declared(name),
     })
+}
+
+/// Looks up a key in the tables of topic defaults, of dynamic configurations and of read-only ones.
+fn declared(name: &str) -> Option<Equivalent> {
+    for def in TOPIC_CONFIGS {
+        let Some(synonym) = def.synonyms.iter().find(|synonym| synonym.name == name) else { continue };
+        return Some(match (def.key, synonym.unit) {
+            (Some(key), Unit::Same) => Key(key),
+            (Some(key), Unit::Minutes) => InUnit(key, "m"),
+            (Some(key), Unit::Hours) => InUnit(key, "h"),
+            (None, _) => Equivalent::Dynamic(def.synonym()?),
+        });
+    }
+    match dynamic_broker_config::definition(name) {
+        Some(def) if def.documentation.starts_with("Has no effect") => Some(TUNING),
+        Some(def) => Some(def.key.map_or(Equivalent::Dynamic(def.name), Key)),
+        None if name.starts_with("chronik.") => None,
+        None => config_advice::in_file(name).map(Key),
+    }
 }
 
 /// chronik's key for a Kafka key, and the unit that Kafka's number needs there. The values may differ in other ways.
@@ -155,49 +148,34 @@ pub(super) fn key_and_unit(name: &str) -> Option<(&'static str, &'static str)> {
 /// Looks up a prefix.
 fn family(name: &str) -> Option<Equivalent> {
     const FAMILIES: &[(&str, Equivalent)] = &[
-        ("add.partitions.to.txn.", NOT_NEEDED),
-        ("alter.log.dirs.replication.quota.", NOT_NEEDED),
-        ("confluent.", Nothing("it belongs to Confluent's own server")),
-        ("controller.", NOT_NEEDED),
-        ("group.consumer.", NOT_NEEDED),
-        ("group.share.", NOT_NEEDED),
-        ("group.streams.", NOT_NEEDED),
+        ("add.partitions.to.txn.", TUNING),
+        ("alter.log.dirs.replication.quota.", TUNING),
+        ("controller.", TUNING),
+        ("group.consumer.", TUNING),
+        ("group.share.", TUNING),
+        ("group.streams.", TUNING),
         ("kafka.metrics.", METRICS),
-        ("log.cleaner.", NOT_NEEDED),
+        ("log.cleaner.", TUNING),
         ("metrics.", METRICS),
-        ("quota.", NOT_NEEDED),
+        ("quota.", TUNING),
         ("remote.fetch.", BUILT_IN_TIERS),
         ("remote.list.", BUILT_IN_TIERS),
         ("remote.log.", BUILT_IN_TIERS),
-        ("replica.", NOT_NEEDED),
-        ("sasl.kerberos.", NO_KERBEROS),
-        ("sasl.", NO_SASL_CLASS),
-        ("share.", NOT_NEEDED),
-        ("ssl.", NOT_NEEDED),
-        ("transaction.", NOT_NEEDED),
+        ("replica.", TUNING),
+        ("share.", TUNING),
+        ("transaction.", TUNING),
         ("zookeeper.", NO_ZOOKEEPER),
     ];
     FAMILIES.iter().find(|(start, _)| name.starts_with(start)).map(|(_, equivalent)| *equivalent)
 }
 
-/// Other keys that chronik does not need.
-const OTHERS: &[&str] = &[
-    "alter.config.policy.class.name",
-    "auto.leader.rebalance.enable",
-    "background.threads",
+/// Other keys that only tune Kafka. One that forbids or enables something belongs in [`unsupported`].
+const OTHER_TUNING: &[&str] = &[
     "broker.id.generation.enable",
-    "compression.gzip.level",
-    "compression.lz4.level",
-    "compression.zstd.level",
-    "config.providers",
-    "connection.failed.authentication.delay.ms",
-    "controlled.shutdown.enable",
     "controlled.shutdown.max.retries",
     "controlled.shutdown.retry.backoff.ms",
-    "cordoned.log.dirs",
-    "create.topic.policy.class.name",
     "delete.records.purgatory.purge.interval.requests",
-    "delete.topic.enable",
+    "early.start.listeners",
     "fetch.purgatory.purge.interval.requests",
     "group.coordinator.append.linger.ms",
     "group.coordinator.background.threads",
@@ -210,8 +188,6 @@ const OTHERS: &[&str] = &[
     "log.flush.offset.checkpoint.interval.ms",
     "log.flush.start.offset.checkpoint.interval.ms",
     "log.initial.task.delay.ms",
-    "log.roll.jitter.hours",
-    "max.connections.per.ip.overrides",
     "metadata.log.max.record.bytes.between.snapshots",
     "metadata.log.max.snapshot.interval.ms",
     "metadata.log.segment.bytes",
@@ -219,7 +195,6 @@ const OTHERS: &[&str] = &[
     "metadata.max.idle.interval.ms",
     "metadata.max.retention.bytes",
     "metadata.max.retention.ms",
-    "num.recovery.threads.per.data.dir",
     "num.replica.alter.log.dirs.threads",
     "offsets.commit.required.acks",
     "offsets.commit.timeout.ms",
@@ -239,8 +214,6 @@ const OTHERS: &[&str] = &[
     "socket.send.buffer.bytes",
     "telemetry.max.bytes",
     "unclean.leader.election.interval.ms",
-    "unstable.api.versions.enable",
-    "unstable.feature.versions.enable",
 ];
 
 /// Looks up a key with dots.
@@ -250,18 +223,18 @@ fn equivalent(name: &str) -> Option<Equivalent> {
         return equivalent(of_listener).or(Some(Key("kafka.listeners")));
     }
     let of_topics = || {
-        let topic = topic_config::definition(name).or_else(|| topic_config::definition_by_synonym(name))?;
+        let topic = topic_config::definition(name)?;
         // The broker's default for a topic configuration may have another name.
         let Some(default) = topic.synonym() else {
             return Some(Nothing("each topic has its own; set it with `chronik topic create --config`"));
         };
-        exact(default).or(Some(Equivalent::Dynamic(default)))
+        exact(default)
     };
     exact(name)
         .or_else(of_topics)
-        .or_else(|| dynamic_broker_config::definition(name).map(|def| Equivalent::Dynamic(def.name)))
+        .or_else(|| unsupported::instead_of(name).map(Equivalent::Unsupported))
         .or_else(|| family(name))
-        .or_else(|| OTHERS.contains(&name).then_some(NOT_NEEDED))
+        .or_else(|| OTHER_TUNING.contains(&name).then_some(TUNING))
 }
 
 /// Looks up an unknown key as a Kafka key: alone, or inside a section of chronik's.
@@ -302,6 +275,7 @@ impl KafkaName {
                 "Kafka's {name} is altered while the cluster runs: kafka-configs.sh --alter --entity-type brokers \
                  --entity-default --add-config {default}=…"
             ),
+            Equivalent::Unsupported(instead) => format!("Kafka's {name} is not supported: {instead}."),
             Nothing(why) => format!("Leave out Kafka's {name}: {why}."),
         }
     }

@@ -59,6 +59,7 @@ const VARIABLES: &[(&str, Treatment)] = &[
     ("create.topics", By(topics::translate)),
     ("create.topics.separator", WithOthers),
     ("auto.create.topics.enable", Same),
+    ("delete.topic.enable", Same),
     ("num.partitions", Same),
     ("log.cleanup.policy", By(policy)),
     ("compression.type", Same),

@@ -224,6 +224,8 @@ section! {
     pub struct Topics {
         /// Whether a topic that a client asks for is created if it does not exist.
         auto_create: bool = true;
+        /// `delete.topic.enable`: whether topics can be deleted. Give all nodes the same value.
+        allow_delete: bool = true;
         /// Topics that each start creates if they do not exist, before it serves clients:
         /// `NAME[:PARTITIONS[:REPLICAS]][:POLICY]`, with a value of `cleanup.policy`. Existing topics stay as they are.
         create: TopicsAtStart = TopicsAtStart::default();

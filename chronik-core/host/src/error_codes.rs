@@ -78,7 +78,9 @@ impl KafkaError for CreateTopicError {
             | CreateTopicError::AssignmentAndNumber(_) => ErrorCode::INVALID_REQUEST,
             CreateTopicError::Exists(_) => ErrorCode::TOPIC_ALREADY_EXISTS,
             CreateTopicError::BadPartitions => ErrorCode::INVALID_PARTITIONS,
-            CreateTopicError::TooManyPartitions(_) => ErrorCode::POLICY_VIOLATION,
+            CreateTopicError::TooManyPartitions(_) | CreateTopicError::TooFewReplicas { .. } => {
+                ErrorCode::POLICY_VIOLATION
+            }
             CreateTopicError::BadReplication(_) => ErrorCode::INVALID_REPLICATION_FACTOR,
             CreateTopicError::BadAssignment(_) => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
             CreateTopicError::InvalidConfig(_) => ErrorCode::INVALID_CONFIG,
@@ -91,7 +93,10 @@ impl KafkaError for DeleteTopicError {
         match self {
             DeleteTopicError::UnknownName => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             DeleteTopicError::UnknownId => ErrorCode::UNKNOWN_TOPIC_ID,
-            DeleteTopicError::Registry | DeleteTopicError::Mirror => ErrorCode::POLICY_VIOLATION,
+            DeleteTopicError::Disabled => ErrorCode::TOPIC_DELETION_DISABLED,
+            DeleteTopicError::Registry | DeleteTopicError::Mirror | DeleteTopicError::Protected => {
+                ErrorCode::POLICY_VIOLATION
+            }
             DeleteTopicError::NameAndId | DeleteTopicError::NeitherNameNorId | DeleteTopicError::Duplicate => {
                 ErrorCode::INVALID_REQUEST
             }
@@ -111,6 +116,7 @@ impl KafkaError for UndoError {
             UndoError::TooManyPartitions(_) => ErrorCode::POLICY_VIOLATION,
             UndoError::WouldLose { .. } | UndoError::NoReplicas(_) => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
             UndoError::Config(why) => why.code(),
+            UndoError::Guarded(why) => why.code(),
         }
     }
 }

@@ -176,7 +176,7 @@ pub static BROKER_CONFIGS: &[BrokerConfigDef] = &[
         "delegation_tokens.enabled",
         "The key of delegation tokens. The cluster makes it; it is never shown.",
     ),
-    fixed("delete.topic.enable", Kind::Boolean, "true", "Whether topics can be deleted."),
+    def("delete.topic.enable", Kind::Boolean, Some("true"), "topics.allow_delete", "Whether topics can be deleted."),
     def(
         "fetch.max.bytes",
         Kind::Int,

@@ -3,7 +3,7 @@
 //! Tools use Kafka's names. An error message names the equivalent setting or the key of the configuration file, or
 //! explains why there is none.
 
-use super::{broker_config, dynamic_broker_config, topic_config};
+use super::{broker_config, dynamic_broker_config, topic_config, unsupported};
 
 /// The key of the configuration file that changes a setting, for [`broker_config::BROKER_CONFIGS`] and for others that
 /// this broker does not report.
@@ -38,14 +38,6 @@ const LISTENER_KEYS: &[(&str, &str)] = &[
     ("max.connections", "kafka.listeners[].connections"),
 ];
 
-/// Prefixes of Kafka's names for features that this release does not have.
-const ABSENT: &[(&str, &str)] = &[
-    ("remote.", "[remote] in the configuration file has all settings of tiered storage"),
-    ("sasl.kerberos.", "there is no Kerberos here"),
-    ("sasl.", "kafka.sasl in the configuration file has all settings of SASL"),
-    ("ssl.", "kafka.tls in the configuration file has all settings of TLS"),
-];
-
 /// A text that follows "Unknown broker config name: …"; may be empty.
 pub fn for_broker(name: &str) -> String {
     let other = |synonym: &topic_config::Synonym| synonym.name == name;
@@ -57,8 +49,9 @@ pub fn for_broker(name: &str) -> String {
         return format!(". Alter {synonym} instead");
     }
     let base = broker_config::of_listener(name).map_or(name, |(_, config)| config);
-    let absent = ABSENT.iter().find(|(beginning, _)| base.starts_with(beginning));
-    absent.map_or_else(String::new, |(_, why)| format!(": {why}"))
+    let of_tiers = "[remote] in the configuration file has all settings of tiered storage";
+    let why = unsupported::instead_of(base).or(base.starts_with("remote.").then_some(of_tiers));
+    why.map_or_else(String::new, |why| format!(": {why}"))
 }
 
 /// Like [`for_broker`], for a topic configuration.
@@ -79,7 +72,7 @@ mod tests {
     fn error_messages_name_the_alternative() {
         assert_eq!(in_file("num.partitions"), Some("topics.default_partitions"));
         assert_eq!(in_file("num.io.threads"), Some("node.worker_threads"));
-        assert_eq!(in_file("delete.topic.enable"), None);
+        assert_eq!(in_file("log.cleaner.enable"), None);
         assert_eq!(for_broker("log.retention.hours"), ". Alter log.retention.ms instead");
         assert_eq!(for_broker("retention.ms"), ". Alter log.retention.ms instead");
         assert_eq!(for_broker("sasl.kerberos.min.time.before.relogin"), ": there is no Kerberos here");

@@ -13,6 +13,7 @@
 //! default.
 
 use super::config_roles::Role;
+use super::guards::MIN_REPLICAS;
 use super::moves::{DEFAULT_REPLICAS, DISK_PERCENT, DRAIN, MOVE_RATE};
 use super::rebalancing::{MODE, MODES, PLAN};
 use super::topic_config::{InvalidConfig, Kind, Valid, Value, parse};
@@ -28,6 +29,9 @@ pub struct DynamicBrokerConfigDef {
     /// Kafka's default.
     pub default: &'static str,
     pub valid: Valid,
+    /// The key of the configuration file whose value is reported until another one is set.
+    #[doc(hidden)]
+    pub key: Option<&'static str>,
     pub documentation: &'static str,
 }
 
@@ -55,7 +59,7 @@ const fn without_effect(
     valid: Valid,
     documentation: &'static str,
 ) -> DynamicBrokerConfigDef {
-    DynamicBrokerConfigDef { name, role: Role::Setting, kind, default, valid, documentation }
+    DynamicBrokerConfigDef { name, role: Role::Setting, kind, default, valid, key: None, documentation }
 }
 
 /// Sorted by name.
@@ -69,6 +73,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     ),
     DynamicBrokerConfigDef {
         name: DRAIN,
+        key: None,
         role: Role::Goal,
         kind: Kind::List,
         default: "",
@@ -77,7 +82,18 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
                         `chronik cluster drain` sets it. For all brokers only.",
     },
     DynamicBrokerConfigDef {
+        name: MIN_REPLICAS,
+        key: None,
+        role: Role::Goal,
+        kind: Kind::Int,
+        default: "1",
+        valid: Valid::Between(1, i16::MAX as i64),
+        documentation: "The fewest replicas of a new topic. A request for fewer is refused, and a lower \
+                        topics.default_replication_factor is raised. For all brokers only.",
+    },
+    DynamicBrokerConfigDef {
         name: DISK_PERCENT,
+        key: None,
         role: Role::KeptSetting,
         kind: Kind::Int,
         default: "85",
@@ -87,6 +103,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: MOVE_RATE,
+        key: None,
         role: Role::KeptSetting,
         kind: Kind::Long,
         default: "104857600",
@@ -97,6 +114,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: RAFT_TRANSPORT,
+        key: None,
         role: Role::Goal,
         kind: Kind::String,
         default: "",
@@ -106,6 +124,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: MODE,
+        key: None,
         role: Role::KeptSetting,
         kind: Kind::String,
         default: "leaders",
@@ -115,6 +134,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: PLAN,
+        key: None,
         role: Role::Private,
         kind: Kind::String,
         default: "",
@@ -124,6 +144,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: REPLICATION_TRANSPORT,
+        key: None,
         role: Role::Goal,
         kind: Kind::String,
         default: "",
@@ -133,6 +154,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: DEFAULT_REPLICAS,
+        key: Some("topics.default_replication_factor"),
         role: Role::Goal,
         kind: Kind::Int,
         default: "1",
@@ -142,6 +164,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: "follower.replication.throttled.rate",
+        key: None,
         role: Role::Setting,
         kind: Kind::Long,
         default: LONG_MAX,
@@ -151,6 +174,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: "leader.replication.throttled.rate",
+        key: None,
         role: Role::Setting,
         kind: Kind::Long,
         default: LONG_MAX,
@@ -167,6 +191,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     ),
     DynamicBrokerConfigDef {
         name: "log.cleaner.dedupe.buffer.size",
+        key: Some("limits.compaction_memory_bytes"),
         role: Role::Setting,
         kind: Kind::Long,
         default: "134217728",
@@ -190,6 +215,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     ),
     DynamicBrokerConfigDef {
         name: "log.cleaner.io.max.bytes.per.second",
+        key: Some("limits.compaction_bytes_per_second"),
         role: Role::Setting,
         kind: Kind::Double,
         default: DOUBLE_MAX,
@@ -205,6 +231,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     ),
     DynamicBrokerConfigDef {
         name: "max.connection.creation.rate",
+        key: Some("limits.connections_per_second"),
         role: Role::Setting,
         kind: Kind::Int,
         default: INT_MAX,
@@ -213,6 +240,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: "max.connections",
+        key: Some("limits.connections"),
         role: Role::Setting,
         kind: Kind::Int,
         default: INT_MAX,
@@ -222,6 +250,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     },
     DynamicBrokerConfigDef {
         name: "max.connections.per.ip",
+        key: Some("limits.connections_per_ip"),
         role: Role::Setting,
         kind: Kind::Int,
         default: INT_MAX,
@@ -238,6 +267,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     ),
     DynamicBrokerConfigDef {
         name: "producer.id.expiration.ms",
+        key: Some("limits.producer_id_expiration_ms"),
         role: Role::Setting,
         kind: Kind::Int,
         default: "86400000",
@@ -253,6 +283,7 @@ pub static DYNAMIC_BROKER_CONFIGS: &[DynamicBrokerConfigDef] = &[
     ),
     DynamicBrokerConfigDef {
         name: SUPER_USERS,
+        key: Some("authorization.super_users"),
         role: Role::KeptSetting,
         kind: Kind::String,
         default: "",

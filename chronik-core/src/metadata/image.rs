@@ -223,6 +223,9 @@ pub struct ClusterDefaults {
     /// The number of partitions if the creator of a topic does not specify it.
     pub partitions: i32,
     pub replication_factor: i16,
+    /// `delete.topic.enable`.
+    #[doc(hidden)]
+    pub allows_deletion: bool,
     /// The maximum number of partitions in the cluster.
     pub partitions_max: usize,
     /// The maximum is at least this number for each broker that is not drained.
@@ -245,6 +248,7 @@ impl Default for ClusterDefaults {
             node: None,
             partitions: 1,
             replication_factor: 1,
+            allows_deletion: true,
             partitions_max: usize::MAX,
             partitions_per_broker: 0,
             storage: StorageEngines::default(),

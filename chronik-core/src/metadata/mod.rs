@@ -22,6 +22,8 @@ pub mod dynamic_broker_config;
 pub mod engines;
 pub mod features;
 pub mod group_config;
+#[doc(hidden)]
+pub mod guards;
 pub mod health;
 pub mod history;
 pub mod image;
@@ -47,6 +49,8 @@ pub mod topic_config;
 mod topics;
 pub mod transport_rules;
 pub mod undo;
+#[doc(hidden)]
+pub mod unsupported;
 
 #[cfg(test)]
 pub(crate) mod cluster_tests;

@@ -80,7 +80,9 @@ impl Image {
 
     /// The number of replicas of a topic whose creator does not specify it.
     pub fn default_replication_factor(&self) -> i16 {
-        self.cluster_replication_factor().unwrap_or(self.defaults().replication_factor)
+        self.cluster_replication_factor()
+            .unwrap_or(self.defaults().replication_factor)
+            .max(self.min_replication_factor())
     }
 
     pub fn needed_move_rate(&self) -> Option<u64> {

@@ -5,6 +5,7 @@
 
 use super::backup::{EPOCHS_SKIPPED, PRODUCER_IDS_SKIPPED};
 use super::controller::{self, Registration};
+use super::guards::MIN_REPLICAS;
 use super::history::{branch, finalize_marks};
 use super::image::{ConfigResource, Image, Partition};
 use super::moves::{DEFAULT_REPLICAS, DEPARTED, DRAIN, MOVE_RATE_NEEDED, REPLICAS};
@@ -15,12 +16,13 @@ use super::snapshot::{config_record, partition_record};
 use crate::ids::{LeaderEpoch, NodeId};
 
 /// Configurations of procedures that need the lost nodes.
-const CONFIGS_REMOVED: [&str; 8] = [
+const CONFIGS_REMOVED: [&str; 9] = [
     DRAIN,
     DEPARTED,
     PLAN,
     MOVE_RATE_NEEDED,
     DEFAULT_REPLICAS,
+    MIN_REPLICAS,
     REPLICAS,
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",

@@ -74,6 +74,7 @@ fn show(status: &Status, out: &mut dyn Write) -> io::Result<()> {
     if let [voter] = quorum.voters[..] {
         writeln!(out, "\nNode {voter} votes alone: if it fails, the cluster stops. Three voters can lose one.")?;
     }
+    show_unreplicated(cluster, out)?;
     let older = older_releases(cluster);
     if !older.is_empty() {
         writeln!(out, "\nOlder releases run on these nodes: {}.", joined(&older, ", "))?;
@@ -87,6 +88,17 @@ pub(super) fn milliseconds(microseconds: u64) -> String {
 
 pub(super) fn joined<'a>(nodes: impl IntoIterator<Item = &'a i32>, separator: &str) -> String {
     nodes.into_iter().map(i32::to_string).collect::<Vec<_>>().join(separator)
+}
+
+/// One replica may be intended, so this is a note and no problem.
+fn show_unreplicated(cluster: &Cluster, out: &mut dyn Write) -> io::Result<()> {
+    let (count, examples) = (cluster.unreplicated_topics, &cluster.unreplicated_examples);
+    if count == 0 || cluster.nodes.len() < 2 {
+        return Ok(());
+    }
+    let more = if count > examples.len() { format!(" and {} more", count - examples.len()) } else { String::new() };
+    writeln!(out, "\nTopics with one replica: {}{more}.", printable(&examples.join(", ")))?;
+    writeln!(out, "They lose records if one disk fails. `chronik topic replicas` adds replicas.")
 }
 
 /// The problems that the node has found.
@@ -201,6 +213,17 @@ mod tests {
             assert!(text.contains(part), "{part:?} in\n{text}");
         }
         assert!(!text.contains("900"), "the lag of a former directory is not shown:\n{text}");
+    }
+
+    #[test]
+    fn topics_with_one_replica_are_noted_among_several_nodes() {
+        let text = |nodes: usize, count: usize| {
+            let nodes = vec![json!({}); nodes];
+            shown(show, json!({ "nodes": nodes, "unreplicated_topics": count, "unreplicated_examples": ["a", "b"] }))
+        };
+        assert!(text(2, 2).contains("Topics with one replica: a, b.\n"));
+        assert!(text(3, 9).contains("a, b and 7 more.") && !text(3, 9).contains("Problems"));
+        assert!(!text(1, 2).contains("one replica") && !text(3, 0).contains("one replica"));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use crate::output::Failure;
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::metadata::broker_config;
 use chronik_core::metadata::config_roles::Role;
+use chronik_core::metadata::guards::DELETE_PROTECTION;
 use chronik_core::metadata::mirror::{Mirrored, SourceChange};
 use chronik_core::metadata::topic_config::{self, MIN_INSYNC_REPLICAS, REMOTE_ENABLE, TopicConfigDef, normalised};
 use chronik_core::mirror::comparison::Limits;
@@ -108,14 +109,18 @@ pub fn of_a_broker(client: &mut Client) -> Result<Vec<Described>, ClientError> {
         .or_else(|why| if why.is_transient() { Err(why) } else { Ok(Vec::new()) })
 }
 
-/// A note for each limit that is wider at a broker of the source than `here`, or else than chronik's default.
+/// A note for each limit that is wider at a broker of the source than `here`, or else than chronik's default. Another one if only
+/// the source forbids deleting topics.
 pub fn wider_limits(source: &[Described], here: &[Described]) -> Vec<String> {
     let note = |(name, wider)| {
         let (def, theirs) = (broker_config::definition(name)?, number(source, name)?);
         let (own, key): (i64, _) = (value(here, name).or(def.default)?.parse().ok()?, def.key?);
         (theirs.cmp(&own) == wider).then(|| format!("{name} is {theirs} at the source, and {own} in chronik. It is not copied: set {key} if clients rely on it"))
     };
-    BROKER_LIMITS.into_iter().filter_map(note).collect()
+    let forbids = |configs: &[Described]| value(configs, "delete.topic.enable") == Some("false");
+    let guard = "delete.topic.enable is false at the source. It is not copied: set topics.allow_delete = false";
+    let guard = (forbids(source) && !forbids(here)).then(|| guard.to_owned());
+    BROKER_LIMITS.into_iter().filter_map(note).chain(guard).collect()
 }
 
 /// Like [`describe`], for groups. Kafka 3 has no configurations of groups. It is not asked, since it would log an error each
@@ -168,7 +173,8 @@ impl Wanted {
                         (name == MIN_INSYNC_REPLICAS && value != "1") || (name == REMOTE_ENABLE && value == "true");
                     wanted.left_out.extend(matters.then(|| format!("{name}={value}")));
                 }
-                Some(def) if def.role != Role::Setting || (!is_own && (def.cluster_wide || def.internal)) => {}
+                Some(def) if def.role != Role::Setting && name != DELETE_PROTECTION => {}
+                Some(def) if !is_own && (def.cluster_wide || def.internal) => {}
                 None if !is_own || name == TIME_DIFFERENCE => {}
                 def => match (def, topic_config::check_one(name, value)) {
                     (_, Err(why)) => wanted.refused.push(why.to_string()),
@@ -343,6 +349,15 @@ mod tests {
             ("segment.ms", "5", OF_FILE),
         ]);
         assert_eq!(wanted.missing_in(&here), [("segment.ms", "604800000"), ("compression.type", "producer")]);
+    }
+
+    #[test]
+    fn guards_of_the_source_are_copied_or_named() {
+        let wanted = Wanted::of(&described(&[(DELETE_PROTECTION, "true", OF_TOPIC)]));
+        assert_eq!(at_creation(&wanted), ["chronik.delete.protection=true"]);
+        let source = described(&[("delete.topic.enable", "false", OF_FILE)]);
+        assert!(wider_limits(&source, &[])[0].contains("topics.allow_delete"));
+        assert!(wider_limits(&source, &source).is_empty());
     }
 
     #[test]

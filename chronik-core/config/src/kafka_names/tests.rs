@@ -172,3 +172,29 @@ fn the_advice_contains_the_value_to_write() {
     assert_eq!(find("topics.retention_mz"), None);
     assert_eq!((of_variable("PORT"), of_variable("SERVICE_HOST")), (None, None));
 }
+
+#[test]
+fn unsupported_behaviour_is_not_called_tuning() {
+    let advice = |key: &str| find(key).expect(key).advice("1");
+    for (names, instead) in unsupported::UNSUPPORTED {
+        for name in names.iter().map(|name| name.replace('*', "other")) {
+            assert_eq!(advice(&name), format!("Kafka's {name} is not supported: {instead}."));
+        }
+    }
+    assert!(advice("listener.name.outside.ssl.cipher.suites").contains("is not supported"));
+    assert!(advice("delete.topic.enable").ends_with("is topics.allow_delete here."));
+    assert!(advice("producer.id.expiration.ms").ends_with("is limits.producer_id_expiration_ms here."));
+    for name in OTHER_TUNING.iter().chain(&["log.cleaner.threads"]) {
+        assert_eq!(equivalent(name), Some(TUNING), "{name}");
+    }
+}
+
+#[test]
+fn properties_are_translated_if_names_repeat_or_extend_each_other() {
+    let text = "max.connections.per.ip.overrides=a:0\nmax.connections.per.ip=5\nmax.connections.per.ip=6\n";
+    let said = crate::load_text("file", text, &crate::Sources::default()).expect_err("not TOML").to_string();
+    assert!(
+        said.contains("overrides is not supported") && said.contains("is limits.connections_per_ip here"),
+        "{said}"
+    );
+}

@@ -67,6 +67,7 @@ fn values_keep_their_meaning() {
         "CLUSTER_ID, KAFKA_BROKER_ID, KAFKA_GROUP_SHARE_ENABLE, KAFKA_MIN_INSYNC_REPLICAS, KAFKA_NUM_PARTITIONS";
     assert_eq!(notes, [format!("these variables have no effect on this broker: {ignored}")]);
     assert_eq!(load("KAFKA_LOG_RETENTION_HOURS=-1").config.topics.retention_ms.0, -1);
+    assert!(!load("KAFKA_DELETE_TOPIC_ENABLE=false").config.topics.allow_delete);
     let separated = load("KAFKA_CREATE_TOPICS=a:1:1:compact,delete;b:2:1 KAFKA_CREATE_TOPICS_SEPARATOR=;");
     assert_eq!(separated.config.topics.create.0.len(), 2);
 }

@@ -15,6 +15,7 @@ use crate::sasl::newcomers::Newcomer;
 use bytes::Bytes;
 use chronik_core::metadata::requests::ForwardedClient;
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
+use chronik_proto_kafka::api::delete_topics::DeleteTopicsRequest;
 use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{Decoder, Part, Request, RequestHeader, encode_response};
 use std::sync::Arc;
@@ -80,6 +81,8 @@ impl Dispatch for Dispatcher {
         };
         if (api.by_controller || operations::is_forwarded(&self.broker, api_key, &input))
             && self.forwards_to_controller
+            // The controller may have another file, or a release without this key.
+            && (api_key != DeleteTopicsRequest::KEY || self.broker.config.topics.allow_delete)
             && let Some(cluster) = &self.broker.cluster
             && !cluster.controller_client.is_controller()
             && !loggers::concerns_only_loggers(api_key, api_version, &input)

@@ -6,8 +6,10 @@ use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::metadata::broker_config::{BROKER_CONFIGS, BrokerSettings};
 use chronik_core::metadata::controller::CoordinatorReplicas;
+use chronik_core::metadata::dynamic_broker_config::DYNAMIC_BROKER_CONFIGS;
 use chronik_core::metadata::group_config::{GroupDefaults, Limited, Times};
 use chronik_core::metadata::names::{CONSUMER_OFFSETS, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use chronik_core::metadata::topic_config::TOPIC_CONFIGS;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
@@ -27,6 +29,7 @@ pub fn cluster_defaults(config: &Config, engines: &Engines) -> ClusterDefaults {
     defaults.node = Some(NodeId(config.node.id));
     defaults.partitions = topics.default_partitions;
     defaults.replication_factor = factor;
+    defaults.allows_deletion = topics.allow_delete;
     let (partitions, per_node) = config.limits.partitions_and_per_node();
     (defaults.partitions_max, defaults.partitions_per_broker) = (partitions as usize, per_node as usize);
     defaults.storage = engines.traits();
@@ -34,22 +37,10 @@ pub fn cluster_defaults(config: &Config, engines: &Engines) -> ClusterDefaults {
     defaults.has_registry = config.registry.listen.is_some();
     defaults.groups = group_defaults(&config.groups);
     let (values, standard) = (config.values(), Config::default().values());
-    let segment = if topics.segment_bytes.0 < SEGMENT_BYTES_MIN { "internal.segment.bytes" } else { "segment.bytes" };
-    for (name, key) in [
-        ("min.insync.replicas", "topics.min_insync_replicas"),
-        ("chronik.durability", "topics.durability"),
-        ("cleanup.policy", "topics.cleanup_policy"),
-        ("compression.type", "topics.compression_type"),
-        ("max.message.bytes", "topics.max_message_bytes"),
-        ("message.timestamp.type", "topics.message_timestamp_type"),
-        ("message.timestamp.before.max.ms", "topics.message_timestamp_before_max_ms"),
-        ("message.timestamp.after.max.ms", "topics.message_timestamp_after_max_ms"),
-        ("retention.ms", "topics.retention_ms"),
-        ("retention.bytes", "topics.retention_bytes"),
-        (segment, "topics.segment_bytes"),
-        ("segment.ms", "topics.segment_ms"),
-        ("chronik.undo.ms", "topics.undo_ms"),
-    ] {
+    for def in TOPIC_CONFIGS {
+        let Some(key) = def.key else { continue };
+        let is_too_small = def.name == "segment.bytes" && topics.segment_bytes.0 < SEGMENT_BYTES_MIN;
+        let name = if is_too_small { "internal.segment.bytes" } else { def.name };
         if values[key] != standard[key]
             && let Err(why) = defaults.set(name, &values[key])
         {
@@ -136,9 +127,15 @@ pub fn broker_settings(
             set_optional(def.name, values.get(key).cloned());
         }
     }
+    for def in DYNAMIC_BROKER_CONFIGS {
+        // An empty list and −1 for "no limit" both mean Kafka's default.
+        let value = def.key.and_then(|key| values.get(key)).filter(|value| !["", "-1"].contains(&value.as_str()));
+        if let Some(value) = value {
+            set_optional(def.name, Some(value.clone()));
+        }
+    }
     security_settings(config, &mut set_optional);
     let mut set = |name: &str, value: &dyn Display| set_optional(name, Some(value.to_string()));
-    let (topics, limits) = (&config.topics, &config.limits);
     // Equal to the path in DescribeLogDirs, since tools compare the two.
     let data_dir = absolute(&config.node.data_dir);
     let votes = config.cluster.voters.0.iter().any(|voter| voter.node == config.node.id);
@@ -152,22 +149,12 @@ pub fn broker_settings(
     set("chronik.storage.engines", &engines.names().join(","));
     set("chronik.storage.survives", &stored.survives());
     set("controlled.shutdown.enable", &true);
-    set("default.replication.factor", &topics.default_replication_factor);
-    set("delete.topic.enable", &true);
     set("listeners", &listeners.join(","));
     set("log.cleaner.enable", &true);
-    set("log.cleaner.dedupe.buffer.size", &limits.compaction_memory_bytes.0);
-    if limits.compaction_bytes_per_second.0 >= 0 {
-        set("log.cleaner.io.max.bytes.per.second", &limits.compaction_bytes_per_second.0);
-    }
     set("log.dir", &data_dir);
     set("log.dirs", &data_dir);
-    set("max.connection.creation.rate", &limits.connections_per_second);
-    set("max.connections", &limits.connections);
-    set("max.connections.per.ip", &limits.connections_per_ip);
     set("num.network.threads", &config.worker_threads());
     set("process.roles", if votes || !config.is_cluster() { &"broker,controller" } else { &"broker" });
-    set("producer.id.expiration.ms", &limits.producer_id_expiration_ms.0);
     set("remote.log.storage.system.enable", &config.remote.url.is_some());
     let super_users: Vec<String> = config.authorization.super_users.0.iter().map(ToString::to_string).collect();
     if !super_users.is_empty() {
@@ -354,6 +341,22 @@ mod tests {
             let Some(key) = def.key.filter(|key| *key != "storage.plugins") else { continue };
             assert!(keys.iter().any(|known| known == key), "{}: {key}", def.name);
         }
+    }
+
+    #[test]
+    fn dynamic_settings_have_the_values_of_their_keys() {
+        let mut config = Config::default();
+        let (rate, engines) = ("log.cleaner.io.max.bytes.per.second", memory("segment"));
+        config.limits.compaction_bytes_per_second.0 = -1;
+        let settings = broker_settings(&config, &engines, &[], &[]);
+        assert_eq!([rate, "super.users"].map(|name| settings.get(name)), [None, None]);
+        config.limits.compaction_bytes_per_second.0 = 2048;
+        config.limits.producer_id_expiration_ms.0 = 60_000;
+        config.limits.connections_per_ip = 7;
+        config.topics.allow_delete = false;
+        let settings = broker_settings(&config, &engines, &[], &[]);
+        let names = [rate, "producer.id.expiration.ms", "max.connections.per.ip", "delete.topic.enable"];
+        assert_eq!(names.map(|name| settings.get(name)), ["2048", "60000", "7", "false"].map(Some));
     }
 
     #[test]

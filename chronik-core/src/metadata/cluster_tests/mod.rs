@@ -6,6 +6,7 @@ mod balance_fixture;
 mod brokers;
 mod counts;
 mod disk_limit;
+mod guards;
 mod health;
 mod in_sync;
 mod log_marks;

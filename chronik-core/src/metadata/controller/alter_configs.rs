@@ -24,7 +24,7 @@ use crate::metadata::records::Record;
 use crate::metadata::second_engine::{self, Refusal};
 use crate::metadata::snapshot::config_record;
 use crate::metadata::topic_config::{self, Durability, InvalidConfig, Kind, TopicConfig, TopicConfigDef, Valid};
-use crate::metadata::{broker_config, config_advice, dynamic_broker_config, group_config};
+use crate::metadata::{broker_config, config_advice, dynamic_broker_config, group_config, guards};
 use crate::security::SUPER_USERS;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -426,6 +426,7 @@ fn difference(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
 ) -> Result<Vec<Record>, AlterConfigError> {
+    guards::check_level(image, after)?;
     let engines = &image.defaults().storage;
     match resource {
         ConfigResource::Topic(name) => {

@@ -5,6 +5,7 @@ use super::{Decision, moves, no_room};
 use crate::ids::{NodeId, TopicId};
 use crate::metadata::engines::{BUILT_IN, STORAGE};
 use crate::metadata::features;
+use crate::metadata::guards::{self, MIN_REPLICAS};
 use crate::metadata::image::{ConfigResource, Image};
 use crate::metadata::names::{self, BadTopicName};
 use crate::metadata::second_engine;
@@ -71,6 +72,12 @@ pub enum CreateTopicError {
     AssignmentAndNumber(&'static str),
     #[error("{0}")]
     InvalidConfig(#[from] InvalidConfig),
+    #[doc(hidden)]
+    #[error(
+        "The topic would have {wanted} replica(s), but {MIN_REPLICAS} is {min}. Ask for at least {min}, or leave the number \
+         to the broker."
+    )]
+    TooFewReplicas { wanted: usize, min: usize },
 }
 
 /// The result for each topic, in the order of the request.
@@ -122,6 +129,10 @@ pub(super) fn create_any(
                 })
                 .expect("the iterator never ends");
             let placed = placement_of(image, topic, id, partitions_left)?;
+            // Internal topics have their own settings, and the controller adds replicas to them.
+            if !is_for_registry && !names::is_internal(&topic.name) {
+                check_minimum(image, &placed)?;
+            }
             let states = placement::all_fresh(image, 0, placed)?;
             let configs = check_configs(image, topic)?;
             partitions_left -= states.len();
@@ -161,6 +172,14 @@ fn check_name(image: &Image, name: &str) -> Result<(), CreateTopicError> {
         return Err(CreateTopicError::Exists(name.to_owned()));
     }
     Ok(())
+}
+
+fn check_minimum(image: &Image, placed: &[Vec<NodeId>]) -> Result<(), CreateTopicError> {
+    let min = usize::try_from(image.min_replication_factor()).unwrap_or(1);
+    match placed.iter().find(|replicas| replicas.len() < min) {
+        Some(replicas) => Err(CreateTopicError::TooFewReplicas { wanted: replicas.len(), min }),
+        None => Ok(()),
+    }
 }
 
 fn placement_of(
@@ -239,6 +258,7 @@ fn check_configs(image: &Image, topic: &NewTopic) -> Result<BTreeMap<String, Str
     topic_config::check(&configs, |def| image.topic_default(def))?;
     topic_config::check_tiering(image, &topic.name, &image.effective_config(&configs))?;
     topic_config::check_schemas(image, &topic.name, &configs)?;
+    guards::check_level(image, &configs)?;
     second_engine::check_new(&configs)?;
     moves::check_replicas(image, &BTreeMap::new(), &configs)?;
     engines.check_is_there(configs.get(STORAGE).map_or(BUILT_IN, |name| name.trim()))?;

@@ -2,6 +2,7 @@
 
 use super::Decision;
 use crate::ids::TopicId;
+use crate::metadata::guards::DELETE_PROTECTION;
 use crate::metadata::image::Image;
 use crate::metadata::names;
 use crate::metadata::records::{Record, TopicDeletedRecord};
@@ -44,6 +45,25 @@ pub enum DeleteTopicError {
          cancel it first; `chronik mirror status` says how."
     )]
     Mirror,
+    #[doc(hidden)]
+    #[error(
+        "Topic deletion is disabled: topics.allow_delete (delete.topic.enable) is false in the configuration file."
+    )]
+    Disabled,
+    #[doc(hidden)]
+    #[error(
+        "This topic has {DELETE_PROTECTION}=true. To delete it, first run `chronik topic configure NAME --reset \
+         {DELETE_PROTECTION}`."
+    )]
+    Protected,
+}
+
+/// Refuses a deletion that the operator has forbidden.
+pub(super) fn check_guards(image: &Image, topic: &str) -> Result<(), DeleteTopicError> {
+    if !image.defaults().allows_deletion {
+        return Err(DeleteTopicError::Disabled);
+    }
+    if image.has_delete_protection(topic) { Err(DeleteTopicError::Protected) } else { Ok(()) }
 }
 
 /// Returns the result for each topic, in the order of the request.
@@ -78,5 +98,6 @@ fn find(image: &Image, named: &TopicRef) -> Result<DeletedTopic, DeleteTopicErro
     if topic.mirror.as_ref().is_some_and(|mirror| mirror.is_in_procedure()) {
         return Err(DeleteTopicError::Mirror);
     }
+    check_guards(image, &topic.name)?;
     Ok(DeletedTopic { name: topic.name.to_string(), id: topic.id })
 }

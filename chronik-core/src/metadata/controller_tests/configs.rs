@@ -93,7 +93,7 @@ fn invalid_changes_are_refused_with_a_reason() {
     assert!(refusal(4, "1", &[("chronik.durability", set("fsync"))]).contains("for all brokers"));
     assert!(refusal(4, "1", &[("num.partitions", set("1"))]).contains("read-only: set topics.default_partitions"));
     assert!(refusal(4, "1", &[("num.io.threads", set("1"))]).contains("read-only: set node.worker_threads"));
-    assert!(refusal(4, "1", &[("delete.topic.enable", set("false"))]).contains("read-only: this release"));
+    assert!(refusal(4, "1", &[("log.cleaner.enable", set("false"))]).contains("read-only: this release"));
     assert!(refusal(4, "", &[("listeners", set("x"))]).contains("read-only: set kafka.listen"));
     let renewal = refusal(4, "1", &[("listener.name.outside.ssl.keystore.location", set("/etc/new.pem"))]);
     assert!(renewal.contains("set kafka.tls.cert") && renewal.ends_with("renewed in the same file needs neither."));

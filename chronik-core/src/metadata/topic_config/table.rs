@@ -9,6 +9,7 @@ use super::InvalidConfig;
 use super::schemas::{CONTEXT, KEY, LEVELS, MODE, STRATEGIES, VALUE};
 use super::value::{Kind, Valid, Value};
 use crate::metadata::config_roles::Role;
+use crate::metadata::guards::DELETE_PROTECTION;
 
 /// A broker configuration that sets the default of a topic configuration, with its unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,11 +54,18 @@ pub struct TopicConfigDef {
     pub fixed: bool,
     /// The default must be the same on all brokers and cannot be set for a single one.
     pub cluster_wide: bool,
+    /// The key of the configuration file that sets the default.
+    #[doc(hidden)]
+    pub key: Option<&'static str>,
 }
 
 impl TopicConfigDef {
     pub fn parse(&self, text: &str) -> Result<Value, InvalidConfig> {
         super::parse(self.name, self.kind, self.valid, text)
+    }
+
+    const fn with_key(self, key: &'static str) -> Self {
+        Self { key: Some(key), ..self }
     }
 
     const fn with_role(self, role: Role) -> Self {
@@ -113,7 +121,19 @@ const fn def(
     documentation: &'static str,
 ) -> TopicConfigDef {
     let (role, internal, fixed, cluster_wide) = (Role::Setting, false, false, false);
-    TopicConfigDef { name, role, kind, default, valid, synonyms, documentation, internal, fixed, cluster_wide }
+    TopicConfigDef {
+        name,
+        role,
+        kind,
+        default,
+        valid,
+        synonyms,
+        documentation,
+        internal,
+        fixed,
+        cluster_wide,
+        key: None,
+    }
 }
 
 /// A configuration of Confluent's brokers. Tools that write back all listed values must not get its default, which may contradict
@@ -147,6 +167,11 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
     )
     .with_role(Role::Private),
     TopicConfigDef {
+        role: Role::KeptSetting,
+        internal: true,
+        ..def(DELETE_PROTECTION, Kind::Boolean, "false", Valid::Any, &[], "Whether the topic's deletion is refused.")
+    },
+    TopicConfigDef {
         cluster_wide: true,
         ..def(
             "chronik.durability",
@@ -157,6 +182,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
             "What a record must have reached before it counts as committed: 'fsync' the disks of all in-sync replicas, \
              'replicated' their operating systems, as in Kafka.",
         )
+        .with_key("topics.durability")
     },
     def(
         KEY.level,
@@ -239,6 +265,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
             "For how long `chronik topic restore` can undo the deletion of the topic, or a lower retention. A disk that needs the \
              room ends this earlier. With 0, both are final at once.",
         )
+        .with_key("topics.undo_ms")
     },
     def(
         "chronik.validation",
@@ -267,7 +294,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         &[same("log.cleanup.policy")],
         "What happens to old records: 'delete' drops segments past the retention time or size; 'compact' keeps the last record \
          of each key, and refuses records without a key. With neither, all records are kept.",
-    ),
+    )
+    .with_key("topics.cleanup_policy"),
     def(
         "compression.gzip.level",
         Kind::Int,
@@ -292,7 +320,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         &[same("compression.type")],
         "How batches are stored: 'producer' keeps them as they were sent, 'uncompressed' or a codec's name rewrites those \
          that differ.",
-    ),
+    )
+    .with_key("topics.compression_type"),
     def(
         "compression.zstd.level",
         Kind::Int,
@@ -445,7 +474,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Valid::AtLeast(0),
         &[same("message.max.bytes")],
         "The largest record batch that is accepted, in bytes as sent, compressed or not.",
-    ),
+    )
+    .with_key("topics.max_message_bytes"),
     def(
         "message.timestamp.after.max.ms",
         Kind::Long,
@@ -453,7 +483,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Valid::AtLeast(0),
         &[same("log.message.timestamp.after.max.ms")],
         "How far, in milliseconds, a record's timestamp may lie after the broker's clock. Not applied to LogAppendTime.",
-    ),
+    )
+    .with_key("topics.message_timestamp_after_max_ms"),
     def(
         "message.timestamp.before.max.ms",
         Kind::Long,
@@ -461,7 +492,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Valid::AtLeast(0),
         &[same("log.message.timestamp.before.max.ms")],
         "How far, in milliseconds, a record's timestamp may lie before the broker's clock. Not applied to LogAppendTime.",
-    ),
+    )
+    .with_key("topics.message_timestamp_before_max_ms"),
     def(
         "message.timestamp.type",
         Kind::String,
@@ -469,7 +501,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Valid::OneOf(&["CreateTime", "LogAppendTime"]),
         &[same("log.message.timestamp.type")],
         "Whose clock a record's timestamp comes from: the producer's (CreateTime) or the broker's (LogAppendTime).",
-    ),
+    )
+    .with_key("topics.message_timestamp_type"),
     def(
         "min.cleanable.dirty.ratio",
         Kind::Double,
@@ -497,6 +530,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
             &[same(MIN_INSYNC_REPLICAS)],
             "How many in-sync replicas a partition must have for acks=all to be accepted and for records to become committed.",
         )
+        .with_key("topics.min_insync_replicas")
     },
     def(
         "preallocate",
@@ -557,7 +591,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         &[same("log.retention.bytes")],
         "How large a partition may grow before its oldest segments are dropped, in bytes; -1 means no limit. Applies where \
          cleanup.policy contains 'delete'.",
-    ),
+    )
+    .with_key("topics.retention_bytes"),
     def(
         "retention.ms",
         Kind::Long,
@@ -565,7 +600,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Valid::AtLeast(-1),
         &[same("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")],
         "How long records are kept, in milliseconds; -1 means forever. Applies where cleanup.policy contains 'delete'.",
-    ),
+    )
+    .with_key("topics.retention_ms"),
     def(
         "segment.bytes",
         Kind::Int,
@@ -573,7 +609,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Valid::AtLeast(1_048_576),
         &[same("log.segment.bytes")],
         "The size at which a partition's log begins another segment, in bytes; whole segments are what retention drops.",
-    ),
+    )
+    .with_key("topics.segment_bytes"),
     def(
         "segment.index.bytes",
         Kind::Int,
@@ -598,7 +635,8 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Valid::AtLeast(1),
         &[same("log.roll.ms"), hours("log.roll.hours")],
         "How many milliseconds after its first record a segment is rolled even if it is not full, whatever the cleanup.policy.",
-    ),
+    )
+    .with_key("topics.segment_ms"),
     def(
         "unclean.leader.election.enable",
         Kind::Boolean,

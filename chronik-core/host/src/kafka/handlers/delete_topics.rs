@@ -10,7 +10,7 @@ use crate::kafka::resolve;
 use crate::metadata::ProposeError;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::Image;
-use chronik_core::metadata::controller::{self, DeletedTopic, TopicRef};
+use chronik_core::metadata::controller::{self, DeleteTopicError, DeletedTopic, TopicRef};
 use chronik_core::security::{Operation, Resource};
 use chronik_core::wal::Refused;
 use chronik_proto_kafka::api::delete_topics::*;
@@ -19,6 +19,8 @@ use std::convert::Infallible;
 
 /// The first version with the error for an exceeded quota (KIP-599).
 const QUOTA_ERROR_SINCE: i16 = 5;
+/// The first version with TOPIC_DELETION_DISABLED.
+const DISABLED_ERROR_SINCE: i16 = 3;
 
 impl Handler for DeleteTopicsRequest {
     const BY_CONTROLLER: bool = true;
@@ -42,6 +44,20 @@ async fn delete(requested: Vec<DeleteTopicState>, call: &Call) -> Vec<DeletableT
             Ok(()) => allowed.push(topic),
             Err(name) => forbidden.push(DeleteTopicState { name, ..topic }),
         }
+    }
+    let result = |topic: DeleteTopicState, (error_code, error_message): (i16, Option<Str>)| DeletableTopicResult {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        error_code,
+        error_message,
+    };
+    let forbidden: Vec<_> =
+        forbidden.into_iter().map(|topic| result(topic, (ErrorCode::TOPIC_AUTHORIZATION_FAILED.0, None))).collect();
+    // Such a node answers even if it is not the controller.
+    if !call.broker.config.topics.allow_delete {
+        let (code, message) = DeleteTopicError::Disabled.code_and_message();
+        let code = if call.version() < DISABLED_ERROR_SINCE { ErrorCode::INVALID_REQUEST.0 } else { code };
+        return allowed.into_iter().map(|topic| result(topic, (code, message.clone()))).chain(forbidden).collect();
     }
     let named: Vec<TopicRef> = allowed
         .iter()
@@ -73,12 +89,6 @@ async fn delete(requested: Vec<DeleteTopicState>, call: &Call) -> Vec<DeletableT
             tracing::warn!(topic, others, "deleted topics cannot be restored: the disk of the metadata is full");
         }
     }
-    let result = |topic: DeleteTopicState, (error_code, error_message): (i16, Option<Str>)| DeletableTopicResult {
-        name: topic.name,
-        topic_id: topic.topic_id,
-        error_code,
-        error_message,
-    };
     let mut results: Vec<DeletableTopicResult> = match decided {
         Ok(outcomes) => allowed
             .into_iter()
@@ -97,7 +107,7 @@ async fn delete(requested: Vec<DeleteTopicState>, call: &Call) -> Vec<DeletableT
             .collect(),
         Err(why) => allowed.into_iter().map(|topic| result(topic, why.code_and_message())).collect(),
     };
-    results.extend(forbidden.into_iter().map(|topic| result(topic, (ErrorCode::TOPIC_AUTHORIZATION_FAILED.0, None))));
+    results.extend(forbidden);
     results
 }
 

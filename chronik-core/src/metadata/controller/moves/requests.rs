@@ -5,6 +5,7 @@ use super::super::partition_state::Lead;
 use super::super::reassign::taken_back;
 use super::rebalance::{check_rebalance, note_done};
 use crate::ids::{LogId, NodeId};
+use crate::metadata::guards::MIN_REPLICAS;
 use crate::metadata::image::{Image, Partition, Topic};
 use crate::metadata::moves::{DEFAULT_REPLICAS, DRAIN, REPLICAS, drained_nodes};
 use crate::metadata::rebalancing::{PLAN, Plan, STEPS_MAX};
@@ -38,8 +39,15 @@ pub fn check_replicas(image: &Image, before: &Configs, after: &Configs) -> Resul
 pub fn check_cluster_change(image: &Image, before: &Configs, after: &Configs) -> Result<(), InvalidConfig> {
     let drained = drained_nodes(after.get(DRAIN).map(String::as_str));
     check_count(DEFAULT_REPLICAS, before, after, remaining(image, &drained))?;
+    check_count(MIN_REPLICAS, before, after, remaining(image, &drained))?;
     let of_file = usize::try_from(image.defaults().replication_factor).unwrap_or(1);
-    let default = number(after, DEFAULT_REPLICAS).unwrap_or(of_file);
+    let min = number(after, MIN_REPLICAS).unwrap_or(1);
+    let default = number(after, DEFAULT_REPLICAS).unwrap_or(of_file.max(min));
+    if default < min {
+        return Err(InvalidConfig::Conflict(format!(
+            "{DEFAULT_REPLICAS}={default} would be below {MIN_REPLICAS}={min}. Change both with `chronik broker configure`"
+        )));
+    }
     for node in drained.difference(image.drained()) {
         if let Some(why) = refusal(image, *node, &drained, default) {
             return Err(InvalidConfig::Conflict(format!("node {node} cannot be drained: {why}")));
@@ -98,9 +106,11 @@ fn refusal(image: &Image, node: NodeId, drained: &BTreeSet<NodeId>, default: usi
         ));
     }
     (default > remaining).then(|| {
+        let is_below = usize::try_from(image.min_replication_factor()).is_ok_and(|min| remaining < min);
+        let also = if is_below { format!(" {MIN_REPLICAS}={remaining}") } else { String::new() };
         format!(
             "new topics get {default} replicas, and {remain}. Add a node first, or run `chronik broker configure \
-             {DEFAULT_REPLICAS}={remaining}`"
+             {DEFAULT_REPLICAS}={remaining}{also}`"
         )
     })
 }

@@ -48,6 +48,9 @@ pub enum UndoError {
     NoReplicas(i32),
     #[error("The former retention cannot be set: {0}")]
     Config(#[from] AlterConfigError),
+    #[doc(hidden)]
+    #[error("The topic that has the name now cannot be replaced. {0}")]
+    Guarded(super::DeleteTopicError),
 }
 
 /// Carries out commands, each for the topic with this name. Returns their results in order.

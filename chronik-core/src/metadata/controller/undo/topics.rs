@@ -6,6 +6,7 @@
 
 use super::{UndoError, erase, has_undo};
 use crate::ids::{LeaderEpoch, LogId, NodeId, TopicId};
+use crate::metadata::controller::delete_topics::check_guards;
 use crate::metadata::controller::draft::Draft;
 use crate::metadata::controller::partition_state::Lead;
 use crate::metadata::controller::{Decision, PARTITIONS_PER_REQUEST_MAX, no_room};
@@ -91,6 +92,7 @@ pub(super) fn restore(image: &Image, topic: &Topic, how: Restore, now: Timestamp
         if present.mirror.as_ref().is_some_and(|mirror| mirror.is_in_procedure()) {
             return Err(UndoError::NameOfMirror(name));
         }
+        check_guards(image, &name).map_err(UndoError::Guarded)?;
         // The restored topic makes room for the replaced one.
         let mut others = Draft::new(image);
         others.push(erase(topic));

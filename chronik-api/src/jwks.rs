@@ -9,6 +9,7 @@ use chronik_commands::http::{Get, HttpError};
 use chronik_core::time::Backoff;
 use chronik_host::sasl::KeysWanted;
 use chronik_host::sasl::bearer::keys::{BadKeySet, KeySet};
+use chronik_http::Proxy;
 use chronik_link::tls::TlsError;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -31,6 +32,8 @@ pub enum KeysError {
     File(#[source] std::io::Error),
     #[error("jwks_ca cannot be used")]
     Authority(#[from] TlsError),
+    #[error("jwks_proxy cannot be used: {0}")]
+    Proxy(String),
     #[error("the request to the provider has failed")]
     Provider(#[from] HttpError),
     #[error("they were not read within {TIMEOUT:?}")]
@@ -89,7 +92,8 @@ async fn read(source: &str, settings: &OAuthBearer) -> Result<KeySet, KeysError>
     let document = match source.strip_prefix("https://") {
         Some(_) => {
             let tls = Some(client::config(settings.jwks_ca.as_deref(), None)?);
-            Get { url: source, tls, token: None, timeout: TIMEOUT, bytes_max: BYTES_MAX }.send().await?
+            let proxy = Proxy::new(settings.jwks_proxy.as_deref()).map_err(KeysError::Proxy)?;
+            Get { url: source, tls, token: None, timeout: TIMEOUT, bytes_max: BYTES_MAX }.send_through(&proxy).await?
         }
         None => {
             let path = PathBuf::from(source.strip_prefix("file://").unwrap_or(source));

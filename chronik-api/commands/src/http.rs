@@ -1,22 +1,18 @@
 //! The HTTP client, for the admin port, schema registries and the keys of OAuth providers.
 
 use bytes::Bytes;
+use chronik_http::{Connector, Proxy};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::SendRequest;
 use hyper::header::{ACCEPT, AUTHORIZATION, HOST, USER_AGENT};
 use hyper::http::request::Builder;
 use hyper::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tokio_rustls::TlsConnector;
 
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
@@ -64,16 +60,21 @@ pub struct Get<'a> {
 impl Get<'_> {
     /// Returns the body of a response with status 200.
     pub async fn send(&self) -> Result<Bytes, HttpError> {
-        tokio::time::timeout(self.timeout, self.exchange()).await.unwrap_or(Err(HttpError::TimedOut(self.timeout)))
+        self.send_through(&Proxy::default()).await
     }
 
-    async fn exchange(&self) -> Result<Bytes, HttpError> {
+    #[doc(hidden)]
+    pub async fn send_through(&self, proxy: &Proxy) -> Result<Bytes, HttpError> {
+        tokio::time::timeout(self.timeout, self.exchange(proxy)).await.unwrap_or(Err(HttpError::TimedOut(self.timeout)))
+    }
+
+    async fn exchange(&self, proxy: &Proxy) -> Result<Bytes, HttpError> {
         let uri: Uri = self.url.parse().map_err(|_| HttpError::Url)?;
         let mut request = Request::get(uri.path_and_query().map_or("/", |path| path.as_str()));
         if let Some(token) = self.token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
-        let mut connection = Connection::open(&uri, self.tls.clone(), self.timeout).await?;
+        let mut connection = Connection::open(&uri, self.tls.clone(), proxy, self.timeout).await?;
         connection.send(request, Bytes::new(), self.bytes_max).await
     }
 }
@@ -82,6 +83,9 @@ impl Get<'_> {
 pub(crate) struct Connection {
     /// The value of the header Host.
     server: String,
+    /// The scheme and the server.
+    origin: String,
+    proxy: Proxy,
     sender: SendRequest<Full<Bytes>>,
     /// Responses report its errors. Dropping the set ends the connection.
     _running: JoinSet<hyper::Result<()>>,
@@ -89,52 +93,40 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Connects to the server of a URL.
-    pub async fn open(uri: &Uri, tls: Option<Arc<ClientConfig>>, timeout: Duration) -> Result<Self, HttpError> {
+    pub async fn open(
+        uri: &Uri,
+        tls: Option<Arc<ClientConfig>>,
+        proxy: &Proxy,
+        timeout: Duration,
+    ) -> Result<Self, HttpError> {
         let server = uri.authority().filter(|server| !server.as_str().contains('@')).ok_or(HttpError::Url)?;
-        let host = server.host().trim_matches(['[', ']']);
-        let port = server.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
-        let addresses: Vec<SocketAddr> = tokio::net::lookup_host((host, port)).await?.collect();
-        let socket = connect(&addresses, timeout).await?;
-        socket.set_nodelay(true)?;
-        let stream: Box<dyn Stream> = match tls {
-            Some(tls) => {
-                let name = ServerName::try_from(host.to_owned()).map_err(|_| HttpError::Url)?;
-                Box::new(TlsConnector::from(tls).connect(name, socket).await?)
-            }
-            None => Box::new(socket),
-        };
-        let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let origin = format!("{}://{server}", if tls.is_some() { "https" } else { "http" });
+        let url: Uri = origin.parse().map_err(|_| HttpError::Url)?;
+        let stream = Connector { tls, proxy: proxy.clone(), timeout, tune: |_| () }.connect(url).await?;
+        let (sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
         let mut running = JoinSet::new();
         running.spawn(connection);
-        Ok(Self { server: server.as_str().to_owned(), sender, _running: running })
+        Ok(Self { server: server.as_str().to_owned(), origin, proxy: proxy.clone(), sender, _running: running })
     }
 
     /// Asks for JSON. Returns the body of a response with status 200.
     pub async fn send(&mut self, head: Builder, body: Bytes, bytes_max: usize) -> Result<Bytes, HttpError> {
-        let request = head
+        let mut request = head
             .header(HOST, &self.server)
             .header(ACCEPT, "application/json")
             .header(USER_AGENT, concat!("chronik/", env!("CARGO_PKG_VERSION")))
             .body(Full::new(body))?;
+        let whole: Uri = format!("{}{}", self.origin, request.uri()).parse().map_err(|_| HttpError::Url)?;
+        let path = std::mem::replace(request.uri_mut(), whole);
+        if !self.proxy.prepare(&mut request) {
+            *request.uri_mut() = path;
+        }
         self.sender.ready().await?;
         let (head, body) = self.sender.send_request(request).await?.into_parts();
         let body = Limited::new(body, bytes_max).collect().await;
         let body = body.map_err(|why| HttpError::Body(bytes_max, why.to_string()))?.to_bytes();
         if head.status == StatusCode::OK { Ok(body) } else { Err(HttpError::Status(head.status, body)) }
     }
-}
-
-/// Tries each address of a name. Each gets a share of the time, so that a silent one leaves time for the others.
-async fn connect(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStream> {
-    let mut failure = io::Error::other("the name has no address");
-    for address in addresses {
-        match tokio::time::timeout(timeout / addresses.len() as u32, TcpStream::connect(address)).await {
-            Ok(Ok(socket)) => return Ok(socket),
-            Ok(Err(why)) => failure = why,
-            Err(late) => failure = late.into(),
-        }
-    }
-    Err(failure)
 }
 
 /// A connection, with or without TLS.
@@ -146,24 +138,36 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 mod tests {
     use super::*;
     use std::io::{BufRead, BufReader, Write};
-    use std::net::TcpListener;
+    use std::net::{SocketAddr, TcpListener};
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 
-    fn listener() -> (TcpListener, SocketAddr) {
+    /// A server for one request. Its thread returns the head.
+    fn answering(response: &'static str) -> (SocketAddr, std::thread::JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it is bound");
-        (listener, address)
+        let server = std::thread::spawn(move || {
+            let mut socket = listener.accept().expect("a client").0;
+            let lines = BufReader::new(&socket).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            socket.write_all(response.as_bytes()).expect("the client waits");
+            head
+        });
+        (address, server)
     }
 
     #[tokio::test]
-    async fn every_address_of_a_name_is_tried() {
-        let (_listener, open) = listener();
-        let closed = SocketAddr::new(open.ip(), chronik_kit::ports::free_port().expect("a free port"));
-        let socket = connect(&[closed, open], TIMEOUT).await.expect("the second address accepts");
-        assert_eq!(socket.peer_addr().expect("it is connected"), open);
-        let refused = connect(&[closed, closed], TIMEOUT).await.expect_err("no address accepts");
-        assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
+    async fn a_proxy_gets_the_whole_url_and_its_login() {
+        let url = format!("http://127.0.0.1:{}/a?b", chronik_kit::ports::free_port().expect("a free port"));
+        let get = Get { url: &url, tls: None, token: None, timeout: TIMEOUT, bytes_max: 8 };
+        let direct = get.send().await;
+        assert!(matches!(direct, Err(HttpError::Connection(why)) if why.kind() == io::ErrorKind::ConnectionRefused));
+        let (address, server) = answering("HTTP/1.1 200 OK\r\n\r\n[]");
+        let proxy = Proxy::new(Some(&format!("http://u:p@{address}"))).expect("valid");
+        assert_eq!(get.send_through(&proxy).await.expect("the proxy answers"), "[]");
+        let head = server.join().expect("it has answered");
+        assert_eq!(head[0], format!("GET {url} HTTP/1.1"));
+        assert!(head.contains(&"proxy-authorization: Basic dTpw".into()), "{head:?}");
     }
 
     #[tokio::test]
@@ -175,14 +179,7 @@ mod tests {
             ("HTTP/1.1 302 Found\r\n\r\n", Err("302 Found, and redirections are not followed")),
             ("SSH-2.0\r\n", Err("does not speak HTTP")),
         ] {
-            let (listener, address) = listener();
-            let server = std::thread::spawn(move || {
-                let mut socket = listener.accept().expect("a client").0;
-                let lines = BufReader::new(&socket).lines().map_while(Result::ok);
-                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-                socket.write_all(response.as_bytes()).expect("the client waits");
-                head
-            });
+            let (address, server) = answering(response);
             let url = format!("http://{address}/a?b");
             let answer = Get { url: &url, tls: None, token: Some("t"), timeout: TIMEOUT, bytes_max: 8 }.send().await;
             match (answer, expected) {

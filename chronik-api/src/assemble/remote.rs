@@ -5,6 +5,7 @@ use crate::config::{Config, RemoteCredentials};
 use crate::tls::client;
 use chronik_core::causes::with_causes;
 use chronik_core::remote::store::RemoteStore;
+use chronik_http::Proxy;
 use chronik_storage_remote::{BucketOptions, Credentials, OpenError, Options};
 use std::sync::Arc;
 
@@ -49,6 +50,7 @@ pub fn store(config: &Config, purpose: Purpose) -> Result<Option<Arc<dyn RemoteS
         kms_key: remote.kms_key.clone(),
         kms_bucket_key: remote.kms_bucket_key,
         identity: remote.identity.clone(),
+        proxy: Proxy::new(remote.proxy.as_deref()).map_err(|why| OpenError::new("remote.proxy", why))?,
     };
     chronik_storage_remote::open_with(&options, &bucket).map(Some)
 }

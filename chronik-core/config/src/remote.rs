@@ -31,6 +31,8 @@ section! {
         kms_bucket_key: Option<bool> = None;
         /// A PEM file with the authorities that have signed the store's certificate. Default: those of the system.
         ca: Option<PathBuf> = None;
+        /// The HTTP proxy for the store: "http://HOST:PORT", or "environment" for HTTPS_PROXY, HTTP_PROXY and NO_PROXY.
+        proxy: Option<String> = None;
         /// Where the credentials come from: "file" (`credentials_file`), "environment" (the provider's usual variables) or
         /// "instance" (the metadata service of the machine). No other source is tried.
         credentials: RemoteCredentials = RemoteCredentials::File;
@@ -90,6 +92,7 @@ choice! {
 
 impl Remote {
     pub(super) fn conflicts(&self, found: &mut Vec<Conflict>) {
+        found.extend(proxy_conflict("remote.proxy", self.proxy.as_deref()));
         let mut add =
             |key: &str, what: &str, suggestion: &str| found.push(Conflict::new(&[key, "remote.url"], what, suggestion));
         let scheme = match self.url.as_deref().map(|url| url.split_once("://")) {
@@ -115,6 +118,7 @@ impl Remote {
                 scheme == "az" && self.credentials == RemoteCredentials::Instance,
             ),
             ("remote.ca", self.ca.is_some(), is_cloud),
+            ("remote.proxy", self.proxy.is_some(), is_cloud),
             ("remote.credentials", !uses_file, is_cloud),
             ("remote.credentials_file", self.credentials_file.is_some(), is_cloud && uses_file),
         ] {
@@ -157,6 +161,13 @@ impl Remote {
             );
         }
     }
+}
+
+/// The connector checks the rest. Without a scheme, a login would not be recognized as a secret.
+pub(super) fn proxy_conflict(key: &str, proxy: Option<&str>) -> Option<Conflict> {
+    let forms = "Write http://HOST:PORT, also for HTTPS, or \"environment\".";
+    let is_wrong = proxy.is_some_and(|it| it != "environment" && !it.starts_with("http://"));
+    is_wrong.then(|| Conflict::new(&[key], "is not the address of an HTTP proxy", forms))
 }
 
 /// Whether this is the name of a bucket with an optional prefix. It has no user, port or options.

@@ -30,6 +30,8 @@ section! {
         jwks_refresh_ms: Millis = Millis::hours(1), 1_000..=I64_MAX;
         /// The certificate authority of the URL (PEM), if the system does not trust it.
         jwks_ca: Option<PathBuf> = None;
+        /// The HTTP proxy for the URL, written like `remote.proxy`.
+        jwks_proxy: Option<String> = None;
         /// The provider, as the claim `iss` names it.
         issuer: Option<String> = None;
         /// Tokens must be for one of these (the claim `aud`).

@@ -32,7 +32,7 @@ const TEXTS: [&str; 18] = [
     "].name",
 ];
 /// How the keys end of whose URLs the scheme and the host are shown.
-const URLS: [&str; 4] = ["oauthbearer.issuer", "oauthbearer.jwks", "remote.endpoint", "remote.url"];
+const URLS: [&str; 5] = ["oauthbearer.issuer", "oauthbearer.jwks", "proxy", "remote.endpoint", "remote.url"];
 
 /// A configuration without its secrets.
 pub struct Shareable {
@@ -67,6 +67,7 @@ impl Config {
 fn is_shown(entry: &Entry) -> bool {
     let is_listed = entry.value.is_number()
         || entry.value.is_boolean()
+        || (entry.key.ends_with("proxy") && entry.value == "environment")
         || TYPES.iter().any(|start| entry.accepts.starts_with(start))
         || TEXTS.iter().any(|end| entry.key.ends_with(end));
     is_listed && !entry.is_secret

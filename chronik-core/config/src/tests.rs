@@ -621,6 +621,9 @@ fn options_of_buckets_are_refused_where_they_have_no_effect() {
     assert_eq!(wrong(&format!("{s3}, {of_s3}")), "");
     assert_eq!(wrong(&format!("{azure}, credentials = 'instance', identity = 'i'")), "");
     assert_eq!(wrong(&format!("{s3}, encryption = 'AES256', kms_key = 'k'")), "remote.kms_key");
+    assert_eq!(wrong(&format!("{s3}, proxy = 'environment'")), "");
+    assert_eq!(wrong(&format!("{s3}, proxy = 'u:p@a:1'")), "remote.proxy");
+    assert_eq!(wrong("url = 'file:///d', proxy = 'http://a:1'"), "remote.proxy");
     let all = "remote.virtual_hosted remote.checksum remote.encryption remote.identity";
     assert_eq!(wrong(&format!("{azure}, credentials_file = 'f', identity = 'i', {of_s3}")), all);
 }

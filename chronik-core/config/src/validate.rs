@@ -483,6 +483,11 @@ fn check_sasl(at: &str, listener: &Listener, found: &mut Vec<Conflict>) {
     for (key, _, suggestion) in missing.into_iter().filter(|(_, is_missing, _)| *is_missing) {
         found.push(Conflict::missing(&format!("{at}.oauthbearer.{key}"), suggestion));
     }
+    let proxy = format!("{at}.oauthbearer.jwks_proxy");
+    found.extend(super::remote::proxy_conflict(&proxy, bearer.jwks_proxy.as_deref()));
+    if bearer.jwks_proxy.is_some() && bearer.jwks.as_ref().is_some_and(|jwks| !jwks.starts_with("https://")) {
+        found.push(Conflict::new(&[&proxy], "has no effect, since jwks is no https:// URL", "Remove it."));
+    }
     if bearer.jwks.as_ref().is_some_and(|jwks| jwks.starts_with("http://")) {
         found.push(Conflict::new(
             &[&format!("{at}.oauthbearer.jwks")],

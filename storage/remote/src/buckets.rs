@@ -3,10 +3,11 @@
 use super::credentials::{AWS, AZURE, GOOGLE};
 use super::http::Http;
 use super::{Credentials, OpenError, Options};
+use chronik_http::Proxy;
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
-use object_store::{BackoffConfig, ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ pub struct BucketOptions {
     pub kms_key: Option<String>,
     pub kms_bucket_key: Option<bool>,
     pub identity: Option<String>,
+    #[doc(hidden)]
+    pub proxy: Proxy,
 }
 
 impl BucketOptions {
@@ -55,10 +58,11 @@ pub fn open(
     let Options { region, account, credentials, .. } = options;
     let endpoint = options.endpoint.as_deref().map(checked_endpoint).transpose()?;
     let unusable = |why| OpenError::new(credentials.key(), why);
+    let client = Http::new(options.tls.clone(), more.proxy.clone());
     // The builders have the same methods, but no common trait.
     macro_rules! build {
         ($builder:expr, $methods:expr, $($name:literal = $value:expr),*) => {{
-            let mut builder = $builder.with_http_connector(Http::new(options.tls.clone())).with_retry(RETRY);
+            let mut builder = $builder.with_http_connector(client).with_retry(RETRY);
             let others = [$($value.map(|value: &str| ($name.to_owned(), value.to_owned()))),*].into_iter().flatten();
             for (name, value) in credentials.settings($methods)?.into_iter().chain(others).chain(more.settings()) {
                 builder = builder.with_config(name.parse().map_err(unusable)?, value);
@@ -81,7 +85,8 @@ pub fn open(
                 return Err(OpenError::new(credentials.key(), why));
             }
             let builder = GoogleCloudStorageBuilder::new().with_bucket_name(bucket).with_disable_bulk_delete(true);
-            build!(builder, GOOGLE, "base_url" = endpoint)
+            // Only this builder begins with `allow_http`, which would keep all requests from the proxy.
+            build!(builder.with_client_options(ClientOptions::new()), GOOGLE, "base_url" = endpoint)
         }
         "az" => {
             let builder = MicrosoftAzureBuilder::new().with_container_name(bucket);

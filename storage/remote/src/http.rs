@@ -4,26 +4,23 @@ use crate::platform::limit_unsent;
 use crate::progress::Progress;
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, TryFutureExt};
+use chronik_http::{Connector, Proxy};
+use http::StatusCode;
 use http::header::{CONTENT_LENGTH, RANGE};
-use http::{StatusCode, Uri};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::{Client, connect};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use object_store::ClientOptions;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpResponseBody,
     HttpService,
 };
+use object_store::{ClientConfigKey, ClientOptions};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tower_service::Service;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// S3 closes a connection after 20 s without a request.
@@ -32,27 +29,31 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
 
 #[derive(Clone, Debug)]
-pub struct Http(Client<HttpsConnector<Tcp>, Watched<HttpRequestBody>>);
+pub struct Http {
+    client: Client<Connector, Watched<HttpRequestBody>>,
+    tls: Arc<rustls::ClientConfig>,
+    proxy: Proxy,
+}
 
 impl Http {
-    pub fn new(tls: Arc<rustls::ClientConfig>) -> Self {
-        let mut tcp = connect::HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    pub fn new(tls: Arc<rustls::ClientConfig>, proxy: Proxy) -> Self {
+        let connector = Connector { tls: Some(tls.clone()), proxy: proxy.clone(), timeout: CONNECT_TIMEOUT, tune };
         let mut builder = Client::builder(TokioExecutor::new());
-        Self(
-            builder
-                .pool_timer(TokioTimer::new())
-                .pool_idle_timeout(IDLE_MAX)
-                .build(HttpsConnector::from((Tcp(tcp), tls))),
-        )
+        let client = builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX).build(connector);
+        Self { client, tls, proxy }
     }
 }
 
+fn tune(socket: &TcpStream) {
+    let _it_also_works_without = limit_unsent(socket, UNSENT_BYTES_MAX);
+}
+
 impl HttpConnector for Http {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.clone()))
+    /// The credentials of a machine or a container never pass a proxy: it could read them, or would get those of its own machine.
+    /// From default options, `object_store` sets `allow_http` for exactly these clients.
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let is_local = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|it| it == "true");
+        Ok(HttpClient::new(if is_local { Self::new(self.tls.clone(), Proxy::default()) } else { self.clone() }))
     }
 }
 
@@ -60,9 +61,10 @@ impl HttpConnector for Http {
 impl HttpService for Http {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (progress, has_range) = (Progress::of_task(), request.headers().contains_key(RANGE));
-        let request = request.map(|body| Watched(body, progress.clone()));
+        let mut request = request.map(|body| Watched(body, progress.clone()));
+        self.proxy.prepare(&mut request);
         // All requests of the broker may be repeated, which these two kinds allow.
-        let mut response = self.0.request(request).await.map_err(|why| {
+        let mut response = self.client.request(request).await.map_err(|why| {
             HttpError::new(if why.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request }, why)
         })?;
         progress.note();
@@ -96,24 +98,5 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Watched<B> {
 
     fn size_hint(&self) -> SizeHint {
         self.0.size_hint()
-    }
-}
-
-/// Opens connections with [`UNSENT_BYTES_MAX`].
-#[derive(Clone, Debug)]
-struct Tcp(connect::HttpConnector);
-
-impl Service<Uri> for Tcp {
-    type Response = TokioIo<TcpStream>;
-    type Error = <connect::HttpConnector as Service<Uri>>::Error;
-    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.0.poll_ready(context)
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        // The connection also works without the limit.
-        self.0.call(uri).inspect_ok(|socket| drop(limit_unsent(socket.inner(), UNSENT_BYTES_MAX))).boxed()
     }
 }

@@ -6,6 +6,7 @@ use crate::output::Failure;
 use crate::password;
 use crate::security::SecurityArgs;
 use chronik_client::security::Security;
+use chronik_http::Proxy;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use std::path::PathBuf;
 
@@ -19,6 +20,7 @@ macro_rules! options {
     ($prefix:literal) => {
         [
             $prefix,
+            concat!($prefix, "-proxy"),
             concat!($prefix, "-user"),
             concat!($prefix, "-password-file"),
             concat!($prefix, "-token-file"),
@@ -30,12 +32,15 @@ macro_rules! options {
 }
 
 /// The heading in the help, the help of the URL, and the names of the options.
-static SIDES: [(&str, &str, [&str; 7]); 4] = [
+static SIDES: [(&str, &str, [&str; 8]); 4] = [
     ("Registry over HTTP", "Use the registry at this URL instead of that of the cluster", options!("registry")),
     ("Source", "Read the registry at this URL", options!("from")),
     ("Target", "Write to the registry at this URL", options!("to")),
     ("Registry of the source", "Include the schemas of the registry at this URL", options!("from-registry")),
 ];
+
+const PROXY_HELP: &str = "Reach it through this HTTP proxy. `environment` takes HTTPS_PROXY, HTTP_PROXY and NO_PROXY";
+const LOGIN_IN_PROXY: &str = "other users of the machine can see its login. Put the URL into HTTPS_PROXY or HTTP_PROXY, and write `environment` here";
 
 const LOGIN_HELP: [&str; 6] = [
     "Log in there as this user. Without a file for the password, the terminal asks for it",
@@ -51,16 +56,26 @@ pub struct Address {
     /// The name of the option for the URL, without dashes.
     pub option: &'static str,
     pub url: Option<String>,
+    proxy: Option<String>,
     pub security: SecurityArgs,
 }
 
 impl Address {
     fn read(matches: &ArgMatches, side: usize) -> Self {
-        let [option, user, files @ ..] = SIDES[side].2;
-        let [url, user] = [option, user].map(|id| matches.get_one::<String>(id).cloned());
+        let [option, proxy, user, files @ ..] = SIDES[side].2;
+        let [url, proxy, user] = [option, proxy, user].map(|id| matches.get_one::<String>(id).cloned());
         let [password_file, token_file, ca, cert, key] = files.map(|id| matches.get_one::<PathBuf>(id).cloned());
         let security = SecurityArgs { user, password_file, token_file, ca, cert, key, ..SecurityArgs::default() };
-        Self { option, url, security }
+        Self { option, url, proxy, security }
+    }
+
+    pub fn proxy(&self) -> Result<Proxy, Failure> {
+        let proxy = match self.proxy.as_deref() {
+            Some(_) if self.url.is_none() => Err(format!("it needs --{} URL", self.option)),
+            Some(url) if url.contains('@') => Err(LOGIN_IN_PROXY.to_owned()),
+            setting => Proxy::new(setting),
+        };
+        proxy.map_err(|why| Failure::usage(format!("--{}-proxy cannot be used: {why}", self.option)))
     }
 
     /// Whether an option for TLS or a login is given.
@@ -71,7 +86,7 @@ impl Address {
 
     /// Fails if any of these options is given. `needed` names what they would need.
     pub fn refuse_without(&self, needed: &str) -> Result<(), Failure> {
-        match self.url.is_some() || self.has_security() {
+        match self.url.is_some() || self.proxy.is_some() || self.has_security() {
             true => Err(Failure::usage(format!("the options that begin with --{} need {needed}", self.option))),
             false => Ok(()),
         }
@@ -98,13 +113,13 @@ impl Address {
 }
 
 fn with_options(command: Command, side: usize) -> Command {
-    let (heading, help, [url, login @ ..]) = SIDES[side];
+    let (heading, help, [url, proxy, login @ ..]) = SIDES[side];
     let option = |name: &'static str, help: &'static str| Arg::new(name).long(name).help(help).help_heading(heading);
     let login = login.into_iter().zip(LOGIN_HELP).map(|(name, help)| match name.ends_with("-user") {
         true => option(name, help).value_name("NAME"),
         false => option(name, help).value_name("FILE").value_parser(value_parser!(PathBuf)),
     });
-    command.arg(option(url, help).value_name("URL")).args(login)
+    command.arg(option(url, help).value_name("URL")).args(login).arg(option(proxy, PROXY_HELP).value_name("URL"))
 }
 
 /// The options with the prefix [`REGISTRY`], [`FROM`], [`TO`] or [`FROM_REGISTRY`].

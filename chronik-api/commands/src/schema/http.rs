@@ -11,6 +11,7 @@ use chronik_client::Retries;
 use chronik_client::schemas::{Answer, Deleted, Error, LATEST, Page, Request, Resolved, Schema, code};
 use chronik_client::security::{self, Login};
 use chronik_core::causes::with_causes;
+use chronik_http::Proxy;
 use hyper::Uri;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use rustls::ClientConfig;
@@ -32,6 +33,7 @@ pub struct Http {
     urls: Vec<Uri>,
     address: Address,
     tls: Option<Arc<ClientConfig>>,
+    proxy: Proxy,
     login: Option<Login>,
     timeout: Duration,
     connection: Option<Connection>,
@@ -46,6 +48,7 @@ impl Http {
         let option = address.option;
         let urls: Result<Vec<Uri>, String> = list.split(',').map(|url| parse_url(url.trim(), option)).collect();
         let urls = urls.map_err(Failure::usage)?;
+        let proxy = address.proxy()?;
         let security = address.security(list)?;
         let plain = urls.iter().find(|url| !has_tls(url));
         let tls = match (security.tls, plain) {
@@ -61,7 +64,17 @@ impl Http {
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|why| Failure::failed(format!("cannot start: {why}")))?;
-        Ok(Self { urls, address, tls, login: security.login, timeout, connection: None, has_answered: false, runtime })
+        Ok(Self {
+            urls,
+            address,
+            tls,
+            proxy,
+            login: security.login,
+            timeout,
+            connection: None,
+            has_answered: false,
+            runtime,
+        })
     }
 
     /// The URL in use.
@@ -136,10 +149,11 @@ impl Http {
         }
         let (connection, tls, timeout) =
             (&mut self.connection, self.tls.clone().filter(|_| has_tls(url)), self.timeout);
+        let proxy = &self.proxy;
         let exchange = async {
             let open = match connection.take() {
                 Some(open) => open,
-                None => Connection::open(url, tls, timeout).await?,
+                None => Connection::open(url, tls, proxy, timeout).await?,
             };
             connection.insert(open).send(head, body.clone(), ANSWER_BYTES_MAX).await
         };

@@ -1,4 +1,4 @@
-//! Buckets on a server that the test starts on loopback. All have static credentials.
+//! Buckets on a server that the test starts on loopback. Their credentials are static, or come from such a server.
 
 use super::*;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -180,5 +180,57 @@ async fn a_bucket_with_versions_is_reported_once() {
             store.put(key, Bytes::new()).await.expect("written");
         }
         assert_eq!(fs::read_to_string(&log).expect("text").matches("keeps versions").count(), warnings, "{more}");
+    }
+}
+
+/// A proxy that answers each request itself, with its head.
+fn echoing_proxy() -> BucketOptions {
+    let echoing = server("", |head, socket| {
+        begin(socket, 200, "", head.len());
+        socket.get_mut().write_all(head.as_bytes()).expect("sent");
+    });
+    let url = echoing.endpoint.expect("it has one").replace("//", "//u:p@");
+    BucketOptions { proxy: chronik_http::Proxy::new(Some(&url)).expect("valid"), ..Default::default() }
+}
+
+#[tokio::test]
+async fn each_provider_is_reached_through_the_proxy() {
+    let key = r#"{"private_key": "", "private_key_id": "", "client_email": "", "disable_oauth": true}"#;
+    let google = [("GOOGLE_SERVICE_ACCOUNT_KEY", key)];
+    for (url, variables) in [("s3://b", &KEYS[..]), ("az://b", &KEYS[..]), ("gs://b", &google[..])] {
+        let endpoint = server(url, |_, socket| begin(socket, 403, "", 0)).endpoint;
+        let start = format!("get {}/b/key", endpoint.as_deref().expect("it has one"));
+        let store = open_with(&Options { endpoint, ..options(url, variables) }, &echoing_proxy()).expect("valid");
+        let head = store.get("key", None).await.expect("the proxy answers");
+        let head = String::from_utf8_lossy(&head);
+        assert!(head.starts_with(&start) && head.contains("proxy-authorization: basic dtpw"), "{url}: {head}");
+    }
+}
+
+#[tokio::test]
+async fn credentials_of_machines_and_containers_do_not_pass_the_proxy() {
+    let mock = server("", |head, socket| {
+        let keys =
+            r#"{"AccessKeyId": "local", "SecretAccessKey": "s", "Token": "t", "Expiration": "2099-01-01T00:00:00Z"}"#;
+        let body = if head.contains("/role ") { keys } else { "role" };
+        begin(socket, 200, "", body.len());
+        socket.get_mut().write_all(body.as_bytes()).expect("sent");
+    });
+    let (url, token) = (mock.endpoint.expect("it has one"), tempfile::NamedTempFile::new().expect("a file"));
+    fs::write(token.path(), "token").expect("written");
+    // `open` has no option for the address of the metadata service.
+    let of_machine = object_store::aws::AmazonS3Builder::new()
+        .with_bucket_name("b")
+        .with_endpoint(&url)
+        .with_metadata_endpoint(&url)
+        .with_http_connector(crate::http::Http::new(mock.tls, echoing_proxy().proxy));
+    let of_container = of_machine
+        .clone()
+        .with_config(AmazonS3ConfigKey::ContainerCredentialsFullUri, format!("{url}/role"))
+        .with_config(AmazonS3ConfigKey::ContainerAuthorizationTokenFile, token.path().to_string_lossy());
+    for builder in [of_machine, of_container] {
+        let found = builder.build().expect("valid").get(&Path::from("key")).await.expect("it has credentials");
+        let head = found.bytes().await.expect("the proxy answers");
+        assert!(String::from_utf8_lossy(&head).contains("credential=local/"), "{head:?}");
     }
 }

@@ -93,6 +93,8 @@ impl ImportArgs {
         if self.from.0.url.is_some() {
             return read_source(&mut Registry::beside(&self.from.0, &self.options.registry.client)?);
         }
+        // Refuses a proxy, since it is only for a URL.
+        self.from.0.proxy()?;
         let read = self.source_cluster().and_then(|mut client| match &self.from_topic {
             Some(name) => topic::read(&mut client, name),
             None => read_source(&mut Registry::of_cluster(client)?),

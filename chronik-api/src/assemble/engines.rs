@@ -160,9 +160,19 @@ async fn start_plugins(engines: &mut Engines, plugins: &Plugins) -> Result<(), S
 /// Checks that the default engine supports the topic defaults of the configuration.
 fn check_defaults(engines: &Engines, config: &Config) -> Result<(), StorageError> {
     let Some((stored, segments)) = engines.usable_default() else { return Ok(()) };
-    let (topics, name) = (&config.topics, || stored.engine.clone());
-    if topics.durability == Durability::Fsync && stored.survives < Survives::PowerLoss {
-        return Err(StorageError::Durability { name: name(), survives: stored.survives.in_words() });
+    check_default(config, &stored.engine, stored.survives, segments)
+}
+
+/// Checks that an engine with these capabilities can be the default one.
+pub(super) fn check_default(
+    config: &Config,
+    label: &str,
+    survives: Survives,
+    segments: bool,
+) -> Result<(), StorageError> {
+    let (topics, name) = (&config.topics, || label.to_owned());
+    if topics.durability == Durability::Fsync && survives < Survives::PowerLoss {
+        return Err(StorageError::Durability { name: name(), survives: survives.in_words() });
     }
     let deletes = topics.cleanup_policy != crate::config::CleanupPolicy::Compact;
     if topics.retention_bytes.0 >= 0 && deletes && !segments {

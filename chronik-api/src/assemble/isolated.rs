@@ -118,6 +118,11 @@ impl Plugins {
 
     async fn add(&self, engines: &Engines, cluster: &str, plugin: &ConfiguredPlugin) -> Result<(), String> {
         let Started { engine, label } = self.start(engines, plugin).await.map_err(|why| with_causes(&why))?;
+        if plugin.engine == self.config.storage.engine {
+            let has = engine.capabilities();
+            super::engines::check_default(&self.config, plugin.engine.word(), has.survives, has.segments)
+                .map_err(|why| format!("{why}, and restart the broker"))?;
+        }
         let logs = engine.list().await.map_err(|why| with_causes(&why))?;
         owners::claim(&self.config, &plugin.engine, cluster, !logs.is_empty())?;
         let (name, kept) = (plugin.engine.word(), engine.capabilities().survives.in_words());

@@ -8,6 +8,8 @@
 pub mod recent_lines;
 mod secrets;
 
+pub use secrets::note_secrets;
+
 use crate::cluster::status::numbers;
 use crate::config::Config;
 use crate::config::shareable::HIDDEN;
@@ -59,6 +61,7 @@ pub struct Bundle {
 
 impl Bundle {
     pub fn new(config: &Config, sampler: Arc<Sampler>, exposition: Exposition) -> Arc<Self> {
+        note_secrets(config);
         Arc::new(Self { config: config.clone(), sampler, exposition, collecting: Default::default() })
     }
 
@@ -118,7 +121,7 @@ impl Bundle {
     /// Reads files and compresses.
     fn pack(&self, status: &Status, metrics: String) -> std::io::Result<NodeFiles> {
         let (node, shareable) = (self.config.node.id, self.config.shareable());
-        let secrets = Secrets::of_process(&self.config, &shareable);
+        let secrets = Secrets::of_process(&self.config, &shareable)?;
         let cleaned = |mut value: Value| {
             secrets.remove_in(&mut value);
             format!("{value:#}\n")

@@ -3,12 +3,17 @@
 //!
 //! Everything that this process was given counts as secret, unless the bundle shows it as a configuration anyway: the hidden
 //! values of the configuration, the contents of its files with credentials, and the values of all variables of the environment.
+//! Log lines outlive a reload and a change of a file, so earlier values stay secret.
 
 use crate::config::Config;
 use crate::config::shareable::{HIDDEN, Shareable};
+use chronik_host::runtime::lock;
 use serde_json::Value;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::io;
 use std::path::PathBuf;
+use std::sync::Mutex;
 
 /// Shorter texts are parts of ordinary words and numbers.
 const SECRET_BYTES_MIN: usize = 6;
@@ -24,6 +29,30 @@ const FILE_VARIABLES: [&str; 4] = [
 ];
 /// What ends a URL in a text.
 const URL_ENDS: [char; 4] = [' ', '\n', '"', '>'];
+/// Enough for tens of thousands of reloads with new passwords.
+const GIVEN_BYTES_MAX: usize = 32 << 20;
+
+/// The secrets so far; `None` beyond their bound. Like the log, they belong to the process.
+static GIVEN: Mutex<Option<BTreeSet<String>>> = Mutex::new(Some(BTreeSet::new()));
+
+/// Keeps the secrets of a configuration out of all later bundles. Call it before the configuration is used. Reads files.
+pub fn note_secrets(config: &Config) {
+    let files = [&config.admin.token_file, &config.admin.metrics_token_file, &config.remote.credentials_file];
+    let read = |path: PathBuf| std::fs::File::open(path).and_then(chronik_core::text::read_file).ok();
+    let named = std::env::vars_os().filter(|(name, _)| FILE_VARIABLES.iter().any(|known| name == known));
+    let files = files.into_iter().flatten().cloned().chain(named.map(|(_, path)| PathBuf::from(path)));
+    // A pipe can be read only once.
+    let files = files.filter(|path| path.is_file()).filter_map(read);
+    let mut values = config.shareable().hidden;
+    values.extend(files.map(|it| String::from_utf8_lossy(&it).into_owned()));
+    let mut given = lock(&GIVEN);
+    if let Some(all) = given.as_mut() {
+        all.extend(values);
+        if all.iter().map(String::len).sum::<usize>() > GIVEN_BYTES_MAX {
+            *given = None;
+        }
+    }
+}
 
 pub(super) struct Secrets {
     /// The texts to remove, the longest first.
@@ -34,15 +63,13 @@ pub(super) struct Secrets {
 
 impl Secrets {
     /// Reads files.
-    pub fn of_process(config: &Config, shareable: &Shareable) -> Self {
-        let files = [&config.admin.token_file, &config.admin.metrics_token_file, &config.remote.credentials_file];
-        let read = |path: PathBuf| std::fs::File::open(path).and_then(chronik_core::text::read_file).ok();
-        let named = std::env::vars_os().filter(|(name, _)| FILE_VARIABLES.iter().any(|known| name == known));
-        let files = files.into_iter().flatten().cloned().chain(named.map(|(_, path)| PathBuf::from(path)));
-        let files = files.filter_map(read).map(|it| String::from_utf8_lossy(&it).into_owned());
+    pub fn of_process(config: &Config, shareable: &Shareable) -> io::Result<Self> {
+        note_secrets(config);
+        let too_many = || io::Error::other("it was given too many secrets to remove them all: restart it");
+        let given = lock(&GIVEN).clone().ok_or_else(too_many)?;
         let variables = std::env::vars_os().filter(|(name, _)| !PLAIN_VARIABLES.iter().any(|plain| name == plain));
         let variables = variables.map(|(_, value)| value.to_string_lossy().into_owned());
-        Self::new(&shareable.text, shareable.hidden.iter().cloned().chain(files).collect(), variables.collect())
+        Ok(Self::new(&shareable.text, given.into_iter().collect(), variables.collect()))
     }
 
     /// Each part of `values` is secret. Of `variables`, lists like `broker,controller` are only as a whole.

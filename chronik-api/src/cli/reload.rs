@@ -20,6 +20,8 @@ const PLUGINS: &str = "storage.plugin";
 /// What the broker runs with, and where that came from.
 pub(super) struct Reload {
     source: ConfigArgs,
+    /// The configuration of the start.
+    started: Config,
     /// Each key's effective value.
     running: BTreeMap<String, Option<String>>,
     options: StartOptions,
@@ -31,7 +33,7 @@ fn values(loaded: &Loaded) -> BTreeMap<String, Option<String>> {
 
 impl Reload {
     pub fn new(source: ConfigArgs, loaded: &Loaded, options: StartOptions) -> Self {
-        Self { source, running: values(loaded), options }
+        Self { source, started: loaded.config.clone(), running: values(loaded), options }
     }
 
     /// Reads the same sources as at the start, and the certificates between nodes. Blocks for as long as that takes.
@@ -50,10 +52,13 @@ impl Reload {
     /// Returns whether the node has certificates from now on.
     fn adopt_certificates(&self, config: &Config) -> bool {
         // Set after the start has read the certificates of its own configuration.
-        if !config.is_cluster() || self.options.certificates.get().is_none() {
+        if !self.started.is_cluster() || self.options.certificates.get().is_none() {
             return false;
         }
-        let adopted = self.options.node_certificates.adopt(config);
+        // They must name this node, even if the file has another id now.
+        let mut running = self.started.clone();
+        running.cluster.tls = config.cluster.tls.clone();
+        let adopted = self.options.node_certificates.adopt(&running);
         match &adopted {
             Ok(true) => tracing::info!("SIGHUP: each link changes to TLS when the other node has certificates, too"),
             Ok(false) => {}
@@ -63,6 +68,8 @@ impl Reload {
     }
 
     fn apply(&mut self, loaded: &Loaded) {
+        crate::bundle::note_secrets(&loaded.config);
+        loaded.warnings.iter().for_each(|warning| tracing::warn!("SIGHUP: {warning}"));
         let Config { log, .. } = &loaded.config;
         let mut wanted = values(loaded);
         let level = wanted.get(LOG_LEVEL).cloned().flatten();

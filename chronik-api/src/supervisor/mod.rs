@@ -200,6 +200,7 @@ impl Supervisor {
             Ok(former) => Trial::choose(former).await,
             Err(_) => Trial::default(),
         };
+        former.iter().for_each(|former| former.supersede());
         if let Ok(former) = former
             && let Err(why) = former.stop(Some(self.launch.setup.sent.lifecycle_timeout()), why.clone()).await
         {

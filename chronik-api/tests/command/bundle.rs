@@ -93,11 +93,12 @@ fn a_bundle_has_all_nodes_and_no_secret_also_without_a_controller() {
              [kafka]\nlisten = '{kafka}'\n\
              sasl = {{ mechanisms = ['SCRAM-SHA-512', 'OAUTHBEARER'], unsafe_plain_without_tls = true, oauthbearer = {{ \
              jwks = 'https://{server}/planted-path?key=planted-parameter', jwks_ca = 'certs/ca.pem', audience = ['a'], \
+             jwks_proxy = 'http://user:planted-for-a-tunnel@{server}', \
              issuer = 'https://user:planted-in-a-url@{server}' }} }}\n\
              [cluster]\nvoters = ['1@{}']\n\
              tls = {{ ca = 'certs/ca.pem', cert = 'certs/node-{node}.pem', key = 'certs/node-{node}.key' }}\n\
              [remote]\nurl = 's3://bucket/planted-prefix'\nendpoint = 'http://{server}'\nencryption = 'aws:kms'\n\
-             credentials_file = 'store'\nstate_interval_ms = 1000\n\
+             credentials_file = 'store'\nproxy = 'http://user:planted-for-a-proxy@{server}'\nstate_interval_ms = 1000\n\
              [[storage.plugins]]\nname = 'other'\npath = '{}'\nrequired = false\noptions = '{{\"planted-option\": 1}}'\n",
             addresses[0][2],
             library.display()
@@ -139,11 +140,13 @@ fn a_bundle_has_all_nodes_and_no_secret_also_without_a_controller() {
     assert!(!run(dir, &[], &format!("topic list {}", login("admin", "wrong"))).is_ok);
     write("2.toml", "storage.plugin.options = 'planted-in-a-broken-file\nplanted-key = 1\n");
     second.signal(rustix::process::Signal::HUP);
-    for line in ["nothing was changed", "planted-option", "planted-key-id"] {
+    for line in ["nothing was changed", "planted-option", "planted-key-id", "no connection through the proxy"] {
         until(&format!("the node's own log has {line}"), &|| {
             read("1.log").contains(line) || read("2.log").contains(line)
         });
     }
+    // The nodes go on with the former credentials.
+    write("store", "AWS_ACCESS_KEY_ID=renewed-id\nAWS_SECRET_ACCESS_KEY=renewed-key\n");
     let mut secrets = vec![PLANTED.to_owned(), delegation_token(kafka)];
     let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/".contains(c);
     for file in ["admin.json", "certs/node-1.key", "certs/node-2.key"] {

@@ -300,6 +300,12 @@ pub trait Wal: Send + Sync {
         None
     }
 
+    /// Whether the engine was stopped for an upgrade. A failure of the log is expected then.
+    #[doc(hidden)]
+    fn is_superseded(&self) -> bool {
+        false
+    }
+
     /// Writes and syncs everything ordered, and releases the log. Later calls return `Closed`.
     fn close(&self, done: Done<Result<(), WalError>>) -> Started<Result<(), WalError>>;
 }

@@ -79,6 +79,8 @@ struct Calls {
     /// When the engine had no room, and its usage then.
     full: Option<(Duration, Usage)>,
     has_stored_records: bool,
+    /// The process is stopped for an upgrade.
+    is_superseded: bool,
 }
 
 /// What an engine, its logs and its two threads share.
@@ -371,6 +373,14 @@ impl Connection {
     /// What the process has last reported.
     pub fn usage(&self) -> Usage {
         lock(&self.calls).usage
+    }
+
+    pub fn supersede(&self) {
+        lock(&self.calls).is_superseded = true;
+    }
+
+    pub fn is_superseded(&self) -> bool {
+        lock(&self.calls).is_superseded
     }
 
     pub fn has_stored_records(&self) -> bool {

@@ -204,6 +204,10 @@ impl Wal for RemoteLog {
         self.call((request, None), done, |answer| Ok((answer.words[0] != 0).then(|| answer.bytes.to_bytes())))
     }
 
+    fn is_superseded(&self) -> bool {
+        self.connection.is_superseded()
+    }
+
     fn segmented(&self) -> Option<&dyn Segmented> {
         self.capabilities.segments.then_some(self)
     }

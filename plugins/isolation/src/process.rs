@@ -65,6 +65,11 @@ impl Process {
         Owner::start(program, setup, Kind::Inspect).await.map(drop)
     }
 
+    /// Announces the stop for an upgrade, so that the failures of its logs are not reported as errors.
+    pub fn supersede(&self) {
+        self.owner.0.supersede();
+    }
+
     /// Waits until the process takes no more calls, and returns why.
     pub async fn ended(&self) -> Failure {
         self.owner.0.ended().await;

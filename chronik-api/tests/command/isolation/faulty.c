@@ -8,6 +8,11 @@ static int32_t faulty_start(const ck_start_args *args, ck_engine_info *info, ck_
     if (!getenv("QUIET")) puts("the engine starts");
     fflush(stdout);
     if (!access("decline", F_OK) && VERSION > 1) return say_why(result, "this version declines", 0), CK_INVALID;
+#ifdef QUOTES_OPTIONS
+    char why[200];
+    snprintf(why, sizeof why, "invalid options: %.*s", (int)args->options.len, (const char *)args->options.at);
+    return say_why(result, why, 0), CK_INVALID;
+#endif
 #ifdef VOLATILE
     char path[4096];
     snprintf(path, sizeof path, "%.*s", (int)args->directory.len, (const char *)args->directory.at);

@@ -45,6 +45,40 @@ fn a_plugin_is_added_and_upgraded() {
     reload(&nodes, 1, "a storage plug-in was upgraded engine=\"cold\" plugin=\"plain-c 3\"");
     nodes.run("produce p", "3\n");
     assert_eq!(nodes.records("p"), "1\n2\n3\n");
+    let log = nodes.log(1);
+    assert!(log.contains("waits for the upgrade") && !log.contains("the partition's log failed"), "{log}");
+}
+
+#[test]
+fn a_bundle_lacks_the_secrets_of_all_reloads() {
+    let mut nodes = Nodes::new(1);
+    nodes.configure("", None);
+    nodes.start_all();
+    let library = nodes.compile(&["-DVERSION=1", "-DQUOTES_OPTIONS"]);
+    for password in ["first-planted", "second-planted"] {
+        nodes.configure("", Some((&library, &format!("{ISOLATED}\noptions = '{{\"password\": \"{password}\"}}'"))));
+        reload(&nodes, 1, "the configuration was read again");
+        assert!(nodes.log(1).contains(password));
+    }
+    let archive = nodes.path(1, "bundle.tar.gz");
+    nodes.run(&format!("cluster bundle {}", archive.display()), "");
+    let files = std::process::Command::new("tar").arg("-xzOf").arg(archive).output().expect("tar runs");
+    let text = String::from_utf8_lossy(&files.stdout);
+    assert!(text.contains("invalid options: (hidden)") && !text.contains("planted"), "{text}");
+}
+
+#[test]
+fn a_reload_checks_and_warns_as_a_start_does() {
+    let mut nodes = Nodes::new(1);
+    let (library, optional) = (nodes.path(1, "late.so"), format!("{ISOLATED}\nrequired = false"));
+    nodes.configure("storage.engine = 'cold'", Some((&library, &optional)));
+    nodes.start_all();
+    super::nodes::compile(&nodes.path(1, ""), "late.so", &["-DVERSION=1", "-DVOLATILE"]);
+    let keys = "storage.engine = 'cold'\ntopics = { durability = 'fsync', retention_ms = '6M' }";
+    nodes.configure(keys, Some((&library, &optional)));
+    reload(&nodes, 1, "the configuration was read again");
+    let log = nodes.log(1);
+    assert!(log.contains("topics.durability is \"fsync\", but") && log.contains("not months"), "{log}");
 }
 
 #[test]

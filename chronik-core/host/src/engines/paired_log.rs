@@ -396,6 +396,10 @@ impl Wal for PairedLog {
         self.logs().serving.log.meta_get(key, done)
     }
 
+    fn is_superseded(&self) -> bool {
+        self.logs().serving.log.is_superseded()
+    }
+
     fn segmented(&self) -> Option<&dyn Segmented> {
         self.logs().serving.log.segmented().map(|_| self as &dyn Segmented)
     }

@@ -81,6 +81,15 @@ impl Partition {
                         }
                     });
                 }
+                HostEffect::Failed { cause: WalError::Failed(_) | WalError::Closed } if self.log.is_superseded() => {
+                    wake = true;
+                    self.list_as_offline();
+                    tracing::info!(
+                        topic = self.topic,
+                        partition = self.id.partition,
+                        "the partition waits for the upgrade of its storage plug-in"
+                    );
+                }
                 HostEffect::Failed { cause } => {
                     wake = true;
                     let is_damaged = matches!(cause, WalError::Corrupt { .. });

@@ -70,6 +70,7 @@ fn the_links_of_the_packaged_manual_work() {
         assert_eq!(page(name), packaging(&format!("helm/files/{name}")));
         assert!(page("monitoring.md").contains(&format!("]({name})")), "{name}");
     }
+    assert!(page("README.md").contains("](manual.md)") && page("manual.md").starts_with("# The manual"));
     // Released packages and their configuration files name these.
     assert!(page("operations.md").starts_with("# Operations") && page("cluster.md").starts_with("# Clusters"));
 }

@@ -162,14 +162,13 @@ fn the_rights_of_every_api_are_documented() {
 fn alert_rules_match_problems() {
     // They are about something that no running node can show: that it does not run, and events in the past or their absence.
     // The page shows backups and blocked moves in sections of their own.
-    const WITHOUT_PROBLEM: [&str; 9] = [
+    const WITHOUT_PROBLEM: [&str; 8] = [
         "ChronikBackupOld",
         "ChronikDamageFound",
         "ChronikDeadLettersLost",
         "ChronikDeadLettersWait",
         "ChronikDown",
         "ChronikMovesBlocked",
-        "ChronikQueueStandsStill",
         "ChronikTransactionalIdsRefused",
         "ChronikUncleanElection",
     ];
@@ -201,6 +200,18 @@ fn alert_rules_match_problems() {
 fn links_between_pages_are_valid() {
     let broken = manual::broken_links(&root());
     assert!(broken.is_empty(), "these links are broken: {broken:#?}");
+}
+
+#[test]
+fn the_index_names_every_page() {
+    let docs = root().join("chronik-api/docs");
+    let index = fs::read_to_string(docs.join("README.md")).expect("it is there");
+    for entry in fs::read_dir(docs).expect("it is there").flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        // operations.md only leads to the index. Released packages name it.
+        let is_page = name.ends_with(".md") && !["README.md", "operations.md"].contains(&name.as_str());
+        assert!(!is_page || index.contains(&format!("]({name})")), "docs/README.md lacks {name}");
+    }
 }
 
 /// A test of `chronik-bench` parses the arguments of `chronik bench`.

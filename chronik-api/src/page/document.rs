@@ -7,13 +7,15 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 const HTML: &str = include_str!("web/page.html");
 const STYLE: &str = include_str!("web/page.css");
 /// They are concatenated to one script, in this order.
-const SCRIPTS: [&str; 10] = [
+const SCRIPTS: [&str; 12] = [
     include_str!("web/text.js"),
     include_str!("web/elements.js"),
     include_str!("web/overview.js"),
     include_str!("web/moves.js"),
     include_str!("web/mirrors.js"),
     include_str!("web/changes.js"),
+    include_str!("web/search.js"),
+    include_str!("web/records.js"),
     include_str!("web/topics.js"),
     include_str!("web/groups.js"),
     include_str!("web/schemas.js"),

@@ -2,7 +2,8 @@
 //!
 //! - [`overview`]: the JSON data of all views except the records, from the samples of `crate::status`. [`moves`]: its part on
 //!   drains, rebalances and other moves.
-//! - [`records`]: the newest records of a topic. [`changes`]: what the page can change on a broker for development.
+//! - [`search`]: requests for records. [`records`]: reads them. [`shown`]: their JSON.
+//! - [`changes`]: what the page can change on a broker for development.
 //! - [`schemas`]: subjects and the validation of topics. [`decoding`]: keys and values that have a schema.
 //! - [`guard`]: access control. [`key`]: the key for records. [`cache`]: keeps responses.
 //! - [`document`]: the HTML document. Its HTML, CSS and JavaScript are in `web`.
@@ -20,6 +21,8 @@ mod moves;
 mod overview;
 mod records;
 mod schemas;
+mod search;
+mod shown;
 
 use crate::cluster::StartOptions;
 use crate::config::{Config, Listener};
@@ -28,9 +31,8 @@ use crate::observed::Observed;
 use crate::readiness::Readiness;
 use crate::status::{CACHE_FOR, Sampler, cluster_snapshot};
 use cache::ResponseCache;
-use chronik_client::schemas::subject;
 use chronik_client::{To, groups};
-use chronik_core::ids::{LogId, NodeId};
+use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
 use chronik_core::security::{Operation, Resource};
 use chronik_host::audit::{AuditEvent, Kind, Outcome};
@@ -40,13 +42,10 @@ use chronik_host::metrics::Metrics;
 use chronik_host::runtime::lock;
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::fetch::FetchRequest;
-use decoding::Decoding;
-use futures_util::future::join_all;
 use guard::{Guard, Visitor};
 use hyper::header::ACCEPT;
 use hyper::{HeaderMap, StatusCode, Uri};
 use key::PageKey;
-use records::{Filter, Reading};
 use schemas::Registry;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -59,8 +58,6 @@ pub(crate) const DATA: &str = "/page/";
 
 /// The timeout for the members of a group.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
-/// The timeout for the records of one broker, including the time in its queue.
-const RECORDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The page and its data.
 pub struct Page {
@@ -128,9 +125,9 @@ impl Page {
 
     async fn answer(&self, uri: &Uri, headers: &HeaderMap, visitor: &Visitor) -> Answer {
         self.guard.origins.check(headers)?;
+        let query = uri.query().unwrap_or_default();
         // If a parameter occurs twice, the last value applies.
-        let asked: BTreeMap<_, _> =
-            form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
+        let asked: BTreeMap<_, _> = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
         let name = asked.get("name").map(String::as_str).unwrap_or_default();
         let what = uri.path().strip_prefix(DATA).unwrap_or_default();
         let Some(broker) = self.sampler.observed.broker() else {
@@ -153,7 +150,7 @@ impl Page {
             "state" => self.cache.get(key, async { found(self.state(broker).await) }).await,
             "topic" => self.cache.get(key, self.topic(broker, name)).await,
             "group" => self.cache.get(key, self.group(broker, name)).await,
-            "records" => self.cache.get(&own_key, self.records(broker, &registry, name, &asked)).await,
+            "records" => self.cache.get(&own_key, self.records(broker, &registry, name, query)).await,
             "subjects" => self.cache.get(&own_key, registry.subjects()).await,
             "subject" => self.cache.get(&own_key, registry.subject(name, version)).await,
             _ => refuse(
@@ -238,91 +235,6 @@ impl Page {
             Err(why) => group["members_why"] = why.into(),
         }
         found(group)
-    }
-
-    async fn records(
-        &self,
-        broker: &Arc<Broker>,
-        registry: &Registry,
-        name: &str,
-        asked: &BTreeMap<String, String>,
-    ) -> Answer {
-        let image = broker.metadata.image();
-        let Some(topic) = image.topic(name) else { return no_topic(name) };
-        let number = |key: &str| asked.get(key).filter(|text| !text.is_empty()).map(|text| text.parse::<i64>());
-        let (only, until_ms) = match (number("partition").transpose(), number("until").transpose()) {
-            (Ok(only), Ok(until_ms)) => (only, until_ms),
-            _ => return refuse(StatusCode::BAD_REQUEST, "The partition and the time must be numbers."),
-        };
-        // The offsets where the previous request stopped, as `PARTITION:OFFSET,…`. Partitions that are read completely
-        // are missing.
-        let before = asked.get("before").map(String::as_str).unwrap_or_default();
-        let before: BTreeMap<i32, i64> = before
-            .split(',')
-            .filter_map(|pair| pair.split_once(':'))
-            .filter_map(|(partition, offset)| Some((partition.parse().ok()?, offset.parse().ok()?)))
-            .collect();
-        let chosen = (0..).zip(&topic.partitions).filter(|(partition, _)| {
-            only.is_none_or(|only| only == i64::from(*partition))
-                && (before.is_empty() || before.contains_key(partition))
-        });
-        let mut chosen: Vec<_> = chosen.collect();
-        if chosen.is_empty() {
-            return refuse(StatusCode::NOT_FOUND, format!("Topic {name} has no such partition."));
-        }
-        if chosen.len() > records::PARTITIONS_MAX {
-            let sample = self.sampler.samples(broker).await.now;
-            let log = |partition| sample.cluster.log(LogId { topic: topic.id, partition });
-            chosen.retain(|(partition, _)| log(*partition).is_none_or(|log| log.end > log.start));
-        }
-        let (mut leaders, mut missing) = (BTreeMap::<NodeId, BTreeMap<i32, i32>>::new(), Vec::new());
-        for (partition, facts) in chosen.iter().take(records::PARTITIONS_MAX) {
-            match facts.leader {
-                Some(leader) => drop(leaders.entry(leader).or_default().insert(*partition, leader.0)),
-                None => missing.push(format!("Partition {partition} has no leader.")),
-            }
-        }
-        if chosen.len() > records::PARTITIONS_MAX {
-            let read = records::PARTITIONS_MAX;
-            missing.push(format!(
-                "Only the first {read} of {} partitions with records are read. Choose one for the others.",
-                chosen.len()
-            ));
-        }
-        let filter = Filter { text: asked.get("text").cloned().unwrap_or_default(), until_ms };
-        // Without a registry, and in internal topics, no bytes are a schema id.
-        let decoded = (image.registry_topic().is_some() && !topic.internal)
-            .then(|| (registry.clone(), subject::join(schemas::context_of(&image, name), name)));
-        let mut readings = Vec::new();
-        for (leader, leaders) in leaders {
-            let Some(address) = self.address(broker, &image, leader) else { continue };
-            let of_leader =
-                chronik_client::Topic { name: name.to_owned(), id: chronik_proto_kafka::Uuid(topic.id.0), leaders };
-            let (filter, before, decoded) = (filter.clone(), before.clone(), decoded.clone());
-            let read = move |client: &mut chronik_client::Client| {
-                let mut reading =
-                    Reading::new(&filter, decoded.map(|(registry, topic)| Decoding::new(registry, topic)));
-                let read = records::read(client, &of_leader, &before, &filter, &mut reading)?;
-                Ok((read, reading.hindrance()))
-            };
-            readings.push(async move {
-                let read = self.sampler.readers.ask(leader, &address, RECORDS_TIMEOUT, read).await;
-                read.map_err(|why| format!("Node {leader} at {address} was not read: {why}"))
-            });
-        }
-        let mut reads = Vec::new();
-        for read in join_all(readings).await {
-            match read {
-                Ok((read, hindrance)) => {
-                    reads.extend(read);
-                    missing.extend(hindrance);
-                }
-                Err(why) => missing.push(why),
-            }
-        }
-        let mut shown = records::merge_newest(reads);
-        shown["missing"] = missing.into();
-        found(shown)
     }
 
     /// The address of a broker for connections from this machine.

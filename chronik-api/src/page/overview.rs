@@ -10,7 +10,8 @@ use crate::status::shares::{GROUPS_MAX, Shares, by_lag, group_summary};
 use chronik_client::offsets::Progress;
 use chronik_client::status::MirrorStatus;
 use chronik_core::ids::{LogId, NodeId};
-use chronik_core::metadata::{ConfigResource, Topic};
+use chronik_core::metadata::describe_config::{ConfigSource, topic_entries};
+use chronik_core::metadata::{ConfigResource, Image, Topic};
 use chronik_core::problems::Quorum;
 use chronik_core::remote::Pointer;
 use chronik_host::kafka::broker::Broker;
@@ -145,6 +146,7 @@ impl Page {
             "last_backup": image.last_backup().map(|taken| taken.0),
             "deleted": deleted.iter().take(DELETED_MAX).collect::<Vec<_>>(),
             "deleted_count": deleted.len(),
+            "deleted_topics_count": deleted.iter().filter(|it| it.kept == "topic").count(),
             "upgrade": observed.upgrade.status(broker, observed.links()),
             "partitions": image.partitions_count(),
             "in_sync_known": controller.is_some(),
@@ -280,9 +282,26 @@ pub(super) fn topic(recent: &Recent, name: &str) -> Option<Value> {
     Some(json!({
         "summary": topic_summary(recent, topic),
         "partitions": partitions.collect::<Vec<_>>(),
-        "configs": snapshot.image.overrides(&ConfigResource::Topic(name.to_owned())),
+        "configs": configs(&snapshot.image, name),
         "groups": groups.take(GROUPS_MAX).collect::<Vec<_>>(),
     }))
+}
+
+/// The effective configurations of a topic, with their sources.
+fn configs(image: &Image, topic: &str) -> Vec<Value> {
+    let mut entries = topic_entries(image, image.overrides(&ConfigResource::Topic(topic.to_owned())));
+    entries.sort_by(|one, other| one.name.cmp(&other.name));
+    let is_set_for_all = |name: &str| image.overrides(&ConfigResource::AllBrokers).contains_key(name);
+    let shown = entries.iter().filter(|entry| entry.is_listed()).map(|entry| {
+        // As in Kafka, `min.insync.replicas` is described as set for all brokers, even if nobody has set it.
+        let set = entry
+            .synonyms
+            .iter()
+            .find(|it| it.source != ConfigSource::DynamicDefaultBroker || is_set_for_all(&it.name));
+        let source = chronik_commands::configs::source(set.map_or(entry.source, |it| it.source) as i8);
+        json!({ "name": entry.name, "value": entry.value, "source": source })
+    });
+    shown.collect()
 }
 
 /// The details of a group without its members: its offsets and the history of its lag.

@@ -8,9 +8,13 @@ use crate::records_by_command::{Done, chronik};
 use chronik_kit::broker::Process;
 use chronik_proto_kafka::api::fetch::{FetchRequest, PartitionData};
 use chronik_proto_kafka::{ErrorCode, Request, decode_response, encode_response, in_memory};
-use std::io::{self, Read, Write};
+use serde_json::json;
+use std::fs::File;
+use std::io::{self, BufRead, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::fd::FromRawFd;
 use std::process::Command;
+use std::ptr::null_mut;
 
 /// Runs a command that must succeed, and returns its output.
 fn ok(broker: &Running, line: &str, input: &str) -> String {
@@ -165,6 +169,59 @@ async fn a_negative_offset_counts_records_and_not_markers() {
     assert_eq!(ok(&broker, "consume t -o -41 -e", ""), format!("b\n{}", "x\n".repeat(40)));
     assert_eq!(ok(&broker, "consume t -o -3 -e --isolation-level read_committed", ""), "old\na\nb\n");
     assert_eq!(ok(&broker, "consume t -o -93 -e", "").lines().count(), 92);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_filter_selects_records_within_the_bounds() {
+    let broker = any_broker::start().await;
+    ok(&broker, "topic create t", "");
+    let line = |n: i32| {
+        let value = json!({ "customer": { "id": n % 3 } }).to_string();
+        let headers = json!([{ "key": "trace", "value": format!("t{}", n % 2) }]);
+        format!("{}\n", json!({ "key": format!("order-{n}"), "value": value, "headers": headers }))
+    };
+    ok(&broker, "produce t --input json", &(0..12).map(line).collect::<String>());
+    for (options, offsets) in [
+        ("-o 0 --where key=order-1", "1,"),
+        ("-o 0 --where header.trace=t1 --where value.customer.id=0", "3,9,"),
+        ("-o 0 --where value.customer.id=2 -n 2", "2,5,"),
+        ("-o 2 --until-offset 11 --grep ^order-1", "10,"),
+        ("-o -3 --where key=order-1", ""),
+    ] {
+        assert_eq!(ok(&broker, &format!("consume t -e -f %o, {options}"), ""), offsets, "{options}");
+    }
+    for (options, why) in [
+        ("--where key=a --group g", "it would commit"),
+        ("--grep a --share-group g", "it would commit"),
+        ("--where id=1", "does not begin with key"),
+        ("--grep (", "is not valid"),
+        ("--where key=a --context x", "--decode"),
+    ] {
+        let words: Vec<&str> = ["consume", "t"].into_iter().chain(options.split(' ')).collect();
+        let Done(code, _, said) = chronik(&broker, &words, b"");
+        assert!(code == Some(2) && said.contains(why), "{options}: {code:?}: {said}");
+    }
+
+    let follower = Consumer::start(&broker, "t -o 0 --where value=new");
+    ok(&broker, "produce t", "other\nnew\n");
+    follower.prints("new").await;
+    assert_eq!(follower.stop(), "new\n", "only a terminal gets the progress");
+    let (mut screen, mut terminal) = (0, 0);
+    // SAFETY: the call writes two new descriptors, which nothing else owns.
+    let (screen, terminal) = unsafe {
+        assert_eq!(libc::openpty(&raw mut screen, &raw mut terminal, null_mut(), null_mut(), null_mut()), 0);
+        (File::from_raw_fd(screen), File::from_raw_fd(terminal))
+    };
+    let mut command = Consumer::command(&broker, "t -o 0 -e --where value=new");
+    assert_eq!(command.stderr(terminal).output().expect("it runs").stdout, b"new\n");
+    let mut shown = String::new();
+    io::BufReader::new(screen).read_line(&mut shown).expect("a line");
+    assert!(shown.contains("%)") && shown.ends_with("chronik: 1 found in 14 records\r\n"), "{shown:?}");
+
+    // This record names a schema, and the broker has no registry.
+    ok(&broker, "produce t", "\0\0\0\0\x01a\n");
+    Consumer::start(&broker, "t -o 0 -e --where value.id=1").fails_with("the search is incomplete").await;
     broker.stop().await;
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the web page and its data routes, with brokers in this process.
 
 use crate::broker::*;
+use crate::producer::{Producer, Protocol, all_ended};
 use chronik_api::config::{
     AdminRecords, ClientAuth, Config, Engine, ListenAddress, Listener, Principals, ServerTls, Voter, Voters,
 };
@@ -205,6 +206,13 @@ async fn records_are_shown_unchanged_and_found_by_text() {
             found["records"].as_array().into_iter().flatten().map(|record| record["offset"].clone()).collect();
         assert_eq!(found, [json!(offset)], "{text}");
     }
+    let conditions = "where=key%3DBestellung&grep=4.";
+    assert_eq!(search(&broker, conditions, "before", "offset").await, [json!(1)]);
+    assert!(search(&broker, &format!("where=value%3Dx&{conditions}"), "before", "offset").await.is_empty());
+    for wrong in ["where=id", "grep=(", "before=0", "until=noon"] {
+        let (head, body) = get(&broker, &format!("/page/records?name=t&{wrong}"), &[&key(&broker)]).await;
+        assert!(head.starts_with("HTTP/1.1 400") && body.contains("not possible"), "{wrong}: {head}\n{body}");
+    }
     let other = data(&broker, "/page/records?name=t&partition=1").await;
     assert_eq!(other["records"], json!([]));
     broker.stop().await;
@@ -252,6 +260,57 @@ async fn the_newest_records_are_read_first_and_older_ones_on_request() {
         }
     }
     assert_eq!(read, (BATCHES * RECORDS) as u64);
+    broker.stop().await;
+}
+
+/// One field of all matches in partition 0 of `t`. The direction is `before` or `from`.
+async fn search(broker: &Running, filter: &str, direction: &str, field: &str) -> Vec<Value> {
+    let (mut next, last) = if direction == "from" { (json!(0), "end") } else { (json!(i64::MAX), "start") };
+    let mut found = Vec::new();
+    loop {
+        let step = data(broker, &format!("/page/records?name=t&{filter}&{direction}=0:{next}")).await;
+        found.extend(step["records"].as_array().expect("a list").iter().map(|record| record[field].clone()));
+        let read = &step["partitions"][0];
+        assert_ne!(read["next"], read["began"], "{step}");
+        next = read["next"].clone();
+        if next == read[last] {
+            return found;
+        }
+    }
+}
+
+#[tokio::test]
+async fn records_of_any_size_are_read_once_in_both_directions() {
+    let broker = start(with_admin).await;
+    let mut client = Client::to(&broker).await;
+    client.create_topic("t", 48, &[]).await;
+    for (count, bytes) in [(1, 900_000), (1, 900_000), (120, 1), (25, 30_000), (25, 30_000)] {
+        assert_eq!(client.produce("t", -1, sealed(records(count, bytes))).await.error_code, 0);
+    }
+    // The newest 50 records are larger than a fetch, and than the share of one partition.
+    assert_eq!(data(&broker, "/page/records?name=t").await["records"][0]["offset"], 171);
+    let mut all = Vec::from_iter((0..172_i64).map(Value::from));
+    assert_eq!(search(&broker, "", "from", "offset").await, all);
+    all.reverse();
+    assert_eq!(search(&broker, "", "before", "offset").await, all);
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn records_of_aborted_and_open_transactions_are_marked() {
+    let broker = start(with_admin).await;
+    Client::to(&broker).await.create_topic("t", 1, &[]).await;
+    let mut producer = Producer::new(&broker, Protocol::V2).await;
+    for (commits, end) in [(false, 2), (true, 4)] {
+        producer.write("t", &["a"]).await;
+        assert_eq!(producer.end(commits).await.0, 0);
+        all_ended(&mut producer.client, "t", end).await;
+    }
+    producer.write("t", &["a"]).await;
+    let mut states = [json!("aborted"), Value::Null, json!("undecided")];
+    assert_eq!(search(&broker, "", "from", "transaction").await, states);
+    states.reverse();
+    assert_eq!(search(&broker, "", "before", "transaction").await, states);
     broker.stop().await;
 }
 

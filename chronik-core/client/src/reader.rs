@@ -115,6 +115,18 @@ impl Reader {
         (self.is_finite || !self.given_up().is_empty()) && !self.cursors.values().any(Cursor::is_open)
     }
 
+    /// How much of its offsets a finite reader has read.
+    #[doc(hidden)]
+    pub fn percent(&self) -> Option<u8> {
+        let (mut read, mut all) = (0_i128, 0_i128);
+        for cursor in self.cursors.values().filter(|cursor| self.is_finite && cursor.is_assigned) {
+            let (start, Unread { next, end, .. }) = (cursor.range.as_ref()?.start, cursor.unread());
+            read += i128::from(next.min(end).saturating_sub(start).max(0));
+            all += i128::from(end.saturating_sub(start).max(0));
+        }
+        u8::try_from((100 * read).checked_div(all)?).ok()
+    }
+
     /// Why partitions were given up, as messages for users.
     pub fn given_up(&self) -> Vec<&str> {
         let troubles = self.cursors.values().filter_map(|cursor| cursor.trouble.as_ref());

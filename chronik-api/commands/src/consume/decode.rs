@@ -2,8 +2,11 @@
 //!
 //! What cannot be decoded is printed as bytes, with a warning. If the registry does not answer, the command ends instead, so that a
 //! group does not commit a valid record that was printed as bytes.
+//!
+//! A search for a field decodes also without `--decode`. If it lacks the registry for a record, it continues, and fails at its end.
 
 use super::ConsumeArgs;
+use super::filter::Filter;
 use super::format::{self, Format};
 use crate::output::{self, Failure, printable};
 use crate::schema::registry::Registry;
@@ -31,16 +34,28 @@ pub(super) struct Decoding {
     qualified: BTreeMap<String, String>,
     keys: bool,
     values: bool,
+    /// Whether keys, and values, are decoded for the filter.
+    searched: [bool; 2],
     failures: usize,
+    /// The keys and values that were searched as bytes: since they are not valid, and for lack of the registry.
+    invalid: usize,
+    unsearched: usize,
 }
 
 impl Decoding {
-    /// `None` without `--decode`.
-    pub fn new(args: &ConsumeArgs, format: &Format) -> Result<Option<Self>, Failure> {
-        let Some(parts) = args.decode else { return args.registry.0.refuse_without("--decode").map(|()| None) };
-        let keys = parts != Parts::Values && format.prints(&format::Part::Key);
-        let values = parts != Parts::Keys && format.prints(&format::Part::Value);
-        if !keys && !values {
+    /// `None` if nothing is to be decoded.
+    pub fn new(args: &ConsumeArgs, format: &Format, filter: &Filter) -> Result<Option<Self>, Failure> {
+        let [keys, values] = [Parts::Values, Parts::Keys].map(|other| args.decode.is_some_and(|parts| parts != other));
+        let fields = [Part::Key, Part::Value].map(|part| filter.has_field_of(part));
+        let searched = [keys || fields[0], values || fields[1]];
+        if !searched.contains(&true) {
+            if args.context.is_some() {
+                return Err(Failure::usage("--context has no effect without --decode"));
+            }
+            return args.registry.0.refuse_without("--decode").map(|()| None);
+        }
+        let (keys, values) = (keys && format.prints(&format::Part::Key), values && format.prints(&format::Part::Value));
+        if !keys && !values && args.grep.is_empty() && !fields.contains(&true) {
             return Err(Failure::usage("--format prints nothing that --decode decodes: add %k or %v"));
         }
         let mut registry = Registry::beside(&args.registry.0, &args.client)?;
@@ -54,7 +69,40 @@ impl Decoding {
             if args.context.is_some() { format!(":.{context}:{topic}") } else { subject::join(context, topic) }
         };
         let qualified = topics.map(|(topic, context)| (topic.clone(), join(&context, topic))).collect();
-        Ok(Some(Self { registry, decoder: Decoder::new(Numbers::Plain), qualified, keys, values, failures: 0 }))
+        let decoder = Decoder::new(Numbers::Plain);
+        Ok(Some(Self { registry, decoder, qualified, keys, values, searched, failures: 0, invalid: 0, unsearched: 0 }))
+    }
+
+    /// The JSON of a key or a value, for the filter. The first failure of each kind gets a warning.
+    pub fn for_search(&mut self, led: &Led, read: &StampedRecord<'_>, part: Part) -> Option<String> {
+        if !self.searched[part as usize] {
+            return None;
+        }
+        let topic = self.qualified.get(&*led.topic).map_or(&*led.topic, String::as_str);
+        match self.decoder.decode(&mut self.registry, topic, part, &read.record) {
+            Decoded::Json { json, .. } => Some(json),
+            Decoded::Plain => None,
+            Decoded::Failed { why, is_transient, .. } => {
+                let count = if is_transient { &mut self.unsearched } else { &mut self.invalid };
+                *count += 1;
+                if *count == 1 {
+                    let what = format!("the {} at offset {} of {led}", part.name(), read.offset);
+                    output::note(&format!("chronik: warning: {what} is searched as bytes: {}", printable(&why)));
+                }
+                None
+            }
+        }
+    }
+
+    /// Fails if the search may have missed valid records.
+    pub fn check_search(&self) -> Result<(), Failure> {
+        match self.unsearched {
+            0 => Ok(()),
+            count => Err(Failure::Unavailable(format!(
+                "the search is incomplete: no registry has answered for {count} of the keys and values. \
+                 Repeat it, or name the registry with --registry"
+            ))),
+        }
     }
 
     /// Returns the key and the value.
@@ -81,6 +129,12 @@ impl Decoding {
 
     /// Says how many failures had no warning.
     pub fn report(&self) {
+        if self.invalid > 1 {
+            output::note(&format!(
+                "chronik: warning: {} keys and values could only be searched as bytes",
+                self.invalid
+            ));
+        }
         if let Some(more @ 1..) = self.failures.checked_sub(WARNINGS_MAX) {
             output::note(&format!(
                 "chronik: warning: {more} more keys and values were printed as bytes. --json shows the reason for each."

@@ -76,6 +76,14 @@ impl Format {
         }
     }
 
+    /// Whether each record ends with a line feed.
+    pub fn ends_lines(&self) -> bool {
+        match self {
+            Self::Json => true,
+            Self::Template { parts, .. } => matches!(parts.last(), Some(Part::Text(text)) if text.ends_with(b"\n")),
+        }
+    }
+
     /// `decoded` has the key and the value.
     pub fn print(
         &self,

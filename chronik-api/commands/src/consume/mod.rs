@@ -1,13 +1,17 @@
 //! `chronik consume TOPIC…`: prints records, alone, as a member of a consumer group, or as a worker of a share group.
 //!
 //! [`mod@format`] is the output format, and [`span`] says where reading begins and ends. [`decode`] turns records with a
-//! schema into JSON.
+//! schema into JSON. `filter` selects records, also by their [`fields`], and [`progress`] shows how far it is.
 //!
 //! In a group, a record is committed or accepted only after it has been written to standard output. After a crash, records
 //! may be printed twice, but none is skipped.
 
 mod decode;
+mod fields;
+#[doc(hidden)]
+pub mod filter;
 mod format;
+mod progress;
 mod span;
 
 use super::ClientArgs;
@@ -25,10 +29,12 @@ use chronik_client::worker::Worker;
 use chronik_client::{Client, Isolation, Topic};
 use clap::Args;
 use decode::{Decoding, Parts};
+use filter::Filter;
 use format::Format;
+use progress::Progress;
 use span::Span;
 use std::collections::BTreeSet;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -64,7 +70,13 @@ pub struct ConsumeArgs {
         "from_beginning", "offset", "timestamp", "until_offset", "until_time", "partition", "group", "exit_at_end", "isolation_level",
     ])]
     share_group: Option<String>,
-    /// Stop after so many records
+    /// Only records with this key, header or field, like key=order-17, header.trace=abc or value.customer.id=42; repeatable
+    #[arg(long = "where", value_name = "NAME=TEXT")]
+    conditions: Vec<String>,
+    /// Only records with a match of this regular expression in the key, the value or a header; repeatable
+    #[arg(long, value_name = "REGEX")]
+    grep: Vec<String>,
+    /// Stop after so many printed records
     #[arg(long, short = 'n')]
     max_messages: Option<u64>,
     /// Stop at the current end instead of waiting for new records
@@ -83,7 +95,7 @@ pub struct ConsumeArgs {
     #[arg(long, value_name = "PARTS", value_enum, ignore_case = true, num_args = 0..=1, require_equals = true, default_missing_value = "all")]
     decode: Option<Parts>,
     /// Look for the ids in this context of the registry [default: that of the topic]
-    #[arg(long, value_name = "NAME", requires = "decode")]
+    #[arg(long, value_name = "NAME")]
     context: Option<String>,
     #[command(flatten)]
     client: ClientArgs,
@@ -102,6 +114,17 @@ enum Level {
 }
 
 impl ConsumeArgs {
+    fn filter(&self) -> Result<Filter, Failure> {
+        let filter = Filter::new(&self.conditions, &self.grep).map_err(Failure::usage)?;
+        match self.group.as_ref().or(self.share_group.as_ref()) {
+            Some(group) if !filter.is_empty() => Err(Failure::usage(format!(
+                "--where and --grep cannot be used with group {group}: it would commit records that were not printed. \
+                 Search without the group, for example with --from-beginning"
+            ))),
+            _ => Ok(filter),
+        }
+    }
+
     /// What to read of a partition without a committed offset.
     fn span(&self, now_ms: i64) -> Result<Span, Failure> {
         let time = |text| values::any_time(text, now_ms).map_err(|why| Failure::usage(format!("--until-time: {why}")));
@@ -133,7 +156,8 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let null = args.null_marker.as_deref().unwrap_or_default();
     let format = if args.client.json { Format::Json } else { Format::template(&args.format, null)? };
     let span = args.span(values::now_ms())?;
-    let decoding = Decoding::new(&args, &format)?;
+    let filter = args.filter()?;
+    let decoding = Decoding::new(&args, &format, &filter)?;
     let stop = stop_when_asked()?;
     let mut client = args.client.connect()?;
     let topics = Vec::from_iter(args.topics.iter().map(String::as_str).collect::<BTreeSet<_>>());
@@ -145,7 +169,10 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     }
     partitions.retain(|led| args.partition.is_none_or(|only| only == led.id.partition));
     let out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
-    let mut out = Output { out, format, decoding, left: args.max_messages, failure: None, stop };
+    let filter = (!filter.is_empty()).then_some(filter);
+    // The progress would overwrite an unfinished line.
+    let progress = Progress::new(filter.is_some() && (format.ends_lines() || !io::stdout().is_terminal()));
+    let mut out = Output { out, format, filter, progress, decoding, left: args.max_messages, failure: None, stop };
     // Workers and members also leave after a failure, so that the others do not wait for their session timeout.
     let (done, left) = if let Some(group) = &args.share_group {
         let worker = Worker::new(group, partitions, explained);
@@ -163,8 +190,11 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
         let done = read(&mut client, reader, member.as_mut(), &mut out);
         (done, member.map_or(Ok(()), |mut member| member.leave(&mut client)))
     };
+    out.progress.finish();
     out.decoding.iter().for_each(Decoding::report);
-    done.and(left.map_err(Failure::from))
+    // A search that has found enough is complete.
+    let searched = out.decoding.as_ref().filter(|_| out.left != Some(0)).map_or(Ok(()), Decoding::check_search);
+    done.and(left.map_err(Failure::from)).and(searched)
 }
 
 fn work(client: &mut Client, worker: &mut Worker, out: &mut Output) -> Result<(), Failure> {
@@ -194,7 +224,12 @@ fn read(
         }
         let notices = reader.poll(client, |led, record| out.take(led, record));
         out.flush()?;
-        say(notices?);
+        let notices = notices?;
+        if !notices.is_empty() {
+            out.progress.clear();
+        }
+        say(notices);
+        out.progress.show(|| reader.percent());
         if let Some(member) = &mut member {
             member.stay(client, &reader.take_moved())?;
         }
@@ -211,6 +246,8 @@ fn say(notices: Vec<String>) {
 struct Output {
     out: BufWriter<io::StdoutLock<'static>>,
     format: Format,
+    filter: Option<Filter>,
+    progress: Progress,
     decoding: Option<Decoding>,
     /// Records until the limit; `None` without a limit.
     left: Option<u64>,
@@ -224,10 +261,18 @@ impl Output {
         self.left == Some(0) || self.stop.load(Ordering::Relaxed)
     }
 
-    /// Prints a record. Returns false if the limit is reached, or after a failure.
+    /// Prints a record if it matches. Returns false if the limit is reached, or after a failure.
     fn take(&mut self, led: &Led, record: &StampedRecord<'_>) -> bool {
         if self.left == Some(0) || self.failure.is_some() {
             return false;
+        }
+        if let Some(filter) = &self.filter {
+            self.progress.read += 1;
+            if !filter.matches(&record.record, |part| self.decoding.as_mut()?.for_search(led, record, part)) {
+                return true;
+            }
+            self.progress.found += 1;
+            self.progress.clear();
         }
         let decoded = self.decoding.as_mut().map(|decoding| decoding.decode(led, record)).transpose();
         let printed = decoded.and_then(|it| Ok(self.format.print(&mut self.out, led, record, it.as_ref())?));

@@ -31,8 +31,6 @@ function takeKey() {
     key = linked?.[1] ?? key
   }
   if (!linked) return
-  // Records that were refused before are requested again.
-  query.topic = null
   // The key shall not remain in the address bar and in bookmarks of views.
   window.history.replaceState(null, '', '#/')
 }
@@ -139,10 +137,11 @@ async function refresh() {
     if (!more.isUnreachable) {
       detail = more.data ?? null
       detailError = more.error ?? null
+      if (!detail) endVisit()
     }
   }
+  if (detail && wanted.onDetail) wanted.onDetail(detail, version)
   redraw()
-  if (detail && wanted.onDetail) wanted.onDetail(detail)
 }
 
 let timer
@@ -157,6 +156,7 @@ addEventListener('hashchange', async () => {
   takeKey()
   if (!isView()) return
   current = place()
+  endVisit()
   if (changed?.at !== location.hash) changed = null
   detail = null
   detailError = null

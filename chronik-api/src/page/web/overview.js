@@ -134,9 +134,13 @@ function overview(state) {
     el('h2', null, 'Backup and undo'),
     el('p', null,
       state.last_backup === null ? 'The cluster knows of no backup.' : `The last backup is from ${dateAndMinute(state.last_backup)}.`, ' ',
-      state.deleted_count > 0 && el('a', { href: '#/topics' }, `${several(state.deleted_count, 'deletion')} can be undone.`)),
+      state.deleted_count > 0 && el('a', { href: '#/topics' }, `${undoable(state)} can be undone.`)),
   ]
 }
+
+// A lower retention may not have deleted anything.
+const undoable = ({ deleted_count: all, deleted_topics_count: deletions }) =>
+  [deletions > 0 && several(deletions, 'deletion'), all > deletions && several(all - deletions, 'lowered retention')].filter(Boolean).join(' and ')
 
 // The likely causes of a high value, by stage.
 const STAGES = {
@@ -145,7 +149,7 @@ const STAGES = {
   queue: 'many producers write to one partition: use more partitions.',
   append: 'writeback fills the page cache, or the storage engine is slow.',
   local_sync: 'a slow or shared disk: see iostat.',
-  followers: 'a follower is slow: look at “To the followers” below, and at the followers’ own pages.',
+  followers: 'a follower is slow: look at “To the followers” in the view Latency, and at the followers’ own pages.',
   watermark: 'no free processor on the leader.',
   reply: 'no free processor, a slow partition in the same request, or a client that does not read.',
   send: 'the connections to the followers are busy: raise replication.lanes.',

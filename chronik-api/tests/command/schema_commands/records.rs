@@ -43,6 +43,18 @@ fn records_of_each_format_have_the_bytes_of_serializers_and_are_decoded_again() 
 }
 
 #[test]
+fn a_filter_finds_fields_by_their_schema() {
+    let site = Site::start();
+    site.register("t-key", "\"string\"");
+    site.register("t-value", &order(""));
+    site.pipe("produce t --schema t-value --key-schema t-key -k |", "\"a\"|{\"id\":41}\n\"b\"|{\"id\":42}\n").ok();
+    for options in ["--where value.id=42", "--where key.=b", "--decode --grep id.:42"] {
+        assert_eq!(consume(&site, &format!("t -f %o {options}")), "1", "{options}");
+    }
+    assert_eq!(site.run("consume t -o 0 -e --where value.id=42").out, b"\0\0\0\0\x02\x54\n");
+}
+
+#[test]
 fn json_keeps_its_fields_and_can_be_written_with_another_schema() {
     let site = Site::start();
     site.register(":.x:t-key", "\"string\"");

@@ -55,6 +55,7 @@ async fn records_are_decoded_and_searched_and_failures_keep_their_bytes() {
     // The symbol is only in the schema.
     let found = data(&broker, "records?name=t&text=refunded").await;
     assert_eq!((found["records"].as_array().map(Vec::len), &found["records"][0]["offset"]), (Some(1), &json!(1)));
+    assert_eq!(data(&broker, "records?name=t&where=value.state%3DREFUNDED").await["records"], found["records"]);
 
     assert_eq!(data(&broker, "topic?name=t").await["validation"], Value::Null);
     client.create_topic("checked", 1, &[(VALUES, "full"), (MODE, "count")]).await;

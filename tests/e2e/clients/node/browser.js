@@ -141,6 +141,100 @@ const SCENARIOS = {
     }
   },
 
+  // The topic `payments` has one record, of an aborted transaction.
+  async search(browser) {
+    const chronik = (line, input) => execFileSync(process.env.CHRONIK_BIN, [...line.split(' '), '--bootstrap', bootstrap], { input, stdio: 'pipe' })
+    const write = (to, records) => chronik(`produce ${to} --input json`, records.map(one => `${JSON.stringify(one)}\n`).join(''))
+    const began = Math.floor(Date.now() / 60000) * 60000 - 1200000
+    const order = n => ({ key: `order-${n}`, value: JSON.stringify({ customer: { id: n % 100 }, note: HOSTILE }), timestamp_ms: began + n * 1000 })
+    const orders = (from, length) => Array.from({ length }, (_, n) => order(from + n))
+    const letter = topic => ({ value: topic, headers: Object.entries({ topic, partition: '69', offset: '17' }).map(([name, value]) => ({ key: `__dlq.errors.${name}`, value })) })
+    chronik('broker configure log.retention.ms=3600000')
+    // One request reads fewer partitions.
+    chronik('topic create orders --partitions 70 --config max.message.bytes=2000000')
+    chronik('topic create letters')
+    write('orders -p 69', orders(0, 600))
+    write('letters', [letter('orders'), letter(HOSTILE)])
+
+    const page = await open(browser, { ...DESKTOP, timezoneId: 'UTC' })
+    const go = path => page.goto(url.replace(/#.*/, `#/topic/${path}`))
+    const press = name => page.getByRole('button', { name, exact: true }).click()
+    const find = async fields => {
+      for (const [label, text] of Object.entries(fields)) await page.getByLabel(label, { exact: true }).first().fill(text)
+      await press('Search')
+    }
+    const shows = async (first, count) => {
+      await page.locator(`.records li[data-key="${first}"]:first-child:nth-last-child(${count})`).waitFor()
+      await page.getByRole('button', { name: 'Cancel' }).waitFor({ state: 'detached' })
+    }
+    const check = async name => {
+      await checkPage(page, name)
+      await picture(page, name)
+    }
+    await page.goto(url)
+    await page.getByRole('link', { name: 'orders' }).click()
+    await shows('69:599', 50)
+    await page.getByRole('row', { name: 'retention.ms 3600000 changed for all brokers' }).waitFor()
+    await page.getByRole('row', { name: 'max.message.bytes 2000000 changed for this topic' }).waitFor()
+    assert.equal(await page.getByRole('row', { name: /min.insync.replicas.*changed/ }).count(), 0)
+    await find({ Where: 'value.customer.id=42', 'And where': `value.note=${HOSTILE}`, 'Regular expression': '^order-[1-6]42$' })
+    await shows('69:542', 5)
+    write('orders -p 3', orders(600, 150))
+    await shows('3:42', 6)
+    await see(page, '6 records found in 750 offsets.')
+    await check('found')
+
+    // The second request of this search gets no answer before the search is cancelled.
+    let requests = 0
+    const held = new Promise(resolve => page.route('**/page/records?*text=order*', route => ++requests === 2 ? resolve(route) : route.continue()))
+    await find({ Where: '', 'And where': '', 'Regular expression': '', 'Key, value or header contains': 'order' })
+    const route = await held
+    await page.getByRole('progressbar').waitFor()
+    await check('searching')
+    await press('Cancel')
+    await route.continue()
+    await page.waitForResponse('**/page/topic?*')
+    await see(page, 'Cancelled: 50 records found')
+    assert.equal(requests, 2)
+    // The page keeps 500 records, and skips none when it continues.
+    await press('Search')
+    await shows('3:149', 500)
+    await press('Search in older records')
+    await shows('69:499', 500)
+
+    await find({ 'Key, value or header contains': '', Before: new Date(began + 61000).toISOString().slice(0, 19) })
+    await shows('69:60', 50)
+    await press('Show newer records')
+    await shows('69:110', 100)
+    await page.getByRole('combobox').selectOption('69')
+    await find({ Before: '', 'Up to offset': '9' })
+    await shows('69:9', 10)
+
+    await go('letters/0-1')
+    await page.getByText('Headers', { exact: true }).waitFor()
+    assert.equal(await page.getByText('A dead letter of').count(), 0)
+    await page.locator('.records summary', { hasText: 'orders' }).click()
+    await see(page, 'A dead letter of')
+    await check('letters')
+    await page.getByRole('link', { name: 'orders 69:17' }).click()
+    await page.locator('.record', { hasText: 'order-17' }).waitFor()
+    assert.equal(await page.getByRole('link', { name: 'Link to this record' }).evaluate(link => link.href), page.url())
+    await page.setViewportSize(PHONE.viewport)
+    await go('payments/0-1')
+    await see(page, 'Partition 0 has no record at offset 1. That is the marker')
+    await page.locator('.records summary', { hasText: `aborted ${HOSTILE}` }).click()
+    await page.getByText('Defaults', { exact: true }).click()
+    await check('phone-aborted')
+    chronik('topic configure letters retention.ms=30m')
+    await find({ Where: HOSTILE })
+    await page.getByRole('alert').getByText('<img src=x').waitFor()
+    // The browser logs the status of the refusal.
+    page.wrong = page.wrong.filter(text => !text.includes('status of 400'))
+    await check('phone-refused')
+    await page.getByRole('link', { name: 'Overview' }).click()
+    await page.getByRole('link', { name: /^\d+ lowered retentions? can be undone/ }).waitFor()
+  },
+
   // The topic of `records`, with the keyboard only.
   async keyboard(browser) {
     const page = await open(browser, DESKTOP)

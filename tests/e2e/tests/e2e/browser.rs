@@ -117,6 +117,23 @@ fn schemas_and_decoded_records_are_shown_as_text() {
 
 #[test]
 #[ignore = "run by tests/run"]
+fn records_are_searched_followed_and_linked() {
+    if is_missing("browser") {
+        return;
+    }
+    let broker = healthy_broker();
+    let producer: BaseProducer =
+        config(&broker.bootstrap()).set("transactional.id", "payer").create().expect("a producer");
+    producer.init_transactions(TIMEOUT).expect("initialised");
+    producer.begin_transaction().expect("begun");
+    producer.send(BaseRecord::to("payments").key("key").payload(HOSTILE)).expect("there is room");
+    producer.flush(TIMEOUT).expect("all is acknowledged");
+    producer.abort_transaction(TIMEOUT).expect("aborted");
+    run_scenario("search", || broker.log(), &broker.bootstrap());
+}
+
+#[test]
+#[ignore = "run by tests/run"]
 fn the_page_can_be_used_with_the_keyboard() {
     if is_missing("browser") {
         return;

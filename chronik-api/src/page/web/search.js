@@ -1,0 +1,179 @@
+// The state of a search in the records of a topic. The broker keeps none: each request reads on from the offsets that it names.
+//
+// Each partition has a span. `found` has all its matches from `low` up to `high`. Spans grow towards the `start` or the `end`
+// of the log, and shrink at the other side if there are too many records to keep.
+
+// The broker's limits for one request.
+const STEP_RECORDS = 50
+const STEP_PARTITIONS = 64
+const CONDITIONS_MAX = 8
+// More would make each update of the page slow.
+const FOUND_MAX = 500
+const NOTES_MAX = 20
+// The last part of the address of a record.
+const LINKED_RECORD = /^(\d{1,9})-(\d{1,15})$/
+
+// What lasts while a topic is shown, and its present search.
+let visit = null
+let search = null
+
+const recordKey = at => `${at.partition}:${at.offset}`
+const hasMore = (span, isForwards) => isForwards ? !span.isNew && span.high < span.end : span.isNew || span.low > span.start
+const hasOlder = () => search.spans.some(span => hasMore(span, false))
+const hasNewer = () => search.spans.some(span => hasMore(span, true))
+const isSearching = () => !!search.run && !search.run.isQuiet
+const isFollowing = () => visit.isLive && search.isAtEnd && !search.isCancelled
+
+function endVisit() {
+  visit = search = null
+}
+
+// With `isQuiet`, the former records stay until the new ones have arrived.
+async function beginSearch(detail, asked, isQuiet = false) {
+  const isFiltered = !!(asked.text || asked.grep || asked.where?.length)
+  const notes = new Set()
+  let chosen = asked.partition ? [detail.partitions[asked.partition] ?? { partition: Number(asked.partition) }] : detail.partitions
+  if (!isFiltered && chosen.length > STEP_PARTITIONS) {
+    const filled = chosen.filter(at => at.end === null || at.end > at.start)
+    chosen = filled.slice(0, STEP_PARTITIONS)
+    if (filled.length > chosen.length) notes.add(`These records are from the first ${chosen.length} of ${filled.length} partitions with records. Choose a partition, or search in all.`)
+  }
+  const spans = chosen.map(({ partition, start, end }) => ({ partition, start: start ?? 0, end: end ?? 0, low: end ?? 0, high: end ?? 0, isNew: true }))
+  const own = search = {
+    asked, isFiltered, spans, notes,
+    found: isQuiet && spans.length ? search.found : [],
+    isOutdated: isQuiet,
+    isAtEnd: !asked.offset && !asked.until,
+    ends: detail.partitions.map(at => at.end).join(),
+    // Why partitions were not read: backwards, and forwards.
+    failures: [[], []],
+  }
+  await runSearch({ isForwards: false, isFirst: true, isQuiet })
+  if (search === own && asked.offset && spans.length === 1 && !isFiltered && !asked.until) showLinked()
+}
+
+// Opens the record at the offset that was asked for, or says why there is none.
+function showLinked() {
+  const [{ partition, start, end, low, isNew }] = search.spans
+  const offset = Number(search.asked.offset)
+  const summary = document.querySelector(`.records [data-key="${partition}:${offset}"] summary`)
+  if (summary) {
+    summary.parentNode.open = true
+    summary.focus()
+  } else if (!isNew && (low <= offset || offset < start)) {
+    const why = offset < start ? `It begins at ${start} now.` : offset >= end ? `It ends at ${end}.` : 'That is the marker of a transaction, or compaction has removed the record.'
+    search.notes.add(`Partition ${partition} has no record at offset ${offset}. ${why}`)
+    redraw()
+  }
+  document.querySelector('section[data-key=records]')?.scrollIntoView()
+}
+
+function continueSearch(isForwards) {
+  search.isCancelled = false
+  // Following without a filter would replace the older records.
+  if (!search.isFiltered) search.isAtEnd = false
+  runSearch({ isForwards })
+}
+
+function cancelSearch() {
+  Object.assign(search, { run: null, isCancelled: true })
+  redraw()
+}
+
+// Asks until there are enough new records or no more offsets. Another run, search or view ends it.
+async function runSearch(run) {
+  const { isForwards, isFirst, isQuiet } = run
+  const { asked, isFiltered } = search
+  const goal = isFiltered ? FOUND_MAX : STEP_RECORDS
+  const failed = new Set()
+  const failures = []
+  let added = 0
+  search.run = run
+  if (!isQuiet) redraw()
+  while (!isQuiet || visit.isLive) {
+    // Any partition may have the newest records, so the first run looks at all of them.
+    const isDue = span => hasMore(span, isForwards) && !failed.has(span) && (added < goal || (isFirst && span.isNew))
+    const step = search.spans.filter(isDue).slice(0, STEP_PARTITIONS)
+    if (!step.length) break
+    const first = asked.offset ? Number(asked.offset) + 1 : Number.MAX_SAFE_INTEGER
+    const { data, error } = await ask(`records?${new URLSearchParams([
+      ['name', visit.topic], ['text', asked.text ?? ''], ['grep', asked.grep ?? ''], ...(asked.where ?? []).map(text => ['where', text]),
+      ['until', asked.until && step.some(span => span.isNew) ? new Date(asked.until).getTime() : ''],
+      [isForwards ? 'from' : 'before', step.map(span => `${span.partition}:${isForwards ? span.high : span.isNew ? first : span.low}`).join()],
+    ])}`)
+    if (search?.run !== run) return
+    search.error = error
+    if (!data) break
+    for (const span of step) {
+      const read = data.partitions.find(at => at.partition === span.partition)
+      if (!read || read.failed) failed.add(span)
+      if (read && !read.postponed) growSpan(span, read, isForwards)
+    }
+    // Partitions take turns.
+    search.spans = [...search.spans.filter(span => !step.includes(span)), ...step]
+    const notes = data.unreadable.map(why => `A batch cannot be shown: ${why}`)
+    if (step.some(span => failed.has(span))) failures.push(...data.missing)
+    else notes.push(...data.missing)
+    search.notes = new Set([...search.notes, ...notes].slice(0, NOTES_MAX))
+    search.failures[Number(isForwards)] = failures.slice(0, NOTES_MAX)
+    added += data.records.length
+    // A run that continues drops earlier results, and stops before it would drop its own.
+    if (!isFirst && isFiltered && added > FOUND_MAX - STEP_RECORDS) added = goal
+    keepFound(data.records, isFirst ? goal : FOUND_MAX, isFirst || isForwards)
+    redraw()
+  }
+  search.run = null
+  if (isForwards && isFiltered && !hasNewer()) search.isAtEnd = true
+  redraw()
+}
+
+function growSpan(span, { start, stable, end, began, next }, isForwards) {
+  if (span.isNew) span.high = began
+  Object.assign(span, { start, end, isNew: false }, isForwards ? { high: next } : { low: next })
+  if (!isForwards) return
+  // Records whose transactions have ended since are read again.
+  for (const at of search.found) {
+    if (at.partition !== span.partition || at.transaction !== 'undecided' || at.offset >= stable || at.isReadAgain) continue
+    at.isReadAgain = true
+    span.high = Math.min(span.high, at.offset)
+  }
+}
+
+// Adds records, newest first. Those beyond `most` leave their spans, so that they can be found again.
+function keepFound(added, most, keepsNewest) {
+  const all = [...new Map([...(search.isOutdated ? [] : search.found), ...added].map(at => [recordKey(at), at])).values()]
+  // Records of a partition stay in the order of their offsets, even if their timestamps are not.
+  const earliest = new Map()
+  for (const at of all.sort((a, b) => b.offset - a.offset)) {
+    at.order = Math.min(at.timestamp, earliest.get(at.partition) ?? Infinity)
+    earliest.set(at.partition, at.order)
+  }
+  all.sort((a, b) => b.order - a.order)
+  for (const at of keepsNewest ? all.splice(most) : all.splice(0, all.length - most)) {
+    const span = search.spans.find(span => span.partition === at.partition)
+    if (keepsNewest) span.low = Math.max(span.low, at.offset + 1)
+    else span.high = Math.min(span.high, at.offset)
+    search.isAtEnd &&= keepsNewest
+  }
+  Object.assign(search, { found: all, isOutdated: false })
+}
+
+// Called with each update of the topic. `linked` is the rest of the address.
+function followRecords(detail, linked) {
+  if (!visit) {
+    visit = { topic: detail.summary.topic, isLive: true, conditions: 1, opened: new Set() }
+    const [, partition, offset] = LINKED_RECORD.exec(linked ?? '') ?? []
+    beginSearch(detail, { partition, offset })
+    return
+  }
+  const { asked, spans, isFiltered } = search
+  if (isFiltered && !asked.partition) {
+    // All records of added partitions are new.
+    for (const { partition } of detail.partitions.slice(spans.length)) spans.push({ partition, start: 0, end: 0, low: 0, high: 0 })
+  }
+  for (const span of spans) span.end = Math.max(span.end, detail.partitions[span.partition]?.end ?? 0)
+  if (search.run || !isFollowing()) return
+  // A filter sees every new record. Without one, only the newest are read.
+  if (isFiltered) runSearch({ isForwards: true, isQuiet: true })
+  else if (hasNewer() || search.isOutdated || search.ends !== detail.partitions.map(at => at.end).join()) beginSearch(detail, asked, true)
+}

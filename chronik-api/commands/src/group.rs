@@ -1,8 +1,9 @@
 //! `chronik group list|describe|configure|delete`: groups of all types, their members and their lag. [`reset`]: `reset-offsets`.
-//! [`delete_offsets`]: `delete-offsets`.
+//! [`delete_offsets`]: `delete-offsets`. `waits`: `pause` and `resume`.
 
 pub(crate) mod delete_offsets;
 mod reset;
+mod waits;
 
 use super::announce::DryRun;
 use super::configs::{self, ChangeArgs, Owner};
@@ -46,6 +47,20 @@ pub enum GroupCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
+    /// Stop the deliveries to a share group
+    ///
+    /// Its workers stay connected, and can finish the records that they have.
+    Pause {
+        name: String,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Continue the deliveries to a paused share group
+    Resume {
+        name: String,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
     /// Change where a group continues to read
     ///
     /// Try it with --dry-run first. Offsets outside the log are replaced by its start or end.
@@ -73,6 +88,8 @@ pub fn run(command: GroupCommand) -> Result<(), Failure> {
             configs::print(Owner::Group(&name).describe(&mut client.connect()?, To::Any, &[])?, &client)
         }
         GroupCommand::Configure { name, changes, client } => configs::configure(Owner::Group(&name), &changes, &client),
+        GroupCommand::Pause { name, client } => waits::set_paused(&name, true, &client),
+        GroupCommand::Resume { name, client } => waits::set_paused(&name, false, &client),
         GroupCommand::ResetOffsets(args) => reset::run(&args),
         GroupCommand::DeleteOffsets(args) => delete_offsets::run(&args),
         GroupCommand::Delete { names, dry_run, client } => delete(&names, dry_run, &client),
@@ -150,12 +167,20 @@ fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     acl::note_hidden_topics(&mut client);
     let offsets = Offsets::of(group.kind);
     let rows: Vec<_> = positions.iter().map(|at| at.to_json(offsets)).collect();
+    let waiting = if offsets == Offsets::Start { waits::collect(&mut client, name)? } else { None };
     if args.json {
-        return output::json(as_json(&group, &rows));
+        let mut shown = as_json(&group, &rows);
+        if let Some(waiting) = &waiting {
+            shown["waits"] = json!(waiting);
+        }
+        return output::json(shown);
     }
     let lag = total_lag(offsets, &positions);
     let kind = if matches!(group.kind, "share" | "streams") { format!("{} ", group.kind) } else { String::new() };
     output::line(&format!("{kind}group {name}: {}, members: {}, lag: {lag}", group.state, group.members.len()))?;
+    if let Some(waiting) = &waiting {
+        waits::show(name, waiting)?;
+    }
     if !group.members.is_empty() {
         output::line("")?;
         members_table(&group.members).show()?;

@@ -111,6 +111,7 @@ impl Collector for Scrape {
         mirrors::encode(&self.snapshot.mirrors, &mut families)?;
         remote::encode(&self.snapshot.remote, &mut families)?;
         shares::encode(&self.snapshot.shares, &mut families)?;
+        shares::encode_waits(&self.snapshot.findings.queues, &mut families)?;
         shares::encode_lags(&self.snapshot.share_lags, &mut families)?;
         self.registry(&mut families)?;
         self.transactions(&mut families)

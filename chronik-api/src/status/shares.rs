@@ -1,6 +1,7 @@
 //! The summaries of groups, with what share groups work on and what has failed. The leader of each partition knows the latter.
 
 use super::cluster_snapshot::{ClusterSnapshot, Lag};
+use chronik_core::metadata::Image;
 use chronik_host::metrics::ShareSample;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -13,11 +14,12 @@ pub struct Shares<'a> {
     groups: BTreeMap<&'a str, Vec<&'a ShareSample>>,
     /// The nodes whose values are missing.
     missing: Vec<i32>,
+    image: &'a Image,
 }
 
 impl<'a> Shares<'a> {
     pub fn of(snapshot: &'a ClusterSnapshot) -> Self {
-        let mut shares = Self { groups: BTreeMap::new(), missing: Vec::new() };
+        let mut shares = Self { groups: BTreeMap::new(), missing: Vec::new(), image: &snapshot.image };
         for id in snapshot.nodes.keys() {
             match snapshot.data_of(*id).and_then(|data| data.shares.as_ref()) {
                 Some(samples) => samples.iter().for_each(|it| shares.groups.entry(&it.group).or_default().push(it)),
@@ -33,6 +35,7 @@ impl<'a> Shares<'a> {
         for sample in self.groups.get(group).into_iter().flatten() {
             sum.acquired += sample.acquired;
             sum.archiving += sample.archiving;
+            sum.waiting.include(sample.waiting);
             sum.counts.add(sample.counts);
             for (deliveries, records) in &sample.failing {
                 *sum.failing.entry(*deliveries).or_default() += records;
@@ -40,11 +43,20 @@ impl<'a> Shares<'a> {
         }
         let failing =
             sum.failing.iter().map(|(deliveries, records)| json!({ "deliveries": deliveries, "records": records }));
+        let time = |ms: u64| (ms > 0).then_some(ms);
         json!({
             "acquired": sum.acquired,
             "failing": failing.collect::<Vec<_>>(),
             "dead_letters_waiting": sum.archiving,
             "records": BTreeMap::from(sum.counts.named().map(|(event, count)| (event, *count))),
+            "waits": {
+                "paused": self.image.share_group_config(group).limits.waits.is_paused,
+                "retries": sum.waiting.retries,
+                "delayed": sum.waiting.delayed,
+                "next_ms": time(sum.waiting.next_ms),
+                "last_ms": time(sum.waiting.last_ms),
+                "partitions_at_limit": sum.waiting.full,
+            },
             "missing_nodes": self.missing,
         })
     }

@@ -129,3 +129,42 @@ async fn streams_groups_are_shown_with_their_tasks() {
     assert_eq!(printed(&broker, "delete app"), "group app deleted");
     broker.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waits_and_pauses_of_share_groups_are_shown() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let broker = start_in(dir.path()).await;
+    let mut client = Client::to(&broker).await;
+    let jobs = client.create_topic("jobs", 1, &[]).await;
+    client.produce("jobs", -1, sealed(batch(&["job"; 100]))).await;
+    printed(&broker, "configure w chronik.retry.backoff.ms=1h share.partition.max.record.locks=100");
+    printed(&broker, "reset-offsets w --share --topic jobs --to-offset 0");
+    printed(&broker, "reset-offsets readers --topic jobs --to-offset 0");
+    let began = now_ms();
+    client.work_on("w", jobs, 0, &[2; 100]).await;
+
+    assert_has(&group(&broker, "pause readers").2, "is no share group");
+    assert_ne!(group(&broker, "pause missing").0, Some(0));
+    assert_eq!(printed(&broker, "pause w"), "share group w paused");
+    let described = printed(&broker, "describe w");
+    for part in ["paused: its workers", "back-off: 1h", "ALL DUE BY NOTE jobs 0 100 0", "no new records"] {
+        assert_has(&described, part);
+    }
+    let metrics = broker.metrics().await;
+    assert_has(&metrics, r#"chronik_share_paused{group="w"} 1"#);
+    for (name, value) in [("backoff_records", 100), ("oldest_waits", 1), ("at_limit", 1)] {
+        assert_has(&metrics, &format!(r#"chronik_share_{name}{{group="w",topic="jobs",partition="0"}} {value}"#));
+    }
+    until("the status shows it", async || {
+        let status = broker.get("/cluster").await.replace(' ', "");
+        ["queue_at_limit", r#""retries":100"#, r#""paused":true"#].into_iter().all(|part| status.contains(part))
+    })
+    .await;
+
+    assert_eq!(printed(&broker, "resume w"), "share group w resumed");
+    let described: Value = serde_json::from_str(&printed(&broker, "describe w --json")).expect("JSON");
+    assert_eq!(described["waits"]["paused"], false);
+    let due = described["waits"]["partitions"][0]["next_ms"].as_i64().expect("a time");
+    assert!((began + 3_599_000..now_ms() + 3_601_000).contains(&due), "{described}");
+    broker.stop().await;
+}

@@ -1,6 +1,7 @@
 //! Share groups over the network.
 
 mod idle;
+mod waits;
 
 use crate::broker::{self, Client, Running, batch, now_ms, produce_to, sealed, until, warnings};
 use crate::group_test::on_disk;

@@ -32,7 +32,8 @@ pub const LOG_FORMAT: &str = "chronik.log.format";
 pub const OPERATIONS: &str = "chronik.operations";
 /// The feature that enables the schema registry.
 pub const SCHEMAS: &str = "chronik.schemas";
-/// The feature that lets replicas store large checkpoints in parts, and allows large Raft entries and snapshots.
+/// The feature that lets replicas store large checkpoints in parts, and allows large Raft entries and snapshots, and the
+/// waits of share groups.
 #[doc(hidden)]
 pub const CHECKPOINTS: &str = "chronik.checkpoints";
 /// The lowest `metadata.version` with the new consumer groups and configurations of groups.
@@ -117,7 +118,7 @@ pub const FEATURES: &[Feature] = &[
         min: 0,
         latest: 1,
         requires: GROUPS_SINCE,
-        enables: "retention in partitions with many producers or aborted transactions",
+        enables: "retention in partitions with many producers or aborted transactions, and waits in queues",
     },
 ];
 

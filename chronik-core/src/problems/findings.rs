@@ -4,6 +4,7 @@ use super::words::shell_quoted;
 use super::{Kind, Problem};
 use crate::ids::{NodeId, Offset};
 use crate::repair::in_words;
+use crate::share::waits::WaitingPartition;
 use crate::vitals::clock::{Trouble, roughly};
 use std::ops::Range;
 use std::time::Duration;
@@ -96,6 +97,7 @@ pub struct Findings {
     pub storage_wait: Option<(String, Duration)>,
     pub markers: Vec<StuckMarker>,
     pub damaged: Vec<DamagedLog>,
+    pub queues: Vec<WaitingPartition>,
 }
 
 /// `None` for a wrong clock, which is an obstacle.
@@ -149,6 +151,18 @@ impl Findings {
                 format!("Records of {topic}-{partition} are damaged or missing on node {node}: {}.", in_words(ranges));
             let command = format!("chronik cluster scrub {}", shell_quoted(topic));
             found.push(Problem::new(Kind::RecordsDamaged, true, what, log.todo()).with_command(command));
+        }
+        let full = self.queues.iter().filter(|queue| queue.waiting.full > 0);
+        for WaitingPartition { group, topic, partition, waiting } in full.take(NAMED_MAX) {
+            let what = format!(
+                "Share group {group} gets no new records of {topic}-{partition}: it is at its limit of unfinished records, and \
+                 {} wait for a retry.",
+                waiting.retries
+            );
+            let todo = "Find out why its workers fail. The partition continues when records are finished. The limit is \
+                        share.partition.max.record.locks.";
+            let command = format!("chronik group describe {}", shell_quoted(group));
+            found.push(Problem::new(Kind::QueueAtLimit, false, what, todo).with_command(command));
         }
         found
     }

@@ -52,10 +52,11 @@ pub enum Kind {
     RecordsDamaged,
     #[doc(hidden)]
     MarkerNotWritten,
+    QueueAtLimit,
 }
 
 impl Kind {
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 43] = [
         Self::NoController,
         Self::NotReady,
         Self::NoLeader,
@@ -98,6 +99,7 @@ impl Kind {
         Self::ReadErrors,
         Self::RecordsDamaged,
         Self::MarkerNotWritten,
+        Self::QueueAtLimit,
     ];
 
     /// The name in `/cluster`, and the alert rule in `alerts.yml` that fires for the same problem.
@@ -145,6 +147,7 @@ impl Kind {
             Self::ReadErrors => ("read_errors", Some("ChronikReadErrors")),
             Self::RecordsDamaged => ("records_damaged", Some("ChronikRecordsDamaged")),
             Self::MarkerNotWritten => ("marker_not_written", Some("ChronikMarkerNotWritten")),
+            Self::QueueAtLimit => ("queue_at_limit", Some("ChronikQueueStandsStill")),
         }
     }
 

@@ -425,7 +425,12 @@ fn groups(facts: &Facts<'_>, found: &mut Vec<Problem>) {
     let reported = behind.iter().filter_map(|group| {
         let GroupFacts { name, has_members, lag, history } = group;
         let before = falls_behind(history, *lag, facts.now_ms)?;
+        let waits = facts.image.share_group_config(name).limits.waits;
         let (what, todo) = match has_members {
+            _ if waits.is_paused => ("is paused", "Resume it when its workers can continue."),
+            true if !waits.delay.is_zero() => {
+                ("has a delay", "Delayed records count as lag. If the lag is much higher than their number, start more workers.")
+            }
             false => ("has no members", "Start its consumers, or look into their logs."),
             true => (
                 "reads more slowly than producers write",

@@ -26,7 +26,8 @@ use std::ops::Bound;
 
 const SNAPSHOT_KEY: i16 = 0;
 const VERSION: i16 = 0;
-/// The most batches of a state. A leader has at most one for each record of its window, and some for skipped offsets.
+/// The most batches of a state. A leader has at most one for each record of its window, and some for skipped offsets. With a
+/// back-off, it has at most two for each unfinished record, and pauses at [`WINDOW_MAX`] of these.
 const BATCHES_MAX: usize = 4 * WINDOW_MAX as usize;
 
 /// The state epoch of a partition that was added to a topic of its group. The epochs of operators' changes are higher.

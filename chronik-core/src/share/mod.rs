@@ -2,6 +2,7 @@
 //!
 //! - [`partition`]: the records of one group in one partition. It runs on the partition's leader. `portions`: which of them are
 //!   delivered together.
+//! - `waits`: back-off, delay and pause.
 //! - [`state`]: what of that survives the leader.
 //! - [`coordinator`]: stores these states in `__share_group_state`.
 //!
@@ -11,6 +12,8 @@ pub mod coordinator;
 pub mod partition;
 mod portions;
 pub mod state;
+#[doc(hidden)]
+pub mod waits;
 
 #[cfg(test)]
 mod tests;

@@ -10,12 +10,18 @@
 //! **The window** reaches from the first record that is not complete to the last one that was delivered. It is a list of spans
 //! without gaps. A span is split only if its records get different states, and equal neighbours are joined again.
 //!
+//! **With a back-off**, a released record waits before it is available (`waiting`). The limits of the window then count only its
+//! unfinished records, and complete neighbours are always joined. So it has at most two spans for each unfinished record.
+//!
 //! **Storing.** Changes take effect at once. The caller stores [`SharePartition::state`] whenever [`SharePartition::version`] has
 //! increased, and answers an acknowledgement only when its version is stored. A crash before that leads to another delivery, never
 //! to a loss. A failed record is complete only after it is in the dead-letter topic.
 
+mod waiting;
+
 use super::portions::{Lots, Selection};
 use super::state::{Delivery, ShareState, StateBatch};
+use super::waits::{Delay, Waits};
 use crate::time::Monotonic;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -26,6 +32,8 @@ use std::time::Duration;
 pub const WINDOW_MAX: i64 = 10_000;
 /// The most memory that a record in a window needs.
 pub const RECORD_BYTES: usize = size_of::<Span>() + size_of::<i64>();
+/// With a back-off, records that begin further apart are delivered by different fetches. A fetch also sends all that lies between.
+const SPREAD_MAX: i64 = 500;
 
 /// The settings of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +43,7 @@ pub struct Limits {
     pub window_max: i64,
     pub may_renew: bool,
     pub has_dead_letters: bool,
+    pub waits: Waits,
 }
 
 /// What a member says about a record.
@@ -117,6 +126,8 @@ enum State {
         member: Arc<str>,
         until: Monotonic,
     },
+    /// In its back-off until then. Stored as [`Delivery::Available`].
+    Waiting(Monotonic),
     /// Stored as [`Delivery::Archiving`], without the cause.
     Failed(Cause),
     Stored(Delivery),
@@ -149,6 +160,10 @@ impl Span {
         matches!(&self.state, State::Acquired { member, .. } if **member == *by)
     }
 
+    fn is_due_again(&self) -> bool {
+        self.state == AVAILABLE && self.deliveries > 0
+    }
+
     fn needs_letters(&self) -> bool {
         matches!(self.state, State::Failed(_) | State::Stored(Delivery::Archiving))
     }
@@ -161,9 +176,11 @@ impl Span {
         self.state = if limits.has_dead_letters { State::Failed(cause) } else { ARCHIVED };
     }
 
-    fn release(&mut self, limits: &Limits, counts: &mut Counts) {
+    /// A back-off begins at `failed_at`.
+    fn release(&mut self, failed_at: Option<Monotonic>, limits: &Limits, counts: &mut Counts) {
         if self.deliveries < limits.deliveries_max {
-            self.state = AVAILABLE;
+            let failed_at = failed_at.filter(|_| limits.waits.backs_off());
+            self.state = failed_at.map_or(AVAILABLE, |at| State::Waiting(limits.waits.retry_at(self.deliveries, at)));
         } else {
             counts.exhausted += self.records();
             self.fail(Cause::Exhausted, limits);
@@ -179,12 +196,27 @@ pub struct SharePartition {
     lots: Lots,
     version: u64,
     counts: Counts,
+    waits: Waits,
+    delay: Delay,
+    /// The records of the window that are not complete, and the first end of a back-off. [`SharePartition::tidy`] finds both.
+    unfinished: i64,
+    retry_at: Option<Monotonic>,
 }
 
 impl SharePartition {
     pub fn new(state: &ShareState) -> Self {
         let (start, lots) = (state.start, Lots::new(state.start));
-        let mut this = Self { start, spans: VecDeque::new(), lots, version: 0, counts: Counts::default() };
+        let mut this = Self {
+            start,
+            spans: VecDeque::new(),
+            lots,
+            version: 0,
+            counts: Counts::default(),
+            waits: Waits::NONE,
+            delay: Delay::default(),
+            unfinished: 0,
+            retry_at: None,
+        };
         for batch in &state.batches {
             this.lots.add(batch.first..batch.last + 1);
             this.extend(batch.last + 1);
@@ -216,6 +248,7 @@ impl SharePartition {
         for span in &self.spans {
             let (state, deliveries) = match span.state {
                 State::Acquired { .. } => (Delivery::Available, span.deliveries - 1),
+                State::Waiting(_) => (Delivery::Available, span.deliveries),
                 State::Failed(_) => (Delivery::Archiving, span.deliveries),
                 State::Stored(state) => (state, span.deliveries),
             };
@@ -239,8 +272,13 @@ impl SharePartition {
     /// The records that are to be delivered next: at most `wanted`, all before `readable_end`. Returns their number and a range
     /// that includes them.
     pub fn next(&self, readable_end: i64, wanted: i64, limits: &Limits) -> Option<(i64, Range<i64>)> {
-        let end = readable_end.min(self.end().max(self.start.saturating_add(limits.window_max)));
-        let Selection { records, lot_end } = self.select(self.start..end, wanted, limits);
+        let due_end = self.delay.hold.map_or(i64::MAX, |hold| hold.offset.max(self.end()));
+        let end = readable_end.min(due_end).min(self.end_at(limits.window_max));
+        let Selection { mut records, lot_end } = self.select(self.start..end, wanted, limits);
+        if self.waits.backs_off() {
+            let first = records.first()?.start;
+            records.retain(|offsets| offsets.start - first < SPREAD_MAX);
+        }
         let count = records.iter().map(len).sum();
         // A portion can end inside a batch, and a read returns only the batches that end in its range.
         let upto = lot_end.filter(|_| count > 1).map_or(records.last()?.end, |lot_end| lot_end.min(end));
@@ -249,6 +287,7 @@ impl SharePartition {
 
     /// The first available records in a range.
     fn select(&self, within: Range<i64>, wanted: i64, limits: &Limits) -> Selection {
+        let wanted = if self.waits.is_paused { 0 } else { wanted };
         let available = self.spans.iter().filter(|span| span.state == AVAILABLE).map(Span::delivered);
         let new = Delivered { offsets: self.end()..i64::MAX, deliveries: 0 };
         self.lots.select(available.chain([new]), within, wanted, limits.deliveries_max)
@@ -256,7 +295,13 @@ impl SharePartition {
 
     /// No record from it on may be acquired now, also if its batch has begun.
     fn reach(&self) -> i64 {
-        self.end().max(self.start.saturating_add(WINDOW_MAX))
+        self.end_at(WINDOW_MAX)
+    }
+
+    /// How far the window may grow with this limit.
+    fn end_at(&self, records_max: i64) -> i64 {
+        let counted = if self.waits.backs_off() { self.unfinished } else { self.end() - self.start };
+        self.end().saturating_add((records_max - counted).max(0))
     }
 
     /// Locks at most `wanted` available records of a range that was read from the log.
@@ -305,11 +350,14 @@ impl SharePartition {
                 continue;
             }
             self.extend(offsets.end);
+            let mut skipped = 0;
             self.change(offsets.clone(), |span, _| {
-                if span.state == AVAILABLE {
+                if matches!(span.state, State::Stored(Delivery::Available) | State::Waiting(_)) {
                     (span.state, is_changed) = (ARCHIVED, true);
+                    skipped += len(&span.offsets);
                 }
             });
+            self.unfinished -= skipped;
             self.move_start();
             is_split = true;
         }
@@ -353,7 +401,7 @@ impl SharePartition {
                 }
                 Verdict::Release => {
                     counts.released += span.records();
-                    span.release(limits, counts);
+                    span.release(Some(now), limits, counts);
                 }
                 Verdict::Reject => {
                     counts.rejected += span.records();
@@ -371,15 +419,15 @@ impl SharePartition {
         Ok(())
     }
 
-    /// Releases all records of a member whose session has ended.
+    /// Releases all records of a member whose session has ended. They do not wait.
     pub fn release_member(&mut self, member: &str, limits: &Limits) {
-        self.counts.released += self.release_if(limits, |span| span.is_acquired_by(member));
+        self.counts.released += self.release_if(None, limits, |span| span.is_acquired_by(member));
     }
 
     /// Releases the records whose locks have expired.
     pub fn expire(&mut self, now: Monotonic, limits: &Limits) {
         let has_expired = |span: &Span| matches!(span.state, State::Acquired { until, .. } if until <= now);
-        self.counts.expired += self.release_if(limits, has_expired);
+        self.counts.expired += self.release_if(Some(now), limits, has_expired);
     }
 
     /// When the next lock expires.
@@ -388,11 +436,11 @@ impl SharePartition {
         self.spans.iter().filter_map(until).min()
     }
 
-    fn release_if(&mut self, limits: &Limits, condition: impl Fn(&Span) -> bool) -> u64 {
+    fn release_if(&mut self, failed_at: Option<Monotonic>, limits: &Limits, condition: impl Fn(&Span) -> bool) -> u64 {
         let mut released = 0;
         for span in self.spans.iter_mut().filter(|span| condition(span)) {
             released += span.records();
-            span.release(limits, &mut self.counts);
+            span.release(failed_at, limits, &mut self.counts);
         }
         if released > 0 {
             self.version += 1;
@@ -428,6 +476,7 @@ impl SharePartition {
     /// Extends the window with records that were never delivered.
     fn extend(&mut self, end: i64) {
         if end > self.end() {
+            self.unfinished += end - self.end();
             self.spans.push_back(Span { offsets: self.end()..end, deliveries: 0, state: AVAILABLE });
         }
     }
@@ -460,13 +509,32 @@ impl SharePartition {
         self.move_start();
         self.lots.forget_before(self.start);
         let mut spans = Vec::from(std::mem::take(&mut self.spans));
+        let joins_complete = self.waits.backs_off();
         spans.dedup_by(|next, span| {
+            if joins_complete && span.is_complete() && next.is_complete() {
+                // The higher values replace both ranges at the coordinator, see `ShareState::merged`.
+                (span.offsets.end, span.deliveries) = (next.offsets.end, span.deliveries.max(next.deliveries));
+                if next.state == ARCHIVED {
+                    span.state = ARCHIVED;
+                }
+                return true;
+            }
             let is_equal = (next.deliveries, &next.state) == (span.deliveries, &span.state);
             if is_equal {
                 span.offsets.end = next.offsets.end;
             }
             is_equal
         });
+        (self.unfinished, self.retry_at) = (0, None);
+        for span in spans.iter().filter(|span| !span.is_complete()) {
+            self.unfinished += len(&span.offsets);
+            if let State::Waiting(until) = span.state {
+                self.retry_at = Some(self.retry_at.map_or(until, |first| first.min(until)));
+            }
+        }
+        if joins_complete {
+            self.lots.forget_within(spans.iter().filter(|span| span.is_complete()).map(|span| span.offsets.clone()));
+        }
         // The capacity stays proportional to the window.
         spans.shrink_to((2 * spans.len()).max(16));
         self.spans = spans.into();

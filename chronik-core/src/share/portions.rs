@@ -45,6 +45,17 @@ impl Lots {
         self.0.shrink_to((2 * self.0.len()).max(16));
     }
 
+    /// Joins the lots that lie wholly in one of these ranges, which are in order.
+    pub fn forget_within(&mut self, finished: impl Iterator<Item = Range<i64>>) {
+        for offsets in finished {
+            let first = self.0.partition_point(|border| *border < offsets.start);
+            let after = self.0.partition_point(|border| *border <= offsets.end);
+            if after > first + 2 {
+                self.0.drain(first + 1..after - 1);
+            }
+        }
+    }
+
     fn of(&self, offset: i64) -> Range<i64> {
         let after = self.0.partition_point(|border| *border <= offset);
         let start = after.checked_sub(1).map_or(offset, |at| self.0[at]);

@@ -1,8 +1,11 @@
 //! Share partitions and their coordinator.
 
+mod waits;
+
 use super::coordinator::{Command, Coordinator, FIRST_STATE_EPOCH, ShareKey, StateError, Stored};
 use super::partition::{AckError, Cause, Limits, SharePartition, Verdict, WINDOW_MAX};
 use super::state::{Delivery, NOT_STARTED, ShareState, StateBatch};
+use super::waits::Waits;
 use crate::coordinator::simulation::Simulation;
 use crate::coordinator::snapshot;
 use crate::ids::LogId;
@@ -17,6 +20,7 @@ const LIMITS: Limits = Limits {
     window_max: 100,
     may_renew: true,
     has_dead_letters: true,
+    waits: Waits::NONE,
 };
 
 fn at(seconds: u64) -> Monotonic {

@@ -84,12 +84,18 @@ pub fn deliveries(jobs: usize, workers: &[Vec<Value>]) -> Vec<Vec<Delivery<'_>>>
 impl Queue {
     /// `go` is the client franz-go.
     pub fn create(go: &Client, bootstrap: &str, name: &'static str, lock: Duration) -> Self {
+        Self::create_with(go, bootstrap, name, lock, &[])
+    }
+
+    /// With further configurations of the group, each as `NAME=VALUE`.
+    pub fn create_with(go: &Client, bootstrap: &str, name: &'static str, lock: Duration, more: &[&str]) -> Self {
         let letters = format!("dlq.{name}");
         let configs = format!(
             "share.auto.offset.reset=earliest,share.record.lock.duration.ms={},errors.deadletterqueue.topic.name={letters},\
              errors.deadletterqueue.copy.record.enable=true",
             lock.as_millis()
         );
+        let configs = [&[configs.as_str()][..], more].concat().join(",");
         let create =
             |words: &[&str]| chronik(bootstrap, &[&["topic", "create", "--timeout", "120"], words].concat(), "");
         create(&[&letters, "--partitions", "3", "--config", "errors.deadletterqueue.group.enable=true"]);
@@ -105,9 +111,15 @@ impl Queue {
     }
 
     pub fn write(&self, jobs: Range<usize>) {
+        self.write_with(jobs, |job| (job % PARTITIONS, verdicts(job)));
+    }
+
+    /// `of` returns the partition of a job, and its verdicts.
+    pub fn write_with(&self, jobs: Range<usize>, of: impl Fn(usize) -> (usize, &'static str)) {
         for job in jobs {
-            let value = format!("{job} {}", verdicts(job));
-            let record = BaseRecord::<(), _>::to(self.name).partition((job % PARTITIONS) as i32).payload(&value);
+            let (partition, verdicts) = of(job);
+            let value = format!("{job} {verdicts}");
+            let record = BaseRecord::<(), _>::to(self.name).partition(partition as i32).payload(&value);
             self.producer.send(record).expect("the queue has no limit");
         }
         self.producer.flush(TIMEOUT).expect("the jobs are written");

@@ -160,6 +160,8 @@ pub struct ShareGroup {
     pub copies_records: bool,
     /// The seed of the partitions that are added for it. Only if topics change.
     pub added_partitions: Option<u64>,
+    /// It has a back-off and a delay, and is paused at times.
+    pub waits: bool,
 }
 
 /// See [`Scenario::rests`]. Consumers have read everything when the pause ends, and leaders begin without new records.
@@ -339,6 +341,7 @@ impl Scenario {
             has_few_locks: rng.once_in(3),
             copies_records: rng.once_in(2),
             added_partitions: growing::seed_of(&rng),
+            waits: rng.clone().once_in(2),
         });
         // Simulated batches are small. With the first value, logs stay in format 1; with the last, they mix both kinds of extents.
         scenario.node.engine.table_from_bytes = rng.pick(&[u32::MAX, 1, 150]).copied().unwrap_or(1);

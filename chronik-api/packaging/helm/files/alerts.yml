@@ -264,15 +264,19 @@ groups:
           summary: "{{ $value }} dead letters of share group {{ $labels.group }} cannot be written: its partitions of {{ $labels.topic }} will stand still"
           action: "the log of {{ $labels.instance }} names the reason; `chronik cluster status` shows whether the dead-letter topic can be written to"
       - alert: ChronikQueueStandsStill
+        # A pause, a delay and a back-off are intended, unless so many records wait that no new ones are delivered.
         # For a group whose workers run only at certain times, exclude it by its label or raise `for`.
         expr: >
           chronik_share_lag > 0
           and changes(chronik_share_start_offset[5m]) == 0
+          unless on (job, namespace, group) chronik_share_paused == 1
+          unless on (job, namespace, group, topic, partition)
+          (chronik_share_oldest_waits == 1 unless max_over_time(chronik_share_at_limit[5m]) == 1)
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} records wait for share group {{ $labels.group }} in partition {{ $labels.partition }} of {{ $labels.topic }}, and the oldest one does not get finished"
-          action: "`chronik group describe {{ $labels.group }}` shows whether the group has workers; see the manual's page on queues"
+          action: "`chronik group describe {{ $labels.group }}` shows whether the group has workers, and what waits; see the manual's page on queues"
       - alert: ChronikMovesBlocked
         # The nodes report on the whole cluster, so one alert is enough.
         expr: max without (instance, pod) (chronik_moves_blocked) > 0

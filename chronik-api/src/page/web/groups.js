@@ -9,7 +9,7 @@ const GROUP_STATES = {
   NotReady: ['warn', 'waiting for its topics'],
   Reconciling: ['warn', 'moving partitions'],
 }
-const groupState = group => mark(...(GROUP_STATES[group.state] ?? ['none', group.state]))
+const groupState = group => (group.share?.waits.paused ? mark('warn', 'paused') : mark(...(GROUP_STATES[group.state] ?? ['none', group.state])))
 const lagOf = group => (group.unknown ? `≥ ${number(group.lag)}` : number(group.lag))
 
 function spark(state, group) {
@@ -37,6 +37,7 @@ const counted = (name, value, wide) => ({ name, number: true, wide, value, cell:
 const queuesTable = queues => table('Records of share groups', [
   { name: 'Group', value: group => group.group, cell: group => link(group.group, 'group', group.group) },
   counted('Waiting', waiting),
+  counted('Of these, not due', ({ share }) => share.waits.retries + share.waits.delayed, true),
   counted('In progress', ({ share }) => share.acquired),
   counted('Failed before', ({ share }) => failing(share), true),
   counted('Given up', ({ share }) => givenUp(share)),
@@ -55,13 +56,20 @@ const SHARE_EVENTS = {
 
 function queue(detail) {
   const { share } = detail
+  const { waits } = share
+  const due = time => dateAndTime(time).replace(/\.\d+$/, '')
   return [
     el('h2', null, 'Records'),
     share.missing_nodes.length > 0 && el('p', { class: 'problem warn' }, `The numbers of node ${share.missing_nodes.join(', ')} are missing, because it does not answer.`),
     share.records.dead_letter_lost > 0 && el('p', { class: 'problem warn' }, 'Failed records have no complete dead letter. The logs of the brokers name them and the reason.'),
+    waits.paused && el('p', { class: 'problem warn' }, withCode('The group is paused. Its workers get no records until `chronik group resume`.')),
+    waits.partitions_at_limit > 0 && el('p', { class: 'problem warn' }, `The group gets no new records of ${several(waits.partitions_at_limit, 'partition')}, because too many wait for a retry.`),
     facts([
       ['Waiting', number(waiting(detail))], ['In progress', number(share.acquired)], ['Failed before', number(failing(share))],
       ['Given up', number(givenUp(share))], ['Dead letters to write', number(share.dead_letters_waiting)],
+    ]),
+    waits.next_ms !== null && facts([
+      ['In back-off', number(waits.retries)], ['Delayed', number(waits.delayed)], ['Next due', due(waits.next_ms)], ['All due by', due(waits.last_ms)],
     ]),
     table('Unfinished records that have failed before', [
       counted('Failed deliveries', row => row.deliveries),

@@ -108,6 +108,12 @@ operations! {
     DescribeLoad {} => Load, Node, [Cluster(ClusterAction)];
     /// Describes the work of share groups in the partitions that this node leads.
     DescribeShares {} => Vec<Shares>, Node, [Cluster(ClusterAction)];
+    /// Describes what waits for a share group in the partitions that this node leads, of topics that the client may describe.
+    #[doc(hidden)]
+    DescribeWaits { group: String } => GroupWaits, Node, [Group(Describe, group)];
+    /// Pauses the deliveries to a share group, or resumes them.
+    #[doc(hidden)]
+    PauseGroup { group: String, pauses: bool } => (), Controller, [Group(AlterConfigs, group)];
     /// Lists the mirrored topics that the client may describe.
     DescribeMirrors {} => Vec<Packed<Mirrored>>, Controller, [];
     /// Creates mirrored topics, or adds partitions to them. This and the next three are only for super users.
@@ -150,6 +156,7 @@ pub enum Right<'a> {
     Cluster(Access),
     Topic(Access, &'a str),
     TopicOrCluster(Access, &'a str),
+    Group(Access, &'a str),
 }
 
 /// The request of an operation. A node refuses a field that it does not know.

@@ -71,6 +71,28 @@ reports! {
         pub read: [Durations; 2],
     }
 
+    /// The settings of a share group as a node knows them, and its partitions there in which records wait.
+    #[doc(hidden)]
+    pub struct GroupWaits {
+        pub paused: bool,
+        pub backoff_ms: u64,
+        pub backoff_max_ms: u64,
+        pub delay_ms: u64,
+        pub partitions: Vec<PartitionWaits>,
+    }
+
+    /// The times are those at which the first and the last wait end, in milliseconds since 1970.
+    #[doc(hidden)]
+    pub struct PartitionWaits {
+        pub topic: String,
+        pub partition: i32,
+        pub retries: u64,
+        pub delayed: u64,
+        pub next_ms: u64,
+        pub last_ms: u64,
+        pub at_limit: bool,
+    }
+
     pub struct LogFailure { pub partition: i32, pub why: String }
 
     /// The number of calls, their mean, and the bound below which 99 % lie; `None` if it is above all bounds.

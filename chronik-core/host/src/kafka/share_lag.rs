@@ -21,7 +21,9 @@ const GROUPS_MAX: usize = 1_000;
 pub async fn collect(own: &OwnRequests, groups: &[GroupSample]) -> ShareLags {
     let shares = groups.iter().filter(|group| group.kind == GroupType::Share.name());
     let names: Vec<String> = shares.map(|group| group.group.clone()).collect();
-    let mut lags = ShareLags { groups: Default::default(), incomplete: names.len() };
+    let image = own.broker.metadata.image();
+    let paused = names.iter().filter(|group| image.share_group_config(group).limits.waits.is_paused).cloned().collect();
+    let mut lags = ShareLags { groups: Default::default(), incomplete: names.len(), paused };
     let asked = names.into_iter().take(GROUPS_MAX).map(|group| of_group(own, group));
     let mut answers = stream::iter(asked).buffer_unordered(AT_ONCE_MAX);
     let all = async {

@@ -11,10 +11,15 @@ pub const REQUEST: &[u8] = b"\xff\xffshare samples";
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) fn report(samples: Vec<ShareSample>) -> Vec<Shares> {
-    let all = samples.into_iter().map(|ShareSample { group, topic, acquired, failing, archiving, mut counts }| {
-        let counts = counts.named().map(|(name, count)| (name.to_owned(), *count)).into();
-        (group, topic, acquired, failing, archiving, counts)
-    });
+    let all = samples.into_iter().map(
+        |ShareSample { group, topic, acquired, failing, archiving, mut waiting, mut counts }| {
+            // Earlier releases ignore the names that they do not know.
+            let waits = waiting.named().into_iter().filter(|(_, value)| **value > 0);
+            let counts =
+                counts.named().into_iter().chain(waits).map(|(name, count)| (name.to_owned(), *count)).collect();
+            (group, topic, acquired, failing, archiving, counts)
+        },
+    );
     let mut bytes = 0;
     let fits = |shares: &Shares| {
         bytes += serde_json::to_vec(shares).map_or(0, |json| json.len());
@@ -26,7 +31,7 @@ pub(crate) fn report(samples: Vec<ShareSample>) -> Vec<Shares> {
 pub(crate) fn of_report(report: Vec<Shares>) -> Vec<ShareSample> {
     let sample = |(group, topic, acquired, failing, archiving, counts): Shares| {
         let mut sample = ShareSample { group, topic, acquired, failing, archiving, ..ShareSample::default() };
-        for (name, count) in sample.counts.named() {
+        for (name, count) in sample.counts.named().into_iter().chain(sample.waiting.named()) {
             *count = counts.get(name).copied().unwrap_or(0);
         }
         sample

@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use chronik_client::operations::repair::Totals;
 use chronik_core::problems::findings::Findings;
 use chronik_core::share::partition::Counts;
+use chronik_core::share::waits::Waiting;
 use chronik_core::time::Timestamp;
 use chronik_core::wal::Usage;
 use std::collections::BTreeMap;
@@ -227,6 +228,7 @@ pub struct ShareSample {
     pub failing: BTreeMap<i16, u64>,
     /// Failed records that are not in the dead-letter topic yet.
     pub archiving: u64,
+    pub waiting: Waiting,
     /// Since the broker has started.
     pub counts: Counts,
 }
@@ -238,6 +240,7 @@ pub struct ShareLags {
     pub groups: BTreeMap<String, Vec<PartitionLag>>,
     /// The number of groups whose lag is unknown in some or all partitions.
     pub incomplete: usize,
+    pub paused: Vec<String>,
 }
 
 /// The transactions that this broker coordinates.

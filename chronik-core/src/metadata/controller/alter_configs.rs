@@ -445,7 +445,10 @@ fn difference(
                 |def: &TopicConfigDef| before.get(def.name).cloned().unwrap_or_else(|| image.topic_default(def));
             engines.check_change(before, text_of)?;
         }
-        ConfigResource::Group(_) => group_config::check_change(&image.defaults().groups, before, after)?,
+        ConfigResource::Group(_) => {
+            group_config::check_change(&image.defaults().groups, before, after)?;
+            group_config::check_waits(image, after)?;
+        }
         ConfigResource::AllBrokers | ConfigResource::Broker(_) => {
             if *resource == ConfigResource::AllBrokers {
                 moves::check_cluster_change(image, before, after)?;

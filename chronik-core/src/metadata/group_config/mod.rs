@@ -12,11 +12,12 @@ pub use self::table::{GROUP_CONFIGS, GroupConfigDef, definition};
 
 use self::offset_reset::OffsetReset;
 use self::table::*;
-use super::features::{DEAD_LETTERS_SINCE, GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
+use super::features::{CHECKPOINTS, DEAD_LETTERS_SINCE, GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
 use super::image::{ConfigResource, Image};
 use super::names;
 use super::topic_config::InvalidConfig;
 use crate::share::partition::Limits;
+use crate::share::waits::Waits;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -154,6 +155,16 @@ impl Values<'_> {
         self.text(def).eq_ignore_ascii_case("true")
     }
 
+    fn millis(&self, def: &GroupConfigDef) -> Duration {
+        Duration::from_millis(self.text(def).parse::<u32>().unwrap_or(0).into())
+    }
+
+    fn waits(&self) -> Waits {
+        let backoff = self.millis(&BACKOFF);
+        let backoff_max = if backoff.is_zero() { backoff } else { self.millis(&BACKOFF_MAX).max(backoff) };
+        Waits { backoff, backoff_max, delay: self.millis(&DELAY), is_paused: self.flag(&PAUSED) }
+    }
+
     fn times(&self, group_type: GroupType) -> Times {
         let defs = &TIMES[group_type as usize];
         Times {
@@ -208,6 +219,26 @@ pub(super) fn check_change(
     Ok(())
 }
 
+/// Checks the back-off, the delay and the pause of a group. Leaders of releases without [`CHECKPOINTS`] would ignore them.
+pub(super) fn check_waits(image: &Image, own: &BTreeMap<String, String>) -> Result<(), InvalidConfig> {
+    let values = Values { defaults: &image.defaults().groups, own };
+    let set =
+        [BACKOFF.name, BACKOFF_MAX.name, DELAY.name, PAUSED.name].into_iter().find(|name| own.contains_key(*name));
+    if let Some(name) = set.filter(|_| image.feature_level(CHECKPOINTS) == 0) {
+        return Err(InvalidConfig::Conflict(format!(
+            "{name} needs the feature {CHECKPOINTS}: upgrade all nodes, and run `chronik cluster upgrade --finalize`."
+        )));
+    }
+    let (first, max) = (values.millis(&BACKOFF).as_millis(), values.millis(&BACKOFF_MAX).as_millis());
+    if own.contains_key(BACKOFF_MAX.name) && max < first {
+        let (name, other) = (BACKOFF_MAX.name, BACKOFF.name);
+        return Err(InvalidConfig::Conflict(format!(
+            "{name} is {max}, but must be at least {other}, which is {first}."
+        )));
+    }
+    Ok(())
+}
+
 impl Image {
     fn values(&self, group: &str) -> Values<'_> {
         Values { defaults: &self.defaults().groups, own: self.overrides(&ConfigResource::Group(group.to_owned())) }
@@ -234,6 +265,7 @@ impl Image {
                 window_max: values.number(&RECORD_LOCKS).into(),
                 may_renew: values.flag(&RENEW),
                 has_dead_letters: !dead_letter_topic.is_empty(),
+                waits: values.waits(),
             },
             // If a later release has accepted another value, no record is skipped.
             offset_reset: OffsetReset::parse(values.text(&OFFSET_RESET)).unwrap_or(OffsetReset::Earliest),

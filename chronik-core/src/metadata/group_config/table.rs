@@ -95,10 +95,35 @@ const fn flag(name: &'static str, default: &'static str, documentation: &'static
     GroupConfigDef { kind: Kind::Boolean, ..text(name, default, Valid::Any, documentation) }
 }
 
+const fn millis(name: &'static str, default: &'static str, documentation: &'static str) -> GroupConfigDef {
+    GroupConfigDef { kind: Kind::Int, ..text(name, default, Valid::AtLeast(0), documentation) }
+}
+
 /// In the order of [`GroupType::ALL`].
 pub(super) const TIMES: [Times<GroupConfigDef>; 3] =
     [times!(Consumer, "consumer"), times!(Share, "share"), times!(Streams, "streams")];
 
+pub(super) const DELAY: GroupConfigDef = millis(
+    "chronik.delivery.delay.ms",
+    "0",
+    "How many milliseconds after its timestamp a share group gets a record at the earliest.",
+);
+#[doc(hidden)]
+pub const PAUSED: GroupConfigDef = flag(
+    "chronik.delivery.paused",
+    "false",
+    "Whether a share group gets no records. The commands that pause and resume a group set it.",
+);
+pub(super) const BACKOFF_MAX: GroupConfigDef = millis(
+    "chronik.retry.backoff.max.ms",
+    "3600000",
+    "The longest wait before a further delivery, in milliseconds. The default rises to a longer first wait.",
+);
+pub(super) const BACKOFF: GroupConfigDef = millis(
+    "chronik.retry.backoff.ms",
+    "0",
+    "How many milliseconds a released or expired record waits before its second delivery. Each further wait is twice as long.",
+);
 pub(super) const COPY_RECORD: GroupConfigDef = flag(
     "errors.deadletterqueue.copy.record.enable",
     "false",
@@ -132,7 +157,7 @@ pub(super) const RECORD_LOCKS: GroupConfigDef = number!(
     "share.partition.max.record.locks",
     100,
     |defaults| defaults.record_locks,
-    "How far a share group reads ahead of its first unfinished record in a partition, in records."
+    "How far a share group reads ahead of its first unfinished record in a partition, in records. With a back-off, only unfinished records count."
 );
 pub(super) const RECORD_LOCK_DURATION: GroupConfigDef = number!(
     "share.record.lock.duration.ms",
@@ -161,6 +186,10 @@ pub(super) const STANDBY_REPLICAS: GroupConfigDef = number!(
 pub static GROUP_CONFIGS: &[GroupConfigDef] = {
     let [consumer, share, streams] = TIMES;
     &[
+        DELAY,
+        PAUSED,
+        BACKOFF_MAX,
+        BACKOFF,
         consumer.assignment_interval_ms,
         consumer.heartbeat_interval_ms,
         consumer.session_timeout_ms,

@@ -197,3 +197,26 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: []
+
+  - name: a queue may be paused, and its oldest record may wait, unless the partition is at its limit
+    interval: 1m
+    input_series:
+      - { series: 'chronik_share_lag{job="chronik",instance="a",group="paused",topic="t",partition="0"}', values: 9+0x30 }
+      - { series: 'chronik_share_start_offset{job="chronik",instance="a",group="paused",topic="t",partition="0"}', values: 5+0x30 }
+      - { series: 'chronik_share_lag{job="chronik",instance="a",group="waits",topic="t",partition="0"}', values: 9+0x30 }
+      - { series: 'chronik_share_start_offset{job="chronik",instance="a",group="waits",topic="t",partition="0"}', values: 5+0x30 }
+      - { series: 'chronik_share_lag{job="chronik",instance="a",group="waits",topic="t",partition="1"}', values: 9+0x30 }
+      - { series: 'chronik_share_start_offset{job="chronik",instance="a",group="waits",topic="t",partition="1"}', values: 5+0x30 }
+      - { series: 'chronik_share_lag{job="chronik",instance="a",group="full",topic="t",partition="0"}', values: 9+0x30 }
+      - { series: 'chronik_share_start_offset{job="chronik",instance="a",group="full",topic="t",partition="0"}', values: 5+0x30 }
+      - { series: 'chronik_share_paused{job="chronik",instance="a",group="paused"}', values: 1+0x30 }
+      - { series: 'chronik_share_oldest_waits{job="chronik",instance="b",group="waits",topic="t",partition="0"}', values: 1+0x30 }
+      - { series: 'chronik_share_at_limit{job="chronik",instance="b",group="waits",topic="t",partition="0"}', values: 0+0x30 }
+      - { series: 'chronik_share_oldest_waits{job="chronik",instance="b",group="full",topic="t",partition="0"}', values: 1+0x30 }
+      - { series: 'chronik_share_at_limit{job="chronik",instance="b",group="full",topic="t",partition="0"}', values: 1+0x30 }
+    promql_expr_test:
+      - expr: count by (group, partition) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{group="waits",partition="1"}', value: 1 }
+          - { labels: '{group="full",partition="0"}', value: 1 }

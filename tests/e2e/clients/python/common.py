@@ -19,13 +19,13 @@
                                             consumer, the broker assigns the partitions, and the strategy is "uniform" or "range"
                                             (clients in Java, C, Python's confluent-kafka, and franz-go). There, a topic that
                                             begins with "^" is a regular expression
-    work     --group G --topic T --work-ms N [--silent true]                (confluent-kafka and franz-go)
+    work     --group G --topic T --work-ms N [--silent true] [--outage F]   (Java, confluent-kafka and franz-go)
                                             a member of a share group, until "leave" arrives. A value is a job: its number, and
                                             "accept", "release" or "reject" for each delivery; the last word is repeated. For each
                                             fetch: {"event":"got","asked":MS,"at":MS,"jobs":[[number,partition,delivery,word],...]},
                                             after N ms {"event":"answering"}, then {"event":"answered","at":MS,"errors":{partition:
                                             code}}. The fetch was not sent before "asked". With --silent (franz-go), it keeps its
-                                            first records and never answers
+                                            first records and never answers. While the file F exists, it releases all jobs
     queue    --group G --configs A=B,C=D    (franz-go)
                                             sets configurations of a share group. Then prints the sum of its start offsets until
                                             "leave" arrives: {"event":"finished","count":..}

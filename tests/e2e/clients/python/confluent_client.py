@@ -1,5 +1,6 @@
 """The client confluent-kafka, a binding for librdkafka. Commands: see common.py."""
 
+import os
 import time
 
 import common
@@ -152,6 +153,8 @@ def work(o):
             if m.error():
                 raise KafkaException(m.error())
             words = m.value().decode().split()
+            if os.path.exists(o.get("outage", "")):
+                words[1:] = ["release"]
             jobs.append([int(words[0]), m.partition(), m.delivery_count(), words[min(m.delivery_count(), len(words) - 1)]])
         emit(event="got", asked=started, at=now_ms(), jobs=jobs)
         time.sleep(int(o["work-ms"]) / 1000)

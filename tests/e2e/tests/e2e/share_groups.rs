@@ -1,6 +1,8 @@
 //! Share groups with Kafka's tools and with the share consumers of librdkafka and franz-go, on one node and on three. Then with
 //! workers and nodes that are killed: `CHRONIK_RECORDS` is the number of jobs, and `CHRONIK_KILLS` that of the killed nodes.
 
+mod waits;
+
 use chronik_e2e::broker::Broker;
 use chronik_e2e::client::{self, Client, Running, chronik, client, is_missing};
 use chronik_e2e::cluster::Cluster;

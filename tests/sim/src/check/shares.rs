@@ -7,15 +7,21 @@ use super::cluster_state::ClusterState;
 use super::compaction::last_values;
 use super::{Violation, violation};
 use crate::node::{DELIVERIES_MAX, LOCK};
+use chronik_core::batch::Header;
 use chronik_core::ids::{LeaderEpoch, LogId, TopicId};
 use chronik_core::share::partition::Verdict;
-use chronik_core::time::Monotonic;
+use chronik_core::time::{Monotonic, Timestamp};
 use chronik_proto_kafka::api::share_fetch::AcquiredRecords;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Weak;
 use std::time::Duration;
+
+/// The first back-off and the delay of a group with waits.
+pub const WAIT: Duration = Duration::from_millis(200);
+/// The same, less a margin for clocks that drift.
+const WAIT_MIN: Duration = Duration::from_millis(170);
 
 /// What a worker says about records, by partition and offset.
 pub type Verdicts = BTreeMap<LogId, BTreeMap<i64, Verdict>>;
@@ -31,6 +37,8 @@ pub struct Dispatched {
     /// The leader epochs of the broker's replicas.
     pub epochs: BTreeMap<LogId, LeaderEpoch>,
     pub verdicts: Verdicts,
+    /// Whether the records that it releases must wait.
+    pub backs_off: bool,
 }
 
 /// Records in a response.
@@ -41,6 +49,8 @@ pub struct Delivery {
     pub count: i16,
     /// The time of the broker when the response leaves it.
     pub now: Monotonic,
+    /// That of the simulation.
+    pub at: Duration,
 }
 
 /// A record that its leader could deliver. While this stays equal, nothing has happened to the record.
@@ -68,6 +78,8 @@ struct Record {
     is_accepted: bool,
     /// When and by which leader its end was first confirmed.
     finished: Option<(Duration, LeaderEpoch)>,
+    /// When and by which leader its latest release was confirmed, and the earliest end of its back-off.
+    released: Option<(Duration, LeaderEpoch, Duration)>,
 }
 
 #[derive(Default)]
@@ -95,6 +107,8 @@ pub struct Shares {
     rejected: BTreeSet<(i32, i64)>,
     /// The offsets at which workers have found records of transactions, by partition.
     pub transactional: BTreeSet<(i32, i64)>,
+    /// When the batches without a timestamp were sent, by their checksums.
+    pub untimed: BTreeMap<(LogId, u32), Duration>,
 }
 
 /// Whether the partition has no later leader epoch. A former leader may have lost its locks, and may have begun a new epoch.
@@ -155,6 +169,9 @@ impl Shares {
                         lock.until = lock.until.map(|_| request.at.1 + LOCK);
                     }
                 }
+                Verdict::Release if request.backs_off => {
+                    record.released = Some((at, request.epochs[&log], request.at.0 + WAIT_MIN));
+                }
                 Verdict::Release => {}
             }
         }
@@ -185,6 +202,10 @@ impl Shares {
                 let what = format!("{} in {epoch:?}; its end was confirmed in {by:?} at {at:?}", what(offset));
                 return violation("finished records are not delivered again", what);
             }
+            if record.released.is_some_and(|(at, by, due)| at < request.at.0 && by <= epoch && delivery.at < due) {
+                let what = format!("{} at {:?}, after the release {:?}", what(offset), delivery.at, record.released);
+                return violation("no retry of a confirmed release comes early", what);
+            }
             if !is_current {
                 continue;
             }
@@ -204,6 +225,25 @@ impl Shares {
             record.lock = Some(Lock { worker, session, epoch, count, until });
         }
         Ok(())
+    }
+
+    /// A response has this batch at this time.
+    pub fn check_delay(
+        &self,
+        cluster: &ClusterState,
+        log: LogId,
+        batch: &Header,
+        at: Duration,
+    ) -> Result<(), Violation> {
+        // After an unclean election, a new record can have an offset that was due.
+        let is_clean = cluster.histories.get(&log).is_some_and(|history| history.unclean.is_none());
+        match self.untimed.get(&(log, batch.crc)) {
+            Some(sent) if is_clean && batch.max_timestamp == Timestamp::NONE && at < *sent + WAIT_MIN => violation(
+                "no record comes before its delay is over",
+                format!("{log}: {} was sent at {sent:?}, and is delivered at {at:?}", batch.base_offset),
+            ),
+            _ => Ok(()),
+        }
     }
 
     /// A response covers these offsets of a partition, with or without records, and has acquired some.

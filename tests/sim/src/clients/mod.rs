@@ -271,10 +271,15 @@ impl Simulation {
 
     /// Sends a new record without idempotence. Returns whether it was stored.
     pub(crate) async fn store_one(&self, client: &Client, to: NodeId, log: LogId, number: u64, acks: i16) -> bool {
-        let mut builder = Builder::new(Timestamp(1));
+        // The delay of the share group counts from the arrival of a record without a time, whatever the clocks show.
+        let is_delayed = acks == 1 && self.scenario.shares.is_some_and(|group| group.waits);
+        let mut builder = Builder::new(if is_delayed { Timestamp::NONE } else { Timestamp(1) });
         let (key, value) = (self.sim.roll(any_key), format!("{}:{number}", client.number()));
         builder.push(&RecordOut { key: Some(&key), value: Some(value.as_bytes()), ..RecordOut::default() });
         let batch = builder.build();
+        if is_delayed {
+            self.rules.borrow_mut().shares.untimed.entry((log, batch.header.crc)).or_insert(self.sim.elapsed());
+        }
         self.announce(log, &batch) && self.store(client, to, log, &batch, acks).await == Answer::Stored
     }
 

@@ -63,7 +63,12 @@ fn begin(call: &Call, request: &Common<'_>, check: Result<(), Refusal>) -> Resul
     let change = SessionRequest { group: &group, member, epoch, added, forgotten };
     let session = call.broker.shares.continue_session(call, &image, &change)?;
     let config = session.config(&image, &group);
-    let by = Acknowledger { group: &group, member, limits: &config.limits, renews };
+    let mut limits = config.limits;
+    if epoch == CLOSE {
+        // Clients release the records that the application has not seen.
+        limits.waits.backoff = Duration::ZERO;
+    }
+    let by = Acknowledger { group: &group, member, limits: &limits, renews };
     let acknowledged = acknowledging::apply(call, &by, request.topics);
     if epoch == CLOSE {
         call.broker.shares.close_session(&group, &session);

@@ -1,6 +1,6 @@
 //! The handlers of the host's operations. The larger ones are in [`move_report`] and [`undo`].
 
-use super::{Operations, Outcome, ask, invalid, mirrors, moves};
+use super::{Operations, Outcome, ask, invalid, mirrors, moves, queues};
 use crate::cluster::balancing::LoadSource;
 use crate::cluster::load;
 use crate::error_codes::{KafkaError, with_message};
@@ -54,6 +54,8 @@ impl Default for Operations {
         all.serve(mirrors::change);
         all.serve(mirrors::store_epochs);
         all.serve(mirrors::report);
+        all.serve(queues::describe);
+        all.serve(queues::pause);
         all.serve(|call, DescribeShares {}| async move { Ok(shares::report(call.broker.shares.samples())) });
         all
     }
@@ -69,8 +71,12 @@ fn of_topic<T>(call: &Call, name: &str, read: impl FnOnce(&Topic) -> T) -> Outco
 /// Stores the state of an operation as a configuration of a topic, or of all brokers.
 async fn set(call: Call, topic: Option<String>, key: &str, value: Option<String>) -> Outcome<()> {
     let kind = if topic.is_some() { RESOURCE_TOPIC } else { RESOURCE_BROKER } as i8;
+    set_in(call, AlterResource { kind, name: topic.unwrap_or_default() }, key, value).await
+}
+
+pub(super) async fn set_in(call: Call, resource: AlterResource, key: &str, value: Option<String>) -> Outcome<()> {
     let configs = vec![(key.to_owned(), if value.is_some() { AlterOp::Set(value) } else { AlterOp::Delete })];
-    let change = ResourceAlteration { resource: AlterResource { kind, name: topic.unwrap_or_default() }, configs };
+    let change = ResourceAlteration { resource, configs };
     let mut outcomes = alter_configs::apply(&call, vec![change], false, controller::alter_configs).await;
     outcomes.pop().filter(|(_, (code, _))| *code != 0).map_or(Ok(()), |(_, why)| Err(why))
 }

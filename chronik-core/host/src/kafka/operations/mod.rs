@@ -10,6 +10,7 @@ pub(super) mod earlier;
 mod handlers;
 mod mirrors;
 mod moves;
+mod queues;
 
 use super::broker::Broker;
 use super::handler::{Call, Handler, Reply};
@@ -76,6 +77,7 @@ fn begin<O: Operation, F>(call: Call, request: O, handler: impl Fn(Call, O) -> F
     for right in request.rights().into_iter().filter(|_| !call.is_node()) {
         let (access, resource) = match right {
             Right::TopicOrCluster(access, _) if call.suffices(access, Resource::Cluster) => continue,
+            Right::Group(access, name) => (access, Resource::Group(name)),
             Right::Cluster(access) => (access, Resource::Cluster),
             Right::Topic(access, name) | Right::TopicOrCluster(access, name) => (access, Resource::Topic(name)),
         };

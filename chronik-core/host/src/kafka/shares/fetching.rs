@@ -3,12 +3,12 @@
 //! A fetch reads first and acquires afterwards, without a lock in between. If another fetch was faster, it reads again. So a
 //! fetch that waits for a disk does not delay others. As in an ordinary fetch, the batches are shared with the log or sent from
 //! its files. Batches from files are not searched for [`gaps`]. So they are used only for first deliveries, and only if nothing
-//! shows that the log was compacted.
+//! shows that the log was compacted. A group with a delay needs the headers of the batches, and never uses files.
 
 use super::due::Due;
-use super::gaps;
 use super::partition::Led;
 use super::sessions::{Session, Turns};
+use super::{delayed, gaps};
 use crate::kafka::fetch_sessions::{TopicRef, View};
 use crate::kafka::handler::Call;
 use crate::kafka::reading::{self, sent_from_files, with_permit};
@@ -19,6 +19,7 @@ use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::group_config::ShareGroupConfig;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::share::partition::Delivered;
+use chronik_core::share::waits::Waits;
 use chronik_core::time::Monotonic;
 use chronik_core::wal::ReadRange;
 use chronik_proto_kafka::{ErrorCode, Records, Str};
@@ -91,6 +92,7 @@ async fn fetch_due(call: &Call, wanted: &Wanted, due: &mut Due) -> BTreeMap<LogI
         let (mut results, mut reads) = (BTreeMap::new(), Vec::new());
         let mut room = Room { records: wanted.max_records, bytes: wanted.max_bytes, is_first: true };
         let view = View::of(call, wanted.config.read_committed, String::new());
+        let seen = view.metadata;
         for (place, log) in due.select(view, &wanted.config, runtime.monotonic(), wanted.logs.first) {
             match read(call, wanted, log, room, due, place).await {
                 Ok(Some(read)) => {
@@ -113,7 +115,19 @@ async fn fetch_due(call: &Call, wanted: &Wanted, due: &mut Due) -> BTreeMap<LogI
             // A waiting fetch must not hold memory.
             drop(reads);
             wanted.session.wake_when_closed(&due.watch);
-            let _ = runtime.timeout_at(wanted.deadline, due.watch.wake.notified()).await;
+            let woken = runtime.timeout_at(wanted.deadline, due.watch.wake.notified());
+            if wanted.config.limits.waits == Waits::NONE {
+                let _ = woken.await;
+                continue;
+            }
+            // The group may be resumed, or get shorter waits.
+            let mut images = call.broker.metadata.subscribe();
+            let is_changed = async { images.wait_for(|image| image.position() != seen).await.is_ok() };
+            tokio::select! {
+                biased;
+                _ = woken => {}
+                true = is_changed => {}
+            }
             continue;
         }
         if call.broker.quotas.of_client(&call.context).is_some_and(|quotas| !quotas.may_fetch(bytes)) {
@@ -176,8 +190,12 @@ async fn read(
     let led = broker.shares.open(call, &wanted.group, &replica, status.epoch)?;
     let readable = status.readable_end(wanted.config.read_committed);
     due.watch(place, &led.watchers);
-    let planned = led.plan_watched(broker.runtime.monotonic(), |records, has_room| {
+    // A pause also applies to a fetch that has begun before it.
+    let (now, waits) = (broker.runtime.monotonic(), wanted.session.config(&image, &wanted.group).limits.waits);
+    let planned = led.plan_watched(now, |records, has_room| {
         records.skip(0..status.log_start.0);
+        records.advance(now, waits);
+        records.note_end(status.high_watermark.0, now);
         // Whatever room the fetch and the node have. A closed replica reports no change.
         if records.next(readable.0, 1, &wanted.config.limits).is_none() && !replica.is_closed() {
             due.set_idle(place);
@@ -194,7 +212,9 @@ async fn read(
     // If no batch ends within the wanted records, the one that has the first of them is read.
     let one_batch = ReadRange { from, upto: readable, max_bytes: 0, min_one: true };
     for range in [within, one_batch] {
-        let Some(mut batches) = read_range(call, &led, range, room, &wanted.config, may_use_files).await? else {
+        let Some(mut batches) =
+            read_range(call, &led, range, room, &wanted.config, may_use_files, !waits.delay.is_zero()).await?
+        else {
             return Ok(None);
         };
         let Batches { records, offsets, gaps } = &batches;
@@ -227,12 +247,14 @@ async fn read_range(
     room: Room,
     config: &ShareGroupConfig,
     may_use_files: bool,
+    has_delay: bool,
 ) -> Result<Option<Batches>, ErrorCode> {
     let replica = &led.replica;
     let has_aborted = |next: Offset| {
         config.read_committed && !replica.aborted_of_read(range.from, next).is_ok_and(|it| it.is_empty())
     };
     if may_use_files
+        && !has_delay
         && let Some(chunk) = replica.in_files(range).filter(|chunk| !has_aborted(chunk.next_offset))
         && replica.source(range.from) == Source::Local
     {
@@ -250,10 +272,14 @@ async fn read_range(
         Ok(None) | Err(ErrorCode::OFFSET_OUT_OF_RANGE) => return Ok(None),
         Err(code) => return Err(code),
     };
-    let gaps = gaps::find(&call.broker, &chunk.bytes, &aborted, range.from.0).await;
+    let Some(chunk) = (if has_delay { delayed::due_part(led, chunk, range.from) } else { Some(chunk) }) else {
+        return Ok(None);
+    };
+    let mut gaps = gaps::find(&call.broker, &chunk.bytes, &aborted, range.from.0).await;
     if gaps.is_compacted {
         led.is_compacted.store(true, Ordering::Relaxed);
     }
-    let offsets = chunk.base.0..chunk.next_offset.0;
+    let offsets = chunk.base.0..chunk.next_offset.0.min(gaps.unknown_from.unwrap_or(i64::MAX));
+    gaps.offsets.retain(|gap| gap.start < offsets.end);
     Ok(Some(Batches { records: with_permit(chunk.bytes, permit), offsets, gaps: gaps.offsets }))
 }

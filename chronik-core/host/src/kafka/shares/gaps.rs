@@ -12,14 +12,16 @@ use chronik_core::payload::Payload;
 use chronik_core::share::partition::WINDOW_MAX;
 use std::ops::Range;
 
-/// The most gaps within batches that a read finds. A window has fewer.
+/// The most gaps within batches that a read finds.
 const GAPS_MAX: usize = WINDOW_MAX as usize;
 
 /// The gaps of a read.
 #[derive(Default)]
 pub(super) struct Gaps {
-    /// In order. Those that no window from the read's first offset reaches may be missing.
+    /// In order.
     pub offsets: Vec<Range<i64>>,
+    /// From this offset on, gaps may be missing.
+    pub unknown_from: Option<i64>,
     /// Whether compaction has removed records of the batches.
     pub is_compacted: bool,
 }
@@ -46,7 +48,9 @@ pub(super) async fn find(broker: &Broker, bytes: &Payload, aborted: &[AbortedTra
             let all = partial.iter().flat_map(|batch| removed(batch, from, inflated_max).unwrap_or_default());
             all.take(GAPS_MAX).collect::<Vec<_>>()
         };
-        gaps.offsets.extend(broker.runtime.blocking(search).await);
+        let found = broker.runtime.blocking(search).await;
+        gaps.unknown_from = found.get(GAPS_MAX - 1).map(|last| last.end);
+        gaps.offsets.extend(found);
         gaps.offsets.sort_unstable_by_key(|offsets| offsets.start);
     }
     gaps

@@ -2,19 +2,22 @@
 //!
 //! - [`sessions`]: which member fetches which partitions.
 //! - [`fetching`]: reads and acquires records. `due`: the partitions that it reads. `gaps`: the offsets that it leaves out.
+//!   `delayed`: the batches that must wait.
 //! - [`acknowledging`]: applies acknowledgements.
 //! - [`partition`]: runs one share partition: loads it, stores its changes, and lets its locks expire.
 //! - [`dead_letters`]: writes failed records to their topic.
 //! - [`states`]: requests to share coordinators. [`changes`]: those that group coordinators need.
 //!
 //! A share partition is loaded by the first fetch. It is unloaded when it has nothing to do and its group has no session on this
-//! broker. So the next member sees a start offset that was set in the meantime.
+//! broker. So the next member sees a start offset that was set in the meantime. One that knows of waits rests instead, see
+//! [`partition`].
 //!
 //! **Lock order.** The lock of [`Shares`] is taken before that of a share partition.
 
 pub mod acknowledging;
 pub mod changes;
 pub mod dead_letters;
+mod delayed;
 mod due;
 pub mod fetching;
 mod gaps;
@@ -37,6 +40,7 @@ use chronik_core::group::limits::SHARE_GROUP_ID_BYTES_MAX;
 use chronik_core::ids::{LeaderEpoch, LogId, TopicId};
 use chronik_core::share::coordinator::ShareKey;
 use chronik_core::share::partition::Counts;
+use chronik_core::share::waits::WaitingPartition;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
@@ -192,6 +196,18 @@ impl Shares {
         *self.write() = State { is_stopped: true, ..State::default() };
     }
 
+    /// The partitions in which records wait, of one group or of all.
+    pub(crate) fn waiting(&self, group: Option<&str>) -> Vec<WaitingPartition> {
+        let (image, state) = (self.metadata.image(), self.read());
+        let of = |Running { led, .. }: &Running| {
+            let waiting = led.waiting(&image)?;
+            let (group, topic) = (led.key.group.clone(), led.replica.topic().to_owned());
+            Some(WaitingPartition { group, topic, partition: led.key.log.partition, waiting })
+        };
+        let groups = state.groups.iter().filter(|(id, _)| group.is_none_or(|group| group == id.as_str()));
+        groups.flat_map(|(_, group)| group.partitions.values()).filter_map(of).collect()
+    }
+
     /// The values of each group and topic, for metrics.
     pub fn samples(&self) -> Vec<ShareSample> {
         let (image, mut state) = (self.metadata.image(), self.write());
@@ -202,7 +218,7 @@ impl Shares {
                 ShareSample { group: group.clone(), topic: name, counts: *lock(counts), ..ShareSample::default() };
             let of_topic = LogId { topic: *topic, partition: 0 }..=LogId { topic: *topic, partition: i32::MAX };
             let loaded = state.groups.get(group).into_iter().flat_map(|group| group.partitions.range(of_topic.clone()));
-            loaded.for_each(|(_, running)| running.led.add_to(&mut sample));
+            loaded.for_each(|(_, running)| running.led.add_to(&mut sample, &image));
             Some(sample)
         };
         state.counts.iter().filter_map(sample).collect()

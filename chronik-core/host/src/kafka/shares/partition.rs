@@ -2,6 +2,10 @@
 //!
 //! Requests change its records under a lock. Its task stores the changes at the share coordinator, one write at a time. The
 //! acknowledgements that arrive during a write share the next one.
+//!
+//! **Resting.** The times of waits are not stored. So an unused share partition that knows of waits stays loaded. Otherwise
+//! workers that run only briefly would begin each wait again, and never get the record. An operator may set or delete the stored
+//! state meanwhile, so it is compared before the next delivery.
 
 use super::{dead_letters, states};
 use crate::kafka::own_requests::OwnRequests;
@@ -10,10 +14,12 @@ use crate::partitions::Partition;
 use crate::partitions::watch::Watchers;
 use crate::runtime::lock;
 use chronik_core::ids::LeaderEpoch;
+use chronik_core::metadata::Image;
 use chronik_core::metadata::group_config::offset_reset::OffsetReset;
 use chronik_core::share::coordinator::ShareKey;
-use chronik_core::share::partition::{Cause, Counts, Delivered, Limits, RECORD_BYTES, SharePartition, WINDOW_MAX};
+use chronik_core::share::partition::{Cause, Counts, Delivered, Limits, RECORD_BYTES, SharePartition};
 use chronik_core::share::state::{Delivery, NOT_STARTED, ShareState};
+use chronik_core::share::waits::Waiting;
 use chronik_core::time::Monotonic;
 use chronik_proto_kafka::ErrorCode;
 use std::collections::VecDeque;
@@ -26,6 +32,8 @@ use tokio::sync::{Notify, oneshot};
 const LOAD_PAUSE: Duration = Duration::from_millis(500);
 /// A share partition without fetches is unloaded after this time, also if its group has sessions for other partitions.
 const IDLE_MAX: Duration = Duration::from_secs(60);
+/// A rest ends this long after the last fetch, if all waits are over. It is the default retention of records.
+const REST_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// Limits the records in the windows of all share partitions.
 pub(super) struct Budget {
@@ -66,6 +74,8 @@ struct State {
     stored: u64,
     /// The last write has failed. No records are delivered, since their acknowledgements would fail, too.
     is_failing: bool,
+    /// Since when it rests without a comparison with the stored state. No records are delivered.
+    rests_since: Option<Monotonic>,
     /// The acknowledgements that wait for a version, in order.
     waiting: VecDeque<(u64, oneshot::Sender<ErrorCode>)>,
     last_fetch: Monotonic,
@@ -76,6 +86,10 @@ struct State {
 }
 
 impl State {
+    fn delivers(&self) -> bool {
+        !self.is_failing && self.rests_since.is_none()
+    }
+
     fn answer(&mut self, upto: u64, code: ErrorCode) {
         while let Some((_, sender)) = self.waiting.pop_front_if(|(version, _)| *version <= upto) {
             // The client may have disconnected.
@@ -105,11 +119,11 @@ impl Led {
 
     fn change_in<R>(&self, state: &mut State, change: impl FnOnce(&mut SharePartition) -> R) -> Option<R> {
         let records = state.records.as_mut()?;
-        let before = records.version();
+        let before = (records.version(), records.wake_at());
         let result = change(records);
-        let (counts, is_changed) = (records.take_counts(), records.version() != before);
+        let (counts, is_changed) = (records.take_counts(), (records.version(), records.wake_at()) != before);
         let expires_earlier = counts.delivered > 0 && records.deadline() < state.timer;
-        let window = (records.end() - records.start()).min(WINDOW_MAX);
+        let window = records.weight();
         self.budget.records.fetch_add(window - std::mem::replace(&mut state.window, window), Ordering::Relaxed);
         self.count(counts);
         if is_changed {
@@ -163,9 +177,12 @@ impl Led {
     ) -> Option<R> {
         let mut state = lock(&self.state);
         state.last_fetch = now;
+        if state.rests_since.is_some() {
+            self.wake_task();
+        }
         let has_room = self.budget.records.load(Ordering::Relaxed) < self.budget.records_max;
         let planned =
-            if state.is_failing { None } else { self.change_in(&mut state, |it| plan(it, has_room)).flatten() };
+            if state.delivers() { self.change_in(&mut state, |it| plan(it, has_room)).flatten() } else { None };
         if !has_room {
             tracing::warn!(
                 "share groups get no new records: their locks have reached groups.share.memory_bytes; raise it"
@@ -177,7 +194,7 @@ impl Led {
     /// The first offset that a fetch could acquire now, and the version of the records. Changes nothing.
     pub fn next_offset(&self, readable_end: i64, limits: &Limits) -> Option<(i64, u64)> {
         let state = lock(&self.state);
-        let records = state.records.as_ref().filter(|_| !state.is_failing)?;
+        let records = state.records.as_ref().filter(|_| state.delivers())?;
         Some((records.next(readable_end, 1, limits)?.1.start, records.version()))
     }
 
@@ -205,7 +222,19 @@ impl Led {
         self.watchers.wake();
     }
 
-    pub(super) fn add_to(&self, sample: &mut ShareSample) {
+    /// `None` if no record waits.
+    pub(super) fn waiting(&self, image: &Image) -> Option<Waiting> {
+        let waits = lock(&self.state).records.as_ref()?.wake_at().is_some();
+        if !waits || !self.leads() {
+            return None;
+        }
+        let config = image.share_group_config(&self.key.group);
+        let end = self.replica.status().readable_end(config.read_committed);
+        lock(&self.state).records.as_ref()?.waiting(end.0, self.replica.runtime().now(), &config.limits)
+    }
+
+    pub(super) fn add_to(&self, sample: &mut ShareSample, image: &Image) {
+        sample.waiting.include(self.waiting(image).unwrap_or_default());
         let state = lock(&self.state);
         let Some(records) = &state.records else { return };
         sample.acquired += records.acquired();
@@ -236,16 +265,54 @@ impl Led {
         status.leads && status.epoch == self.epoch && !self.replica.is_closed()
     }
 
-    /// Unloads it if it has nothing to do and no fetch is expected.
+    /// Unloads it if it has nothing to do and no fetch is expected, or lets it rest.
     fn unload_if_unused(&self, own: &OwnRequests) -> bool {
         own.broker.shares.unload_if(self, |has_sessions| {
-            let state = lock(&self.state);
-            let is_expected = has_sessions && own.broker.runtime.monotonic() < state.last_fetch + IDLE_MAX;
+            let (mut state, now) = (lock(&self.state), own.broker.runtime.monotonic());
+            let is_expected = has_sessions && now < state.last_fetch + IDLE_MAX;
             let has_work = |it: &SharePartition| {
                 it.version() > state.stored || it.deadline().is_some() || it.dead_letters().next().is_some()
             };
-            !is_expected && !state.records.as_ref().is_some_and(has_work)
+            if is_expected || state.records.as_ref().is_some_and(has_work) {
+                return false;
+            }
+            let is_recent = now < state.last_fetch + REST_MAX;
+            let rests =
+                state.records.as_ref().is_some_and(|it| it.wake_at().is_some() || is_recent && it.knows_waits());
+            if rests {
+                state.rests_since.get_or_insert(now);
+            }
+            !rests
         })
+    }
+
+    /// Compares a resting share partition with the stored state, after a fetch or after [`IDLE_MAX`]. Returns false if it must be
+    /// unloaded.
+    async fn is_current(&self, own: &OwnRequests, state_epoch: i32) -> bool {
+        let is_due = {
+            let state = lock(&self.state);
+            state
+                .rests_since
+                .is_some_and(|at| state.last_fetch >= at || own.broker.runtime.monotonic() >= at + IDLE_MAX)
+        };
+        if !is_due {
+            return true;
+        }
+        let Ok((stored_epoch, stored)) = states::read(own, &self.key, self.epoch).await else { return false };
+        // A group that was deleted and created again can have the same epoch, but has no batches.
+        let outline = |it: &ShareState| (it.start, it.batches.is_empty());
+        let mut state = lock(&self.state);
+        let is_same = stored_epoch == state_epoch
+            && state.records.as_ref().is_some_and(|it| outline(&it.state()) == outline(&stored));
+        if is_same {
+            state.rests_since = None;
+            self.watchers.wake();
+        }
+        is_same
+    }
+
+    fn limits(&self, own: &OwnRequests) -> Limits {
+        own.broker.metadata.image().share_group_config(&self.key.group).limits
     }
 
     /// Reads the state, and retries while that is useful. Returns the state epoch.
@@ -254,7 +321,8 @@ impl Led {
             match self.try_load(own).await {
                 Ok((state_epoch, stored)) => {
                     let mut state = lock(&self.state);
-                    state.records = Some(SharePartition::new(&stored));
+                    state.records =
+                        Some(SharePartition::load(&stored, own.broker.runtime.monotonic(), self.limits(own).waits));
                     self.watchers.wake();
                     return Some(state_epoch);
                 }
@@ -301,7 +369,7 @@ impl Led {
         })
     }
 
-    /// Stores changes and lets locks expire, until the share partition is to be unloaded.
+    /// Stores changes and ends locks and waits, until the share partition is to be unloaded.
     async fn store(&self, own: &OwnRequests, state_epoch: i32) {
         let runtime = &own.broker.runtime;
         while self.leads() {
@@ -309,12 +377,17 @@ impl Led {
             let (unstored, timer) = {
                 let mut state = lock(&self.state);
                 if state.records.as_ref().and_then(SharePartition::deadline).is_some_and(|at| at <= now) {
-                    let limits = own.broker.metadata.image().share_group_config(&self.key.group).limits;
+                    let limits = self.limits(own);
                     self.change_in(&mut state, |records| records.expire(now, &limits));
+                }
+                if state.records.as_ref().and_then(SharePartition::wake_at).is_some_and(|at| at <= now) {
+                    let waits = self.limits(own).waits;
+                    self.change_in(&mut state, |records| records.advance(now, waits));
                 }
                 let Some(records) = &state.records else { return };
                 let unstored = (records.version() > state.stored).then(|| (records.version(), records.state()));
                 let timer = records.deadline().unwrap_or(now + IDLE_MAX);
+                let timer = records.wake_at().map_or(timer, |at| at.min(timer));
                 state.timer = Some(timer);
                 (unstored, timer)
             };
@@ -324,6 +397,9 @@ impl Led {
                 }
                 // The loop checks the time.
                 let _ = runtime.timeout_at(timer, self.changed.notified()).await;
+                if !self.is_current(own, state_epoch).await {
+                    return;
+                }
                 continue;
             };
             let written = states::write(own, &self.key, self.epoch, state_epoch, &unstored).await;

@@ -1,6 +1,6 @@
 //! The rights of operations, and what the API refuses.
 
-use super::apis::{NO_CLUSTER, NO_TOPIC, Row, T, row};
+use super::apis::{NO_CLUSTER, NO_GROUP, NO_TOPIC, Row, T, row};
 use super::broker::TestBroker;
 use chronik_client::operations::mirrors::{pack, unpack};
 use chronik_client::operations::reports::Text;
@@ -14,7 +14,11 @@ use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 
 fn needing(needs: &[(Access, Resource<'static>)], request: impl Operation, done: ErrorCode) -> Row {
-    let refusal = |resource: &Resource<'_>| if matches!(resource, Cluster) { NO_CLUSTER } else { NO_TOPIC };
+    let refusal = |resource: &Resource<'_>| match resource {
+        Cluster => NO_CLUSTER,
+        Resource::Group(_) => NO_GROUP,
+        _ => NO_TOPIC,
+    };
     let needs: Vec<_> = needs.iter().map(|(access, resource)| (*access, *resource, refusal(resource))).collect();
     row(&needs, 0, request.encode(), |answer| answer.error_code, done)
 }
@@ -52,6 +56,8 @@ pub fn rows() -> Vec<Row> {
         needing(&[(ClusterAction, Cluster)], DescribeLoad {}, invalid),
         needing(&[(ClusterAction, Cluster)], DescribeShares {}, done),
         needing(&[], DescribeMirrors {}, done),
+        needing(&[(Describe, Resource::Group("g"))], DescribeWaits { group: "g".into() }, done),
+        needing(&[(AlterConfigs, Resource::Group("g"))], PauseGroup { group: "g".into(), pauses: false }, done),
     ]
 }
 

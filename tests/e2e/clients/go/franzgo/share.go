@@ -103,10 +103,15 @@ func work(o common.Options) {
 			continue
 		}
 		jobs, asked := [][]any{}, records[0].Context.Value(askedKey{}).(int64)
+		_, missing := os.Stat(o["outage"])
 		for _, r := range records {
 			number, err := strconv.Atoi(strings.Fields(string(r.Value))[0])
 			common.Must(err)
-			jobs = append(jobs, []any{number, r.Partition, r.DeliveryCount(), verdict(r)})
+			word := verdict(r)
+			if missing == nil {
+				word = "release"
+			}
+			jobs = append(jobs, []any{number, r.Partition, r.DeliveryCount(), word})
 		}
 		common.Emit(common.F{"event": "got", "asked": asked, "at": time.Now().UnixMilli(), "jobs": jobs})
 		if o["silent"] == "true" {
@@ -115,8 +120,8 @@ func work(o common.Options) {
 		}
 		time.Sleep(time.Duration(o.Int("work-ms")) * time.Millisecond)
 		common.Emit(common.F{"event": "answering"})
-		for _, r := range records {
-			r.Ack(verdicts[verdict(r)])
+		for i, r := range records {
+			r.Ack(verdicts[jobs[i][3].(string)])
 		}
 		common.Must(client.FlushAcks(ctx))
 		errors, at := seen.takeErrors(), time.Now().UnixMilli()

@@ -10,6 +10,7 @@ use super::PATIENCE;
 use super::connection::Client;
 use super::members::assigned_logs;
 use super::transactions::{GROUP, LEDGER};
+use crate::check::shares::WAIT;
 use crate::check::{Violation, violation};
 use crate::rng::Rng;
 use crate::rt::SIMULATION;
@@ -38,6 +39,8 @@ const GROUP_RESOURCE: i8 = 32;
 const LEAVE: i32 = -1;
 /// The pause after an error, and while there is nothing to do.
 const PAUSE: Duration = Duration::from_millis(100);
+/// A group with waits is paused for one second in this many.
+const PAUSED_ONCE_IN: u64 = 7;
 
 /// What the tasks of a worker share.
 struct Worker {
@@ -77,23 +80,22 @@ impl Simulation {
         // Most jumps of a clock exceed this limit.
         let configs = [("errors.deadletterqueue.group.enable", "true"), ("message.timestamp.after.max.ms", "60000")];
         let topic = self.create_kept(LETTERS, 1, &configs).await;
-        let configs = [
+        let wait = WAIT.as_millis().to_string();
+        let mut configs = vec![
             ("errors.deadletterqueue.topic.name", LETTERS),
             ("errors.deadletterqueue.copy.record.enable", if group.copies_records { "true" } else { "false" }),
             ("share.auto.offset.reset", if group.from_latest { "latest" } else { "earliest" }),
             ("share.isolation.level", if group.read_committed { "read_committed" } else { "read_uncommitted" }),
             ("share.partition.max.record.locks", if group.has_few_locks { "100" } else { "2000" }),
         ];
+        if group.waits {
+            configs.extend(["chronik.retry.backoff.ms", "chronik.delivery.delay.ms"].map(|name| (name, wait.as_str())));
+        }
         let knows = |image: &Image| image.share_group_config(SHARE_GROUP).limits.has_dead_letters;
         while !self.image().is_some_and(|image| knows(&image))
             || !self.running().iter().all(|node| node.image().is_some_and(|image| knows(&image)))
         {
-            if let Some(node) = self.controller() {
-                let resource = AlterResource { kind: GROUP_RESOURCE, name: SHARE_GROUP.to_owned() };
-                let configs = configs.map(|(name, value)| (name.to_owned(), AlterOp::Set(Some(value.to_owned()))));
-                let change = [ResourceAlteration { resource, configs: configs.into() }];
-                self.decide(&node, move |image| controller::alter_configs(image, &change, SuperUsers::Any), |_| {});
-            }
+            self.configure_workers(&configs);
             self.sim.sleep(SIMULATION, PAUSE).await;
         }
         self.rules.borrow_mut().count("share group begun");
@@ -102,8 +104,33 @@ impl Simulation {
         for _ in 0..group.workers {
             self.sim.spawn(SIMULATION, self.clone().be_a_worker());
         }
+        if group.waits {
+            self.sim.spawn(SIMULATION, self.clone().pause_workers());
+        }
         if let Some(seed) = group.added_partitions.filter(|_| self.scenario.administers) {
             self.sim.spawn(SIMULATION, self.clone().add_partitions(Rng::new(seed)));
+        }
+    }
+
+    /// Asks the controller once, if there is one.
+    fn configure_workers(&self, configs: &[(&str, &str)]) {
+        let Some(node) = self.controller() else { return };
+        let resource = AlterResource { kind: GROUP_RESOURCE, name: SHARE_GROUP.to_owned() };
+        let configs = configs.iter().map(|&(name, value)| (name.to_owned(), AlterOp::Set(Some(value.to_owned()))));
+        let change = [ResourceAlteration { resource, configs: configs.collect() }];
+        self.decide(&node, move |image| controller::alter_configs(image, &change, SuperUsers::Any), |_| {});
+    }
+
+    /// Pauses and resumes the group. It does not end, since a pause may be committed late.
+    async fn pause_workers(self: Rc<Self>) {
+        loop {
+            let pauses = !self.is_ending() && self.sim.elapsed().as_secs().is_multiple_of(PAUSED_ONCE_IN);
+            if self.image().is_some_and(|image| image.share_group_config(SHARE_GROUP).limits.waits.is_paused != pauses)
+            {
+                self.rules.borrow_mut().count("share group paused or resumed");
+                self.configure_workers(&[("chronik.delivery.paused", if pauses { "true" } else { "false" })]);
+            }
+            self.sim.sleep(SIMULATION, PAUSE * 3).await;
         }
     }
 

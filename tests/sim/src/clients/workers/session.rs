@@ -2,6 +2,7 @@
 
 use super::{PAUSE, SHARE_GROUP, Worker};
 use crate::check::shares::{Delivery, Dispatched, Verdicts, Waiting};
+use crate::check::violation;
 use crate::clients::connection::Client;
 use crate::clients::members::by_topic;
 use crate::clients::{PATIENCE, epoch_on};
@@ -239,10 +240,13 @@ impl Worker {
         let (worker, is_open) = (self.client.number(), Rc::downgrade(&session.is_open));
         let logs: Vec<LogId> = session.logs.iter().chain(verdicts.keys()).copied().collect();
         let (in_session, number) = (session.logs.clone(), session.client.number());
+        let backs_off = session.is_open.get() && simulation.scenario.shares.is_some_and(|group| group.waits);
         let look = move |_: &Broker| -> Box<dyn FnOnce(R::Response)> {
             let epochs = logs.into_iter().map(|log| (log, epoch_on(&broker, log))).collect();
             let at = (simulation.sim.elapsed(), broker.runtime.monotonic());
-            let request = Dispatched { worker, session: is_open, at, epochs, verdicts };
+            let request = Dispatched { worker, session: is_open, at, epochs, verdicts, backs_off };
+            let image = broker.metadata.image();
+            let paused_at = image.share_group_config(SHARE_GROUP).limits.waits.is_paused.then(|| image.position());
             simulation.sim.trace().observe(at.0, &request);
             let mut refusals = {
                 let rules = &mut *simulation.rules.borrow_mut();
@@ -252,6 +256,9 @@ impl Worker {
                 let (sim, rules) = (&simulation.sim, &mut *simulation.rules.borrow_mut());
                 let answers = answers(response).unwrap_or_default();
                 if answers.iter().any(|(_, answer)| !answer.acquired_records.is_empty()) {
+                    if paused_at == Some(broker.metadata.image().position()) {
+                        rules.report(sim, violation("a paused group gets no records", format!("worker {worker} does")));
+                    }
                     let is_served = |log: LogId| {
                         answers
                             .iter()
@@ -268,6 +275,11 @@ impl Worker {
                 for (log, answer) in answers {
                     let checked = rules.shares.find(&rules.cluster, log, &content(&answer), &answer.acquired_records);
                     rules.report(sim, checked);
+                    let bytes: Payload = answer.records.in_memory().into_iter().collect();
+                    for batch in batches(&bytes).map_while(Result::ok) {
+                        let checked = rules.shares.check_delay(&rules.cluster, log, &batch.header, sim.elapsed());
+                        rules.report(sim, checked);
+                    }
                     if request.verdicts.contains_key(&log) && answer.acknowledge_error_code == 0 {
                         rules.count("acknowledgements confirmed");
                         rules.report(sim, refusals.remove(&log).map_or(Ok(()), Err));
@@ -277,7 +289,8 @@ impl Worker {
                     }
                     for it in answer.acquired_records {
                         let (offsets, count) = (it.first_offset..it.last_offset + 1, it.delivery_count);
-                        let delivery = Delivery { log, offsets, count, now: broker.runtime.monotonic() };
+                        let delivery =
+                            Delivery { log, offsets, count, now: broker.runtime.monotonic(), at: sim.elapsed() };
                         sim.trace().observe(sim.elapsed(), &(worker, &delivery));
                         rules.count(if count == 1 { "records delivered" } else { "records delivered again" });
                         let checked = rules.shares.deliver(&rules.cluster, &request, &delivery);

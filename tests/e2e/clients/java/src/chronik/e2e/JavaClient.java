@@ -40,6 +40,7 @@ public final class JavaClient {
             case "sequence" -> sequence(options);
             case "copy" -> copy(options);
             case "count" -> WordCount.run(options);
+            case "work" -> Worker.run(options);
             case "commit" -> commit(options);
             case "committed" -> committed(options);
             case "admin" -> JavaAdmin.run(options);

@@ -162,7 +162,10 @@ fn a_package_keeps_configuration_data_and_a_running_broker() {
     broker.produce("before the upgrade");
 
     let said = system.run(&["dpkg", "--install", copy_package(".deb", "0.0.2-rc.1", &system)]);
-    assert!(said.contains("one node after the other"), "how to restart: {said}");
+    assert!(
+        said.contains("one node after the other") && said.contains("cluster health --wait"),
+        "how to restart: {said}"
+    );
     assert_eq!(system.run(&["dpkg-query", "--show", "--showformat=${Version}", "chronik"]), "0.0.2~rc.1");
     assert_eq!(system.read(CONFIGURATION), configuration);
     broker.produce("after the upgrade");
@@ -204,8 +207,15 @@ fn the_archive_installs_the_same_files_and_keeps_a_configuration() {
     installed.extend(files(&system.path("/etc/chronik")));
     system.run(&["dpkg", "--purge", "chronik"]);
 
-    system.run(&["tar", "-xzf", copy_package(".tar.gz", "0.0.1", &system), "-C", "/opt", "--strip-components=1"]);
-    let said = system.run(&["/opt/install"]);
+    // As on a hardened server, where another user than root unpacks it.
+    let archive = copy_package(".tar.gz", "0.0.1", &system);
+    let unpack = format!("tar -xzf {archive} -C /opt --strip-components=1 --no-same-permissions");
+    let said = system.run(&["sh", "-ec", &format!("umask 027; {unpack}; /opt/install")]);
+    for (path, mode) in
+        [("/usr/bin/chronik", 0o755), ("/usr/share/doc/chronik", 0o755), ("/usr/share/doc/chronik/copyright", 0o644)]
+    {
+        assert_eq!(system.access(path), ("root".into(), "root".into(), mode), "{path}");
+    }
     assert!(said.contains("systemctl enable --now chronik"), "the next steps: {said}");
     let zsh = |path: &Path| path.components().any(|part| part.as_os_str() == "zsh");
     for (path, bytes) in installed.iter().filter(|(path, _)| !zsh(path)) {

@@ -1,6 +1,10 @@
 # Your build of the container image, with its tag. It must be of the chart's release, or a later one.
 image: ""
 
+# The name of the StatefulSet, with which all other names begin. It cannot change after the installation.
+# Empty: the name of the release, or RELEASE-chronik if a parent chart sets `enabled: true` here.
+fullnameOverride: ""
+
 # Install with 1, 3 or more. The first five nodes vote.
 nodes: 3
 # With one node: run it as a cluster of one, so that it can get more nodes. This cannot be undone.
@@ -18,6 +22,8 @@ secrets:
   firstUser: ""
   # token. With it, the admin port needs this token, except for the probes.
   adminToken: ""
+  # tls.crt and tls.key. With it, the admin port uses TLS.
+  adminTls: ""
   # credentials: the file that remote.credentials_file describes.
   remote: ""
   # client.properties of a super user, for the chart's jobs. Its other files are in /etc/chronik/client.
@@ -27,7 +33,7 @@ secrets:
 # topics.default_replication_factor, topics.min_insync_replicas and cluster.leader_return_delay_ms.
 config: ""
 
-# Kubernetes does not let these change after the installation.
+# Kubernetes does not let these change after the installation. README.md has the steps to enlarge volumes.
 storage:
   size: 100Gi
   # Empty: the default class.
@@ -71,6 +77,19 @@ ingress:
 # Further names under which the page answers, such as that of your own proxy.
 adminHosts: []
 
+# A NetworkPolicy for connections to the brokers. It admits the brokers, the chart's jobs, and everyone to the port of `external`.
+networkPolicy:
+  enabled: false
+  # Who may use Kafka's port and the registry, and who the admin port. Empty: the pods of the release's namespace.
+  #   - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: shop } }
+  clients: []
+  admin: []
+  # Further ingress rules, such as those for listeners in `config`.
+  rules: []
+
+# Set it if the platform assigns the users and groups of pods, as OpenShift does. Otherwise both are 990.
+assignedUsers: false
+
 # [IPv6], [IPv4, IPv6] or [IPv6, IPv4]. Empty: the brokers listen on IPv4.
 ipFamilies: []
 clusterDomain: cluster.local
@@ -97,11 +116,11 @@ remote:
 
 serviceAccount:
   create: false
-  # Empty: the name of the release if it is created, and otherwise the default account.
+  # Empty: the name of the StatefulSet if it is created, and otherwise the default account.
   name: ""
   annotations: {}
 
-# Storage plug-ins, with name, path, and optionally image, sha256, options and required.
+# Storage plug-ins, with name, path, and optionally image and the other keys of [[storage.plugins]], such as isolation.
 #   - { name: fjall, image: REGISTRY/fjall:TAG, path: /libchronik_plugin_fjall.so }
 plugins: []
 
@@ -110,6 +129,8 @@ backup:
   # Like "0 3 * * *". Empty: none.
   schedule: ""
   suspend: false
+  # A run is stopped after this time, so that the next one can start. 0: never.
+  deadlineSeconds: 82800
   # The number of earlier states.
   keep: 7
   # The directory in the volume. A restored or recovered cluster needs a new one.
@@ -140,8 +161,10 @@ recover:
   node: 0
   directoryId: ""
 
-# Time from when the replicas of a restarted pod are in sync to the restart of the next one. Clients learn its new address meanwhile.
+# A pod of a cluster is ready no sooner than this after its start, so the next one stops no sooner. Clients learn its new address meanwhile.
 minReadySeconds: 60
+# With OnDelete, a pod takes new values only when you delete it. That repairs a failing pod without stopping others.
+updateStrategy: RollingUpdate
 
 # Of the brokers' pods.
 resources: {}
@@ -175,7 +198,7 @@ monitoring:
   dashboard: false
   # Labels of these three, such as those by which your Prometheus selects them.
   labels: {}
-  # The label `job` of the metrics. Empty: NAMESPACE/RELEASE.
+  # The label `job` of the metrics. Empty: NAMESPACE/STATEFULSET.
   job: ""
   # Further fields of the ServiceMonitor's endpoint, such as interval, scheme or tlsConfig.
   endpoint: {}

@@ -202,7 +202,7 @@ pub const PARTS: &[Part] = &[
     real("main-job", Full, 1, Tests(e2e!["main_job::"])),
     Part { needs: &["prometheus", "helm"], ..real("monitoring", Full, 1, Tests(e2e!["monitoring::"])) },
     Part { needs: &["node", "browser"], ..real("browser", Full, 1, Tests(e2e!["browser::"])) },
-    Part { needs: &["helm", "manifests", "namespaces"], ..real("chart", Full, 2, Tests(e2e!["chart::"])) },
+    Part { needs: &["helm", "manifests", "namespaces", "kubernetes", "released_charts"], ..real("chart", Full, 1, Tests(e2e!["chart::"])) },
     Part { needs: &["debian"], together: true, ..real("packages", Full, 1, Tests(e2e!["packages::"])) },
     Part { needs: &["debian", "containers"], together: true, wrapper: Some("tests/e2e/with-image"), ..real("image", Full, 1, Tests(e2e!["image::"])) },
     Part { needs: &["java", "faust", "flink", "iceberg"], ..real("applications", Full, 1, Tests(e2e!["applications::"])) },

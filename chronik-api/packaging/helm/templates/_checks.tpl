@@ -3,14 +3,18 @@
 {{- $nodes := int .Values.nodes }}
 {{- $secrets := .Values.secrets }}
 {{- $isCluster := include "chronik.isCluster" . }}
+{{- if and (hasKey .Values "enabled") (not .Values.enabled) }}
+  {{- fail (printf "enabled is false, which has no effect by itself: write `condition: %s.enabled` into the dependency of the parent chart" .Chart.Name) }}
+{{- end }}
+{{- include "chronik.checkName" . }}
 {{- if eq $nodes 2 }}
   {{- fail "nodes is 2, and two nodes have no majority when one fails: set 1, or 3 and more" }}
 {{- end }}
 {{- if and $isCluster (not $secrets.nodes) }}
-  {{- fail "secrets.nodes is empty, and the nodes of a cluster need certificates: create the Secret as the chart's README.md shows" }}
+  {{- fail (printf "secrets.nodes is empty, and the nodes of a cluster need certificates for *.%s-nodes.%s.svc.%s: create the Secret as the chart's README.md shows" (include "chronik.name" .) .Release.Namespace .Values.clusterDomain) }}
 {{- end }}
-{{- with (include "chronik.installed" . | fromJson).spec }}
-  {{- $wasCluster := contains "--set=raft.listen=" (toJson .template) }}
+{{- with (include "chronik.installed" . | fromJson).containers }}
+  {{- $wasCluster := contains "--set=raft.listen=" . }}
   {{- if and (not $wasCluster) (gt $nodes 1) }}
     {{- fail "the installed broker runs alone, and cannot get more nodes yet: first upgrade with nodes=1 and grow=true" }}
   {{- else if and $wasCluster (not $isCluster) }}

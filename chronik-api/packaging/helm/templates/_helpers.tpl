@@ -3,10 +3,28 @@
 and repeat their defaults.
 */}}
 
+{{/*
+The name of the StatefulSet, with which all other names begin. A label of 63 characters holds it and a hash of 11.
+Another name means other volumes. So only a subchart with `enabled`, which earlier charts refused, adds its own name.
+*/}}
+{{- define "chronik.name" -}}
+{{- $isPart := and .Values.enabled (contains "/charts/" .Template.BasePath) }}
+{{- $suffix := ternary "" (print "-" (kebabcase .Chart.Name)) (empty $isPart) }}
+{{- .Values.fullnameOverride | default (include "chronik.fitted" (list (print .Release.Name $suffix) "" 52)) }}
+{{- end }}
+
+{{/* A name, from a list of its start, its end and its greatest length. A hash replaces what does not fit of the start. */}}
+{{- define "chronik.fitted" -}}
+{{- $start := first . }}
+{{- $room := sub (last .) (len (index . 1)) }}
+{{- if gt (len $start) $room }}{{ $start = print (trunc (int (sub $room 7)) $start) "-" (trunc 6 (sha256sum $start)) }}{{ end }}
+{{- print $start (index . 1) }}
+{{- end }}
+
 {{/* The labels that select the brokers. They must never change. */}}
 {{- define "chronik.labels" -}}
 app.kubernetes.io/name: chronik
-app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/instance: {{ include "chronik.name" . | quote }}
 {{- end }}
 
 {{/* An object's metadata, from a list of the context, the name, and optionally further labels and annotations. */}}
@@ -23,7 +41,7 @@ annotations: {{ toJson . }}
 {{/* The host name of a node, from a list of the context and the node's id. */}}
 {{- define "chronik.host" -}}
 {{- $top := first . -}}
-{{ $top.Release.Name }}-{{ last . }}.{{ $top.Release.Name }}-nodes.{{ $top.Release.Namespace }}.svc.{{ $top.Values.clusterDomain }}
+{{ include "chronik.name" $top }}-{{ last . }}.{{ include "chronik.name" $top }}-nodes.{{ $top.Release.Namespace }}.svc.{{ $top.Values.clusterDomain }}
 {{- end }}
 
 {{/* The host to listen on. */}}
@@ -44,17 +62,6 @@ ipFamilyPolicy: {{ ternary "SingleStack" "RequireDualStack" (eq (len .) 1) }}
 {{ if or (gt (int .Values.nodes) 1) .Values.grow }}true{{ end }}
 {{- end }}
 
-{{/* The StatefulSet in Kubernetes, as JSON. It is empty before the installation, and for tools that only render the chart. */}}
-{{- define "chronik.installed" -}}
-{{ toJson (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name) }}
-{{- end }}
-
-{{/* Not empty if the release was installed with three replicas as its default. The StatefulSet keeps that for upgrades. */}}
-{{- define "chronik.isReplicated" -}}
-{{- $kept := dig "metadata" "annotations" "chronik/replicated" "" (include "chronik.installed" . | fromJson) }}
-{{- if or $kept (and .Release.IsInstall (ge (int .Values.nodes) 3)) }}true{{ end }}
-{{- end }}
-
 {{/* Not empty if `config` or `env` has a key, from a list of the context and a pattern for the key's last part. */}}
 {{- define "chronik.isConfigured" -}}
 {{- $text := (first .).Values.config }}
@@ -62,6 +69,25 @@ ipFamilyPolicy: {{ ternary "SingleStack" "RequireDualStack" (eq (len .) 1) }}
   {{- $text = printf "%s\n%s = %s" $text (lower .name | replace "__" ".") (.value | default "") }}
 {{- end }}
 {{- if regexMatch (print `(?m)^[^#\n]*\b` (last .) `\b`) $text }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if the admin port uses TLS. Not every Helm can parse TOML, so this puts each key on one line, behind its table. */}}
+{{- define "chronik.hasAdminTls" -}}
+{{- $table := "" }}
+{{- $depth := 0 }}
+{{- $keys := "" }}
+{{- range splitList "\n" (regexReplaceAll `#.*|["' \t\r]` .Values.config "") }}
+  {{- if gt $depth 0 }}
+    {{- $keys = print $keys . }}
+  {{- else if hasPrefix "[" . }}
+    {{- $table = print (trimAll "[]" .) "." }}
+  {{- else }}
+    {{- $keys = print $keys "\n" $table . }}
+  {{- end }}
+  {{- $depth = sub (add $depth (len (splitList "{" .))) (len (splitList "}" .)) }}
+{{- end }}
+{{- $inConfig := regexMatch `(?m)^admin\b.*\btls\b.*\bcert=` $keys }}
+{{- if or .Values.secrets.adminTls $inConfig (include "chronik.isConfigured" (list . `chronik_admin\.tls\.cert`)) }}true{{ end }}
 {{- end }}
 
 {{/* The address of a node for clients outside, from a list of the context and the node's id. */}}
@@ -94,7 +120,9 @@ enableServiceLinks: false
 automountServiceAccountToken: false
 securityContext:
   runAsNonRoot: true
+  {{- if not .Values.assignedUsers }}
   fsGroup: 990
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: { type: RuntimeDefault }
 imagePullSecrets: {{ toJson (.Values.imagePullSecrets | default list) }}
@@ -114,7 +142,7 @@ securityContext:
 
 {{/* The name of the brokers' service account. Empty for the default of the namespace. */}}
 {{- define "chronik.serviceAccount" -}}
-{{- with .Values.serviceAccount }}{{ .name | default (ternary $.Release.Name "" (.create | default false)) }}{{ end }}
+{{- with .Values.serviceAccount }}{{ .name | default (ternary (include "chronik.name" $) "" (.create | default false)) }}{{ end }}
 {{- end }}
 
 {{/*
@@ -151,7 +179,7 @@ labels, and a `restartPolicy`.
 {{- end -}}
 metadata:
   # With the labels of the brokers, their Services and their disruption budget would select this pod.
-  labels: {{ toJson (merge (dict "app.kubernetes.io/name" (.name | default "chronik-job") "app.kubernetes.io/instance" $top.Release.Name) ($top.Values.labels | default dict)) }}
+  labels: {{ toJson (merge (dict "app.kubernetes.io/name" (.name | default "chronik-job") "app.kubernetes.io/instance" (include "chronik.name" $top)) ($top.Values.labels | default dict)) }}
 spec:
   {{- include "chronik.pod" $top | nindent 2 }}
   restartPolicy: {{ .restartPolicy | default "Never" }}

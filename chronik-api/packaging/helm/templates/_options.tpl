@@ -13,7 +13,7 @@ number of nodes.
 {{- $hosts := .Values.adminHosts | default list }}
 {{- with (.Values.ingress).host }}{{ $hosts = append $hosts . }}{{ end }}
 {{- range list "%[1]s-admin" "%[1]s-nodes" "%[1]s-$(NODE_ID).%[1]s-nodes" }}
-  {{- $name := printf . $.Release.Name }}
+  {{- $name := printf . (include "chronik.name" $) }}
   {{- $inNamespace := print $name "." $.Release.Namespace }}
   {{- $hosts = concat $hosts (list $name $inNamespace (print $inNamespace ".svc") (print $inNamespace ".svc." $.Values.clusterDomain)) }}
 {{- end }}
@@ -51,6 +51,9 @@ number of nodes.
   {{- $keys = merge $keys (dict "kafka.sasl.mechanisms" (toJson (list "SCRAM-SHA-512")) "authorization.enabled" "true") }}
   {{- $args = append $args "--first-user=/etc/chronik/firstUser/user.json" }}
 {{- end }}
+{{- if $secrets.adminTls }}
+  {{- $keys = merge $keys (dict "admin.tls.cert" "/etc/chronik/adminTls/tls.crt" "admin.tls.key" "/etc/chronik/adminTls/tls.key") }}
+{{- end }}
 {{- if $secrets.adminToken }}
   {{- $keys = merge $keys (dict "admin.token_file" "/etc/chronik/adminToken/token") }}
 {{- end }}
@@ -58,7 +61,7 @@ number of nodes.
 {{- if (.Values.registry).enabled }}
   {{- $names := .Values.registry.hosts | default list }}
   {{- range list "%[1]s" "%[1]s-nodes" "%[1]s-$(NODE_ID).%[1]s-nodes" }}
-    {{- $name := printf . $.Release.Name }}
+    {{- $name := printf . (include "chronik.name" $) }}
     {{- $inNamespace := print $name "." $.Release.Namespace }}
     {{- $names = concat $names (list $name $inNamespace (print $inNamespace ".svc") (print $inNamespace ".svc." $.Values.clusterDomain)) }}
   {{- end }}

@@ -1,5 +1,5 @@
 {{- /* An upgrade that removes nodes first checks that they are drained. If this job fails, Helm changes nothing. */}}
-{{- $installed := dig "spec" "replicas" 0 (include "chronik.installed" . | fromJson) }}
+{{- $installed := int (include "chronik.installed" . | fromJson).nodes }}
 {{- $commands := dict }}
 {{- range untilStep (int (add1 .Values.nodes)) (int (add1 $installed)) 1 }}
   {{- $_ := set $commands (printf "node-%d" .) (list "cluster" "drain" (toString .) "--check") }}
@@ -9,7 +9,7 @@
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- include "chronik.metadata" (list . (print .Release.Name "-check-drained") dict $hook) | nindent 2 }}
+  {{- include "chronik.metadata" (list . (include "chronik.fitted" (list (include "chronik.name" .) "-check-drained" 63)) dict $hook) | nindent 2 }}
 spec:
   backoffLimit: 0
   activeDeadlineSeconds: 240

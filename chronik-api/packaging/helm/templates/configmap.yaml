@@ -1,7 +1,8 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  {{- include "chronik.metadata" (list . .Release.Name) | nindent 2 }}
+  {{- $kept := dict "chronik/replicated" (include "chronik.isReplicated" . | default "false") }}
+  {{- include "chronik.metadata" (list . (include "chronik.name" .) dict $kept) | nindent 2 }}
 data:
   # For pods of the first chart that restart during an upgrade.
   chronik.toml: {{ toJson .Values.config }}

@@ -2,7 +2,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  {{- include "chronik.metadata" (list . .Release.Name) | nindent 2 }}
+  {{- include "chronik.metadata" (list . (include "chronik.name" .)) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:

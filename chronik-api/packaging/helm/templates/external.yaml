@@ -2,7 +2,8 @@
 {{- $external := .Values.external | default dict }}
 {{- if $external.type }}
 {{- range $id := until (int (add1 .Values.nodes)) }}
-{{- $pod := printf "%s-%d" $.Release.Name $id }}
+{{- $pod := printf "%s-%d" (include "chronik.name" $) $id }}
+{{- $name := include "chronik.fitted" (list (include "chronik.name" $) (ternary "-external" (printf "-%d-external" $id) (eq $id 0)) 63) }}
 {{- $annotations := $external.bootstrapAnnotations }}
 {{- if $id }}
   {{- $common := toJson ($external.annotations | default dict) | replace "$(NODE_ID)" (toString $id) | fromJson }}
@@ -13,7 +14,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "chronik.metadata" (list $ (print (ternary $.Release.Name $pod (eq $id 0)) "-external") dict $annotations) | nindent 2 }}
+  {{- include "chronik.metadata" (list $ $name dict $annotations) | nindent 2 }}
 spec:
   {{- include "chronik.families" $ | nindent 2 }}
   type: {{ $external.type }}

@@ -3,7 +3,7 @@
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
-  {{- include "chronik.metadata" (list . .Release.Name dict $ingress.annotations) | nindent 2 }}
+  {{- include "chronik.metadata" (list . (include "chronik.name" .) dict $ingress.annotations) | nindent 2 }}
 spec:
   {{- with $ingress.className }}
   ingressClassName: {{ quote . }}
@@ -19,5 +19,5 @@ spec:
           - path: /
             pathType: Prefix
             backend:
-              service: { name: {{ .Release.Name }}-admin, port: { name: http } }
+              service: { name: {{ include "chronik.name" . }}-admin, port: { name: http } }
 {{- end }}

@@ -4,11 +4,11 @@
 {{- if $mirror.secret }}
   {{- $args = append $args "--source-config=/etc/chronik/source/client.properties" }}
 {{- end }}
-{{- $labels := dict "app.kubernetes.io/name" "chronik-mirror" "app.kubernetes.io/instance" .Release.Name }}
+{{- $labels := dict "app.kubernetes.io/name" "chronik-mirror" "app.kubernetes.io/instance" (include "chronik.name" .) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  {{- include "chronik.metadata" (list . (print .Release.Name "-mirror")) | nindent 2 }}
+  {{- include "chronik.metadata" (list . (print (include "chronik.name" .) "-mirror")) | nindent 2 }}
 spec:
   # During an update two copiers run, which does no harm.
   replicas: 1

@@ -1,6 +1,6 @@
 {{- /* The sources are in files/. Values that an earlier release has stored lack `monitoring`. */}}
 {{- $values := .Values.monitoring | default dict }}
-{{- $job := $values.job | default (printf "%s/%s" .Release.Namespace .Release.Name) }}
+{{- $job := $values.job | default (printf "%s/%s" .Release.Namespace (include "chronik.name" .)) }}
 {{- $labels := $values.labels | default dict }}
 
 {{- if $values.serviceMonitor }}
@@ -8,8 +8,9 @@
 {{- $endpoint := first $monitor.spec.endpoints }}
 {{- $_ := set (last $endpoint.relabelings) "replacement" $job }}
 {{- /* This Service also has the pods that are not ready. Others with the same labels would repeat the pods. */}}
-{{- $service := dict "action" "keep" "sourceLabels" (list "__meta_kubernetes_service_name") "regex" (print .Release.Name "-nodes") }}
+{{- $service := dict "action" "keep" "sourceLabels" (list "__meta_kubernetes_service_name") "regex" (print (include "chronik.name" .) "-nodes") }}
 {{- $relabelings := concat (list $service) $endpoint.relabelings (dig "endpoint" "relabelings" list $values) }}
+{{- if include "chronik.hasAdminTls" . }}{{ $_ := set $endpoint "scheme" "https" }}{{ end }}
 {{- with .Values.secrets.adminToken }}
   {{- $_ := set $endpoint "authorization" (dict "credentials" (dict "name" . "key" "token")) }}
 {{- end }}
@@ -17,7 +18,7 @@
 apiVersion: {{ $monitor.apiVersion }}
 kind: {{ $monitor.kind }}
 metadata:
-  {{- include "chronik.metadata" (list . .Release.Name $labels) | nindent 2 }}
+  {{- include "chronik.metadata" (list . (include "chronik.name" .) $labels) | nindent 2 }}
 spec:
   selector:
     matchLabels: {{- include "chronik.labels" . | nindent 6 }}
@@ -49,7 +50,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  {{- include "chronik.metadata" (list . .Release.Name $labels) | nindent 2 }}
+  {{- include "chronik.metadata" (list . (include "chronik.name" .) $labels) | nindent 2 }}
 spec: {{- toYaml (dict "groups" (list (set $group "rules" $rules))) | nindent 2 }}
 {{- end }}
 
@@ -59,7 +60,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   # Grafana's sidecar looks for grafana_dashboard.
-  {{- include "chronik.metadata" (list . (print .Release.Name "-dashboard") (merge (dict) $labels (dict "grafana_dashboard" "1"))) | nindent 2 }}
+  {{- include "chronik.metadata" (list . (print (include "chronik.name" .) "-dashboard") (merge (dict) $labels (dict "grafana_dashboard" "1"))) | nindent 2 }}
 data:
   chronik.json: |
     {{- .Files.Get "files/dashboard.json" | trim | nindent 4 }}

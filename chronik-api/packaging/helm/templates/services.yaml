@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "chronik.metadata" (list . .Release.Name dict .Values.serviceAnnotations) | nindent 2 }}
+  {{- include "chronik.metadata" (list . (include "chronik.name" .) dict .Values.serviceAnnotations) | nindent 2 }}
 spec:
   {{- include "chronik.families" . | nindent 2 }}
   selector: {{- include "chronik.labels" . | nindent 4 }}
@@ -16,7 +16,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "chronik.metadata" (list . (print .Release.Name "-nodes")) | nindent 2 }}
+  {{- include "chronik.metadata" (list . (print (include "chronik.name" .) "-nodes")) | nindent 2 }}
 spec:
   {{- include "chronik.families" . | nindent 2 }}
   clusterIP: None
@@ -30,11 +30,11 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "chronik.metadata" (list . (print .Release.Name "-admin")) | nindent 2 }}
+  {{- include "chronik.metadata" (list . (print (include "chronik.name" .) "-admin")) | nindent 2 }}
 spec:
   {{- include "chronik.families" . | nindent 2 }}
   publishNotReadyAddresses: true
   sessionAffinity: ClientIP
   selector: {{- include "chronik.labels" . | nindent 4 }}
   ports:
-    - { name: http, port: 9644 }
+    - { name: http, port: 9644{{ if include "chronik.hasAdminTls" . }}, appProtocol: https{{ end }} }

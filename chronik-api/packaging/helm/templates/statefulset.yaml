@@ -1,132 +1,34 @@
 {{- include "chronik.checks" . }}
 {{- $selector := include "chronik.labels" . | fromYaml }}
-{{- $copied := list }}
-{{- range .Values.plugins }}{{ if .image }}{{ $copied = append $copied . }}{{ end }}{{ end }}
-{{- $secrets := omit .Values.secrets "client" }}
+{{- $pod := include "chronik.broker" . | fromYaml }}
+{{- with $pod.Error }}{{ fail . }}{{ end }}
+{{- /* It tells a later upgrade which pods it would restart. */}}
+{{- $checksum := sha256sum (toJson $pod) }}
+{{- $_ := set $pod.metadata.annotations "checksum/pod" $checksum }}
+{{- $isRolling := ne (toString .Values.updateStrategy) "OnDelete" }}
+{{- if $isRolling }}{{ include "chronik.checkUpdate" (list . $checksum) }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- $kept := ternary dict (dict "chronik/replicated" "true") (empty (include "chronik.isReplicated" .)) }}
-  {{- include "chronik.metadata" (list . .Release.Name dict $kept) | nindent 2 }}
+  {{- include "chronik.metadata" (list . (include "chronik.name" .) dict (set $kept "chronik/chart" .Chart.Name)) | nindent 2 }}
 spec:
   replicas: {{ .Values.nodes }}
   # The index of a pod is the id of its node.
   ordinals: { start: 1 }
-  serviceName: {{ .Release.Name }}-nodes
+  serviceName: {{ include "chronik.name" . }}-nodes
   # A node becomes ready only when a majority of the voters runs.
   podManagementPolicy: Parallel
+  {{- if $isRolling }}
+  # A server-side apply can remove the default partition only if it has set it.
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
+  {{- else }}
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
+  {{- end }}
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels: {{ toJson $selector }}
-  template:
-    metadata:
-      {{- $labels := merge (dict) $selector (.Values.podLabels | default dict) (.Values.labels | default dict) }}
-      {{- if and (.Values.remote).workloadIdentity (hasPrefix "az:" (.Values.remote).url) }}
-        {{- $_ := set $labels "azure.workload.identity/use" "true" }}
-      {{- end }}
-      labels: {{ toJson $labels }}
-      {{- /* What the ConfigMap has for all nodes. The settings of single nodes restart no pod. */}}
-      {{- $common := list .Values.config }}
-      {{- if (.Values.external).type }}
-        {{- $common = concat $common (list (.Values.external.host | default "") (include "chronik.externalPort" (list . 1))) }}
-      {{- end }}
-      annotations: {{ toJson (merge (dict "checksum/config" (sha256sum (join "\n" $common))) (.Values.podAnnotations | default dict)) }}
-    spec:
-      {{- include "chronik.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: 120
-      {{- with include "chronik.serviceAccount" . }}
-      serviceAccountName: {{ quote . }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ quote . }}
-      {{- end }}
-      {{- $affinity := deepCopy (.Values.affinity | default dict) }}
-      {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
-      {{- $mode := .Values.antiAffinity | default "preferred" }}
-      {{- if ne $mode "none" }}
-        {{- $field := print $mode "DuringSchedulingIgnoredDuringExecution" }}
-        {{- $term := ternary $apart (dict "weight" 100 "podAffinityTerm" $apart) (eq $mode "required") }}
-        {{- $terms := $affinity.podAntiAffinity | default dict }}
-        {{- $_ := set $affinity "podAntiAffinity" (set $terms $field (append (get $terms $field | default list) $term)) }}
-      {{- end }}
-      affinity: {{ toJson $affinity }}
-      topologySpreadConstraints:
-        {{- range $key, $isRequired := dict "kubernetes.io/hostname" false "topology.kubernetes.io/zone" .Values.requireZoneSpread }}
-        - topologyKey: {{ $key }}
-          maxSkew: 1
-          whenUnsatisfiable: {{ ternary "ScheduleAnyway" "DoNotSchedule" (empty $isRequired) }}
-          labelSelector:
-            matchLabels: {{ toJson $selector }}
-        {{- end }}
-      {{- if or $copied .Values.initContainers }}
-      initContainers:
-        {{- range $copied }}
-        # The broker refuses a library in a directory that others may write to, such as the top of this volume.
-        - name: plugin-{{ .name }}
-          image: {{ quote .image }}
-          command: [sh, -c, 'install -d -m 755 "$1" && install -m 555 "$0" "$1/plugin.so"', {{ quote .path }}, /plugins/{{ .name }}]
-          resources: {{ toJson ($.Values.jobResources | default dict) }}
-          securityContext: {{ toJson (set (include "chronik.container" $ | fromYaml).securityContext "runAsUser" 990) }}
-          volumeMounts:
-            - { name: plugins, mountPath: /plugins }
-        {{- end }}
-        {{- range .Values.initContainers }}
-        - {{ toJson . }}
-        {{- end }}
-      {{- end }}
-      containers:
-        - name: chronik
-          {{- include "chronik.container" . | nindent 10 }}
-          args: {{ include "chronik.args" . }}
-          env: {{ include "chronik.env" . }}
-          {{- with .Values.envFrom }}
-          envFrom: {{ toJson . }}
-          {{- end }}
-          ports:
-            - { name: kafka, containerPort: 9092 }
-            - { name: admin, containerPort: 9644 }
-            {{- if (.Values.external).type }}
-            - { name: external, containerPort: 9095 }
-            {{- end }}
-            {{- if (.Values.registry).enabled }}
-            - { name: registry, containerPort: 8081 }
-            {{- end }}
-          livenessProbe:
-            httpGet: { path: /healthz, port: admin }
-            timeoutSeconds: 5
-            failureThreshold: 6
-          # An update restarts the next pod only when the replicas of this one are in sync.
-          readinessProbe:
-            httpGet: { path: /readyz/replicas, port: admin }
-            periodSeconds: 2
-            timeoutSeconds: 2
-          resources: {{ toJson .Values.resources }}
-          volumeMounts:
-            - { name: data, mountPath: /var/lib/chronik }
-            - { name: config, mountPath: /etc/chronik/config, readOnly: true }
-            {{- range $kind, $secret := $secrets }}{{ if $secret }}
-            - { name: {{ lower $kind }}, mountPath: /etc/chronik/{{ $kind }}, readOnly: true }
-            {{- end }}{{ end }}
-            {{- if $copied }}
-            - { name: plugins, mountPath: /plugins, readOnly: true }
-            {{- end }}
-            {{- range .Values.volumeMounts }}
-            - {{ toJson . }}
-            {{- end }}
-      volumes:
-        - name: config
-          configMap: { name: {{ .Release.Name }} }
-        {{- range $kind, $secret := $secrets }}{{ if $secret }}
-        - name: {{ lower $kind }}
-          # Mode 0440.
-          secret: { secretName: {{ quote $secret }}, defaultMode: 288 }
-        {{- end }}{{ end }}
-        {{- if $copied }}
-        - { name: plugins, emptyDir: {} }
-        {{- end }}
-        {{- range .Values.volumes }}
-        - {{ toJson . }}
-        {{- end }}
+  template: {{- toYaml $pod | nindent 4 }}
   # Kubernetes refuses any change here, also of labels.
   volumeClaimTemplates:
     - metadata: { name: data }

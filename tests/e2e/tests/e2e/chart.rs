@@ -1,8 +1,11 @@
-//! Tests of the Helm chart without Kubernetes.
+//! Tests of the Helm chart.
 //!
 //! - [`release`]: renders the chart. [`rendered`]: tests of the manifests.
-//! - [`pods`], [`network`]: run the containers of the manifests in network namespaces. [`running`], [`restarts`]: their tests.
+//! - [`kubernetes`]: its API server and controllers. [`installed`]: tests of installations and upgrades.
+//! - [`pods`], [`network`]: run the containers in network namespaces. [`running`], [`restarts`]: their tests.
 
+mod installed;
+mod kubernetes;
 mod network;
 mod pods;
 mod release;

@@ -1,6 +1,6 @@
 # Values that render every template. No broker is started with them.
 nodes: 6
-secrets: { nodes: certificates, tls: a, externalTls: e, firstUser: b, adminToken: c, client: d }
+secrets: { nodes: certificates, tls: a, externalTls: e, firstUser: b, adminToken: c, adminTls: f, client: d }
 external:
   type: LoadBalancer
   host: kafka-$(NODE_ID).example.org
@@ -13,6 +13,10 @@ external:
 ingress: { host: page.example.org, className: nginx, tlsSecret: page, annotations: { a: b } }
 registry: { enabled: true, hosts: [schemas.example.org] }
 adminHosts: [proxy.example.org]
+networkPolicy:
+  enabled: true
+  clients: [{ namespaceSelector: { matchLabels: { team: shop } } }]
+  rules: [{ ports: [{ port: 9192 }] }]
 ipFamilies: [IPv6, IPv4]
 rackLabel: topology.kubernetes.io/zone
 perNode:
@@ -23,8 +27,8 @@ remote: { url: az://container/prefix, account: storage, workloadIdentity: true }
 serviceAccount: { create: true, annotations: { azure.workload.identity/client-id: id } }
 plugins:
   - { name: copied, image: plugin, path: /plugin.so, options: { size: 1 }, required: false }
-  - { name: in-image, path: /usr/lib/plugin.so }
-backup: { schedule: 0 3 * * *, keep: 0, className: slow }
+  - { name: in-image, path: /usr/lib/plugin.so, isolation: process, shadow_only: true, call_timeout_ms: 3000000, lifecycle_timeout_ms: 2m }
+backup: { schedule: 0 3 * * *, keep: 0, deadlineSeconds: 600, className: slow }
 mirror: { from: "kafka:9092", topics: ["orders*"], secret: old, options: [--rate=50MB] }
 replace: 3
 recover: { inspect: true, node: 1, directoryId: -AAAAAAAAAAAAAAAAAAAAA }

@@ -25,7 +25,7 @@ pub struct Isolated(());
 
 /// Runs the test of this name again in new namespaces, and returns `None` when it has passed. Returns the proof there.
 pub fn isolate(module: &str, test: &str) -> Option<Isolated> {
-    if is_unprepared() || is_missing("namespaces") {
+    if is_unprepared() || is_missing("namespaces") || is_missing("kubernetes") {
         return None;
     }
     let network = fs::read_link("/proc/self/ns/net").expect("Linux has it");

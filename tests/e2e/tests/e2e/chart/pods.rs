@@ -1,14 +1,15 @@
-//! Does for the rendered containers what Kubernetes would: volumes, variables, addresses, probes and jobs. Volumes are
+//! Does for the rendered containers what a kubelet would: volumes, variables, addresses, probes and jobs. Volumes are
 //! directories, whose paths replace those in the container.
 
+use super::kubernetes::Kubernetes;
 use super::network::{Isolated, MACHINE, Network};
-use super::release::{Chart, Manifests, NAME, items, text};
+use super::release::{Chart, Manifests, NAME, items, stdout, text};
 use chronik_e2e::broker::binary;
 use chronik_e2e::debian::succeeds;
 use chronik_kit::broker::{Process, read_log};
 use chronik_kit::http::{Request, Response};
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
@@ -37,17 +38,17 @@ pub struct Pods {
     pub network: Network,
     /// For how long the name of a new pod has its former address.
     pub stale: Duration,
-    chart: Chart,
+    pub kubernetes: Kubernetes,
     home: tempfile::TempDir,
 }
 
 impl Pods {
     /// Creates the Secrets, and installs the chart. No pod runs yet.
     pub fn install(isolated: Isolated, values: &str) -> Self {
-        let (home, chart) = (tempfile::tempdir().expect("a directory"), Chart::new());
+        let (home, kubernetes) = (tempfile::tempdir().expect("a directory"), Kubernetes::start(&isolated));
         let network = Network::new(isolated, home.path(), values.contains("IPv6"));
         let (running, manifests) = (BTreeMap::new(), Manifests::default());
-        let mut pods = Self { running, manifests, network, stale: Duration::ZERO, chart, home };
+        let mut pods = Self { running, manifests, network, stale: Duration::ZERO, kubernetes, home };
         pods.create_secrets();
         pods.upgrade(values).expect("it is installed");
         pods
@@ -82,12 +83,23 @@ impl Pods {
         self.write("client/client.properties", &properties);
     }
 
-    /// Changes the objects as `helm upgrade` does, unless a hook fails. No pod restarts.
+    /// Runs `helm upgrade`, and the pods of its hooks. An error includes their output. No broker restarts.
     pub fn upgrade(&mut self, values: &str) -> Result<(), String> {
-        let manifests = self.chart.render(&self.manifests, values)?;
-        for hook in manifests.0.iter().filter(|it| it["metadata"]["annotations"]["helm.sh/hook"] == "pre-upgrade") {
-            self.run_job(&hook["spec"]["template"])?;
-        }
+        let mut helm = self.kubernetes.helm(&["upgrade", "--install", NAME], &Chart::new(), values);
+        let helm = std::thread::spawn(move || stdout(&mut helm));
+        let mut of_hooks = String::new();
+        self.wait("helm ends", |pods| {
+            let waiting = pods.kubernetes.get("pods -l job-name --field-selector=status.phase=Pending");
+            for pod in items(&waiting["items"]) {
+                let outcome = pods.run_job(pod);
+                let phase = if outcome.is_ok() { "Succeeded" } else { "Failed" };
+                pods.kubernetes.report(text(&pod["metadata"]["name"]), &json!({"phase": phase}));
+                of_hooks.extend(outcome.err());
+            }
+            helm.is_finished()
+        });
+        helm.join().expect("helm runs").map_err(|why| format!("{why}{of_hooks}"))?;
+        let manifests = self.kubernetes.manifests(NAME);
         for (name, content) in manifests.get("ConfigMap", NAME)["data"].as_object().expect("files") {
             self.write(&format!("{NAME}/{name}"), text(content));
         }

@@ -1,25 +1,28 @@
-//! Renders the chart as `helm install` and `helm upgrade` do.
+//! Renders the chart without Kubernetes.
 
 use chronik_e2e::client::{self, cache, is_missing};
 use chronik_e2e::debian::succeeds;
 use serde_json::Value;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use tempfile::TempDir;
 
 /// The name of the release.
 pub const NAME: &str = "c";
-/// The only call that asks Kubernetes.
-const LOOKUP: &str = r#"(lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name)"#;
 
 pub fn is_unprepared() -> bool {
     is_missing("helm") || is_missing("manifests")
 }
 
-/// A file beside this one.
-pub fn file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/chart").join(name)
+/// Values that render every template.
+pub fn all_values() -> String {
+    format!("grow=false\n--values={}/tests/e2e/chart/all-values.yaml", env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The standard output of a command, or its standard error if it fails.
+pub fn stdout(command: &mut Command) -> Result<String, String> {
+    let output = command.output().expect("it runs");
+    let read = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(read(&output.stdout)) } else { Err(read(&output.stderr)) }
 }
 
 pub fn items(list: &Value) -> &[Value] {
@@ -35,6 +38,16 @@ pub fn text(value: &Value) -> &str {
 pub struct Manifests(pub Vec<Value>);
 
 impl Manifests {
+    /// Panics unless the objects match the schemas of these versions of Kubernetes.
+    pub fn parse(yaml: &str, versions: &[&str]) -> Self {
+        let program = [cache().join("manifests/bin/python"), client::sources().join("python/manifests.py")];
+        let mut words = program.map(|path| path.display().to_string()).to_vec();
+        words.extend(versions.iter().map(|version| (*version).to_owned()));
+        let parsed = client::run(&words, yaml.as_bytes());
+        assert!(parsed.ok, "{}", parsed.stderr);
+        Self(serde_json::from_str(&parsed.stdout).expect("a list"))
+    }
+
     pub fn find(&self, kind: &str, name: &str) -> Option<&Value> {
         self.0.iter().find(|object| object["kind"] == kind && object["metadata"]["name"] == name)
     }
@@ -43,9 +56,13 @@ impl Manifests {
         self.find(kind, name).unwrap_or_else(|| panic!("there is no {kind} {name}"))
     }
 
+    pub fn brokers(&self) -> &Value {
+        self.0.iter().find(|object| object["kind"] == "StatefulSet").expect("a StatefulSet")
+    }
+
     /// The template of the brokers' pods. A change restarts them.
     pub fn pod(&self) -> &Value {
-        &self.get("StatefulSet", NAME)["spec"]["template"]
+        &self.brokers()["spec"]["template"]
     }
 
     pub fn broker(&self) -> &Value {
@@ -57,74 +74,54 @@ impl Manifests {
         items(&self.broker()["args"]).iter().find_map(|word| text(word).strip_prefix(&format!("--set={key}=")))
     }
 
+    /// The defaults for replicas and for those in sync, like "32". Each is "-" if the chart does not set it.
+    pub fn replicas(&self) -> String {
+        ["topics.default_replication_factor", "topics.min_insync_replicas"]
+            .map(|key| self.key(key).unwrap_or("-"))
+            .concat()
+    }
+
     pub fn options(&self, node: u32) -> Vec<&str> {
         text(&self.get("ConfigMap", NAME)["data"][format!("node-{node}.options")]).lines().collect()
     }
 }
 
-/// A copy of the chart that finds the installed StatefulSet in a file.
 pub struct Chart {
-    home: TempDir,
+    pub path: PathBuf,
     /// The manifests must match the schemas of these versions of Kubernetes.
     pub versions: &'static [&'static str],
 }
 
 impl Chart {
     pub fn new() -> Self {
-        let home = tempfile::tempdir().expect("a directory");
-        succeeds(Command::new("cp").arg("-rL").arg(Self::source().join(".")).arg(home.path()));
-        let helpers = home.path().join("templates/_helpers.tpl");
-        let original = fs::read_to_string(&helpers).expect("it exists");
-        assert!(original.contains(LOOKUP));
-        fs::write(helpers, original.replace(LOOKUP, r#"(.Files.Get "installed.json" | fromJson)"#)).expect("written");
-        Self { home, versions: &[] }
+        Self { path: Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chronik-api/packaging/helm"), versions: &[] }
     }
 
-    fn source() -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chronik-api/packaging/helm")
-    }
-
-    /// Has the values of the first chart as its defaults, as with `--reuse-values`.
-    pub fn with_first_values() -> Self {
-        let chart = Self::new();
-        fs::copy(file("first-values.yaml"), chart.home.path().join("values.yaml")).expect("copied");
-        chart
+    pub fn released(commit: &str) -> Self {
+        Self { path: cache().join("charts").join(commit), versions: &[] }
     }
 
     /// `values` are those of `--set`, and further options of helm after line ends.
-    fn helm(words: &[&str], chart: &Path, values: &str) -> Command {
+    pub fn add_to(&self, helm: &mut Command, values: &str) {
+        helm.arg(&self.path).args(["--set", "image=chronik", "--set"]).args(values.lines());
+    }
+
+    fn helm(&self, words: &[&str], values: &str) -> Command {
         let mut helm = Command::new(cache().join("helm/bin/helm"));
-        helm.args(words).arg(chart).args(["--kube-version", "1.28.0", "--set", "image=chronik", "--set"]);
-        helm.args(values.lines());
+        self.add_to(helm.args(words).args(["--kube-version", "1.28.0", "--namespace", "default"]), values);
         helm
     }
 
-    pub fn lint(values: &str) {
-        succeeds(&mut Self::helm(&["lint", "--strict"], &Self::source(), values));
+    pub fn lint(&self, values: &str) {
+        succeeds(&mut self.helm(&["lint", "--strict"], values));
     }
 
     pub fn install(&self, values: &str) -> Manifests {
-        self.upgrade(&Manifests::default(), values)
-    }
-
-    pub fn upgrade(&self, installed: &Manifests, values: &str) -> Manifests {
-        self.render(installed, values).unwrap_or_else(|why| panic!("{values}: {why}"))
+        self.render(values).unwrap_or_else(|why| panic!("{values}: {why}"))
     }
 
     /// Returns the message of helm if it refuses the values.
-    pub fn render(&self, installed: &Manifests, values: &str) -> Result<Manifests, String> {
-        let set = installed.find("StatefulSet", NAME);
-        fs::write(self.home.path().join("installed.json"), set.map_or("{}".into(), Value::to_string)).expect("written");
-        let mut helm = Self::helm(&["template", NAME], self.home.path(), values);
-        let output = helm.args(set.map(|_| "--is-upgrade")).output().expect("it runs");
-        if !output.status.success() {
-            return Err(String::from_utf8_lossy(&output.stderr).into_owned());
-        }
-        let program = [cache().join("manifests/bin/python"), client::sources().join("python/manifests.py")];
-        let mut words = program.map(|path| path.display().to_string()).to_vec();
-        words.extend(self.versions.iter().map(|version| (*version).to_owned()));
-        let parsed = client::run(&words, &output.stdout);
-        assert!(parsed.ok, "{values}: {}", parsed.stderr);
-        Ok(Manifests(serde_json::from_str(&parsed.stdout).expect("a list")))
+    pub fn render(&self, values: &str) -> Result<Manifests, String> {
+        Ok(Manifests::parse(&stdout(&mut self.helm(&["template", NAME], values))?, self.versions))
     }
 }

@@ -1,12 +1,8 @@
 //! Tests of the manifests.
 
-use super::release::{Chart, Manifests, NAME, file, is_unprepared, items};
+use super::release::{Chart, Manifests, NAME, all_values, is_unprepared, items};
 use super::{CLUSTER, SECURE};
 use serde_json::{Value, json};
-
-fn all_values() -> String {
-    format!("grow=false\n--values={}", file("all-values.yaml").display())
-}
 
 fn variable<'a>(manifests: &'a Manifests, name: &str) -> Option<&'a str> {
     items(&manifests.broker()["env"]).iter().find(|variable| variable["name"] == name)?["value"].as_str()
@@ -22,13 +18,9 @@ fn the_manifests_match_the_schemas_of_kubernetes() {
     chart.versions = &["1.28", "1.37"];
     let node_ports = format!("{CLUSTER},{SECURE},external.type=NodePort,external.host=a");
     for (values, has_budget) in [("nodes=1", false), (&*node_ports, true), (&*all_values(), true)] {
-        Chart::lint(values);
+        chart.lint(values);
         assert_eq!(chart.install(values).find("PodDisruptionBudget", NAME).is_some(), has_budget);
     }
-    let smaller = chart.upgrade(&chart.install(&all_values()), &node_ports);
-    let check = &smaller.get("Job", "c-check-drained")["spec"]["template"];
-    let checked: Vec<_> = items(&check["spec"]["containers"]).iter().map(|container| &container["args"][2]).collect();
-    assert_eq!(checked, ["4", "5", "6"]);
 }
 
 #[test]
@@ -50,6 +42,7 @@ fn values_reach_their_places() {
     let job = &all.get("CronJob", "c-backup")["spec"]["jobTemplate"]["spec"]["template"];
     let mirror = &all.get("Deployment", "c-mirror")["spec"];
     let copier = &mirror["template"]["spec"];
+    let admitted = &all.get("NetworkPolicy", NAME)["spec"]["ingress"];
     let apart = &pod["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
     for (found, expected) in [
         (
@@ -75,6 +68,14 @@ fn values_reach_their_places() {
         (&broker["envFrom"][0]["secretRef"]["name"], json!("variables")),
         (&job["metadata"]["labels"]["app.kubernetes.io/name"], json!("chronik-job")),
         (&job["spec"]["containers"][0]["args"][3], json!("--keep=0")),
+        (&all.get("CronJob", "c-backup")["spec"]["jobTemplate"]["spec"]["activeDeadlineSeconds"], json!(600)),
+        (&admitted[0], json!({"from": [{"podSelector": all.brokers()["spec"]["selector"]}]})),
+        (&admitted[2]["from"], json!([{"namespaceSelector": {"matchLabels": {"team": "shop"}}}])),
+        (&admitted[2]["ports"][1]["port"], json!(8081)),
+        (&admitted[3], json!({"from": [{"podSelector": {}}], "ports": [{"protocol": "TCP", "port": 9644}]})),
+        (&admitted[4], json!({"ports": [{"protocol": "TCP", "port": 9095}]})),
+        (&admitted[5], json!({"ports": [{"port": 9192}]})),
+        (&all.get("ServiceMonitor", NAME)["spec"]["endpoints"][0]["scheme"], json!("https")),
         (&mirror["selector"]["matchLabels"]["app.kubernetes.io/name"], json!("chronik-mirror")),
         (&mirror["template"]["metadata"]["labels"]["app.kubernetes.io/name"], json!("chronik-mirror")),
         (&copier["restartPolicy"], json!("Always")),
@@ -96,6 +97,13 @@ fn values_reach_their_places() {
     assert!(volumes.contains(&json!("audit")) && !volumes.contains(&json!("client")));
     assert_eq!(names(&broker["volumeMounts"])[1..], volumes);
     assert_eq!(variable(&all, "A"), Some("b"));
+    let plugins = all.key("storage.plugins").expect("it is set");
+    assert!(plugins.contains(r#"call_timeout_ms = 3000000, isolation = "process""#), "{plugins}");
+
+    let assigned = chart.install(&format!("assignedUsers=true,{}", all_values()));
+    for field in ["\"runAsUser\"", "\"fsGroup\""] {
+        assert!(pod.to_string().contains(field) && !json!(assigned.0).to_string().contains(field), "{field}");
+    }
 
     let external = "--set=kafka.external.advertise";
     assert_eq!(
@@ -152,6 +160,9 @@ fn wrong_values_are_refused() {
         ("secrets.nodes=", "secrets.nodes is"),
         ("image=", "image is"),
         ("node=1", "node"),
+        ("enabled=false", "condition: chronik.enabled"),
+        ("fullnameOverride=A", "fullnameOverride"),
+        ("networkPolicy.admin[0].podSelector.matchLabels.a=b", "without networkPolicy.enabled"),
         ("external.type=NodePort", "everyone who reaches the ports"),
         ("external.host=a", "without external.type"),
         (&*format!("{outside}=LoadBalancer"), "node 1 has no name"),
@@ -174,76 +185,65 @@ fn wrong_values_are_refused() {
         ("recover.node=1", "only valid together"),
         ("recover.directoryId=AAAAAAAAAAAAAAAAAAAAAA", "only valid together"),
     ] {
-        let why = chart.render(&Manifests::default(), &format!("{CLUSTER},{values}")).expect_err(values);
+        let why = chart.render(&format!("{CLUSTER},{values}")).expect_err(values);
         assert!(why.contains(reason), "{values}: {why}");
-    }
-    for (from, to) in [("nodes=1", CLUSTER), (CLUSTER, "nodes=1")] {
-        assert!(chart.render(&chart.install(from), to).expect_err(to).contains("grow=true"));
     }
 }
 
 #[test]
 #[ignore = "needs helm: ./tests/run"]
-fn only_new_clusters_get_three_replicas() {
+fn new_clusters_get_three_replicas_unless_configured() {
     if is_unprepared() {
         return;
     }
     let chart = Chart::new();
-    let replicas = |manifests: &Manifests| {
-        ["topics.default_replication_factor", "topics.min_insync_replicas"]
-            .map(|key| manifests.key(key).unwrap_or("-"))
-            .concat()
-    };
-    let new = chart.install(CLUSTER);
-    assert_eq!(replicas(&new), "32");
-    assert_eq!(chart.upgrade(&chart.upgrade(&new, CLUSTER), CLUSTER), new);
-    let grown = chart.upgrade(&chart.install(&format!("{CLUSTER},nodes=1,grow=true")), CLUSTER);
-    assert_eq!(replicas(&chart.upgrade(&grown, CLUSTER)), "--");
     for (values, expected) in [
+        ("nodes=3", "32"),
+        ("nodes=1", "--"),
         ("config=topics.default_replication_factor = 1", "--"),
         ("config=topics.default_replication_factor = 12", "-2"),
         ("config=topics.min_insync_replicas = 1", "3-"),
         ("config=transactions.state_min_insync_replicas = 1 # min_insync_replicas", "32"),
         ("env[0].name=CHRONIK_TOPICS__DEFAULT_REPLICATION_FACTOR\n--set-string=env[0].value=2", "--"),
     ] {
-        assert_eq!(replicas(&chart.install(&format!("{CLUSTER},{values}"))), expected, "{values}");
+        assert_eq!(chart.install(&format!("{CLUSTER},{values}")).replicas(), expected, "{values}");
     }
 }
 
 #[test]
 #[ignore = "needs helm: ./tests/run"]
-fn a_release_of_the_first_chart_can_be_upgraded() {
+fn the_probes_follow_the_tls_of_the_admin_port() {
     if is_unprepared() {
         return;
     }
-    // What the first chart has in the fields that Kubernetes does not let change.
-    let fixed = json!({
-        "serviceName": "c-nodes",
-        "podManagementPolicy": "Parallel",
-        "selector": {"matchLabels": {"app.kubernetes.io/name": "chronik", "app.kubernetes.io/instance": NAME}},
-        "volumeClaimTemplates": [{
-            "metadata": {"name": "data"},
-            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "100Gi"}}},
-        }],
-    });
-    let spec =
-        json!({"replicas": 3, "template": {"spec": {"containers": [{"args": ["--set=raft.listen=0.0.0.0:9093"]}]}}});
-    let installed = Manifests(vec![json!({"kind": "StatefulSet", "metadata": {"name": NAME}, "spec": spec})]);
-    let some = format!(
-        "{CLUSTER},secrets.firstUser=a,secrets.client=b,backup.schedule=@daily,external.host=a$(NODE_ID),external.type"
-    );
-    let (chart, reusing) = (Chart::new(), Chart::with_first_values());
-    for values in [CLUSTER.to_owned(), format!("{some}=NodePort"), format!("{some}=LoadBalancer"), all_values()] {
-        let upgraded = chart.upgrade(&installed, &values);
-        assert_eq!(reusing.upgrade(&installed, &format!("minReadySeconds=60,{values}")), upgraded);
-        let mut spec = upgraded.get("StatefulSet", NAME)["spec"].as_object().expect("fields").clone();
-        spec.retain(|field, _| !["replicas", "ordinals", "template", "minReadySeconds"].contains(&field.as_str()));
-        assert_eq!(Value::Object(spec), fixed);
-        assert_eq!(
-            upgraded.key("topics.default_replication_factor").or(upgraded.key("topics.min_insync_replicas")),
-            None
-        );
+    let config = |toml: &str| format!("--set-json=config={}", json!(toml));
+    for (option, scheme) in [
+        ("--set=secrets.adminTls=a".to_owned(), "HTTPS"),
+        ("--set=env[0].name=CHRONIK_ADMIN__TLS__CERT,env[0].value=/a".to_owned(), "HTTPS"),
+        (config("admin.tls.cert = '/a'"), "HTTPS"),
+        (config("[admin.tls] # own\nkey = '/a'\ncert = '/a'"), "HTTPS"),
+        (config("[admin]\ntls = { key = '/a', cert = '/a' }"), "HTTPS"),
+        (config("admin = { hosts = [\n'a'], tls.cert = '/a' }"), "HTTPS"),
+        (config("[admin]\n# tls.cert = '/a'\n[kafka]\ntls.cert = '/a'"), "HTTP"),
+        ("--set=secrets.tls=a".to_owned(), "HTTP"),
+    ] {
+        let manifests = Chart::new().install(&format!("nodes=1\n{option}"));
+        for probe in ["livenessProbe", "readinessProbe"] {
+            assert_eq!(manifests.broker()[probe]["httpGet"]["scheme"], scheme, "{option}");
+        }
     }
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
+fn the_chart_takes_each_key_of_a_plug_in() {
+    let read = |name: &str| std::fs::read_to_string(Chart::new().path.join(name)).expect(name);
+    let schema: Value = serde_json::from_str(&read("values.schema.json")).expect("JSON");
+    let taken = &schema["properties"]["plugins"]["items"]["properties"];
+    let manual = read("../../docs/configuration-keys.md");
+    let keys: Vec<&str> =
+        manual.lines().filter_map(|line| line.strip_prefix("| `storage.plugins[].")?.split('`').next()).collect();
+    assert!(keys.contains(&"isolation") && keys.iter().all(|key| taken[*key].is_object()), "{keys:?}");
 }
 
 #[test]
@@ -261,11 +261,8 @@ fn pods_restart_only_for_settings_of_all_nodes() {
         ("external.host=a", true),
         ("external.nodePort=31000", true),
         ("rackLabel=a", true),
+        ("updateStrategy=OnDelete,networkPolicy.enabled=true", false),
     ] {
-        assert_eq!(
-            chart.upgrade(&installed, &format!("{values},{change}")).pod() != installed.pod(),
-            restarts,
-            "{change}"
-        );
+        assert_eq!(chart.install(&format!("{values},{change}")).pod() != installed.pod(), restarts, "{change}");
     }
 }

@@ -1,4 +1,5 @@
-//! A rolling update with the chart's defaults, while clients with their default time-outs write.
+//! A rolling update with the chart's defaults, while clients with their default time-outs write. The controller of Kubernetes
+//! decides which pod stops when.
 
 use super::CLUSTER;
 use super::network::{OUTSIDE, isolate};
@@ -49,9 +50,12 @@ fn an_update_with_stale_names_loses_nothing() {
     let Some(isolated) = isolate(module_path!(), "an_update_with_stale_names_loses_nothing") else { return };
     let outside = "external.type=NodePort,external.allowWithoutFirstUser=true";
     // A busy machine must not fence a second node. Nodes that stop in order do not wait for this time.
-    let mut pods = Pods::install(isolated, &format!("{CLUSTER},{outside},config=cluster.session_timeout_ms = 10000"));
+    let values = format!("{CLUSTER},{outside},config=cluster.session_timeout_ms = 10000");
+    let mut pods = Pods::install(isolated, &values);
+    let mut known = pods.kubernetes.pods(NAME);
     pods.start(&[1, 2, 3]);
     pods.wait_until_ready(&[1, 2, 3]);
+    pods.kubernetes.report_ready(NAME, &[1, 2, 3]);
     pods.command(1, &format!("topic create {TOPIC} --partitions {PARTITIONS}"));
     let bootstrap = config().get("bootstrap.servers").expect("it is set").to_owned();
     let java = client_writers::start_at(&bootstrap, &["java"], PAUSE, "30000").remove(0);
@@ -59,24 +63,31 @@ fn an_update_with_stale_names_loses_nothing() {
     librdkafka.goes_on("at the start");
 
     pods.stale = STALE;
-    let min_ready = &pods.manifests.get("StatefulSet", NAME)["spec"]["minReadySeconds"];
-    let min_ready = Duration::from_secs(min_ready.as_u64().expect("seconds"));
-    for node in [3, 2, 1] {
+    pods.upgrade(&format!("{values},image=chronik:next")).expect("all pods are ready");
+    let delay = pods.manifests.broker()["readinessProbe"]["initialDelaySeconds"].as_u64();
+    let delay = Duration::from_secs(delay.expect("the pause between two pods"));
+    let mut outdated = BTreeSet::from([1, 2, 3]);
+    while !outdated.is_empty() {
+        let node = pods.kubernetes.next_replaced(NAME, &mut known);
+        assert!(outdated.remove(&node), "node {node} restarts twice");
         let (began, other) = (Instant::now(), node % 3 + 1);
         pods.start(&[node]);
-        pods.wait("the pod is ready", |pods| {
+        let started = Instant::now();
+        pods.wait("the probe would pass", |pods| {
             is_in_sync(pods, other);
             pods.passes(node, "readinessProbe")
         });
         let ready = Instant::now();
         assert!(is_in_sync(&pods, node), "node {node} is ready before its replicas");
-        pods.wait("the pod is available", |pods| {
+        pods.wait("a kubelet would begin to probe", |pods| {
             std::thread::sleep(Duration::from_millis(500));
             is_in_sync(pods, other);
             assert!(pods.passes(node, "readinessProbe") && pods.passes(node, "livenessProbe"), "node {node}");
-            ready.elapsed() >= min_ready
+            started.elapsed() >= delay
         });
-        if node == 1 {
+        assert_eq!(pods.kubernetes.pods(NAME), known, "a pod stops before node {node} is ready");
+        pods.kubernetes.report_ready(NAME, &[node]);
+        if outdated.is_empty() {
             pods.wait("all nodes lead", |_| leaders().len() == 3);
         }
         librdkafka.goes_on("after a restart");
@@ -85,7 +96,7 @@ fn an_update_with_stale_names_loses_nothing() {
             [of_java, librdkafka.gaps(began)].map(|gaps| gaps.into_values().max().unwrap_or_default().as_millis());
         let ready = (ready - began).as_millis();
         eprintln!(
-            "node {node}: ready after {ready} ms; longest wait of a write: Java {of_java} ms, librdkafka {of_librdkafka} ms"
+            "node {node}: in sync after {ready} ms; longest wait of a write: Java {of_java} ms, librdkafka {of_librdkafka} ms"
         );
     }
     let written = [java.finish(), librdkafka.finish()];

@@ -3,6 +3,7 @@
 
 mod change;
 mod engines;
+mod guards;
 mod reduce;
 mod replicas;
 mod undo;
@@ -292,7 +293,8 @@ fn compact(name: &str, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure
 
 fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
-    let (verb, mut planned) = (if now { "delete and erase" } else { "delete" }, Vec::new());
+    let verb = if now { "delete and erase" } else { "delete" };
+    let (mut planned, mut refused) = (Vec::new(), Vec::new());
     for name in names {
         let amount = match amount_of_topic(&mut client, name) {
             Ok(amount) => format!(" with {amount}"),
@@ -303,15 +305,27 @@ fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &
             }
             Err(_) => String::new(),
         };
-        dry_run.announce(&mut client, &format!("{verb} topic {name}{amount}"))?;
+        let what = format!("{verb} topic {name}{amount}");
+        let refusal = if dry_run.is_on { guards::refusal(&mut client, name) } else { Ok(None) };
+        match refusal {
+            Ok(None) => dry_run.announce(&mut client, &what)?,
+            Ok(Some(why)) => {
+                refused.push(format!("deleting topic {name} would be refused: {why}"));
+                continue;
+            }
+            Err(why) => {
+                dry_run.announce(&mut client, &format!("try to {what}"))?;
+                output::note(&output::printable(&format!("It is not known whether the cluster forbids this: {why}")));
+            }
+        }
         planned.push(json!({ "topic": name, "deleted": false }));
     }
     let mut mirrored = crate::mirror::among(&mut client, names);
     if dry_run.is_on {
-        // The controller refuses to delete the others.
-        mirrored.retain(|topic| !topic.mirror.is_in_procedure());
+        mirrored.retain(|topic| planned.iter().any(|it| it["topic"] == topic.name.as_str()));
         crate::mirror::note_remaining_locks(&mirrored);
-        return dry_run.print(args, planned.into());
+        dry_run.print(args, planned.into())?;
+        return Failure::all(refused);
     }
     let state = |name: &String| DeleteTopicState { name: Some(name.as_str().into()), ..Default::default() };
     let request = DeleteTopicsRequest {

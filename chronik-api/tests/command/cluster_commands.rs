@@ -102,6 +102,8 @@ fn a_login_or_a_profile_suffices_and_shows_only_what_the_user_may_describe() {
     until(|| run(dir, &with_token, &transport), |text| text.contains("replication: grpc"));
 
     by("admin", "topic create secret --partitions 2").ok();
+    let said = by("ops", "topic delete secret --dry-run").ok();
+    assert!(said.err.contains("would try to delete") && said.err.contains("It is not known"), "{said:?}");
     assert!(second.process.terminate(TIMEOUT).is_some());
     let names_it = |text: &str| parsed(text)["not_in_sync"][0]["topic"] == "secret";
     let all = parsed(&until(|| by("admin", "cluster status --json"), names_it));

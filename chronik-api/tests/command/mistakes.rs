@@ -188,6 +188,22 @@ fn a_dry_run_names_the_cluster_and_the_amount_and_changes_nothing() {
     test.run("topic delete c --dry-run --if-exists").ok();
 }
 
+#[test]
+fn a_dry_run_promises_no_forbidden_deletion() {
+    let test = Test::new();
+    for line in ["create p", "delete p", "create p --config chronik.delete.protection=true"] {
+        test.run(&format!("topic {line}")).ok();
+    }
+    let said = test.run("topic delete p t --dry-run").fails_with("topic p would be refused: This topic has");
+    assert!(said.err.contains("would delete topic t") && !said.err.contains("would delete topic p"), "{said:?}");
+    test.run("topic restore p --replace --dry-run").fails_with("chronik.delete.protection");
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let test = Test { broker: Broker::start(dir.path(), &["topics.allow_delete=false"]), dir };
+    test.run("topic create t").ok();
+    test.run("topic delete t --dry-run").fails_with("topics.allow_delete");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dry_run_aborts_no_transaction() {
     let broker = start(at_once).await;

@@ -40,7 +40,7 @@ impl Proxy {
             }
         }
         // For the matcher, the star excepts no IP address.
-        if exceptions.trim() == "*" {
+        if exceptions.split(',').any(|it| it.trim() == "*") {
             return Ok(Self::default());
         }
         Ok(Self(Some(Arc::new(Matcher::builder().http(http).https(https).no(exceptions).build()))))

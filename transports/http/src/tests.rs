@@ -22,7 +22,7 @@ fn variables_choose_the_proxy_by_scheme_and_host() {
     };
     let urls = ["https://x.test", "http://x.test", "https://x.own.test", "http://127.0.0.2"];
     assert_eq!(urls.map(|url| route("own.test, 127.0.0.0/8", url)), ["http://a:1/", "http://b/", "", ""]);
-    assert_eq!(urls.map(|url| route("*", url)), [""; 4]);
+    assert_eq!(urls.map(|url| route("own.test, *", url)), [""; 4]);
     assert!(of_variables(&[]).is_err_and(|why| why.contains("neither")));
 }
 

@@ -71,6 +71,7 @@ fn the_status_names_unfinished_steps_and_the_cost_of_the_way_back() {
     change(State::Following, "", Vec::new());
     change(State::Switching, "", Vec::new());
     pair.target.run("mirror status").ends(0, "repeat `chronik mirror switch t`");
+    pair.target.run("topic delete t --dry-run").ends(1, "Complete or cancel it first");
     pair.target.run("topic delete t").ends(1, "Complete or cancel it first");
 
     change(State::Switched, "", vec![Offset(3)]);

@@ -283,7 +283,7 @@ async fn a_split_batch_keeps_its_headers_and_times() {
     run(&broker, "topic create t --config cleanup.policy=compact", "");
     let headers = json!([{ "key": "h", "value": "1" }]);
     let line = |key: Option<&str>, time| {
-        format!("{}\n", json!({ "key": key, "value": "v", "offset": 0, "timestamp_ms": time, "headers": headers }))
+        format!("{}\n", json!({ "key": key, "value": "v", "timestamp_ms": time, "headers": headers }))
     };
     let input = [line(Some("a"), 7), line(Some("b"), 5), line(None, 9)].concat();
     let Done(code, _, said) = chronik(&broker, &["produce", "t", "--input", "json"], input.as_bytes());
@@ -361,6 +361,21 @@ async fn complete_lines_do_not_wait_for_a_partial_one_and_survive_a_signal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_ignored_signal_does_not_end_the_input() {
+    let broker = any_broker::start().await;
+    let mut command = Command::new("nohup");
+    command.args([env!("CARGO_BIN_EXE_chronik"), "produce", "t", "--bootstrap", &broker.address.to_string()]);
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut pipe = Pipe(command.spawn().expect("it starts"));
+    pipe.write("one\ntwo");
+    awaited(&broker, "t", "%v", 1).await;
+    kill_process(Pid::from_child(&pipe.0), Signal::HUP).expect("it runs");
+    pipe.end(0);
+    assert_eq!(read(&broker, "t", "%v"), "one\ntwo\n");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_whole_input_is_one_record() {
     let broker = any_broker::start().await;
     let values = ["\u{feff}a\r\n\0\n\n", ""];
@@ -372,20 +387,17 @@ async fn a_whole_input_is_one_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn json_has_the_guards_of_the_options() {
+async fn an_unlikely_time_in_json_is_kept_with_one_warning() {
     let broker = any_broker::start().await;
     run(&broker, "topic create t --config retention.ms=-1", "");
-    for (more, code, reason) in [
-        (r#"0,"timestamp_ms":1577934245"#, 1, "may be in seconds"),
-        (r#"0,"timestamp_ms":1577934245000000"#, 1, "may be in a smaller unit"),
-        ("-1", 1, "was not written"),
-        (r#"0,"timestamp_ms":7,"offset":3"#, 0, "warning: line 1 of standard input: timestamp_ms 7"),
-    ] {
-        let mut pipe = Pipe::open(&broker, "t --input json --keep-partitions");
-        pipe.write(&format!("{{\"value\":\"v\",\"partition\":{more}}}\n").repeat(2));
-        let said = pipe.end(code);
-        assert!(said.contains(reason) && !said.contains("line 2"), "{more}: {said}");
-    }
-    assert_eq!(fields(&broker, "t", &["timestamp_ms"]), [json!([7]), json!([7])]);
+    let mut pipe = Pipe::open(&broker, "t --input json");
+    pipe.write(&"{\"value\":\"v\",\"timestamp_ms\":1577934245}\n".repeat(2));
+    let said = pipe.end(0);
+    assert!(said.contains("line 1 of standard input") && said.contains("may be in seconds"), "{said}");
+    assert_eq!(said.matches("warning").count(), 1, "{said}");
+    let mut pipe = Pipe::open(&broker, "t --input json --keep-partitions");
+    pipe.write("{\"value\":\"v\",\"partition\":-1}\n");
+    assert!(pipe.end(1).contains("was not written"));
+    assert_eq!(fields(&broker, "t", &["timestamp_ms"]), [json!([1_577_934_245]), json!([1_577_934_245])]);
     broker.stop().await;
 }

@@ -21,8 +21,6 @@ pub(super) struct Record<'l> {
     pub key: Option<Field<'l>>,
     pub value: Option<Field<'l>>,
     pub headers: Vec<(Field<'l>, Option<Field<'l>>)>,
-    /// The line has an offset, so its record was read from a topic.
-    pub is_copy: bool,
     /// Whether the line has `key_decoded` and `value_decoded`.
     has_decoded: [bool; 2],
 }
@@ -70,7 +68,8 @@ struct Line<'l> {
     /// The place of the record that was read.
     #[serde(default, rename = "topic")]
     _topic: IgnoredAny,
-    offset: Option<IgnoredAny>,
+    #[serde(default, rename = "offset")]
+    _offset: IgnoredAny,
     /// The fields of `--decode`.
     #[serde(default, deserialize_with = "present")]
     key_decoded: Option<IgnoredAny>,
@@ -130,7 +129,6 @@ impl<'l> Record<'l> {
             key: field("key", text("key", line.key)?, line.key_hex)?,
             value: field("value", text("value", line.value.flatten())?, line.value_hex)?,
             headers: line.headers.into_iter().flatten().map(header).collect::<Result<_, String>>()?,
-            is_copy: line.offset.is_some(),
             has_decoded: [line.key_decoded.is_some(), line.value_decoded.is_some()],
         })
     }
@@ -188,7 +186,6 @@ mod tests {
             key: Some(bytes(b"")),
             value: Some(bytes(b"\xff\0")),
             headers: vec![(bytes(b"a\n"), None), (bytes(b"\xff"), Some(bytes(b"x")))],
-            is_copy: true,
             has_decoded: [false; 2],
         };
         assert_eq!(Record::parse(line), Ok(expected));
@@ -198,7 +195,6 @@ mod tests {
             key: None,
             value: None,
             headers: Vec::new(),
-            is_copy: false,
             has_decoded: [false; 2],
         };
         assert_eq!(Record::parse(br#"{"value":null}"#), Ok(null));

@@ -9,11 +9,12 @@
 //! **The command ends at the first line that cannot be written,** with its number. All lines before it have been written.
 //!
 //! - [`mod@json`]: reads the records that `chronik consume --json` prints. [`encode`]: turns JSON into records with a schema.
-//! - [`source`]: the input, its pauses, and signals.
+//! - [`source`]: the input and its pauses. [`stop`]: signals.
 
 mod encode;
 mod json;
 mod source;
+mod stop;
 
 use super::hints::explained;
 use super::output::{self, Failure};
@@ -148,7 +149,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let headers: Vec<_> = args.header.iter().map(|text| header(text)).collect();
     let fixed =
         RecordOut { timestamp, key: args.record_key.as_deref().map(str::as_bytes), value: None, headers: &headers };
-    let input = Source::open(args.file.as_deref())?;
+    let mut input = Source::open(args.file.as_deref())?;
     let encoders = args.schemas.encoders(&args.topic, &args.client)?;
     let mut client = args.client.connect()?;
     let is_whole = args.input == Input::Whole;
@@ -162,7 +163,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let producer = args.producer(&mut client)?;
     let (topic_id, source) = (producer.topic().id, input.name.clone());
     let mut lines = Lines { args: &args, fixed, encoders, client, producer, source, topic_id, has_warned: false };
-    source::stop_at_signals();
+    input.stop_at_signals()?;
     let done = match whole {
         Some(value) => lines.whole(&value),
         None => lines.read(BufReader::with_capacity(256 << 10, input)),
@@ -188,7 +189,7 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
         Ok(())
     };
     done?;
-    source::end_if_stopped();
+    stop::end_if_stopped();
     printed
 }
 
@@ -230,7 +231,7 @@ impl Lines<'_> {
             };
             let ended = line.last() == Some(&b'\n');
             match read {
-                Ok(read) if !ended && source::is_stopped() => {
+                Ok(read) if !ended && stop::is_stopped() => {
                     self.flush()?;
                     let fate = if read == 0 { "was not read" } else { "was read only in part, and not written" };
                     output::note(&format!("chronik: {}", self.describe(number, fate, "a signal stopped the command")));
@@ -301,19 +302,14 @@ impl Lines<'_> {
         };
         if let (None, Some(Timestamp(time))) = (self.fixed.timestamp, read.timestamp)
             && let Some(doubt) = values::doubt_about_time(time)
+            && !std::mem::replace(&mut self.has_warned, true)
         {
-            let why = format!("timestamp_ms {time} {doubt}. Retention counts from this time");
-            if !read.is_copy {
-                let remedy = "Write milliseconds since 1970, or use --timestamp. If the time is right, \
-                              add the field offset, as in a copy.";
-                return self.refuse(number, &format!("{why}.\n  {remedy}"));
-            }
-            if !std::mem::replace(&mut self.has_warned, true) {
-                let source = &self.source;
-                output::note(&format!(
-                    "chronik: warning: line {number} of {source}: {why}. Further such lines are not reported."
-                ));
-            }
+            let source = &self.source;
+            output::note(&format!(
+                "chronik: warning: line {number} of {source}: timestamp_ms {time} {doubt}. Retention counts from this time. \
+                 Further such lines are not reported.\n  \
+                 Write milliseconds since 1970, or use --timestamp."
+            ));
         }
         let own = read.headers.iter().map(|(name, value)| (&name[..], value.as_deref()));
         let headers: Vec<_> = own.chain(self.fixed.headers.iter().copied()).collect();

@@ -1,26 +1,21 @@
 //! The input of `chronik produce`. It says when it is about to wait, and ends early at a signal.
 //!
 //! Ctrl-C also ends the other programs of a pipeline, and so the input, often in the middle of a line. The signal must be
-//! known by then, or half a line would become a record. [`crate::signals`] learns of it too late, on another thread.
+//! known by then, or half a line would become a record.
 
+use super::stop::{Listener, is_stopped};
 use crate::output::Failure;
-use crate::signals::DUPLICATE_WITHIN;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicI32, AtomicI64};
 use std::time::{Duration, Instant};
 
 /// Lines wait this long for further ones, so that a short gap in a fast pipe does not end a batch.
 const LINGER: Duration = Duration::from_millis(10);
-/// A signal just before a wait does not interrupt it, and is noticed after this time.
-const WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// The signal that has stopped the input, or 0.
-static SIGNAL: AtomicI32 = AtomicI32::new(0);
+/// A signal does not interrupt a wait, and is noticed after this time.
+const WAIT_MAX: Duration = Duration::from_millis(100);
 
 pub(super) struct Source {
     file: File,
@@ -30,6 +25,7 @@ pub(super) struct Source {
     deadline: Option<Instant>,
     /// How much is still read after a signal: what a pipe had at that time, and nothing of a file, which keeps its lines.
     last_bytes: Option<u64>,
+    signals: Option<Listener>,
 }
 
 impl Source {
@@ -44,7 +40,14 @@ impl Source {
         if metadata.is_dir() {
             return Err(failed(io::ErrorKind::IsADirectory.into()));
         }
-        Ok(Self { file, name, deadline: None, last_bytes: metadata.is_file().then_some(0) })
+        Ok(Self { file, name, deadline: None, last_bytes: metadata.is_file().then_some(0), signals: None })
+    }
+
+    /// From now on, a signal ends the input.
+    pub fn stop_at_signals(&mut self) -> Result<(), Failure> {
+        let failed = |why: io::Error| Failure::failed(format!("cannot listen for signals: {why}"));
+        self.signals = Some(Listener::start().map_err(failed)?);
+        Ok(())
     }
 
     /// All bytes up to the end.
@@ -69,7 +72,11 @@ impl Read for Source {
         while !is_stopped() {
             if self.is_ready(self.deadline.map_or(WAIT_MAX, |at| at.saturating_duration_since(Instant::now())))? {
                 self.deadline.get_or_insert_with(|| Instant::now() + LINGER);
-                return self.file.read(buffer);
+                let read = self.file.read(buffer)?;
+                if let (0, Some(signals)) = (read, &self.signals) {
+                    signals.catch_up()?;
+                }
+                return Ok(read);
             }
             if self.deadline.take().is_some() {
                 return Err(io::ErrorKind::WouldBlock.into());
@@ -79,44 +86,5 @@ impl Read for Source {
         let read = Read::take(&self.file, left).read(buffer)?;
         self.last_bytes = Some(left - read as u64);
         Ok(read)
-    }
-}
-
-/// From now on, the first signal ends the input, and the second one the process. A signal that is ignored stays so.
-pub(super) fn stop_at_signals() {
-    extern "C" fn note(signal: libc::c_int) {
-        static FIRST_MS: AtomicI64 = AtomicI64::new(0);
-        let now_ms = crate::values::now_ms();
-        let first_ms = FIRST_MS.compare_exchange(0, now_ms, SeqCst, SeqCst).err().unwrap_or(now_ms);
-        SIGNAL.store(signal, SeqCst);
-        if Duration::from_millis(now_ms.abs_diff(first_ms)) >= DUPLICATE_WITHIN {
-            end_if_stopped();
-        }
-    }
-    for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP] {
-        // SAFETY: the handler uses only atomics, the clock, and calls that are safe in a handler.
-        unsafe {
-            if libc::signal(signal, note as *const () as libc::sighandler_t) == libc::SIG_IGN {
-                libc::signal(signal, libc::SIG_IGN);
-            }
-        }
-    }
-}
-
-pub(super) fn is_stopped() -> bool {
-    SIGNAL.load(SeqCst) != 0
-}
-
-/// Lets the signal end the process, so that a script does not continue as if all input were written.
-pub(super) fn end_if_stopped() {
-    let signal = SIGNAL.load(SeqCst);
-    if signal != 0 {
-        // SAFETY: these calls take no pointers, and are safe in a handler.
-        unsafe {
-            libc::signal(signal, libc::SIG_DFL);
-            libc::raise(signal);
-            // The signal is blocked in its handler, and does not end the first process of a container.
-            libc::_exit(128 + signal);
-        }
     }
 }

@@ -26,9 +26,17 @@ impl Reading {
     }
 
     pub fn matches(&mut self, record: &Record<'_>) -> bool {
-        self.filter.matches(record, |part| match self.decoding.as_mut()?.decode(record, part) {
-            Decoded::Json { json, .. } => Some(json),
-            Decoded::Plain | Decoded::Failed { .. } => None,
+        self.filter.matches(record, |part| {
+            let decoding = self.decoding.as_mut()?;
+            match decoding.decode(record, part) {
+                Decoded::Json { json, .. } => Some(json),
+                // The record may have the field, for example if the visitor may not read its schema.
+                Decoded::Failed { why, .. } if self.filter.has_field_of(part) => {
+                    decoding.hindrance.get_or_insert_with(|| format!("A {} was searched as bytes: {why}", part.name()));
+                    None
+                }
+                Decoded::Plain | Decoded::Failed { .. } => None,
+            }
         })
     }
 

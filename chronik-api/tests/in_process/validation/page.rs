@@ -55,7 +55,9 @@ async fn records_are_decoded_and_searched_and_failures_keep_their_bytes() {
     // The symbol is only in the schema.
     let found = data(&broker, "records?name=t&text=refunded").await;
     assert_eq!((found["records"].as_array().map(Vec::len), &found["records"][0]["offset"]), (Some(1), &json!(1)));
-    assert_eq!(data(&broker, "records?name=t&where=value.state%3DREFUNDED").await["records"], found["records"]);
+    let by_field = data(&broker, "records?name=t&where=value.state%3DREFUNDED").await;
+    assert_eq!(by_field["records"], found["records"]);
+    assert!(by_field["missing"].to_string().contains("A value was searched as bytes"), "{by_field}");
 
     assert_eq!(data(&broker, "topic?name=t").await["validation"], Value::Null);
     client.create_topic("checked", 1, &[(VALUES, "full"), (MODE, "count")]).await;

@@ -88,3 +88,21 @@ async fn a_paused_group_acknowledges_and_gets_records_when_it_is_resumed() {
     let resume = [(PAUSED, "false")];
     assert_eq!(tokio::join!(worker.fetch(), configure(&mut client, &resume)).0, [(0, 0, 2), (1, 1, 1)]);
 }
+
+#[tokio::test]
+async fn a_fetch_from_before_a_pause_is_woken_when_the_group_is_resumed() {
+    let broker = broker::start(small).await;
+    let (mut client, topic) = prepare(&broker, &[EARLIEST]).await;
+    let mut worker = Worker::new(&broker, topic, "a").await;
+    let pause_and_resume = async {
+        // The fetch sets the start offset.
+        until_start(&mut client, 0).await;
+        configure(&mut client, &[(PAUSED, "true")]).await;
+        produce_in(&mut client, 0).await;
+        Worker::new(&broker, topic, "b").await.gets_nothing().await;
+        configure(&mut client, &[(PAUSED, "false")]).await;
+    };
+    let began = Instant::now();
+    assert_eq!(tokio::join!(worker.fetch(), pause_and_resume).0, [(0, 0, 1)]);
+    assert!(began.elapsed().as_millis() < 20_000, "not at the end of the fetch");
+}

@@ -17,6 +17,7 @@ use crate::partitions::partition::Source;
 use crate::runtime::yield_now;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::group_config::ShareGroupConfig;
+use chronik_core::metadata::image::Position;
 use chronik_core::security::{Operation, Resource};
 use chronik_core::share::partition::Delivered;
 use chronik_core::share::waits::Waits;
@@ -116,7 +117,7 @@ async fn fetch_due(call: &Call, wanted: &Wanted, due: &mut Due) -> BTreeMap<LogI
             drop(reads);
             wanted.session.wake_when_closed(&due.watch);
             let woken = runtime.timeout_at(wanted.deadline, due.watch.wake.notified());
-            if wanted.config.limits.waits == Waits::NONE {
+            if !has_waits(call, wanted, seen) {
                 let _ = woken.await;
                 continue;
             }
@@ -139,6 +140,12 @@ async fn fetch_due(call: &Call, wanted: &Wanted, due: &mut Due) -> BTreeMap<LogI
         }
         yield_now().await;
     }
+}
+
+/// Whether the reads since this position of the metadata may have applied waits. These can be newer than the fetch.
+fn has_waits(call: &Call, wanted: &Wanted, seen: Position) -> bool {
+    let image = call.broker.metadata.image();
+    image.position() != seen || wanted.session.config(&image, &wanted.group).limits.waits != Waits::NONE
 }
 
 fn acquire(

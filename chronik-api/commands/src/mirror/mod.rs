@@ -61,6 +61,7 @@ pub enum MirrorCommand {
     /// Write everything since the switch back to the source, and follow it again
     Return(Box<returning::ReturnArgs>),
     /// Give up the way back of switched topics
+    #[command(mut_arg("allow_schema_id_reuse", |option| option.hide(true)))]
     Finish(Box<release::ReleaseArgs>),
     /// Accept writes here without the source, which is lost. There is no way back
     Failover(Box<release::ReleaseArgs>),

@@ -1,13 +1,17 @@
 //! The registries of both clusters: the options that name them, and what each command copies or compares.
 
 use super::comparison::Findings;
+use super::plan::Plan;
 use super::source::{Link, Sides, at_source};
 use super::states::listed;
 use crate::ClientArgs;
 use crate::output::{self, Failure};
 use crate::schema::address::{AddressArgs, FROM_REGISTRY};
-use crate::schema::copy;
-use crate::schema::registry::Registry;
+use crate::schema::copy::{self, Compared};
+use crate::schema::ids::{self, GAP, Highest};
+use crate::schema::registry::{Registry, failure};
+use chronik_client::Client;
+use chronik_client::schemas::{Answer, Request, Source, code};
 use clap::Args;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,10 +22,12 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 const NOT_EXAMINED: &str = "Schemas are not examined. If the records use a registry, add --from-registry URL, or \
     --schemas if the source is chronik.";
-const RESERVE: &str = "If clients still register schemas at the source, both registries give out the same ids. \
-    `chronik schema configure --reserve-ids N` here prevents that, with N far above the source's ids.";
 const EXPORT: &str = "Run `chronik schema export --to URL` after the return, and before clients start at the source. \
-    Until then, the lock may refuse it.";
+    Until then, the lock may refuse it. If the source validates records, the return lifts the lock and stops at the first \
+    unknown schema: export then, and repeat the return.";
+const ALLOW_REUSE: &str = "No topic is changed. --allow-schema-id-reuse fails over anyway.";
+const REUSE: &str = "New schemas may get ids that copied records name. Before clients register any, run `chronik schema \
+    configure --reserve-ids N` for each context, with N far above the source's ids.";
 
 #[derive(Args, Clone, Debug)]
 pub struct SchemaArgs {
@@ -77,15 +83,21 @@ impl Schemas {
         copied
     }
 
+    /// Before a switch, since both registries give out ids afterwards.
+    pub fn separate_ids(&mut self) -> Result<(), Failure> {
+        self.0.as_mut().map_or(Ok(()), |(source, here)| copy::separate_ids(source, here))
+    }
+
     pub fn check_switch(&mut self, findings: &mut Findings) -> Result<(), Failure> {
         let Some((source, here)) = &mut self.0 else {
             findings.warnings.push(NOT_EXAMINED.into());
             return Ok(());
         };
-        let (missing, problems) = copy::compare(source, here)?;
+        let Compared { missing, deleted, problems } = copy::compare(source, here)?;
+        findings.warnings.extend(deleted_here(&deleted));
         findings.refusals.extend(problems.map(|why| refusal(&why, "switch")));
         findings.warnings.extend(lacks("This cluster", &missing).map(|it| format!("{it} The switch copies them.")));
-        findings.warnings.push(RESERVE.into());
+        findings.warnings.push("New schemas here get ids far above those of the source. This cannot be undone.".into());
         Ok(())
     }
 
@@ -95,11 +107,11 @@ impl Schemas {
             return Ok(Some(format!("{NOT_EXAMINED} Schemas that were registered here are not copied back. {EXPORT}")));
         };
         match copy::compare(here, source)? {
-            (_, Some(why)) => {
+            Compared { problems: Some(why), .. } => {
                 let why = format!("in an export from this cluster, {why}");
                 Err(Failure::failed(refusal(&why, "return")))
             }
-            (missing, None) => Ok(lacks("The source", &missing).map(|it| format!("{it} {EXPORT}"))),
+            Compared { missing, .. } => Ok(lacks("The source", &missing).map(|it| format!("{it} {EXPORT}"))),
         }
     }
 
@@ -109,12 +121,67 @@ impl Schemas {
             output::note(NOT_EXAMINED);
             return Ok(true);
         };
-        let (missing, problems) = copy::compare(source, here)?;
+        let Compared { missing, deleted, problems } = copy::compare(source, here)?;
         let remedy = "`chronik mirror run --once` with the same registry copies them.";
         let lacking = lacks("This cluster", &missing).map(|it| format!("{it} {remedy}"));
-        lacking.iter().chain(&problems).for_each(|line| output::note(line));
+        lacking.iter().chain(&problems).chain(&deleted_here(&deleted)).for_each(|line| output::note(line));
         Ok(lacking.is_none() && problems.is_none())
     }
+}
+
+/// What a failover does in this cluster's registry. Records are copied sooner than schemas, so they may name ids that it lacks.
+pub(super) struct Failover(Highest);
+
+impl Failover {
+    /// With `allows_reuse`, the registry is never asked, so it cannot delay the failover.
+    pub fn plan(target: &mut Client, allows_reuse: bool, plan: &mut Plan) -> Result<Self, Failure> {
+        if allows_reuse {
+            plan.warn(REUSE);
+            return Ok(Self(Highest::new()));
+        }
+        match ids::highest(target) {
+            Ok(highest) => {
+                plan.step(format!("Before all that, skip {GAP} schema ids, which the source may have given out."));
+                plan.warn("Schemas are not compared. The source's last ones may be missing, and conflicts that the copier has printed remain.");
+                Ok(Self(highest))
+            }
+            Err(why) if why.error_code == code::OFF => Ok(Self(Highest::new())),
+            Err(why) => Err(failure("reading the schema ids of this cluster")(why).with_hint(ALLOW_REUSE)),
+        }
+    }
+
+    pub fn skip_ids(&self, target: &mut Client) -> Result<(), Failure> {
+        match ids::stay_above(target, &self.0).map_err(failure(copy::RESERVING)) {
+            // A registry that nobody has used does not hold up the writes.
+            Err(why) if self.0.values().all(|id| *id == 0) => {
+                output::note(&format!("chronik: warning: {}\n  {REUSE}", why.text()));
+                Ok(())
+            }
+            done => done.map(drop).map_err(|why| why.with_hint(ALLOW_REUSE)),
+        }
+    }
+
+    /// Names the subjects that a killed copier may have left in the mode IMPORT, as far as the registry answers.
+    pub fn note_imports(&self, target: &mut impl Source) {
+        if self.0.is_empty() {
+            return;
+        }
+        let Ok(Answer::Names(scopes)) = target.ask(&Request::WithSettings { page: Default::default() }) else { return };
+        for scope in scopes {
+            match target.ask(&Request::Mode { subject: scope.clone(), default_to_global: false }) {
+                Ok(Answer::Mode(own)) if own.mode == "IMPORT" => output::note(&format!(
+                    "{scope} is in the mode IMPORT, and refuses new schemas. `chronik schema configure {scope} --reset mode` ends that."
+                )),
+                Err(why) if why.status() >= 500 => return,
+                _ => {}
+            }
+        }
+    }
+}
+
+fn deleted_here(versions: &[String]) -> Option<String> {
+    let remedy = "Register them again if producers need them.";
+    (!versions.is_empty()).then(|| format!("Schemas are soft-deleted only here: {}. {remedy}", listed(versions)))
 }
 
 fn lacks(who: &str, missing: &[String]) -> Option<String> {

@@ -148,6 +148,13 @@ pub(super) fn configure(args: &ConfigureArgs) -> Result<(), Failure> {
     changed.map_err(&failed)?;
     if let Some(upto) = args.reserve_ids {
         registry.ask(&Request::ReserveIds { subject: subject.clone(), upto }).map_err(&failed)?;
+        let (context, name) = schemas::subject::split(&subject);
+        if !name.is_empty() {
+            let context = super::ids::named(&schemas::subject::join(context, ""));
+            output::note(&format!(
+                "The ids are reserved in {context}, since {name} is a subject. Write a context as :.NAME:"
+            ));
+        }
     }
 
     let (mut level, mut mode) = (None, None);

@@ -2,13 +2,14 @@
 //!
 //! - [`show`]: `list|get`. [`register`]: `register|check`. [`change`]: `delete|configure`. [`copy`]: `import|export`.
 //! - [`registry`]: where requests go. [`address`], [`http`]: a registry at a URL. [`references`]: follows references.
-//! - [`contexts`]: the context of a topic, for `produce` and `consume`.
+//! - [`contexts`]: the context of a topic, for `produce` and `consume`. [`ids`]: the ids that a mirror leaves to its source.
 
 pub(crate) mod address;
 mod change;
 pub(crate) mod contexts;
 pub(crate) mod copy;
 mod http;
+pub(crate) mod ids;
 mod references;
 mod register;
 pub(crate) mod registry;

@@ -305,13 +305,13 @@ fn schemas_are_copied_with_their_ids_if_a_registry_is_named() {
     assert_eq!(listed(&pair.target), listed(&pair.source));
 }
 
-fn with_registries() -> Pair {
+pub(super) fn with_registries() -> Pair {
     let [source, target] = [(); 2]
         .map(|()| format!("registry.listen=127.0.0.1:{}", chronik_kit::ports::free_port().expect("a free port")));
     with_topic(&[&source], &[&target])
 }
 
-fn register_type(side: &Side, subject: &str, name: &str) {
+pub(super) fn register_type(side: &Side, subject: &str, name: &str) {
     std::fs::write(side.home.path().join("schema.avsc"), json!(name).to_string()).expect("written");
     side.run(&format!("schema register {subject} schema.avsc")).ok();
 }

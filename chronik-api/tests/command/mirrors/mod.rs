@@ -6,6 +6,7 @@ mod differences;
 mod extras;
 mod features;
 mod returning;
+mod schemas;
 mod status;
 mod switching;
 

@@ -379,7 +379,8 @@ fn refused(why: ClientError) -> Failure {
             "The user needs ALTER on the cluster; before Kafka 3.8, CLUSTER_ACTION."
         }
         ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE | ErrorCode::INVALID_RECORD => {
-            "Change the topic's configuration at the source, so that it takes this record."
+            "Change the topic's configuration at the source, so that it takes this record. If its registry lacks the \
+             schema, run `chronik schema export --to URL` instead."
         }
         _ => return at_source(why),
     };

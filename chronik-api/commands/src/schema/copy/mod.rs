@@ -10,7 +10,7 @@ mod write;
 
 use super::address::{AddressArgs, FROM, TO};
 use super::registry::{Registry, failure};
-use super::{RegistryArgs, in_context};
+use super::{RegistryArgs, ids, in_context};
 use crate::ClientArgs;
 use crate::announce::DryRun;
 use crate::cluster_choice::without_protocols;
@@ -18,6 +18,7 @@ use crate::output::{self, Failure, counted, printable};
 use crate::signals::stop_when_asked;
 use catalog::Catalog;
 use chronik_client::Client;
+use chronik_client::schemas::subject;
 use clap::{ArgGroup, Args};
 use plan::Plan;
 use serde_json::{Value, json};
@@ -25,6 +26,7 @@ use std::collections::BTreeSet;
 
 /// The lines of each kind that are printed as text. JSON has all.
 const LINES_MAX: usize = 20;
+pub(crate) const RESERVING: &str = "reserving schema ids in this cluster";
 
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("source").required(true).multiple(true).args(["from", "from_topic", "from_bootstrap", "from_profile"])))]
@@ -113,18 +115,44 @@ fn read_source(registry: &mut Registry) -> Result<Catalog, Failure> {
 
 pub(super) fn import(args: &ImportArgs) -> Result<(), Failure> {
     let mut target = args.options.registry.open()?;
-    copy(args.read_source()?, &mut target, &args.options)
+    copy(args.read_source()?, &mut target, &args.options, None)
 }
 
 pub(super) fn export(args: &ExportArgs) -> Result<(), Failure> {
     let mut target = Registry::beside(&args.to.0, &args.options.registry.client)?;
-    copy(read_source(&mut args.options.registry.open()?)?, &mut target, &args.options)
+    let mut here = args.options.registry.open()?;
+    let source = read_source(&mut here)?;
+    let is_mirror = in_context(args.options.context.as_deref()).is_empty() && has_source(&mut here)?;
+    copy(source, &mut target, &args.options, is_mirror.then_some(&mut here))
 }
 
-fn copy(source: Catalog, target: &mut Registry, options: &Options) -> Result<(), Failure> {
+/// Whether a topic of the registry's cluster follows a source, or can return to it.
+fn has_source(registry: &mut Registry) -> Result<bool, Failure> {
+    let Registry::Cluster(client) = registry else { return Ok(false) };
+    match client.describe_mirrors() {
+        Ok(topics) => Ok(topics.iter().any(|topic| !topic.mirror.state.is_final())),
+        Err(why) if why.is_transient() => Err(why.into()),
+        // An export needs neither a broker that knows mirrors, nor the right to see them.
+        Err(_) => Ok(false),
+    }
+}
+
+/// `mirror` is the registry that `source` was read from, if its cluster is a mirror. Both registries are in use then.
+fn copy(
+    source: Catalog,
+    target: &mut Registry,
+    options: &Options,
+    mirror: Option<&mut Registry>,
+) -> Result<(), Failure> {
     let source = source.moved_to(&in_context(options.context.as_deref())).map_err(Failure::usage)?;
     let known = Catalog::read(target, &source).map_err(failure("reading the target"))?;
-    let (plan, mut report) = Plan::new(&source, &known);
+    let (mut plan, mut report) = Plan::new(&source, &known);
+    // A registry without schemas has no settings in use.
+    if mirror.is_some() && !known.versions.is_empty() {
+        let warning =
+            |what| format!("{what} is not copied, since this cluster is a mirror and the target may be newer");
+        report.warnings.extend(plan.keep(&|_| true, &known).into_iter().map(warning));
+    }
     let is_refused = !report.problems.is_empty() && !options.partial;
     let mut done = Ok(());
     if !is_refused {
@@ -134,6 +162,20 @@ fn copy(source: Catalog, target: &mut Registry, options: &Options) -> Result<(),
             (report.copied, report.deleted) = (plan.versions.len(), plan.deletions.len());
             report.settings = plan.configs.len() + plan.modes.len();
         } else {
+            if let Some(here) = mirror {
+                // The target continues after the highest id that it gets, and so would this registry.
+                let mut highest = ids::Highest::new();
+                for (key, _) in &plan.versions {
+                    let (context, id) = catalog::id_of(&key.0, &source.versions[key]);
+                    let before = known.highest.get(&context).copied().unwrap_or(0);
+                    let last = highest.entry(context).or_insert(before);
+                    *last = id.max(*last);
+                }
+                for (context, id) in ids::stay_above(here, &highest).map_err(failure(RESERVING))? {
+                    let context = ids::named(&context);
+                    report.warnings.push(format!("this cluster leaves the ids up to {id} in {context} to the target"));
+                }
+            }
             done = write::write(&plan, &source, &known, target, &mut report, stop_when_asked()?);
         }
     }
@@ -152,20 +194,59 @@ fn copy(source: Catalog, target: &mut Registry, options: &Options) -> Result<(),
 
 /// Fails unless both registries answer, so that a mirror with a wrong URL or login does not start.
 pub(crate) fn check_registries(source: &mut Registry, target: &mut Registry) -> Result<(), Failure> {
-    source.own_config("").map_err(failure("reading the registry of the source"))?;
+    let has_context = matches!(source, Registry::Http(http) if http.url().contains("/contexts/"));
+    source.own_config("").map_err(|why| match has_context && why.status() == 404 {
+        true => Failure::failed("--from-registry names a context, but a mirror copies all. Leave out /contexts/NAME"),
+        false => failure("reading the registry of the source")(why),
+    })?;
     target.own_config("").map(drop).map_err(failure("reading the registry of this cluster"))
 }
 
-/// The versions that the target lacks and can get, and a message about those that it cannot get. It changes nothing.
-pub(crate) fn compare(source: &mut Registry, target: &mut Registry) -> Result<(Vec<String>, Option<String>), Failure> {
+/// Lets the target give out ids far above those of the source. Fails if that shows that both are one registry.
+pub(crate) fn separate_ids(source: &mut Registry, target: &mut Registry) -> Result<(), Failure> {
+    let mut highest = read_source(source)?.highest;
+    highest.entry(String::new()).or_default();
+    let reserved = ids::stay_above(target, &highest).map_err(failure(RESERVING))?;
+    if !reserved.is_empty()
+        && matches!(source, Registry::Http(_))
+        && read_source(source)?.highest.iter().any(|(context, id)| reserved.get(context) == Some(id))
+    {
+        return Err(Failure::failed(
+            "--from-registry names the registry of this cluster: it shows the ids that were just reserved here\n  \
+             Name that of the source. If the source's clients use this one, leave out the option.",
+        ));
+    }
+    Ok(())
+}
+
+/// How a target differs from its source.
+pub(crate) struct Compared {
+    /// The versions that it lacks and can get.
+    pub missing: Vec<String>,
+    /// The versions that only it has soft-deleted.
+    pub deleted: Vec<String>,
+    /// A message about those that it cannot get.
+    pub problems: Option<String>,
+}
+
+/// Changes nothing.
+pub(crate) fn compare(source: &mut Registry, target: &mut Registry) -> Result<Compared, Failure> {
     let source = Catalog::read(source, &Catalog::default()).map_err(failure("comparing the schemas"))?;
     let known = Catalog::read(target, &source).map_err(failure("comparing the schemas"))?;
     let (plan, report) = Plan::new(&source, &known);
-    Ok((plan.versions.iter().map(|(key, _)| printable(&catalog::named(key))).collect(), report.all_problems()))
+    let deleted = known
+        .versions
+        .iter()
+        .filter(|(key, own)| own.deleted && source.versions.get(*key).is_some_and(|it| !it.deleted));
+    Ok(Compared {
+        missing: plan.versions.iter().map(|(key, _)| printable(&catalog::named(key))).collect(),
+        deleted: deleted.map(|(key, _)| printable(&catalog::named(key))).collect(),
+        problems: report.all_problems(),
+    })
 }
 
 /// Copies all that can be copied, for a mirror, and fails if something is left. It prints no report, but adds lines for people.
-/// The `moved` topics keep their settings in the target.
+/// The `moved` topics keep their settings and their versions in the target.
 pub(crate) fn follow(
     source: &mut Registry,
     target: &mut Registry,
@@ -175,9 +256,19 @@ pub(crate) fn follow(
     let source = read_source(source)?;
     let known = Catalog::read(target, &source).map_err(failure("reading the target"))?;
     let (mut plan, mut report) = Plan::new(&source, &known);
-    for scope in plan.keep_settings_of(moved, &known) {
-        let name = if scope.is_empty() { "the registry" } else { scope.as_str() };
-        report.warnings.push(format!("the configuration of {name} stays as it is here, since a topic is switched"));
+    let is_moved = |scope: &str| match subject::split(scope).1 {
+        "" => !moved.is_empty(),
+        name => name.rsplit_once('-').is_some_and(|(topic, _)| moved.contains(topic)),
+    };
+    for what in plan.keep(&is_moved, &known) {
+        report.warnings.push(format!("{what} is not copied, since a topic is switched"));
+    }
+    // Its last records may need such a version. One that was deleted here for good looks the same.
+    for (key, _) in plan.versions.iter().filter(|(key, _)| is_moved(&key.0)) {
+        let what = catalog::named(key);
+        report.warnings.push(format!(
+            "{what} is copied after its topic's switch. If it is unwanted, delete it without --permanent"
+        ));
     }
     // If the process ends meanwhile, the next copy restores the mode of the subject.
     let done = write::write(&plan, &source, &known, target, &mut report, Default::default());
@@ -218,7 +309,8 @@ impl Report {
         (!lines.is_empty()).then(|| {
             format!(
                 "the registries differ, so records may be read with a wrong schema or with none ({}):\n  {}\n  \
-                 If both use the same ids, `chronik schema import` and `export` keep them apart with --context NAME.",
+                 If both use the same ids, `chronik schema import` and `export` keep them apart with --context NAME. \
+                 A mirror does not look there, so leave out --schemas and --from-registry afterwards.",
                 counted(self.problems.len(), "problem"),
                 lines.join("\n  ")
             )

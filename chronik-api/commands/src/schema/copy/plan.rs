@@ -38,17 +38,22 @@ impl Plan {
         (plan, report)
     }
 
-    /// Leaves out the settings that apply to these topics, unless their subject is new to the target. Returns their scopes.
-    pub fn keep_settings_of(&mut self, topics: &BTreeSet<String>, target: &Catalog) -> BTreeSet<String> {
-        let is_kept = |scope: &str| match subject::split(scope).1 {
-            "" => !topics.is_empty(),
-            name => {
-                name.rsplit_once('-').is_some_and(|(topic, _)| topics.contains(topic))
-                    && (last_version(target, scope) > 0 || target.configs.contains_key(scope))
-            }
+    /// Leaves out the settings and the deletions of some scopes, except for subjects that are new to the target. Returns what
+    /// it has left out, for people.
+    pub fn keep(&mut self, is_chosen: &dyn Fn(&str) -> bool, target: &Catalog) -> Vec<String> {
+        let is_kept = |scope: &str| {
+            is_chosen(scope)
+                && (subject::split(scope).1.is_empty()
+                    || last_version(target, scope) > 0
+                    || target.configs.contains_key(scope))
         };
         self.modes.retain(|scope, _| !is_kept(scope) || target.modes.get(scope).is_some_and(|own| own == IMPORT));
-        self.configs.extract_if(.., |(scope, _)| is_kept(scope.as_str())).map(|(scope, _)| scope).collect()
+        let configs = self.configs.extract_if(.., |(scope, _)| is_kept(scope.as_str())).map(|(scope, config)| {
+            let name = if scope.is_empty() { "the registry" } else { scope.as_str() };
+            format!("the configuration {} of {name}", json!(config))
+        });
+        let deletions = self.deletions.extract_if(.., |key| is_kept(key.0.as_str()));
+        configs.chain(deletions.map(|key| format!("the deletion of {}", named(&key)))).collect()
     }
 
     fn add_versions(&mut self, source: &Catalog, target: &Catalog, report: &mut Report) {

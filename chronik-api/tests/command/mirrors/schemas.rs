@@ -1,0 +1,64 @@
+//! Two registries that are both in use.
+
+use super::extras::{register_type, with_registries, with_topic};
+use super::*;
+
+fn url(side: &Side) -> String {
+    format!("http://{}", side.settings.iter().find_map(|it| it.strip_prefix("registry.listen=")).expect("a registry"))
+}
+
+fn new_id(side: &Side, subject: &str, name: &str) -> Value {
+    register_type(side, subject, name);
+    side.run(&format!("schema get {subject} --json")).ok().json()["id"].clone()
+}
+
+#[test]
+fn a_failover_skips_the_ids_that_the_source_may_have_given_out() {
+    let pair = with_registries();
+    ["t-value", ":.x:t-value"].iter().for_each(|subject| register_type(&pair.source, subject, "int"));
+    pair.copy("t --schemas");
+    pair.target.run("schema configure t-value --mode import --force").ok();
+    pair.target.run("mirror failover t --dry-run").ends(0, "skip 500000 schema ids");
+    pair.target.run("mirror failover t").ends(0, "t-value is in the mode IMPORT");
+    assert_eq!(["t-key", ":.x:t-key"].map(|subject| new_id(&pair.target, subject, "long")), [500_002; 2]);
+}
+
+#[test]
+fn a_failover_that_cannot_skip_ids_needs_an_option() {
+    let listen = format!("registry.listen=127.0.0.1:{}", chronik_kit::ports::free_port().expect("a free port"));
+    let pair = with_topic(&[], &[&listen]);
+    pair.copy("t");
+    pair.target.run("schema configure .x --reserve-ids 2000000000").ends(0, "in the default context");
+    pair.target.run("mirror failover t").ends(1, "too few ids left");
+    pair.becomes("t", State::Following);
+    pair.target.run("mirror failover t --allow-schema-id-reuse").ends(0, "--reserve-ids");
+}
+
+#[test]
+fn after_a_switch_each_registry_keeps_its_ids_settings_and_versions() {
+    let pair = with_registries();
+    let Pair { source, target } = &pair;
+    ["t-value", "p-value"].iter().for_each(|subject| register_type(source, subject, "int"));
+    pair.mirror("run t --once").ok();
+    pair.mirror("switch t --producers-are-stopped --schemas").ok();
+    assert_eq!(new_id(target, "t-key", "long"), 500_002);
+
+    source.run_all(&["schema delete t-value", "schema configure --compatibility full"]);
+    pair.copy("t --schemas").ends(0, "the deletion of version 1 of t-value is not copied");
+    target.run_all(&["schema get t-value", "schema delete p-value"]);
+    pair.mirror("verify t --schemas").ends(0, "soft-deleted only here: version 1 of p-value");
+
+    target.run(&format!("schema export --to {}", url(source))).ends(0, "copied 1 version, 0 settings and 0 deletions");
+    assert_eq!([source, target].map(|side| new_id(side, "new", "string")), [500_003, 1_000_003]);
+}
+
+#[test]
+fn a_switch_refuses_a_wrong_url_for_the_registry() {
+    let pair = with_registries();
+    register_type(&pair.target, "other-value", "int");
+    pair.copy("t");
+    let switch = |url: String| pair.mirror(&format!("switch t --producers-are-stopped --from-registry {url}"));
+    switch(url(&pair.source) + "/contexts/.x").ends(1, "Leave out /contexts/NAME");
+    switch(url(&pair.target)).ends(1, "names the registry of this cluster");
+    pair.becomes("t", State::Following);
+}

@@ -88,6 +88,11 @@ pub enum Difference {
     SourceIsShort(Place),
     /// The source ends after the last common offset, and the topic does not follow it.
     SourceIsLong(Place),
+    /// The numbers of partitions, if the source has added some.
+    LacksPartitions {
+        here: usize,
+        source: usize,
+    },
     /// Groups have at most the offsets that are copied so far.
     FirstCopy,
     Restored,
@@ -96,6 +101,13 @@ pub enum Difference {
         group: String,
         at: Place,
         author: Author,
+    },
+    /// After a failover, the group would skip new records.
+    GroupBeyondEnd {
+        group: String,
+        partition: i32,
+        offset: i64,
+        end: i64,
     },
     /// The group has a copied offset here, and none at the source.
     GroupGone {
@@ -108,7 +120,7 @@ pub enum Difference {
         at: Place,
         author: Author,
     },
-    /// Once retention runs here, it may delete records that the group has not read.
+    /// After a switch, a failover, a return or `finish`, retention may delete records that the group has not read.
     GroupLoses {
         group: String,
         partition: i32,
@@ -149,6 +161,9 @@ fn logs(Mirrored { mirror, seen, .. }: &Mirrored, here: &Side, source: &Side) ->
             seen.ends.iter().any(|it| it.caught_up.is_none() && it.copied < it.source).then_some(Difference::FirstCopy),
         );
     }
+    if state.is_before_switch() && source.logs.len() > mirror.partitions.len() {
+        found.push(Difference::LacksPartitions { here: mirror.partitions.len(), source: source.logs.len() });
+    }
     for (&partition, theirs) in &source.logs {
         // The source may have added partitions.
         let (own, switch_offset) = match (mirror.partition(partition), here.logs.get(&partition)) {
@@ -183,7 +198,16 @@ fn groups(state: State, here: &Side, source: &Side) -> Vec<Difference> {
         for (&partition, log) in &here.logs {
             let (offset, group) = (|it: &Group| it.offsets.get(&partition).copied().flatten(), || name.clone());
             let is_gone = theirs.is_some_and(|it| !it.offsets.contains_key(&partition)) && state.is_before_switch();
-            // Where the group continues here.
+            // The end was read first, so the copier or a member may have passed it since.
+            if let Some((offset, Author::Client | Author::Unknown)) = offset(own)
+                && offset > log.end
+                && state.is_before_switch()
+                && source.logs.is_empty()
+                && !own.has_members
+            {
+                found.push(Difference::GroupBeyondEnd { group: group(), partition, offset, end: log.end });
+            }
+            // Where the group continues.
             let next = match (offset(own), theirs.and_then(offset)) {
                 (None | Some((_, Author::Mirror)), Some((source, _))) => source,
                 (Some((here, author)), Some((source, _))) => {
@@ -193,7 +217,7 @@ fn groups(state: State, here: &Side, source: &Side) -> Vec<Difference> {
                     } else if state.keeps_way_back() && here < source {
                         found.push(Difference::GroupAheadAtSource { group: group(), at, author });
                     }
-                    here.max(source)
+                    if state.keeps_way_back() { here } else { here.max(source) }
                 }
                 (Some((here, author)), None) => {
                     if is_gone && author != Author::Client && !own.has_members && here > log.start {
@@ -204,12 +228,7 @@ fn groups(state: State, here: &Side, source: &Side) -> Vec<Difference> {
                 (None, None) => continue,
             };
             let (from, to) = (next.max(log.start), log.expired);
-            found.extend((state.is_before_switch() && from < to).then(|| Difference::GroupLoses {
-                group: group(),
-                partition,
-                from,
-                to,
-            }));
+            found.extend((from < to).then(|| Difference::GroupLoses { group: group(), partition, from, to }));
         }
     }
     found

@@ -1,6 +1,6 @@
 //! `chronik mirror finish|failover`: topics stop depending on their source. Neither command connects to it.
 
-use super::comparison::{Comparison, Verdict};
+use super::comparison::{Comparison, Verdict, words};
 use super::plan::Plan;
 use super::{choice, ends, groups, lock, states};
 use crate::announce::DryRun;
@@ -25,6 +25,9 @@ pub struct ReleaseArgs {
     /// Names of mirrored topics, or patterns like 'orders*'
     #[arg(value_name = "TOPIC", required = true, value_parser = choice::pattern)]
     topics: Vec<String>,
+    /// Fail over without skipping schema ids. Copied records may then be read with an unrelated schema
+    #[arg(long)]
+    allow_schema_id_reuse: bool,
     #[command(flatten)]
     dry_run: DryRun,
     #[command(flatten)]
@@ -56,7 +59,27 @@ fn wait_for_leaders(target: &mut Client, topics: &[Mirrored]) {
     }
 }
 
+/// A warning about the switched topics whose source no copier has seen lately.
+fn unwatched(topics: &[Mirrored]) -> Option<String> {
+    let is_watched = |Mirrored { mirror, seen, .. }: &Mirrored| {
+        seen.as_ref()
+            .is_some_and(|it| it.version == mirror.version && values::now_ms().saturating_sub(it.at.0) < RECENT_MS)
+    };
+    let left = topics.iter().filter(|it| it.mirror.state == State::Switched && !is_watched(it));
+    let left = Vec::from_iter(left.map(|it| &it.name));
+    (!left.is_empty()).then(|| {
+        format!(
+            "No copier watches the source of {}. Records written there since the switch are missing here. Run `chronik mirror \
+             verify` before you give up the source.",
+            states::named("topic", &left)
+        )
+    })
+}
+
 pub fn finish(args: &ReleaseArgs) -> Result<(), Failure> {
+    if args.allow_schema_id_reuse {
+        return Err(Failure::usage("--allow-schema-id-reuse is only for a failover. Leave it out"));
+    }
     let mut target = args.client.connect()?;
     let mut topics = super::mirrored(&mut target, &args.topics)?;
     let next = |topics: &[Mirrored]| switching::finish(topics).map_err(|why| states::refused("finish", why));
@@ -74,6 +97,7 @@ pub fn finish(args: &ReleaseArgs) -> Result<(), Failure> {
                 ));
             }
         }
+        plan.warn_of(Vec::from_iter(unwatched(&topics)));
         plan.show(args.dry_run, &mut target, &format!("finish {named}"))?;
         line = format!("finished {named}");
     } else {
@@ -184,9 +208,12 @@ pub fn failover(args: &ReleaseArgs) -> Result<(), Failure> {
         }
         return report(args, &topics, &Watermarks::new(), &Plan::default());
     }
-    let compare =
-        |target: &mut Client| Comparison::without_source(target, &topics).findings(|_| Verdict::Warn).warnings;
+    let compare = |target: &mut Client| {
+        let warnings = Comparison::without_source(target, &topics).findings(|_| Verdict::Warn).warnings;
+        Vec::from_iter(warnings.into_iter().map(words::without_deletion))
+    };
     let mut plan = plan_failover(&topics);
+    let schemas = super::schemas::Failover::plan(&mut target, args.allow_schema_id_reuse, &mut plan)?;
     if args.dry_run.is_on {
         plan.warn_of(compare(&mut target));
     }
@@ -195,11 +222,13 @@ pub fn failover(args: &ReleaseArgs) -> Result<(), Failure> {
     if args.dry_run.is_on {
         return report(args, &topics, &watermarks(&mut target, &topics)?.0, &plan);
     }
+    schemas.skip_ids(&mut target)?;
     // A node that does not answer must not delay the writes, so the comparison comes second.
     let (topics, warnings) = (open(&mut target, topics.clone())?, compare(&mut target));
     warnings.iter().for_each(|line| output::note(line));
     plan.warn_of(warnings);
     groups::renew_marks(&mut target, &ends::names(&topics));
+    schemas.note_imports(&mut target);
     report(args, &topics, &Watermarks::new(), &plan)
 }
 

@@ -223,6 +223,14 @@ pub fn follow(
         let Some((there, here)) = of_both(there, here, owner, notes) else { continue };
         let wanted = Wanted::of(&there);
         notes.extend(wanted.refused.iter().map(|why| format!("a configuration of {owner} is not copied: {why}")));
+        // The copier judges by the source's present value. The earlier one is only known until it is overwritten here.
+        if topic.seen.is_some() && limits(&there).tombstones_ms > limits(&here).tombstones_ms {
+            notes.push(format!(
+                "the source keeps the tombstones of {owner} longer now. If the copy was behind before that change, it may have \
+                 deleted keys or aborted records: run `chronik mirror verify {}`",
+                topic.name
+            ));
+        }
         // A return changes some values at the source for a while.
         let is_changed = |config: &str| {
             let is_it = |it: &SourceChange| matches!(it, SourceChange::Config { name, .. } if name == config);

@@ -62,7 +62,17 @@ impl SourceArgs {
 
     /// Connects to the source alone.
     pub fn connect(&self, timeout: Duration) -> Result<Client, Failure> {
-        self.endpoint(None, timeout)?.connect().map_err(at_source)
+        self.endpoint(None, timeout)?.connect().map_err(|why| self.not_connected(&why))
+    }
+
+    /// Like [`at_source`], whose hints name options that conflict with `--from-profile`.
+    fn not_connected(&self, error: &ClientError) -> Failure {
+        let Some(name) = &self.from_profile else { return at_source(error) };
+        let kind = if error.is_transient() { Failure::Unavailable } else { Failure::Failed };
+        kind(format!(
+            "at the source: {error}\n  Check that the source runs, and the addresses, TLS and login of profile {name}. `chronik \
+             profile list` shows the profiles."
+        ))
     }
 
     /// Reads the files, and may ask for a password. `stored` has the addresses for the case that no option names any.
@@ -167,8 +177,9 @@ impl Sides {
     ) -> Result<Self, Failure> {
         let stored = topics.first().map(|topic| &*topic.mirror.source.addresses);
         let endpoint = source.endpoint(stored, args.timeout)?;
-        let mut source = endpoint.connect().map_err(at_source)?;
-        let (source_id, address) = (cluster_id(&mut source).map_err(at_source)?, source.bootstrapped_at());
+        let failed = |why: ClientError| source.not_connected(&why);
+        let mut source = endpoint.connect().map_err(failed)?;
+        let (source_id, address) = (cluster_id(&mut source).map_err(failed)?, source.bootstrapped_at());
         if source_id == cluster_id(&mut target)? {
             return Err(Failure::failed(format!(
                 "the source at {address} and the target at {} have the same cluster id, {source_id}: name the source with \

@@ -74,7 +74,8 @@ pub(super) const STOP_MEMBERS: &str = "Stop their consumers, or name a group tha
 
 /// `what` is like "switch".
 pub(super) fn refused(what: &str, refusal: Refusal) -> Failure {
-    let copy_again = "To copy it again, cancel a switch that has begun, and delete the topic here. `chronik mirror failover` keeps the copy instead";
+    let copy_again = "The records here may be the last copy, and `chronik mirror failover` keeps them. Only if they are not \
+        needed, cancel a switch that has begun, and delete the topic here to copy it again";
     Failure::failed(match refusal {
         Refusal::State { topic, state } => {
             format!("cannot {what} topic {topic}: its state is {state}\n  {}.", advice(state))

@@ -4,7 +4,7 @@ use super::{lock, settings};
 use crate::configs;
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::mirror::{Mirrored, SourceChange};
-use chronik_core::mirror::lock::{NoLock, Rules, deny};
+use chronik_core::mirror::lock::{NoLock, Rules};
 use chronik_core::security::Operation::{self, *};
 use chronik_core::security::{ResourceKind, SUPER_USERS};
 use chronik_proto_kafka::Request;
@@ -126,11 +126,6 @@ impl Survey {
     /// The source's topic, if it is itself a mirror that refuses writes. No lock stops its copier.
     pub fn copy_at_source(&self, topic: &str) -> Option<&Mirrored> {
         self.mirrors.iter().find(|it| it.name == topic && !it.mirror.state.accepts_writes())
-    }
-
-    /// Whether the source denies everyone to write to the topic.
-    pub fn is_locked(&self, topic: &str) -> bool {
-        self.rules.as_ref().is_ok_and(|rules| rules.by_broker.iter().any(|all| all.contains(&deny(topic))))
     }
 
     /// Only valid while the topic is not locked, since the lock takes the right to write.

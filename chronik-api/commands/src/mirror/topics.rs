@@ -71,6 +71,11 @@ impl Chosen {
             let here = all_topics(&mut sides.target)?;
             // Another copier may just have created one.
             let others: BTreeSet<String> = sides.target.describe_mirrors()?.into_iter().map(|it| it.name).collect();
+            let taken = Vec::from_iter(names.iter().copied().filter(|name| here.contains_key(*name)).cloned());
+            let copies = if taken.is_empty() { Vec::new() } else { super::among(&mut sides.source, &taken) };
+            let is_original = |own: &MetadataResponseTopic| {
+                copies.iter().any(|it| it.mirror.source.topic_id.0 == own.topic_id.0 && !it.mirror.state.is_final())
+            };
             let owners = Vec::from_iter(names.iter().map(|name| Owner::Topic(name)));
             for (name, configs) in names.iter().zip(settings::describe(&mut sides.source, &owners).map_err(at_source)?)
             {
@@ -78,8 +83,13 @@ impl Chosen {
                     _ if moved.contains(*name) => {
                         "it was deleted here after it had accepted writes. Restart `chronik mirror run` to copy it again".into()
                     }
+                    _ if here.get(*name).is_some_and(is_original) => {
+                        "the original is here, and the source has its copy. Swap --from and --bootstrap. After a switch, \
+                         `chronik mirror return` at the copy brings the new records back".into()
+                    }
                     _ if here.contains_key(*name) && !others.contains(*name) => {
-                        "it exists here, and is no mirror. Delete it here, or leave it out with --exclude".into()
+                        "it exists here, and is no mirror. Check --from and --bootstrap. Leave it out with --exclude, or \
+                         delete it here if its records are not needed".into()
                     }
                     Ok(configs) => {
                         new.push(NewMirror { configs: Wanted::of(&configs).at_creation(), ..request(sides, name, &topics[*name]) });
@@ -188,6 +198,13 @@ fn following<'a>(at_source: &ByName, mirrored: &'a [Mirrored]) -> Vec<&'a Mirror
         at_source.get(&topic.name).is_some_and(|it| may_be_same(TopicId(it.topic_id.0), topic.mirror.source.topic_id))
     };
     mirrored.iter().filter(|topic| topic.mirror.state.accepts_copies() && is_same(topic)).collect()
+}
+
+/// The chosen topics of the source that are not among `mirrored`.
+pub fn not_mirrored(source: &mut Client, choice: &Choice, mirrored: &[Mirrored]) -> Result<Vec<String>, Failure> {
+    let all = source.retry_anywhere(|source| source.metadata(None, false)).map_err(at_source)?;
+    let mirrored = BTreeSet::from_iter(super::ends::names(mirrored));
+    Ok(by_name(all.topics).into_keys().filter(|name| choice.has(name) && !mirrored.contains(name.as_str())).collect())
 }
 
 fn all_topics(client: &mut Client) -> Result<ByName, Failure> {

@@ -60,7 +60,10 @@ fn verify(
             (None, [Some(here), Some(there)]) => (here, there),
             (why, _) => return Ok(Err(why.unwrap_or("the topic was deleted here"))),
         };
-    let is_compacted = [here, there].iter().any(|it| it.side.limits.is_some_and(|limits| limits.is_compacted()));
+    let [compacts_here, compacts_there] =
+        [here, there].map(|it| it.side.limits.is_some_and(|limits| limits.is_compacted()));
+    // A switch copies the source's policy.
+    let is_compacted = compacts_there || (compacts_here && !mirror.state.accepts_copies());
     let differences = Vec::from_iter(comparison.differences(topic).iter().filter_map(|it| in_records(topic, it)));
     // A switch or a return since the command began may explain them.
     if !differences.is_empty()
@@ -167,6 +170,11 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
             ))?;
         }
         findings.iter().try_for_each(|finding| output::line(finding))?;
+    }
+    let choice = choice::Choice { topics: args.topics.clone(), exclude: Vec::new() };
+    let left = super::topics::not_mirrored(&mut sides.source, &choice, &topics)?;
+    if !left.is_empty() {
+        output::note(&format!("Not mirrored, and so not compared: {} of the source.", states::named("topic", &left)));
     }
     comparison.findings(|_| Verdict::Warn).warnings.iter().for_each(|line| output::note(line));
     if schemas.verify()? && findings.is_empty() { Ok(()) } else { Err(Failure::No) }

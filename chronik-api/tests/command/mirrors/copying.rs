@@ -162,7 +162,7 @@ fn a_deleted_or_recreated_topic_stops_and_can_be_copied_again() {
     assert_eq!((pair.target.ends("t"), pair.target.ends("u")), (vec![10], vec![20]));
 
     let copier = pair.follow("t");
-    copier.prints("chronik topic delete t");
+    copier.prints("Only if they are not needed, run `chronik topic delete t`");
     pair.target.run("topic delete t").ok();
     pair.caught_up("t");
     pair.has_equal("t", 1);
@@ -235,6 +235,13 @@ fn a_wrong_source_and_a_topic_with_own_records_are_refused() {
     run(format!("--from SSL://{}", pair.source.address)).ends(2, "--source-config");
     let closed_port = chronik_kit::ports::free_port().expect("a free port");
     run(format!("--from 127.0.0.1:{closed_port}")).ends(1, "Check --from");
+    let with_profiles = |line: &str| {
+        let output = pair.target.command(line).env("HOME", pair.target.home.path()).output().expect("it runs");
+        String::from_utf8(output.stderr).expect("text")
+    };
+    with_profiles(&format!("profile create old -b 127.0.0.1:{closed_port}"));
+    let errors = with_profiles("mirror check --from-profile old");
+    assert!(errors.contains("login of profile old"), "{errors}");
 
     let file = format!("\u{feff}bootstrap.servers={}\r\n", pair.source.address);
     std::fs::write(pair.target.home.path().join("source.properties"), file).expect("written");

@@ -43,7 +43,8 @@ fn all_commands_name_records_that_the_source_has_restored() {
     });
     pair.mirror("verify").ends(3, named);
     pair.mirror("status").ends(0, named);
-    pair.target.run("mirror failover t --dry-run").ends(0, named);
+    let plan = pair.target.run("mirror failover t --dry-run").ends(0, named);
+    assert!(!plan.errors.contains("topic delete"), "{plan:?}");
     pair.mirror(SWITCH).ends(1, named);
     pair.mirror(&format!("{PLAN} --allow-missing-records")).ends(0, named);
     pair.target.run("topic delete t").ok();
@@ -126,6 +127,31 @@ fn a_return_keeps_progress_made_at_the_source() {
 }
 
 #[test]
+fn the_plans_of_a_return_and_of_finish_name_what_may_be_lost() {
+    let pair = Pair::start();
+    pair.source.run("topic create t --partitions 1").ok();
+    pair.source.commit("slow", 0, "");
+    pair.copy("t");
+    pair.mirror(SWITCH).ok();
+    pair.target.produce("t --timestamp 9d", "a\nb\n").ok();
+    pair.mirror("return t --dry-run").ends(0, "Group slow has not read the offsets from 0 up to about 2");
+    pair.target.run("mirror finish t").ends(0, "No copier watches the source of topic t");
+}
+
+#[test]
+fn what_the_copy_lacks_is_named() {
+    let pair = with_topic(&[], &[]);
+    pair.copy("t");
+    pair.source.run(&format!("mirror run t --once --from {}", pair.target.address)).ends(1, "the original is here");
+    pair.mirror("run nope* --once").ends(1, "no topic was copied for nope*");
+    pair.source.run_all(&["topic create t2", "topic add-partitions t --total 3"]);
+    pair.mirror("verify t*").ends(0, "not compared: topic t2");
+    pair.mirror("status").ends(0, "3 partitions at the source, and 1 here");
+    pair.target.commit("early", 10, "");
+    pair.target.run("mirror failover t").ends(0, "Group early has offset 10 of t partition 0, but the copy ends at 5");
+}
+
+#[test]
 fn old_marks_are_recognised_and_replaced() {
     let pair = with_topic(&[], &[]);
     let marked = |offset| Some((offset, -1, format!("chronik/mirror/00000000000000000000{offset}")));
@@ -164,7 +190,10 @@ fn a_lock_that_the_metadata_lacks_refuses_a_return() {
     let pair = with_topic(&SUPER_USER, &[]);
     pair.copy("t");
     pair.source.run("acl add --principal * -o write --topic t --deny").ok();
-    pair.mirror("switch t").ok();
+    for line in ["switch t", "switch t --one-way", SWITCH] {
+        pair.mirror(line).ends(1, "the lock of another mirror");
+    }
+    pair.mirror("switch t --allow-locked-source").ok();
     remove_rules(&pair.target, &pair.mirror("return t").ends(1, "no return removes that rule"));
     pair.mirror("return t").ends(0, "Start all clients");
 }
@@ -178,6 +207,15 @@ fn a_switch_is_refused_while_the_source_follows_a_third_cluster() {
     second.mirror(&format!("{SWITCH} --one-way")).ends(1, "is itself a mirror");
     second.source.run("mirror failover t").ok();
     second.mirror(PLAN).ok();
+}
+
+#[test]
+fn a_return_is_refused_while_a_third_cluster_has_locked_the_topic() {
+    let pair = with_topic(&[], &SUPER_USER);
+    pair.copy("t");
+    pair.mirror(SWITCH).ok();
+    pair.target.run("acl add --principal * -o write --topic t --deny").ok();
+    pair.mirror("return t").ends(1, "must return first");
 }
 
 #[test]

@@ -203,4 +203,8 @@ fn verify_accepts_a_lag_and_a_compaction_on_one_side() {
     let counts =
         ["equal", "compacted", "different", "other_offsets_at_source"].map(|field| verified[0][field].as_i64());
     assert_eq!(counts, [1, 2, 0, 1].map(Some));
+
+    pair.source.run("topic configure t cleanup.policy=delete").ok();
+    pair.mirror("verify").ends(3, "only this cluster has a record");
+    pair.copy("t").ends(0, "run `chronik mirror verify t`");
 }

@@ -22,6 +22,7 @@ pub fn part(part: Part) -> &'static str {
 pub fn group(difference: &Difference) -> Option<&String> {
     match difference {
         GroupAhead { group, .. }
+        | GroupBeyondEnd { group, .. }
         | GroupGone { group, .. }
         | GroupAheadAtSource { group, .. }
         | GroupLoses { group, .. } => Some(group),
@@ -44,6 +45,14 @@ pub fn only_at_source(Mirrored { name: topic, mirror, .. }: &Mirrored, groups: &
     )
 }
 
+/// Removes the remedy from a stored report of [`StartsLater`]. At a failover, the topic here is the only one left.
+pub fn without_deletion(mut line: String) -> String {
+    if let Some(at) = line.find(". `chronik topic delete") {
+        line.truncate(at + 1);
+    }
+    line
+}
+
 pub fn of(Mirrored { name: topic, mirror, .. }: &Mirrored, difference: &Difference) -> String {
     let again = format!("`chronik topic delete {topic}` here lets `chronik mirror run` copy it again");
     match difference {
@@ -64,6 +73,9 @@ pub fn of(Mirrored { name: topic, mirror, .. }: &Mirrored, difference: &Differen
         SourceIsLong(Place { partition, here, source }) => format!(
             "The source has the offsets from {here} up to {source} of {topic} partition {partition}, which may be missing here"
         ),
+        LacksPartitions { here, source } => format!(
+            "Topic {topic} has {source} partitions at the source, and {here} here. The lag does not count the missing ones"
+        ),
         FirstCopy => {
             format!("The first copy of topic {topic} is not complete. A group that moves here now reads records again")
         }
@@ -74,6 +86,10 @@ pub fn of(Mirrored { name: topic, mirror, .. }: &Mirrored, difference: &Differen
             "Group {group} has offset {here} of {topic} partition {partition} here, and {source} at the source. Its consumers skip \
              the records in between, unless you run `chronik group reset-offsets` here"
         ),
+        GroupBeyondEnd { group, partition, offset, end } => format!(
+            "Group {group} has offset {offset} of {topic} partition {partition}, but the copy ends at {end}. After a failover, its \
+             consumers skip the new records in between, unless you run `chronik group reset-offsets` here"
+        ),
         GroupGone { group, partition } => format!(
             "Group {group} has an offset of {topic} partition {partition} here, and the source shows none. If it was deleted there, \
              run `chronik group delete-offsets` here, or its consumers skip records"
@@ -81,6 +97,11 @@ pub fn of(Mirrored { name: topic, mirror, .. }: &Mirrored, difference: &Differen
         GroupAheadAtSource { group, at: Place { partition, here, source }, .. } => format!(
             "A return sets group {group} back from offset {source} to {here} of {topic} partition {partition} at the source. To keep \
              its progress there, run `chronik group delete-offsets` here"
+        ),
+        GroupLoses { group, partition, from, to } if mirror.state.keeps_way_back() => format!(
+            "Group {group} has not read the offsets from {from} up to about {to} of {topic} partition {partition}, which exceed the \
+             retention. It may delete them as soon as the topic returns or is finished: let the group catch up, or first raise \
+             the retention in both clusters"
         ),
         GroupLoses { group, partition, from, to } => format!(
             "Group {group} has not read the offsets from {from} up to about {to} of {topic} partition {partition}, which exceed the \
@@ -94,14 +115,20 @@ pub fn of(Mirrored { name: topic, mirror, .. }: &Mirrored, difference: &Differen
                  removes records in both clusters, unless you change {name} or cleanup.policy at the source"
             )
         }
+        LockedHere(rules) if mirror.state.keeps_way_back() => format!(
+            "This cluster denies everyone to write to topic {topic}. If it was switched on to a third cluster, that has the newer \
+             records, and must return first. Only otherwise, run {}{}",
+            removal(rules, None),
+            own_grant(rules)
+        ),
         LockedHere(rules) => format!(
             "This cluster denies everyone to write to topic {topic}. If that is the lock of an earlier switch, run {}{}",
             removal(rules, None),
             own_grant(rules)
         ),
         UnknownLock(rules) => format!(
-            "The source denies everyone to write to topic {topic}, and no return removes that rule. If it is the lock of an earlier \
-             switch, run {}{}",
+            "The source denies everyone to write to topic {topic}, and no return removes that rule. It may be the lock of a switch \
+             to another cluster. Only if no other cluster accepts writes to the topic, run {}{}",
             removal(rules, Some(&mirror.source.addresses)),
             own_grant(rules)
         ),

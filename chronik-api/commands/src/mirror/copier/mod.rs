@@ -137,8 +137,9 @@ pub fn by_lane(routes: impl IntoIterator<Item = Route>, lanes_per_leader: u32) -
 pub fn why_stopped(topic: &Mirrored) -> String {
     let name = &topic.name;
     format!(
-        "topic {name} has stopped: {}\n  Its records stay here. To copy it again, run `chronik topic delete {name}`. To keep \
-         it and accept writes here, run `chronik mirror failover {name}`.",
+        "topic {name} has stopped: {}\n  Its records stay here, and may be the last copy. To keep them and accept writes \
+         here, run `chronik mirror failover {name}`. Only if they are not needed, run `chronik topic delete {name}`: what \
+         the source has then is copied again.",
         topic.mirror.reason
     )
 }

@@ -145,7 +145,7 @@ fn compare(args: &ReturnArgs, sides: &mut Sides, topics: &[Mirrored]) -> Result<
             {
                 Verdict::Refuse(Some("--ignore-group"))
             }
-            Difference::UnknownLock(_) => Verdict::Refuse(None),
+            Difference::UnknownLock(_) | Difference::LockedHere(_) => Verdict::Refuse(None),
             _ => Verdict::Warn,
         }
     });

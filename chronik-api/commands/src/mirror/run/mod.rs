@@ -95,6 +95,17 @@ fn copy_once(args: &RunArgs, sides: &mut Sides, mut extras: Extras, mut watcher:
     let seen = watcher.look(sides);
     let summary = watcher.store(sides, &seen?, &progress(&catch_up), &groups_of(&extras, &topics), meter.bytes())?;
     args.client.say(summary.to_json(), &summary.to_string())?;
+    let choice = &args.extras.choice;
+    if topics.is_empty()
+        && !choice.is_empty()
+        && extras.failure().is_none()
+        && !sides.target.describe_mirrors()?.iter().any(|topic| choice.has(&topic.name))
+    {
+        return Err(Failure::failed(format!(
+            "no topic was copied for {}: `chronik mirror check` lists the topics of the source",
+            choice.topics.join(" ")
+        )));
+    }
     let stopped = topics.iter().filter(|topic| topic.mirror.state == State::Stopped).map(why_stopped);
     Failure::all(stopped.chain(summary.incomplete.into_values()).chain(extras.failure().map(str::to_owned)).collect())
 }

@@ -18,7 +18,7 @@ use chronik_client::mirrored::Ends;
 use chronik_core::ids::Offset;
 use chronik_core::metadata::mirror::{Mirrored, State};
 use chronik_core::mirror::comparison::{Author, Difference};
-use chronik_core::mirror::lock::NoLock;
+use chronik_core::mirror::lock::{NoLock, deny};
 use chronik_core::mirror::switching::{self, LogEnd, Observed, Options, PAUSE, Pending, Step, Switch, Topic};
 use chronik_core::time::Monotonic;
 use clap::Args;
@@ -60,6 +60,9 @@ pub struct SwitchArgs {
     /// Switch although the source has old records that the copy lacks
     #[arg(long, conflicts_with = "cancel")]
     allow_missing_records: bool,
+    /// Switch although the source denies everyone to write already. Check first that no other cluster has switched the topics
+    #[arg(long, conflicts_with = "cancel")]
+    allow_locked_source: bool,
     /// Take back a switch that has not ended: unlock the source, and follow it again
     #[arg(long, conflicts_with_all = ["producers_are_stopped", "allow_everyone", "max_lag", "wait", "ignore_group", "one_way"])]
     #[arg(conflicts_with_all = ["schemas", "from-registry"])]
@@ -187,7 +190,8 @@ impl Attempt<'_> {
     /// Returns the plan.
     fn plan_and_switch(&mut self, chosen: &[Mirrored]) -> Result<Value, Failure> {
         let (findings, mut observed) = (self.compare()?, self.observe()?);
-        let (choice, first, source) = (self.check_choice(chosen), self.decide(&mut observed), self.check_source());
+        let (choice, first) = (self.check_choice(chosen), self.decide(&mut observed));
+        let source = self.check_unlocked().and_then(|()| self.check_source());
         let refusals = [choice.as_ref().err(), first.as_ref().err(), source.as_ref().err()].into_iter().flatten();
         let first =
             Failure::all(refusals.map(|why| why.text().to_owned()).chain(findings.refusals).collect()).and(first);
@@ -214,6 +218,7 @@ impl Attempt<'_> {
                 return Err(Failure::failed(format!("cannot switch yet: {why}")));
             }
             self.schemas.copy_last(&mut self.sides, &mut self.notes)?;
+            self.schemas.separate_ids()?;
             self.carry_out_from(first)?;
         }
         Ok(plan.to_json())
@@ -233,8 +238,8 @@ impl Attempt<'_> {
                 Verdict::Refuse(Some("--ignore-group"))
             }
             Difference::LockedHere(_) => Verdict::Refuse(None),
-            // Each step checks this.
-            Difference::SourceIsShort(_) => Verdict::Ignore,
+            // Each step checks these.
+            Difference::SourceIsShort(_) | Difference::LacksPartitions { .. } => Verdict::Ignore,
             _ => Verdict::Warn,
         });
         let hidden = Vec::from_iter(comparison.source.hidden_groups.iter().filter(|group| counts(group)));
@@ -254,11 +259,20 @@ impl Attempt<'_> {
             return Ok(());
         }
         let choice = Choice { topics: self.args.topics.clone(), exclude: self.args.exclude.clone() };
-        let all = self.sides.source.retry_anywhere(|source| source.metadata(None, false)).map_err(at_source)?;
-        let mirrored = BTreeSet::from_iter(ends::names(chosen));
-        let names = topics::by_name(all.topics).into_keys();
-        let left: Vec<String> = names.filter(|name| choice.has(name) && !mirrored.contains(name.as_str())).collect();
+        let left = topics::not_mirrored(&mut self.sides.source, &choice, chosen)?;
         if left.is_empty() { Ok(()) } else { Err(Failure::failed(words::not_mirrored(&left))) }
+    }
+
+    /// Fails if a topic is locked before its switch has begun, since another cluster may have newer records.
+    fn check_unlocked(&mut self) -> Result<(), Failure> {
+        if self.args.allow_locked_source {
+            return Ok(());
+        }
+        let Ok(rules) = self.sides.source.retry_anywhere(lock::rules).map_err(at_source)? else { return Ok(()) };
+        // A switch to this cluster changes the state before it locks, so the states are read second.
+        let mut topics = states::again(&mut self.sides.target, &self.topics)?;
+        topics.retain(|it| it.mirror.state == State::Following && rules.to_add([&deny(&it.name)]).is_empty());
+        Failure::all(topics.iter().map(|topic| words::locked(&topic.name)).collect())
     }
 
     /// Fails if the topics are written in a third cluster, or could not return.
@@ -268,9 +282,6 @@ impl Attempt<'_> {
         let beginning = self.topics.iter().filter(|topic| topic.mirror.state == State::Following && !self.args.one_way);
         for Mirrored { name, .. } in beginning {
             if let WayBack::Blocked(why) = self.survey.way_back(name) {
-                if self.survey.is_locked(name) {
-                    return Err(Failure::failed(words::locked(name)));
-                }
                 let remedy = "Change that, or add --one-way to switch without a way back";
                 return Err(Failure::failed(format!(
                     "topic {name} could not return after a switch: {why}\n  {remedy}."
@@ -353,6 +364,10 @@ impl Attempt<'_> {
     }
 
     fn carry_out(&mut self, step: Step, until: Instant) -> Result<(), Failure> {
+        if matches!(step, Step::Begin(_)) {
+            // Groups and schemas were copied since the plan.
+            self.check_unlocked()?;
+        }
         if step == Step::CopyGroups || (step == Step::Copy && self.lacks_partitions) {
             let notes = topics::follow_last(&mut self.sides, &self.topics)?;
             self.notes.extend(notes);

@@ -79,7 +79,7 @@ pub(super) fn locked(name: &str) -> String {
     format!(
         "cannot switch topic {name}: the source denies everyone to write to it, which may be the lock of another mirror\n  If it \
          was switched to another cluster, that has the newer records: run `chronik mirror return {name}` there, or mirror that \
-         cluster. Otherwise remove the rule. --dry-run shows the commands."
+         cluster. Otherwise add --allow-locked-source, or remove the rule. --dry-run shows the commands."
     )
 }
 

@@ -282,7 +282,8 @@ pub(super) fn topic(recent: &Recent, name: &str) -> Option<Value> {
     Some(json!({
         "summary": topic_summary(recent, topic),
         "partitions": partitions.collect::<Vec<_>>(),
-        "configs": configs(&snapshot.image, name),
+        "configs": snapshot.image.overrides(&ConfigResource::Topic(name.to_owned())),
+        "effective_configs": configs(&snapshot.image, name),
         "groups": groups.take(GROUPS_MAX).collect::<Vec<_>>(),
     }))
 }

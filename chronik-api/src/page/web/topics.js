@@ -62,7 +62,7 @@ function inSync({ in_sync: ids, replicas, adding }) {
 }
 
 function topic(state, detail) {
-  const { summary, partitions, configs, groups: readers } = detail
+  const { summary, partitions, effective_configs: configs, groups: readers } = detail
   const settings = (caption, areDefaults) => table(caption, [
     { name: 'Name', cell: at => untrusted(at.name) },
     { name: 'Value', cell: at => untrusted(at.value ?? '–') },

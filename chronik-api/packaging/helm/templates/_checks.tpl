@@ -6,6 +6,10 @@
 {{- if and (hasKey .Values "enabled") (not .Values.enabled) }}
   {{- fail (printf "enabled is false, which has no effect by itself: write `condition: %s.enabled` into the dependency of the parent chart" .Chart.Name) }}
 {{- end }}
+{{- /* Earlier charts took 53 characters, which get pods if the hash of their revision is short. Their volumes must stay in use. */}}
+{{- if and .Release.IsInstall (gt (len (include "chronik.name" .)) 52) }}
+  {{- fail "fullnameOverride has 53 characters, so Kubernetes may create no pods: use at most 52" }}
+{{- end }}
 {{- include "chronik.checkName" . }}
 {{- if eq $nodes 2 }}
   {{- fail "nodes is 2, and two nodes have no majority when one fails: set 1, or 3 and more" }}

@@ -76,7 +76,9 @@ ipFamilyPolicy: {{ ternary "SingleStack" "RequireDualStack" (eq (len .) 1) }}
 {{- $table := "" }}
 {{- $depth := 0 }}
 {{- $keys := "" }}
-{{- range splitList "\n" (regexReplaceAll `#.*|["' \t\r]` .Values.config "") }}
+{{- /* A text may contain # and braces. Only those that can be keys stay. */}}
+{{- $texts := `(?s:"""(?:\\.|[^\\])*?"{3,5}|'''.*?'{3,5})|"(\w+)"|'(\w+)'|"(?:\\.|[^"\\\n])*"|'[^'\n]*'` }}
+{{- range splitList "\n" (regexReplaceAll (print $texts `|#.*|[ \t\r]`) .Values.config "${1}${2}") }}
   {{- if gt $depth 0 }}
     {{- $keys = print $keys . }}
   {{- else if hasPrefix "[" . }}

@@ -61,9 +61,10 @@ one replica: its topics may have too few for min.insync.replicas=2. The Stateful
     {{- $isOfRelease := eq (dig "annotations" "meta.helm.sh/release-name" "" .metadata) $.Release.Name }}
     {{- $isBroker := eq (dig "labels" "app.kubernetes.io/name" "" .metadata) "chronik" }}
     {{- $isOfChart := eq (dig "annotations" "chronik/chart" $.Chart.Name .metadata) $.Chart.Name }}
-    {{- /* With a name that was too long, it never got pods. */}}
+    {{- /* With a name that was too long, it may never have got pods. */}}
     {{- if and $isOfRelease $isBroker $isOfChart (or (le (len .metadata.name) 52) .status.replicas) }}
-      {{- fail (printf "the StatefulSet %[1]s would become %[2]s, and get empty volumes: set fullnameOverride=%[1]s" .metadata.name $name) }}
+      {{- $place := ternary (print " in the values of the subchart " $.Chart.Name) "" (contains "/charts/" $.Template.BasePath) }}
+      {{- fail (printf "the StatefulSet %[1]s would become %[2]s, and get empty volumes: set fullnameOverride=%[1]s%[3]s" .metadata.name $name $place) }}
     {{- end }}
   {{- end }}
 {{- end }}

@@ -162,6 +162,7 @@ fn wrong_values_are_refused() {
         ("node=1", "node"),
         ("enabled=false", "condition: chronik.enabled"),
         ("fullnameOverride=A", "fullnameOverride"),
+        (&*format!("fullnameOverride={}", "n".repeat(53)), "at most 52"),
         ("networkPolicy.admin[0].podSelector.matchLabels.a=b", "without networkPolicy.enabled"),
         ("external.type=NodePort", "everyone who reaches the ports"),
         ("external.host=a", "without external.type"),
@@ -225,6 +226,9 @@ fn the_probes_follow_the_tls_of_the_admin_port() {
         (config("[admin]\ntls = { key = '/a', cert = '/a' }"), "HTTPS"),
         (config("admin = { hosts = [\n'a'], tls.cert = '/a' }"), "HTTPS"),
         (config("[admin]\n# tls.cert = '/a'\n[kafka]\ntls.cert = '/a'"), "HTTP"),
+        (config("remote = { url = 'file:///a#b' }\n[admin.tls]\ncert = '/a'"), "HTTPS"),
+        (config("node.rack = \"\\\"{\"\n\"admin\".tls.cert = '/a'"), "HTTPS"),
+        (config("node.rack = '''\n[admin]\n'''\nkafka.tls.cert = '/a'"), "HTTP"),
         ("--set=secrets.tls=a".to_owned(), "HTTP"),
     ] {
         let manifests = Chart::new().install(&format!("nodes=1\n{option}"));
@@ -232,6 +236,17 @@ fn the_probes_follow_the_tls_of_the_admin_port() {
             assert_eq!(manifests.broker()[probe]["httpGet"]["scheme"], scheme, "{option}");
         }
     }
+}
+
+#[test]
+#[ignore = "needs helm: ./tests/run"]
+fn an_upgrade_can_keep_the_longest_name_of_earlier_charts() {
+    if is_unprepared() {
+        return;
+    }
+    let name = "n".repeat(53);
+    let manifests = Chart::new().install(&format!("nodes=1,fullnameOverride={name}\n--is-upgrade"));
+    assert!(manifests.find("StatefulSet", &name).is_some());
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //!   `finish|failover`.
 //! - [`source`]: connects to both clusters. [`choice`]: chooses topics by patterns. [`plan`]: shows what a command will do.
 //! - [`copier`]: copies records. [`extras`]: copies the rest: [`topics`], [`settings`], [`groups`], [`security`],
-//!   [`schemas`].
+//!   [`schemas`]. [`tombstones`]: checks a copy before it keeps them longer.
 //! - [`lock`]: changes the source, and takes that back. [`survey`]: finds out whether that will work. [`ends`]: reads the ends
 //!   of logs. [`states`]: changes the states of topics. [`compare`]: compares records. [`comparison`]: compares the rest.
 
@@ -32,6 +32,7 @@ mod states;
 mod status;
 mod survey;
 mod switch;
+mod tombstones;
 mod topics;
 mod verify;
 

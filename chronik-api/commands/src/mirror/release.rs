@@ -213,7 +213,7 @@ pub fn failover(args: &ReleaseArgs) -> Result<(), Failure> {
         Vec::from_iter(warnings.into_iter().map(words::without_deletion))
     };
     let mut plan = plan_failover(&topics);
-    let schemas = super::schemas::Failover::plan(&mut target, args.allow_schema_id_reuse, &mut plan)?;
+    let schemas = super::schemas::Failover::plan(&mut target, args.allow_schema_id_reuse, &mut plan);
     if args.dry_run.is_on {
         plan.warn_of(compare(&mut target));
     }
@@ -222,7 +222,7 @@ pub fn failover(args: &ReleaseArgs) -> Result<(), Failure> {
     if args.dry_run.is_on {
         return report(args, &topics, &watermarks(&mut target, &topics)?.0, &plan);
     }
-    schemas.skip_ids(&mut target)?;
+    schemas.skip_ids(&mut target, &mut plan);
     // A node that does not answer must not delay the writes, so the comparison comes second.
     let (topics, warnings) = (open(&mut target, topics.clone())?, compare(&mut target));
     warnings.iter().for_each(|line| output::note(line));

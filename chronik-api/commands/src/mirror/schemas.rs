@@ -9,9 +9,9 @@ use crate::output::{self, Failure};
 use crate::schema::address::{AddressArgs, FROM_REGISTRY};
 use crate::schema::copy::{self, Compared};
 use crate::schema::ids::{self, GAP, Highest};
-use crate::schema::registry::{Registry, failure};
+use crate::schema::registry::Registry;
 use chronik_client::Client;
-use chronik_client::schemas::{Answer, Request, Source, code};
+use chronik_client::schemas::{Answer, Error, Request, Source, code};
 use clap::Args;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +25,6 @@ const NOT_EXAMINED: &str = "Schemas are not examined. If the records use a regis
 const EXPORT: &str = "Run `chronik schema export --to URL` after the return, and before clients start at the source. \
     Until then, the lock may refuse it. If the source validates records, the return lifts the lock and stops at the first \
     unknown schema: export then, and repeat the return.";
-const ALLOW_REUSE: &str = "No topic is changed. --allow-schema-id-reuse fails over anyway.";
 const REUSE: &str = "New schemas may get ids that copied records name. Before clients register any, run `chronik schema \
     configure --reserve-ids N` for each context, with N far above the source's ids.";
 
@@ -133,31 +132,27 @@ impl Schemas {
 pub(super) struct Failover(Highest);
 
 impl Failover {
-    /// With `allows_reuse`, the registry is never asked, so it cannot delay the failover.
-    pub fn plan(target: &mut Client, allows_reuse: bool, plan: &mut Plan) -> Result<Self, Failure> {
-        if allows_reuse {
-            plan.warn(REUSE);
-            return Ok(Self(Highest::new()));
-        }
-        match ids::highest(target) {
-            Ok(highest) => {
+    /// With `allows_reuse`, the registry is never asked, so it cannot delay the failover. Its failures never refuse one: ids
+    /// can still be reserved afterwards.
+    pub fn plan(target: &mut Client, allows_reuse: bool, plan: &mut Plan) -> Self {
+        match (!allows_reuse).then(|| ids::highest(target)) {
+            Some(Ok(highest)) => {
                 plan.step(format!("Before all that, skip {GAP} schema ids, which the source may have given out."));
                 plan.warn("Schemas are not compared. The source's last ones may be missing, and conflicts that the copier has printed remain.");
-                Ok(Self(highest))
+                return Self(highest);
             }
-            Err(why) if why.error_code == code::OFF => Ok(Self(Highest::new())),
-            Err(why) => Err(failure("reading the schema ids of this cluster")(why).with_hint(ALLOW_REUSE)),
+            Some(Err(why)) if why.error_code == code::OFF => {}
+            Some(Err(why)) => _ = plan.warn(not_skipped(&why)),
+            None => _ = plan.warn(REUSE),
         }
+        Self(Highest::new())
     }
 
-    pub fn skip_ids(&self, target: &mut Client) -> Result<(), Failure> {
-        match ids::stay_above(target, &self.0).map_err(failure(copy::RESERVING)) {
-            // A registry that nobody has used does not hold up the writes.
-            Err(why) if self.0.values().all(|id| *id == 0) => {
-                output::note(&format!("chronik: warning: {}\n  {REUSE}", why.text()));
-                Ok(())
-            }
-            done => done.map(drop).map_err(|why| why.with_hint(ALLOW_REUSE)),
+    pub fn skip_ids(&self, target: &mut Client, plan: &mut Plan) {
+        if let Err(why) = ids::stay_above(target, &self.0) {
+            let warning = not_skipped(&why);
+            output::note(&warning);
+            plan.warn(warning);
         }
     }
 
@@ -177,6 +172,10 @@ impl Failover {
             }
         }
     }
+}
+
+fn not_skipped(why: &Error) -> String {
+    format!("Schema ids cannot be skipped: {}\n  {REUSE}", output::printable(&why.message))
 }
 
 fn deleted_here(versions: &[String]) -> Option<String> {

@@ -223,11 +223,19 @@ pub fn follow(
         let Some((there, here)) = of_both(there, here, owner, notes) else { continue };
         let wanted = Wanted::of(&there);
         notes.extend(wanted.refused.iter().map(|why| format!("a configuration of {owner} is not copied: {why}")));
-        // The copier judges by the source's present value. The earlier one is only known until it is overwritten here.
-        if topic.seen.is_some() && limits(&there).tombstones_ms > limits(&here).tombstones_ms {
+        let kept_ms = limits(&here).tombstones_ms;
+        if limits(&there).tombstones_ms > kept_ms
+            && let Err(why) = super::tombstones::check_backlog(source, target, topic, kept_ms, validate_only)
+        {
+            let why = why.text();
+            differing
+                .push(format!("{owner} keeps its earlier configuration, with a shorter time for tombstones: {why}"));
+            continue;
+        }
+        if topic.seen.is_some() && is_compacted(&here) && !is_compacted(&there) {
             notes.push(format!(
-                "the source keeps the tombstones of {owner} longer now. If the copy was behind before that change, it may have \
-                 deleted keys or aborted records: run `chronik mirror verify {}`",
+                "the source no longer compacts {owner}. The copy was compacted until now, and may lack records: run `chronik \
+                 mirror verify {}`",
                 topic.name
             ));
         }

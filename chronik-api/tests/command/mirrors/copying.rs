@@ -222,6 +222,49 @@ fn a_compacted_topic_is_copied_unless_tombstones_may_be_gone() {
 }
 
 #[test]
+fn a_later_configuration_does_not_hide_missed_tombstones() {
+    for (change, command) in [
+        ("delete.retention.ms=86400000", "switch t --producers-are-stopped"),
+        ("cleanup.policy=delete", "run t --once"),
+    ] {
+        let pair = Pair::start();
+        let create = "--partitions 1 --config cleanup.policy=compact --config delete.retention.ms=0";
+        for topic in ["t", "whole"] {
+            pair.source.run(&format!("topic create {topic} {create}")).ok();
+            pair.source.produce(&format!("{topic} -k :"), "a:1\n").ok();
+        }
+        pair.copy("t whole");
+        pair.source.produce("whole -k :", "b:1\n").ok();
+        pair.source.produce("t -k :", "b:1\nb:2\n").ok();
+        pair.compact(2);
+        pair.source.run_all(&[&format!("topic configure t {change}"), &format!("topic configure whole {change}")]);
+        pair.mirror("switch t --producers-are-stopped --dry-run").ends(1, "may lack tombstones");
+        pair.becomes("t", State::Following);
+        pair.mirror(command).ends(1, "may lack tombstones");
+        pair.becomes("t", State::Stopped);
+        pair.copy("whole");
+        pair.has_equal("whole", 1);
+    }
+}
+
+#[test]
+fn a_source_that_cannot_read_its_store_is_named() {
+    let (store, empty) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    let url = |place: &Path| format!("remote.url=file://{}", place.display());
+    let mut pair = Pair::with(&["topics.retention_check_interval_ms=1s", &url(store.path())], &[]);
+    pair.source.run("topic create t --config remote.storage.enable=true --config local.retention.ms=1000").ok();
+    pair.source.produce("t", "a\n").ok();
+    let is_remote = |line: &str| line.split_whitespace().take(4).eq(["t", "1", "0", "B"]);
+    until("only the store has the record", || {
+        pair.source.run("remote status").out.lines().any(is_remote).then_some(())
+    });
+    *pair.source.settings.last_mut().expect("the store") = url(empty.path());
+    pair.source.restart();
+    let copier = pair.follow("t");
+    copier.prints("KAFKA_STORAGE_ERROR");
+}
+
+#[test]
 fn a_wrong_source_and_a_topic_with_own_records_are_refused() {
     let (pair, other) = (Pair::start(), Side::start(&[]));
     for (side, topic) in [(&pair.source, "t"), (&pair.source, "own"), (&pair.target, "own"), (&other, "t")] {

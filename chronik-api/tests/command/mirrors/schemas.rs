@@ -24,14 +24,14 @@ fn a_failover_skips_the_ids_that_the_source_may_have_given_out() {
 }
 
 #[test]
-fn a_failover_that_cannot_skip_ids_needs_an_option() {
+fn a_failover_that_cannot_skip_ids_warns() {
     let listen = format!("registry.listen=127.0.0.1:{}", chronik_kit::ports::free_port().expect("a free port"));
     let pair = with_topic(&[], &[&listen]);
     pair.copy("t");
     pair.target.run("schema configure .x --reserve-ids 2000000000").ends(0, "in the default context");
-    pair.target.run("mirror failover t").ends(1, "too few ids left");
-    pair.becomes("t", State::Following);
-    pair.target.run("mirror failover t --allow-schema-id-reuse").ends(0, "--reserve-ids");
+    pair.target.run("mirror failover t --allow-schema-id-reuse --dry-run").ends(0, "--reserve-ids");
+    pair.target.run("mirror failover t").ends(0, "too few ids left").ends(0, "--reserve-ids");
+    pair.becomes("t", State::FailedOver);
 }
 
 #[test]
@@ -61,4 +61,17 @@ fn a_switch_refuses_a_wrong_url_for_the_registry() {
     switch(url(&pair.source) + "/contexts/.x").ends(1, "Leave out /contexts/NAME");
     switch(url(&pair.target)).ends(1, "names the registry of this cluster");
     pair.becomes("t", State::Following);
+}
+
+#[test]
+fn an_export_goes_on_past_a_locked_subject() {
+    let [there, here] = [(); 2]
+        .map(|()| format!("registry.listen=127.0.0.1:{}", chronik_kit::ports::free_port().expect("a free port")));
+    let Pair { source, target } = Pair::with(&[&WITH_ACLS[..], &[there.as_str()]].concat(), &[&here]);
+    source.run_all(&["acl add --principal * -o all --topic h", "acl add --principal * -o write --topic h --deny"]);
+    register_type(&target, "h-value", "int");
+    register_type(&target, "v-value", "long");
+    let export = target.run(&format!("schema export --to {}", url(&source)));
+    export.ends(1, "refuses version 1 of h-value").ends(1, "copied 1 version");
+    assert_eq!(source.run("schema get v-value --json").ok().json()["id"], 2);
 }

@@ -3,7 +3,7 @@
 //! Each function takes partitions of one leader at the source, and returns a result for those that have one.
 
 use super::super::ends;
-use super::super::source::{Sides, at_source};
+use super::super::source::Sides;
 use super::{Route, Trouble};
 use chronik_client::fetcher::{Fetcher, Position, batches};
 use chronik_client::leaders::{Led, by_leader};
@@ -125,7 +125,7 @@ fn of_fetch(led: &Led, data: PartitionData) -> Result<Answer, Trouble> {
     if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
         return Ok(Answer::OutOfRange);
     }
-    check(data.error_code, None, || format!("reading {led}")).map_err(at_source)?;
+    check(data.error_code, None, || format!("reading {led}")).map_err(|why| Trouble::there(&why))?;
     let common = data.diverging_epoch;
     Ok(match common.end_offset {
         0.. => Answer::EpochEnd { epoch: LeaderEpoch(common.epoch), end: Offset(common.end_offset) },

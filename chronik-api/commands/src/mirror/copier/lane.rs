@@ -227,7 +227,10 @@ impl Lane {
             };
             let (question, end) = (copy.question(), copy.end());
             slot.goal = slot.goal.or(high_watermark);
+            let is_unreadable = slot.progress.trouble.as_ref().is_some_and(|(trouble, _)| trouble.is_of_storage);
             match copy.take(answer, &asked) {
+                // The source still holds back its records, so the error stays.
+                Step::Continue if is_unreadable && high_watermark > Some(end) => {}
                 Step::Continue if high_watermark.is_some() => slot.succeed(),
                 Step::Continue => {}
                 Step::Retry(why) => slot.fail(Trouble::passing(format!("reading {source} at the source: {why}"))),

@@ -23,6 +23,7 @@ use chronik_core::metadata::mirror::{Mirrored, State};
 use chronik_core::mirror::switching::Leaders;
 use chronik_core::throttle::Bucket;
 use chronik_core::time::Monotonic;
+use chronik_proto_kafka::ErrorCode;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -43,25 +44,31 @@ pub struct Trouble {
     pub text: String,
     /// The failure is transient: a retry may succeed.
     may_pass: bool,
+    /// The source cannot read its records. A tiered one sends empty responses between such errors.
+    is_of_storage: bool,
 }
 
 impl Trouble {
     fn passing(text: String) -> Self {
-        Self { text, may_pass: true }
+        Self { text, may_pass: true, is_of_storage: false }
     }
 
     pub fn here(why: &ClientError) -> Self {
-        Self { text: hints::explained(why), may_pass: why.is_transient() }
+        Self { text: hints::explained(why), may_pass: why.is_transient(), is_of_storage: false }
     }
 
     pub fn there(why: &ClientError) -> Self {
-        at_source(why).into()
+        Self { is_of_storage: why.code() == Some(ErrorCode::KAFKA_STORAGE_ERROR), ..Self::from(at_source(why)) }
     }
 }
 
 impl From<Failure> for Trouble {
     fn from(failure: Failure) -> Self {
-        Self { text: failure.text().to_owned(), may_pass: matches!(failure, Failure::Unavailable(_)) }
+        Self {
+            text: failure.text().to_owned(),
+            may_pass: matches!(failure, Failure::Unavailable(_)),
+            is_of_storage: false,
+        }
     }
 }
 
@@ -72,7 +79,7 @@ impl From<ClientError> for Trouble {
 }
 
 impl From<Trouble> for Failure {
-    fn from(Trouble { text, may_pass }: Trouble) -> Self {
+    fn from(Trouble { text, may_pass, .. }: Trouble) -> Self {
         if may_pass { Self::Unavailable(text) } else { Self::Failed(text) }
     }
 }
@@ -145,10 +152,15 @@ pub fn why_stopped(topic: &Mirrored) -> String {
 }
 
 /// Checks each partition against the source, and copies it up to the high watermark that the source names first. Returns `None` if
-/// `until` passes before. Fails if a topic stops or takes no copies, or if nothing works for the client's time-out.
+/// `until` passes before, or the error that a partition has then.
+/// Fails if a topic stops or takes no copies, or if nothing works for the client's time-out.
 pub fn catch_up(sides: &mut Sides, topics: &[Mirrored], until: Instant) -> Result<Option<Leaders>, Failure> {
     let mut state = CatchUp::default();
     let is_done = state.run(sides, topics, &Meter::new(None), |_, _| Instant::now() < until)?;
+    let failing = state.progress().filter(|(_, it)| !it.is_done).find_map(|(_, it)| it.trouble.clone());
+    if let Some((trouble, _)) = failing {
+        return Err(trouble.into());
+    }
     Ok(is_done.then(|| state.progress().map(|(id, progress)| (id, progress.epoch)).collect()))
 }
 

@@ -5,7 +5,6 @@ use super::super::{settings, states};
 use super::Trouble;
 use crate::configs::{Described, Owner};
 use crate::output::Failure;
-use chronik_client::ClientError;
 use chronik_client::leaders::{Led, partitions_in};
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::mirror::{MirrorChange, Mirrored, State};
@@ -24,7 +23,8 @@ pub struct Route {
     pub target: Led,
     /// That of the mirrored topic.
     pub version: u64,
-    /// The source's `delete.retention.ms`, if the topic is compacted.
+    /// The source's `delete.retention.ms`, if the topic is compacted. The copy's counts if it is shorter: that is the
+    /// source's earlier value, until `settings::follow` has checked the uncopied records.
     pub keeps_tombstones_ms: Option<i64>,
 }
 
@@ -59,7 +59,7 @@ impl Router {
                 return Err(Trouble::passing(format!("a broker does not know all partitions of topic {name}")));
             };
             let keeps_tombstones_ms = match (self.retentions.get(id), unread.remove(id)) {
-                (None, Some(why)) => return Err(at_source(why).into()),
+                (None, Some(why)) => return Err(why),
                 (known, _) => known.and_then(|(ms, _)| *ms),
             };
             let route = |(source, target)| Route { source, target, version: mirror.version, keeps_tombstones_ms };
@@ -73,7 +73,7 @@ impl Router {
         &mut self,
         sides: &mut Sides,
         topics: &[Mirrored],
-    ) -> Result<BTreeMap<TopicId, ClientError>, Failure> {
+    ) -> Result<BTreeMap<TopicId, Trouble>, Failure> {
         let copied = topics.iter().filter(|topic| topic.mirror.state.accepts_copies());
         let copied: BTreeMap<TopicId, &str> = copied.map(|topic| (topic.id, &*topic.name)).collect();
         self.retentions.retain(|id, _| copied.contains_key(id));
@@ -81,10 +81,17 @@ impl Router {
         let (ids, owners): (Vec<TopicId>, Vec<Owner<'_>>) =
             copied.iter().filter(|(id, _)| is_due(id)).map(|(id, name)| (*id, Owner::Topic(name))).unzip();
         let mut unread = BTreeMap::new();
-        for (id, configs) in ids.into_iter().zip(settings::describe(&mut sides.source, &owners).map_err(at_source)?) {
-            match configs {
-                Ok(configs) => drop(self.retentions.insert(id, (keeps_tombstones_ms(&configs), Instant::now()))),
-                Err(why) => drop(unread.insert(id, why)),
+        let there = settings::describe(&mut sides.source, &owners).map_err(at_source)?;
+        let here = settings::describe(&mut sides.target, &owners)?;
+        for (id, both) in ids.into_iter().zip(there.into_iter().zip(here)) {
+            match both {
+                (Err(why), _) => drop(unread.insert(id, Trouble::there(&why))),
+                (_, Err(why)) if why.is_transient() => drop(unread.insert(id, Trouble::here(&why))),
+                // Records are copied without the right to read configurations here.
+                (Ok(there), here) => {
+                    let kept = [there, here.unwrap_or_default()].map(|configs| keeps_tombstones_ms(&configs));
+                    self.retentions.insert(id, (kept.into_iter().flatten().min(), Instant::now()));
+                }
             }
         }
         Ok(unread)

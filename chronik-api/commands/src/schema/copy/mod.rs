@@ -26,7 +26,7 @@ use std::collections::BTreeSet;
 
 /// The lines of each kind that are printed as text. JSON has all.
 const LINES_MAX: usize = 20;
-pub(crate) const RESERVING: &str = "reserving schema ids in this cluster";
+const RESERVING: &str = "reserving schema ids in this cluster";
 
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("source").required(true).multiple(true).args(["from", "from_topic", "from_bootstrap", "from_profile"])))]

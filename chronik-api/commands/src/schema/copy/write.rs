@@ -18,7 +18,9 @@ use std::time::{Duration, Instant};
 /// The time between two lines about the progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 const REPEAT: &str = "Repeat the command to copy the rest.";
-const LOCKED: &str = "If a switch has locked the subject's topic there, first run `chronik mirror return`.";
+const OTHERS: &str = "All that the target allows is copied.";
+const LOCKED: &str = "If a switch has locked the subject's topic there, `chronik mirror return` lifts the lock. \
+    A topic that stays in this cluster needs no schemas there.";
 
 struct Writer<'a> {
     plan: &'a Plan,
@@ -33,6 +35,8 @@ struct Writer<'a> {
     is_importing: bool,
     /// The target refuses the fields `guid` and `deleted`.
     is_strict: bool,
+    /// The first step for which the login has no right.
+    denied: Option<Error>,
     stop: Arc<AtomicBool>,
 }
 
@@ -40,6 +44,8 @@ struct Writer<'a> {
 enum Fault {
     /// The target refuses this one step.
     Refused(String),
+    /// The login has no right to this step. It may have the rights to other subjects.
+    Denied(Error),
     /// Further steps are useless.
     Fatal(Failure),
 }
@@ -48,7 +54,7 @@ impl From<Error> for Fault {
     fn from(why: Error) -> Self {
         match why.status() {
             400 | 409 | 413 | 422 => Self::Refused(why.message),
-            403 => Self::Fatal(failure("writing to the target")(why).with_hint(LOCKED).with_hint(REPEAT)),
+            403 => Self::Denied(why),
             _ => Self::Fatal(failure("writing to the target")(why).with_hint(REPEAT)),
         }
     }
@@ -62,9 +68,21 @@ pub(super) fn write(
     report: &mut Report,
     stop: Arc<AtomicBool>,
 ) -> Result<(), Failure> {
-    let mut writer =
-        Writer { plan, source, known, target, report, opened: None, is_importing: false, is_strict: false, stop };
+    let mut writer = Writer {
+        plan,
+        source,
+        known,
+        target,
+        report,
+        opened: None,
+        is_importing: false,
+        is_strict: false,
+        denied: None,
+        stop,
+    };
     let done = writer.reserve_ids().and_then(|()| writer.versions()).and_then(|()| writer.settings());
+    let denied = writer.denied.take().map(failure("writing to the target"));
+    let done = done.and(denied.map_or(Ok(()), |why| Err(why.with_hint(LOCKED).with_hint(OTHERS))));
     match (done, writer.close()) {
         (Err(why), Err(also)) => Err(why.with_hint(also.text())),
         (done, closed) => done.and(closed),
@@ -105,6 +123,10 @@ impl Writer<'_> {
         match step(self) {
             Ok(()) => return Ok(true),
             Err(Fault::Fatal(why)) => return Err(why),
+            Err(Fault::Denied(why)) => {
+                self.report.problems.push(format!("the target refuses {what}: {}", why.message));
+                self.denied.get_or_insert(why);
+            }
             Err(Fault::Refused(why)) => self.report.problems.push(format!("the target refuses {what}: {why}")),
         }
         Ok(false)

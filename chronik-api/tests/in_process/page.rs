@@ -62,7 +62,8 @@ async fn wait_for_data(broker: &Running, path: &str, condition: impl Fn(&Value) 
 fn records(count: usize, bytes: usize) -> Batch {
     let mut builder = Builder::new(Timestamp(now_ms()));
     for number in 0..count {
-        let value = format!("{number:0>bytes$}");
+        let digits = number.to_string();
+        let value = "0".repeat(bytes.saturating_sub(digits.len())) + &digits;
         builder.push(&RecordOut { value: Some(value.as_bytes()), ..RecordOut::default() });
     }
     builder.build()

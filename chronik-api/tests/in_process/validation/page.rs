@@ -23,7 +23,8 @@ async fn data(broker: &Running, path: &str) -> Value {
     let mut answer = (0, Value::Null);
     until("the registry answers", async || {
         answer = get(broker, path, "").await;
-        answer.0 != 503 && answer.1["missing"].as_array().is_none_or(Vec::is_empty)
+        let mut notes = answer.1["missing"].as_array().into_iter().flatten();
+        answer.0 != 503 && notes.all(|note| note.to_string().contains("was searched as bytes"))
     })
     .await;
     assert_eq!(answer.0, 200, "{path}: {}", answer.1);

@@ -209,6 +209,9 @@ pub fn configure(owner: Owner<'_>, changes: &ChangeArgs, args: &ClientArgs) -> R
             break now;
         }
     };
+    if let Owner::Group(name) = owner {
+        crate::group::losses::check_settings(&mut client, to, name);
+    }
     if args.json {
         return output::json(by_name(&now, |config| json!(config.value.as_deref())));
     }

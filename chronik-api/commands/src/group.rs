@@ -2,8 +2,9 @@
 //! [`delete_offsets`]: `delete-offsets`. `waits`: `pause` and `resume`.
 
 pub(crate) mod delete_offsets;
+pub(crate) mod losses;
 mod reset;
-mod waits;
+pub(crate) mod waits;
 
 use super::announce::DryRun;
 use super::configs::{self, ChangeArgs, Owner};
@@ -96,8 +97,8 @@ pub fn run(command: GroupCommand) -> Result<(), Failure> {
     }
 }
 
-fn list(args: &ClientArgs) -> Result<(), Failure> {
-    let mut client = args.connect()?;
+/// The groups that the user may describe, by name.
+fn all(client: &mut Client) -> Result<Vec<ListedGroup>, ClientError> {
     client.metadata(Some(&[]), false)?;
     let mut groups: Vec<ListedGroup> = Vec::new();
     for node in client.all_nodes() {
@@ -107,6 +108,12 @@ fn list(args: &ClientArgs) -> Result<(), Failure> {
         })?);
     }
     groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
+    Ok(groups)
+}
+
+fn list(args: &ClientArgs) -> Result<(), Failure> {
+    let mut client = args.connect()?;
+    let groups = all(&mut client)?;
     if groups.is_empty() && !args.json {
         return acl::say_none(&mut client, "groups", "`chronik consume TOPIC --group NAME` makes one.");
     }
@@ -168,6 +175,9 @@ fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     let offsets = Offsets::of(group.kind);
     let rows: Vec<_> = positions.iter().map(|at| at.to_json(offsets)).collect();
     let waiting = if offsets == Offsets::Start { waits::collect(&mut client, name)? } else { None };
+    if offsets == Offsets::Start {
+        losses::check_settings(&mut client, To::Any, name);
+    }
     if args.json {
         let mut shown = as_json(&group, &rows);
         if let Some(waiting) = &waiting {

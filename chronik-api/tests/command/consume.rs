@@ -187,6 +187,7 @@ async fn a_filter_selects_records_within_the_bounds() {
         ("-o 0 --where header.trace=t1 --where value.customer.id=0", "3,9,"),
         ("-o 0 --where value.customer.id=2 -n 2", "2,5,"),
         ("-o 2 --until-offset 11 --grep ^order-1", "10,"),
+        ("--where key=order-1", "1,"),
         ("-o -3 --where key=order-1", ""),
     ] {
         assert_eq!(ok(&broker, &format!("consume t -e -f %o, {options}"), ""), offsets, "{options}");

@@ -131,6 +131,33 @@ async fn streams_groups_are_shown_with_their_tasks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn commands_warn_of_jobs_that_a_queue_loses() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let broker = start_in(dir.path()).await;
+    let mut client = Client::to(&broker).await;
+    let topic = |words: &str| chronik(&broker, &Vec::from_iter(["topic"].into_iter().chain(words.split(' '))), b"").2;
+    client.create_topic("jobs", 1, &[]).await;
+    client.produce("jobs", -1, sealed(batch(&["job"]))).await;
+    printed(&broker, "reset-offsets w --share --topic jobs --to-end");
+    topic("configure jobs retention.ms=1h");
+    let configure = "configure w chronik.delivery.delay.ms=1h errors.deadletterqueue.topic.name=dlq.w";
+    for words in [configure, "describe w", "pause w"] {
+        let Done(code, _, said) = group(&broker, words);
+        assert_eq!(code, Some(0), "{said}");
+        assert_has(&said, "topic jobs keeps records for only 1h");
+        assert_has(&said, "dlq.w of group w does not exist");
+    }
+    assert_has(&chronik(&broker, &["consume", "jobs", "--share-group", "w", "-n", "0"], b"").2, "is paused");
+    assert_has(&topic("restore jobs"), "chronik group reset-offsets w --topic jobs --to-start");
+    topic("create dlq.w");
+    assert_has(&group(&broker, "describe w").2, "is not enabled");
+    topic("configure dlq.w errors.deadletterqueue.group.enable=true");
+    assert_eq!(group(&broker, "describe w").2, "");
+    assert_has(&topic("delete __share_group_state --dry-run"), "the progress of all share groups");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn waits_and_pauses_of_share_groups_are_shown() {
     let dir = tempfile::tempdir().expect("a directory");
     let broker = start_in(dir.path()).await;

@@ -218,6 +218,10 @@ const OTHER_TUNING: &[&str] = &[
 
 /// Looks up a key with dots.
 fn equivalent(name: &str) -> Option<Equivalent> {
+    // A listener and a mechanism come before it, and both may have dots.
+    if name.ends_with(".sasl.jaas.config") {
+        return Some(USERS);
+    }
     // The settings of one listener: `listener.name.internal.ssl.client.auth`.
     if let Some((_, of_listener)) = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.')) {
         return equivalent(of_listener).or(Some(Key("kafka.listeners")));
@@ -267,6 +271,9 @@ impl KafkaName {
             }
             Key(key) | InUnit(key, _) => format!("Kafka's {name} is {key} here."),
             Addresses(key) => match addresses(value)[..] {
+                [ref one] if name == "listeners" && (value.contains("SSL://") || value.contains("SASL_")) => format!(
+                    "Kafka's {name} is {key} here: write \"{one}\". TLS also needs kafka.tls, and logins need kafka.sasl."
+                ),
                 [ref one] => format!("Kafka's {name} is {key} here: write \"{one}\"."),
                 [] => format!("Kafka's {name} is {key} here."),
                 _ => format!("Kafka's {name} is {key} here; for several write a table [[kafka.listeners]] for each."),

@@ -180,7 +180,8 @@ impl Span {
     fn release(&mut self, failed_at: Option<Monotonic>, limits: &Limits, counts: &mut Counts) {
         if self.deliveries < limits.deliveries_max {
             let failed_at = failed_at.filter(|_| limits.waits.backs_off());
-            self.state = failed_at.map_or(AVAILABLE, |at| State::Waiting(limits.waits.retry_at(self.deliveries, at)));
+            self.state = failed_at
+                .map_or(AVAILABLE, |at| State::Waiting(limits.waits.retry_at(self.offsets.start, self.deliveries, at)));
         } else {
             counts.exhausted += self.records();
             self.fail(Cause::Exhausted, limits);
@@ -252,7 +253,13 @@ impl SharePartition {
                 State::Failed(_) => (Delivery::Archiving, span.deliveries),
                 State::Stored(state) => (state, span.deliveries),
             };
-            if (state, deliveries) != (Delivery::Available, 0) {
+            if matches!(span.state, State::Waiting(_))
+                && let Some(before) = batches.last_mut()
+                && (before.last + 1, before.state, before.deliveries) == (span.offsets.start, state, deliveries)
+            {
+                // The times of waits are not stored.
+                before.last = span.offsets.end - 1;
+            } else if (state, deliveries) != (Delivery::Available, 0) {
                 batches.push(StateBatch { first: span.offsets.start, last: span.offsets.end - 1, state, deliveries });
             }
         }
@@ -392,6 +399,9 @@ impl SharePartition {
                 return Err(AckError::NotDelivered(offsets.end - 1));
             }
         }
+        if limits.waits.backs_off() && verdicts.iter().any(|(_, verdict)| *verdict == Verdict::Release) {
+            self.split_for_jitter(|span| span.is_acquired_by(member));
+        }
         for (offsets, verdict) in verdicts {
             self.change(offsets.clone(), |span, counts| match verdict {
                 Verdict::Gap => span.state = ARCHIVED,
@@ -427,6 +437,7 @@ impl SharePartition {
     /// Releases the records whose locks have expired.
     pub fn expire(&mut self, now: Monotonic, limits: &Limits) {
         let has_expired = |span: &Span| matches!(span.state, State::Acquired { until, .. } if until <= now);
+        self.split_for_jitter(has_expired);
         self.counts.expired += self.release_if(Some(now), limits, has_expired);
     }
 

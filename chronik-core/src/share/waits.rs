@@ -8,8 +8,12 @@ use chronik_base::rng::mix;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The jitter lengthens a back-off by up to this many thousandths. Kafka's clients also use a fifth.
-const JITTER_PER_MILLE_MAX: u32 = 200;
+/// The jitter lengthens a back-off by up to this part. Kafka's clients also use a fifth.
+const JITTER_PART: u32 = 5;
+/// Records that fail together return at this many times. Their batch is sent again for each.
+const JITTER_TIMES: u32 = 8;
+/// This many neighbours have the same jitter, so that they need only one span.
+pub(super) const JITTER_RUN: i64 = 4;
 /// Arrivals are noted in steps of this part of the delay. That bounds their number.
 const STEPS: u32 = 16;
 /// A partition is held at least this long, or one step. Otherwise a steady stream would be read once for each batch.
@@ -33,13 +37,13 @@ impl Waits {
         !self.backoff.is_zero()
     }
 
-    /// When a record is due whose delivery with this number fails now. The jitter is drawn from the time, so the records of one
-    /// request return together, and their batch is sent once.
-    pub(super) fn retry_at(&self, deliveries: i16, now: Monotonic) -> Monotonic {
+    /// When a record is due whose delivery with this number fails now. The jitter is drawn from the time and the offset.
+    /// It is added to the longest wait, too.
+    pub(super) fn retry_at(&self, offset: i64, deliveries: i16, now: Monotonic) -> Monotonic {
         let doublings = u32::from(deliveries.unsigned_abs()).saturating_sub(1);
-        let wait = self.backoff.saturating_mul(2_u32.saturating_pow(doublings));
-        let jitter = wait / 1_000 * (mix(now.0.as_nanos() as u64) as u32 % (JITTER_PER_MILLE_MAX + 1));
-        now + wait.saturating_add(jitter).min(self.backoff_max)
+        let wait = self.backoff.saturating_mul(2_u32.saturating_pow(doublings)).min(self.backoff_max);
+        let turn = (mix(now.0.as_nanos() as u64) as u32).wrapping_add((offset / JITTER_RUN) as u32) % JITTER_TIMES;
+        now + wait.saturating_add(wait / (JITTER_PART * (JITTER_TIMES - 1)) * turn)
     }
 }
 

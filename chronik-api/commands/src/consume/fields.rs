@@ -5,7 +5,8 @@ use std::borrow::Cow;
 
 /// Whether the JSON has this value at the path, in which each name or index follows a dot. Names may contain dots.
 pub(super) fn has(json: &[u8], path: &str, wanted: &str) -> bool {
-    let json = json.trim_ascii();
+    // Files from Windows may begin with a byte order mark.
+    let json = json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json).trim_ascii();
     match (path.strip_prefix('.'), json) {
         (Some(path), [b'{', members @ ..]) => find_member(members, path, wanted).is_some(),
         (Some(path), [b'[', items @ ..]) => {
@@ -79,6 +80,7 @@ mod tests {
         for wrong in ".id=42 .a.id=4 .a.idx=42 .a.id.x=42 .list.3=true .list.x=1 .ten=1 .none=null".split(' ') {
             assert!(!check(wrong), "{wrong}");
         }
+        assert!(has(b"\xef\xbb\xbf{\"id\":7}", ".id", "7"));
         assert!(check(".wide=18446744073709551617") && !check(".wide=18446744073709551616"));
     }
 

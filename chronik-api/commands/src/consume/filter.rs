@@ -7,13 +7,15 @@ use super::fields;
 use chronik_client::schemas::decoder::Part;
 use chronik_config::expressions::{self, Dialect};
 use chronik_core::batch::Record;
-use regex_automata::Input;
 use regex_automata::dfa::{Automaton, StartKind, dense};
 use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
+use regex_automata::{Input, meta};
 
 /// The memory for an expression in each stage of its compilation. It also limits the time that this takes.
 const EXPRESSION_BYTES_MAX: usize = 4 << 20;
+/// The size of an expression that has no deterministic automaton. At worst, each byte of a record visits all of it.
+const LAZY_BYTES_MAX: usize = 128 << 10;
 /// The names in the path of a field. The JSON is read once for each.
 const PATH_NAMES_MAX: usize = 32;
 
@@ -28,6 +30,8 @@ enum Stored {
 enum Pattern {
     /// A deterministic automaton takes one step for each byte, whatever the expression.
     Expression(Box<dense::DFA<Vec<u32>>>),
+    /// For expressions like `a.{0,30}b`, which have too many states. It builds only those that the records reach.
+    Lazy(meta::Regex),
     /// In lower case, and not empty.
     Text(String),
 }
@@ -52,8 +56,8 @@ impl Filter {
             })?;
         }
         for text in expressions {
-            let automaton = compile(text).map_err(|why| format!("the regular expression {text:?} {why}"))?;
-            filter.patterns.push(Pattern::Expression(Box::new(automaton)));
+            let pattern = compile(text).map_err(|why| format!("the regular expression {text:?} {why}"))?;
+            filter.patterns.push(pattern);
         }
         Ok(filter)
     }
@@ -134,6 +138,7 @@ impl Pattern {
             Self::Expression(automaton) => {
                 matches!(automaton.try_search_fwd(&Input::new(bytes).earliest(true)), Ok(Some(_)))
             }
+            Self::Lazy(expression) => expression.is_match(bytes),
             Self::Text(text) if text.is_ascii() => {
                 bytes.windows(text.len()).any(|part| part.eq_ignore_ascii_case(text.as_bytes()))
             }
@@ -142,16 +147,38 @@ impl Pattern {
     }
 }
 
-fn compile(expression: &str) -> Result<dense::DFA<Vec<u32>>, String> {
+/// A warning about a condition that is valid, but probably has the syntax of another tool.
+pub(super) fn doubt(condition: &str) -> Option<String> {
+    let (name, wanted) = condition.split_once('=')?;
+    let why = if wanted.starts_with('=') {
+        "a text that begins with =. To compare, write a single ="
+    } else if name.contains('[') && !name.starts_with("header.") {
+        "a name with brackets. Write an index like value.items.0.sku"
+    } else {
+        return None;
+    };
+    Some(format!("warning: the condition {condition:?} looks for {why}"))
+}
+
+fn compile(expression: &str) -> Result<Pattern, String> {
     let translated = expressions::translate(expression, Dialect::Re2).map_err(|why| format!("is not valid: {why}"))?;
     let limit = Some(EXPRESSION_BYTES_MAX);
-    dense::Builder::new()
+    let whole = dense::Builder::new()
         .configure(
             dense::Config::new().start_kind(StartKind::Unanchored).dfa_size_limit(limit).determinize_size_limit(limit),
         )
         .syntax(syntax::Config::new().utf8(false))
         .thompson(thompson::Config::new().utf8(false).nfa_size_limit(limit))
+        .build(&translated);
+    if let Ok(automaton) = whole {
+        return Ok(Pattern::Expression(Box::new(automaton)));
+    }
+    let config = meta::Config::new().utf8_empty(false).which_captures(thompson::WhichCaptures::Implicit);
+    meta::Builder::new()
+        .configure(config.nfa_size_limit(Some(LAZY_BYTES_MAX)))
+        .syntax(syntax::Config::new().utf8(false))
         .build(&translated)
+        .map(Pattern::Lazy)
         .map_err(|_| "is too complex. Shorten it, or use * in place of a count like {20}".to_owned())
 }
 
@@ -198,12 +225,27 @@ mod tests {
     }
 
     #[test]
+    fn an_expression_can_limit_a_distance() {
+        let pattern = compile("error.{0,30}timeout").expect("valid");
+        let is_in = |distance| pattern.is_in(format!("an error{}timeout", "ä".repeat(distance)).as_bytes());
+        assert_eq!([0, 30, 31].map(is_in), [true, true, false]);
+        assert!(pattern.is_in(b"\xff error: timeout"));
+    }
+
+    #[test]
+    fn the_syntax_of_other_tools_gets_a_warning() {
+        assert!(doubt("value.id==7").is_some_and(|it| it.contains("a single =")));
+        assert!(doubt("value.id[0]=1").is_some_and(|it| it.contains("items.0")));
+        assert_eq!(["key=YQ==", "value.id=[1]"].map(doubt), [None, None]);
+    }
+
+    #[test]
     fn mistakes_are_refused() {
         let deep = format!("value{}=1", ".a".repeat(PATH_NAMES_MAX + 1));
         for wrong in ["key", "id=1", "header=1", "value.id!=1", "value.id>=1", "value.id = 1", deep.as_str()] {
             assert!(filter(&[wrong], &[]).is_err_and(|why| why.contains(wrong)), "{wrong}");
         }
         assert!(filter(&[], &["("]).is_err_and(|why| why.contains("is not valid")));
-        assert!(filter(&[], &["a[ab]{40}c"]).is_err_and(|why| why.contains("too complex")));
+        assert!(filter(&[], &["a.{900}c"]).is_err_and(|why| why.contains("too complex")));
     }
 }

@@ -130,10 +130,11 @@ impl ConsumeArgs {
         let time = |text| values::any_time(text, now_ms).map_err(|why| Failure::usage(format!("--until-time: {why}")));
         let until =
             self.until_time.as_deref().map(time).transpose()?.map(Place::Time).or(self.until_offset.map(Place::At));
+        let is_search = self.exit_at_end && !(self.conditions.is_empty() && self.grep.is_empty());
         let begin = match (self.offset, &self.timestamp) {
             (Some(place), _) => place,
             (None, Some(text)) => Place::at_time("--timestamp", text, now_ms)?,
-            (None, None) if self.from_beginning || until.is_some() => Place::Earliest,
+            (None, None) if self.from_beginning || until.is_some() || is_search => Place::Earliest,
             (None, None) => Place::Latest,
         };
         if let (Place::At(first), Some(Place::At(last))) | (Place::Time(first), Some(Place::Time(last))) =
@@ -157,6 +158,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let format = if args.client.json { Format::Json } else { Format::template(&args.format, null)? };
     let span = args.span(values::now_ms())?;
     let filter = args.filter()?;
+    say(args.conditions.iter().map(String::as_str).filter_map(filter::doubt).collect());
     let decoding = Decoding::new(&args, &format, &filter)?;
     let stop = stop_when_asked()?;
     let mut client = args.client.connect()?;
@@ -175,6 +177,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let mut out = Output { out, format, filter, progress, decoding, left: args.max_messages, failure: None, stop };
     // Workers and members also leave after a failure, so that the others do not wait for their session timeout.
     let (done, left) = if let Some(group) = &args.share_group {
+        crate::group::waits::note_pause(&mut client, group);
         let worker = Worker::new(group, partitions, explained);
         let mut worker =
             worker.map_err(|why| Failure::failed(format!("cannot choose a random id for the worker: {why}")))?;

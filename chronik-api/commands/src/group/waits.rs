@@ -18,7 +18,7 @@ fn is_unsupported(why: &ClientError) -> bool {
     why.code() == Some(ErrorCode::UNSUPPORTED_VERSION)
 }
 
-/// Returns when all nodes know of the change.
+/// Returns when all active nodes know of the change, and names the others.
 pub(super) fn set_paused(name: &str, pauses: bool, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
     let is_paused = match client.retry_at(Place::Controller, |client, to| ask(client, to, name)) {
@@ -36,16 +36,41 @@ pub(super) fn set_paused(name: &str, pauses: bool, args: &ClientArgs) -> Result<
     let (request, doing) = (PauseGroup { group: name.to_owned(), pauses }, format!("{doing} group {name}"));
     client.retry_at(Place::Controller, |client, to| client.operate_at(to, &request, &doing))?;
     let mut retries = Retries::within(client.timeout());
-    loop {
+    let (confirmed, is_complete) = loop {
         client.retry_anywhere(|client| client.metadata(Some(&[]), false))?;
-        if client.all_nodes().into_iter().all(|node| ask(&mut client, node, name).is_ok_and(|it| it.paused == pauses)) {
-            return args.say(json!({ "group": name, "paused": pauses }), &format!("share group {name} {done}"));
+        let mut nodes = client.all_nodes();
+        let asked = nodes.len();
+        nodes.retain(|node| ask(&mut client, *node, name).is_ok_and(|it| it.paused == pauses));
+        let is_complete = nodes.len() == asked;
+        if is_complete || !retries.pause() {
+            break (nodes, is_complete);
         }
-        if !retries.pause() {
-            return Err(Failure::failed(format!(
-                "share group {name} is {done}, but not all nodes have confirmed it: see `chronik cluster status`"
-            )));
+    };
+    // The metadata omits fenced nodes. One that only hangs can still answer the fetches that it holds.
+    let nodes = crate::broker::all(&mut client)?.into_iter().map(|it| it.broker_id);
+    if let Some(nodes) = unconfirmed(nodes, &confirmed) {
+        let effect = if pauses { " Such a node may deliver records until it learns of the pause." } else { "" };
+        let why = format!(
+            "share group {name} is {done}, but {nodes} did not confirm it.{effect} See `chronik cluster status`"
+        );
+        if !is_complete {
+            return Err(Failure::failed(why));
         }
+        output::note(&format!("chronik: warning: {why}."));
+    }
+    super::losses::check_settings(&mut client, To::Any, name);
+    args.say(json!({ "group": name, "paused": pauses }), &format!("share group {name} {done}"))
+}
+
+fn unconfirmed(nodes: impl Iterator<Item = i32>, confirmed: &[To]) -> Option<String> {
+    let names: Vec<_> = nodes.filter(|id| !confirmed.contains(&To::Node(*id))).map(|id| format!("node {id}")).collect();
+    (!names.is_empty()).then(|| names.join(" and "))
+}
+
+/// Tells a worker why it will get nothing.
+pub(crate) fn note_pause(client: &mut Client, group: &str) {
+    if ask(client, To::Any, group).is_ok_and(|it| it.paused) {
+        output::note(&format!("chronik: share group {group} is paused until `chronik group resume {group}`"));
     }
 }
 
@@ -90,4 +115,15 @@ pub(super) fn show(group: &str, waits: &GroupWaits) -> Result<(), Failure> {
     }
     output::line("")?;
     table.show()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_that_did_not_confirm_are_named() {
+        assert_eq!(unconfirmed(1..4, &[To::Node(2)]).as_deref(), Some("node 1 and node 3"));
+        assert_eq!(unconfirmed(1..3, &[To::Node(1), To::Node(2)]), None);
+    }
 }

@@ -360,7 +360,8 @@ impl Lines<'_> {
         let fate = if unwritten.is_certain { "was not written" } else { "may not have been written" };
         let mut text = self.describe(unwritten.number, fate, &explained(&unwritten.why));
         if unwritten.later > 0 {
-            text.push_str(&format!("\n  Lines after it that were written, to other partitions: {}", unwritten.later));
+            let later = crate::output::counted(unwritten.later as usize, "later line");
+            text.push_str(&format!("\n  {later} reached other partitions. Sending the rest again creates duplicates."));
         }
         Failure::failed(text)
     }

@@ -142,6 +142,9 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     })?;
     let replicas = described.partitions.iter().map(|partition| partition.replica_nodes.len()).min().unwrap_or(0);
     let offline = described.partitions.iter().filter(|partition| partition.leader_id < 0).count();
+    if !kept.is_topic() && !is_copy {
+        crate::group::losses::check_restored(&mut client, name);
+    }
     let mut out = io::stdout().lock();
     if args.client.json {
         (shown["replicas"], shown["offline_partitions"]) = (replicas.into(), offline.into());

@@ -198,3 +198,10 @@ fn properties_are_translated_if_names_repeat_or_extend_each_other() {
         "{said}"
     );
 }
+
+#[test]
+fn the_advice_for_a_secured_listener_keeps_it_secured() {
+    let said = |key: &str, value: &str| super::find(key).expect("known").advice(value);
+    assert!(said("listeners", "SASL_SSL://:9093").contains("logins need kafka.sasl"));
+    assert!(said("listener.name.sasl_ssl.plain.sasl.jaas.config", "").contains("`chronik user`"));
+}

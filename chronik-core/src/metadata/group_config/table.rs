@@ -117,7 +117,7 @@ pub const PAUSED: GroupConfigDef = flag(
 pub(super) const BACKOFF_MAX: GroupConfigDef = millis(
     "chronik.retry.backoff.max.ms",
     "3600000",
-    "The longest wait before a further delivery, in milliseconds. The default rises to a longer first wait.",
+    "The longest wait before a further delivery, in milliseconds, without jitter. The default rises to a longer first wait.",
 );
 pub(super) const BACKOFF: GroupConfigDef = millis(
     "chronik.retry.backoff.ms",

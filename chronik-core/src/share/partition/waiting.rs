@@ -1,8 +1,8 @@
 //! Applies the [`Waits`] of a group to its records in one partition.
 
-use super::{AVAILABLE, Limits, SharePartition, State, WINDOW_MAX};
+use super::{AVAILABLE, Limits, SharePartition, Span, State, WINDOW_MAX};
 use crate::share::state::ShareState;
-use crate::share::waits::{Delay, Waiting, Waits};
+use crate::share::waits::{Delay, JITTER_RUN, Waiting, Waits};
 use crate::time::{Monotonic, Now, Timestamp};
 use std::ops::Range;
 
@@ -11,11 +11,29 @@ impl SharePartition {
     /// Like [`SharePartition::new`]. The records that have failed before begin their back-off again.
     pub fn load(state: &ShareState, now: Monotonic, waits: Waits) -> Self {
         let mut this = Self { waits, ..Self::new(state) };
+        this.split_for_jitter(Span::is_due_again);
         for span in this.spans.iter_mut().filter(|span| waits.backs_off() && span.is_due_again()) {
-            span.state = State::Waiting(waits.retry_at(span.deliveries, now));
+            span.state = State::Waiting(waits.retry_at(span.offsets.start, span.deliveries, now));
         }
         this.tidy();
         this
+    }
+
+    /// Splits the spans that may begin a back-off, so that their parts get different times. Call `tidy` if there are any.
+    pub(super) fn split_for_jitter(&mut self, may_wait: impl Fn(&Span) -> bool) {
+        // Only a stored state can exceed the window.
+        if !self.waits.backs_off() || self.unfinished > WINDOW_MAX || !self.spans.iter().any(&may_wait) {
+            return;
+        }
+        for mut span in std::mem::take(&mut self.spans) {
+            let mut border = (span.offsets.start / JITTER_RUN * JITTER_RUN).saturating_add(JITTER_RUN);
+            while border < span.offsets.end && may_wait(&span) {
+                self.spans.push_back(Span { offsets: span.offsets.start..border, ..span.clone() });
+                span.offsets.start = border;
+                border = border.saturating_add(JITTER_RUN);
+            }
+            self.spans.push_back(span);
+        }
     }
 
     /// Takes over the settings of the group, and ends the waits that are over. A lower back-off shortens those that have begun.
@@ -30,7 +48,8 @@ impl SharePartition {
         if self.retry_at.is_some_and(|at| at <= now || is_lower) {
             for span in &mut self.spans {
                 let State::Waiting(until) = span.state else { continue };
-                let until = if is_lower { until.min(waits.retry_at(span.deliveries, now)) } else { until };
+                let until =
+                    if is_lower { until.min(waits.retry_at(span.offsets.start, span.deliveries, now)) } else { until };
                 span.state = if until <= now { AVAILABLE } else { State::Waiting(until) };
             }
             self.tidy();

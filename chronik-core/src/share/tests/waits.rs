@@ -22,7 +22,7 @@ fn fail(records: &mut SharePartition, offsets: Range<i64>, time: Monotonic) {
 #[test]
 fn waits_double_with_jitter_up_to_their_limit() {
     let (mut records, mut time) = (with(BACKOFF), at(0));
-    for (deliveries, (least, most)) in (1..).zip([(10, 12), (20, 24), (40, 48), (60, 60)]) {
+    for (deliveries, (least, most)) in (1..).zip([(10, 12), (20, 24), (40, 48), (60, 72)]) {
         assert_eq!(take(&mut records, "a", 1), [(0, 1, deliveries)]);
         fail(&mut records, 0..1, time);
         let due = records.wake_at().unwrap();
@@ -35,9 +35,30 @@ fn waits_double_with_jitter_up_to_their_limit() {
     take(&mut records, "a", 1);
     fail(&mut records, 0..1, time);
     assert_eq!((records.wake_at(), records.dead_letters().count()), (None, 1), "a letter does not wait");
-    let wait = |second| BACKOFF.retry_at(1, at(second)).0 - at(second).0;
+    let wait = |second| BACKOFF.retry_at(0, 1, at(second)).0 - at(second).0;
     assert!((1..10).any(|second| wait(second) != wait(0)));
-    assert_eq!(BACKOFF.retry_at(i16::MAX, at(0)), at(60));
+    assert!((at(60)..=at(72)).contains(&BACKOFF.retry_at(0, i16::MAX, at(0))));
+}
+
+#[test]
+fn records_that_fail_together_return_at_different_times() {
+    let (mut released, mut expired) = (with(BACKOFF), with(BACKOFF));
+    take(&mut released, "a", 96);
+    fail(&mut released, 0..96, at(0));
+    take(&mut expired, "a", 96);
+    expired.expire(at(30), &BACKING_OFF);
+    let state = ShareState { start: 0, batches: vec![batch(0, 95, Delivery::Available, 4)] };
+    let at_maximum = SharePartition::load(&state, at(0), BACKOFF);
+    for (mut records, least, most) in [(released, 10, 12), (expired, 40, 42), (at_maximum, 60, 72)] {
+        assert_eq!(records.state().batches.len(), 1);
+        let mut left = Vec::new();
+        while let Some(due) = records.wake_at() {
+            assert!((at(least)..=at(most)).contains(&due), "{due:?}");
+            left.push(records.waiting(96, now(0), &LIMITS).unwrap().retries);
+            records.advance(due, BACKOFF);
+        }
+        assert_eq!(left, [96, 84, 72, 60, 48, 36, 24, 12]);
+    }
 }
 
 #[test]

@@ -1,0 +1,88 @@
+//! Warnings about records that a share group will not get. None of them makes a command fail.
+
+use crate::configs::{Described, Owner};
+use crate::hints::explained;
+use crate::output::note;
+use chronik_client::offsets::Offsets;
+use chronik_client::{Client, ClientError, To, groups};
+use chronik_config::Millis;
+use chronik_proto_kafka::ErrorCode;
+use std::collections::BTreeSet;
+
+const DELAY: &str = "chronik.delivery.delay.ms";
+const LETTERS: &str = "errors.deadletterqueue.topic.name";
+const TAKES_LETTERS: &str = "errors.deadletterqueue.group.enable";
+
+fn value<'a>(configs: &'a [Described], name: &str) -> &'a str {
+    configs.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref()).unwrap_or_default().trim()
+}
+
+/// Warns of settings that drop records. What the user may not read is not checked.
+pub(crate) fn check_settings(client: &mut Client, to: To, group: &str) {
+    let Ok(configs) = Owner::Group(group).describe(client, to, &[DELAY, LETTERS]) else { return };
+    if let Ok(delay_ms @ 1..) = value(&configs, DELAY).parse::<i64>() {
+        check_delay(client, to, group, delay_ms);
+    }
+    let topic = value(&configs, LETTERS);
+    if topic.is_empty() {
+        return;
+    }
+    let trouble = match Owner::Topic(topic).describe(client, to, &[TAKES_LETTERS]) {
+        Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => format!(
+            "does not exist. Unless the brokers are set to create it, letters are lost until \
+             `chronik topic create {topic} --config {TAKES_LETTERS}=true`"
+        ),
+        Ok(configs) if value(&configs, TAKES_LETTERS).eq_ignore_ascii_case("false") => {
+            format!("is not enabled. Letters are lost until `chronik topic configure {topic} {TAKES_LETTERS}=true`")
+        }
+        _ => return,
+    };
+    note(&format!("chronik: warning: the dead-letter topic {topic} of group {group} {trouble}."));
+}
+
+fn check_delay(client: &mut Client, to: To, group: &str, delay_ms: i64) {
+    let (mut topics, delay) = (BTreeSet::<String>::new(), Millis(delay_ms));
+    if let Ok(found) = groups::find(client, group) {
+        topics.extend(found.members.iter().flat_map(|it| it.partitions.iter()).map(|(topic, _)| topic.clone()));
+        topics.extend(Offsets::Start.read(client, group).unwrap_or_default().into_keys().map(|(topic, _)| topic));
+    }
+    if topics.is_empty() {
+        note(&format!(
+            "No topics of group {group} are known yet. Their retention must be longer than its delay of {delay}."
+        ));
+    }
+    for topic in &topics {
+        let configs = Owner::Topic(topic).describe(client, to, &["retention.ms", "cleanup.policy"]).unwrap_or_default();
+        if let Ok(retention_ms) = value(&configs, "retention.ms").parse::<i64>()
+            && (0..=delay_ms).contains(&retention_ms)
+            && value(&configs, "cleanup.policy").contains("delete")
+        {
+            note(&format!(
+                "chronik: warning: group {group} has a delay of {delay}, but topic {topic} keeps records for only {}. They \
+                 can be deleted before they are due. Raise the topic's retention.ms, or lower {DELAY}.",
+                Millis(retention_ms)
+            ));
+        }
+    }
+}
+
+/// Names the share groups that may have passed the restored records of a topic. Retention moves their start offsets, also
+/// during a pause, and nothing records whether they had finished those records.
+pub(crate) fn check_restored(client: &mut Client, topic: &str) {
+    let unknown = |who: &str, why: ClientError| {
+        note(&format!("It is not known whether {who} has passed the restored records: {}", explained(&why)));
+    };
+    let all = super::all(client).map_err(|why| unknown("a share group", why)).unwrap_or_default();
+    for listed in all.iter().filter(|it| it.group_type.eq_ignore_ascii_case("share")) {
+        let group: &str = &listed.group_id;
+        match Offsets::Start.read(client, group) {
+            Ok(starts) if starts.iter().any(|((name, _), start)| name == topic && start.offset > 0) => note(&format!(
+                "chronik: warning: share group {group} does not get restored records before its start offsets, even if it \
+                 never finished them. To deliver all records again, finished ones too, stop its workers and run \
+                 `chronik group reset-offsets {group} --topic {topic} --to-start`."
+            )),
+            Ok(_) => {}
+            Err(why) => unknown(&format!("share group {group}"), why),
+        }
+    }
+}

@@ -160,7 +160,7 @@ fn total_lag(offsets: Offsets, positions: &[Position]) -> String {
     match (known.iter().sum::<i64>(), unknown) {
         _ if positions.iter().all(|at| at.progress.is_none()) => match offsets {
             Offsets::Committed => "unknown, since nothing was committed".into(),
-            Offsets::Start => "unknown, since nothing was fetched".into(),
+            Offsets::Start => "unknown, since no progress is stored".into(),
         },
         (lag, 0) => lag.to_string(),
         (lag, _) => format!("{lag}, and unknown for {unknown} of {} partitions", positions.len()),
@@ -188,6 +188,12 @@ fn describe(name: &str, args: &ClientArgs) -> Result<(), Failure> {
     let lag = total_lag(offsets, &positions);
     let kind = if matches!(group.kind, "share" | "streams") { format!("{} ", group.kind) } else { String::new() };
     output::line(&format!("{kind}group {name}: {}, members: {}, lag: {lag}", group.state, group.members.len()))?;
+    if offsets == Offsets::Start && positions.iter().all(|at| at.progress.is_none()) {
+        output::note(&format!(
+            "A group has no progress before its first fetch. If __share_group_state was deleted, its workers get no records: \
+             stop them and run `chronik group reset-offsets {name} --topic TOPIC --to-start`, which also repeats finished jobs."
+        ));
+    }
     if let Some(waiting) = &waiting {
         waits::show(name, waiting)?;
     }

@@ -318,12 +318,7 @@ fn delete(names: &[String], if_exists: bool, now: bool, dry_run: DryRun, args: &
                 output::note(&output::printable(&format!("It is not known whether the cluster forbids this: {why}")));
             }
         }
-        if name == "__share_group_state" {
-            output::note(
-                "chronik: warning: this internal topic holds the progress of all share groups. Without it, each of them gets \
-                 no records until you stop its workers and run `chronik group reset-offsets GROUP --topic TOPIC --to-start`.",
-            );
-        }
+        guards::warn(&mut client, name);
         planned.push(json!({ "topic": name, "deleted": false }));
     }
     let mut mirrored = crate::mirror::among(&mut client, names);

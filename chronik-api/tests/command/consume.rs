@@ -364,9 +364,10 @@ async fn a_worker_accepts_only_what_it_has_printed_and_leaves_on_a_signal() {
     // The reader of its output has ended.
     let (reader, writer) = io::pipe().expect("a pipe");
     drop(reader);
-    let unheard =
-        Process::spawn(Consumer::command(&broker, "jobs --share-group workers").stdout(writer)).expect("it starts");
-    until("it ends", async || unheard.has_ended()).await;
+    let mut unheard = Consumer::command(&broker, "jobs --share-group workers");
+    let unheard = unheard.stdout(writer).stderr(std::process::Stdio::piped()).output().expect("it runs");
+    assert_eq!(unheard.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&unheard.stderr).contains("has used one delivery"));
 
     let worker = Consumer::start(&broker, "jobs more --share-group workers");
     worker.prints("d").await;

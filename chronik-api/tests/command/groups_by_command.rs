@@ -154,6 +154,10 @@ async fn commands_warn_of_jobs_that_a_queue_loses() {
     topic("configure dlq.w errors.deadletterqueue.group.enable=true");
     assert_eq!(group(&broker, "describe w").2, "");
     assert_has(&topic("delete __share_group_state --dry-run"), "the progress of all share groups");
+    assert_has(&topic("delete __consumer_offsets --dry-run"), "cannot be restored");
+    assert_has(&topic("delete dlq.w --dry-run"), "Group w uses it");
+    printed(&broker, "delete-offsets w --topic jobs");
+    assert_has(&group(&broker, "describe w").2, "If __share_group_state was deleted");
     broker.stop().await;
 }
 

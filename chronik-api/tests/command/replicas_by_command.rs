@@ -64,6 +64,9 @@ fn a_node_gets_replicas_is_drained_restarts_and_is_replaced() {
     by("topic configure t min.insync.replicas=2").ok();
     by("topic replicas --all 1 --reduce").fails_with("min.insync.replicas, which is 2");
     assert!(by("topic replicas t 2 --reduce --dry-run").ok().out.contains("6 replicas to remove"));
+    by("broker configure chronik.min.replication.factor=3").ok();
+    assert!(by("topic replicas t 2 --reduce --dry-run").ok().err.contains("2 is below chronik.min.replication.factor"));
+    by("broker configure chronik.min.replication.factor=1").ok();
     by("cluster drain 3").fails_with("--reduce");
     assert_eq!(counts(), [6, 6, 6]);
     assert!(by("topic replicas --all 2 --reduce").ok().out.contains("Each partition has 2 replicas"));

@@ -156,12 +156,22 @@ impl Worker {
                 Ok(()) => {}
                 // The locks have expired, or have ended with the session or the leader.
                 Err(why) if why.is_transient() || why.code() == Some(ErrorCode::INVALID_RECORD_STATE) => {
-                    notices.push(format!("{}\n  The last records may be delivered again.", (self.explain)(&why)));
+                    notices.push(format!("{}\n  {}", (self.explain)(&why), after_refusal(&self.group, why.code())));
                 }
                 Err(why) => return Err(why),
             }
         }
         Ok(notices)
+    }
+
+    /// Releases all records of the last poll, also the taken ones. The group's back-off applies to them.
+    #[doc(hidden)]
+    pub fn release(&mut self, client: &mut Client) {
+        let answers = self.sessions.values_mut().flat_map(|session| &mut session.answers);
+        for batch in answers.flat_map(|(_, batches)| batches).filter(|it| it.acknowledge_types == [ACCEPT]) {
+            batch.acknowledge_types = vec![RELEASE];
+        }
+        let _they_also_return_when_it_leaves = self.acknowledge(client);
     }
 
     /// Releases the records that are not acknowledged, and leaves the group.
@@ -305,6 +315,18 @@ impl Session {
     }
 }
 
+/// What users must know if an acknowledgement fails with this code.
+fn after_refusal(group: &str, code: Option<ErrorCode>) -> String {
+    let effect = "The last records may be delivered again.";
+    if code != Some(ErrorCode::INVALID_RECORD_STATE) {
+        return effect.into();
+    }
+    format!(
+        "{effect} If the output is read too slowly for their locks, take fewer at a time with -n, or raise \
+         share.record.lock.duration.ms with `chronik group configure {group}`."
+    )
+}
+
 fn by_topic(partitions: impl Iterator<Item = (LogId, Vec<AcknowledgementBatch>)>) -> Vec<AcknowledgeTopic> {
     let mut topics: BTreeMap<TopicId, Vec<AcknowledgePartition>> = BTreeMap::new();
     for (LogId { topic, partition }, acknowledgement_batches) in partitions {
@@ -347,6 +369,12 @@ fn answers(acquired: &[Range<i64>], taken: &[i64], reached: i64) -> Vec<Acknowle
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn expired_locks_have_a_remedy() {
+        assert!(after_refusal("g", Some(ErrorCode::INVALID_RECORD_STATE)).contains("share.record.lock.duration.ms"));
+        assert!(!after_refusal("g", None).contains("lock"));
+    }
 
     #[test]
     fn taken_records_are_accepted_and_those_after_them_are_released() {

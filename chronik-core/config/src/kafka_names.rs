@@ -5,7 +5,7 @@
 
 use super::problem::all_keys;
 use chronik_core::metadata::topic_config::{self, TOPIC_CONFIGS, Unit};
-use chronik_core::metadata::{config_advice, dynamic_broker_config, unsupported};
+use chronik_core::metadata::{config_advice, dynamic_broker_config, guards, unsupported};
 
 /// A Kafka key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,6 +93,7 @@ fn exact(name: &str) -> Option<Equivalent> {
         "share.coordinator.state.topic.replication.factor" => Key("groups.share.state_replication_factor"),
         "share.coordinator.state.topic.segment.bytes" => Key("groups.share.state_segment_bytes"),
 
+        "min.replication.factor" => Equivalent::Dynamic(guards::MIN_REPLICAS),
         "process.roles" => Nothing("every node is a broker, and a controller if cluster.voters names it"),
         "listener.security.protocol.map" => Nothing("a listener uses TLS if it has a certificate in tls.cert"),
         "security.inter.broker.protocol" => Nothing("nodes use TLS if cluster.tls names their certificates"),
@@ -216,6 +217,27 @@ const OTHER_TUNING: &[&str] = &[
     "unclean.leader.election.interval.ms",
 ];
 
+/// Values of unsupported keys that ask for what chronik does anyway.
+const BUILT_IN: &[(&str, &str)] = &[
+    ("controlled.shutdown.enable", "true"),
+    ("follower.fetch.last.tiered.offset.enable", "false"),
+    ("log.cleaner.enable", "true"),
+    ("principal.builder.class", "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"),
+    ("replica.selector.class", "org.apache.kafka.common.replica.RackAwareReplicaSelector"),
+    ("transaction.partition.verification.enable", "true"),
+    ("transaction.two.phase.commit.enable", "false"),
+    ("unstable.api.versions.enable", "false"),
+    ("unstable.feature.versions.enable", "false"),
+];
+
+/// The values of `authorizer.class.name` that mean no authorizer, or Kafka's ACLs.
+const AUTHORIZERS: [&str; 4] = [
+    "",
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "kafka.security.authorizer.AclAuthorizer",
+    "kafka.security.auth.SimpleAclAuthorizer",
+];
+
 /// Looks up a key with dots.
 fn equivalent(name: &str) -> Option<Equivalent> {
     // A listener and a mechanism come before it, and both may have dots.
@@ -262,10 +284,25 @@ pub(super) fn of_variable(rest: &str) -> Option<KafkaName> {
 }
 
 impl KafkaName {
+    /// Whether it means a dynamic configuration that only chronik has.
+    pub fn is_own(&self) -> bool {
+        matches!(self.equivalent, Equivalent::Dynamic(name) if name.starts_with("chronik."))
+    }
+
     /// The advice for a user who has set this key to `value`.
     pub fn advice(&self, value: &str) -> String {
         let (name, value) = (&self.name, value.trim());
         match self.equivalent {
+            _ if name == "authorizer.class.name" && !AUTHORIZERS.contains(&value) => format!(
+                "A custom {name} is not supported: no Java classes are loaded. Write its rules as ACLs, and set \
+                 authorization.enabled = true."
+            ),
+            _ if BUILT_IN.iter().any(|&(key, usual)| name == key && value.eq_ignore_ascii_case(usual)) => {
+                format!("Leave out Kafka's {name}: chronik always behaves as with {value}.")
+            }
+            Equivalent::Dynamic(own) if self.is_own() => {
+                format!("Set it while the cluster runs: `chronik broker configure {own}={value}`.")
+            }
             InUnit(key, unit) if value.parse::<u32>().is_ok() => {
                 format!("Kafka's {name} is {key} here: write \"{value}{unit}\".")
             }

@@ -95,13 +95,17 @@ impl<'a> Report<'a> {
         for (key, leaf) in leaves {
             let of_kafka = kafka_names::find(&key);
             let what = match key.rsplit_once('.') {
+                _ if of_kafka.as_ref().is_some_and(kafka_names::KafkaName::is_own) => {
+                    "is no key of the configuration file".to_owned()
+                }
                 _ if of_kafka.is_some() => "is a key of Kafka's, and none of chronik's".to_owned(),
                 Some((table, _)) => format!("is no key that [{table}] has"),
                 None => "is no section".to_owned(),
             };
-            let suggestion = of_kafka
-                .map(|known| known.advice(&text_of(leaf).unwrap_or_default()))
-                .or_else(|| nearest(&key, siblings).map(|near| format!("Did you mean {near}?")));
+            let text = text_of(leaf).or_else(|| leaf.to_bool().map(|truth| truth.to_string())).unwrap_or_default();
+            let suggestion = of_kafka.map(|known| known.advice(&text)).or_else(|| {
+                nearest(&key, siblings).filter(|near| *near != key).map(|near| format!("Did you mean {near}?"))
+            });
             let origin = self.origin(&key, leaf);
             self.problems.push(Problem { key, origin, what, suggestion });
         }

@@ -1,7 +1,8 @@
 //! What the errors of `object_store` mean, and their texts.
 
 use chronik_base::remote::store::StoreError;
-use http::StatusCode;
+use http::header::{AUTHORIZATION, PROXY_AUTHORIZATION};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use object_store::RetryError;
 use std::error::Error;
 
@@ -12,6 +13,8 @@ const REASON_BYTES_MAX: usize = 400;
 /// The codes with which stores report that they have the bucket, but not the object.
 const NO_OBJECT: [&str; 4] = ["NoSuchKey", "BlobNotFound", "NoSuchObject", "NotFound"];
 const NO_BUCKET: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
+/// A text with so many consecutive bytes of a token quotes it, although it may cut or escape it.
+const QUOTE_BYTES_MIN: usize = 8;
 
 fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     std::iter::successors(Some(error), |cause| (*cause).source())
@@ -26,6 +29,41 @@ fn response<'a>(error: &'a (dyn Error + 'static)) -> Option<(StatusCode, &'a str
 /// The text of an element of an XML document.
 fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     Some(xml.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>"))?.0.trim())
+}
+
+/// What a request carries that an error page must not bring into messages.
+pub enum Secret {
+    /// A proxy can also quote it decoded.
+    ProxyLogin,
+    Token(HeaderValue),
+}
+
+impl Secret {
+    pub fn of(headers: &HeaderMap) -> Option<Self> {
+        if headers.contains_key(PROXY_AUTHORIZATION) {
+            return Some(Self::ProxyLogin);
+        }
+        let bearer = headers.get(AUTHORIZATION).filter(|it| it.as_bytes().starts_with(b"Bearer "));
+        headers.get("x-amz-security-token").or(bearer).cloned().map(Self::Token)
+    }
+
+    fn may_be_in(&self, text: &str) -> bool {
+        let Self::Token(token) = self else { return true };
+        let length = token.len().clamp(1, QUOTE_BYTES_MIN);
+        token.as_bytes().windows(length).any(|part| text.contains(&*String::from_utf8_lossy(part)))
+    }
+
+    /// Reduces the body of an error to the store's code, and its message if that is safe. [`if_found`] decides the same for both.
+    pub fn removed_from(&self, body: &str) -> String {
+        let code = element(body, "Code").filter(|code| code.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'.'));
+        let message = element(body, "Message").map(|it| &it[..it.floor_char_boundary(REASON_BYTES_MAX)]);
+        match (code, message.filter(|it| !self.may_be_in(it))) {
+            (Some(code), Some(message)) => format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>"),
+            (Some(code), None) => format!("<Error><Code>{code}</Code></Error>"),
+            (None, _) if body.trim().is_empty() => String::new(),
+            (None, _) => "the response is not shown, since it may quote a login or a token".into(),
+        }
+    }
 }
 
 /// The message in one line, with the causes that it does not contain. The store's reason comes first, so that it is never cut.

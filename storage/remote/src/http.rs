@@ -1,5 +1,6 @@
 //! The HTTP client of `object_store`. Its own one would add a second library of cryptography.
 
+use crate::errors::Secret;
 use crate::platform::limit_unsent;
 use crate::progress::Progress;
 use async_trait::async_trait;
@@ -63,6 +64,7 @@ impl HttpService for Http {
         let (progress, has_range) = (Progress::of_task(), request.headers().contains_key(RANGE));
         let mut request = request.map(|body| Watched(body, progress.clone()));
         self.proxy.prepare(&mut request);
+        let secret = Secret::of(request.headers());
         // All requests of the broker may be repeated, which these two kinds allow.
         let mut response = self.client.request(request).await.map_err(|why| {
             HttpError::new(if why.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request }, why)
@@ -74,7 +76,11 @@ impl HttpService for Http {
             *response.status_mut() = StatusCode::RANGE_NOT_SATISFIABLE;
         }
         let interrupted = |why| HttpError::new(HttpErrorKind::Interrupted, why);
-        Ok(response.map(|body| HttpResponseBody::new(Watched(body, progress).map_err(interrupted))))
+        let response = response.map(|body| HttpResponseBody::new(Watched(body, progress).map_err(interrupted)));
+        let Some(secret) = secret.filter(|_| !response.status().is_success()) else { return Ok(response) };
+        let (head, body) = response.into_parts();
+        let body = body.bytes().await?;
+        Ok(HttpResponse::from_parts(head, secret.removed_from(&String::from_utf8_lossy(&body)).into()))
     }
 }
 

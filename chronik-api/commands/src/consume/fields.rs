@@ -16,7 +16,7 @@ pub(super) fn has(json: &[u8], path: &str, wanted: &str) -> bool {
         (Some(_), _) => false,
         (None, [b'"', ..]) => string(json).is_some_and(|text| text == wanted),
         (None, [b'-' | b'0'..=b'9', ..]) => {
-            std::str::from_utf8(json).is_ok_and(|number| without_zeros(number) == without_zeros(wanted))
+            std::str::from_utf8(json).is_ok_and(|number| number == wanted || is_same_number(number, wanted))
         }
         (None, _) => json == wanted.as_bytes(),
     }
@@ -58,15 +58,41 @@ fn string(json: &[u8]) -> Option<Cow<'_, str>> {
     }
 }
 
-/// A number without the zeros at the end of its fraction.
-fn without_zeros(number: &str) -> &str {
-    let ends_with_fraction = number.contains('.') && !number.contains(['e', 'E']);
-    if ends_with_fraction { number.trim_end_matches('0').trim_end_matches('.') } else { number }
+fn is_same_number(one: &str, other: &str) -> bool {
+    let (Some(one), Some(other)) = (decimal(one), decimal(other)) else { return false };
+    let is_digit = u8::is_ascii_digit;
+    (one.0, one.1) == (other.0, other.1) && one.2.bytes().filter(is_digit).eq(other.2.bytes().filter(is_digit))
+}
+
+/// Whether a number is negative, its order of magnitude, and its significant digits, which may include the point.
+fn decimal(number: &str) -> Option<(bool, i64, &str)> {
+    let unsigned = number.strip_prefix('-').unwrap_or(number);
+    let (digits, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+    let exponent = i64::from(exponent.parse::<i32>().ok()?);
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let all = || whole.bytes().chain(fraction.bytes());
+    // 007 is a text.
+    if whole.is_empty() || (whole.len() > 1 && whole.starts_with('0')) || !all().all(|it| it.is_ascii_digit()) {
+        return None;
+    }
+    let Some(zeros) = all().position(|it| it != b'0') else { return Some((false, 0, "")) };
+    let magnitude = exponent + i64::try_from(whole.len()).ok()? - i64::try_from(zeros).ok()?;
+    Some((number.starts_with('-'), magnitude, digits.trim_matches(['0', '.'])))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn numbers_may_have_exponents() {
+        for (json, wanted) in [("1.0E7", "10000000"), ("5e-05", "0.00005"), ("-120", "-1.2e+2"), ("-0.0", "0")] {
+            assert!(has(json.as_bytes(), "", wanted), "{json}");
+        }
+        for (json, other) in [("1e7", "1e6"), ("1e1", "-10"), ("0", ""), ("7", "007"), ("1.01e2", "110")] {
+            assert!(!has(json.as_bytes(), "", other), "{json}");
+        }
+    }
 
     #[test]
     fn a_field_is_compared_by_its_text() {

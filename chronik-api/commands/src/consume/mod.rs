@@ -203,7 +203,14 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
 fn work(client: &mut Client, worker: &mut Worker, out: &mut Output) -> Result<(), Failure> {
     while !out.is_over() {
         let notices = worker.poll(client, out.left, |led, record| out.take(led, record));
-        out.flush()?;
+        if let Err(why) = out.flush() {
+            worker.release(client);
+            let why = if matches!(why, Failure::OutputClosed) { Failure::failed(why.text()) } else { why };
+            return Err(why.with_hint(
+                "The records of the last fetch were not accepted. Each has used one delivery, and is given up at the group's \
+                 share.delivery.count.limit. To take only some records, use -n.",
+));
+        }
         say(worker.acknowledge(client)?);
         say(notices?);
     }

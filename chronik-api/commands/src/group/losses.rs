@@ -86,3 +86,22 @@ pub(crate) fn check_restored(client: &mut Client, topic: &str) {
         }
     }
 }
+
+/// Names the share groups whose dead letters go to a topic that is about to be deleted.
+pub(crate) fn check_deleted(client: &mut Client, topic: &str) {
+    let configs = Owner::Topic(topic).describe(client, To::Any, &[TAKES_LETTERS]).unwrap_or_default();
+    if !value(&configs, TAKES_LETTERS).eq_ignore_ascii_case("true") {
+        return;
+    }
+    // The list lacks groups that have not begun, and those that the user may not see.
+    note(&format!("chronik: warning: {topic} is a dead-letter topic. Letters for it are lost while it is missing."));
+    let all = super::all(client).unwrap_or_default();
+    for listed in all.iter().filter(|it| it.group_type.eq_ignore_ascii_case("share")) {
+        let group: &str = &listed.group_id;
+        if Owner::Group(group).describe(client, To::Any, &[LETTERS]).is_ok_and(|it| value(&it, LETTERS) == topic) {
+            note(&format!(
+                "  Group {group} uses it. Name another with `chronik group configure {group} {LETTERS}=TOPIC`."
+            ));
+        }
+    }
+}

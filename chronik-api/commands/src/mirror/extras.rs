@@ -191,7 +191,7 @@ impl Extras {
             }
             let names = Vec::from_iter(names);
             // First, since they decide what a share group reads.
-            let configured = settings::copy_of_groups(&mut sides.source, &mut sides.target, &names, lines);
+            let configured = settings::copy_of_groups(&mut sides.source, &mut sides.target, &names, false, lines);
             let listed = BTreeSet::from_iter(all.iter().map(|group| group.name.clone()));
             self.groups.pass(&mut sides.target, all, read_at, &topics, lines)?;
             configured?;

@@ -9,6 +9,7 @@ use crate::output::Failure;
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::metadata::broker_config;
 use chronik_core::metadata::config_roles::Role;
+use chronik_core::metadata::group_config::table::PAUSED;
 use chronik_core::metadata::guards::DELETE_PROTECTION;
 use chronik_core::metadata::mirror::{Mirrored, SourceChange};
 use chronik_core::metadata::topic_config::{self, MIN_INSYNC_REPLICAS, REMOTE_ENABLE, TopicConfigDef, normalised};
@@ -257,18 +258,28 @@ pub fn follow(
 }
 
 /// Gives groups the values that they have set at the source, unless they have set one here.
+/// Only the last copy takes a pause, since nothing would end it when the source resumes.
 pub fn copy_of_groups(
     source: &mut Client,
     target: &mut Client,
     groups: &[&str],
+    is_last: bool,
     notes: &mut Vec<String>,
 ) -> Result<(), Failure> {
     let owners = Vec::from_iter(groups.iter().copied().map(Owner::Group));
     let both = describe_groups(source, groups).map_err(at_source)?.into_iter().zip(describe(target, &owners)?);
     for (owner, (there, here)) in owners.iter().zip(both) {
         let Some((there, here)) = of_both(there, here, *owner, notes) else { continue };
-        let here = own_values(&here);
-        let missing = own_values(&there).into_iter().filter(|(name, _)| !here.contains_key(name));
+        let (mut there, here) = (own_values(&there), own_values(&here));
+        if !is_last && there.remove(PAUSED.name).is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) {
+            notes.push(format!("{owner} is paused at the source. A switch copies the pause, but a failover does not"));
+        }
+        for (name, value) in &there {
+            if let Some(kept) = here.get(name).filter(|kept| *kept != value) {
+                notes.push(format!("{owner} keeps {name}={kept}, not {value}. `chronik group configure` changes it"));
+            }
+        }
+        let missing = there.into_iter().filter(|(name, _)| !here.contains_key(name));
         set(target, *owner, &Vec::from_iter(missing), false, notes)?;
     }
     Ok(())

@@ -41,3 +41,19 @@ pub(super) fn refusal(client: &mut Client, name: &str) -> Result<Option<DeleteTo
     }
     outcome
 }
+
+/// Warns if groups or transactions need a topic that is about to be deleted.
+pub(super) fn warn(client: &mut Client, name: &str) {
+    let content = match name {
+        names::SHARE_GROUP_STATE => {
+            "the progress of all share groups. Without it, each of them gets no records until you stop its workers and run \
+             `chronik group reset-offsets GROUP --topic TOPIC --to-start`"
+        }
+        names::CONSUMER_OFFSETS => "all groups and their committed offsets",
+        names::TRANSACTION_STATE => "the state of all transactions",
+        _ => return crate::group::losses::check_deleted(client, name),
+    };
+    crate::output::note(&format!(
+        "chronik: warning: the internal topic {name} cannot be restored. It holds {content}."
+    ));
+}

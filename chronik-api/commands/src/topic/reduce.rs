@@ -2,16 +2,20 @@
 
 use crate::ClientArgs;
 use crate::cluster::scrub::verify_leaders;
+use crate::configs::{self, Owner};
 use crate::moves::Look;
 use crate::output::{self, Failure, counted, printable};
-use chronik_client::Client;
 use chronik_client::operations::{Operation, ReduceReplicas, reports::Reduced};
+use chronik_client::{Client, To};
+use chronik_core::metadata::guards::MIN_REPLICAS;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Reduction {
     replicas: usize,
     is_for_all: bool,
+    /// The fewest replicas of new topics, if that is more and the user may read it.
+    pub minimum: Option<usize>,
     /// What the controller would do with each topic that has too many replicas.
     topics: BTreeMap<String, Reduced>,
 }
@@ -19,7 +23,10 @@ pub(super) struct Reduction {
 impl Reduction {
     /// Checks the named topics, or all if there are no names. Changes nothing.
     pub fn plan(client: &mut Client, look: &Look, names: &BTreeSet<&str>, replicas: usize) -> Result<Self, Failure> {
-        let mut reduction = Self { replicas, is_for_all: names.is_empty(), topics: BTreeMap::new() };
+        let minimum =
+            configs::value(client, To::Any, Owner::AllBrokers, MIN_REPLICAS, "asking for the minimum of replicas");
+        let minimum = minimum.ok().and_then(|it| it.trim().parse::<usize>().ok()).filter(|it| *it > replicas);
+        let mut reduction = Self { replicas, minimum, is_for_all: names.is_empty(), topics: BTreeMap::new() };
         let mut names = names.clone();
         if reduction.is_for_all {
             check_all(look, replicas)?;
@@ -30,6 +37,12 @@ impl Reduction {
             if reduced.surplus > 0 || reduced.note.is_some() {
                 reduction.topics.insert(name.to_owned(), reduced);
             }
+        }
+        if let Some(minimum) = reduction.minimum {
+            output::note(&format!(
+                "chronik: warning: {replicas} is below {MIN_REPLICAS}, which is {minimum}. That minimum applies only to new \
+                 topics, and does not prevent this reduction."
+            ));
         }
         Ok(reduction)
     }

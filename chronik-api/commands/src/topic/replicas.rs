@@ -101,7 +101,10 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
     let changes = [(REPLICAS, Operation::Set(&number))];
     configs::alter_at_controller(&mut client, &owners, &changes, true, &doing)?;
     let rate = moves.rate.unwrap_or(look.moves.rate);
-    let of_new = args.all.then(|| if args.reduce { wanted } else { look.moves.default_replicas.max(wanted) });
+    let of_new = args.all.then(|| match &reduction {
+        Some(reduction) => reduction.minimum.unwrap_or(wanted),
+        None => look.moves.default_replicas.max(wanted),
+    });
     if !moves.client.json {
         reduction.iter().try_for_each(Reduction::print)?;
         print_plan(left, &topics, rate, of_new)?;

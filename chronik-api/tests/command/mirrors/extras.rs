@@ -360,7 +360,8 @@ fn a_switch_names_missing_acls_and_a_later_copy_adds_them() {
 #[test]
 fn a_group_without_offsets_gets_its_configuration() {
     let pair = with_topic(&[], &[]);
-    pair.source.run("group configure later share.delivery.count.limit=3").ok();
+    pair.source.run("group configure later share.delivery.count.limit=3 chronik.delivery.paused=true").ok();
     pair.copy("t");
+    assert_ne!(pair.target.run("group configure later --json").ok().json()["chronik.delivery.paused"]["value"], "true");
     assert_eq!(pair.target.run("group configure later --json").ok().json()["share.delivery.count.limit"]["value"], "3");
 }

@@ -205,3 +205,18 @@ fn the_advice_for_a_secured_listener_keeps_it_secured() {
     assert!(said("listeners", "SASL_SSL://:9093").contains("logins need kafka.sasl"));
     assert!(said("listener.name.sasl_ssl.plain.sasl.jaas.config", "").contains("`chronik user`"));
 }
+
+#[test]
+fn the_advice_depends_on_the_value() {
+    for (text, wanted) in [
+        ("authorizer.class.name=com.example.Opa", "is not supported"),
+        ("authorizer.class.name=kafka.security.authorizer.AclAuthorizer", "is authorization.enabled here"),
+        ("log.cleaner.enable=true", "always behaves as with true"),
+        ("log.cleaner.enable=false", "is not supported"),
+        ("chronik.min.replication.factor=3", "is no key of the configuration file"),
+        ("topics.min_replication_factor=3", "broker configure chronik.min.replication.factor=3"),
+    ] {
+        let said = crate::load_text("file", text, &crate::Sources::default()).expect_err("no key").to_string();
+        assert!(said.contains(wanted), "{said}");
+    }
+}

@@ -234,3 +234,29 @@ async fn credentials_of_machines_and_containers_do_not_pass_the_proxy() {
         assert!(String::from_utf8_lossy(&head).contains("credential=local/"), "{head:?}");
     }
 }
+
+#[tokio::test]
+async fn an_error_quotes_no_login_and_no_token() {
+    let echo = "Basic dTpodW50ZXIy (u:hunter2) of-the-session%2F1";
+    let variables = [KEYS[0], KEYS[1], ("AWS_SESSION_TOKEN", "of-the-session/1")];
+    for (status, body, direct, proxied) in [
+        (407, echo.to_owned(), "is not shown", "is not shown"),
+        (403, error("Denied").replace("Ask", echo), "Denied (", "Denied ("),
+        (403, error("Denied") + echo, "Denied: Ask the owner.", "Denied ("),
+        (404, error("NoSuchKey"), "Err(NotFound)", "Err(NotFound)"),
+        (404, String::new(), "Err(NotFound)", "Err(NotFound)"),
+    ] {
+        let Options { endpoint, .. } = server("", move |_, socket| {
+            begin(socket, status, "", body.len());
+            socket.get_mut().write_all(body.as_bytes()).expect("sent");
+        });
+        let url = endpoint.as_deref().expect("it has one").replace("//", "//u:hunter2@");
+        let options = Options { endpoint, ..options("s3://b", &variables) };
+        for (proxy, wanted) in [(None, direct), (Some(url.as_str()), proxied)] {
+            let more = BucketOptions { proxy: chronik_http::Proxy::new(proxy).expect("valid"), ..Default::default() };
+            let said = format!("{:?}", open_with(&options, &more).expect("valid").get("k", None).await);
+            assert!(said.contains(wanted), "{said}");
+            assert!(!["dTpo", "hunter2", "of-the-session"].iter().any(|it| said.contains(it)), "{said}");
+        }
+    }
+}

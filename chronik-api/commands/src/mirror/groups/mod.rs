@@ -105,7 +105,7 @@ pub fn copy_last(
     }
     if way == Way::In {
         let names = Vec::from_iter(names.iter().map(String::as_str));
-        settings::copy_of_groups(from, to, &names, &mut outcome.notes)?;
+        settings::copy_of_groups(from, to, &names, true, &mut outcome.notes)?;
     }
     Ok(outcome)
 }

@@ -15,7 +15,7 @@ use regex_automata::{Input, meta};
 /// The memory for an expression in each stage of its compilation. It also limits the time that this takes.
 const EXPRESSION_BYTES_MAX: usize = 4 << 20;
 /// The size of an expression that has no deterministic automaton. At worst, each byte of a record visits all of it.
-const LAZY_BYTES_MAX: usize = 128 << 10;
+const NONDETERMINISTIC_BYTES_MAX: usize = 128 << 10;
 /// The names in the path of a field. The JSON is read once for each.
 const PATH_NAMES_MAX: usize = 32;
 
@@ -30,8 +30,8 @@ enum Stored {
 enum Pattern {
     /// A deterministic automaton takes one step for each byte, whatever the expression.
     Expression(Box<dense::DFA<Vec<u32>>>),
-    /// For expressions like `a.{0,30}b`, which have too many states. It builds only those that the records reach.
-    Lazy(meta::Regex),
+    /// For expressions like `a.{0,30}b`, which have too many states. It is slower.
+    Nondeterministic(meta::Regex),
     /// In lower case, and not empty.
     Text(String),
 }
@@ -138,7 +138,7 @@ impl Pattern {
             Self::Expression(automaton) => {
                 matches!(automaton.try_search_fwd(&Input::new(bytes).earliest(true)), Ok(Some(_)))
             }
-            Self::Lazy(expression) => expression.is_match(bytes),
+            Self::Nondeterministic(expression) => expression.is_match(bytes),
             Self::Text(text) if text.is_ascii() => {
                 bytes.windows(text.len()).any(|part| part.eq_ignore_ascii_case(text.as_bytes()))
             }
@@ -175,10 +175,10 @@ fn compile(expression: &str) -> Result<Pattern, String> {
     }
     let config = meta::Config::new().utf8_empty(false).which_captures(thompson::WhichCaptures::Implicit);
     meta::Builder::new()
-        .configure(config.nfa_size_limit(Some(LAZY_BYTES_MAX)))
+        .configure(config.nfa_size_limit(Some(NONDETERMINISTIC_BYTES_MAX)))
         .syntax(syntax::Config::new().utf8(false))
         .build(&translated)
-        .map(Pattern::Lazy)
+        .map(Pattern::Nondeterministic)
         .map_err(|_| "is too complex. Shorten it, or use * in place of a count like {20}".to_owned())
 }
 

@@ -66,7 +66,9 @@ impl Platform for SimPlatform {
     }
 
     fn sleep_until(&self, at: Monotonic) -> Work {
-        let span = self.clock.true_span(at.0.saturating_sub(self.now().monotonic.0));
+        let left = at.0.saturating_sub(self.now().monotonic.0);
+        // The time advances in microseconds. A task that waits for less would otherwise be woken at once, again and again.
+        let span = self.clock.true_span(left).max(Duration::from_micros((!left.is_zero()).into()));
         let until_us = self.now_us().saturating_add(u64::try_from(span.as_micros()).unwrap_or(u64::MAX / 2));
         Box::pin(HostSleep { shared: self.shared.clone(), of: self.of, until_us, wakes: None })
     }

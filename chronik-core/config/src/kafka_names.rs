@@ -241,7 +241,7 @@ const AUTHORIZERS: [&str; 4] = [
 /// Looks up a key with dots.
 fn equivalent(name: &str) -> Option<Equivalent> {
     // A listener and a mechanism come before it, and both may have dots.
-    if name.ends_with(".sasl.jaas.config") {
+    if name.starts_with("listener.name.") && name.ends_with(".sasl.jaas.config") {
         return Some(USERS);
     }
     // The settings of one listener: `listener.name.internal.ssl.client.auth`.

@@ -86,12 +86,14 @@ impl<'a> Report<'a> {
 
     /// Reports an unknown key. `siblings` are the valid keys of its table.
     pub fn unknown(&mut self, key: &str, value: &Value, siblings: &[&str]) {
-        if let Some(sentence) = later::sentence(key) {
-            return self.wrong(key, value, sentence.to_owned());
-        }
         // Kafka's keys with dots are parsed as nested tables: `log.dirs` is the key `dirs` in the table `log`.
         let mut leaves = Vec::new();
         collect_leaves(key, value, &mut leaves);
+        if let Some(sentence) = later::sentence(key)
+            && !leaves.iter().any(|(key, _)| key == "authorizer.class.name")
+        {
+            return self.wrong(key, value, sentence.to_owned());
+        }
         for (key, leaf) in leaves {
             let of_kafka = kafka_names::find(&key);
             let what = match key.rsplit_once('.') {

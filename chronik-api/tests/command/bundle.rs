@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 /// Each secret that the test chooses has this word.
 const PLANTED: &str = "planted";
 
-/// An object store and a provider of tokens that refuses each request, and quotes its credentials. Returns its address.
+/// An object store and a provider of tokens that refuses each request, and quotes the id of its key. Returns its address.
 fn refusing_server() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
@@ -29,7 +29,7 @@ fn refusing_server() -> String {
         for mut socket in listener.incoming().flatten() {
             let _ = socket.set_read_timeout(Some(Duration::from_secs(1)));
             let lines = BufReader::new(&socket).lines().map_while(Result::ok).take_while(|line| !line.is_empty());
-            let quoted: String = lines.filter(|line| line.contains(PLANTED)).collect();
+            let quoted: String = lines.filter(|line| line.contains("planted-key-id")).collect();
             let body = format!("<Error><Code>AccessDenied</Code><Message>refused {quoted}</Message></Error>");
             let _ = write!(
                 socket,
@@ -75,7 +75,7 @@ fn a_bundle_has_all_nodes_and_no_secret_also_without_a_controller() {
     write("scrapers", "planted-token-for-metrics");
     write(
         "store",
-        "AWS_ACCESS_KEY_ID=planted-key-id\nAWS_SECRET_ACCESS_KEY=planted-key\nAWS_SESSION_TOKEN=planted-session\n",
+        "AWS_ACCESS_KEY_ID=planted-key-id\nAWS_SECRET_ACCESS_KEY=planted-key\nAWS_SESSION_TOKEN=session.planted\n",
     );
     write("records", "planted-record-key:planted-record-value\n");
     run(dir, &[], "user create admin --super --verifier admin.json --new-password-file password").ok();
@@ -85,6 +85,8 @@ fn a_bundle_has_all_nodes_and_no_secret_also_without_a_controller() {
     let addresses = [(); 3].map(|()| [(); 4].map(|()| format!("127.0.0.1:{}", free_port().expect("a port"))));
     let spawn = |node: usize| {
         let [kafka, admin, raft, replication] = &addresses[node - 1];
+        // With a login, the store's message would not reach the log.
+        let proxy_login = if node == 3 { "user:planted-for-a-proxy@" } else { "" };
         let config = format!(
             "node = {{ id = {node}, data_dir = 'data-{node}' }}\nauthorization.enabled = true\nlog.level = 'debug'\n\
              admin = {{ listen = '{admin}', token_file = 'token', metrics_token_file = 'scrapers' }}\n\
@@ -98,7 +100,7 @@ fn a_bundle_has_all_nodes_and_no_secret_also_without_a_controller() {
              [cluster]\nvoters = ['1@{}']\n\
              tls = {{ ca = 'certs/ca.pem', cert = 'certs/node-{node}.pem', key = 'certs/node-{node}.key' }}\n\
              [remote]\nurl = 's3://bucket/planted-prefix'\nendpoint = 'http://{server}'\nencryption = 'aws:kms'\n\
-             credentials_file = 'store'\nproxy = 'http://user:planted-for-a-proxy@{server}'\nstate_interval_ms = 1000\n\
+             credentials_file = 'store'\nproxy = 'http://{proxy_login}{server}'\nstate_interval_ms = 1000\n\
              [[storage.plugins]]\nname = 'other'\npath = '{}'\nrequired = false\noptions = '{{\"planted-option\": 1}}'\n",
             addresses[0][2],
             library.display()

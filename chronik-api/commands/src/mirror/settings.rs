@@ -271,7 +271,11 @@ pub fn copy_of_groups(
     for (owner, (there, here)) in owners.iter().zip(both) {
         let Some((there, here)) = of_both(there, here, *owner, notes) else { continue };
         let (mut there, here) = (own_values(&there), own_values(&here));
-        if !is_last && there.remove(PAUSED.name).is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) {
+        let is_true = |value: Option<&str>| value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+        if is_true(here.get(PAUSED.name).copied()) && !there.contains_key(PAUSED.name) {
+            notes.push(format!("{owner} is paused here, but not at the source. `chronik group resume` ends the pause"));
+        }
+        if !is_last && is_true(there.remove(PAUSED.name)) {
             notes.push(format!("{owner} is paused at the source. A switch copies the pause, but a failover does not"));
         }
         for (name, value) in &there {

@@ -364,4 +364,7 @@ fn a_group_without_offsets_gets_its_configuration() {
     pair.copy("t");
     assert_ne!(pair.target.run("group configure later --json").ok().json()["chronik.delivery.paused"]["value"], "true");
     assert_eq!(pair.target.run("group configure later --json").ok().json()["share.delivery.count.limit"]["value"], "3");
+    pair.source.run("group configure later --reset chronik.delivery.paused").ok();
+    pair.target.run("group configure later chronik.delivery.paused=true").ok();
+    pair.mirror("run t --once").ends(0, "is paused here, but not at the source");
 }

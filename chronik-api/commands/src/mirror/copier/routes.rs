@@ -87,6 +87,15 @@ impl Router {
             match both {
                 (Err(why), _) => drop(unread.insert(id, Trouble::there(&why))),
                 (_, Err(why)) if why.is_transient() => drop(unread.insert(id, Trouble::here(&why))),
+                // Compaction here would remove records that the source keeps.
+                (Ok(there), Ok(here)) if settings::is_compacted(&here) && !settings::is_compacted(&there) => {
+                    self.retentions.remove(&id);
+                    let why = format!(
+                        "topic {} is compacted only here, and waits for the source's cleanup.policy",
+                        copied[&id]
+                    );
+                    unread.insert(id, Trouble::passing(why));
+                }
                 // Records are copied without the right to read configurations here.
                 (Ok(there), here) => {
                     let kept = [there, here.unwrap_or_default()].map(|configs| keeps_tombstones_ms(&configs));

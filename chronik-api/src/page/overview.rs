@@ -294,7 +294,7 @@ fn configs(image: &Image, topic: &str) -> Vec<Value> {
     entries.sort_by(|one, other| one.name.cmp(&other.name));
     let is_set_for_all = |name: &str| image.overrides(&ConfigResource::AllBrokers).contains_key(name);
     let shown = entries.iter().filter(|entry| entry.is_listed()).map(|entry| {
-        // As in Kafka, `min.insync.replicas` is described as set for all brokers, even if nobody has set it.
+        // As in Kafka, DescribeConfigs reports `min.insync.replicas` as a dynamic default, even without an override.
         let set = entry
             .synonyms
             .iter()

@@ -17,12 +17,14 @@
 //! increased, and answers an acknowledgement only when its version is stored. A crash before that leads to another delivery, never
 //! to a loss. A failed record is complete only after it is in the dead-letter topic.
 
+mod span;
 mod waiting;
 
 use super::portions::{Lots, Selection};
 use super::state::{Delivery, ShareState, StateBatch};
 use super::waits::{Delay, Waits};
 use crate::time::Monotonic;
+use span::{ARCHIVED, AVAILABLE, Span, State, len};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -117,75 +119,6 @@ impl Counts {
 
     pub fn add(&mut self, mut other: Counts) {
         self.named().into_iter().zip(other.named()).for_each(|((_, sum), (_, more))| *sum += *more);
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum State {
-    Acquired {
-        member: Arc<str>,
-        until: Monotonic,
-    },
-    /// In its back-off until then. Stored as [`Delivery::Available`].
-    Waiting(Monotonic),
-    /// Stored as [`Delivery::Archiving`], without the cause.
-    Failed(Cause),
-    Stored(Delivery),
-}
-
-const AVAILABLE: State = State::Stored(Delivery::Available);
-const ARCHIVED: State = State::Stored(Delivery::Archived);
-
-#[derive(Clone, Debug)]
-struct Span {
-    offsets: Range<i64>,
-    deliveries: i16,
-    state: State,
-}
-
-fn len(offsets: &Range<i64>) -> i64 {
-    (offsets.end - offsets.start).max(0)
-}
-
-impl Span {
-    fn records(&self) -> u64 {
-        len(&self.offsets).unsigned_abs()
-    }
-
-    fn is_complete(&self) -> bool {
-        matches!(self.state, State::Stored(state) if state.is_complete())
-    }
-
-    fn is_acquired_by(&self, by: &str) -> bool {
-        matches!(&self.state, State::Acquired { member, .. } if **member == *by)
-    }
-
-    fn is_due_again(&self) -> bool {
-        self.state == AVAILABLE && self.deliveries > 0
-    }
-
-    fn needs_letters(&self) -> bool {
-        matches!(self.state, State::Failed(_) | State::Stored(Delivery::Archiving))
-    }
-
-    fn delivered(&self) -> Delivered {
-        Delivered { offsets: self.offsets.clone(), deliveries: self.deliveries }
-    }
-
-    fn fail(&mut self, cause: Cause, limits: &Limits) {
-        self.state = if limits.has_dead_letters { State::Failed(cause) } else { ARCHIVED };
-    }
-
-    /// A back-off begins at `failed_at`.
-    fn release(&mut self, failed_at: Option<Monotonic>, limits: &Limits, counts: &mut Counts) {
-        if self.deliveries < limits.deliveries_max {
-            let failed_at = failed_at.filter(|_| limits.waits.backs_off());
-            self.state = failed_at
-                .map_or(AVAILABLE, |at| State::Waiting(limits.waits.retry_at(self.offsets.start, self.deliveries, at)));
-        } else {
-            counts.exhausted += self.records();
-            self.fail(Cause::Exhausted, limits);
-        }
     }
 }
 

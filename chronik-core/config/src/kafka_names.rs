@@ -230,13 +230,11 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("unstable.feature.versions.enable", "false"),
 ];
 
-/// The values of `authorizer.class.name` that mean no authorizer, or Kafka's ACLs.
-const AUTHORIZERS: [&str; 4] = [
-    "",
-    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-    "kafka.security.authorizer.AclAuthorizer",
-    "kafka.security.auth.SimpleAclAuthorizer",
-];
+/// Whether this value of `authorizer.class.name` is a class that applies Kafka's ACLs.
+pub(crate) fn applies_acls(class: &str) -> bool {
+    let known = ["StandardAuthorizer", "AclAuthorizer", "SimpleAclAuthorizer", "ConfluentServerAuthorizer"];
+    class.rsplit('.').next().is_some_and(|name| known.contains(&name))
+}
 
 /// Looks up a key with dots.
 fn equivalent(name: &str) -> Option<Equivalent> {
@@ -293,7 +291,7 @@ impl KafkaName {
     pub fn advice(&self, value: &str) -> String {
         let (name, value) = (&self.name, value.trim());
         match self.equivalent {
-            _ if name == "authorizer.class.name" && !AUTHORIZERS.contains(&value) => format!(
+            _ if name == "authorizer.class.name" && !value.is_empty() && !applies_acls(value) => format!(
                 "A custom {name} is not supported: no Java classes are loaded. Write its rules as ACLs, and set \
                  authorization.enabled = true."
             ),

@@ -4,14 +4,11 @@
 
 use super::{Translation, Variable};
 use crate::sasl::SaslMechanism::{self, Plain, ScramSha256, ScramSha512};
-use crate::{Secret, jaas};
+use crate::{Secret, jaas, kafka_names};
 use chronik_core::text::{Escapes, unescape};
 use std::path::Path;
 
 const WITH_PASSWORD: [SaslMechanism; 3] = [Plain, ScramSha256, ScramSha512];
-/// The authorizers that apply Kafka's ACLs, without their packages.
-const AUTHORIZERS: [&str; 4] =
-    ["StandardAuthorizer", "AclAuthorizer", "SimpleAclAuthorizer", "ConfluentServerAuthorizer"];
 /// Where Bitnami's image looks for a JAAS file.
 const JAAS_FILES: [&str; 2] = ["/opt/bitnami/kafka/config/kafka_jaas.conf", "/bitnami/kafka/config/kafka_jaas.conf"];
 /// The broker needs a super user, and Kafka does not. This one has no password, so nobody can log in with it.
@@ -146,7 +143,7 @@ fn add_listed_users(translation: &mut Translation<'_>) {
 }
 
 fn authorizer(translation: &mut Translation<'_>, class: &Variable) {
-    if !class.value.rsplit('.').next().is_some_and(|name| AUTHORIZERS.contains(&name)) {
+    if !kafka_names::applies_acls(&class.value) {
         let remedy = "Write org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         return translation.refuse(class, format!("this image has only the authorizer for Kafka's ACLs. {remedy}"));
     }

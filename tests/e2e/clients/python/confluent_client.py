@@ -141,7 +141,8 @@ def now_ms():
 
 
 def work(o):
-    consumer = ShareConsumer({**connection(o), "group.id": o["group"], "share.acknowledgement.mode": "explicit"})
+    settings = {"group.id": o["group"], "share.acknowledgement.mode": "explicit"}
+    consumer = ShareConsumer({**connection(o), **settings, "fetch.wait.max.ms": o.get("wait-ms", "500")})
     consumer.subscribe([o["topic"]])
     # The client does not tell when it sends a fetch.
     orders, started = common.Orders(), now_ms()

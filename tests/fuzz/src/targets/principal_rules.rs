@@ -51,8 +51,8 @@ impl Target for Rules {
     }
 
     /// A compiled pattern is much larger than its text. The size of a pattern and the number of patterns are limited: each
-    /// of 32 rules holds two patterns of 256 KiB and what the library needs beside them.
+    /// of 32 rules holds two patterns of 1 MiB and what the library needs beside them.
     fn more_memory_bytes(&self) -> usize {
-        32 << 20
+        128 << 20
     }
 }

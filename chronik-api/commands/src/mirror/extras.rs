@@ -95,7 +95,9 @@ impl Extras {
         chosen.create(&mut sides.target, self.args.replicas, lines)?;
         chosen.check(choice)?;
         chosen.resume_returned(&mut sides.target, lines)?;
-        topics::follow(sides, &chosen.at_source, &chosen.following(), true, lines).map(drop)
+        let failures = topics::follow(sides, &chosen.at_source, &chosen.following(), true, lines)?;
+        self.failure = failures.into_iter().next();
+        Ok(())
     }
 
     /// Copies everything once. Returns the lines for people that the pass before did not have.
@@ -120,7 +122,7 @@ impl Extras {
         new
     }
 
-    /// Why the last pass has left out a topic or a whole part. Single values that are refused are only among its lines.
+    /// Why the start or the last pass has left out a topic or a whole part. Single values that are refused are only among its lines.
     pub fn failure(&self) -> Option<&str> {
         self.failure.as_deref()
     }

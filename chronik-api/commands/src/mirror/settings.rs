@@ -272,7 +272,7 @@ pub fn copy_of_groups(
         let Some((there, here)) = of_both(there, here, *owner, notes) else { continue };
         let (mut there, here) = (own_values(&there), own_values(&here));
         let is_true = |value: Option<&str>| value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
-        if is_true(here.get(PAUSED.name).copied()) && !there.contains_key(PAUSED.name) {
+        if is_true(here.get(PAUSED.name).copied()) && !is_true(there.get(PAUSED.name).copied()) {
             notes.push(format!("{owner} is paused here, but not at the source. `chronik group resume` ends the pause"));
         }
         if !is_last && is_true(there.remove(PAUSED.name)) {

@@ -222,6 +222,27 @@ fn a_compacted_topic_is_copied_unless_tombstones_may_be_gone() {
 }
 
 #[test]
+fn a_topic_that_is_compacted_only_here_waits_for_the_policy_of_the_source() {
+    let pair = Pair::with(&WITH_ACLS, &[]);
+    let create = "topic create t --partitions 1 --config cleanup.policy=compact --config delete.retention.ms=0";
+    pair.source.run(create).ok();
+    pair.source.produce("t -k :", "a:1\n").ok();
+    pair.copy("t");
+    // The copy keeps its policy while the uncopied records cannot be searched for gaps.
+    let rule = "--principal * -o read --topic t --deny";
+    pair.source.run_all(&["acl add --principal * -o all --topic t", &format!("acl add {rule}")]);
+    pair.source.run("topic configure t cleanup.policy=delete").ok();
+    pair.source.produce("t -k :", "a:2\na:3\n").ok();
+    let refused = pair.target.run("mirror run t --once --timeout 10");
+    refused.ends(1, "topic t keeps its earlier configuration").ends(1, "topic t is compacted only here");
+    assert_eq!(pair.target.ends("t"), [1]);
+
+    pair.source.run(&format!("acl remove {rule}")).ok();
+    pair.copy("t").ends(0, "the source no longer compacts topic t");
+    pair.has_equal("t", 1);
+}
+
+#[test]
 fn a_later_configuration_does_not_hide_missed_tombstones() {
     for (change, command) in [
         ("delete.retention.ms=86400000", "switch t --producers-are-stopped"),

@@ -367,4 +367,6 @@ fn a_group_without_offsets_gets_its_configuration() {
     pair.source.run("group configure later --reset chronik.delivery.paused").ok();
     pair.target.run("group configure later chronik.delivery.paused=true").ok();
     pair.mirror("run t --once").ends(0, "is paused here, but not at the source");
+    pair.source.run("group configure later chronik.delivery.paused=false").ok();
+    pair.mirror("run t --once").ends(0, "is paused here, but not at the source");
 }

@@ -91,7 +91,7 @@ impl Router {
                 (Ok(there), Ok(here)) if settings::is_compacted(&here) && !settings::is_compacted(&there) => {
                     self.retentions.remove(&id);
                     let why = format!(
-                        "topic {} is compacted only here, and waits for the source's cleanup.policy",
+                        "topic {} is compacted only here, and waits until `chronik mirror run` copies its cleanup.policy",
                         copied[&id]
                     );
                     unread.insert(id, Trouble::passing(why));

@@ -86,6 +86,7 @@ fn copy_once(args: &RunArgs, sides: &mut Sides, mut extras: Extras, mut watcher:
     }) {
         // A topic that has stopped does not keep the others from being copied.
         let Some(left) = following(sides, &watcher).ok().filter(|left| left.len() < topics.len()) else {
+            extras.failure().into_iter().for_each(output::note);
             return Err(why);
         };
         topics = left;

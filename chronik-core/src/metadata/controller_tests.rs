@@ -10,7 +10,7 @@ mod remote;
 
 use super::controller::*;
 use super::features::LOG_FORMAT;
-use super::features::{CHECKPOINTS, OPERATIONS, SCHEMAS};
+use super::features::{CHECKPOINTS, OPERATIONS, RELEASE, SCHEMAS};
 use super::history::MARKS;
 use super::image::{ClusterDefaults, Image, Listener};
 use super::mirror::MIRROR;
@@ -44,7 +44,7 @@ impl Cluster {
     fn with_format_1(brokers: &[i32]) -> Self {
         Self::starting_with(
             brokers,
-            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE, MARKS, OPERATIONS, SCHEMAS, MIRROR, CHECKPOINTS].contains(&&*it.name)),
+            |record| !matches!(record, Record::FeatureLevel(it) if [LOG_FORMAT, UNDO, REMOTE, MARKS, OPERATIONS, SCHEMAS, MIRROR, CHECKPOINTS, RELEASE].contains(&&*it.name)),
         )
     }
 
@@ -132,7 +132,7 @@ fn bootstrapping_happens_only_once() {
     let again = bootstrap(&cluster.image, FirstStart { cluster_id: [1; 16] });
     assert_eq!(again.records, []);
     cluster.start_broker(1);
-    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(14)));
+    assert_eq!(cluster.image.broker(NodeId(1)).map(|broker| broker.epoch), Some(Offset(15)));
 }
 
 #[test]

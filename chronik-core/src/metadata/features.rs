@@ -36,6 +36,12 @@ pub const SCHEMAS: &str = "chronik.schemas";
 /// waits of share groups.
 #[doc(hidden)]
 pub const CHECKPOINTS: &str = "chronik.checkpoints";
+/// The feature that all new records, frames and formats wait for, from release 0.4.0 on. A release that adds any raises its level.
+#[doc(hidden)]
+pub const RELEASE: &str = "chronik.release";
+/// The level of [`RELEASE`] that release 0.4.0 adds.
+#[doc(hidden)]
+pub const RELEASE_0_4: i16 = 1;
 /// The lowest `metadata.version` with the new consumer groups and configurations of groups.
 pub const GROUPS_SINCE: i16 = 34;
 
@@ -120,6 +126,13 @@ pub const FEATURES: &[Feature] = &[
         requires: GROUPS_SINCE,
         enables: "retention in partitions with many producers or aborted transactions, and waits in queues",
     },
+    Feature {
+        name: RELEASE,
+        min: 0,
+        latest: RELEASE_0_4,
+        requires: GROUPS_SINCE,
+        enables: "the records, frames and formats of release 0.4.0",
+    },
 ];
 
 impl Feature {
@@ -129,7 +142,7 @@ impl Feature {
 
     /// Whether this level stays for good once it is finalized.
     pub fn is_permanent(&self, level: i16) -> bool {
-        (self.name == LOG_FORMAT && level > 1) || ([MARKS, CHECKPOINTS].contains(&self.name) && level > 0)
+        (self.name == LOG_FORMAT && level > 1) || ([MARKS, CHECKPOINTS, RELEASE].contains(&self.name) && level > 0)
     }
 }
 

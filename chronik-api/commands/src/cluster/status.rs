@@ -75,7 +75,7 @@ fn show(status: &Status, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "\nNode {voter} votes alone: if it fails, the cluster stops. Three voters can lose one.")?;
     }
     show_unreplicated(cluster, out)?;
-    let older = older_releases(cluster);
+    let older = older_releases(status);
     if !older.is_empty() {
         writeln!(out, "\nOlder releases run on these nodes: {}.", joined(&older, ", "))?;
     }
@@ -132,10 +132,22 @@ fn problem_of_older_release(Status { quorum, cluster, .. }: &Status) -> Option<P
     Some(Problem { what, todo: todo.into(), ..Problem::default() })
 }
 
-/// The nodes that do not know all of the protocol between nodes that the asked one knows.
-fn older_releases(cluster: &Cluster) -> Vec<i32> {
+/// The nodes that know less of the protocol between nodes than the asked one, or have a lower version than another node.
+fn older_releases(Status { cluster, upgrade, .. }: &Status) -> Vec<i32> {
     let is_older = |peer: &&Peer| peer.protocol_revision.is_some_and(|revision| revision < cluster.protocol_revision);
-    cluster.raft_peers.iter().filter(is_older).map(|peer| peer.node).collect()
+    let mut older: Vec<i32> = cluster.raft_peers.iter().filter(is_older).map(|peer| peer.node).collect();
+    let nodes = upgrade.iter().flat_map(|upgrade| &upgrade.nodes);
+    let versions: Vec<_> = nodes.filter_map(|it| Some((it.node, version_numbers(it.release.as_deref()?)?))).collect();
+    let latest = versions.iter().map(|(_, version)| version).max();
+    older.extend(versions.iter().filter(|(_, version)| Some(version) < latest).map(|(node, _)| *node));
+    older.sort_unstable();
+    older.dedup();
+    older
+}
+
+/// The numbers of a version such as `0.4.0` or `0.4.0-rc.1`.
+fn version_numbers(release: &str) -> Option<Vec<u32>> {
+    release.split(['.', '-', '+']).take(3).map(|number| number.parse().ok()).collect()
 }
 
 fn show_in_sync(Cluster { not_in_sync: behind, partitions, .. }: &Cluster, out: &mut dyn Write) -> io::Result<()> {
@@ -233,6 +245,10 @@ mod tests {
         let older = |json| older_releases(&serde_json::from_value(json).expect("a status"));
         assert_eq!(older(json!({ "protocol_revision": 1, "raft_peers": peers })), [2]);
         assert!(older(json!({ "raft_peers": peers })).is_empty(), "the asked node is of the first release");
+        let releases = [(1, "0.9.0"), (2, "0.9.0"), (3, "0.10.0"), (4, "0.10.0-rc.1"), (5, "unknown")];
+        let nodes = releases.map(|(node, release)| json!({ "node": node, "release": release }));
+        let status = json!({ "protocol_revision": 1, "raft_peers": peers, "upgrade": { "nodes": nodes } });
+        assert_eq!(older(status), [1, 2], "node 1 knows the whole protocol, but has a lower version");
     }
 
     #[test]

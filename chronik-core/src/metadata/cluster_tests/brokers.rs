@@ -345,6 +345,23 @@ fn transactions_need_a_level_that_the_first_release_does_not_support() {
 }
 
 #[test]
+fn the_features_of_releases_cannot_be_lowered_and_the_error_names_them() {
+    use crate::metadata::features::{CHECKPOINTS, RELEASE};
+    let mut cluster = Cluster::with_undo(&[1, 2]);
+    let members = BTreeSet::from([NodeId(1), NodeId(2)]);
+    for name in [CHECKPOINTS, RELEASE] {
+        assert_eq!(cluster.image.feature_level(name), 0);
+        cluster.set_level(name, 1, UpdateKind::Upgrade).expect("supported");
+        let lower = FeatureUpdate { name: name.into(), level: 0, kind: UpdateKind::UnsafeDowngrade };
+        let why = update_features(&cluster.image, &members, &[lower]).expect_err("it is permanent").to_string();
+        assert!(
+            why.starts_with(&format!("Invalid update version 0 for feature {name}. It cannot be lowered")),
+            "{why}"
+        );
+    }
+}
+
+#[test]
 fn groups_need_a_level_that_released_brokers_refuse() {
     let mut cluster = Cluster::of(&[1, 2]);
     let members = BTreeSet::from([NodeId(1), NodeId(2)]);

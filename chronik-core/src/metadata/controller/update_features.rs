@@ -109,6 +109,12 @@ pub enum UpdateFeaturesError {
          epochs. Delete and erase all such topics first."
     )]
     HasMirror(String),
+    #[doc(hidden)]
+    #[error(
+        "Invalid update version {level} for feature {name}. It cannot be lowered: nodes may have stored data that earlier \
+         releases cannot read. To use such a release, copy the records to a new cluster."
+    )]
+    IsPermanent { name: String, level: i16 },
 }
 
 /// Decides all updates. `members` are the nodes of the metadata's Raft group; empty for a single broker. For
@@ -139,7 +145,10 @@ pub fn update_features(
             return Err(UpdateFeaturesError::HasMarks);
         }
         if level < was && feature(&name).is_some_and(|feature| feature.is_permanent(was)) {
-            return Err(UpdateFeaturesError::HasLogFormat { level, was });
+            if name == LOG_FORMAT {
+                return Err(UpdateFeaturesError::HasLogFormat { level, was });
+            }
+            return Err(UpdateFeaturesError::IsPermanent { name, level });
         }
         if name == UNDO && level < was && image.has_undo_records() {
             return Err(UpdateFeaturesError::HasUndo);

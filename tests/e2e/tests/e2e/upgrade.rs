@@ -14,11 +14,16 @@ use chronik_e2e::workload::clients::Clients;
 use chronik_e2e::workload::readers::Protocol;
 use chronik_e2e::workload::replicas::replicas_are_the_same;
 use chronik_e2e::workload::{TOPIC, create_topic};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const TOKENS: &str = "org.apache.kafka.tools.DelegationTokenCommand";
 const CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 const FEATURES: &str = "org.apache.kafka.tools.FeatureCommand";
+
+/// The broker of an earlier release, by its name in `prepare_releases` of `tests/e2e/prepare`.
+fn release(name: &str) -> PathBuf {
+    client::cache().join("releases").join(name).join("chronik")
+}
 
 fn replace(cluster: &mut Cluster, clients: &Clients, id: usize, program: &Path) {
     crate::restarts::restart(cluster, id, |cluster| {
@@ -187,7 +192,18 @@ fn enable_log_format_2(cluster: &Cluster) {
 #[test]
 #[ignore = "run by tests/run"]
 fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
-    let (earlier, present) = (chronik_e2e::client::cache().join("releases/earlier/chronik"), binary());
+    upgrade_and_secure(release("earlier"), "chronik.marks");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn a_cluster_of_the_last_release_is_upgraded_and_secured() {
+    upgrade_and_secure(release("d2f03bd"), "chronik.release");
+}
+
+/// If the earlier release has `cluster upgrade`, `unknown` is the first feature that it lacks.
+fn upgrade_and_secure(earlier: PathBuf, unknown: &str) {
+    let present = binary();
     let mut cluster = Cluster::start_release(3, &earlier);
     create_topic(&cluster);
     let mut clients = Clients::start(&cluster);
@@ -234,12 +250,12 @@ fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
             "--bootstrap",
             &cluster.bootstrap(),
         ]);
-        assert!(ok && said.contains("chronik.marks"), "{said}");
-        "the feature chronik.marks at level 1, which this release does not know"
+        assert!(ok && said.contains(unknown), "{said}");
+        format!("the feature {unknown} at level 1, which this release does not know")
     } else {
         enable_new_groups(&cluster);
         enable_log_format_2(&cluster);
-        "is not among the levels"
+        "is not among the levels".to_owned()
     };
     clients.librdkafka.join("java", Protocol::Consumer);
     clients.go_on("with the new metadata format and both protocols");
@@ -249,7 +265,7 @@ fn a_cluster_is_upgraded_and_secured_while_clients_write_and_read() {
     cluster.install(2, &earlier);
     cluster.restart(2);
     // It does not exit, but waits without serving.
-    cluster.wait("the earlier release says why it does not serve", |cluster| cluster.log(2).contains(refusal));
+    cluster.wait("the earlier release says why it does not serve", |cluster| cluster.log(2).contains(&refusal));
     clients.go_on("without node 2");
     assert!(!cluster.is_ready(2));
     cluster.kill(2);

@@ -97,6 +97,7 @@ fn releases_of_earlier_charts_keep_their_values_without_drift() {
     for (commit, values, replicas, pinned) in [
         ("8d91dee", "secrets.tls=tls,minReadySeconds=30".to_owned(), "--", own),
         ("ed27464", format!("{SECURE},{outside}"), "32", "nodes=3"),
+        ("d2f03bd", format!("{SECURE},{outside}"), "32", "nodes=3"),
     ] {
         let values = format!("{CLUSTER},storage.size=7Gi,resources.limits.memory=3Gi,{values}");
         kubernetes.deploy(NAME, &Chart::released(commit), &values);
@@ -107,9 +108,14 @@ fn releases_of_earlier_charts_keep_their_values_without_drift() {
         assert_eq!(kubernetes.run("helm get values c"), stored);
         assert_eq!(upgraded.replicas(), replicas, "{commit}");
         assert_eq!(upgraded, preview(&kubernetes, &values), "{commit}");
-        for node in [3, 2, 1] {
-            assert_eq!(kubernetes.next_replaced(NAME, &mut known), node);
-            kubernetes.report_ready(NAME, &[node]);
+        // The pods of the last release's chart have the same template.
+        if commit == "d2f03bd" {
+            assert_eq!(kubernetes.pods(NAME), known);
+        } else {
+            for node in [3, 2, 1] {
+                assert_eq!(kubernetes.next_replaced(NAME, &mut known), node);
+                kubernetes.report_ready(NAME, &[node]);
+            }
         }
         let rendered = chart.install(&format!("{values},{pinned}"));
         assert_eq!(kubernetes.deploy(NAME, &chart, &set(pinned)), rendered, "{commit}");

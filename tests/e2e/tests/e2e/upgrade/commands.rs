@@ -119,7 +119,8 @@ fn errors_of_each_node(cluster: &Cluster) -> Vec<Option<ErrorCode>> {
 #[test]
 #[ignore = "run by tests/run"]
 fn both_command_lines_work_before_during_and_after_an_upgrade() {
-    let (earlier, present) = (client::cache().join("releases/before-last/chronik"), binary());
+    let earlier = super::release("8d91dee");
+    let present = binary();
     let mut cluster = Cluster::start_release(3, &earlier);
     let replace = |cluster: &mut Cluster, id, program| {
         cluster.terminate(id);

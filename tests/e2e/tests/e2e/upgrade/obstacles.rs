@@ -1,7 +1,6 @@
-//! The last release refuses heartbeats and answers with an obstacle that it does not know. It must get none.
+//! Release 0.2.0 refuses heartbeats and answers with an obstacle that it does not know. It must get none.
 
 use crate::impaired::{Impairable, controller};
-use chronik_e2e::client;
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::workload::writer::Writer;
 use chronik_e2e::workload::{check, create_topic};
@@ -13,8 +12,8 @@ const WATCHED_FOR: Duration = Duration::from_secs(6);
 #[test]
 #[ignore = "run by tests/run"]
 fn a_new_obstacle_fences_no_node_whichever_release_is_the_controller() {
-    let (broker, last) = (Impairable::build(), client::cache().join("releases/last/chronik"));
-    let mut cluster = Cluster::start_release(4, &last);
+    let broker = Impairable::build();
+    let mut cluster = Cluster::start_release(4, &super::release("ed27464"));
     create_topic(&cluster);
     let restart = |cluster: &mut Cluster, id| {
         cluster.terminate(id);

@@ -1,7 +1,6 @@
 //! Nodes of earlier releases and of this one connect over each transport and each codec of gRPC, in both directions.
 
 use chronik_e2e::broker::binary;
-use chronik_e2e::client;
 use chronik_e2e::cluster::Cluster;
 use chronik_e2e::workload::writer::Writer;
 use chronik_e2e::workload::{check, create_topic};
@@ -12,19 +11,25 @@ const IDLE: Duration = Duration::from_secs(8);
 
 #[test]
 #[ignore = "run by tests/run"]
-fn nodes_of_the_last_release_connect_over_each_transport() {
-    connect_over_each_transport("last");
+fn nodes_of_0_3_connect_over_each_transport() {
+    connect_over_each_transport("d2f03bd");
 }
 
 #[test]
 #[ignore = "run by tests/run"]
-fn nodes_of_the_release_before_it_connect_over_each_transport() {
-    connect_over_each_transport("before-last");
+fn nodes_of_0_2_connect_over_each_transport() {
+    connect_over_each_transport("ed27464");
+}
+
+#[test]
+#[ignore = "run by tests/run"]
+fn nodes_of_0_1_connect_over_each_transport() {
+    connect_over_each_transport("8d91dee");
 }
 
 /// The node with the lower id dials a change of the transport. So the earlier release dials node 2, and node 2 dials it.
 fn connect_over_each_transport(release: &str) {
-    let mut cluster = Cluster::start_release(3, &client::cache().join(format!("releases/{release}/chronik")));
+    let mut cluster = Cluster::start_release(3, &super::release(release));
     create_topic(&cluster);
     let restart_with = |cluster: &mut Cluster, setting| {
         cluster.terminate(2);

@@ -3,13 +3,13 @@
 //! ```text
 //! chronik-fuzz                                all targets, a million executions each; the seed is printed
 //! chronik-fuzz kafka --executions 10000000    one target, longer
-//! chronik-fuzz --seconds 60                   all targets, one minute in total
+//! chronik-fuzz --seconds 60                   all targets, one minute of processor time in total
 //! chronik-fuzz kafka --reproduce FILE|HEX     one input again, with the full panic message
 //! ```
 
 use chronik_fuzz::corpus::{from_hex, to_hex};
 use chronik_fuzz::memory::Counting;
-use chronik_fuzz::run::{Bounds, Finding, Report, Wrong, execute, run};
+use chronik_fuzz::run::{Bounds, Finding, Report, Wrong, execute, process_time, run};
 use chronik_fuzz::target::Target;
 use chronik_fuzz::watch::{Desk, HUNG, LOOK_EVERY, REPORT_EVERY};
 use chronik_fuzz::{corpus, targets};
@@ -32,7 +32,7 @@ struct Arguments {
     /// Number of executions for each target.
     #[arg(long, default_value_t = 1_000_000)]
     executions: u64,
-    /// Stop after this number of seconds, shared evenly among the targets.
+    /// Stop after this number of seconds of processor time, counted over all jobs and shared evenly among the targets.
     #[arg(long)]
     seconds: Option<u64>,
     /// Seed of the random numbers; by default it is chosen from the clock. With one job, the same seed gives the same
@@ -120,14 +120,14 @@ fn feed_all(arguments: &Arguments, chosen: &[&dyn Target]) -> io::Result<bool> {
     let desks: &'static [Desk] = (0..jobs).map(|_| Desk::default()).collect::<Vec<_>>().leak();
     std::thread::spawn(move || watch(desks));
 
-    let began = Instant::now();
     let whole = arguments.seconds.map(Duration::from_secs);
     let mut is_well = true;
     for (index, target) in chosen.iter().enumerate() {
         // Time that one target does not use is shared by the others.
-        let share = whole.map(|whole| whole.saturating_sub(began.elapsed()) / (chosen.len() - index) as u32);
+        let used = process_time();
+        let share = whole.map(|whole| whole.saturating_sub(used) / (chosen.len() - index) as u32);
         let since = Instant::now();
-        let bounds = Bounds { executions: arguments.executions, until: share.map(|share| since + share) };
+        let bounds = Bounds { executions: arguments.executions, until: share.map(|share| used + share) };
         let report = run(*target, bounds, seed, &starts(*target)?, desks);
         print(*target, &report, since.elapsed());
         if let Some(finding) = &report.finding {

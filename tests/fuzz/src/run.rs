@@ -12,7 +12,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Maximum number of inputs that a worker keeps, separately for accepted and refused ones. Above the limit a new input
 /// replaces a random one.
@@ -80,6 +80,11 @@ fn thread_time() -> Duration {
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec.unsigned_abs() as u32)
 }
 
+/// The processor time of all threads. A search that counts it tries as many inputs on a busy machine as on an idle one.
+pub fn process_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
+}
+
 /// Executes an input and checks the limits.
 pub fn execute(target: &dyn Target, input: &[u8]) -> Result<(Seen, usize), Wrong> {
     keep_panics();
@@ -137,7 +142,8 @@ impl Report {
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     pub executions: u64,
-    pub until: Option<Instant>,
+    /// A value of [`process_time`].
+    pub until: Option<Duration>,
 }
 
 /// Shared by the workers of a target.
@@ -211,7 +217,7 @@ fn work(target: &dyn Target, bounds: Bounds, seed: u64, corpus: &[Vec<u8>], desk
     let mut input = Vec::new();
     loop {
         if report.executions.is_multiple_of(LOOK_EVERY) {
-            let is_late = bounds.until.is_some_and(|until| Instant::now() >= until);
+            let is_late = bounds.until.is_some_and(|until| process_time() >= until);
             let take = |left: u64| left.checked_sub(LOOK_EVERY).or((left > 0).then_some(0));
             let is_done = shared.left.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err();
             if is_late || is_done || shared.is_over.load(Ordering::Relaxed) {

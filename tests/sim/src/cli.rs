@@ -30,7 +30,7 @@ struct Arguments {
     /// Number of runs.
     #[arg(long, default_value_t = 100)]
     seeds: u64,
-    /// Stop after this number of seconds.
+    /// Stop after this number of seconds of processor time, counted over all jobs.
     #[arg(long)]
     seconds: Option<u64>,
     /// The first seed; by default it is chosen from the clock.
@@ -276,13 +276,14 @@ fn many(arguments: &Arguments, first: u64, engine: Option<&OwnEngine>) -> (Sum, 
     let (next, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     let sum = Mutex::new(Sum::default());
     let (told, speaker) = (Mutex::new(Instant::now()), Mutex::new(()));
-    let limit = arguments.seconds.map(Duration::from_secs);
+    // With the time of the clock, a busy machine would try fewer seeds.
+    let limit = arguments.seconds.map(|seconds| processor_time().saturating_add(Duration::from_secs(seconds)));
     // The seeds of the active runs, with their processor time.
     let active: Mutex<BTreeMap<u64, Duration>> = Mutex::default();
     let work = || {
         loop {
             let place = next.fetch_add(1, Ordering::Relaxed);
-            let late = limit.is_some_and(|limit| began.elapsed() >= limit);
+            let late = limit.is_some_and(|limit| processor_time() >= limit);
             if place >= arguments.seeds || late || is_over.load(Ordering::Relaxed) {
                 return;
             }

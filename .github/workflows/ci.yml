@@ -48,8 +48,6 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-          # Cargo fetches from this clone for the dependent project.
-          fetch-depth: 0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - uses: mamba-org/setup-micromamba@v2
         with:

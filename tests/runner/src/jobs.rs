@@ -3,11 +3,12 @@
 
 use crate::Result;
 use crate::part::Load;
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::os::unix::process::CommandExt;
+use std::io;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(4);
 const GRACE: Duration = Duration::from_secs(3);
 /// The shares of one processor: divisible by each number in [`Load::PerProcessor`].
 const SHARES: usize = 12;
+/// One command can use all processors. The second uses them while the first links, waits or runs a single thread.
+const BACKGROUND_MAX: usize = 2;
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
@@ -24,6 +27,8 @@ pub struct Job<T> {
     pub command: Command,
     pub load: Load,
     pub limit: Duration,
+    /// The indexes of the jobs that must succeed first. If one of them fails, this job does not run and is not reported.
+    pub after: Vec<usize>,
     pub tag: T,
 }
 
@@ -31,6 +36,8 @@ pub struct Ended {
     /// `None` if it has reached its time limit.
     pub status: Option<ExitStatus>,
     pub took: Duration,
+    /// That of the process, and of the descendants that it has waited for.
+    pub processor_time: Duration,
     pub output: String,
     /// The file with the output. It is kept, with the temporary directory, only after a failure.
     pub log: PathBuf,
@@ -43,12 +50,38 @@ impl Ended {
 }
 
 /// The first process of a group. Dropping it ends the whole group.
-struct Group(Child);
+struct Group {
+    id: libc::pid_t,
+    /// `None` while the first process runs.
+    status: Option<ExitStatus>,
+    processor_time: Duration,
+}
 
 impl Group {
     fn signal(&self, signal: libc::c_int) {
         // SAFETY: the call takes no pointers. The id is not reused while the group has a member.
-        unsafe { libc::killpg(self.0.id().cast_signed(), signal) };
+        unsafe { libc::killpg(self.id, signal) };
+    }
+
+    /// Like `Child::try_wait`, which does not report the processor time.
+    fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
+        if self.status.is_some() {
+            return Ok(self.status);
+        }
+        let mut status = 0;
+        // SAFETY: the structure has only integers, for which zero is valid.
+        let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
+        // SAFETY: both pointers are valid for the call.
+        let ended = unsafe { libc::wait4(self.id, &mut status, libc::WNOHANG, &mut usage) };
+        if ended < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        if ended > 0 {
+            let span = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1_000);
+            self.status = Some(ExitStatus::from_raw(status));
+            self.processor_time = span(usage.ru_utime) + span(usage.ru_stime);
+        }
+        Ok(self.status)
     }
 }
 
@@ -56,7 +89,7 @@ impl Drop for Group {
     fn drop(&mut self) {
         self.signal(libc::SIGTERM);
         let began = Instant::now();
-        while matches!(self.0.try_wait(), Ok(None)) && began.elapsed() < GRACE {
+        while matches!(self.try_wait(), Ok(None)) && began.elapsed() < GRACE {
             std::thread::sleep(POLL_INTERVAL);
         }
         self.signal(libc::SIGKILL);
@@ -79,19 +112,31 @@ impl<T> Running<T> {
         command.env("CHRONIK_PROFILES_FILE", directory.join("profiles.toml")).env_remove("CHRONIK_PROFILE");
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().map_err(|why| format!("{:?} cannot start: {why}", command.get_program()))?;
-        Ok(Self { job, group: Group(child), began: Instant::now(), directory })
+        let group = Group { id: child.id().cast_signed(), status: None, processor_time: Duration::ZERO };
+        Ok(Self { job, group, began: Instant::now(), directory })
     }
 
-    fn end(self, status: Option<ExitStatus>) -> Result<(T, Ended)> {
+    fn is_over(&self) -> bool {
+        self.group.status.is_some() || self.began.elapsed() > self.job.limit
+    }
+
+    fn end(self) -> Result<(T, Ended)> {
         let took = self.began.elapsed();
+        let Group { status, processor_time, .. } = self.group;
         drop(self.group);
         let log = self.directory.with_extension("log");
-        let ended = Ended { status, took, output: String::from_utf8_lossy(&fs::read(&log)?).into_owned(), log };
+        let output = String::from_utf8_lossy(&fs::read(&log)?).into_owned();
+        let ended = Ended { status, took, processor_time, output, log };
         if ended.succeeded() {
             let _ = (fs::remove_dir_all(&self.directory), fs::remove_file(&ended.log));
         }
         Ok((self.job.tag, ended))
     }
+}
+
+/// A place for logs and temporary files. Its path is short, since that of a Unix socket has about 100 bytes at most.
+pub fn scratch(name: &str) -> PathBuf {
+    std::env::temp_dir().join(format!("chronik-{name}-{}", std::process::id()))
 }
 
 /// The terminal's signals do not reach other process groups. From now on they make [`run`] end its processes and return.
@@ -114,28 +159,34 @@ pub fn fits(load: Load, running: &[Load], processors: usize) -> bool {
     match load {
         _ if running.contains(&Load::Alone) => false,
         Load::Alone => running.is_empty(),
-        // Each of them uses all processors.
-        Load::Background => !running.contains(&Load::Background),
+        Load::Background => running.iter().filter(|it| **it == Load::Background).count() < BACKGROUND_MAX,
         Load::PerProcessor(_) => running.iter().chain([&load]).map(shares).sum::<usize>() <= SHARES * processors,
     }
 }
 
-/// Starts the jobs in their order, with their files below `directory`, and reports the end of each.
+/// Runs the jobs with their files below `directory`, and reports the end of each. Of those that fit, the first starts first.
 pub fn run<T>(
     jobs: Vec<Job<T>>,
     processors: usize,
     directory: &Path,
     mut report: impl FnMut(T, Ended) -> Result<()>,
 ) -> Result<()> {
-    let mut queues: [VecDeque<_>; 2] =
-        <(_, _)>::into(jobs.into_iter().enumerate().partition(|(_, job)| job.load == Load::Background));
-    let mut running: Vec<Running<T>> = Vec::new();
+    let mut has_succeeded = vec![false; jobs.len()];
+    let mut waiting: BTreeMap<usize, Job<T>> = jobs.into_iter().enumerate().collect();
+    let mut running: BTreeMap<usize, Running<T>> = BTreeMap::new();
+    let mut has_room = true;
     while !INTERRUPTED.load(Ordering::Relaxed) {
-        for queue in &mut queues {
-            while let Some((number, job)) = queue.pop_front_if(|(_, job)| {
-                fits(job.load, &running.iter().map(|it| it.job.load).collect::<Vec<_>>(), processors)
-            }) {
-                running.push(Running::start(job, directory.join(number.to_string()))?);
+        if std::mem::take(&mut has_room) {
+            let mut loads: Vec<_> = running.values().map(|it| it.job.load).collect();
+            let starting = waiting.extract_if(.., |_, job| {
+                let starts = job.after.iter().all(|index| has_succeeded[*index]) && fits(job.load, &loads, processors);
+                if starts {
+                    loads.push(job.load);
+                }
+                starts
+            });
+            for (index, job) in starting {
+                running.insert(index, Running::start(job, directory.join(index.to_string()))?);
             }
         }
         if running.is_empty() {
@@ -144,12 +195,14 @@ pub fn run<T>(
             return Ok(());
         }
         std::thread::sleep(POLL_INTERVAL);
-        for at in (0..running.len()).rev() {
-            let status = running[at].group.0.try_wait()?;
-            if status.is_some() || running[at].began.elapsed() > running[at].job.limit {
-                let (tag, ended) = running.remove(at).end(status)?;
-                report(tag, ended)?;
-            }
+        for one in running.values_mut() {
+            one.group.try_wait()?;
+        }
+        for (index, one) in running.extract_if(.., |_, it| it.is_over()) {
+            let (tag, ended) = one.end()?;
+            has_succeeded[index] = ended.succeeded();
+            has_room = true;
+            report(tag, ended)?;
         }
     }
     Err("the run was interrupted".into())

@@ -1,9 +1,11 @@
 //! The command line of `tests/run`.
 
+use chronik_runner::options::Options;
 use chronik_runner::part::{Content, Level};
 use chronik_runner::plan::PARTS;
-use chronik_runner::run::{Options, run};
+use chronik_runner::run::run;
 use chronik_runner::summary::Summary;
+use chronik_runner::workspace::Workspace;
 use std::process::ExitCode;
 
 const USAGE: &str = "\
@@ -17,19 +19,26 @@ Levels:
   (none)              everything, with the optimised broker; installs what it needs
 
 Options:
-  --list              shows the parts. If parts are named, only these run
-  --again             also runs the parts that have passed with the same sources
+  --affected[=COMMIT] only the parts of the level that test the folders which differ from COMMIT.
+                      The default is that of --changed
+  --list              shows the parts, or with --affected the selected ones. If parts are named, only these run
+  --again             also runs the tests that have passed with the same inputs
   --no-time-limit     for tests that variables make larger
   --portable          with --quick: builds the broker without the calls that only Linux has";
 
-fn list() {
-    for part in PARTS {
+fn list(options: &Options) -> chronik_runner::Result<()> {
+    let mut parts: Vec<_> = PARTS.iter().collect();
+    if options.affected.is_some() {
+        parts = options.select(&Workspace::read()?, &mut Summary::default())?;
+    }
+    for part in parts {
         let content = match part.content {
             Content::Command(line) => line.to_owned(),
             _ => part.patterns().join(", "),
         };
         println!("{:<22}{:<7}{content}", part.name, format!("{:?}", part.level).to_lowercase());
     }
+    Ok(())
 }
 
 /// `None` if nothing is to run.
@@ -38,11 +47,13 @@ fn options() -> Result<Option<Options>, String> {
         level: Level::Full,
         names: Vec::new(),
         changed: None,
+        affected: None,
         again: false,
         portable: false,
         has_limits: true,
     };
     let mut levels = Vec::new();
+    let mut only_lists = false;
     for argument in std::env::args().skip(1) {
         match argument.split_once('=').map_or((&*argument, None), |(name, value)| (name, Some(value))) {
             ("--quick", None) => levels.push(Level::Quick),
@@ -51,13 +62,11 @@ fn options() -> Result<Option<Options>, String> {
                 levels.push(Level::Quick);
                 options.changed = Some(commit.map(str::to_owned));
             }
+            ("--affected", commit) => options.affected = Some(commit.map(str::to_owned)),
             ("--again", None) => options.again = true,
             ("--portable", None) => options.portable = true,
             ("--no-time-limit", None) => options.has_limits = false,
-            ("--list", None) => {
-                list();
-                return Ok(None);
-            }
+            ("--list", None) => only_lists = true,
             ("--help" | "-h", None) => {
                 println!("{USAGE}");
                 return Ok(None);
@@ -73,6 +82,13 @@ fn options() -> Result<Option<Options>, String> {
     }
     if options.portable && (options.level != Level::Quick || options.changed.is_some()) {
         return Err("--portable needs --quick".to_owned());
+    }
+    if options.affected.is_some() && (options.changed.is_some() || !options.names.is_empty()) {
+        return Err("--affected selects the parts itself: leave out --changed and the names of parts".to_owned());
+    }
+    if only_lists {
+        list(&options).map_err(|why| why.to_string())?;
+        return Ok(None);
     }
     Ok(Some(options))
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// A run of one level includes the levels before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {
     Quick,
     Ci,
@@ -53,6 +53,14 @@ pub struct Part {
     pub variables: &'static [(&'static str, &'static str)],
     /// A script that is put before the test program.
     pub wrapper: Option<&'static str>,
+    /// The packages that a command compiles with their tests. `*` stands for all.
+    pub checks: &'static [&'static str],
+    /// The packages whose programs or libraries a command uses.
+    pub runs: &'static [&'static str],
+    /// Its inputs besides the sources of packages: a file, a folder without its pages, or `*ENDING` for all such files.
+    pub reads: &'static [&'static str],
+    /// A command that must succeed first. It runs in the background, beside other parts.
+    pub build: Option<&'static str>,
 }
 
 impl Part {

@@ -1,39 +1,65 @@
-//! The parts that have passed with the present sources. The file has a line `STATE TESTS PART` for each.
+//! The tests that have passed. There is one file for each part and state of its inputs, with a line for each test.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::{fs, io};
+use std::collections::BTreeSet;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+/// Passes of other inputs stay for so long, because a change may be reverted. Those of a whole run take about 400 kB.
+const KEPT_FOR: Duration = Duration::from_hours(14 * 24);
+
+/// The passes of one part with its present inputs.
+#[derive(Default)]
 pub struct Passed {
-    file: PathBuf,
     /// `None` if nothing is remembered.
-    state: Option<u64>,
-    /// The number of tests of each part.
-    parts: BTreeMap<String, usize>,
+    file: Option<PathBuf>,
+    tests: BTreeSet<String>,
+}
+
+/// Creates the directory of the passes, and deletes the old ones.
+pub fn tidy(directory: &Path) -> io::Result<()> {
+    fs::create_dir_all(directory)?;
+    for entry in fs::read_dir(directory)?.flatten() {
+        let modified = entry.metadata().and_then(|it| it.modified());
+        if modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > KEPT_FOR)) {
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+    Ok(())
 }
 
 impl Passed {
-    pub fn read(file: PathBuf, state: Option<u64>) -> Self {
-        let entry = |line: &str| {
-            let (tests, part) = line.strip_prefix(&format!("{} ", state?))?.split_once(' ')?;
-            Some((part.to_owned(), tests.parse().ok()?))
-        };
-        let parts = fs::read_to_string(&file).unwrap_or_default().lines().filter_map(entry).collect();
-        Self { file, state, parts }
+    pub fn read(directory: &Path, part: &str, state: u64) -> Self {
+        let file = directory.join(format!("{part}-{state:016x}"));
+        let text = fs::read_to_string(&file).unwrap_or_default();
+        // A line without its end is the beginning of a name, which could be the name of another test.
+        let lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+        Self { file: Some(file), tests: lines.map(str::to_owned).collect() }
     }
 
-    pub fn tests_of(&self, part: &str) -> Option<usize> {
-        self.parts.get(part).copied()
+    pub fn contains(&self, test: &str) -> bool {
+        self.tests.contains(test)
     }
 
-    /// Stores that a part has passed with so many tests, or that it has not passed.
-    pub fn set(&mut self, part: &str, tests: Option<usize>) -> io::Result<()> {
-        let Some(state) = self.state else { return Ok(()) };
-        match tests {
-            Some(tests) => self.parts.insert(part.to_owned(), tests),
-            None => self.parts.remove(part),
-        };
-        let lines: Vec<_> = self.parts.iter().map(|(part, tests)| format!("{state} {tests} {part}\n")).collect();
-        fs::write(&self.file, lines.concat())
+    pub fn is_empty(&self) -> bool {
+        self.tests.is_empty()
+    }
+
+    /// Stores a pass at once, so that an interrupted run keeps it.
+    pub fn add(&mut self, test: String) -> io::Result<()> {
+        let Some(file) = &self.file else { return Ok(()) };
+        OpenOptions::new().create(true).append(true).open(file)?.write_all(format!("{test}\n").as_bytes())?;
+        self.tests.insert(test);
+        Ok(())
+    }
+
+    /// Removes all passes.
+    pub fn forget(&mut self) -> io::Result<()> {
+        self.tests.clear();
+        match self.file.as_ref().map(fs::remove_file) {
+            Some(Err(why)) if why.kind() != io::ErrorKind::NotFound => Err(why),
+            _ => Ok(()),
+        }
     }
 }

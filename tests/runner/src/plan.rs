@@ -1,4 +1,5 @@
-//! The table of all parts. They start in this order, so long ones stand first. A test belongs to the first part that matches it.
+//! The table of all parts. Of the processes that fit, the first in this order starts, so long ones stand first. A test belongs to
+//! the first part that matches it. [`crate::affected`] has the table from folders to parts.
 
 use crate::part::Content::{self, Again, Command, Rest, Tests};
 use crate::part::Level::{self, Ci, Full, Named, Quick};
@@ -13,6 +14,16 @@ pub const TOOLS: &[&str] = &["chronik-bench", "chronik-e2e", "chronik-fuzz"];
 pub const OPTIMISED: &[&str] =
     &["chronik", "chronik-fuzz", "chronik-plugin-fjall", "chronik-plugin-segment", "chronik-sim"];
 
+/// The programs that the tests of a package start, although cargo knows of no dependency.
+pub const PROGRAMS_OF_TESTS: &[(&str, &[&str])] =
+    &[("chronik-e2e", &["chronik", "chronik-bench", "chronik-plugin-segment"])];
+
+/// What the tests of a package read outside their own sources and those of their dependencies. See [`Part::reads`].
+pub const READ_BY_TESTS: &[(&str, &[&str])] = &[
+    ("chronik", &["plugins/check/tests/wrong", "plugins/host/tests/wrong"]),
+    ("chronik-e2e", &["chronik-api/packaging/helm/files"]),
+];
+
 /// Only the full run draws seeds. A random search must not decide whether an unrelated change lands.
 pub const FIXED_SEEDS: &[(&str, &str)] = &[("PROPTEST_RNG_SEED", "1")];
 
@@ -21,6 +32,14 @@ const WITH_PROMETHEUS: &[&str] = &["kcat", "python", "node", "go", "java", "prom
 const GRPC: &[(&str, &str)] = &[("CHRONIK_CLUSTER_TRANSPORT", "grpc")];
 const QUIC: &[(&str, &str)] = &[("CHRONIK_CLUSTER_TRANSPORT", "quic")];
 const KAFKA: &[(&str, &str)] = &[("CHRONIK_TEST_KAFKA", "1")];
+
+const CHART: &str = "chronik-api/packaging/helm";
+const KAFKA_SCRIPT: &str = "tests/bench/kafka";
+/// The packages also hold the manual. The part `pages` checks it, with the script that packages it.
+const PACKAGED: &[&str] = &["chronik-api/packaging", "chronik-api/docs", "LICENSE"];
+const PORTABLE_BUILD: &str = "CARGO_TARGET_DIR=\"$TARGET_DIRECTORY/portable\" CARGO_INCREMENTAL=0 cargo test --locked --tests \
+    --no-run --features chronik/portable --workspace --exclude chronik-bench --exclude chronik-e2e --exclude chronik-fuzz";
+const MIRROR_TOOLS: &[&str] = &["kafka", "java", "go", "python"];
 
 /// Patterns for the end-to-end tests with these beginnings.
 macro_rules! e2e {
@@ -44,6 +63,10 @@ const fn part(name: &'static str, level: Level, content: Content) -> Part {
         clients: &[],
         variables: &[],
         wrapper: None,
+        checks: &[],
+        runs: &[],
+        reads: &[],
+        build: None,
     }
 }
 
@@ -63,35 +86,56 @@ const fn command(name: &'static str, level: Level, line: &'static str) -> Part {
     Part { load: Background, limit: Duration::from_mins(60), ..part(name, level, Command(line)) }
 }
 
-const fn search(name: &'static str, line: &'static str) -> Part {
-    Part { optimised: true, ..command(name, Full, line) }
+/// A command that compiles all packages.
+const fn check(name: &'static str, level: Level, line: &'static str) -> Part {
+    Part { checks: &["*"], ..command(name, level, line) }
+}
+
+/// A command of the simulator. `--seconds` counts processor time.
+const fn search(name: &'static str, level: Level, line: &'static str) -> Part {
+    Part { optimised: matches!(level, Full), runs: &["chronik-sim"], ..command(name, level, line) }
 }
 
 #[rustfmt::skip]
 pub const PARTS: &[Part] = &[
-    part("short-simulations", Quick, Command(r#""$UNOPTIMISED/chronik-sim" --from 1 --seeds 3 --without schemas,after=15000"#)),
-    command("doc-examples", Ci, "cargo test --locked --doc $PACKAGES"),
-    command("format", Ci, "cargo fmt --all --check"),
-    command("lints", Ci, "cargo clippy --locked $PACKAGES --all-targets -- -D warnings"),
-    Part { needs: &["deny"], ..command("dependencies", Ci,
+    Part { load: PerProcessor(3), limit: Duration::from_mins(5), ..search("short-simulations", Quick,
+        r#""$UNOPTIMISED/chronik-sim" --from 1 --seeds 3 --without schemas,after=15000"#) },
+    // Cargo runs one of its commands at a time. Each search stands between two of them, so that it runs beside one.
+    check("lints", Ci, "cargo clippy --locked $PACKAGES --all-targets -- -D warnings"),
+    search("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 20 --without moves,sessions,shares,schemas"#),
+    search("mirror-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 100 --seeds 20 --without unmirrored-runs"#),
+    Part { reads: &[".rustfmt.toml"], ..check("format", Ci, "cargo fmt --all --check") },
+    check("doc-examples", Ci, "cargo test --locked --doc $PACKAGES"),
+    Part { needs: &["deny"], reads: &[".deny.toml", "*Cargo.toml"], ..command("dependencies", Ci,
         r#""$CHRONIK_E2E_CACHE/deny/bin/cargo-deny" check --config .deny.toml --hide-inclusion-graph bans licenses sources"#) },
     // Links to private items work, because those are documented. The comments of keys are also printed, so their URLs stay plain.
-    command("docs", Ci, "RUSTDOCFLAGS='-D warnings -A rustdoc::private_intra_doc_links -A rustdoc::bare_urls' \
+    check("docs", Ci, "RUSTDOCFLAGS='-D warnings -A rustdoc::private_intra_doc_links -A rustdoc::bare_urls' \
         cargo doc --locked --workspace --no-deps --document-private-items --keep-going"),
-    command("released-interface", Ci, "tests/released/interface check"),
-    command("released-copies", Ci, "cargo check --locked -p chronik-released --examples --features copies"),
-    command("workflows", Ci, "tests/workflows"),
-    command("fixed-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 908927562000 --seeds 20 --without moves,sessions,shares,schemas"#),
-    command("mirror-seeds", Ci, r#""$UNOPTIMISED/chronik-sim" --from 100 --seeds 20 --without unmirrored-runs"#),
-    command("without-librdkafka", Full, "cargo clippy --locked -p chronik-bench -p chronik-e2e --no-default-features --all-targets -- -D warnings"),
-    command("macos", Full, "tests/macos"),
-    command("dependent", Full, "tests/dependent"),
-    search("fixed-seeds-twice", r#""$OPTIMISED/chronik-sim" --from 908927562000 --seeds 100 --twice --without moves,sessions,shares,schemas"#),
-    search("random-seeds", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 200"#),
-    search("random-seeds-twice", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 30 --twice"#),
-    search("random-mirror-seeds", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 40 --twice --without unmirrored-runs"#),
-    search("random-impaired-seeds", r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 40 --without unimpaired-runs"#),
-    search("fuzzing", r#""$OPTIMISED/chronik-fuzz" --executions 1000000000 --seconds 120"#),
+    Part { reads: &["tests/workflows", ".github", ".ci"], ..command("workflows", Ci, "tests/workflows") },
+    check("released-interface", Ci, "tests/released/interface check"),
+    Part { checks: &["chronik-released"], ..command("released-copies", Ci,
+        "cargo check --locked -p chronik-released --examples --features copies") },
+    Part { checks: &["chronik-bench", "chronik-e2e"], ..command("without-librdkafka", Full,
+        "cargo clippy --locked -p chronik-bench -p chronik-e2e --no-default-features --all-targets -- -D warnings") },
+    Part { reads: &["tests/macos"], ..check("macos", Full, "tests/macos") },
+    // The broker includes the source of the plug-in in C.
+    Part { runs: &["chronik", "chronik-plugin-plain-c"], reads: &["tests/dependent"], ..command("dependent", Full, "tests/dependent") },
+    search("fixed-seeds-twice", Full, r#""$OPTIMISED/chronik-sim" --from 908927562000 --seeds 100 --twice --without moves,sessions,shares,schemas"#),
+    search("random-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 400"#),
+    search("random-seeds-twice", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 60 --twice"#),
+    search("random-mirror-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 80 --twice --without unmirrored-runs"#),
+    search("random-impaired-seeds", Full, r#""$OPTIMISED/chronik-sim" --seeds 1000000 --seconds 80 --without unimpaired-runs"#),
+    Part { runs: &["chronik-fuzz"], ..search("fuzzing", Full, r#""$OPTIMISED/chronik-fuzz" --executions 1000000000 --seconds 240"#) },
+
+    // The tests that read pages or other files outside their packages. They take seconds, so each file is an input.
+    Part { reads: &["*"], ..part("pages", Quick, Rest(&[
+        "chronik documentation::",
+        "chronik packaging::",
+        "chronik produced::the_commands_of_the_manual",
+        "chronik-core crates::",
+    ])) },
+    Part { reads: &["*.md", "chronik-api/docs"], ..part("bench-pages", Ci, Rest(&["chronik-bench tests::the_commands_in_all_pages"])) },
+    Part { reads: &["chronik-api/packaging/image"], ..part("image-tools", Quick, Rest(&["chronik image_tools::"])) },
 
     Part { load: Alone, needs: &["seaweedfs"], ..real("measurements", Named, 1, Tests(&[
         "chronik many_transactions::memory_and_the_time",
@@ -108,7 +152,7 @@ pub const PARTS: &[Part] = &[
         "chronik many_commits::five_million",
         "chronik-core many_commits::five_million",
     ])) },
-    Part { optimised: true, together: true, load: PerProcessor(1), ..long("plugin-checks", Full, Tests(&[
+    Part { optimised: true, together: true, load: PerProcessor(1), reads: &["plugins/README.md"], ..long("plugin-checks", Full, Tests(&[
         "chronik plugin_check::a_project_begun",
         "chronik plugin_check::each_faulty_plugin",
         "chronik plugin_check::the_",
@@ -164,12 +208,13 @@ pub const PARTS: &[Part] = &[
     real("cluster", Ci, 1, Tests(e2e!["cluster::", "kills::", "broken_disk::", "handing_over::", "restarts::"])),
     Part { variables: GRPC, ..real("cluster-grpc", Ci, 1, Again(FIRST_CLUSTER)) },
     Part { variables: QUIC, ..real("cluster-quic", Ci, 1, Again(FIRST_CLUSTER)) },
-    Part { needs: &["grpc", "nginx"], clients: &[], ..real("grpc", Ci, 1, Tests(e2e!["grpc::"])) },
+    Part { needs: &["grpc", "nginx"], clients: &[], reads: &["transports/grpc/README.md"], ..real("grpc", Ci, 1, Tests(e2e!["grpc::"])) },
     real("transactions", Ci, 1, Tests(e2e!["transactions::"])),
     Part { clients: WITH_PROMETHEUS, ..real("mistakes", Ci, 3, Tests(e2e!["mistakes::"])) },
     real("logins", Ci, 1, Tests(e2e!["clients_sasl::"])),
     real("validation", Full, 1, Tests(e2e!["validation::"])),
-    Part { needs: &["schemas"], clients: &[], ..real("schema-clients", Full, 1, Tests(e2e!["clients_schemas::"])) },
+    Part { needs: &["schemas"], clients: &[], reads: &["chronik-api/docs/schemas.md"], ..real("schema-clients", Full, 1,
+        Tests(e2e!["clients_schemas::"])) },
     Part { needs: &["avro", "oracles"], ..long("schema-oracles", Full, Tests(e2e!["schema_oracles::"])) },
     real("tls", Full, 1, Tests(e2e!["clients_tls::"])),
     real("chaos", Full, 1, Tests(CHAOS)),
@@ -180,7 +225,7 @@ pub const PARTS: &[Part] = &[
     real("share-groups", Full, 2, Tests(e2e!["share_groups::"])),
     Part { needs: &["quix"], ..real("streams", Full, 1, Tests(e2e!["streams::", "streams_groups::"])) },
     real("kafka-tools", Full, 2, Tests(e2e!["java_tools::", "connect::"])),
-    Part { needs: &["java"], together: true, variables: KAFKA, ..long("commands-on-kafka", Full, Again(&[
+    Part { needs: &["java"], together: true, variables: KAFKA, reads: &[KAFKA_SCRIPT], ..long("commands-on-kafka", Full, Again(&[
         "chronik command_line::a_group_reads",
         "chronik command_line::crlf_",
         "chronik command_line::records_are_deleted",
@@ -200,18 +245,25 @@ pub const PARTS: &[Part] = &[
     real("backup", Full, 2, Tests(e2e!["backup::"])),
     Part { needs: &["seaweedfs"], ..real("tiers", Full, 2, Tests(e2e!["tiers::"])) },
     real("main-job", Full, 1, Tests(e2e!["main_job::"])),
-    Part { needs: &["prometheus", "helm"], ..real("monitoring", Full, 1, Tests(e2e!["monitoring::"])) },
+    Part { needs: &["prometheus", "helm"], reads: &[CHART], ..real("monitoring", Full, 1, Tests(e2e!["monitoring::"])) },
     Part { needs: &["node", "browser"], ..real("browser", Full, 1, Tests(e2e!["browser::"])) },
-    Part { needs: &["helm", "manifests", "namespaces", "kubernetes", "released_charts"], ..real("chart", Full, 1, Tests(e2e!["chart::"])) },
-    Part { needs: &["debian"], together: true, ..real("packages", Full, 1, Tests(e2e!["packages::"])) },
-    Part { needs: &["debian", "containers"], together: true, wrapper: Some("tests/e2e/with-image"), ..real("image", Full, 1, Tests(e2e!["image::"])) },
+    Part { needs: &["helm", "manifests", "released_charts"], clients: &[], reads: &[CHART, "chronik-api/docs/configuration-keys.md"],
+        ..real("rendered-chart", Full, 2, Tests(e2e!["chart::rendered::"])) },
+    Part { needs: &["helm", "manifests", "namespaces", "kubernetes", "released_charts"], reads: &[CHART],
+        ..real("chart", Full, 1, Tests(e2e!["chart::"])) },
+    Part { needs: &["debian"], together: true, reads: PACKAGED, ..real("packages", Full, 1, Tests(e2e!["packages::"])) },
+    Part { needs: &["debian", "containers"], together: true, wrapper: Some("tests/e2e/with-image"), reads: PACKAGED,
+        ..real("image", Full, 1, Tests(e2e!["image::"])) },
     Part { needs: &["java", "faust", "flink", "iceberg"], ..real("applications", Full, 1, Tests(e2e!["applications::"])) },
-    Part { needs: &["earlier_release", "last_release"], ..real("upgrade", Full, 1, Tests(e2e!["upgrade::"])) },
+    Part { needs: &["releases"], ..real("upgrade", Full, 1, Tests(e2e!["upgrade::"])) },
+    Part { needs: MIRROR_TOOLS, reads: &[KAFKA_SCRIPT], ..real("mirror-traps", Full, 1, Tests(e2e!["mirror::traps::"])) },
+    Part { needs: MIRROR_TOOLS, reads: &[KAFKA_SCRIPT, "chronik-api/docs/mirror.md"],
+        ..real("mirror-rehearsal", Full, 1, Tests(e2e!["mirror::rehearsal::"])) },
 
     Part { load: PerProcessor(2), ..part("tools", Ci, Rest(TOOLS)) },
     // It needs the program `script`, which not all systems have.
     part("terminal", Ci, Tests(&["chronik signals::sighup_reloads_in_a_terminal"])),
-    part("workspace", Ci, Rest(&["chronik-runner workspace::"])),
+    Part { reads: &["*Cargo.toml"], ..part("workspace", Ci, Rest(&["chronik-runner workspace::"])) },
     part("properties", Full, Again(&["chronik-proto-kafka", "chronik-core metadata::controller_tests::random::"])),
     part("simulator", Quick, Rest(&["chronik-sim"])),
     Part { together: true, ..part("c-plugins", Quick, Rest(&["chronik-plugin-host", "chronik-plugin-plain-c"])) },
@@ -221,7 +273,7 @@ pub const PARTS: &[Part] = &[
 
     // Parts that run alone wait for all commands, so they stand at the end.
     // A round trip has up to six JVMs, and its clients time out without a processor of their own.
-    Part { load: Alone, needs: &["kafka", "java", "go", "python"], ..real("mirror-from-kafka", Full, 1, Tests(e2e!["mirror::"])) },
+    Part { load: Alone, needs: MIRROR_TOOLS, reads: &[KAFKA_SCRIPT], ..real("mirror-from-kafka", Full, 1, Tests(e2e!["mirror::"])) },
     // These measure times.
     Part { load: Alone, needs: &["namespaces"], clients: &["prometheus"], ..real("transport-limits", Full, 1, Tests(e2e!["transport_limits::"])) },
     Part { load: Alone, ..real("failover", Full, 1, Tests(e2e!["failover::"])) },
@@ -230,6 +282,7 @@ pub const PARTS: &[Part] = &[
     // Beside other tests, healthy nodes could be fenced, and the work would not be steady.
     Part { load: Alone, limit: Duration::from_mins(30), ..real("large", Full, 1, Tests(e2e!["large::"])) },
     Part { load: Alone, limit: Duration::from_mins(45), clients: &[], ..real("aging", Named, 1, Tests(e2e!["aging::"])) },
-    // It replaces the unoptimised programs, so it comes last.
-    Part { load: Alone, ..command("portable", Full, "tests/run --quick --portable") },
+    // It has its own directory, so that its build runs beside other parts. Its tests take all processors.
+    Part { load: Alone, build: Some(PORTABLE_BUILD), ..check("portable", Full,
+        r#"CARGO_TARGET_DIR="$TARGET_DIRECTORY/portable" CARGO_INCREMENTAL=0 tests/run --quick --portable $AGAIN"#) },
 ];

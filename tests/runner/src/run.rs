@@ -1,60 +1,31 @@
-//! One run: selects the parts, builds and installs what they need, and runs their processes.
+//! One run: builds and installs what the selected parts need, and runs the tests that have not passed yet.
 
 use crate::Result;
-use crate::jobs::{self, Job};
+use crate::inputs::Snapshot;
+use crate::jobs::{self, Ended, Job};
+use crate::options::Options;
 use crate::part::{self, Content, Level, Load, Part};
-use crate::passed::Passed;
+use crate::passed::{self, Passed};
 use crate::plan::{FIXED_SEEDS, OPTIMISED, PARTS, TOOLS};
-use crate::summary::{Summary, excerpt};
-use crate::workspace::{Program, Workspace, output};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::summary::{Summary, excerpt, failed_among, omissions};
+use crate::tools::Tools;
+use crate::workspace::{Program, Workspace};
+use std::collections::BTreeSet;
 use std::env;
 use std::fs::File;
 use std::io::Write;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// With more, the tests compete for the disk and for ports instead.
 const PROCESSORS_MAX: usize = 8;
-/// Installing a tool may include its build.
-const PREPARE_LIMIT: Duration = Duration::from_mins(45);
+/// A build in the background gets only the processor time that the tests leave.
+const BUILD_LIMIT: Duration = Duration::from_mins(90);
+const BACKGROUND_NICENESS: u8 = 10;
+/// Most parts wait for that build, so it gets more processor time than the other commands.
+const OPTIMISED_BUILD_NICENESS: u8 = 3;
 /// The exit code of a command that cannot run on this machine. Its last line has the reason.
 const CANNOT_RUN: i32 = 77;
-/// What `--changed` runs besides the quick tests. The other commands need programs that it may not have built.
-const WITH_CHANGED: [&str; 5] = ["format", "lints", "long-tests", "tools", "workspace"];
-
-pub struct Options {
-    pub level: Level,
-    /// Only these parts, if there are any.
-    pub names: Vec<String>,
-    /// Only the packages that have changed, with the commit to compare with.
-    pub changed: Option<Option<String>>,
-    pub again: bool,
-    pub portable: bool,
-    pub has_limits: bool,
-}
-
-impl Options {
-    fn selects(&self, part: &Part) -> bool {
-        match self.names.is_empty() {
-            true if self.changed.is_some() => {
-                part.level == Level::Quick && !part.patterns().is_empty() || WITH_CHANGED.contains(&part.name)
-            }
-            true => part.level <= self.level,
-            false => self.names.iter().any(|name| name == part.name),
-        }
-    }
-
-    fn optimises(&self, part: &Part) -> bool {
-        part.optimised && self.level.max(part.level) >= Level::Full
-    }
-
-    /// The name under which a part is remembered. A pass with the unoptimised broker does not count for the optimised one.
-    fn key(&self, part: &Part) -> String {
-        format!("{}{}", part.name, if self.optimises(part) { " optimised" } else { "" })
-    }
-}
 
 /// What the processes of a run have in common.
 struct Run<'a> {
@@ -63,35 +34,50 @@ struct Run<'a> {
     /// The arguments of cargo that select packages and features.
     selection: Vec<String>,
     programs: Vec<Program>,
-    /// The directory of the installed tools.
-    cache: PathBuf,
-    /// The tools that could not be installed.
-    missing: Vec<&'static str>,
+    tools: Tools,
 }
 
-/// The part of a process, and the names of its tests.
-type Tag = (&'static Part, Vec<String>);
+/// A selected part, and how far it is.
+struct Progress {
+    part: &'static Part,
+    passes: Passed,
+    processes_left: usize,
+    passed: usize,
+    failed: usize,
+    /// The sum over its processes.
+    elapsed: Duration,
+    processor_time: Duration,
+}
+
+/// The tests of one process. A command is one test, with its line as the name.
+struct Tests<'a> {
+    program: Option<&'a Program>,
+    names: Vec<String>,
+}
+
+impl Tests<'_> {
+    /// The line of a test among the passes. Two programs may have tests of the same name.
+    fn id(&self, name: &str) -> String {
+        match self.program {
+            Some(program) => format!("{} {} {name}", program.package, program.source),
+            None => name.to_owned(),
+        }
+    }
+}
+
+enum Task<'a> {
+    /// With the line of the command.
+    Build(String),
+    /// With the index of the part among the selected ones.
+    Test(usize, Tests<'a>),
+}
 
 pub fn run(options: &Options, summary: &mut Summary) -> Result<()> {
     let workspace = Workspace::read()?;
-    // These runs test less, or another broker, than the names of their parts say.
-    let is_special = options.changed.is_some() || options.portable || env::var_os("CHRONIK_BIN").is_some();
-    let mut passed = Passed::read(workspace.target.join("tests-passed"), workspace.state().filter(|_| !is_special));
-    let continues = options.level > Level::Quick && options.names.is_empty() && !options.again;
-    let mut parts = Vec::new();
-    for part in PARTS {
-        if !options.selects(part) {
-            summary.left_out.push(part.name);
-        } else if let Some(tests) = passed.tests_of(&options.key(part)).filter(|_| continues) {
-            summary.passed += tests;
-            summary.passed_before.push(part.name);
-        } else {
-            parts.push(part);
-        }
-    }
+    let parts = options.select(&workspace, summary)?;
     let mut packages: BTreeSet<_> = workspace.packages.keys().map(String::as_str).collect();
     if let Some(commit) = &options.changed {
-        let changed = workspace.changed(commit.as_deref())?;
+        let changed = workspace.packages_of(&workspace.changed_files(commit.as_deref())?);
         println!(
             "== {} of {} packages have changed; the others are not tested: {changed:?}",
             changed.len(),
@@ -107,55 +93,64 @@ pub fn run(options: &Options, summary: &mut Summary) -> Result<()> {
     let mut selection: Vec<_> = packages.iter().map(|package| format!("--package={package}")).collect();
     selection.extend(options.portable.then(|| "--features=chronik/portable".to_owned()));
     let cache = env::var_os("CHRONIK_E2E_CACHE").unwrap_or_else(|| "tests/e2e/.cache".into());
-    let cache = workspace.root.join(cache);
+    let tools = Tools::new(workspace.root.join(cache));
 
+    // These runs test less, or another broker, than the names of their parts say.
+    let is_special = options.changed.is_some() || env::var_os("CHRONIK_BIN").is_some();
+    let snapshot = if is_special { None } else { Snapshot::take(&workspace) };
+    let mut progress = read_passes(&parts, snapshot.as_ref(), options, &workspace)?;
+    let mut run = Run { options, workspace: &workspace, selection, programs: Vec::new(), tools };
     jobs::end_on_signals();
-    let (programs, missing) = std::thread::scope(|scope| {
-        let preparing = scope.spawn(|| prepare(&parts, &cache).map_err(|why| why.to_string()));
-        let optimised = parts.iter().any(|part| options.optimises(part));
-        (build(&workspace, &selection, optimised), preparing.join().expect("it does not panic"))
-    });
-    let run = Run { options, workspace: &workspace, selection, programs: programs?, cache, missing: missing? };
-    check_plan(PARTS, &run.programs)?;
-    run.test(&parts, &mut passed, summary)
-}
-
-/// A place for logs and temporary files. Its path is short, since that of a Unix socket has about 100 bytes at most.
-fn scratch(name: &str) -> PathBuf {
-    env::temp_dir().join(format!("chronik-{name}-{}", std::process::id()))
-}
-
-fn build(workspace: &Workspace, selection: &[String], optimised: bool) -> Result<Vec<Program>> {
-    println!("== building the tests");
-    let programs = workspace.build_tests(selection)?;
-    if optimised {
-        println!("== building the optimised programs");
-        let packages = OPTIMISED.iter().flat_map(|package| ["--package", package]);
-        output(Command::new("cargo").args(["build", "--release", "--locked"]).args(packages))?;
+    let result = run.build(&progress).and_then(|()| run.test(&mut progress, summary));
+    if let Some(snapshot) = &snapshot {
+        forget_if_edited(&mut progress, snapshot, &workspace)?;
     }
-    Ok(programs)
+    result
 }
 
-/// Installs the tools of these parts, one after the other. Returns those that could not be installed.
-fn prepare(parts: &[&Part], cache: &Path) -> Result<Vec<&'static str>> {
-    let mut seen = BTreeSet::new();
-    let tools = parts.iter().flat_map(|part| part.clients.iter().chain(part.needs)).filter(|tool| seen.insert(**tool));
-    let jobs = tools.map(|tool| {
-        let mut command = Command::new("tests/e2e/prepare");
-        command.arg(tool).env("CHRONIK_E2E_CACHE", cache);
-        Job { command, load: Load::Alone, limit: PREPARE_LIMIT, tag: *tool }
-    });
-    let mut missing = Vec::new();
-    jobs::run(jobs.collect(), 1, &scratch("tools"), |tool, ended| {
-        if ended.succeeded() {
-            println!("-- {tool} is installed ({} s)", ended.took.as_secs());
-        } else {
-            println!("!! {tool} could not be installed:\n{}", excerpt(&ended));
-            missing.push(tool);
+/// Without a snapshot, no pass is read or stored.
+fn read_passes(
+    parts: &[&'static Part],
+    snapshot: Option<&Snapshot>,
+    options: &Options,
+    workspace: &Workspace,
+) -> Result<Vec<Progress>> {
+    let directory = workspace.target.join("tests-passes");
+    passed::tidy(&directory)?;
+    let mut progress = Vec::new();
+    for part in parts {
+        let state = snapshot.map(|snapshot| snapshot.state_of(part, workspace));
+        let mut passes = state.map(|state| Passed::read(&directory, &options.key(part), state)).unwrap_or_default();
+        if options.repeats() {
+            passes.forget()?;
         }
-        Ok(())
-    })?;
-    Ok(missing)
+        progress.push(Progress {
+            part,
+            passes,
+            processes_left: 0,
+            passed: 0,
+            failed: 0,
+            elapsed: Duration::ZERO,
+            processor_time: Duration::ZERO,
+        });
+    }
+    Ok(progress)
+}
+
+/// If an input was edited during the run, it is unknown which content the tests have seen.
+fn forget_if_edited(progress: &mut [Progress], at_start: &Snapshot, workspace: &Workspace) -> Result<()> {
+    let Some(snapshot) = Snapshot::take(workspace) else { return Ok(()) };
+    let mut changed = Vec::new();
+    for own in progress.iter_mut().filter(|own| own.passed > 0) {
+        if snapshot.was_edited_since(at_start, own.part, workspace) {
+            own.passes.forget()?;
+            changed.push(own.part.name);
+        }
+    }
+    if !changed.is_empty() {
+        println!("== inputs have changed during the run, so these parts must run again: {}", changed.join(" "));
+    }
+    Ok(())
 }
 
 /// Each test must belong to a part, and each pattern must match a test. Otherwise a new or renamed test would silently not run.
@@ -178,115 +173,217 @@ pub fn check_plan(parts: &[Part], programs: &[Program]) -> Result<()> {
     }
 }
 
-/// How far a part is.
-#[derive(Default)]
-struct Progress {
-    processes_left: usize,
-    passed: usize,
-    failed: usize,
-    /// Something that it needs is missing, so it does not count as passed.
-    is_incomplete: bool,
-}
-
 impl Run<'_> {
-    fn test(&self, parts: &[&'static Part], passed: &mut Passed, summary: &mut Summary) -> Result<()> {
-        let (mut jobs, mut progress) = (Vec::new(), BTreeMap::new());
-        for part in parts {
-            passed.set(&self.options.key(part), None)?;
-            let lacks = |tools: &[&'static str]| -> Vec<_> {
-                tools.iter().copied().filter(|tool| self.missing.contains(tool)).collect()
+    /// Builds the unoptimised tests, and installs the tools of the parts that have a test to run.
+    fn build(&mut self, progress: &[Progress]) -> Result<()> {
+        println!("== building the tests");
+        // A part without any pass needs its tools. For the others, only the built programs tell whether a test is left.
+        let without_passes = progress.iter().filter(|own| own.passes.is_empty()).map(|own| own.part);
+        let (programs, prepared) = std::thread::scope(|scope| {
+            let preparing = scope.spawn(|| self.tools.prepare(without_passes).map_err(|why| why.to_string()));
+            (self.workspace.build_tests(&self.selection), preparing.join().expect("it does not panic"))
+        });
+        self.programs = programs?;
+        prepared?;
+        check_plan(PARTS, &self.programs)?;
+        let unfinished: Vec<_> = progress.iter().filter(|own| !self.tests_left(own).0.is_empty()).collect();
+        self.tools.prepare(unfinished.into_iter().map(|own| own.part))
+    }
+
+    /// The processes that a part still needs, and the number of its tests that have passed before.
+    fn tests_left(&self, Progress { part, passes, .. }: &Progress) -> (Vec<Tests<'_>>, usize) {
+        let mut all = Vec::new();
+        if let Content::Command(line) = part.content {
+            all.push(Tests { program: None, names: vec![line.to_owned()] });
+        }
+        for program in &self.programs {
+            let Program { package, tests, ignored, .. } = program;
+            let belongs = |test: &&String| match part.content {
+                Content::Again(_) => true,
+                _ => part::owner(PARTS, package, test, ignored.contains(*test)).is_some_and(|it| it.name == part.name),
             };
-            let (tools, clients) = (lacks(part.needs), lacks(part.clients));
+            let names = tests.iter().filter(|test| part.matches(package, test)).filter(belongs).cloned().collect();
+            all.push(Tests { program: Some(program), names });
+        }
+        let mut left = Vec::new();
+        let mut passed_before = 0;
+        for tests in all {
+            let names: Vec<_> = tests.names.iter().filter(|name| !passes.contains(&tests.id(name))).cloned().collect();
+            passed_before += tests.names.len() - names.len();
+            let processes = names.chunks(if part.together { usize::MAX } else { 1 });
+            left.extend(processes.map(|names| Tests { program: tests.program, names: names.to_vec() }));
+        }
+        (left, passed_before)
+    }
+
+    /// Adds a build to the jobs, and returns its index.
+    fn add_build(&self, jobs: &mut Vec<Job<Task<'_>>>, line: &str, niceness: u8) -> usize {
+        let command = self.shell(line, niceness);
+        let tag = Task::Build(line.to_owned());
+        jobs.push(Job { command, load: Load::Background, limit: BUILD_LIMIT, after: Vec::new(), tag });
+        jobs.len() - 1
+    }
+
+    /// The tests that have not passed and their builds, in the order of their parts.
+    fn jobs(&self, progress: &mut [Progress], summary: &mut Summary) -> Vec<Job<Task<'_>>> {
+        let mut jobs = Vec::new();
+        let mut optimised_build = None;
+        if progress.iter().any(|own| self.options.optimises(own.part) && !self.tests_left(own).0.is_empty()) {
+            let line = format!("cargo build --release --locked --package {}", OPTIMISED.join(" --package "));
+            optimised_build = Some(self.add_build(&mut jobs, &line, OPTIMISED_BUILD_NICENESS));
+        }
+        for (index, own) in progress.iter_mut().enumerate() {
+            let part = own.part;
+            let (left, passed_before) = self.tests_left(own);
+            summary.passed += passed_before;
+            if left.is_empty() {
+                if passed_before > 0 {
+                    summary.passed_before.push(part.name);
+                }
+                continue;
+            }
+            let tools = self.tools.missing_among(part.needs);
             if !tools.is_empty() {
                 summary.not_run.push(format!("{}, which needs {}", part.name, tools.join(", ")));
                 continue;
             }
-            let is_incomplete = !clients.is_empty();
-            if is_incomplete {
+            let clients = self.tools.missing_among(part.clients);
+            if !clients.is_empty() {
                 summary.not_run.push(format!("{} with the clients {}", part.name, clients.join(", ")));
+                // Its tests check less than they should, so their passes are not stored.
+                own.passes = Passed::default();
             }
-            let own = self.jobs_of(part);
-            progress.insert(part.name, Progress { processes_left: own.len(), is_incomplete, ..Progress::default() });
-            jobs.extend(own);
-        }
-        println!("== running {} tests", jobs.iter().map(|job| job.tag.1.len()).sum::<usize>());
-        let times = if self.options.portable { "tests-times-portable" } else { "tests-times" };
-        let mut times = File::create(self.workspace.target.join(times))?;
-        let processors = std::thread::available_parallelism().map_or(1, usize::from).min(PROCESSORS_MAX);
-        let began = Instant::now();
-        jobs::run(jobs, processors, &scratch("tests"), |(part, tests), ended| {
-            writeln!(times, "{:.1} {} {}", ended.took.as_secs_f64(), part.name, tests[0])?;
-            let own = progress.entry(part.name).or_default();
-            if part.patterns().is_empty() && ended.status.is_some_and(|status| status.code() == Some(CANNOT_RUN)) {
-                summary.not_run.push(format!("{}: {}", part.name, ended.output.lines().last().unwrap_or_default()));
-                return Ok(());
+            let mut after = Vec::new();
+            if self.options.optimises(part) {
+                after.extend(optimised_build);
             }
-            let failures = summary.count(part.name, &tests, &ended);
-            if !failures.is_empty() {
-                println!("!! {}\n{}", failures.join("\n!! "), excerpt(&ended));
-            } else if part.load == Load::Alone {
-                // These print figures.
-                println!("{}", ended.output);
+            if let Some(line) = part.build {
+                after.push(self.add_build(&mut jobs, line, BACKGROUND_NICENESS));
             }
-            own.failed += failures.len();
-            own.passed += tests.len() - failures.len();
-            own.processes_left -= 1;
-            if own.processes_left == 0 {
-                println!(
-                    "-- {} at {} s: {} ok, {} failed",
-                    part.name,
-                    began.elapsed().as_secs(),
-                    own.passed,
-                    own.failed
-                );
-                passed.set(&self.options.key(part), (own.failed == 0 && !own.is_incomplete).then_some(own.passed))?;
-            }
-            Ok(())
-        })
-    }
-
-    fn jobs_of(&self, part: &'static Part) -> Vec<Job<Tag>> {
-        if let Content::Command(line) = part.content {
-            let mut command = Command::new("nice");
-            command.args(["-n", if part.load == Load::Background { "10" } else { "0" }, "sh", "-c", line]);
-            command.env("PACKAGES", self.selection.join(" "));
-            command.env("OPTIMISED", self.workspace.target.join("release"));
-            command.env("UNOPTIMISED", self.workspace.target.join("debug"));
-            return vec![self.job(part, command, vec![line.to_owned()])];
-        }
-        let mut jobs = Vec::new();
-        for Program { package, path, tests, ignored } in &self.programs {
-            let belongs = |test: &&String| match part.content {
-                Content::Again(_) => part.matches(package, test),
-                _ => part::owner(PARTS, package, test, ignored.contains(*test)).is_some_and(|it| it.name == part.name),
-            };
-            let tests: Vec<_> = tests.iter().filter(belongs).cloned().collect();
-            for tests in tests.chunks(if part.together { usize::MAX } else { 1 }) {
-                let mut command = Command::new(part.wrapper.map_or(path.clone(), |it| self.workspace.root.join(it)));
-                command.args(part.wrapper.map(|_| path)).args(["--exact", "--include-ignored"]).args(tests);
-                // Captured output is lost when a test hangs. With several threads, the other tests of its process still end.
-                command.arg(if part.together { "--test-threads=3" } else { "--nocapture" });
-                // The summary needs the lines `NOT RUN` of tests that pass.
-                command.args(part.together.then_some("--show-output"));
-                command.current_dir(&self.workspace.packages[package]);
-                jobs.push(self.job(part, command, tests.to_vec()));
-            }
+            own.processes_left = left.len();
+            let limit = if self.options.has_limits { part.limit } else { Duration::MAX };
+            jobs.extend(left.into_iter().map(|tests| {
+                let command = self.command(part, &tests);
+                Job { command, load: part.load, limit, after: after.clone(), tag: Task::Test(index, tests) }
+            }));
         }
         jobs
     }
 
-    fn job(&self, part: &'static Part, mut command: Command, tests: Vec<String>) -> Job<Tag> {
-        let optimised = self.options.optimises(part);
+    fn test(&self, progress: &mut [Progress], summary: &mut Summary) -> Result<()> {
+        let jobs = self.jobs(progress, summary);
+        let count = |job: &Job<Task<'_>>| if let Task::Test(_, tests) = &job.tag { tests.names.len() } else { 0 };
+        println!("== running {} tests; {} have passed before", jobs.iter().map(count).sum::<usize>(), summary.passed);
+        if jobs.is_empty() {
+            return Ok(());
+        }
+        let times = if self.options.portable { "tests-times-portable" } else { "tests-times" };
+        let mut times = File::create(self.workspace.target.join(times))?;
+        let processors = std::thread::available_parallelism().map_or(1, usize::from).min(PROCESSORS_MAX);
+        let began = Instant::now();
+        let mut processor_time = Duration::ZERO;
+        jobs::run(jobs, processors, &jobs::scratch("tests"), |task, ended| {
+            processor_time += ended.processor_time;
+            let seconds = format!("{:.1} {:.1}", ended.took.as_secs_f64(), ended.processor_time.as_secs_f64());
+            let now = began.elapsed().as_secs();
+            match task {
+                Task::Build(line) => {
+                    writeln!(times, "{seconds} build {line}")?;
+                    if ended.succeeded() {
+                        println!("-- built at {now} s; {}: {line}", in_words(ended.took, ended.processor_time));
+                    } else {
+                        println!("!! {line}\n{}", excerpt(&ended));
+                        summary.failed.push(format!("{line} (the tests that need this build have not run)"));
+                    }
+                }
+                Task::Test(index, tests) => {
+                    let own = &mut progress[index];
+                    writeln!(times, "{seconds} {} {}", own.part.name, tests.names[0])?;
+                    if own.count(&tests, &ended, summary)? {
+                        let times = in_words(own.elapsed, own.processor_time);
+                        println!("-- {} at {now} s: {} ok, {} failed; {times}", own.part.name, own.passed, own.failed);
+                    }
+                }
+            }
+            Ok(())
+        })?;
+        println!("== {} on {processors} processors", in_words(began.elapsed(), processor_time));
+        Ok(())
+    }
+
+    fn shell(&self, line: &str, niceness: u8) -> Command {
+        let mut command = Command::new("nice");
+        command.args(["-n", &niceness.to_string(), "sh", "-c", line]);
+        command.env("PACKAGES", self.selection.join(" "));
+        command.env("AGAIN", if self.options.repeats() { "--again" } else { "" });
+        command.env("TARGET_DIRECTORY", &self.workspace.target);
+        command.env("OPTIMISED", self.workspace.target.join("release"));
+        command.env("UNOPTIMISED", self.workspace.target.join("debug"));
+        command
+    }
+
+    fn program(&self, part: &Part, program: &Program, names: &[String]) -> Command {
+        let path = &program.path;
+        let mut command = Command::new(part.wrapper.map_or(path.clone(), |it| self.workspace.root.join(it)));
+        command.args(part.wrapper.map(|_| path)).args(["--exact", "--include-ignored"]).args(names);
+        // Captured output is lost when a test hangs. With several threads, the other tests of its process still end.
+        command.arg(if part.together { "--test-threads=3" } else { "--nocapture" });
+        // The summary needs the lines `NOT RUN` of tests that pass.
+        command.args(part.together.then_some("--show-output"));
+        command.current_dir(&self.workspace.packages[&program.package]);
+        command
+    }
+
+    fn command(&self, part: &Part, tests: &Tests<'_>) -> Command {
+        let mut command = match tests.program {
+            Some(program) => self.program(part, program, &tests.names),
+            None if part.load == Load::Background => self.shell(&tests.names[0], BACKGROUND_NICENESS),
+            None => self.shell(&tests.names[0], 0),
+        };
         if part.optimised {
-            let built = self.workspace.target.join(if optimised { "release/chronik" } else { "debug/chronik" });
+            let built = if self.options.optimises(part) { "release/chronik" } else { "debug/chronik" };
+            let built = self.workspace.target.join(built);
             command.env("CHRONIK_BIN", env::var_os("CHRONIK_BIN").map_or(built, |own| self.workspace.root.join(own)));
         }
         if part.level < Level::Full {
             command.envs(FIXED_SEEDS.iter().copied().filter(|(name, _)| env::var_os(name).is_none()));
         }
-        command.env("CHRONIK_E2E_CACHE", &self.cache).env("CHRONIK_E2E_WITHOUT", self.missing.join(" "));
+        command.env("CHRONIK_E2E_CACHE", &self.tools.cache).env("CHRONIK_E2E_WITHOUT", self.tools.missing.join(" "));
         command.envs(part.variables.iter().copied());
-        let limit = if self.options.has_limits { part.limit } else { Duration::MAX };
-        Job { command, load: part.load, limit, tag: (part, tests) }
+        command
+    }
+}
+
+fn in_words(elapsed: Duration, processor_time: Duration) -> String {
+    format!("{} s elapsed, {} s of processor time", elapsed.as_secs(), processor_time.as_secs())
+}
+
+impl Progress {
+    /// Counts the tests of a process, and stores their passes. Returns whether all tests of the part have now run.
+    fn count(&mut self, tests: &Tests<'_>, ended: &Ended, summary: &mut Summary) -> Result<bool> {
+        if tests.program.is_none() && ended.status.is_some_and(|status| status.code() == Some(CANNOT_RUN)) {
+            summary.not_run.push(format!("{}: {}", self.part.name, ended.output.lines().last().unwrap_or_default()));
+            return Ok(false);
+        }
+        let failures = summary.count(self.part.name, &tests.names, ended);
+        if !failures.is_empty() {
+            println!("!! {}\n{}", failures.join("\n!! "), excerpt(ended));
+        } else if self.part.load == Load::Alone {
+            // These print figures.
+            println!("{}", ended.output);
+        }
+        let failed = failed_among(&tests.names, ended);
+        // A later run may be able to make the check that this one has left out.
+        if omissions(ended).next().is_none() {
+            for name in tests.names.iter().filter(|name| !failed.contains(name)) {
+                self.passes.add(tests.id(name))?;
+            }
+        }
+        self.passed += tests.names.len() - failed.len();
+        self.failed += failed.len();
+        self.elapsed += ended.took;
+        self.processor_time += ended.processor_time;
+        self.processes_left -= 1;
+        Ok(self.processes_left == 0)
     }
 }

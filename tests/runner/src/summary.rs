@@ -15,6 +15,8 @@ pub struct Summary {
     pub failed: Vec<String>,
     /// Parts that this run has not repeated. Their tests count as passed.
     pub passed_before: Vec<&'static str>,
+    /// Parts of the level that `--affected` has not selected.
+    pub unaffected: Vec<&'static str>,
     /// Parts that were not selected.
     pub left_out: Vec<&'static str>,
     /// What was selected, but cannot run on this machine, with the reason.
@@ -39,21 +41,24 @@ pub fn excerpt(ended: &Ended) -> String {
 }
 
 /// A test prints `NOT RUN: REASON` for a check that it cannot make on this machine.
-fn omissions(ended: &Ended) -> impl Iterator<Item = &str> {
+pub fn omissions(ended: &Ended) -> impl Iterator<Item = &str> {
     ended.output.lines().filter_map(|line| Some(line.split_once("NOT RUN: ")?.1))
+}
+
+/// Those tests of a process that have not passed.
+pub fn failed_among<'a>(tests: &'a [String], ended: &Ended) -> Vec<&'a String> {
+    if ended.succeeded() {
+        return Vec::new();
+    }
+    let failed: Vec<_> = tests.iter().filter(|test| !ended.output.contains(&format!("test {test} ... ok"))).collect();
+    // The process may fail after its last test.
+    if failed.is_empty() { tests.iter().collect() } else { failed }
 }
 
 impl Summary {
     /// Counts the tests of one process, and returns the new failures.
     pub fn count(&mut self, part: &str, tests: &[String], ended: &Ended) -> &[String] {
-        let mut failed: Vec<_> = Vec::new();
-        if !ended.succeeded() {
-            failed.extend(tests.iter().filter(|test| !ended.output.contains(&format!("test {test} ... ok"))));
-            // The process may fail after its last test.
-            if failed.is_empty() {
-                failed.extend(tests);
-            }
-        }
+        let failed = failed_among(tests, ended);
         let line_with = |words| ended.output.lines().find(|line| line.contains(words)).map(shortened);
         let why = match ended.status {
             None => format!("no result within the time limit of {} s", ended.took.as_secs()),
@@ -71,7 +76,8 @@ impl Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (parts, what) in [
-            (&self.passed_before, "passed before with the same sources (--again repeats them)"),
+            (&self.passed_before, "passed before with the same inputs (--again repeats them)"),
+            (&self.unaffected, "skipped, since they do not test the changed folders"),
             (&self.left_out, "skipped, since they were not selected (./tests/run NAME runs one)"),
         ] {
             if !parts.is_empty() {
@@ -80,7 +86,7 @@ impl fmt::Display for Summary {
         }
         self.not_run.iter().chain(&self.omitted).try_for_each(|what| writeln!(f, "NOT RUN: {what}"))?;
         self.failed.iter().try_for_each(|what| writeln!(f, "FAILED: {what}"))?;
-        let skipped = self.left_out.len() + self.not_run.len();
+        let skipped = self.unaffected.len() + self.left_out.len() + self.not_run.len();
         write!(f, "{} passed, {} failed, {skipped} skipped", self.passed, self.failed.len())
     }
 }

@@ -3,23 +3,34 @@
 use crate::Result;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// A change of these files concerns all packages.
 const SHARED_FILES: [&str; 3] = ["Cargo.toml", "Cargo.lock", ".cargo/config.toml"];
+/// The packages of `[patch.crates-io]`. The third-party crate `raft` uses them.
+const PATCHES: [&str; 2] = ["protobuf", "raft-proto"];
 
 pub struct Workspace {
     pub root: PathBuf,
     pub target: PathBuf,
     /// The directory of each package.
     pub packages: BTreeMap<String, PathBuf>,
+    dependencies: Vec<Dependency>,
+}
+
+/// One package of the workspace uses another.
+struct Dependency {
+    user: String,
+    used: String,
+    is_for_tests: bool,
 }
 
 /// A built test program.
 pub struct Program {
     pub package: String,
+    /// Its first source file, below the directory of the package.
+    pub source: String,
     pub path: PathBuf,
     pub tests: BTreeSet<String>,
     pub ignored: BTreeSet<String>,
@@ -34,17 +45,6 @@ pub fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&ran.stdout).into_owned())
 }
 
-fn git(arguments: &[&str]) -> Result<String> {
-    output(Command::new("git").args(arguments))
-}
-
-/// The files that differ from a commit, including new ones.
-fn changed_files(commit: &str) -> Result<Vec<String>> {
-    let names = git(&["diff", "--name-only", "--no-renames", "-z", commit, "--"])?
-        + &git(&["ls-files", "--others", "--exclude-standard", "-z"])?;
-    Ok(names.split_terminator('\0').map(str::to_owned).collect())
-}
-
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
@@ -57,11 +57,27 @@ impl Workspace {
     pub fn read() -> Result<Self> {
         let json = output(Command::new("cargo").args(["metadata", "--no-deps", "--format-version=1", "--locked"]))?;
         let metadata: Value = serde_json::from_str(&json)?;
-        let packages = metadata["packages"].as_array().into_iter().flatten();
+        let listed = metadata["packages"].as_array().into_iter().flatten();
+        let packages: BTreeMap<_, _> =
+            listed.clone().map(|it| (text(&it["name"]).to_owned(), directory_of(it))).collect();
+        let mut dependencies = Vec::new();
+        for package in listed {
+            for dependency in package["dependencies"].as_array().into_iter().flatten() {
+                let used = text(&dependency["name"]);
+                let mut own: Vec<&str> = if used == "raft" { PATCHES.to_vec() } else { vec![used] };
+                own.retain(|it| packages.contains_key(*it));
+                dependencies.extend(own.into_iter().map(|used| Dependency {
+                    user: text(&package["name"]).to_owned(),
+                    used: used.to_owned(),
+                    is_for_tests: dependency["kind"] == "dev",
+                }));
+            }
+        }
         Ok(Self {
             root: text(&metadata["workspace_root"]).into(),
             target: text(&metadata["target_directory"]).into(),
-            packages: packages.map(|package| (text(&package["name"]).to_owned(), directory_of(package))).collect(),
+            packages,
+            dependencies,
         })
     }
 
@@ -81,14 +97,16 @@ impl Workspace {
                 Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
             };
             let (tests, ignored) = (list(&[])?, list(&["--ignored"])?);
-            programs.push(Program { package: package.to_owned(), path: path.into(), tests, ignored });
+            let source = Path::new(text(&built["target"]["src_path"]));
+            let source = source.strip_prefix(&self.packages[package]).unwrap_or(source).display().to_string();
+            programs.push(Program { package: package.to_owned(), source, path: path.into(), tests, ignored });
         }
         programs.sort_by(|one, other| one.path.cmp(&other.path));
         Ok(programs)
     }
 
     /// The innermost package around a file.
-    fn package_of(&self, file: &Path) -> Option<&str> {
+    pub fn package_of(&self, file: &Path) -> Option<&str> {
         let around = self.packages.iter().filter(|(_, directory)| file.starts_with(directory));
         around.max_by_key(|(_, directory)| directory.components().count()).map(|(name, _)| name.as_str())
     }
@@ -101,33 +119,44 @@ impl Workspace {
         }
     }
 
-    /// The packages that differ from a commit. Without one: those with uncommitted changes, or else those of the last commit.
-    pub fn changed(&self, commit: Option<&str>) -> Result<BTreeSet<&str>> {
-        let mut files = changed_files(commit.unwrap_or("HEAD"))?;
-        if files.is_empty() && commit.is_none() {
-            files = changed_files("HEAD^")?;
-        }
-        Ok(self.packages_of(&files))
+    /// The packages of the workspace that only the tests of a package use.
+    pub fn test_dependencies(&self, package: &str) -> Vec<&str> {
+        let own = self.dependencies.iter().filter(|it| it.is_for_tests && it.user == package);
+        own.map(|it| it.used.as_str()).collect()
     }
 
-    /// A hash of what results depend on: the commit, uncommitted changes, the compiler, and variables that change builds or tests.
-    /// `None` without git.
-    pub fn state(&self) -> Option<u64> {
-        if !self.root.join(".git").exists() {
-            return None;
+    /// These packages, and those of the workspace that their libraries and programs need.
+    pub fn with_dependencies<'a>(&'a self, mut packages: Vec<&'a str>) -> BTreeSet<&'a str> {
+        let mut found = BTreeSet::new();
+        while let Some(package) = packages.pop() {
+            if found.insert(package) {
+                let own = self.dependencies.iter().filter(|it| !it.is_for_tests && it.user == package);
+                packages.extend(own.map(|it| it.used.as_str()));
+            }
         }
-        let mut hasher = DefaultHasher::new();
-        git(&["rev-parse", "HEAD^{tree}"]).ok()?.hash(&mut hasher);
-        for file in changed_files("HEAD").ok()? {
-            (std::fs::read(&file).ok(), file).hash(&mut hasher);
+        found
+    }
+
+    /// The files that git prints for these arguments.
+    fn git_files(&self, arguments: &[&str]) -> Result<BTreeSet<String>> {
+        let names = output(Command::new("git").current_dir(&self.root).args(arguments))?;
+        Ok(names.split_terminator('\0').map(str::to_owned).collect())
+    }
+
+    /// All files that git does not ignore.
+    pub fn files(&self) -> Result<BTreeSet<String>> {
+        self.git_files(&["ls-files", "--cached", "--others", "--exclude-standard", "-z"])
+    }
+
+    /// The files that differ from a commit, including new ones. Without one: those with uncommitted changes, or else those of
+    /// the last commit.
+    pub fn changed_files(&self, commit: Option<&str>) -> Result<Vec<String>> {
+        let mut files =
+            self.git_files(&["diff", "--name-only", "--no-renames", "-z", commit.unwrap_or("HEAD"), "--"])?;
+        files.extend(self.git_files(&["ls-files", "--others", "--exclude-standard", "-z"])?);
+        if files.is_empty() && commit.is_none() {
+            return self.changed_files(Some("HEAD^"));
         }
-        output(Command::new("rustc").arg("-V")).ok()?.hash(&mut hasher);
-        let counts = |name: &str| {
-            ["CHRONIK_", "PROPTEST_", "CARGO_PROFILE_", "RUSTFLAGS"].iter().any(|it| name.starts_with(it))
-                && name != "CHRONIK_E2E_CACHE"
-        };
-        let variables = std::env::vars_os().filter(|(name, _)| counts(&name.to_string_lossy()));
-        variables.collect::<BTreeSet<_>>().hash(&mut hasher);
-        Some(hasher.finish())
+        Ok(files.into_iter().collect())
     }
 }

@@ -1,7 +1,7 @@
 //! Time limits and results, with real processes.
 
-use chronik_runner::jobs::{self, Job, fits};
-use chronik_runner::part::Load::{Alone, Background, PerProcessor};
+use chronik_runner::jobs::{self, Ended, Job, fits};
+use chronik_runner::part::Load::{self, Alone, Background, PerProcessor};
 use chronik_runner::summary::Summary;
 use std::io::Read;
 use std::process::Command;
@@ -12,7 +12,7 @@ fn run(scripts: &[&str], limit: Duration) -> Summary {
     let jobs = scripts.iter().map(|script| {
         let mut command = Command::new("sh");
         command.args(["-c", script]);
-        Job { command, load: Alone, limit, tag: ["one".to_owned(), "two".to_owned()] }
+        Job { command, load: Alone, limit, after: Vec::new(), tag: ["one".to_owned(), "two".to_owned()] }
     });
     let (place, mut summary) = (tempfile::tempdir().expect("a directory"), Summary::default());
     let ran = jobs::run(jobs.collect(), 2, place.path(), |tests, ended| {
@@ -66,6 +66,57 @@ fn a_check_that_passing_tests_leave_out_is_named_once() {
 fn processes_share_the_processors() {
     assert!(fits(PerProcessor(2), &[PerProcessor(1), PerProcessor(2), Background], 2));
     assert!(!fits(PerProcessor(1), &[PerProcessor(1), PerProcessor(3)], 2));
-    assert!(fits(Background, &[PerProcessor(1)], 1) && !fits(Background, &[Background], 8));
+    assert!(fits(Background, &[PerProcessor(1)], 1) && !fits(Background, &[Background, Background], 8));
     assert!(!fits(Alone, &[Background], 8) && !fits(Background, &[Alone], 8));
+}
+
+/// Runs scripts on one processor and in one directory. Each has a load, and the jobs that it waits for. Returns those that
+/// have ended, by their indexes.
+fn run_on_one_processor(scripts: &[(&str, Load, &[usize])]) -> Vec<(usize, Ended)> {
+    let place = tempfile::tempdir().expect("a directory");
+    let jobs = scripts.iter().enumerate().map(|(tag, (script, load, after))| {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]).current_dir(place.path());
+        Job { command, load: *load, limit: Duration::from_mins(1), after: after.to_vec(), tag }
+    });
+    let mut all = Vec::new();
+    let ran = jobs::run(jobs.collect(), 1, &place.path().join("logs"), |index, ended| {
+        all.push((index, ended));
+        Ok(())
+    });
+    ran.expect("they run");
+    all
+}
+
+#[test]
+fn a_job_that_fits_starts_before_an_earlier_one_that_does_not() {
+    let ended = run_on_one_processor(&[
+        ("until [ -e third ]; do sleep 0.01; done; touch first", PerProcessor(2), &[]),
+        ("test -e first", PerProcessor(1), &[]),
+        ("touch third", PerProcessor(2), &[]),
+    ]);
+    assert_eq!(ended.iter().filter(|(_, ended)| ended.succeeded()).count(), 3);
+}
+
+#[test]
+fn a_job_waits_for_its_build_and_does_not_run_if_that_fails() {
+    let ended = run_on_one_processor(&[
+        ("sleep 0.2; touch built", Background, &[]),
+        ("false", Background, &[]),
+        ("test -e built", PerProcessor(3), &[0]),
+        ("true", PerProcessor(3), &[0, 1]),
+    ]);
+    let mut results: Vec<_> = ended.iter().map(|(index, ended)| (*index, ended.succeeded())).collect();
+    results.sort_unstable();
+    assert_eq!(results, [(0, true), (1, false), (2, true)]);
+}
+
+#[test]
+fn processor_time_includes_children_and_excludes_waiting() {
+    // The inner shell is ended after one second of processor time.
+    let computes = "sh -c 'ulimit -t 1; while :; do :; done'; true";
+    let ended = run_on_one_processor(&[(computes, Alone, &[]), ("sleep 1", Alone, &[])]);
+    let [(_, busy), (_, idle)] = &ended[..] else { panic!("both must end") };
+    assert!(busy.processor_time > Duration::from_millis(800), "{:?}", busy.processor_time);
+    assert!(idle.processor_time < Duration::from_millis(500), "{:?}", idle.processor_time);
 }

@@ -1,5 +1,8 @@
 //! Tests of the runner, and of the rules that keep the build of the workspace short.
 
+mod affected;
+mod inputs;
 mod jobs;
+mod passes;
 mod selection;
 mod workspace;

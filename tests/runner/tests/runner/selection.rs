@@ -1,7 +1,6 @@
 //! Which tests and packages a run takes.
 
 use chronik_runner::part::{Level, Part, owner, split};
-use chronik_runner::passed::Passed;
 use chronik_runner::plan::PARTS;
 use chronik_runner::run::check_plan;
 use chronik_runner::workspace::{Program, Workspace};
@@ -19,7 +18,13 @@ fn a_test_belongs_to_the_first_part_that_matches() {
 #[test]
 fn a_test_without_a_part_and_a_pattern_without_a_test_are_errors() {
     let tests = BTreeSet::from(["new".to_owned()]);
-    let program = Program { package: "chronik-e2e".into(), path: "e2e".into(), ignored: tests.clone(), tests };
+    let program = Program {
+        package: "chronik-e2e".into(),
+        source: "main.rs".into(),
+        path: "e2e".into(),
+        ignored: tests.clone(),
+        tests,
+    };
     let why = check_plan(PARTS, &[program]).expect_err("both are wrong").to_string();
     assert!(why.contains("the test new of chronik-e2e belongs to no part"), "{why}");
     assert!(why.contains("the pattern \"chronik-e2e chaos::\" matches no test"), "{why}");
@@ -50,16 +55,4 @@ fn a_file_belongs_to_the_innermost_package() {
     assert_eq!(of("chronik-core/hosts.md"), ["chronik-core"]);
     assert!(of("README.md").is_empty());
     assert_eq!(of("Cargo.lock").len(), workspace.packages.len());
-}
-
-#[test]
-fn a_pass_counts_for_the_same_sources_until_the_part_fails() {
-    let place = tempfile::tempdir().expect("a directory");
-    let read = |state| Passed::read(place.path().join("passed"), state);
-    read(Some(12)).set("cluster optimised", Some(7)).expect("written");
-    read(None).set("cluster", Some(7)).expect("nothing is written");
-    let seen = [Some(12), Some(1), None].map(|state| read(state).tests_of("cluster optimised"));
-    assert_eq!((seen, read(Some(12)).tests_of("cluster")), ([Some(7), None, None], None));
-    read(Some(12)).set("cluster optimised", None).expect("written");
-    assert_eq!(read(Some(12)).tests_of("cluster optimised"), None);
 }

@@ -1,0 +1,170 @@
+//! The parts that `--affected` selects for a changed file.
+//!
+//! Nearly all parts depend on the broker. [`FOLDERS`] names those that are likely to find a fault in a folder.
+
+use crate::inputs::{Inputs, includes, is_page};
+use crate::part::{Level, Part, split};
+use crate::plan::PARTS;
+use crate::workspace::Workspace;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// These and the parts of the quick run are selected for each of their inputs.
+#[rustfmt::skip]
+pub const CHECKS: &[&str] = &[
+    "format", "lints", "docs", "doc-examples", "released-interface", "released-copies", "dependencies", "workspace", "tools",
+    "long-tests", "bench-pages",
+];
+
+/// Stands for all parts.
+pub const ALL: &[&str] = &["*"];
+
+const SIMULATED: &[&str] =
+    &["fixed-seeds", "fixed-seeds-twice", "random-seeds", "random-seeds-twice", "long-simulations"];
+const ACCIDENTS: &[&str] = &["repairs", "backup-accidents", "store-accidents"];
+const CLUSTERS: &[&str] = &["cluster", "chaos", "impaired-nodes", "random-impaired-seeds", "failover", "upgrade"];
+const CLIENTS: &[&str] = &["clients", "main-job", "kafka-tools", "fuzzing", "properties"];
+const COMMANDS: &[&str] = &["commands-on-kafka", "sequences", "terminal", "mistakes"];
+const ENGINES: &[&str] = &["engines", "plugin-checks", "isolated-engines", "isolated-plugins"];
+const GROUPS: &[&str] = &["groups", "cluster-groups", "streams", "kafka-tools", "many-commits"];
+const LINKS: &[&str] = &["cluster", "changing-transports", "transport-limits", "full-load", "upgrade", "fuzzing"];
+const GRPC: &[&str] = &["grpc", "cluster-grpc", "chaos-grpc"];
+const QUIC: &[&str] = &["cluster-quic", "chaos-quic"];
+const MIRRORS: &[&str] =
+    &["mirror-from-kafka", "mirror-traps", "mirror-rehearsal", "mirror-seeds", "random-mirror-seeds", "sequences"];
+const OPERATIONS: &[&str] = &["cluster-admin", "procedures", "mistakes", "sequences", "random-sequences"];
+const PLATFORMS: &[&str] = &["macos", "portable"];
+const SCRAPED: &[&str] = &["monitoring", "mistakes", "changing-transports", "disks"];
+const SCHEMAS: &[&str] = &["schema-clients", "schema-oracles", "validation", "backup-accidents", "fuzzing"];
+const SECURITY: &[&str] = &["logins", "tls", "fuzzing"];
+const STORED: &[&str] = &["disks", "compaction", "repairs", "backup", "backup-accidents", "main-job", "fuzzing"];
+const TIERS: &[&str] = &["tiers", "store-accidents", "sequences"];
+const TRANSACTIONS: &[&str] = &["transactions", "streams", "applications", "repairs"];
+
+/// The parts that test each folder or file. The longest path that matches counts. A file that none matches selects everything.
+/// Otherwise, a part is selected only if the file is one of its inputs.
+#[rustfmt::skip]
+pub const FOLDERS: &[(&str, &[&[&str]])] = &[
+    ("chronik-api", &[ALL]),
+    ("chronik-api/commands/src", &[COMMANDS, OPERATIONS, ACCIDENTS, &["logins", "share-groups", "schema-clients", "upgrade"]]),
+    ("chronik-api/commands/src/consume", &[COMMANDS]),
+    ("chronik-api/commands/src/mirror", &[MIRRORS]),
+    ("chronik-api/commands/src/produce", &[COMMANDS]),
+    ("chronik-api/commands/src/schema", &[SCHEMAS]),
+    ("chronik-api/packaging", &[SCRAPED]),
+    ("chronik-api/src/backup", &[&["backup", "backup-accidents", "sequences", "random-sequences", "tiers"]]),
+    ("chronik-api/src/faults", &[&["faults-on-demand", "browser"]]),
+    ("chronik-api/src/isolation", &[ENGINES, PLATFORMS]),
+    ("chronik-api/src/metrics", &[SCRAPED, &["clients"]]),
+    ("chronik-api/src/page", &[&["browser"]]),
+    ("chronik-api/src/registry", &[SCHEMAS]),
+    ("chronik-api/src/status", &[OPERATIONS, &["browser", "monitoring", "repairs", "impaired-nodes", "upgrade"]]),
+    ("chronik-api/src/tls", &[SECURITY]),
+
+    ("chronik-core", &[ALL]),
+    ("chronik-core/host/src/cluster", &[SIMULATED, CLUSTERS, OPERATIONS, &["large"]]),
+    ("chronik-core/host/src/engines", &[SIMULATED, STORED, ENGINES, OPERATIONS]),
+    ("chronik-core/host/src/groups", &[SIMULATED, GROUPS]),
+    ("chronik-core/host/src/metadata", &[SIMULATED, CLUSTERS, OPERATIONS, &["large"]]),
+    ("chronik-core/host/src/remote", &[SIMULATED, TIERS]),
+    ("chronik-core/host/src/sasl", &[SECURITY]),
+    ("chronik-core/host/src/schemas", &[SIMULATED, SCHEMAS]),
+    ("chronik-core/host/src/transactions", &[SIMULATED, TRANSACTIONS]),
+    ("chronik-core/src/compaction", &[SIMULATED, STORED, &["streams", "kafka-tools"]]),
+    ("chronik-core/src/group", &[SIMULATED, GROUPS]),
+    ("chronik-core/src/metadata", &[SIMULATED, CLUSTERS, OPERATIONS, ACCIDENTS,
+        &["clients", "logins", "backup", "tiers", "properties", "mirror-seeds", "large"]]),
+    ("chronik-core/src/mirror", &[MIRRORS]),
+    ("chronik-core/src/remote", &[SIMULATED, TIERS]),
+    ("chronik-core/src/repair", &[SIMULATED, STORED, &["cluster"]]),
+    ("chronik-core/src/schemas", &[SIMULATED, SCHEMAS]),
+    ("chronik-core/src/security", &[SECURITY, &["clients", "kafka-tools"]]),
+    ("chronik-core/src/share", &[SIMULATED, &["share-groups"]]),
+    ("chronik-core/src/txn", &[SIMULATED, TRANSACTIONS]),
+    ("chronik-core/src/vitals", &[SIMULATED, CLUSTERS]),
+
+    ("plugins", &[ENGINES, PLATFORMS, &["fuzzing"]]),
+    ("proto/cluster", &[SIMULATED, CLUSTERS, LINKS, &["grpc", "dependent"]]),
+    ("proto/kafka", &[CLIENTS, GROUPS, TRANSACTIONS, &["share-groups", "logins"]]),
+    ("proto/raft", &[SIMULATED, CLUSTERS, &["fuzzing"]]),
+    ("proto/raft-codec", &[SIMULATED, CLUSTERS, &["fuzzing"]]),
+    ("proto/schema", &[SCHEMAS]),
+    ("storage/memory", &[ENGINES, &["long-simulations", "image"]]),
+    ("storage/remote", &[TIERS, PLATFORMS]),
+    ("storage/segment", &[SIMULATED, STORED, ENGINES, PLATFORMS, &["cluster", "tiers", "upgrade", "large"]]),
+    ("transports/grpc", &[LINKS, GRPC]),
+    ("transports/http", &[TIERS, SECURITY, SCHEMAS]),
+    ("transports/link", &[SIMULATED, CLUSTERS, LINKS, GRPC, QUIC, PLATFORMS]),
+    ("transports/quic", &[LINKS, QUIC, PLATFORMS]),
+    ("transports/tcp", &[CLUSTERS, LINKS]),
+
+    ("tests/bench", &[&["without-librdkafka", "changing-transports", "transport-limits", "full-load"]]),
+    ("tests/conformance", &[ENGINES]),
+    ("tests/e2e", &[ALL]),
+    // Modules of tests that other modules use.
+    ("tests/e2e/tests/e2e/changing_engines.rs", &[&["browser"]]),
+    ("tests/e2e/tests/e2e/changing_transports.rs", &[&["full-load", "transport-limits"]]),
+    ("tests/e2e/tests/e2e/impaired.c", &[&["upgrade"]]),
+    ("tests/e2e/tests/e2e/impaired.rs", &[&["upgrade"]]),
+    ("tests/e2e/tests/e2e/monitoring.rs", &[&["browser"]]),
+    ("tests/e2e/tests/e2e/restarts.rs", &[&["large", "upgrade"]]),
+    ("tests/fuzz", &[&["fuzzing"]]),
+    ("tests/kit", &[ALL]),
+    ("tests/released", &[]),
+    ("tests/runner", &[]),
+    ("tests/sim", &[SIMULATED, &["mirror-seeds", "random-mirror-seeds", "random-impaired-seeds"]]),
+];
+
+/// The names of the parts that these files select. Their paths begin at the root.
+pub fn parts(files: &[String], workspace: &Workspace) -> BTreeSet<&'static str> {
+    let inputs: Vec<_> = PARTS.iter().map(|part| Inputs::of(part, workspace)).collect();
+    let mut selected = BTreeSet::new();
+    for file in files {
+        let Some(named) = named_for(file, workspace) else {
+            return PARTS.iter().map(|part| part.name).collect();
+        };
+        for (part, inputs) in PARTS.iter().zip(&inputs) {
+            let is_named = named.contains(&"*") || named.contains(&part.name);
+            let is_check = part.level == Level::Quick || CHECKS.contains(&part.name);
+            if reads(part, file) || (is_named || is_check) && inputs.contains(file) {
+                selected.insert(part.name);
+            }
+        }
+    }
+    selected
+}
+
+fn reads(part: &Part, file: &str) -> bool {
+    part.reads.iter().any(|entry| includes(entry, file))
+}
+
+/// The parts that test a file, besides the checks and those that read it. `None` if its folder is unknown.
+fn named_for(file: &str, workspace: &Workspace) -> Option<Vec<&'static str>> {
+    if is_page(file) {
+        return Some(Vec::new());
+    }
+    let mut of_module = parts_of_module(file, workspace);
+    if !of_module.is_empty() {
+        let own_row = FOLDERS.iter().filter(|(path, _)| *path == file);
+        of_module.extend(own_row.flat_map(|(_, groups)| groups.concat()));
+        return Some(of_module);
+    }
+    let rows = FOLDERS.iter().filter(|(folder, _)| Path::new(file).starts_with(folder));
+    if let Some((_, groups)) = rows.max_by_key(|(folder, _)| folder.len()) {
+        return Some(groups.concat());
+    }
+    // A script of a few parts, such as `tests/macos`.
+    let mut entries = PARTS.iter().flat_map(|part| part.reads).filter(|entry| !entry.starts_with('*'));
+    entries.any(|entry| includes(entry, file)).then(Vec::new)
+}
+
+/// For a file `PACKAGE/tests/PROGRAM/MODULE…`, the parts whose patterns name that module.
+fn parts_of_module(file: &str, workspace: &Workspace) -> Vec<&'static str> {
+    let path = workspace.root.join(file).with_extension("");
+    let Some(package) = workspace.package_of(&path) else { return Vec::new() };
+    let below_tests = path.strip_prefix(workspace.packages[package].join("tests")).ok();
+    let Some(module) = below_tests.and_then(|path| path.iter().nth(1)) else { return Vec::new() };
+    let prefix = format!("{}::", module.display());
+    let names_it = |pattern: &&str| split(pattern).0 == package && split(pattern).1.starts_with(&prefix);
+    PARTS.iter().filter(|part| part.patterns().iter().any(names_it)).map(|part| part.name).collect()
+}

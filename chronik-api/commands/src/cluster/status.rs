@@ -146,7 +146,7 @@ fn older_releases(Status { cluster, upgrade, .. }: &Status) -> Vec<i32> {
 }
 
 /// The numbers of a version such as `0.4.0` or `0.4.0-rc.1`.
-fn version_numbers(release: &str) -> Option<Vec<u32>> {
+pub(super) fn version_numbers(release: &str) -> Option<Vec<u32>> {
     release.split(['.', '-', '+']).take(3).map(|number| number.parse().ok()).collect()
 }
 

@@ -1,13 +1,13 @@
 //! `chronik cluster upgrade`: shows the releases of the nodes and what is not finalized, and finalizes it.
 
 use super::source::{Source, SourceArgs};
-use super::status::joined;
+use super::status::{joined, version_numbers};
 use crate::ClientArgs;
 use crate::announce::DryRun;
 use crate::follow::follow;
 use crate::output::{Failure, Table, or_dash, print_json, printable, rfc3339};
-use chronik_client::status::{Feature, Status, Upgrade};
-use chronik_client::{Role, check};
+use chronik_client::status::{Feature, Release, Status, Upgrade};
+use chronik_client::{Role, To, check};
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use clap::Args;
@@ -32,7 +32,7 @@ pub struct UpgradeArgs {
 
 pub(super) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
     let mut source = args.source.open()?;
-    let status: Status = source.status()?;
+    let status = status_of_latest_release(&mut source)?;
     let Some(mut upgrade) = status.upgrade.clone() else {
         return Err(Failure::failed(format!(
             "node {} reports no upgrade: it has not started yet, or runs an earlier release\n  Name a node with the new \
@@ -60,6 +60,30 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
         writeln!(out, "Finalized: {}.\n", at_latest(finalized.iter()))?;
     }
     Ok(show(&upgrade, &mut out)?)
+}
+
+/// A node knows only the features of its own release, so one of an earlier release would report that all are finalized.
+fn status_of_latest_release(source: &mut Source<'_>) -> Result<Status, Failure> {
+    let status: Status = source.status()?;
+    let Some(later) = node_with_later_release(&status) else { return Ok(status) };
+    let Some((_, asked)) = source.listener() else {
+        return Err(Failure::failed(format!(
+            "node {} runs an earlier release than node {later}, and does not know its features\n  Name node {later} in --admin, \
+             or use --bootstrap.",
+            status.node
+        )));
+    };
+    *asked = To::Node(later);
+    source.status()
+}
+
+/// A node with the highest version, if that is higher than the version of the asked node.
+fn node_with_later_release(status: &Status) -> Option<i32> {
+    let nodes = &status.upgrade.as_ref()?.nodes;
+    let version = |node: &Release| version_numbers(node.release.as_deref()?);
+    let asked = version(nodes.iter().find(|it| it.node == status.node)?)?;
+    let latest = nodes.iter().max_by_key(|it| version(it))?;
+    (version(latest)? > asked).then_some(latest.node)
 }
 
 /// Features with their latest levels.
@@ -141,6 +165,17 @@ fn show(upgrade: &Upgrade, out: &mut dyn Write) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_with_a_later_release_is_asked_instead() {
+        let releases = [(1, Some("0.9.0")), (2, Some("0.10.0")), (3, None)];
+        let nodes = releases.map(|(node, release)| json!({ "node": node, "release": release }));
+        let instead_of = |asked: i32| {
+            let status = json!({ "node": asked, "upgrade": { "nodes": nodes } });
+            node_with_later_release(&serde_json::from_value(status).expect("a status"))
+        };
+        assert_eq!([1, 2, 3].map(instead_of), [Some(2), None, None]);
+    }
 
     #[test]
     fn nodes_of_earlier_releases_are_shown_and_prevent_the_finalization() {

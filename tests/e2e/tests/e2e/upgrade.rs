@@ -214,6 +214,8 @@ fn upgrade_and_secure(earlier: PathBuf, unknown: &str) {
     // Another node answers for the one of the earlier release.
     let (_, status) = cluster.run(&["cluster", "status", "--bootstrap", &cluster.bootstrap_of(3)]);
     assert!(status.contains("Older releases run on these nodes: 3."), "{status}");
+    let (ok, said) = cluster.run(&["cluster", "upgrade", "--finalize", "--bootstrap", &cluster.bootstrap_of(3)]);
+    assert!(!ok && said.contains("these nodes last started with an earlier release: 3"), "{said}");
     eprintln!("node 2 is downgraded");
     replace(&mut cluster, &clients, 2, &earlier);
     replace(&mut cluster, &clients, 2, &present);

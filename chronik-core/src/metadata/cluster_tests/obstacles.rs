@@ -132,6 +132,21 @@ fn a_cut_off_leader_hands_over_to_an_eligible_replica_with_more_links() {
 }
 
 #[test]
+fn a_leader_with_another_obstacle_hands_over_to_an_in_sync_replica_with_a_wrong_clock() {
+    for obstacle in Obstacle::ALL {
+        let mut cluster = Cluster::of(&[1, 2, 3, 4]);
+        let log = cluster.one(&[1, 2, 3, 4], MIN_2);
+        cluster.in_sync(log, &[1, 3, 4]);
+        let all = [(1, obstacle), (3, Obstacle::NoRoom), (4, Obstacle::Clock)];
+        let brokers = all.map(|(node, obstacle)| (NodeId(node), [(obstacle, String::new())].into())).into();
+        cluster.image.set_obstacles(Arc::new(Obstacles { brokers, ..Obstacles::default() }));
+        cluster.carry_out(hand_over_leaders(&cluster.image, 100));
+        assert_eq!(cluster.leader(log), if obstacle == Obstacle::Clock { 1 } else { 4 }, "{obstacle:?}");
+        assert_eq!(cluster.carry_out(hand_over_leaders(&cluster.image, 100)), 0, "the decision is stable");
+    }
+}
+
+#[test]
 fn a_cut_off_leader_hands_over_to_an_eligible_replica_with_a_wrong_clock() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     let log = cluster.one(&[1, 2, 3], MIN_2);

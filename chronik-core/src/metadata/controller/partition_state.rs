@@ -14,7 +14,8 @@
 //!   from both sets.
 //! - **Leader.** The leader stays if it can. Otherwise an in-sync replica is elected, or an eligible one, which is then
 //!   the only one in sync; neither loses records. Replicas on brokers without obstacles ([`Obstacles`]) are preferred: a
-//!   leader with one hands over to such an in-sync replica, and stays if there is none. So does one that is drained. A leader that its followers
+//!   leader with one hands over to such an in-sync replica, and stays if there is none. So does one that is drained. A leader
+//!   with another obstacle than a wrong clock also hands over to a replica that has only that one. A leader that its followers
 //!   cannot reach also hands over to an eligible replica, because none can be in sync with it. Otherwise, if the configuration or the request prefers lost records
 //!   to an offline partition, any available replica is elected: preferably the last leader, and last one that is being added. This is recorded as an
 //!   unclean election ([`Partition::unclean_epoch`]). With `chronik.durability=replicated`, the last leader is elected
@@ -73,6 +74,10 @@ pub(super) fn next_state(
     let obstacles: &Obstacles = image.obstacles();
     let fit = |node: &NodeId| active(node) && !image.is_drained(*node) && obstacles.permit(*node, &available);
 
+    // A node with a wrong clock uses the majority's time, so it can lead.
+    let is_hindered = |node: NodeId| obstacles.has(node, |it| it != Obstacle::Clock);
+    let is_unhindered = |node: &NodeId| active(node) && !image.is_drained(*node) && !is_hindered(*node);
+
     let mut is = target;
     is.isr.retain(|node| is.replicas.contains(node) && serves(node) && is_complete(node));
     if is.isr.iter().any(active) {
@@ -101,16 +106,18 @@ pub(super) fn next_state(
         // The replica with the most links may lack records. It gets them from an eligible one with more links than the leader.
         let reached = |node: NodeId| obstacles.reached(node, &available);
         let is_better = |node: &NodeId| {
-            // A node with a wrong clock uses the majority's time, so it can lead.
-            let is_unhindered =
-                active(node) && !image.is_drained(*node) && !obstacles.has(*node, |it| it != Obstacle::Clock);
-            is_unhindered && was.elr.contains(node) && stays.is_some_and(|leader| reached(*node) > reached(leader))
+            is_unhindered(node)
+                && was.elr.contains(node)
+                && stays.is_some_and(|leader| reached(*node) > reached(leader))
         };
         leader = first(&eligible).filter(fit).or_else(|| eligible.iter().copied().find(is_better));
         if leader.is_some() {
             is.isr.clear();
             is.isr.extend(leader);
         }
+    }
+    if leader.is_none() && stays.is_some_and(is_hindered) {
+        leader = is.isr.iter().copied().find(|node| is_unhindered(node) && !obstacles.is_cut_off(*node, &available));
     }
     let mut leader = leader
         .or_else(|| stays.filter(active))

@@ -121,6 +121,7 @@ pub fn parts(files: &[String], workspace: &Workspace) -> BTreeSet<&'static str> 
     let mut selected = BTreeSet::new();
     for file in files {
         let Some(named) = named_for(file, workspace) else {
+            println!("== {file} selects all parts: the table in tests/runner/src/affected.rs has no row for it");
             return PARTS.iter().map(|part| part.name).collect();
         };
         for (part, inputs) in PARTS.iter().zip(&inputs) {

@@ -11,6 +11,8 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 Usage: ./tests/run [LEVEL] [OPTION…] [PART…]
 
+If parts are named, only these run.
+
 Levels:
   --quick             needs only Rust, a C compiler and make, and installs nothing
   --changed[=COMMIT]  format, lints and tests of the packages that differ from COMMIT.
@@ -21,14 +23,15 @@ Levels:
 Options:
   --affected[=COMMIT] only the parts of the level that test the folders which differ from COMMIT.
                       The default is that of --changed
-  --list              shows the parts, or with --affected the selected ones. If parts are named, only these run
+  --list              shows the selected parts, and runs nothing
   --again             also runs the tests that have passed with the same inputs
   --no-time-limit     for tests that variables make larger
   --portable          with --quick: builds the broker without the calls that only Linux has";
 
+/// Without a level and other arguments, it also shows the parts that run only when they are named.
 fn list(options: &Options) -> chronik_runner::Result<()> {
     let mut parts: Vec<_> = PARTS.iter().collect();
-    if options.affected.is_some() {
+    if options.affected.is_some() || options.level != Level::Full || !options.names.is_empty() {
         parts = options.select(&Workspace::read()?, &mut Summary::default())?;
     }
     for part in parts {

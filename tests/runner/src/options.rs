@@ -35,7 +35,7 @@ impl Options {
             }
             let affected = affected::parts(&files, workspace);
             summary.unaffected.extend(parts.extract_if(.., |part| !affected.contains(part.name)).map(|it| it.name));
-            println!("== {} changed files select {} parts", files.len(), parts.len());
+            println!("== selected: {}", Vec::from_iter(parts.iter().map(|part| part.name)).join(" "));
             if !summary.unaffected.is_empty() {
                 println!("== left out: {}", summary.unaffected.join(" "));
             }

@@ -8,6 +8,8 @@ use std::process::{Command, Stdio};
 
 /// A change of these files concerns all packages.
 const SHARED_FILES: [&str; 3] = ["Cargo.toml", "Cargo.lock", ".cargo/config.toml"];
+/// A run names so many of the changed files.
+const FILES_SHOWN_MAX: usize = 10;
 /// The packages of `[patch.crates-io]`. The third-party crate `raft` uses them.
 const PATCHES: [&str; 2] = ["protobuf", "raft-proto"];
 
@@ -148,15 +150,20 @@ impl Workspace {
         self.git_files(&["ls-files", "--cached", "--others", "--exclude-standard", "-z"])
     }
 
-    /// The files that differ from a commit, including new ones. Without one: those with uncommitted changes, or else those of
+    /// The changes since this branch left a commit, including new files. Without one: the uncommitted changes, or else those of
     /// the last commit.
     pub fn changed_files(&self, commit: Option<&str>) -> Result<Vec<String>> {
+        let base = commit.unwrap_or("HEAD");
+        let differing = self.git_files(&["diff", "--name-only", "--no-renames", "-z", "--merge-base", base, "--"]);
         let mut files =
-            self.git_files(&["diff", "--name-only", "--no-renames", "-z", commit.unwrap_or("HEAD"), "--"])?;
+            differing.map_err(|_| format!("git cannot compare with {base:?}: name a commit, such as origin/main"))?;
         files.extend(self.git_files(&["ls-files", "--others", "--exclude-standard", "-z"])?);
         if files.is_empty() && commit.is_none() {
             return self.changed_files(Some("HEAD^"));
         }
+        let shown: Vec<_> = files.iter().take(FILES_SHOWN_MAX).map(String::as_str).collect();
+        let more = if files.len() > shown.len() { " …" } else { "" };
+        println!("== changed since {base} ({}): {}{more}", files.len(), shown.join(" "));
         Ok(files.into_iter().collect())
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! A broker with an obstacle stays a replica. Its partitions are led by other in-sync replicas, if one of them has no
 //! obstacle ([`super::controller`]). Otherwise it continues to lead.
+//! A replica whose only obstacle is a wrong clock also takes over from a leader that has another one.
 //!
 //! Obstacles are not recorded in the metadata. Brokers report them in heartbeats, and the controller returns the
 //! obstacles of all brokers in its answers. So each broker can name them, and the next controller starts with what its

@@ -2,7 +2,7 @@
 //!
 //! Nearly all parts depend on the broker. [`FOLDERS`] names those that are likely to find a fault in a folder.
 
-use crate::inputs::{Inputs, includes, is_page};
+use crate::inputs::{Inputs, includes, is_named_by_a_part, is_page};
 use crate::part::{Level, Part, split};
 use crate::plan::PARTS;
 use crate::workspace::Workspace;
@@ -155,8 +155,7 @@ fn named_for(file: &str, workspace: &Workspace) -> Option<Vec<&'static str>> {
         return Some(groups.concat());
     }
     // A script of a few parts, such as `tests/macos`.
-    let mut entries = PARTS.iter().flat_map(|part| part.reads).filter(|entry| !entry.starts_with('*'));
-    entries.any(|entry| includes(entry, file)).then(Vec::new)
+    is_named_by_a_part(file).then(Vec::new)
 }
 
 /// For a file `PACKAGE/tests/PROGRAM/MODULE…`, the parts whose patterns name that module.

@@ -75,7 +75,8 @@ impl<'a> Inputs<'a> {
         }
         let path = self.workspace.root.join(file);
         let Some(package) = self.workspace.package_of(&path) else {
-            return is_shared(file);
+            // A file such as `Cargo.lock` is an input of all parts, unless some part names it.
+            return !is_named_by_a_part(file);
         };
         let in_package = path.strip_prefix(&self.workspace.packages[package]).unwrap_or(&path);
         if NOT_COMPILED.iter().any(|folder| in_package.starts_with(folder)) {
@@ -90,10 +91,10 @@ fn is_test(file: &Path) -> bool {
     file.with_extension("").iter().any(|name| name == "tests" || name.to_string_lossy().ends_with("_tests"))
 }
 
-/// A file outside the packages, such as `Cargo.lock`, is an input of all parts, unless some part names it.
-fn is_shared(file: &str) -> bool {
+/// Whether some part has the file or its folder in [`Part::reads`]. Entries with `*` do not count.
+pub fn is_named_by_a_part(file: &str) -> bool {
     let mut named = PARTS.iter().flat_map(|part| part.reads).filter(|entry| !entry.starts_with('*'));
-    !named.any(|entry| includes(entry, file))
+    named.any(|entry| includes(entry, file))
 }
 
 /// The content of the working tree, the compilers and the variables, at one moment. Commits are no part of it.

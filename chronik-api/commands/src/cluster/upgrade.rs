@@ -21,7 +21,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 #[derive(Args, Debug)]
 #[command(mut_arg("dry_run", |dry_run| dry_run.requires("finalize")))]
 pub struct UpgradeArgs {
-    /// Raise all features to the levels of the asked node's release. Earlier releases then no longer serve
+    /// Raise all features to the levels of the latest release in the cluster. Earlier releases then no longer serve
     #[arg(long)]
     finalize: bool,
     #[command(flatten)]
@@ -40,6 +40,9 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
             status.node
         )));
     };
+    if args.finalize {
+        check_unknown_releases(&upgrade, status.node, env!("CARGO_PKG_VERSION"))?;
+    }
     let mut finalized = Vec::new();
     if args.finalize && !upgrade.unfinalized.is_empty() {
         check_nodes(&upgrade)?;
@@ -84,6 +87,23 @@ fn node_with_later_release(status: &Status) -> Option<i32> {
     let asked = version(nodes.iter().find(|it| it.node == status.node)?)?;
     let latest = nodes.iter().max_by_key(|it| version(it))?;
     (version(latest)? > asked).then_some(latest.node)
+}
+
+/// Refuses the report of a node that is older than this command, unless it knows the release of each other node. One that is
+/// not connected may have features that it does not know.
+fn check_unknown_releases(upgrade: &Upgrade, asked: i32, own_release: &str) -> Result<(), Failure> {
+    let release = upgrade.nodes.iter().find(|it| it.node == asked).and_then(|it| it.release.as_deref());
+    let is_older = release.and_then(version_numbers) < version_numbers(own_release);
+    let unknown: Vec<i32> =
+        upgrade.nodes.iter().filter(|it| it.protocol_revision.is_none()).map(|it| it.node).collect();
+    if !is_older || unknown.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::failed(format!(
+        "nothing was finalized: node {asked} runs an earlier release than {own_release}, and does not know the release of these \
+         nodes: {}\n  Install the new release on node {asked}, or start those nodes.",
+        joined(&unknown, ", ")
+    )))
 }
 
 /// Features with their latest levels.
@@ -175,6 +195,21 @@ mod tests {
             node_with_later_release(&serde_json::from_value(status).expect("a status"))
         };
         assert_eq!([1, 2, 3].map(instead_of), [Some(2), None, None]);
+    }
+
+    #[test]
+    fn an_older_node_finalizes_nothing_while_a_release_is_unknown() {
+        let check = |revision: Option<u32>, own_release: &str| {
+            let nodes = json!([{ "node": 1, "release": "0.3.0", "protocol_revision": 7 }, { "node": 2, "protocol_revision": revision }]);
+            check_unknown_releases(
+                &serde_json::from_value(json!({ "nodes": nodes })).expect("a report"),
+                1,
+                own_release,
+            )
+        };
+        assert!(check(Some(7), "0.4.0").is_ok() && check(None, "0.3.0").is_ok());
+        let refusal = check(None, "0.4.0").expect_err("node 2 may be upgraded");
+        assert!(refusal.text().contains("these nodes: 2\n"), "{}", refusal.text());
     }
 
     #[test]

@@ -211,6 +211,14 @@ async fn find_now(client: &mut Client, groups: &[String]) -> Option<Vec<find_coo
     tokio::time::timeout(Duration::from_secs(20), find(client, groups)).await.ok()
 }
 
+/// Whether the leader of the group's partition has changed since the topic was created.
+async fn has_had_an_election(client: &mut Client, group: &str) -> bool {
+    let topics = client.ask(metadata::MetadataRequest { topics: None, ..Default::default() }).await.topics;
+    let partitions = &topics.first().expect("the topic of the groups").partitions;
+    let index = chronik_core::coordinator::coordinator_partition(group, partitions.len() as i32);
+    partitions.iter().any(|it| it.partition_index == index && it.leader_epoch > 0)
+}
+
 /// Returns `None` if the controller has changed.
 async fn names_coordinators_once_they_serve() -> Option<()> {
     let mut nodes = SeparateNodes::start(|config| {
@@ -253,8 +261,12 @@ async fn names_coordinators_once_they_serve() -> Option<()> {
         assert!(Instant::now() < end, "these have no coordinator: {groups:?}");
         for found in find_now(&mut asks, &groups).await?.into_iter().filter(|found| found.error_code == 0) {
             let request = heartbeat::HeartbeatRequest { group_id: found.key.clone(), ..Default::default() };
-            let answer = clients.get_mut(&found.node_id).expect("one of three").ask(request).await;
-            let code = ErrorCode(answer.error_code);
+            let named = clients.get_mut(&found.node_id).expect("one of three");
+            let code = ErrorCode(named.ask(request).await.error_code);
+            // A node that was blocked may count as impaired, and hand over after it was named.
+            if code == ErrorCode::NOT_COORDINATOR && has_had_an_election(named, &found.key).await {
+                continue;
+            }
             assert_eq!(code, ErrorCode::UNKNOWN_MEMBER_ID, "{} at node {}", &*found.key, found.node_id);
             groups.retain(|group| **group != *found.key);
         }

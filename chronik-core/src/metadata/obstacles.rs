@@ -110,6 +110,11 @@ impl Obstacles {
         self.brokers.get(&node).is_some_and(|obstacles| obstacles.keys().copied().any(is))
     }
 
+    /// Whether the broker has another obstacle than a wrong clock. With that one it uses the majority's time, so it can lead.
+    pub(crate) fn hinder(&self, node: NodeId) -> bool {
+        self.has(node, |it| it != Obstacle::Clock)
+    }
+
     /// The members of an in-sync set that are not impaired, if they are enough and one can lead. The others then leave the set,
     /// and do not join it.
     #[doc(hidden)]

@@ -35,9 +35,7 @@ impl Doubt {
         let is_electable = |node: &NodeId| {
             state.isr.contains(node) || state.elr.contains(node) || topic.config.unclean_leader_election_enable
         };
-        let is_fit = |node: &NodeId| {
-            state.isr.contains(node) && !image.is_drained(*node) && !obstacles.brokers.contains_key(node)
-        };
+        let is_fit = |node: &NodeId| state.isr.contains(node) && !image.is_drained(*node) && !obstacles.hinder(*node);
         let is_deserted = others().any(is_electable) && !following.iter().any(is_electable);
         self.has_lost_controller && is_deserted || self.is_impaired && others().any(is_fit)
     }

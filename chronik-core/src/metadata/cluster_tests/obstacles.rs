@@ -158,3 +158,15 @@ fn a_cut_off_leader_hands_over_to_an_eligible_replica_with_a_wrong_clock() {
     cluster.carry_out(hand_over_leaders(&cluster.image, 100));
     assert_eq!(cluster.leader(log), 2);
 }
+
+#[test]
+fn an_impaired_leader_expects_a_successor_with_a_wrong_clock() {
+    let mut cluster = Cluster::of(&[1, 2]);
+    let log = cluster.one(&[1, 2], &[]);
+    let doubt = crate::vitals::release::Doubt { is_impaired: true, has_lost_controller: false };
+    for (obstacle, takes_over) in [(Obstacle::Clock, true), (Obstacle::NoRoom, false)] {
+        let obstacles =
+            Obstacles { brokers: [(NodeId(2), [(obstacle, String::new())].into())].into(), ..Obstacles::default() };
+        assert_eq!(doubt.concerns(&cluster.image, &obstacles, NodeId(1), log, &[]), takes_over, "{obstacle:?}");
+    }
+}
